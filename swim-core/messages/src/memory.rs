@@ -35,9 +35,9 @@ const BOARD_TRANSFERS: usize = 4;
 /// Logs that are fetched, announcements, unconfirmed messages, or reports that wait.
 pub(crate) type Transfers<M, T> = <M as Memory>::List<T, BOARD_TRANSFERS, TRANSFERS>;
 
-/// Memory of boards: `LOGS` logs of other members with `LEN` bytes each, and three own logs with
-/// `OWN` bytes each: for messages to all members, urgent ones, and those to one member. A message
-/// takes up to 8 bytes more than its length.
+/// Memory of boards: `LOGS` logs of other members with `LEN` bytes each, and two own logs with
+/// `OWN` bytes each: for messages to all members, and for those to one member. A message takes up
+/// to 8 bytes more than its length.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Board<const LOGS: usize, const LEN: usize, const OWN: usize>;
 

@@ -38,16 +38,6 @@ impl Swim {
         self.call(|reply| Command::Broadcast(Kind::Message, message.into(), reply)).await?
     }
 
-    /// As [`broadcast`](Self::broadcast), but the message does not wait for long ones that this
-    /// member has sent before. Urgent messages keep their order among themselves.
-    ///
-    /// # Errors
-    ///
-    /// As [`broadcast`](Self::broadcast).
-    pub async fn broadcast_urgent(&self, message: impl Into<Vec<u8>>) -> Result<(), SendError> {
-        self.call(|reply| Command::BroadcastUrgent(message.into(), reply)).await?
-    }
-
     /// Sends a named event to all other members: as [`broadcast`](Self::broadcast), in the same
     /// order.
     ///

@@ -52,9 +52,6 @@ impl Runner {
             Command::Broadcast(kind, message, reply) => {
                 self.reply(reply, |it| Ok(it.messages()?.broadcast_as(kind, &message, now)?));
             }
-            Command::BroadcastUrgent(message, reply) => {
-                self.reply(reply, |it| Ok(it.messages()?.broadcast_urgent(&message, now)?));
-            }
             Command::MessageStats(reply) => self.reply(reply, |it| Ok(*it.messages()?.stats())),
             Command::Send { to, kind, message, timeout, reply } => self.reply(reply, |it| {
                 let messaging = it.messaging.as_mut().ok_or(SendError::SwitchedOff)?;

@@ -56,7 +56,6 @@ pub(crate) enum Command {
     KeepDecisions(Reply<()>),
 
     Broadcast(Kind, Vec<u8>, Reply<Result<(), SendError>>),
-    BroadcastUrgent(Vec<u8>, Reply<Result<(), SendError>>),
     Send {
         to: NodeId,
         kind: Kind,

@@ -100,7 +100,7 @@ async fn messages_are_encrypted_like_all_packets() {
     let first = Peer::start(Options { keys: keys(), ..options("first") }).await;
     let second = join(&first, Options { keys: keys(), ..options("second") }).await;
     let mut messages = second.swim.messages();
-    first.swim.broadcast_urgent("secret").await.expect("room");
+    first.swim.broadcast("secret").await.expect("room");
     assert_eq!(bytes(&mut messages).await.1, b"secret");
     first.swim.broadcast(vec![7; LONG]).await.expect("room");
     assert_eq!(bytes(&mut messages).await.1.len(), LONG);
