@@ -115,6 +115,7 @@
 //! | messages of others | [`MessageOptions::memory`] | the oldest are dropped | |
 //! | unread messages of a subscriber | [`Options::updates_max`], 16 MiB | [`Message::Lagged`] | |
 //! | messages to one member, not confirmed | 1 024 | [`SendError::TooManyOpen`] | |
+//! | instances of a service at a member | 256 | later keys are ignored | [`Swim::service_entry_count`] |
 //! | open queries | 1 024 | [`SendError::TooManyOpen`] | |
 //! | packets with messages in one round | 64 | the others wait for the next round | |
 //!
@@ -140,6 +141,7 @@ mod disk;
 mod handle;
 mod lock;
 mod network;
+mod offered_by;
 mod options;
 mod random;
 mod runner;
@@ -160,11 +162,14 @@ pub use handle::changes::Changes;
 pub use handle::events::{Decisions, Events};
 pub use handle::member_watch::MemberWatch;
 pub use handle::messages::Messages;
-pub use handle::service::{Endpoint, Instance, ServiceWatch};
+pub use handle::services::ServiceWatch;
+pub use handle::services::entry::{ServiceEntry, ServiceEntryError};
+pub use handle::services::instance::{Endpoint, Instance};
 pub use handle::state::State;
 pub use handle::state_watch::{StateEntry, StateWatch};
 pub use ipnet::IpNet;
 pub use network::SocketStats;
+pub use offered_by::{OfferedBy, OfferedByError};
 pub use options::{BindError, MessageOptions, Options};
 pub use runner::Runner;
 pub use seeds::{

@@ -13,6 +13,7 @@ use swim_protocol::{
 use swim_state::{Limits, UpdateError};
 use thiserror::Error;
 
+use crate::offered_by::OfferedBy;
 use crate::random::random;
 use crate::seeds::{JoinFailure, Resolver, Seed};
 
@@ -67,6 +68,9 @@ pub struct Options {
     /// The maximum lengths of the [state](crate::Swim::state). `None` switches it off: this member
     /// has no entries and gets none. Default: 1 MiB of this member, 64 MiB of all others.
     pub state: Option<Limits>,
+    /// Which members may offer a [service](crate::Swim::service). This member ignores the instances
+    /// of others. Any member may offer a service without a rule. Default: no rules.
+    pub offered_by: Vec<OfferedBy>,
     /// The maximum number of members in the table, this one and dead ones included. Memory grows
     /// with the cluster. Default: 100 000.
     pub members_max: usize,
@@ -158,6 +162,7 @@ impl Options {
             config: Config::lan(),
             messages: Some(MessageOptions::default()),
             state: Some(Limits::default()),
+            offered_by: Vec::new(),
             members_max: 100_000,
             data_dir: None,
             data_interval: Duration::from_secs(5),

@@ -1,6 +1,6 @@
 //! Copies of the entries of other members.
 
-use crate::entries::{Changed, Entries};
+use crate::entries::{Changed, Entries, entry_len};
 use crate::record::read;
 
 /// The entries of another member, as far as they have arrived.
@@ -20,6 +20,18 @@ pub(crate) struct MemberEntries {
     is_outdated: bool,
     /// Whether the entries were dropped because of that.
     is_dropped: bool,
+    /// Without entries meanwhile. The log is still followed and passed on: if it were dropped,
+    /// each comparison with another member would load it again.
+    refusal: Option<Refusal>,
+}
+
+/// Why there are no entries of a member.
+#[derive(Clone, Copy, Debug)]
+struct Refusal {
+    /// The length of the entries at that moment, in bytes.
+    len: usize,
+    /// With so much free memory, they are loaded again.
+    memory_needed: usize,
 }
 
 /// A record of another member.
@@ -34,14 +46,43 @@ pub(crate) struct Record<'r> {
 }
 
 impl MemberEntries {
-    /// Takes over a record of the member, and notes what has changed.
-    pub(crate) fn apply(&mut self, record: &Record<'_>, mut note: impl FnMut(Changed)) {
+    /// Takes over a record of the member, and notes what has changed. Refuses all entries if they
+    /// become longer than `len_max`.
+    pub(crate) fn apply(
+        &mut self,
+        record: &Record<'_>,
+        len_max: usize,
+        mut note: impl FnMut(Changed),
+    ) {
         let is_new_run = self.generation != Some(record.generation);
         if is_new_run {
             self.generation = Some(record.generation);
-            (self.is_outdated, self.is_dropped) = (false, false);
+            self.is_outdated = false;
+            self.is_dropped = false;
             self.is_former_run = !self.entries.is_empty();
+            self.refusal = None;
         }
+        if let Some(refusal) = &mut self.refusal {
+            // The owner writes its log again when its entries have become much shorter.
+            if record.first > self.log.0 {
+                refusal.memory_needed = 0;
+            }
+            return;
+        }
+        // One record can remove all entries and set as many. A longer one must not take memory.
+        let lens = read(record.bytes).map(|it| entry_len(it.key, it.value.unwrap_or_default()));
+        let mut len = lens.fold(0, usize::saturating_add);
+        if len <= len_max.saturating_mul(2) {
+            self.store(record, is_new_run, &mut note);
+            len = self.staged.as_ref().unwrap_or(&self.entries).len();
+        }
+        if len > len_max {
+            self.log.0 = record.first;
+            self.refuse(Refusal { len, memory_needed: usize::MAX }, note);
+        }
+    }
+
+    fn store(&mut self, record: &Record<'_>, is_new_run: bool, mut note: impl FnMut(Changed)) {
         // All entries follow if the owner has dropped what this member lacks, and if the log was
         // wrong. Then some of the entries here may be forged.
         if is_new_run || record.start != self.log.1 {
@@ -65,6 +106,34 @@ impl MemberEntries {
             self.log.0 = record.first;
             self.entries.forget_until(record.first, note);
         }
+    }
+
+    /// Drops the entries, because those of all members take too much memory.
+    pub(crate) fn make_room(&mut self, note: impl FnMut(Changed)) {
+        // More than they took: they may have been incomplete, and would be dropped again.
+        let memory_needed = self.memory().saturating_add(self.memory() / 8);
+        self.refuse(Refusal { len: self.entries.len(), memory_needed }, note);
+    }
+
+    fn refuse(&mut self, refusal: Refusal, note: impl FnMut(Changed)) {
+        self.refusal = Some(refusal);
+        self.staged = None;
+        self.entries.forget_until(u64::MAX, note);
+    }
+
+    /// The length of the entries when they were refused, in bytes. `None` if they are here.
+    pub(crate) fn refused_len(&self) -> Option<usize> {
+        self.refusal.map(|refusal| refusal.len)
+    }
+
+    /// The free memory with which refused entries are worth another try, in bytes.
+    pub(crate) fn memory_needed(&self) -> Option<usize> {
+        self.refusal.map(|refusal| refusal.memory_needed)
+    }
+
+    /// The memory that the entries take, in bytes.
+    pub(crate) fn memory(&self) -> usize {
+        self.entries.memory().saturating_add(self.staged.as_ref().map_or(0, Entries::memory))
     }
 
     /// Whether the entries are those of this run, or there are none.

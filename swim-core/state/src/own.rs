@@ -8,7 +8,7 @@ use core::time::Duration;
 use swim_messages::{Messages, Server};
 use swim_protocol::Instant;
 
-use crate::entries::{Changed, Entries};
+use crate::entries::{Changed, Entries, entry_len};
 use crate::record::{Entry, KEY_LEN_MAX, is_key, write};
 
 /// The shortest time between two records of a member. Changes in between are merged: the latest
@@ -23,8 +23,6 @@ const PUBLISHED_AT_ONCE: u64 = 1 << 20;
 const SLACK: u64 = 256;
 /// Values up to this length come first when a log is written again.
 const SHORT: usize = 1 << 10;
-/// Bytes of an entry besides key and value, at most.
-const ENTRY_OVERHEAD: usize = 8;
 
 /// An update was not accepted. Nothing has changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -52,8 +50,6 @@ type Group = BTreeMap<Arc<str>, bool>;
 #[derive(Debug)]
 pub(crate) struct Own {
     entries: Entries,
-    /// Length of all entries, in bytes.
-    len: usize,
     len_max: usize,
     /// Changes that are not published yet, in order. Each group becomes one record.
     pending: Vec<Group>,
@@ -69,7 +65,6 @@ impl Own {
     pub(crate) fn new(len_max: usize, now: Instant) -> Self {
         Self {
             entries: Entries::default(),
-            len: 0,
             len_max,
             pending: Vec::new(),
             log: (0, 0),
@@ -101,11 +96,10 @@ impl Own {
             added = added.saturating_add(len_of(key, *value));
             removed = removed.saturating_add(len_of(key, self.get(key)));
         }
-        let len = self.len.saturating_add(added).saturating_sub(removed);
+        let len = self.entries.len().saturating_add(added).saturating_sub(removed);
         if len > self.len_max && added > removed {
             return Err(UpdateError::TooLong { len, len_max: self.len_max });
         }
-        self.len = len;
         self.publish_at = self.publish_at.max(now);
         let (mut changed, mut group) = (Vec::new(), Group::new());
         for (key, value) in changes {
@@ -176,7 +170,7 @@ impl Own {
                 self.log.1 = end;
             }
         }
-        let limit = (self.len as u64).saturating_mul(2).saturating_add(SLACK);
+        let limit = (self.entries.len() as u64).saturating_mul(2).saturating_add(SLACK);
         if self.log.1.saturating_sub(self.log.0) > limit {
             self.rewrite(messages, now);
         }
@@ -218,9 +212,4 @@ fn publish(messages: &mut Messages<Server>, entries: &[Entry<'_>], now: Instant)
     let mut buffer = alloc::vec![0; lens.fold(0, usize::saturating_add)];
     let record = write(entries.iter().copied(), &mut buffer)?;
     messages.publish(record, now).ok()
-}
-
-/// The length of an entry in a record, at most.
-fn entry_len(key: &str, value: &[u8]) -> usize {
-    key.len().saturating_add(value.len()).saturating_add(ENTRY_OVERHEAD)
 }

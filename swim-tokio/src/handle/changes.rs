@@ -1,6 +1,7 @@
 //! What a watch reports: the differences between a list now and at the last report.
 
 use std::collections::BTreeMap;
+use std::ops::RangeBounds;
 use std::time::Duration;
 
 use tokio::sync::broadcast::Receiver;
@@ -10,6 +11,10 @@ use crate::shared::Closed;
 
 /// How long a watch waits for further changes, to report them together.
 pub(super) const SETTLE_TIME: Duration = Duration::from_millis(5);
+
+/// After so many single changes, the whole list is read. A member can change its entries faster than
+/// a reader follows.
+const CHANGES_AT_ONCE_MAX: usize = 2_048;
 
 /// What has changed in a list since the last report: made by
 /// [`MemberWatch::changed`](crate::MemberWatch::changed) and
@@ -44,20 +49,27 @@ pub(crate) trait Follow {
 
     /// Takes over all changes that are known, without waiting.
     fn catch_up(&mut self) {
-        loop {
+        for _ in 0..CHANGES_AT_ONCE_MAX {
             match self.changes().try_recv() {
                 Ok(change) => self.update(Some(change)),
-                Err(TryRecvError::Lagged(_)) => self.update(None),
+                Err(TryRecvError::Lagged(_)) => break,
                 Err(TryRecvError::Empty | TryRecvError::Closed) => return,
             }
         }
+        self.read_all();
+    }
+
+    /// Reads the whole list again, which has all changes that wait.
+    fn read_all(&mut self) {
+        *self.changes() = self.changes().resubscribe();
+        self.update(None);
     }
 
     /// Waits for the next change. Cancel safe.
     async fn wait(&mut self) -> Result<(), Closed> {
         match self.changes().recv().await {
             Ok(change) => self.update(Some(change)),
-            Err(RecvError::Lagged(_)) => self.update(None),
+            Err(RecvError::Lagged(_)) => self.read_all(),
             Err(RecvError::Closed) => return Err(Closed),
         }
         self.catch_up();
@@ -108,6 +120,29 @@ impl<K: Ord + Clone, V: Clone> Tracked<K, V> {
         }
     }
 
+    /// Replaces the values of a range of keys by `items`, which are in the order of their keys.
+    pub(crate) fn replace(
+        &mut self,
+        range: impl RangeBounds<K>,
+        items: impl IntoIterator<Item = (K, V)>,
+    ) {
+        let mut known = self.present.range(range).peekable();
+        let mut differences = Vec::new();
+        for (key, value) in items {
+            while let Some((gone, _)) = known.next_if(|(known, _)| **known < key) {
+                differences.push((gone.clone(), None));
+            }
+            let former = known.next_if(|(known, _)| **known == key);
+            if !former.is_some_and(|(_, former)| (self.is_equal)(former, &value)) {
+                differences.push((key, Some(value)));
+            }
+        }
+        differences.extend(known.map(|(gone, _)| (gone.clone(), None)));
+        for (key, value) in differences {
+            self.set(key, value);
+        }
+    }
+
     /// Whether there is anything to report. The first report is due at once, even if it is empty.
     pub(crate) fn is_due(&self) -> bool {
         !self.has_reported || !self.former.is_empty()
@@ -141,6 +176,14 @@ mod tests {
         for _ in 0..2_000 {
             for _ in 0..rng.usize(0..6) {
                 list.set(rng.u8(0..8), rng.bool().then(|| rng.u8(0..3)));
+            }
+            if rng.u8(0..4) == 0 {
+                let mut expected = list.present.clone();
+                expected.retain(|key, _| !(2..6).contains(key));
+                let items: BTreeMap<_, _> = (0..3).map(|_| (rng.u8(2..6), rng.u8(0..3))).collect();
+                expected.extend(&items);
+                list.replace(2..6, items);
+                assert_eq!(list.present, expected);
             }
             let has_changed = told != list.present;
             assert_eq!(list.is_due(), has_changed || !list.has_reported);

@@ -194,8 +194,8 @@ impl State {
         }
     }
 
-    /// The members whose entries are not here because they exceed
-    /// [`Limits::others`](crate::Limits::others), with their length in bytes.
+    /// The members whose entries are not here because they exceed the [`Limits`](crate::Limits),
+    /// with their length in bytes, as far as it is known.
     pub fn refused(&self) -> Vec<(NodeId, u64)> {
         let replica = self.0.shared.view.replica();
         replica.map_or_else(Vec::new, |replica| replica.state.refused().collect())

@@ -1,10 +1,11 @@
 //! A list of entries that is kept up to date.
 
 use std::collections::{BTreeSet, btree_map};
+use std::ops::Bound;
 use std::sync::Arc;
 
 use swim_protocol::NodeId;
-use tokio::sync::broadcast::{self, Receiver};
+use tokio::sync::broadcast::Receiver;
 
 use crate::shared::{ChangedEntry, Closed, Shared};
 
@@ -36,8 +37,7 @@ pub struct StateWatch {
 
 impl StateWatch {
     pub(super) fn new(prefix: &str, shared: Arc<Shared>) -> Self {
-        let closed = || broadcast::channel(1).1;
-        let changes = shared.view.replica().map_or_else(closed, |it| it.changes.subscribe());
+        let changes = shared.view.entry_changes();
         let mut watch =
             Self { entries: Tracked::new(Arc::eq), prefix: prefix.into(), changes, shared };
         watch.update(None);
@@ -54,9 +54,18 @@ impl StateWatch {
     ///
     /// The member has ended, so the list will not change any more.
     pub async fn changed(&mut self) -> Result<Changes<StateEntry>, Closed> {
-        let entry = |(member, key), value| StateEntry { member, key, value };
         self.wait_until(|watch| watch.entries.is_due()).await?;
-        Ok(self.entries.report(entry))
+        Ok(self.report())
+    }
+
+    /// As [`changed`](Self::changed), but does not wait: there may be no change.
+    pub fn take_changes(&mut self) -> Changes<StateEntry> {
+        self.catch_up();
+        self.report()
+    }
+
+    fn report(&mut self) -> Changes<StateEntry> {
+        self.entries.report(|(member, key), value| StateEntry { member, key, value })
     }
 
     /// Waits until `condition` is true for the list. A later call of [`changed`](Self::changed)
@@ -91,6 +100,19 @@ impl StateWatch {
     pub fn is_empty(&self) -> bool {
         self.entries.present.is_empty()
     }
+
+    pub(super) fn get(&self, member: NodeId, key: &Arc<str>) -> Option<&Arc<[u8]>> {
+        self.entries.present.get(&(member, Arc::clone(key)))
+    }
+
+    /// The members that have entries, here or in the replica.
+    fn members(&self) -> BTreeSet<NodeId> {
+        let replica = self.shared.view.replica();
+        let mut members: BTreeSet<_> = replica.iter().flat_map(|it| it.state.members()).collect();
+        drop(replica);
+        members.extend(self.entries.present.keys().map(|(member, _)| *member));
+        members
+    }
 }
 
 impl Follow for StateWatch {
@@ -100,31 +122,46 @@ impl Follow for StateWatch {
         &mut self.changes
     }
 
-    /// The runner waits for one member at a time.
+    /// The runner needs the lock of the replica for each packet. So entries are only copied while
+    /// it is held, and those of one member at a time.
     fn update(&mut self, change: Option<ChangedEntry>) {
-        let shared = Arc::clone(&self.shared);
-        let Some(replica) = shared.view.replica() else { return };
         let Some((member, key)) = change else {
-            let known = self.entries.present.keys().map(|(member, _)| *member);
-            let members: BTreeSet<_> = known.chain(replica.state.members()).collect();
-            drop(replica);
-            return members.into_iter().for_each(|member| self.update(Some((member, None))));
-        };
-        let keys: Vec<_> = match key {
-            Some(key) => [key].into_iter().filter(|key| key.starts_with(&*self.prefix)).collect(),
-            None => {
-                let known = self.entries.present.range((member, Arc::from(""))..);
-                let known = known.map(|(name, _)| name).take_while(|(owner, _)| *owner == member);
-                let present = replica.state.entries(member, &self.prefix).map(|(key, _)| key);
-                known.map(|(_, key)| key).chain(present).cloned().collect()
+            for member in self.members() {
+                self.update(Some((member, None)));
             }
+            return;
         };
-        let counts = replica.counts(&shared.view, member);
-        for key in keys {
-            let value = replica.state.get(member, &key).filter(|_| counts).cloned();
-            self.entries.set((member, key), value);
+        if key.as_ref().is_some_and(|key| !key.starts_with(&*self.prefix)) {
+            return;
         }
+        let Some(replica) = self.shared.view.replica() else { return };
+        let counts = replica.counts(&self.shared.view, member);
+        if let Some(key) = key {
+            let value = replica.state.get(member, &key).filter(|_| counts).cloned();
+            drop(replica);
+            self.entries.set((member, key), value);
+            return;
+        }
+        let mut entries = Vec::new();
+        if counts {
+            let present = replica.state.entries(member, &self.prefix);
+            entries.extend(present.map(|(key, value)| ((member, key.clone()), value.clone())));
+        }
+        drop(replica);
+        self.entries.replace(keys_of(member), entries);
     }
+}
+
+/// The member and the key of an entry.
+type EntryId = (NodeId, Arc<str>);
+
+/// The range of all entries of a member.
+pub(super) fn keys_of(member: NodeId) -> (Bound<EntryId>, Bound<EntryId>) {
+    let end = match member.number().checked_add(1) {
+        Some(next) => Bound::Excluded((NodeId::new(next), Arc::default())),
+        None => Bound::Unbounded,
+    };
+    (Bound::Included((member, Arc::default())), end)
 }
 
 impl<'a> IntoIterator for &'a StateWatch {

@@ -23,6 +23,7 @@ mod messages;
 mod port_unreachable;
 mod saved;
 mod seeds;
+mod services;
 mod shutdown;
 mod state;
 #[cfg(feature = "trace")]

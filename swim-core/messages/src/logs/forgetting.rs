@@ -67,6 +67,14 @@ impl<M: Memory> Logs<M> {
         Some(id)
     }
 
+    /// The longest state of another member, if it has more than twice this length. Two that are
+    /// about equal would replace each other without end.
+    pub(crate) fn much_longer_state(&self, len: usize) -> Option<LogId> {
+        let states = self.others.as_slice().iter().filter(|log| log.id.lane.is_kept());
+        let longest = states.max_by_key(|log| log.len())?;
+        (longest.len() / 2 > len).then_some(longest.id)
+    }
+
     /// All messages of others are older than the retention: this process stood still for longer.
     pub(crate) fn expire_others(&mut self) {
         self.others.as_mut_slice().iter_mut().for_each(Log::expire_all);

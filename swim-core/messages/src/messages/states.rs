@@ -244,8 +244,23 @@ impl<M: Memory> Messages<M> {
         // Of a state that is here, only real bytes show that it has become too long.
         let is_known = !id.lane.is_kept() || self.logs.held_len(id) > 0;
         let len_max = self.logs.memory.buffer().len_max();
-        let fits = |len| len <= len_max && self.logs.has_room(len);
-        is_known || usize::try_from(len).is_ok_and(fits)
+        if is_known {
+            return true;
+        }
+        let Ok(len) = usize::try_from(len) else { return false };
+        len <= len_max && (self.logs.has_room(len) || self.logs.much_longer_state(len).is_some())
+    }
+
+    /// So many bytes of a state have arrived. If they do not fit, a much longer state is dropped:
+    /// otherwise a few long ones would keep those of all later members out.
+    pub(super) fn make_room_for_state(&mut self, id: LogId, len: usize) {
+        if !id.lane.is_kept() || self.logs.has_room(len) {
+            return;
+        }
+        let held = self.logs.held_len(id).saturating_add(len);
+        if let Some(longest) = self.logs.much_longer_state(held) {
+            self.drop_oversized(longest, self.logs.held_len(longest) as u64);
+        }
     }
 
     /// Forgets a state that is too long for this member, and reports this once.

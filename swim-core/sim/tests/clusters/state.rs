@@ -2,6 +2,7 @@
 //! to the cluster.
 
 mod hard_conditions;
+mod hoarders;
 mod lies;
 
 use core::time::Duration;

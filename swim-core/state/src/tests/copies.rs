@@ -7,7 +7,8 @@ use crate::{Entry, write};
 fn apply(copy: &mut MemberEntries, (start, end): (u64, u64), key: &str) {
     let (entry, mut buffer) = (Entry { key, value: Some(b"1") }, [0; 20]);
     let bytes = write([entry], &mut buffer).unwrap();
-    copy.apply(&Record { generation: 1, first: 0, start, end, is_latest: true, bytes }, |_| {});
+    let record = Record { generation: 1, first: 0, start, end, is_latest: true, bytes };
+    copy.apply(&record, usize::MAX, |_| {});
 }
 
 fn keys(copy: &MemberEntries) -> Vec<&str> {

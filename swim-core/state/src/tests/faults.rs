@@ -303,3 +303,60 @@ fn the_entries_that_a_new_process_sets_at_its_start_leave_no_gap() {
     net.pass(10_000);
     assert_eq!(net.changes.iter().filter(|(_, change)| change.value.is_none()).count(), 0);
 }
+
+/// Sets `count` entries with short keys and no value.
+fn set_short_entries(net: &mut Net, at: u16, count: usize) {
+    let keys: Vec<_> = (0..count).map(|number| format!("{number:x}")).collect();
+    let entries: Vec<_> = keys.iter().map(|key| (key.as_str(), Some(&[][..]))).collect();
+    entries.chunks(1_000).for_each(|chunk| net.update(at, chunk));
+}
+
+#[test]
+fn a_state_that_is_longer_than_an_own_one_can_be_is_refused_until_it_is_shorter() {
+    let mut net = Net::new(2);
+    net.start(3, Limits { own: 4 << 20, ..Limits::default() }, ROWS);
+    for key in ["a", "b", "c"] {
+        net.update(3, &[(key, Some(&[1; 500_000]))]);
+    }
+    net.pass(20_000);
+    assert_eq!((net.members[&1].1.refused().count(), net.count(1, 3)), (1, 0));
+    let before = net.sent;
+    net.pass(30_000);
+    assert!(net.sent - before < 60, "{} packets", net.sent - before);
+    net.update(3, &[("a", None), ("b", None)]);
+    net.pass(30_000);
+    assert_eq!((net.members[&1].1.refused().count(), net.count(1, 3)), (0, 1));
+}
+
+#[test]
+fn short_entries_count_with_their_memory_and_the_largest_state_makes_room() {
+    let mut net = Net::new(2);
+    net.start(3, Limits { others: 1_000_000, ..Limits::default() }, ROWS);
+    set_short_entries(&mut net, 1, 6_000);
+    net.pass(5_000);
+    assert_eq!(net.count(3, 1), 6_000);
+    set_short_entries(&mut net, 2, 3_000);
+    net.pass(30_000);
+    assert_eq!((net.count(3, 1), net.count(3, 2)), (0, 3_000));
+    assert_eq!(net.members[&3].1.refused().map(|(member, _)| member).collect::<Vec<_>>(), [id(1)]);
+    // A restart without entries frees the room.
+    net.start(2, Limits::default(), ROWS);
+    net.pass(60_000);
+    assert_eq!((net.count(3, 1), net.count(3, 2)), (6_000, 0));
+}
+
+#[test]
+fn long_logs_that_fill_the_room_do_not_keep_a_short_one_out() {
+    let mut net = Net::new(3);
+    net.start(4, Limits { others: 100_000, ..Limits::default() }, ROWS);
+    // Outdated values stay in a log, so it takes more room than the entries.
+    for value in 0..2 {
+        net.update(1, &[("a", Some(&[value; 24_500]))]);
+        net.update(2, &[("a", Some(&[value; 24_500]))]);
+        net.pass(5_000);
+    }
+    assert_eq!((net.count(4, 1), net.count(4, 2)), (1, 1));
+    net.update(3, &[("address", Some(&[7; 5_000]))]);
+    net.pass(30_000);
+    assert_eq!((net.count(4, 3), net.count(4, 1) + net.count(4, 2)), (1, 1));
+}

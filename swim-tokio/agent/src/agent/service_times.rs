@@ -1,10 +1,9 @@
 //! Since when services work or fail, as far as this agent has seen.
 
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 
-use swim_tokio::{Changes, NodeId, StateEntry, Swim};
+use swim_tokio::{Changes, NodeId, ServiceEntry, StateEntry, Swim};
 
 use super::{SERVICES, lock};
 use crate::clock::unix_ms;
@@ -54,20 +53,14 @@ impl ServiceTimes {
 
     /// Since when an instance works or fails, in Unix time. `None` if this agent has not seen the
     /// change.
-    pub fn since(&self, member: NodeId, service: &str, address: SocketAddr) -> Option<u64> {
-        // The key of an instance ends with its port, or with its address if its member has another.
-        let keys = [
-            format!("{SERVICES}{service}/{}", address.port()),
-            format!("{SERVICES}{service}/{address}"),
-        ];
-        let seen = lock(&self.0);
-        let mut found = keys.into_iter().filter_map(|key| seen.get(&(member, key.into())));
-        found.next()?.since_unix_ms
+    pub fn since(&self, member: NodeId, key: &Arc<str>) -> Option<u64> {
+        lock(&self.0).get(&(member, Arc::clone(key)))?.since_unix_ms
     }
 }
 
 fn is_failing(value: &[u8]) -> bool {
-    String::from_utf8_lossy(value).contains(" failing=")
+    let entry = String::from_utf8_lossy(value).parse::<ServiceEntry>();
+    entry.is_ok_and(|entry| entry.failing.is_some())
 }
 
 #[cfg(test)]
@@ -80,8 +73,8 @@ mod tests {
         vec![StateEntry { member: MEMBER, key: key.into(), value: value.as_bytes().into() }]
     }
 
-    fn since(times: &ServiceTimes, address: &str) -> Option<u64> {
-        times.since(MEMBER, "web", address.parse().unwrap())
+    fn since(times: &ServiceTimes) -> Option<u64> {
+        times.since(MEMBER, &"service/web/80".into())
     }
 
     #[test]
@@ -90,26 +83,17 @@ mod tests {
         let change = |value, now| {
             let changed = entry("service/web/80", value);
             times.note(Changes { changed, ..Changes::default() }, now);
-            since(&times, "10.0.0.1:80")
+            since(&times)
         };
         let added = entry("service/web/80", "80 failing=timed out");
         times.note(Changes { added, ..Changes::default() }, 1);
-        assert_eq!(since(&times, "10.0.0.1:80"), None);
+        assert_eq!(since(&times), None);
         assert_eq!(change("80 failing=connection refused", 2), None);
         assert_eq!(change("80", 3), Some(3));
         assert_eq!(change("80 tag=blue", 4), Some(3));
         assert_eq!(change("80 tag=blue failing=timed out", 5), Some(5));
         let removed = entry("service/web/80", "");
         times.note(Changes { removed, ..Changes::default() }, 6);
-        assert_eq!(since(&times, "10.0.0.1:80"), None);
-    }
-
-    #[test]
-    fn an_instance_at_another_address_than_its_member_has_a_time() {
-        let times = ServiceTimes::default();
-        let changed = entry("service/web/10.0.0.7:80", "10.0.0.7:80");
-        times.note(Changes { changed, ..Changes::default() }, 7);
-        assert_eq!(since(&times, "10.0.0.7:80"), Some(7));
-        assert_eq!(since(&times, "10.0.0.1:80"), None);
+        assert_eq!(since(&times), None);
     }
 }

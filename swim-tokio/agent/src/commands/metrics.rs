@@ -110,12 +110,15 @@ fn add_state(metrics: &mut String, swim: &Swim) {
 }
 
 fn add_services(metrics: &mut String, swim: &Swim) {
-    let instances = swim.services().instances();
+    let instances = swim.services().with_failing().list();
     let failing = instances.iter().filter(|instance| instance.failing.is_some()).count();
     let states = [("works", instances.len() - failing), ("fails", failing)];
     let values = states.map(|(state, count)| (format!("{{state=\"{state}\"}}"), count));
     let help = "Instances of services of the living members.";
     add(metrics, "gauge", "swim_service_instances", help, values);
+    let ignored = swim.service_entry_count().saturating_sub(instances.len());
+    let help = "Entries below service/ that are invalid, too many, or against --offered-by.";
+    add(metrics, "gauge", "swim_service_entries_ignored", help, [("", ignored)]);
     let own = instances.iter().filter(|instance| instance.member.id == swim.id());
     let values = own.map(|instance| {
         let (name, port) = (&instance.service, instance.address.port());

@@ -160,9 +160,9 @@ impl ServiceState {
             service: instance.service.to_string(),
             member: name_of(&instance.member),
             address: instance.address.to_string(),
-            tags: instance.tags.iter().map(ToString::to_string).collect(),
-            failing: instance.failing.as_deref().map(str::to_owned),
-            since_unix_ms: times.since(instance.member.id, &instance.service, instance.address),
+            tags: instance.tags.clone(),
+            failing: instance.failing.clone(),
+            since_unix_ms: times.since(instance.member.id, &instance.key),
         }
     }
 }
@@ -220,16 +220,16 @@ fn states(
     times: &ServiceTimes,
     is_listed: impl Fn(&Instance) -> bool,
 ) -> Vec<ServiceState> {
-    let mut instances = swim.services().instances();
-    instances.retain(is_listed);
-    let mut states: Vec<_> = instances.iter().map(|it| ServiceState::new(it, times)).collect();
+    let instances = swim.services().with_failing().list();
+    let listed = instances.iter().filter(|instance| is_listed(instance));
+    let mut states: Vec<_> = listed.map(|it| ServiceState::new(it, times)).collect();
     states.sort_by(|one, other| (&one.service, &one.member).cmp(&(&other.service, &other.member)));
     states
 }
 
 /// Explains the state of a service. `None` if no living member offers it.
 pub fn explain(swim: &Swim, name: &str) -> Option<Why> {
-    let instances = swim.service(name).instances();
+    let instances = swim.service(name).with_failing().list();
     let failing = instances.iter().filter_map(|it| Some((it, it.failing.as_deref()?)));
     let reasons: Vec<_> = failing
         .map(|(it, reason)| {

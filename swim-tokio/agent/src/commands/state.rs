@@ -260,11 +260,7 @@ pub async fn changes(
         loop {
             let (changes, is_last) = tokio::select! {
                 changes = entries.changed() => (changes, false),
-                () = feed.complete(), if !is_complete => {
-                    // What has arrived before.
-                    let latest = timeout(Duration::ZERO, entries.changed()).await;
-                    (latest.unwrap_or_else(|_| Ok(Changes::default())), true)
-                }
+                () = feed.complete(), if !is_complete => (Ok(entries.take_changes()), true),
                 () = lines.closed() => return,
             };
             let Ok(changes) = changes else { return };

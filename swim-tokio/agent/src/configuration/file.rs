@@ -67,8 +67,30 @@ fn values(arg: &Arg, value: &DeValue<'_>) -> Option<(Vec<OsString>, bool)> {
             let values: Option<_> = values.iter().map(|value| text(value.get_ref())).collect();
             Some((values?, is_given))
         }
+        DeValue::Table(table) if is_list(arg) && has_pairs(arg) => {
+            let mut pairs = Vec::new();
+            for (key, value) in table {
+                let values = match value.get_ref() {
+                    DeValue::Array(values) => &values[..],
+                    _ => std::slice::from_ref(value),
+                };
+                // An empty list would say nothing, although it reads as "none".
+                values.first()?;
+                for value in values {
+                    let mut pair = OsString::from(format!("{}=", key.get_ref()));
+                    pair.push(text(value.get_ref())?);
+                    pairs.push(pair);
+                }
+            }
+            Some((pairs, !table.is_empty()))
+        }
         value => text(value).map(|value| (vec![value], true)),
     }
+}
+
+/// Whether the values of an option are like `KEY=VALUE`, so that a table can have them.
+fn has_pairs(arg: &Arg) -> bool {
+    arg.get_value_names().unwrap_or_default().iter().any(|name| name.contains('='))
 }
 
 fn text(value: &DeValue<'_>) -> Option<OsString> {

@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 use std::hash::{BuildHasher, RandomState};
 use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
 
 use simple_dns::rdata::{A, AAAA, OPT, RData, SOA, SRV, TXT};
 use simple_dns::{
@@ -25,14 +26,37 @@ const RECORD_LEN: usize = 12;
 const FORMAT_ERROR: u8 = 1;
 const NOT_IMPLEMENTED: u8 = 4;
 
+/// The golden ratio and the root of two, as fractions of 2^64. Their multiples spread evenly, also
+/// if a client sees only every second or third one: most ask for A and AAAA in turns.
+const MEMBER_STEP: u64 = 0x9e37_79b9_7f4a_7c15;
+const INSTANCE_STEP: u64 = 0x6a09_e667_f3bc_c909;
+
 /// What a name stands for.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Found {
-    /// Its addresses, always in the same order, each with its distance: 0 for the nearest ones, and
-    /// one number for all that are about equally far. Port 0 stands for none.
-    pub places: Vec<(SocketAddr, u16)>,
+    /// Its addresses, always in the same order. One can be there more than once.
+    pub places: Vec<Place>,
     /// What its TXT record says.
     pub texts: Vec<String>,
+}
+
+/// An address of a name.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Place {
+    /// Port 0 stands for none.
+    pub address: SocketAddr,
+    /// 0 for the nearest ones, and one number for all that are about equally far.
+    pub distance: u16,
+    /// The id of the member that offers it.
+    pub member: u64,
+}
+
+impl Found {
+    /// A name with one address and no port.
+    pub fn at(ip: IpAddr) -> Self {
+        let place = Place { address: SocketAddr::new(ip, 0), distance: 0, member: 0 };
+        Self { places: vec![place], texts: Vec::new() }
+    }
 }
 
 /// A domain as a [`Zone`] needs it.
@@ -60,7 +84,6 @@ pub struct Zone<F> {
     addresses_max: usize,
     /// Selects the address that is the first one in an answer.
     turn: u64,
-    turns: RandomState,
     /// What a name without the domain stands for.
     find: F,
 }
@@ -74,10 +97,11 @@ pub enum Missing {
     NotYet,
 }
 
-impl<F: FnMut(&str) -> Result<Found, Missing>> Zone<F> {
+impl<F: FnMut(&str) -> Result<Arc<Found>, Missing>> Zone<F> {
     /// Each of the `domains` is a [`checked_domain`].
     pub fn new(domains: Vec<String>, addresses_max: usize, find: F) -> Self {
-        Self { domains, addresses_max, turn: 0, turns: RandomState::new(), find }
+        // Agents that start together must not begin with the same address.
+        Self { domains, addresses_max, turn: RandomState::new().hash_one(0), find }
     }
 
     /// The answer to a request. Over UDP, the client can announce a shorter length than `len_max`.
@@ -127,7 +151,7 @@ impl<F: FnMut(&str) -> Result<Found, Missing>> Zone<F> {
         let Some((prefix, domain)) = self.split(&text) else { return RCODE::Refused };
         reply.set_flags(PacketFlag::AUTHORITATIVE_ANSWER);
         let is_zone = prefix.is_empty() || ZONES.contains(&prefix);
-        let found = if is_zone { Ok(Found::default()) } else { (self.find)(prefix) };
+        let found = if is_zone { Ok(Arc::default()) } else { (self.find)(prefix) };
         if let Ok(found) = &found {
             let name = &question.qname;
             match question.qtype {
@@ -163,7 +187,8 @@ impl<F: FnMut(&str) -> Result<Found, Missing>> Zone<F> {
         longest
     }
 
-    /// The nearest first. Clients prefer the first address, so equally near ones take turns.
+    /// The nearest first. Clients prefer the first address, so equally near members take turns, and
+    /// so do the addresses of each. A member gets one share, however many addresses it offers.
     fn add_addresses(
         &mut self,
         name: &Name<'_>,
@@ -172,29 +197,50 @@ impl<F: FnMut(&str) -> Result<Found, Missing>> Zone<F> {
         len_max: usize,
         reply: &mut Packet<'_>,
     ) {
-        let mut seen = BTreeSet::new();
-        let mut records = Vec::new();
-        for (place, distance) in &found.places {
-            let record = record(name, address(place.ip()));
-            if record.match_qtype(kind) && seen.insert(place.ip()) {
-                records.push((distance, record));
-            }
-        }
+        let mut places: Vec<_> = found.places.iter().filter(|it| it.is_of_kind(kind)).collect();
         // Before they take turns: a cut answer always has the same ones.
         let fitting = fitting_addresses(reply, kind, len_max);
-        if fitting < records.len().min(self.addresses_max) {
-            records.truncate(fitting);
-            reply.set_flags(PacketFlag::TRUNCATION);
+        if fitting < places.len().min(self.addresses_max) {
+            let mut ips = BTreeSet::new();
+            let end = places.iter().position(|it| ips.insert(it.ip()) && ips.len() > fitting);
+            if let Some(end) = end {
+                places.truncate(end);
+                reply.set_flags(PacketFlag::TRUNCATION);
+            }
         }
-        records.sort_by_key(|(distance, _)| *distance);
-        // At random, not one after the other: most clients ask for A and AAAA in turns.
+
         self.turn = self.turn.wrapping_add(1);
-        let first = self.turns.hash_one(self.turn) as usize;
-        for group in records.chunk_by_mut(|(one, _), (next, _)| one == next) {
-            group.rotate_left(first % group.len());
+        places.sort_unstable_by_key(|place| (place.distance, place.member, place.address));
+        let mut ranked = Vec::with_capacity(places.len());
+        for of_member in places.chunk_by_mut(|one, next| one.member == next.member) {
+            of_member.rotate_left(self.first(INSTANCE_STEP, of_member.len()));
+            let numbered = of_member.iter().enumerate();
+            ranked.extend(numbered.map(|(number, place)| ((place.distance, number), place.ip())));
         }
-        let records = records.into_iter().map(|(_, record)| record);
-        reply.answers.extend(records.take(self.addresses_max));
+        ranked.sort_by_key(|(rank, _)| *rank);
+        for equals in ranked.chunk_by_mut(|(one, _), (next, _)| one == next) {
+            equals.rotate_left(self.first(MEMBER_STEP, equals.len()));
+        }
+
+        let mut seen = BTreeSet::new();
+        let ips = ranked.into_iter().map(|(_, ip)| ip).filter(|ip| seen.insert(*ip));
+        reply.answers.extend(ips.take(self.addresses_max).map(|ip| record(name, address(ip))));
+    }
+
+    /// Which of so many is the first one in this turn.
+    fn first(&self, step: u64, count: usize) -> usize {
+        ((u128::from(self.turn.wrapping_mul(step)) * count as u128) >> u64::BITS) as usize
+    }
+}
+
+impl Place {
+    fn ip(&self) -> IpAddr {
+        self.address.ip().to_canonical()
+    }
+
+    fn is_of_kind(&self, kind: QTYPE) -> bool {
+        let own = if self.ip().is_ipv4() { TYPE::A } else { TYPE::AAAA };
+        kind == QTYPE::ANY || kind == QTYPE::TYPE(own)
     }
 }
 
@@ -226,7 +272,11 @@ fn zone_of<'n>(name: &'n str, prefix: &str) -> &'n str {
 /// member. So each address has a name of its own.
 fn add_srv_records(name: &Name<'_>, domain: &str, found: &Found, reply: &mut Packet<'_>) {
     let mut ips = BTreeSet::new();
-    for (place, distance) in found.places.iter().filter(|(place, _)| place.port() != 0) {
+    let mut places = BTreeSet::new();
+    for Place { address: place, distance, .. } in &found.places {
+        if place.port() == 0 || !places.insert(place) {
+            continue;
+        }
         let target = format!("{}.addr.{domain}", label_of(place.ip()));
         // An error if the domain is very long.
         let Ok(target) = Name::new(&target).map(Name::into_owned) else { continue };
@@ -355,7 +405,7 @@ mod tests {
         request.build_bytes_vec().unwrap()
     }
 
-    type Examples = fn(&str) -> Result<Found, Missing>;
+    type Examples = fn(&str) -> Result<Arc<Found>, Missing>;
 
     fn zone(addresses_max: usize) -> Zone<Examples> {
         let domains = ["Swim.Internal.", "dc1.swim.internal"].map(|it| checked_domain(it).unwrap());
@@ -423,7 +473,10 @@ mod tests {
     }
 
     /// The addresses in an answer, by their last byte.
-    fn last_bytes(zone: &mut Zone<Examples>, is_datagram: bool) -> Vec<u8> {
+    fn last_bytes(
+        zone: &mut Zone<impl FnMut(&str) -> Result<Arc<Found>, Missing>>,
+        is_datagram: bool,
+    ) -> Vec<u8> {
         let request = query("web.service.swim.internal", TYPE::A);
         let answer = zone.answer(&request, u16::MAX, is_datagram).unwrap();
         let answer = Packet::parse(&answer).unwrap();
@@ -450,6 +503,23 @@ mod tests {
         let mut cut = (0..20).map(|_| ask("web.service.swim.internal", TYPE::SRV, 512, true));
         let first = cut.next().unwrap();
         assert!(cut.all(|answer| answer == first));
+    }
+
+    #[test]
+    fn a_member_has_one_share_however_many_addresses_it_offers() {
+        let place =
+            |member, last| Place { address: ([10, 0, 0, last], 80).into(), distance: 0, member };
+        // The greedy member also offers the address of the other one.
+        let places = (1..=20).map(|last| place(1, last)).chain([place(2, 20)]).collect();
+        let found = Arc::new(Found { places, texts: Vec::new() });
+        for skipped in 0..3 {
+            let mut zone = Zone::new(vec!["swim.internal".into()], 1, |_: &str| Ok(found.clone()));
+            let answers = (0..400).map(|_| last_bytes(&mut zone, true)[0]);
+            let firsts: Vec<_> = answers.step_by(skipped + 1).take(100).collect();
+            let share = firsts.iter().filter(|last| **last == 20).count();
+            assert!((46..=60).contains(&share), "{share}");
+            assert!(firsts.iter().collect::<BTreeSet<_>>().len() > 15, "{firsts:?}");
+        }
     }
 
     #[test]

@@ -1,33 +1,58 @@
 //! What the names stand for: services and members, as this agent knows them.
 
-use std::collections::BTreeSet;
-use std::net::{IpAddr, SocketAddr};
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
 
-use swim_tokio::{Instance, MemberInfo, ServiceWatch, Swim, Tags};
+use swim_tokio::{Endpoint, Instance, NodeId, Swim, Tags};
 
-use super::answer::{Found, Missing, ip_of};
+use super::answer::{Found, Missing, Place, ip_of};
 use crate::agent::Feed;
 use crate::agent::shown::ip_address_of;
 
-/// The names below `service` and `node`, without the domain.
+/// Maximum number of names whose answers are kept. Then all are dropped.
+const ANSWERS_MAX: usize = 1_024;
+/// An address keeps its name for this time after its member or service is gone.
+const ADDRESS_TIME: Duration = Duration::from_secs(1);
+/// All addresses are collected again only after so many times as long as that has taken. So
+/// questions for addresses that do not exist take a small part of the time.
+const COLLECTION_FACTOR: u32 = 20;
+
+/// The names below `service`, `node` and `addr`, without the domain.
 pub struct Catalog {
     swim: Swim,
     feed: Feed,
-    services: ServiceWatch,
+    /// By the name of the service and the tag.
+    answers: BTreeMap<(String, Option<String>), Answer>,
+    addresses: Addresses,
+}
+
+/// What a name of a service stands for, as long as the library returns the same list.
+struct Answer {
+    instances: Arc<[Instance]>,
+    found: Arc<Found>,
+}
+
+/// The addresses of all members and services.
+struct Addresses {
+    known: BTreeSet<IpAddr>,
+    next_collection_at: Instant,
 }
 
 impl Catalog {
     pub fn new(swim: &Swim, feed: Feed) -> Self {
-        Self { swim: swim.clone(), feed, services: swim.services() }
+        let addresses = Addresses { known: BTreeSet::new(), next_collection_at: Instant::now() };
+        Self { swim: swim.clone(), feed, answers: BTreeMap::new(), addresses }
     }
 
     /// The names are those of Consul, so that programs keep their settings.
-    pub fn find(&mut self, name: &str) -> Result<Found, Missing> {
+    pub fn find(&mut self, name: &str) -> Result<Arc<Found>, Missing> {
         let (name, kind) = name.rsplit_once('.').unwrap_or(("", name));
         if kind == "addr"
             && let Some(found) = self.find_address(name)
         {
-            return Ok(found);
+            return Ok(Arc::new(found));
         }
         let found = match kind {
             // Clients would take a part of a list for all of it, and remove the rest.
@@ -36,17 +61,17 @@ impl Catalog {
             }
             "service" => self.find_service(name),
             // The name of a member may have dots.
-            "node" => self.find_member(name),
+            "node" => self.find_member(name).map(Arc::new),
             _ => None,
         };
         found.ok_or(Missing::Unknown)
     }
 
-    fn find_service(&mut self, name: &str) -> Option<Found> {
+    fn find_service(&mut self, name: &str) -> Option<Arc<Found>> {
         let Some((first, second)) = name.split_once('.') else {
             // Below `_tcp.service` there are names, so it exists.
             return if name.starts_with('_') {
-                Some(Found::default())
+                Some(Arc::default())
             } else {
                 self.named(name, None)
             };
@@ -58,36 +83,71 @@ impl Catalog {
     }
 
     /// The instances of a service that have the tag.
-    fn named(&mut self, name: &str, tag: Option<&str>) -> Option<Found> {
-        let mut instances = self.services.named(name);
-        let has_tag = |of: &Instance, tag| of.tags.iter().any(|it| it.eq_ignore_ascii_case(tag));
-        instances.retain(|instance| tag.is_none_or(|tag| has_tag(instance, tag)));
-        instances.first()?;
-        let tags: BTreeSet<_> = instances.iter().flat_map(|instance| &instance.tags).collect();
+    fn named(&mut self, name: &str, tag: Option<&str>) -> Option<Arc<Found>> {
+        let instances = self.swim.service(name).with_failing().list();
+        let question = (name.to_owned(), tag.map(str::to_owned));
+        if let Some(answer) = self.answers.get(&question)
+            && Arc::ptr_eq(&answer.instances, &instances)
+        {
+            return Some(Arc::clone(&answer.found));
+        }
+        let tagged: Vec<_> = instances.iter().filter(|it| has_tag(it, tag)).collect();
+        tagged.first()?;
+        let tags: BTreeSet<_> = tagged.iter().flat_map(|instance| &instance.tags).collect();
         let texts = tags.into_iter().map(|tag| format!("tag={tag}")).collect();
-        let endpoints = self.services.endpoints(instances);
-        let places = endpoints.iter().map(|endpoint| (endpoint.address, endpoint.distance));
-        Some(Found { places: places.collect(), texts })
+        let places = Endpoint::of(tagged).into_iter().map(|endpoint| Place {
+            address: endpoint.address,
+            distance: endpoint.distance,
+            member: endpoint.member.number(),
+        });
+        let found = Arc::new(Found { places: places.collect(), texts });
+        // Clients ask for the targets of SRV records at once, also for those of new instances.
+        // If the next question collects all addresses anyway, they need not pile up here.
+        if Instant::now() < self.addresses.next_collection_at {
+            let ips = found.places.iter().map(|place| place.address.ip().to_canonical());
+            self.addresses.known.extend(ips);
+        }
+        if self.answers.len() >= ANSWERS_MAX {
+            self.answers.clear();
+        }
+        self.answers.insert(question, Answer { instances, found: Arc::clone(&found) });
+        Some(found)
     }
 
     fn find_member(&self, name: &str) -> Option<Found> {
-        let has_name = |it: &MemberInfo| it.name().is_some_and(|it| it.eq_ignore_ascii_case(name));
-        let mut members = self.swim.members().into_iter();
-        let member = members.find(|member| member.status.is_live() && has_name(member))?;
-        let places = ip_address_of(&self.swim, &member).map(|ip| (SocketAddr::new(ip, 0), 0));
+        let member = self.swim.member(NodeId::from_name(name))?;
+        if !member.status.is_live() || !member.name()?.eq_ignore_ascii_case(name) {
+            return None;
+        }
         let tags = member.tags().into_iter().flat_map(Tags::iter);
         let texts = tags.map(|(key, value)| format!("{key}={value}")).collect();
-        Some(Found { places: places.into_iter().collect(), texts })
+        let found = ip_address_of(&self.swim, &member).map(Found::at).unwrap_or_default();
+        Some(Found { texts, ..found })
     }
+
     /// Only addresses of members and services have names. Otherwise a web page at any address could
     /// have a name below the internal domain, and browsers would take it for an internal one.
     fn find_address(&mut self, label: &str) -> Option<Found> {
         let ip = ip_of(label)?.to_canonical();
-        let is_it = |other: IpAddr| other.to_canonical() == ip;
-        let members = self.swim.members();
-        let is_known = members.iter().any(|it| ip_address_of(&self.swim, it).is_some_and(is_it))
-            || self.services.instances().iter().any(|it| is_it(it.address.ip()));
-        let place = (SocketAddr::new(ip, 0), 0);
-        is_known.then(|| Found { places: vec![place], texts: Vec::new() })
+        let Addresses { known, next_collection_at } = &self.addresses;
+        let kept_for = if known.contains(&ip) { ADDRESS_TIME } else { Duration::ZERO };
+        if *next_collection_at + kept_for <= Instant::now() {
+            self.collect_addresses();
+        }
+        self.addresses.known.contains(&ip).then(|| Found::at(ip))
     }
+
+    fn collect_addresses(&mut self) {
+        let start = Instant::now();
+        let members = self.swim.members();
+        let instances = self.swim.services().with_failing().list();
+        let of_members = members.iter().filter_map(|member| ip_address_of(&self.swim, member));
+        let ips = of_members.chain(instances.iter().map(|instance| instance.address.ip()));
+        self.addresses.known = ips.map(|ip| ip.to_canonical()).collect();
+        self.addresses.next_collection_at = start + start.elapsed() * COLLECTION_FACTOR;
+    }
+}
+
+fn has_tag(instance: &Instance, tag: Option<&str>) -> bool {
+    tag.is_none_or(|tag| instance.tags.iter().any(|own| own.eq_ignore_ascii_case(tag)))
 }

@@ -39,7 +39,7 @@ fn count(is_answered: bool) {
     counter.fetch_add(1, Ordering::Relaxed);
 }
 
-pub type Find = Box<dyn FnMut(&str) -> Result<Found, Missing> + Send>;
+pub type Find = Box<dyn FnMut(&str) -> Result<Arc<Found>, Missing> + Send>;
 
 pub type SharedZone = Arc<Mutex<Zone<Find>>>;
 

@@ -6,7 +6,6 @@ use swim_tokio::{MemberInfo, Tags};
 
 use super::answer::PendingAnswer;
 use super::filter::EventType;
-use crate::agent::services::{SERVICES, is_service_key, service_value};
 use crate::log::{self, Level};
 use crate::print::name_of;
 
@@ -44,20 +43,6 @@ impl HandlerMessage {
 }
 
 impl HandlerEvent {
-    /// `None` for an entry in the place of a service that agents would refuse. Scripts write keys
-    /// and values of services into lists, in which a line break would begin a line of its own.
-    pub fn of_entry(member: String, key: Arc<str>, value: Option<Arc<[u8]>>) -> Option<Self> {
-        if !key.starts_with(SERVICES) {
-            return Some(Self::State { member, key, value });
-        }
-        if !is_service_key(&key) {
-            return None;
-        }
-        // What is no instance any more is removed.
-        let value = value.and_then(|value| service_value(&value));
-        Some(Self::State { member, key, value })
-    }
-
     pub const fn event_type(&self) -> EventType {
         match self {
             Self::Members { change, .. } => *change,

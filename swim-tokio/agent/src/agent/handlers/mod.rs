@@ -5,6 +5,8 @@
 //! watch.
 
 mod answer;
+mod backlog;
+mod entries;
 mod event;
 mod filter;
 mod guard;
@@ -30,6 +32,7 @@ use crate::log::{self, Level};
 use crate::print::quoted;
 use crate::report::AgentEvent;
 use answer::PendingAnswer;
+use entries::Entries;
 use event::HandlerMessage;
 pub use event::VARIABLE_LEN_MAX;
 use filter::Handler;
@@ -153,7 +156,7 @@ impl Handlers {
             time_max: Arc::clone(&self.time_max),
             messages,
             members: handler.is_for_members().then(|| Members::new(self.swim.clone())),
-            entries: handler.state_prefix().map(|prefix| self.swim.state().watch(prefix)),
+            entries: Entries::new(&self.swim, handler, self.feed.clone()),
             swim: self.swim.clone(),
             feed: self.feed.clone(),
             problems: self.problems.clone(),

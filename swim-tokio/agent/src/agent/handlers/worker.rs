@@ -4,10 +4,11 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use swim_tokio::mailbox::Receiver;
-use swim_tokio::{MemberInfo, StateWatch, Swim};
+use swim_tokio::{MemberInfo, Swim};
 use tokio::sync::{self, mpsc};
 use tokio::time::timeout;
 
+use super::entries::Entries;
 use super::event::{HandlerEvent, HandlerMessage};
 use super::filter::{EventType, Handler};
 use super::members::Members;
@@ -35,7 +36,7 @@ pub struct Worker {
     /// `None` if the handler is not for members.
     pub members: Option<Members>,
     /// `None` if the handler is not for entries.
-    pub entries: Option<StateWatch>,
+    pub entries: Option<Entries>,
     pub swim: Swim,
     pub feed: Feed,
     pub problems: mpsc::Sender<AgentEvent>,
@@ -46,7 +47,12 @@ impl Worker {
     pub async fn run(mut self, turn: Arc<sync::Mutex<()>>) {
         let _turn = turn.lock().await;
         let mut is_complete = !self.handler.matches(EventType::Complete, "");
+        // The entries that the handler must get before it is told that it has everything.
+        let mut before_complete = None;
         loop {
+            if before_complete.take_if(|mark| self.is_through(*mark)).is_some() {
+                self.handle(vec![HandlerEvent::Complete]).await;
+            }
             // Members change rarely. Entries can change all the time, and would delay the others.
             let events = tokio::select! {
                 biased;
@@ -62,17 +68,20 @@ impl Worker {
                 },
                 () = self.feed.complete(), if !is_complete => {
                     is_complete = true;
-                    let latest = self.latest().await;
-                    latest.into_iter().chain([HandlerEvent::Complete]).collect()
+                    let members = self.catch_up().await;
+                    before_complete = Some(self.entries.as_ref().map_or(0, |it| it.backlog().mark()));
+                    members
                 }
-                Some(events) = next_entries(&mut self.entries, &self.feed) => events,
+                Some(event) = next_entry(&mut self.entries) => vec![event],
             };
             self.handle(events).await;
         }
         // Such as that the agent itself has left. The next worker with this command begins with
         // what is there then, so it reports nothing as removed that goes before.
         for _ in 0..LAST_ROUNDS_MAX {
-            let events = self.latest().await;
+            let mut events = self.catch_up().await;
+            events.extend(std::iter::from_fn(|| self.entries.as_mut()?.take()));
+            events.extend(before_complete.take().map(|_| HandlerEvent::Complete));
             if events.is_empty() {
                 return;
             }
@@ -80,13 +89,18 @@ impl Worker {
         }
     }
 
-    /// Everything that has changed until now.
-    async fn latest(&mut self) -> Vec<HandlerEvent> {
+    fn is_through(&self, mark: u64) -> bool {
+        self.entries.as_ref().is_none_or(|entries| entries.backlog().is_through(mark))
+    }
+
+    /// Takes over everything that has changed until now. Returns the events of members; those of
+    /// entries wait.
+    async fn catch_up(&mut self) -> Vec<HandlerEvent> {
         let members = timeout(WATCH_TIMEOUT, next_members(&mut self.members)).await;
-        let entries = timeout(WATCH_TIMEOUT, next_entries(&mut self.entries, &self.feed)).await;
-        let mut events = members.ok().flatten().unwrap_or_default();
-        events.extend(entries.ok().flatten().unwrap_or_default());
-        events
+        if let Some(entries) = &mut self.entries {
+            entries.catch_up();
+        }
+        members.ok().flatten().unwrap_or_default()
     }
 
     async fn handle(&self, events: Vec<HandlerEvent>) {
@@ -137,8 +151,6 @@ async fn next_members(members: &mut Option<Members>) -> Option<Vec<HandlerEvent>
 }
 
 /// `None` if there will be none. Cancel safe.
-async fn next_entries(entries: &mut Option<StateWatch>, feed: &Feed) -> Option<Vec<HandlerEvent>> {
-    let changes = entries.as_mut()?.changed().await.ok()?;
-    let event = |(member, key, value)| HandlerEvent::of_entry(member, key, value);
-    Some(feed.named(changes).filter_map(event).collect())
+async fn next_entry(entries: &mut Option<Entries>) -> Option<HandlerEvent> {
+    entries.as_mut()?.next().await
 }

@@ -6,8 +6,8 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use hyper::Uri;
+use swim_tokio::ServiceEntry;
 
-use super::SERVICES;
 use super::health::State;
 use crate::duration::{up_to_a_month, up_to_an_hour};
 
@@ -79,35 +79,22 @@ impl Definition {
 
     /// Several instances of one agent have different places.
     pub fn key(&self) -> String {
-        format!("{SERVICES}{}/{}", self.name, self.place())
+        self.working_entry().key(&self.name)
     }
 
     /// The value of its entry.
     pub fn entry(&self, state: &State) -> String {
-        let mut text = self.place();
-        for tag in &self.tags {
-            text += " tag=";
-            text += tag;
-        }
-        match state {
-            State::Works => {}
-            State::Reserve => {
-                text += " reserve failing=";
-                text += state.reason().unwrap_or_default();
-            }
-            State::Fails(reason) => {
-                text += " failing=";
-                text += reason;
-            }
-        }
-        text
+        let mut entry = self.working_entry();
+        entry.failing = state.reason().map(str::to_owned);
+        entry.is_reserve = *state == State::Reserve;
+        entry.to_string()
     }
 
-    fn place(&self) -> String {
-        match self.ip {
-            Some(ip) => SocketAddr::new(ip, self.port).to_string(),
-            None => self.port.to_string(),
-        }
+    fn working_entry(&self) -> ServiceEntry {
+        let mut entry = ServiceEntry::new(self.port);
+        entry.ip = self.ip;
+        entry.tags.clone_from(&self.tags);
+        entry
     }
 
     /// Where others reach it, if `own` is the address of the agent. So the check of a service that
@@ -202,6 +189,9 @@ impl FromStr for Definition {
         words.try_for_each(|word| definition.add(word))?;
         if let Some(script) = script {
             definition.set_check(script)?;
+        }
+        if definition.tags.len() > ServiceEntry::TAGS_MAX {
+            return Err(format!("{first:?} has more than {} tags", ServiceEntry::TAGS_MAX));
         }
         if port == 0 && definition.is_checked_at_its_port() {
             return Err(format!("{name:?} has no port to check: use NAME:PORT, or add unchecked"));

@@ -6,7 +6,6 @@ mod checked;
 pub mod definition;
 mod health;
 mod heartbeat;
-mod instance;
 mod known;
 mod offered;
 mod ports;
@@ -20,7 +19,7 @@ use std::path::Path;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use swim_tokio::{StateError, Status, Swim};
+use swim_tokio::{OfferedBy, ServiceEntry, StateError, Status, Swim};
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep};
 
@@ -31,13 +30,12 @@ use check::short;
 pub use checked::Checked;
 use definition::{Check, Definition};
 use health::State;
-pub use instance::{is_service_key, service_value};
 use known::{Known, entry, log_state};
 use offered::{Offered, Pause, change_pauses};
 use ports::Ports;
 
 /// The beginning of the keys of services. Only this part changes them.
-pub const SERVICES: &str = "service/";
+pub const SERVICES: &str = ServiceEntry::PREFIX;
 
 /// The last instance of a service counts as working for this time after its end. In a rolling
 /// restart, the former one has just returned, and others must learn that first.
@@ -53,6 +51,12 @@ pub struct ServiceArgs {
     /// distinguishes instances, and `script=COMMAND` takes the rest of the text.
     #[arg(long, value_name = "NAME[:PORT] [WORDS]", value_parser = str::parse::<Definition>)]
     pub service: Vec<Definition>,
+
+    /// Accept a service only from the members with these names, where * stands for any characters:
+    /// `db=db-*,backup-1`. Repeatable. Instances of other members are left out of DNS, lists and
+    /// handlers of this agent, so give it to all agents. [default: from all members]
+    #[arg(long, value_name = "SERVICE=MEMBERS", value_parser = str::parse::<OfferedBy>)]
+    pub offered_by: Vec<OfferedBy>,
 }
 
 impl ServiceArgs {
@@ -281,12 +285,28 @@ impl Services {
         let added_at = Instant::now();
         let mut offered = Offered::new(definition, service.state().clone(), added_at);
         log_state(&offered);
+        self.warn_if_ignored(&offered.definition);
         if is_checked {
             offered.task = Some(tokio::spawn(self.clone().check(service, added_at)).abort_handle());
         }
         let former = known.offered.insert(key, offered).and_then(|former| former.task);
         if let Some(task) = former {
             task.abort();
+        }
+    }
+
+    fn warn_if_ignored(&self, definition: &Definition) {
+        let swim = &self.0.swim;
+        let key = definition.key();
+        let instances = swim.service(&definition.name).with_failing().list();
+        if !instances.iter().any(|it| it.member.id == swim.id() && *it.key == key) {
+            let warning = format!(
+                "the service {} is ignored: --offered-by does not name this agent for it, or the \
+                 agent has more than {} instances of it",
+                definition.title(),
+                ServiceEntry::INSTANCES_MAX
+            );
+            log::write(Level::Warn, &warning);
         }
     }
 
@@ -320,10 +340,10 @@ impl Services {
     fn is_last(&self, definition: &Definition) -> bool {
         let swim = &self.0.swim;
         let address = definition.address(swim.advertised().ip());
-        let mut working = swim.service(&definition.name).instances();
-        working.retain(|it| it.failing.is_none() && it.member.status == Status::Alive);
+        let instances = swim.service(&definition.name).list();
+        let working = instances.iter().filter(|it| it.member.status == Status::Alive);
         let (own, others): (Vec<_>, Vec<_>) =
-            working.into_iter().partition(|it| it.member.id == swim.id() && it.address == address);
+            working.partition(|it| it.member.id == swim.id() && it.address == address);
         let tags: BTreeSet<_> = others.iter().flat_map(|it| &it.tags).map(|tag| &**tag).collect();
         let has_lonely_tag = definition.tags.iter().any(|tag| !tags.contains(tag.as_str()));
         !own.is_empty() && (others.is_empty() || has_lonely_tag)

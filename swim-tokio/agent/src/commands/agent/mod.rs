@@ -355,6 +355,7 @@ async fn options(args: &Args, tags: &TagsBuf) -> Result<Options, Failure> {
         id: Some(NodeId::from_name(tags.as_tags().name())),
         metadata: tags.as_bytes().to_vec(),
         config: Config { hints_to_unknown_nodes: !args.keys.silent, ..args.settings.config() },
+        offered_by: args.services.offered_by.clone(),
         data_dir: args.data_dir.clone(),
         data_interval: args.data_interval,
         trace: args.trace.clone(),

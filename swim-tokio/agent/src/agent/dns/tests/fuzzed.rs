@@ -1,8 +1,11 @@
 //! Any bytes as queries: the driver of the fuzz target `dns`, which compiles this file too.
 
 use std::net::SocketAddr;
+use std::sync::Arc;
 
-use super::answer::{DATAGRAM_LEN_MAX, Found, Missing, Zone, checked_domain, deferral, ip_of};
+use super::answer::{
+    DATAGRAM_LEN_MAX, Found, Missing, Place, Zone, checked_domain, deferral, ip_of,
+};
 
 /// Runs any bytes as queries, for the fuzzer and the tests.
 ///
@@ -27,21 +30,21 @@ pub fn check(request: &[u8]) {
 }
 
 /// What some names stand for.
-pub fn examples(name: &str) -> Result<Found, Missing> {
-    let places = |count: u8, port| {
-        let place = |last| (SocketAddr::from(([10, 0, 0, last], port)), 0);
-        (1..=count).map(place).collect()
+pub fn examples(name: &str) -> Result<Arc<Found>, Missing> {
+    let found = match name {
+        "web.service" => Found { places: places(100, 80), texts: Vec::new() },
+        "db.service" => Found { places: places(2, 0), texts: vec!["a=b".to_owned()] },
+        "later.service" => return Err(Missing::NotYet),
+        "gone.service" => Found::default(),
+        _ => Found::at(name.strip_suffix(".addr").and_then(ip_of).ok_or(Missing::Unknown)?),
     };
-    match name {
-        "web.service" => Ok(Found { places: places(100, 80), texts: Vec::new() }),
-        "db.service" => Ok(Found { places: places(2, 0), texts: vec!["a=b".to_owned()] }),
-        "later.service" => Err(Missing::NotYet),
-        "gone.service" => Ok(Found::default()),
-        _ => {
-            let ip = name.strip_suffix(".addr").and_then(ip_of).ok_or(Missing::Unknown)?;
-            Ok(Found { places: vec![(SocketAddr::new(ip, 0), 0)], texts: Vec::new() })
-        }
-    }
+    Ok(Arc::new(found))
+}
+
+/// One at each member.
+fn places(count: u8, port: u16) -> Vec<Place> {
+    let addresses = (1..=count).map(|last| SocketAddr::from(([10, 0, 0, last], port)));
+    addresses.zip(0..).map(|(address, member)| Place { address, distance: 0, member }).collect()
 }
 
 #[cfg(test)]

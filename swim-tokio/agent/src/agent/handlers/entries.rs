@@ -1,0 +1,189 @@
+//! Changes of entries and of instances, as events for one handler.
+
+use std::collections::BTreeMap;
+use std::future::ready;
+use std::sync::Arc;
+
+use swim_tokio::{
+    Changes, Instance, NodeId, ServiceEntry, ServiceWatch, StateEntry, StateWatch, Swim,
+};
+
+use super::backlog::{Backlog, Change};
+use super::event::HandlerEvent;
+use super::filter::{EventType, Handler};
+use crate::agent::Feed;
+use crate::terminal::is_hidden;
+
+/// The entries that a handler is for. Of those below `service/`, only instances count: scripts write them
+/// into the lists of load balancers, which must have what DNS has.
+pub struct Entries {
+    /// `None` if the prefix is that of services.
+    entries: Option<StateWatch>,
+    /// `None` if no key of a service has the prefix.
+    instances: Option<ServiceWatch>,
+    handler: Handler,
+    backlog: Backlog,
+    /// Kept while changes of a member wait: the agent may forget the member meanwhile.
+    names: BTreeMap<NodeId, String>,
+    feed: Feed,
+}
+
+impl Entries {
+    /// `None` if the handler is not for entries.
+    pub fn new(swim: &Swim, handler: &Handler, feed: Feed) -> Option<Self> {
+        let prefix = handler.state_prefix()?;
+        let below_services = prefix.strip_prefix(ServiceEntry::PREFIX);
+        let instances = match below_services.and_then(|rest| rest.split_once('/')) {
+            Some((name, _)) => Some(swim.service(name)),
+            None if below_services.is_some() || ServiceEntry::PREFIX.starts_with(prefix) => {
+                Some(swim.services())
+            }
+            None => None,
+        };
+        Some(Self {
+            entries: below_services.is_none().then(|| swim.state().watch(prefix)),
+            instances: instances.map(ServiceWatch::with_failing),
+            handler: handler.clone(),
+            backlog: Backlog::default(),
+            names: BTreeMap::new(),
+            feed,
+        })
+    }
+
+    /// The next event. `None` if there will be none. Cancel safe.
+    pub async fn next(&mut self) -> Option<HandlerEvent> {
+        loop {
+            // A failure that has just arrived goes before what waits.
+            let is_waiting = !self.backlog.is_through(self.backlog.mark());
+            tokio::select! {
+                biased;
+                Some(changes) = next_instances(&mut self.instances) => self.push_instances(changes),
+                Some(changes) = next_entries(&mut self.entries) => self.push_entries(changes),
+                () = ready(()), if is_waiting => {}
+                else => return None,
+            }
+            // Instances that change all the time must not keep the other entries out.
+            if let Some(changes) = self.entries.as_mut().map(StateWatch::take_changes) {
+                self.push_entries(changes);
+            }
+            if let Some(event) = self.take() {
+                return Some(event);
+            }
+        }
+    }
+
+    /// Takes over everything that has changed until now.
+    pub fn catch_up(&mut self) {
+        if let Some(changes) = self.instances.as_mut().map(ServiceWatch::take_changes) {
+            self.push_instances(changes);
+        }
+        if let Some(changes) = self.entries.as_mut().map(StateWatch::take_changes) {
+            self.push_entries(changes);
+        }
+    }
+
+    /// The next event of those that wait.
+    pub fn take(&mut self) -> Option<HandlerEvent> {
+        let Some((member, key, change)) = self.backlog.pop() else {
+            self.names.clear();
+            return None;
+        };
+        let member = self.names.get(&member).cloned().unwrap_or_else(|| member.to_string());
+        Some(HandlerEvent::State { member, key, value: change.into_value() })
+    }
+
+    /// The changes that wait.
+    pub const fn backlog(&self) -> &Backlog {
+        &self.backlog
+    }
+
+    fn push_entries(&mut self, Changes { added, changed, removed }: Changes<StateEntry>) {
+        let removed = removed.into_iter().map(|it| (it.member, it.key, Change::Removed));
+        let added = added.into_iter().map(|it| (it.member, it.key, Change::Added(it.value)));
+        let changed = changed.into_iter().map(|it| (it.member, it.key, Change::Changed(it.value)));
+        for (member, key, change) in removed.chain(added).chain(changed) {
+            if !key.starts_with(ServiceEntry::PREFIX) {
+                self.push(member, key, change);
+            }
+        }
+    }
+
+    fn push_instances(&mut self, Changes { added, changed, removed }: Changes<Instance>) {
+        for instance in removed {
+            self.push(instance.member.id, instance.key, Change::Removed);
+        }
+        for instance in added {
+            self.push(instance.member.id, instance.key, Change::Added(one_line(&instance.value)));
+        }
+        for instance in changed {
+            let value = one_line(&instance.value);
+            let change = match instance.failing {
+                Some(_) => Change::Failed(value),
+                None => Change::Changed(value),
+            };
+            self.push(instance.member.id, instance.key, change);
+        }
+    }
+
+    fn push(&mut self, member: NodeId, key: Arc<str>, change: Change) {
+        if !self.handler.matches(EventType::State, &key) {
+            return;
+        }
+        self.names.extend(self.feed.name_of(member).map(|name| (member, name)));
+        self.backlog.push(member, key, change);
+    }
+}
+
+/// `None` if there will be none. Cancel safe.
+async fn next_entries(entries: &mut Option<StateWatch>) -> Option<Changes<StateEntry>> {
+    entries.as_mut()?.changed().await.ok()
+}
+
+/// `None` if there will be none. Cancel safe.
+async fn next_instances(instances: &mut Option<ServiceWatch>) -> Option<Changes<Instance>> {
+    instances.as_mut()?.changed().await.ok()
+}
+
+/// The value of an instance on one line: a line break would begin a line of its own in a list. It
+/// has no escapes such as `\n` either, because `echo` of many shells makes line breaks of them.
+fn one_line(value: &[u8]) -> Arc<[u8]> {
+    let text = String::from_utf8_lossy(value);
+    text.replace(|letter| letter == '\\' || is_hidden(letter), "?").into_bytes().into()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Instant;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn handlers_get_only_instances_and_each_on_one_line() {
+        let swim = Swim::builder("a").bind("127.0.0.1:0").start().await.unwrap();
+        let entries = [
+            ("load", "1\n2"),
+            ("service/web/1", "1 failing=\n\u{1b}[2J\\n"),
+            ("service/web/2", "2\n  http-request deny"),
+            ("service/web/3\nserver evil 203.0.113.66:80 #", "3"),
+            ("service/db/4", "4"),
+        ];
+        swim.state().update(entries.map(|(key, value)| (key, Some(value)))).await.unwrap();
+        let web = "service/web/1 1 failing=??[2J?n";
+        for (types, expected) in [
+            ("service:web", &[web][..]),
+            ("state:ser", &["service/db/4 4", web]),
+            ("state", &["service/db/4 4", web, "load 1\n2"]),
+        ] {
+            let handler = format!("{types}=./run").parse().unwrap();
+            let feed = Feed::new(swim.clone(), Instant::now());
+            let mut entries = Entries::new(&swim, &handler, feed).unwrap();
+            entries.catch_up();
+            let mut lines = Vec::new();
+            while let Some(HandlerEvent::State { key, value, .. }) = entries.take() {
+                lines.push(format!("{key} {}", String::from_utf8_lossy(&value.unwrap())));
+            }
+            lines.sort_by_key(|line| (!line.starts_with("service"), line.clone()));
+            assert_eq!(lines, expected, "{types}");
+        }
+    }
+}

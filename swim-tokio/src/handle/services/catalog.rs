@@ -1,0 +1,166 @@
+//! The one list of all instances, with an index by the name of their service.
+//!
+//! Readers bring it up to date when they read. The runner never takes its lock, so no reader can
+//! delay the protocol.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use swim_protocol::NodeId;
+
+use super::entry::ServiceEntry;
+use super::instance::{Instance, is_about_equal, use_reserves};
+use crate::handle::state_watch::{StateEntry, StateWatch, keys_of};
+use crate::offered_by::OfferedBy;
+use crate::shared::{MemberInfo, Shared};
+
+/// Round trips change without notice. So the instances of a service are read again after this time.
+const ROUND_TRIP_TIME: Duration = Duration::from_secs(1);
+
+/// The instances of all living members.
+#[derive(Debug)]
+pub(crate) struct Catalog {
+    shared: Arc<Shared>,
+    offered_by: Vec<OfferedBy>,
+    /// `None` until the first reader: a program without services copies no entries.
+    entries: Option<StateWatch>,
+    /// By their names in lower case.
+    services: BTreeMap<Arc<str>, Service>,
+    /// The round trips that count: see [`member`](Self::member).
+    round_trips: BTreeMap<NodeId, Duration>,
+}
+
+/// The entries below one name.
+#[derive(Debug, Default)]
+struct Service {
+    /// The member and the key of each.
+    keys: BTreeSet<(NodeId, Arc<str>)>,
+    /// `None` if the service was not asked for since an entry has changed.
+    cached: Option<Cached>,
+}
+
+#[derive(Debug)]
+struct Cached {
+    instances: Arc<[Instance]>,
+    /// The version of the member table of which they were made, and when.
+    version: u64,
+    made_at: Instant,
+}
+
+impl Catalog {
+    pub(crate) fn new(shared: Arc<Shared>, offered_by: Vec<OfferedBy>) -> Self {
+        Self {
+            shared,
+            offered_by,
+            entries: None,
+            services: BTreeMap::new(),
+            round_trips: BTreeMap::new(),
+        }
+    }
+
+    /// The instances of a service, in the order of members and keys. `name` is in lower case.
+    pub(super) fn named(&mut self, name: &str) -> Arc<[Instance]> {
+        self.catch_up();
+        // Before the table is read: a change in between makes the list old, and is not missed.
+        let version = self.shared.view.version();
+        let Some((name, service)) = self.services.get_key_value(name) else { return [].into() };
+        if let Some(cached) = &service.cached
+            && cached.version == version
+            && cached.made_at.elapsed() < ROUND_TRIP_TIME
+        {
+            return Arc::clone(&cached.instances);
+        }
+        let name = Arc::clone(name);
+        let instances: Arc<[Instance]> = self.read(&name).into();
+        if let Some(service) = self.services.get_mut(&name) {
+            let instances = Arc::clone(&instances);
+            service.cached = Some(Cached { instances, version, made_at: Instant::now() });
+        }
+        instances
+    }
+
+    /// The instances of all services, in the order of names, members and keys.
+    pub(super) fn all(&mut self) -> Arc<[Instance]> {
+        self.catch_up();
+        let names: Vec<_> = self.services.keys().cloned().collect();
+        names.iter().flat_map(|name| self.read(name)).collect()
+    }
+
+    /// Number of entries below the prefix of services, also of those that are no instances.
+    pub(super) fn entry_count(&mut self) -> usize {
+        self.catch_up();
+        self.entries.as_ref().map_or(0, StateWatch::len)
+    }
+
+    fn catch_up(&mut self) {
+        let entries = self
+            .entries
+            .get_or_insert_with(|| StateWatch::new(ServiceEntry::PREFIX, Arc::clone(&self.shared)));
+        let changes = entries.take_changes();
+        for StateEntry { member, key, .. } in changes.added.into_iter().chain(changes.changed) {
+            let Some(name) = ServiceEntry::service_of(&key) else { continue };
+            let service = self.services.entry(name.to_ascii_lowercase().into()).or_default();
+            service.keys.insert((member, key));
+            service.cached = None;
+        }
+        for StateEntry { member, key, .. } in changes.removed {
+            let name = ServiceEntry::service_of(&key).unwrap_or_default().to_ascii_lowercase();
+            let Some(service) = self.services.get_mut(name.as_str()) else { continue };
+            service.keys.remove(&(member, key));
+            service.cached = None;
+            if service.keys.is_empty() {
+                self.services.remove(name.as_str());
+            }
+        }
+        let view = &self.shared.view;
+        if self.round_trips.len() > 2 * view.live_count() {
+            self.round_trips.retain(|id, _| view.status(*id).is_some_and(|it| it.is_live()));
+        }
+    }
+
+    fn read(&mut self, name: &Arc<str>) -> Vec<Instance> {
+        let mut instances = Vec::new();
+        let mut first = Some(NodeId::new(0));
+        while let Some(id) = first.and_then(|first| self.next_member(name, first)) {
+            first = id.number().checked_add(1).map(NodeId::new);
+            let Some(member) = self.member(id) else { continue };
+            if !OfferedBy::permits(&self.offered_by, name, member.name()) {
+                continue;
+            }
+            let (Some(service), Some(entries)) = (self.services.get(name), &self.entries) else {
+                break;
+            };
+            let keys = service.keys.range(keys_of(id));
+            for (_, key) in keys.take(ServiceEntry::INSTANCES_MAX) {
+                let Some(value) = entries.get(id, key) else { continue };
+                instances.extend(Instance::new(name, &member, key, value));
+            }
+        }
+        use_reserves(&mut instances);
+        instances
+    }
+
+    /// The first member from this id on that has entries below the name. A search, so that the
+    /// ignored entries of a member cost no time.
+    fn next_member(&self, name: &str, first: NodeId) -> Option<NodeId> {
+        let (id, _) = self.services.get(name)?.keys.range((first, Arc::default())..).next()?;
+        Some(*id)
+    }
+
+    /// A living member. A round trip that is similar to its former one changes nothing: otherwise
+    /// instances would go from one group of distances to another all the time.
+    fn member(&mut self, id: NodeId) -> Option<MemberInfo> {
+        let mut member = self.shared.view.member(id).filter(|it| it.status.is_live())?;
+        if id == self.shared.id {
+            member.round_trip = Some(Duration::ZERO);
+        } else if let Some(measured) = member.round_trip {
+            let former = self.round_trips.entry(id).or_insert(measured);
+            if !is_about_equal(*former, measured) {
+                *former = measured;
+            }
+            member.round_trip = Some(*former);
+        }
+        Some(member)
+    }
+}
