@@ -3,15 +3,12 @@
 pub mod set;
 
 use std::io::{self, IsTerminal, Write};
-use std::time::Duration;
 
 use axum::Json;
 use axum::extract::{Path, Query, State};
 use axum::response::Response;
 use clap::Subcommand;
 use serde::{Deserialize, Serialize};
-use swim_tokio::Changes;
-use tokio::time::timeout;
 
 use super::info::warn_if_isolated;
 use super::members::find;

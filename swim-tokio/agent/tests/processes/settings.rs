@@ -225,3 +225,12 @@ fn invalid_variables_and_combinations_are_errors_that_name_their_source() {
     let printed = in_force(&["--encryption", "send"], &[("SWIM_KEY_FILE", "swim.keys")]);
     assert_lines(&printed, &["key-file = \"swim.keys\"  # SWIM_KEY_FILE"]);
 }
+
+#[test]
+fn a_table_names_the_members_that_may_offer_a_service() {
+    let file = Settings::new("offered-by", "[offered-by]\ndb = ['db-*', 'backup']\nweb = 'w'\n");
+    let shown = in_force(&["--config", file.path()], &[]);
+    assert!(shown.contains(r#"offered-by = ["db=db-*", "db=backup", "web=w"]"#), "{shown}");
+    let file = Settings::new("offered-by-none", "[offered-by]\ndb = []\n");
+    assert!(usage_error(&["--config", file.path()], &[]).contains("offered-by"));
+}
