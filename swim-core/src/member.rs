@@ -1,5 +1,9 @@
 //! The identity and the state of members.
 
+mod display_name;
+
+pub use display_name::DisplayName;
+
 use core::cmp::Ordering;
 use core::fmt;
 
@@ -11,7 +15,8 @@ use crate::time::{Duration, Instant};
 /// The id of a member: 64 bits, unique in its cluster.
 ///
 /// Encoded as a varint: a small number takes one or two bytes, a hashed name or a MAC address
-/// eight. To show a readable name, add it to the metadata.
+/// eight. To show a readable name, add it to the metadata. A member is known by that name alone
+/// only if its id is [`from_name`](Self::from_name) of it: see [`DisplayName`].
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 // Packed, because every row and many messages contain one. Saves padding and costs no time.
 #[repr(Rust, packed(4))]
@@ -26,22 +31,36 @@ impl NodeId {
     /// The id of a named node: a stable 56-bit hash (FNV-1a with a finaliser). The same for all
     /// targets and releases. With 10 000 names, the chance of a collision is 1 in 1.4 billion.
     ///
+    /// The name is hashed in ASCII lower case, because DNS ignores case. So names that differ only
+    /// by case conflict as equal ones do.
+    ///
     /// ```
     /// use swim_protocol::NodeId;
-    /// assert_eq!(NodeId::from_name("db-1"), NodeId::from_name("db-1"));
+    /// assert_eq!(NodeId::from_name("db-1"), NodeId::from_name("DB-1"));
     /// assert_ne!(NodeId::from_name("db-1"), NodeId::from_name("db-2"));
     /// ```
     pub const fn from_name(name: &str) -> Self {
-        Self(mix(fnv1a(name.as_bytes())) >> 8)
+        let mut hash = FNV_OFFSET_BASIS;
+        let mut rest = name.as_bytes();
+        while let [byte, tail @ ..] = rest {
+            hash = fnv1a_step(hash, byte.to_ascii_lowercase());
+            rest = tail;
+        }
+        Self(mix(hash) >> 8)
     }
 
     /// The id of a node with this 48-bit MAC address.
+    ///
+    /// This id is not the hash of a name. So the member is [shown](DisplayName) as name and id,
+    /// `pump-1@2000000000a`, also to handlers, and has no name in DNS. For that, use
+    /// [`from_name`](Self::from_name).
     pub const fn from_mac(mac: [u8; 6]) -> Self {
         let [a, b, c, d, e, f] = mac;
         Self(u64::from_be_bytes([0, 0, a, b, c, d, e, f]))
     }
 
-    /// The id of a node with this EUI-64, as IEEE 802.15.4 radios have.
+    /// The id of a node with this EUI-64, as IEEE 802.15.4 radios have. The member is shown as
+    /// with [`from_mac`](Self::from_mac).
     pub const fn from_eui64(eui64: [u8; 8]) -> Self {
         Self(u64::from_be_bytes(eui64))
     }
@@ -103,15 +122,21 @@ impl fmt::Debug for NodeId {
     }
 }
 
+const FNV_OFFSET_BASIS: u64 = 0xcbf2_9ce4_8422_2325;
+
 /// The 64-bit FNV-1a hash.
 pub const fn fnv1a(bytes: &[u8]) -> u64 {
-    let mut hash = 0xcbf2_9ce4_8422_2325u64;
+    let mut hash = FNV_OFFSET_BASIS;
     let mut rest = bytes;
     while let [byte, tail @ ..] = rest {
-        hash = (hash ^ *byte as u64).wrapping_mul(0x0000_0100_0000_01b3);
+        hash = fnv1a_step(hash, *byte);
         rest = tail;
     }
     hash
+}
+
+const fn fnv1a_step(hash: u64, byte: u8) -> u64 {
+    (hash ^ byte as u64).wrapping_mul(0x0000_0100_0000_01b3)
 }
 
 /// The finaliser of SplitMix64 (Steele, Lea, Flood 2014), a bijection on 64 bits.
@@ -296,9 +321,16 @@ impl<'a, A> Member<'a, A> {
         Tags::decode(self.metadata)
     }
 
-    /// Its name, if it has one: see [`Tags`].
+    /// Its name, only if its id is [the hash](NodeId::from_name) of that name. So no two living
+    /// members have the same one, in any case of ASCII letters. `Tags::name` has the name that a
+    /// member claims.
     pub fn name(&self) -> Option<&'a str> {
-        self.tags().map(Tags::name)
+        self.display_name().name()
+    }
+
+    /// What to call it in output: `db-1`, or `db-1@5` if the id is not the hash of the name.
+    pub fn display_name(&self) -> DisplayName<'a> {
+        DisplayName::new(self.id, self.metadata)
     }
 
     /// The value of its tag `key`.
@@ -307,13 +339,10 @@ impl<'a, A> Member<'a, A> {
     }
 }
 
-/// Its name, or its id if it has none, and its address: "cache-2 at 10.0.0.2:7946".
+/// Its [`DisplayName`] and its address: "cache-2 at 10.0.0.2:7946".
 impl<A: fmt::Display> fmt::Display for Member<'_, A> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.name() {
-            Some(name) => f.write_str(name)?,
-            None => self.id.fmt(f)?,
-        }
+        self.display_name().fmt(f)?;
         match &self.address {
             Some(address) => write!(f, " at {address}"),
             None => Ok(()),

@@ -56,7 +56,8 @@ impl<'a> Tags<'a> {
         Some(tags)
     }
 
-    /// The name.
+    /// The name that the member claims. Any member can claim any name: identify members by
+    /// [`Member::name`](crate::Member::name) or [`DisplayName`](crate::DisplayName).
     pub const fn name(self) -> &'a str {
         self.name
     }

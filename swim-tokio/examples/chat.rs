@@ -23,7 +23,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
         tokio::select! {
             Some(event) = events.next() => println!("* {event}"),
             Some(message) = messages.next() => if let Message::Bytes { from, bytes } = message {
-                println!("{}: {}", from.name().unwrap_or("?"), String::from_utf8_lossy(&bytes));
+                println!("{}: {}", from.display_name(), String::from_utf8_lossy(&bytes));
             },
             line = lines.next_line() => match line? {
                 Some(line) => swim.broadcast(line).await?,

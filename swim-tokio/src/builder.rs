@@ -41,7 +41,8 @@ pub struct Builder {
 
 impl Swim {
     /// Starts to describe a member, to be started by [`Builder::start`]. Its name is unique in the
-    /// cluster and the same after a restart: the id is made of it.
+    /// cluster and the same after a restart: the id is made of it. Names that differ only by
+    /// ASCII case count as equal.
     ///
     /// ```no_run
     /// # use swim_tokio::Swim;

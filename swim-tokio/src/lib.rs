@@ -180,8 +180,9 @@ pub use shared::{
 pub use swim_messages;
 pub use swim_protocol;
 pub use swim_protocol::{
-    AccuserIds, Config, Decision, EncryptionMode, Event, Incarnation, Key, KeyError, KeyId,
-    KeyRing, Label, NodeId, RejectReason, RemoveError, Stats, Status, Tags, TagsBuf, TagsError,
+    AccuserIds, Config, Decision, DisplayName, EncryptionMode, Event, Incarnation, Key, KeyError,
+    KeyId, KeyRing, Label, NodeId, RejectReason, RemoveError, Stats, Status, Tags, TagsBuf,
+    TagsError,
 };
 pub use swim_state;
 pub use swim_state::{Limits, UpdateError};

@@ -55,6 +55,10 @@ pub struct Options {
     /// `metadata`, as [`TagsBuf`](swim_protocol::TagsBuf). Default: `None`.
     pub name: Option<String>,
     /// The id. Default: made of `name` by [`NodeId::from_name`], random without a name.
+    ///
+    /// A member whose id is not the hash of the name in its metadata is
+    /// [shown](crate::DisplayName) as name and id, `db-1@5`, also to handlers. It has no
+    /// [name](crate::MemberInfo::name) at other members, and none in DNS.
     pub id: Option<NodeId>,
     /// Bytes that all members see, up to 512. [`TagsBuf`](swim_protocol::TagsBuf) makes them of a
     /// name and tags. Default: none.

@@ -1,7 +1,7 @@
 //! The contents of messages: named events, questions and which members they are for, answers.
 
 use serde::{Deserialize, Serialize};
-use swim_protocol::Member;
+use swim_protocol::{DisplayName, Member};
 
 use crate::record::Kind;
 
@@ -118,11 +118,12 @@ content!(NamedEvent, Question, Answer);
 pub struct Filter<'a>(pub &'a str);
 
 impl Filter<'_> {
-    /// Whether a member has all tags. The key `name` stands for its name.
+    /// Whether a member has all tags. The key `name` selects one member by its
+    /// [`DisplayName`], so a member that only claims a name does not match.
     pub fn matches<A>(&self, member: &Member<'_, A>) -> bool {
         self.0.split(',').map(str::trim).filter(|tag| !tag.is_empty()).all(|tag| {
             match tag.split_once('=') {
-                Some(("name", name)) => member.name() == Some(name),
+                Some(("name", name)) => member.id == DisplayName::id_of(name),
                 Some((key, value)) => member.tag(key) == Some(value),
                 None => member.tag(tag).is_some(),
             }

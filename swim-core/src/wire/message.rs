@@ -204,7 +204,9 @@ pub enum RejectReason {
     #[error("the seed belongs to a cluster with another label; check the labels of both")]
     OtherCluster,
     /// The seed has the same id as the joining node.
-    #[error("another live node has the same id; every node needs its own")]
+    #[error(
+        "another live node has the same id, or the same name in lower case; each needs its own"
+    )]
     IdInUse,
     /// The seed is leaving its cluster, or has left it.
     #[error("the seed is leaving its cluster; use another seed")]

@@ -66,7 +66,8 @@ fn ids_and_labels_of_names_are_those_of_the_specification() {
     for row in rows {
         let name = row[0].trim_matches('"');
         assert_eq!(NodeId::from_name(name).to_string(), row[1], "{name}");
-        assert_eq!(NodeId::from_name(name).number(), name_hash(name) >> 8, "{name}");
+        let id = name_hash(&name.to_ascii_lowercase()) >> 8;
+        assert_eq!(NodeId::from_name(name).number(), id, "{name}");
         let header = Header { label: Label::new(name), ..radio_header() };
         let bytes = Draft::<u16>::new(header).bytes();
         assert_eq!(hex(&bytes[2..HEADER_FIXED_LEN]), row[2], "{name}");

@@ -218,7 +218,7 @@ impl AgentEvent {
 pub struct MemberRecord {
     /// In hexadecimal.
     pub id: String,
-    /// The id, if the name is not known.
+    /// `NAME@ID` if the id is not the hash of the name, and `@ID` if the name is not known.
     pub name: String,
     /// `null` for a member that was already dead when this agent learned of it.
     pub address: Option<SocketAddr>,

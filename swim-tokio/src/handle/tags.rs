@@ -44,6 +44,9 @@ impl Swim {
 
     /// Replaces the metadata of this member, its name and tags included, and announces them.
     ///
+    /// The id stays. So with another name, this member is [shown](crate::DisplayName) as name and
+    /// id.
+    ///
     /// # Errors
     ///
     /// The metadata is too long, or the runner has ended. Nothing changed.

@@ -21,7 +21,7 @@ use crate::agent::{Agent, Tags};
 use crate::clock::{at_unix_ms, unix_ms_of};
 use crate::control::input::Refusal;
 use crate::failure::Failure;
-use crate::print::{detail_of, member_named, quoted, record_of};
+use crate::print::{detail_of, member_named, name_of, quoted, record_of};
 use crate::report::{MemberRecord, StatusInJson};
 use crate::terminal::{Colour, Visible, has_colours};
 
@@ -217,7 +217,7 @@ pub async fn states(agent: &Agent) -> Result<Vec<MemberState>, Refusal> {
     let mut states = Vec::new();
     let local = agent.swim.id();
     let mut members = agent.swim.members();
-    members.sort_by_cached_key(|member| (member.id != local, member.name().map(str::to_owned)));
+    members.sort_by_cached_key(|member| (member.id != local, name_of(member)));
     for member in members {
         let is_measured = member.status.is_live() && member.id != local;
         let round_trip = match is_measured {

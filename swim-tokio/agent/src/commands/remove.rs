@@ -3,7 +3,7 @@
 use axum::Json;
 use axum::extract::State;
 use serde::{Deserialize, Serialize};
-use swim_tokio::{CallError, NodeId, Query, RemoveError, SendError, Swim};
+use swim_tokio::{CallError, DisplayName, NodeId, Query, RemoveError, SendError, Swim};
 
 use super::Target;
 use super::members::find;
@@ -42,7 +42,7 @@ pub async fn remove(
     Input(Args { name }): Input<Args>,
 ) -> Result<Json<Args>, Refusal> {
     let known = find(&swim, &name);
-    let id = known.as_ref().map_or_else(|_| NodeId::from_name(&name), |member| member.id);
+    let id = DisplayName::id_of(&name);
     if known.is_ok() {
         swim.remove(id).await.map_err(|error| match error {
             CallError::Rejected(RemoveError::Alive) => Refusal::conflict(format!(

@@ -1,6 +1,7 @@
 //! `swim rtt`: the round trip between two members.
 
 use serde::Serialize;
+use swim_tokio::DisplayName;
 
 use super::Target;
 use super::members::milliseconds;
@@ -38,6 +39,7 @@ struct RoundTrip {
 pub async fn run(Args { from, to }: Args, target: &Target) -> Result<(), Failure> {
     let members: Vec<MemberState> = target.client().await?.get("/v1/members").await?;
     let own = members.first().map(|own| own.member.name.clone()).unwrap_or_default();
+    let (from, to) = (as_listed(from, &members), to.map(|to| as_listed(to, &members)));
     let (from, to) = match to {
         Some(to) if to != own => (from, to),
         _ => (own.clone(), from),
@@ -59,6 +61,12 @@ pub async fn run(Args { from, to }: Args, target: &Target) -> Result<(), Failure
         Failure::Runtime(format!("{from} has not measured the round trip to {to}; try again later"))
     })?;
     target.print(&RoundTrip { round_trip_us }, |it| milliseconds(it.round_trip_us))
+}
+
+/// The name as the list has it: the user may have written it in another case, or with the id.
+fn as_listed(name: String, members: &[MemberState]) -> String {
+    let id = DisplayName::id_of(&name).to_string();
+    members.iter().find(|it| it.member.id == id).map_or(name, |it| it.member.name.clone())
 }
 
 /// Asks the member `from`. `None` if it does not know.

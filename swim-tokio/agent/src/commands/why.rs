@@ -6,7 +6,7 @@ use axum::Json;
 use axum::extract::{Path, State};
 use humantime::{format_rfc3339_millis, format_rfc3339_seconds};
 use serde::{Deserialize, Serialize};
-use swim_tokio::{MemberInfo, NodeId, Status};
+use swim_tokio::{DisplayName, MemberInfo, Status};
 
 use super::conclusion::Conclusion;
 use super::members::unknown;
@@ -102,9 +102,9 @@ pub async fn explain(
         return services::explain(&swim, service).map(Json).ok_or_else(|| unknown(&name));
     }
     let members = swim.members();
-    let member = members.iter().find(|member| name_of(member) == name);
-    // A node that was not admitted is not in the table.
-    let id = member.map_or_else(|| NodeId::from_name(&name), |member| member.id);
+    let id = DisplayName::id_of(&name);
+    // A node that was not admitted is not in the table, but has a history.
+    let member = members.iter().find(|member| member.id == id);
     let entries = feed.history(id);
     if member.is_none() && entries.is_empty() {
         return services::explain(&swim, &name).map(Json).ok_or_else(|| unknown(&name));
@@ -143,7 +143,8 @@ pub async fn explain(
         conclusion,
         explanation: explanation.to_owned(),
         advice,
-        name,
+        // Before an id, the request can have any name.
+        name: member.filter(|member| member.tags().is_some()).map_or(name, name_of),
     }))
 }
 

@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 
-use swim_tokio::{Event, MemberInfo, NodeId, RejectReason, Swim, Tags, Update};
+use swim_tokio::{DisplayName, Event, MemberInfo, NodeId, RejectReason, Swim, Tags, Update};
 
 use crate::report::{AgentEvent, MemberRecord};
 
@@ -11,7 +11,7 @@ pub fn listening(swim: &Swim) -> AgentEvent {
     let local = swim.member(swim.id());
     AgentEvent::Listening {
         id: swim.id().to_string(),
-        name: local.as_ref().map(name_of).unwrap_or_default(),
+        name: local.as_ref().map(own_name).unwrap_or_default(),
         address: swim.local_addr(),
         advertised: swim.advertised(),
         generation: local.map_or(0, |local| local.generation),
@@ -47,7 +47,7 @@ fn convert(event: &Event<SocketAddr>, member: Option<&MemberInfo>) -> Option<Age
     let about = |id: &NodeId| match member {
         Some(member) => record_of(member),
         // It is no longer in the table.
-        None => MemberRecord { id: id.to_string(), name: id.to_string(), ..Default::default() },
+        None => MemberRecord { id: id.to_string(), name: unnamed(*id), ..Default::default() },
     };
     Some(match event {
         Event::JoinRejected { seed, reason: RejectReason::Leaving } => {
@@ -56,7 +56,8 @@ fn convert(event: &Event<SocketAddr>, member: Option<&MemberInfo>) -> Option<Age
         Event::JoinRejected { seed, reason } => {
             let reason = match reason {
                 RejectReason::IdInUse => {
-                    "a live member has the name of this agent: choose another --name"
+                    "a live member has the name of this agent (upper and lower case count as \
+                     equal): choose another --name"
                 }
                 reason => &reason.to_string(),
             };
@@ -110,16 +111,25 @@ fn convert_address_event(event: &Event<SocketAddr>) -> Option<AgentEvent> {
     })
 }
 
-/// The name of a member, or its id if its name is not known.
+/// What a member is called in all output and for handlers: see [`DisplayName`].
 pub fn name_of(member: &MemberInfo) -> String {
-    member.name().map_or_else(|| member.id.to_string(), str::to_owned)
+    member.display_name().to_string()
 }
 
-/// The member with this name, or with this id. An agent that has started after the end of a member
-/// knows only its id, which is made of the name.
+/// What a member is called of which only the id is known.
+pub fn unnamed(id: NodeId) -> String {
+    DisplayName::unnamed(id).to_string()
+}
+
+/// The name of this agent as in `--name`, which `--agent` takes too.
+pub fn own_name(local: &MemberInfo) -> String {
+    local.name().map_or_else(|| name_of(local), str::to_owned)
+}
+
+/// The member that is called `name`, as by [`name_of`]. The name also finds a member of which only
+/// the id is known, because it had ended before this agent started.
 pub fn member_named(swim: &Swim, name: &str) -> Option<MemberInfo> {
-    let id = NodeId::from_name(name);
-    swim.members().into_iter().find(|member| name_of(member) == name || member.id == id)
+    swim.member(DisplayName::id_of(name))
 }
 
 /// A payload as text. Other bytes than UTF-8 are replaced by �.

@@ -11,7 +11,9 @@ use humantime::format_rfc3339_millis;
 use crate::clock::at_unix_ms;
 use crate::report::Report;
 use crate::terminal::{Colour, Visible, has_colours};
-pub use convert::{events_of, listening, member_named, name_of, record_of, text_of};
+pub use convert::{
+    events_of, listening, member_named, name_of, own_name, record_of, text_of, unnamed,
+};
 pub use reasons::{Names, Reasons, subject};
 pub use text::{detail_of, how_to_reach, in_words, printable, quoted};
 

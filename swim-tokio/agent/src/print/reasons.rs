@@ -4,7 +4,7 @@ use std::fmt::{Debug, Display};
 
 use swim_tokio::{AccuserIds, Decision, NodeId, Status, Swim};
 
-use super::convert::name_of;
+use super::convert::{name_of, unnamed};
 
 /// Knows the names of members.
 pub trait Names {
@@ -14,7 +14,7 @@ pub trait Names {
 
 impl Names for Swim {
     fn name(&self, id: NodeId) -> String {
-        self.member(id).map_or_else(|| id.to_string(), |member| name_of(&member))
+        self.member(id).map_or_else(|| unnamed(id), |member| name_of(&member))
     }
 }
 

@@ -85,14 +85,14 @@ fn about_address(event: &AgentEvent) -> Option<String> {
     Some(match event {
         AgentEvent::Conflict { rival, won: true } => format!(
             "! the node at {rival} has the name of this agent; this agent keeps it. Give the other \
-             node another --name"
+             node another --name (upper and lower case count as equal)"
         ),
         AgentEvent::Conflict { rival, won: false } => {
             format!("! the node at {rival} has the name of this agent and keeps it")
         }
         AgentEvent::MemberConflict { member, rival } => format!(
             "! the node at {rival} is not admitted: it has the name of the live member {}. Give it \
-             another --name",
+             another --name (upper and lower case count as equal)",
             quoted(&member.name)
         ),
         AgentEvent::MemberUnreachable { id, announced, observed } => format!(

@@ -21,6 +21,8 @@ mod keys;
 mod killed;
 mod machines;
 mod messages;
+#[cfg(unix)]
+mod names;
 mod observe;
 #[cfg(unix)]
 mod operate;

@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, Signal, kill_process};
 use simple_dns::{RCODE, TYPE};
+use swim_tokio::{NodeId, Swim};
 
 use crate::discovery::ask;
 use crate::launch::{TIMEOUT, free_address, lines_of, text, wait};
@@ -236,6 +237,45 @@ fn a_gateway_shows_no_member_that_it_does_not_find_any_more() {
     // This tag marks members of another cluster.
     machine.output(&["tags", "--set", "gateway=other"]);
     change("member-failed");
+}
+
+#[test]
+fn a_gateway_shows_no_member_under_the_name_of_another_one() {
+    let mut machine = Machine::new("gateway-names");
+    let seed = machine.start("serf-db", &[]);
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    let liar = Swim::builder("serf-db").bind("127.0.0.1:0").join(&*seed);
+    let liar = liar.options(|options| options.id = Some(NodeId::new(5)));
+    let _liar = runtime.block_on(liar.start()).unwrap();
+    let (mut reader, serf) = serf_agent("web", "127.0.0.1:1", &["--json"]);
+    let events = lines_of(BufReader::new(reader.0.stdout.take().unwrap()));
+    let [bind, swim_bind] = [free_address(), free_address()].map(|it| it.to_string());
+    let gateway = ["serf", "gateway", "--name", "gateway", "--bind", &bind, "--join", &serf];
+    let mut gateway = machine.command(&gateway);
+    gateway.args(["--swim-bind", &swim_bind, "--swim-join", &seed]);
+    let mut gateway = Running(gateway.spawn().unwrap());
+    let said = lines_of(BufReader::new(gateway.0.stderr.take().unwrap()));
+    let mut missing = vec!["swim-serf-db", "swim-serf-db@5"];
+    while !missing.is_empty() {
+        let joined = next(&events, "member-join");
+        missing.retain(|name| joined["name"] != *name);
+    }
+    machine.wait_for_members("serf-db", 4);
+
+    let mut others = Vec::new();
+    for name in ["WEB", "DB"] {
+        others.push(serf_agent(name, &serf, &[]));
+        let line = said.recv_timeout(TIMEOUT).unwrap();
+        assert!(line.contains(&format!("serf-{name} is not shown: a live member has")), "{line}");
+    }
+    // The name is free when its member has ended.
+    drop(reader);
+    let deadline = Instant::now() + TIMEOUT;
+    let members = ["members", "--status", "alive", "--name", "serf-WEB", "--json"];
+    while machine.output(&members).is_empty() {
+        assert!(Instant::now() < deadline, "{}", machine.output(&["members"]));
+        thread::sleep(Duration::from_millis(20));
+    }
 }
 
 #[test]

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 
-use swim_tokio::{Instance, MemberInfo, ServiceWatch, Swim, Tags};
+use swim_tokio::{Instance, NodeId, ServiceWatch, Swim, Tags};
 
 use super::answer::{Found, Missing, ip_of};
 use crate::agent::Feed;
@@ -71,9 +71,11 @@ impl Catalog {
     }
 
     fn find_member(&self, name: &str) -> Option<Found> {
-        let has_name = |it: &MemberInfo| it.name().is_some_and(|it| it.eq_ignore_ascii_case(name));
-        let mut members = self.swim.members().into_iter();
-        let member = members.find(|member| member.status.is_live() && has_name(member))?;
+        let member = self.swim.member(NodeId::from_name(name))?;
+        // A member with this id may announce another name, or none.
+        if !member.status.is_live() || !member.name()?.eq_ignore_ascii_case(name) {
+            return None;
+        }
         let places = ip_address_of(&self.swim, &member).map(|ip| (SocketAddr::new(ip, 0), 0));
         let tags = member.tags().into_iter().flat_map(Tags::iter);
         let texts = tags.map(|(key, value)| format!("{key}={value}")).collect();

@@ -10,11 +10,11 @@ use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
 use swim_tokio::mailbox::{Receiver, Sender, mailbox};
-use swim_tokio::{Changes, Decision, Event, MemberInfo, NodeId, StateEntry, Swim, Update};
+use swim_tokio::{Changes, Decision, Event, NodeId, StateEntry, Swim, Update};
 
 use super::lock;
 use crate::clock::{millis, unix_ms};
-use crate::print::events_of;
+use crate::print::{events_of, name_of, unnamed};
 use crate::report::{AgentEvent, Report, json_len};
 use completeness::Completeness;
 use history::{History, HistoryEntry, Step};
@@ -96,8 +96,8 @@ impl Feed {
             _ => return,
         };
         let mut names = lock(&self.names);
-        let named =
-            members.iter().filter_map(|member| Some((member.id, member.name()?.to_owned())));
+        let named = members.iter().filter(|member| member.tags().is_some());
+        let named = named.map(|member| (member.id, name_of(member)));
         names.by_member.extend(named);
         if names.by_member.len() >= names.len_max.max(NAMES_MIN) {
             names.by_member.retain(|id, _| self.swim.member(*id).is_some());
@@ -150,7 +150,7 @@ impl Feed {
         let removed = removed.into_iter().map(|it| (it.member, it.key, None));
         let set = added.into_iter().chain(changed).map(|it| (it.member, it.key, Some(it.value)));
         removed.chain(set).map(|(member, key, value)| {
-            (self.name_of(member).unwrap_or_else(|| member.to_string()), key, value)
+            (self.name_of(member).unwrap_or_else(|| unnamed(member)), key, value)
         })
     }
 
@@ -176,15 +176,14 @@ impl Feed {
         self.completeness.catalog_ready.initialized()
     }
 
-    /// The name of a member, also if it is no longer in the table. The id for members that have no
-    /// name, and `None` if it may still arrive.
+    /// What a member is called, as by [`name_of`], also if it is no longer in the table. `None` if
+    /// its name may still arrive.
     pub fn name_of(&self, id: NodeId) -> Option<String> {
-        let member = self.swim.member(id);
-        let remembered = || lock(&self.names).by_member.get(&id).cloned();
-        let is_known = member.as_ref().is_some_and(|member| member.address.is_some());
-        let name =
-            member.as_ref().and_then(MemberInfo::name).map(str::to_owned).or_else(remembered);
-        name.or_else(|| is_known.then(|| id.to_string()))
+        match self.swim.member(id) {
+            // A row without an address has no metadata either: it is only the news of a death.
+            Some(member) if member.address.is_some() => Some(name_of(&member)),
+            _ => lock(&self.names).by_member.get(&id).cloned(),
+        }
     }
 }
 
@@ -209,5 +208,15 @@ mod tests {
         (b.metadata, b.status) = ([].into(), Status::Dead);
         feed.note(&Update::Event { event: Event::MemberDead(id), member: Some(b) });
         assert_eq!(feed.name_of(id).as_deref(), Some("b"));
+    }
+
+    #[tokio::test]
+    async fn a_name_that_is_only_claimed_is_remembered_with_the_id() {
+        let swim = Swim::builder("a").bind("127.0.0.1:0").start().await.unwrap();
+        let feed = Feed::new(swim.clone(), Instant::now());
+        let mut other = swim.member(swim.id()).unwrap();
+        other.id = NodeId::new(5);
+        feed.note(&Update::Event { event: Event::MemberJoined(other.id), member: Some(other) });
+        assert_eq!(feed.name_of(NodeId::new(5)).as_deref(), Some("a@5"));
     }
 }

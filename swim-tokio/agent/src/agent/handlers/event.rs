@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 
-use swim_tokio::{MemberInfo, Tags};
+use swim_tokio::{DisplayName, MemberInfo, Tags};
 
 use super::answer::PendingAnswer;
 use super::filter::EventType;
 use crate::agent::services::{SERVICES, is_service_key, service_value};
 use crate::log::{self, Level};
-use crate::print::name_of;
+use crate::print::{name_of, own_name};
 
 /// Maximum length of an environment variable, in bytes. Agents send no longer names. Programs can,
 /// but the system refuses to start a command with a variable of 128 KiB.
@@ -92,17 +92,17 @@ impl HandlerEvent {
     pub fn environment(&self, local: &MemberInfo) -> Vec<(String, String)> {
         let mut variables = vec![
             variable("SERF_EVENT", &self.event_type().name()),
-            variable("SERF_SELF_NAME", &name_of(local)),
+            variable("SERF_SELF_NAME", &one_word(&name_of(local))),
             variable("SERF_SELF_ROLE", local.tag("role").unwrap_or_default()),
             // The agent for commands such as `swim members`.
-            variable("SWIM_AGENT", &name_of(local)),
+            variable("SWIM_AGENT", &own_name(local)),
         ];
         let tags = local.tags().into_iter().flat_map(Tags::iter);
         variables.extend(tags.map(|(key, value)| variable(&tag_variable(key), value)));
         match self {
             Self::Members { .. } | Self::Complete => {}
             Self::State { member, key, value } => variables.extend([
-                variable("SWIM_STATE_MEMBER", member),
+                variable("SWIM_STATE_MEMBER", &one_word(member)),
                 variable("SWIM_STATE_KEY", key),
                 variable("SWIM_STATE_REMOVED", if value.is_none() { "1" } else { "" }),
             ]),
@@ -150,9 +150,19 @@ pub fn member_line(member: &MemberInfo) -> String {
     let address = member.address.map(|address| address.ip().to_canonical().to_string());
     let tags = member.tags().into_iter().flat_map(Tags::iter);
     let tags: Vec<_> = tags.map(|(key, value)| format!("{key}={value}")).collect();
-    let (name, address) = (name_of(member), address.unwrap_or_default());
+    let (name, address) = (one_word(&name_of(member)), address.unwrap_or_default());
     let role = member.tag("role").unwrap_or_default();
     format!("{name}\t{address}\t{role}\t{}\n", tags.join(","))
+}
+
+/// `read name rest` ends a name at a space and removes backslashes, so a script would take `db x`
+/// for `db`. Such a name becomes `db_x@ID`, which commands accept too.
+fn one_word(name: &str) -> String {
+    let word = name.replace(|letter: char| letter.is_whitespace() || letter == '\\', "_");
+    if word == name {
+        return word;
+    }
+    format!("{word}{}", DisplayName::unnamed(DisplayName::id_of(name)))
 }
 
 #[cfg(test)]
@@ -162,12 +172,12 @@ mod tests {
     use super::*;
 
     fn member() -> MemberInfo {
-        let mut tags: TagsBuf = TagsBuf::new("db 1").unwrap();
+        let mut tags: TagsBuf = TagsBuf::new("db-1").unwrap();
         for (key, value) in [("role", "db"), ("zone-1", "a=b")] {
             tags = tags.with(key, value).unwrap();
         }
         MemberInfo {
-            id: NodeId::from_name("db 1"),
+            id: NodeId::from_name("db-1"),
             address: Some("[::ffff:10.0.0.1]:7946".parse().unwrap()),
             status: Status::Alive,
             incarnation: Default::default(),
@@ -187,7 +197,17 @@ mod tests {
 
     #[test]
     fn a_member_is_a_line_with_tabs_as_in_serf() {
-        assert_eq!(member_line(&member()), "db 1\t10.0.0.1\tdb\trole=db,zone-1=a=b\n");
+        assert_eq!(member_line(&member()), "db-1\t10.0.0.1\tdb\trole=db,zone-1=a=b\n");
+    }
+
+    #[test]
+    fn a_name_with_a_space_is_one_word_but_selects_its_agent() {
+        let tags: TagsBuf = TagsBuf::new("db 1").unwrap();
+        let id = NodeId::from_name("db 1");
+        let member = MemberInfo { id, metadata: tags.as_bytes().into(), ..member() };
+        assert_eq!(member_line(&member), format!("db_1@{id}\t10.0.0.1\t\t\n"));
+        let environment = HandlerEvent::Complete.environment(&member);
+        assert!(environment.contains(&variable("SWIM_AGENT", "db 1")));
     }
 
     #[test]
@@ -195,9 +215,9 @@ mod tests {
         let event = user_event("deploy\0", "x");
         let expected = [
             ("SERF_EVENT", "user"),
-            ("SERF_SELF_NAME", "db 1"),
+            ("SERF_SELF_NAME", "db-1"),
             ("SERF_SELF_ROLE", "db"),
-            ("SWIM_AGENT", "db 1"),
+            ("SWIM_AGENT", "db-1"),
             ("SERF_TAG_ROLE", "db"),
             ("SERF_TAG_ZONE_1", "a=b"),
             ("SERF_USER_EVENT", "deploy"),

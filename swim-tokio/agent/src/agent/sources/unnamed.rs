@@ -9,6 +9,7 @@ use swim_tokio::NodeId;
 use tokio::time::{Instant, sleep_until};
 
 use crate::agent::feed::Feed;
+use crate::print::unnamed;
 use crate::report::AgentEvent;
 
 /// How long an event waits for the name.
@@ -59,7 +60,7 @@ impl Unnamed {
         let name = first.from.map(|id| self.feed.name_of(id).ok_or(id));
         let name = match name {
             Some(Err(_)) if !self.is_late(first) => return None,
-            Some(Err(id)) => Some(id.to_string()),
+            Some(Err(id)) => Some(unnamed(id)),
             Some(Ok(name)) => Some(name),
             None => None,
         };
@@ -109,7 +110,7 @@ mod tests {
         for _ in 0..=WAITING_MAX {
             unnamed.push(AgentEvent::MessagesLost { from: None }, Some(unknown));
         }
-        assert_eq!(unnamed.take(), lost(&unknown.to_string()));
+        assert_eq!(unnamed.take(), lost(&format!("@{unknown}")));
         assert_eq!(unnamed.take(), None, "the others wait");
     }
 }

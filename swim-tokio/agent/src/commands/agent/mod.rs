@@ -78,8 +78,8 @@ pub struct Args {
     #[arg(long, value_name = "HOST[:PORT]", value_parser = str::parse::<Seed>)]
     join: Vec<Seed>,
 
-    /// The name of this member, at most 128 bytes. It must be unique in the cluster: the id of the
-    /// member is computed from it. [default: the host name]
+    /// The name of this member, at most 128 bytes. It must be unique in the cluster, also in
+    /// lower case: the id of the member is computed from it. [default: the host name]
     #[arg(long)]
     name: Option<String>,
 
@@ -329,7 +329,8 @@ async fn print_events(
 fn name_taken(event: &AgentEvent) -> Result<(), Failure> {
     match event {
         AgentEvent::Conflict { rival, won: false } => Err(Failure::Runtime(format!(
-            "the live member at {rival} has the same name: choose another --name"
+            "the live member at {rival} has the same name: choose another --name (upper and lower \
+             case count as equal)"
         ))),
         _ => Ok(()),
     }

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use swim_tokio::{MemberInfo, Query};
 
 use crate::agent::{Absent, RESERVED};
-use crate::print::{name_of, quoted};
+use crate::print::{name_of, quoted, unnamed};
 
 /// Members that the reason of a refusal names. Of the others it has the number.
 const NAMED_MAX: usize = 5;
@@ -54,7 +54,7 @@ impl KeyReport {
 
     /// Each member can be reported by several others, of which some know only its id.
     pub fn note_absent(&mut self, mut absent: Vec<Absent>) {
-        absent.sort_by_key(|it| it.name != it.id.to_string());
+        absent.sort_by_key(|it| it.name != unnamed(it.id));
         let by_id: BTreeMap<_, _> = absent.into_iter().map(|it| (it.id, it)).collect();
         for member in by_id.into_values() {
             let reason = if member.has_left { "has left" } else { "is dead" };

@@ -95,8 +95,8 @@ impl<A: Place> Directory<A> {
     fn add(&mut self, member: &Member<'_, A>) {
         let unknown = Known { names: Vec::new(), addresses: Vec::new() };
         let known = self.members.entry(member.id).or_insert(unknown);
-        if let Some(name) = member.name() {
-            put_last(&mut known.names, name.to_owned());
+        if member.tags().is_some() {
+            put_last(&mut known.names, member.display_name().to_string());
         }
         if let Some(address) = member.address {
             put_last(&mut known.addresses, address);

@@ -11,7 +11,7 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use swim_serf::{Event, Member as SerfMember, Status as SerfStatus};
-use swim_tokio::{Seed, Status, Swim, Tags, TagsBuf, TagsError};
+use swim_tokio::{NodeId, Seed, Status, Swim, Tags, TagsBuf, TagsError};
 use tokio::time::{MissedTickBehavior, interval};
 
 use super::member::{Member, MemberArgs};
@@ -188,17 +188,16 @@ impl Gateway {
         if self.is_leaving {
             return;
         }
-        let own = self.in_swim.values().map(Swim::id).chain([self.swim.id()]);
-        let own: BTreeSet<_> = own.collect();
         let now = self.serf.socket.now();
         let others = self.serf.serf().members().filter(|it| it.tags.get(GATEWAY_TAG).is_some());
         let shown: BTreeSet<_> = others.map(|member| member.name).collect();
         let (mut live, mut left) = (BTreeSet::new(), BTreeSet::new());
-        for member in self.swim.members().iter().filter(|member| !own.contains(&member.id)) {
-            let Some(name) = member.name().filter(|_| member.tag(GATEWAY_TAG).is_none()) else {
+        for member in self.swim.members() {
+            // The gateway itself has this tag, and so have all members that it shows.
+            if member.tags().is_none() || member.tag(GATEWAY_TAG).is_some() {
                 continue;
-            };
-            let name = format!("{}{name}", self.swim_prefix);
+            }
+            let name = format!("{}{}", self.swim_prefix, member.display_name());
             if !member.status.is_live() {
                 left.extend((member.status == Status::Left).then_some(name));
                 continue;
@@ -270,6 +269,7 @@ impl Gateway {
             }
             return Ok(());
         }
+        self.check_name_is_free(name)?;
         let bind = SocketAddr::new(self.swim.local_addr().ip(), 0);
         let seed = self.swim.advertised();
         let mut builder = Swim::builder(name);
@@ -283,6 +283,21 @@ impl Gateway {
         });
         let swim = builder.start().await.map_err(|error| with_causes(&error))?;
         self.in_swim.insert(name.to_owned(), swim);
+        Ok(())
+    }
+
+    /// Serf tells names apart by case, but ids do not. A second member with the id of a living one
+    /// would compete with it, and the end of either could be taken for that of the other.
+    fn check_name_is_free(&self, name: &str) -> Result<(), String> {
+        let id = NodeId::from_name(name);
+        let is_shown = self.in_swim.values().any(|shown| shown.id() == id);
+        // A member with the tag of a gateway may be left from the former run of this one.
+        let holder = self.swim.member(id);
+        let is_member =
+            holder.is_some_and(|it| it.status.is_live() && it.tag(GATEWAY_TAG).is_none());
+        if is_shown || is_member || id == self.swim.id() {
+            return Err("a live member has this name (upper and lower case count as equal)".into());
+        }
         Ok(())
     }
 
