@@ -85,11 +85,6 @@ fn id_at_end(text: &str) -> Option<NodeId> {
 
 #[cfg(test)]
 mod tests {
-    extern crate std;
-
-    use std::format;
-    use std::string::{String, ToString};
-
     use super::*;
     use crate::tags::TagsBuf;
 

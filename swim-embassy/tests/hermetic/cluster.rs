@@ -70,7 +70,10 @@ fn boards_have_names_and_tags() {
     world.run_until(secs(10), || {
         let shown = |board: &Board| {
             let pump = board.swim.member(id(5));
-            pump.is_some_and(|pump| pump.name() == Some("pump-1") && pump.tag("on") == Some("1"))
+            let Some(pump) = pump else { return false };
+            // Its id is not the hash of its name.
+            assert_eq!(pump.name(), None);
+            pump.display_name().to_string() == "pump-1@5" && pump.tag("on") == Some("1")
         };
         boards.iter().all(shown)
     });

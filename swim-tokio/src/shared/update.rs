@@ -3,7 +3,7 @@
 use std::fmt;
 use std::net::SocketAddr;
 
-use swim_protocol::Event;
+use swim_protocol::{DisplayName, Event};
 
 use crate::seeds::Seed;
 
@@ -43,7 +43,9 @@ impl fmt::Display for Update {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Event { event, member: Some(member) } => event.describe(member).fmt(f),
-            Self::Event { event, member: None } => event.fmt(f),
+            Self::Event { event, member: None } => {
+                event.describe(DisplayName::unnamed(event.member().unwrap_or_default())).fmt(f)
+            }
             Self::SeedUnresponsive { seed } => write!(f, "seed {seed} does not answer"),
             Self::Lagged { missed, members } => {
                 write!(f, "{missed} events were missed; {} members are known", members.len())
