@@ -116,6 +116,7 @@ impl Catalog {
 
     fn find_member(&self, name: &str) -> Option<Found> {
         let member = self.swim.member(NodeId::from_name(name))?;
+        // A member with this id may announce another name, or none.
         if !member.status.is_live() || !member.name()?.eq_ignore_ascii_case(name) {
             return None;
         }
