@@ -11,7 +11,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
 #[cfg(target_os = "linux")]
-use super::{sock_diag, tables};
+use super::{sock_diag::SockDiag, tables};
 
 /// Time between two looks.
 const INTERVAL: Duration = Duration::from_millis(200);
@@ -27,8 +27,12 @@ const TABLES_INTERVAL: Duration = Duration::from_secs(1);
 pub type Sockets = BTreeMap<u16, BTreeSet<u64>>;
 
 /// The present sockets. Clones share one task.
-#[derive(Clone)]
-pub struct Ports(Arc<watch::Sender<Listening>>);
+#[derive(Clone, Default)]
+pub struct Ports {
+    listening: Arc<watch::Sender<Listening>>,
+    #[cfg(target_os = "linux")]
+    sock_diag: Arc<std::sync::Mutex<SockDiag>>,
+}
 
 #[derive(Default)]
 struct Listening {
@@ -42,10 +46,10 @@ struct Listening {
 impl Ports {
     /// Must be called inside a runtime. On other systems than Linux, no port is seen.
     pub fn watch() -> Self {
-        let ports = Self(Arc::default());
+        let ports = Self::default();
         let mut interval = ports.refresh();
         // It is unknown since when these ports are open.
-        ports.0.send_modify(|listening| listening.opened_at.clear());
+        ports.listening.send_modify(|listening| listening.opened_at.clear());
         let watched = ports.clone();
         tokio::spawn(async move {
             while let Some(time) = interval {
@@ -59,15 +63,15 @@ impl Ports {
     /// Looks at the sockets now. Returns the time until the next look, and `None` if the system
     /// does not show them.
     pub fn refresh(&self) -> Option<Duration> {
-        let (sockets, interval) = match listening() {
+        let (sockets, interval) = match self.look() {
             Ok(found) => found,
             Err(error) if error.kind() == io::ErrorKind::NotFound => return None,
             // Such as too many open files.
             Err(_) => return Some(INTERVAL),
         };
         let now = Instant::now();
-        self.0.send_if_modified(|listening| listening.replace(sockets, now));
-        let closed_at = self.0.borrow().closed_at;
+        self.listening.send_if_modified(|listening| listening.replace(sockets, now));
+        let closed_at = self.listening.borrow().closed_at;
         if interval == INTERVAL && closed_at.is_some_and(|at| now - at < RESTART_TIME) {
             return Some(RESTART_INTERVAL);
         }
@@ -76,21 +80,35 @@ impl Ports {
 
     /// The sockets that listen on these ports, as of the last look.
     pub fn sockets(&self, ports: &[u16]) -> BTreeSet<u64> {
-        self.0.borrow().at(ports)
+        self.listening.borrow().at(ports)
     }
 
     /// When the program that listens on a port has opened it. `None` if none listens, or if that
     /// was before the first look.
     pub fn opened_at(&self, port: u16) -> Option<Instant> {
-        self.0.borrow().opened_at.get(&port).copied()
+        self.listening.borrow().opened_at.get(&port).copied()
     }
 
     /// Returns when other sockets than those `before` listen on these ports.
     pub async fn changed(&self, ports: &[u16], before: &BTreeSet<u64>) {
-        let mut changes = self.0.subscribe();
+        let mut changes = self.listening.subscribe();
         if changes.wait_for(|listening| listening.at(ports) != *before).await.is_err() {
             pending().await
         }
+    }
+
+    /// The present sockets, and the time until the next look.
+    #[cfg(target_os = "linux")]
+    fn look(&self) -> io::Result<(Sockets, Duration)> {
+        match crate::agent::lock(&self.sock_diag).listening() {
+            Ok(sockets) => Ok((sockets, INTERVAL)),
+            Err(_) => Ok((tables::listening()?, TABLES_INTERVAL)),
+        }
+    }
+
+    #[cfg(not(target_os = "linux"))]
+    fn look(&self) -> io::Result<(Sockets, Duration)> {
+        Err(io::ErrorKind::NotFound.into())
     }
 }
 
@@ -121,20 +139,6 @@ impl Listening {
     }
 }
 
-/// The present sockets, and the time until the next look.
-#[cfg(target_os = "linux")]
-fn listening() -> io::Result<(Sockets, Duration)> {
-    match sock_diag::listening() {
-        Ok(sockets) => Ok((sockets, INTERVAL)),
-        Err(_) => Ok((tables::listening()?, TABLES_INTERVAL)),
-    }
-}
-
-#[cfg(not(target_os = "linux"))]
-fn listening() -> io::Result<(Sockets, Duration)> {
-    Err(io::ErrorKind::NotFound.into())
-}
-
 #[cfg(all(test, target_os = "linux"))]
 mod tests {
     use std::net::{Ipv4Addr, Ipv6Addr, TcpListener, TcpStream};
@@ -153,7 +157,7 @@ mod tests {
         let many: Vec<_> = (0..400).map(|_| TcpListener::bind("127.0.0.1:0").unwrap()).collect();
         let tables = tables::listening().unwrap();
         // Sandboxes such as gVisor do not answer.
-        let answers = sock_diag::listening().ok();
+        let answers = SockDiag::default().listening().ok();
         for sockets in [Some(tables), answers].into_iter().flatten() {
             assert!(sockets[&port].len() > usize::from(other.is_some()));
             assert!(!sockets.contains_key(&client_port));

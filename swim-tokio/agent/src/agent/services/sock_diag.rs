@@ -10,62 +10,67 @@ use super::ports::Sockets;
 // From the headers of Linux.
 const AF_NETLINK: i32 = 16;
 const NETLINK_SOCK_DIAG: i32 = 4;
-const SOCK_DIAG_BY_FAMILY: u16 = 20;
+const TCPDIAG_GETSOCK: u16 = 18;
 const REQUEST_AND_DUMP: u16 = 0x301;
 const NLMSG_ERROR: u16 = 2;
 const NLMSG_DONE: u16 = 3;
-const AF_INET: u8 = 2;
-const AF_INET6: u8 = 10;
-const IPPROTO_TCP: u8 = 6;
 /// A set of states, with that of sockets that listen.
 const LISTENS: u32 = 1 << 10;
 
 /// The length of a `nlmsghdr`, which begins each message.
 const HEADER_LEN: usize = 16;
-/// A `nlmsghdr` and an `inet_diag_req_v2`.
-const REQUEST_LEN: usize = 72;
+/// A `nlmsghdr` and an `inet_diag_req`.
+const REQUEST_LEN: usize = 76;
 /// Linux sends at most this much at once.
 const PART_LEN_MAX: usize = 32 << 10;
 /// Maximum number of parts of an answer: enough for a socket at every port.
 const PARTS_MAX: usize = 4_096;
 
-/// The sockets of this network namespace that listen.
-///
-/// # Errors
-///
-/// The kernel does not answer such questions, or a sandbox forbids them.
-pub fn listening() -> io::Result<Sockets> {
-    let mut socket = Socket::new(AF_NETLINK.into(), Type::DGRAM, Some(NETLINK_SOCK_DIAG.into()))?;
-    // The answer is there when the request has been sent.
-    socket.set_nonblocking(true)?;
-    let mut sockets = Sockets::new();
-    let mut part = vec![0; PART_LEN_MAX];
-    for family in [AF_INET, AF_INET6] {
-        socket.write_all(&request(family))?;
-        let mut is_complete = false;
-        for _ in 0..PARTS_MAX {
-            let len = socket.read(&mut part)?;
-            is_complete = read_part(&part[..len], &mut sockets)?;
-            if is_complete {
-                break;
-            }
-        }
-        if !is_complete {
-            return Err(io::ErrorKind::InvalidData.into());
-        }
-    }
-    Ok(sockets)
+/// Asks the kernel. The socket stays open: to open and close it costs half as much as a question.
+#[derive(Default)]
+pub struct SockDiag {
+    socket: Option<Socket>,
+    part: Vec<u8>,
 }
 
-/// Asks for all sockets of one family that listen.
-fn request(family: u8) -> [u8; REQUEST_LEN] {
+impl SockDiag {
+    /// The sockets of this network namespace that listen.
+    ///
+    /// # Errors
+    ///
+    /// The kernel does not answer such questions, or a sandbox forbids them.
+    pub fn listening(&mut self) -> io::Result<Sockets> {
+        // After an error the socket is closed, because the rest of that answer may wait in it.
+        let mut socket = self.socket.take().map_or_else(open, Ok)?;
+        self.part.resize(PART_LEN_MAX, 0);
+        socket.write_all(&request())?;
+        let mut sockets = Sockets::new();
+        for _ in 0..PARTS_MAX {
+            let len = socket.read(&mut self.part)?;
+            if read_part(&self.part[..len], &mut sockets)? {
+                self.socket = Some(socket);
+                return Ok(sockets);
+            }
+        }
+        Err(io::ErrorKind::InvalidData.into())
+    }
+}
+
+fn open() -> io::Result<Socket> {
+    let socket = Socket::new(AF_NETLINK.into(), Type::DGRAM, Some(NETLINK_SOCK_DIAG.into()))?;
+    // The answer is there when the request has been sent.
+    socket.set_nonblocking(true)?;
+    Ok(socket)
+}
+
+/// Asks for all sockets that listen. The newer `SOCK_DIAG_BY_FAMILY` needs one request for IPv4 and
+/// one for IPv6, and the kernel walks its whole table for each.
+fn request() -> [u8; REQUEST_LEN] {
     let mut request = [0; REQUEST_LEN];
     request[..4].copy_from_slice(&(REQUEST_LEN as u32).to_ne_bytes());
-    request[4..6].copy_from_slice(&SOCK_DIAG_BY_FAMILY.to_ne_bytes());
+    request[4..6].copy_from_slice(&TCPDIAG_GETSOCK.to_ne_bytes());
     request[6..8].copy_from_slice(&REQUEST_AND_DUMP.to_ne_bytes());
-    request[16] = family;
-    request[17] = IPPROTO_TCP;
-    request[20..24].copy_from_slice(&LISTENS.to_ne_bytes());
+    request[68..72].copy_from_slice(&LISTENS.to_ne_bytes());
     request
 }
 
@@ -77,7 +82,7 @@ fn read_part(mut messages: &[u8], sockets: &mut Sockets) -> io::Result<bool> {
         let len = u32::from_ne_bytes([a, b, c, d]) as usize;
         let body = messages.get(HEADER_LEN..len).ok_or_else(invalid)?;
         match u16::from_ne_bytes([e, f]) {
-            SOCK_DIAG_BY_FAMILY => {
+            TCPDIAG_GETSOCK => {
                 let (port, socket) = socket(body).ok_or_else(invalid)?;
                 sockets.entry(port).or_default().insert(socket);
             }
@@ -117,7 +122,7 @@ mod tests {
         let mut body = [0; 76];
         body[4..6].copy_from_slice(&port.to_be_bytes());
         body[68..72].copy_from_slice(&inode.to_ne_bytes());
-        message(SOCK_DIAG_BY_FAMILY, &body)
+        message(TCPDIAG_GETSOCK, &body)
     }
 
     #[test]
