@@ -145,7 +145,8 @@ counters! {
         pub port_unreachable_received,
         /// Ports reported as unreachable, for addresses that this node was not probing.
         pub port_unreachable_unexpected,
-        /// Ports reported as unreachable, but without a quote of a packet of this node. Ignored.
+        /// Ports reported as unreachable, but without a quote of a packet of this node, or with
+        /// `distrust_icmp`. Ignored.
         pub port_unreachable_unproven,
         /// Stalls of this process.
         pub stalls,

@@ -63,9 +63,10 @@ settings! {
         sync_pause_max sync_timeout reconnect_interval tombstone_time lost_peer_time
         join_retry_min join_retry_max leave_timeout sleep_max sleep_margin;
     others:
-        label: Label, indirect_probes: u8, host_pings: bool, gossip_nodes: u8, retransmit_mult: u8,
-        anti_entropy: bool, hints_to_unknown_nodes: bool, pages_per_second_max: u16,
-        newcomers_per_second_max: u16, datagram_len_max: u16, incarnation_skew_max: u32;
+        label: Label, indirect_probes: u8, host_pings: bool, distrust_icmp: bool, gossip_nodes: u8,
+        retransmit_mult: u8, anti_entropy: bool, hints_to_unknown_nodes: bool,
+        pages_per_second_max: u16, newcomers_per_second_max: u16, datagram_len_max: u16,
+        incarnation_skew_max: u32;
 }
 
 impl Settings {

@@ -196,27 +196,27 @@ impl<A: Address, S: Storage> Node<A, S> {
     /// node has the address of the target now.
     pub(super) fn handle_nack(&mut self, nack: Nack, context: &PacketContext<'_, A>) {
         let sender = context.packet.header.sender;
-        let Some(target) =
-            self.detector.prober.nack(nack.number, sender, nack.port_unreachable, self.now)
-        else {
-            return self.note_successor(nack, context);
+        let Nack { number, port_unreachable } = nack;
+        let is_refused = port_unreachable && !self.config.distrust_icmp;
+        let Some(target) = self.detector.prober.nack(number, sender, is_refused, self.now) else {
+            let is_of_successor =
+                port_unreachable && self.note_successor(number, sender, context.from);
+            if !is_of_successor {
+                self.stats.acks_unexpected.inc();
+            }
+            return;
         };
+        // A relay that trusts ICMP errors nacks at once, so the probe may end before the answer of
+        // the host arrives. The error stands for that answer (R14).
+        if port_unreachable
+            && self.config.distrust_icmp
+            && let Some(probe) = self.detector.prober.find_mut(number)
+        {
+            probe.host_answers = true;
+        }
         self.stats.nacks_received.inc();
         self.detector.witnesses.note(sender);
         self.declare_dead_if_unreachable(target);
-    }
-
-    /// R14: another node answers at the address of a probe's target. So the target has not paused,
-    /// although its host runs.
-    fn note_successor(&mut self, nack: Nack, context: &PacketContext<'_, A>) {
-        let sender = context.packet.header.sender;
-        let probe = self.detector.prober.find_mut(nack.number).filter(|_| nack.port_unreachable);
-        match probe.filter(|probe| probe.target.id != sender) {
-            Some(probe) if self.table.listens_at(probe.target.id, context.from) => {
-                probe.has_successor = true;
-            }
-            _ => self.stats.acks_unexpected.inc(),
-        }
     }
 
     /// Sends the record of a member, in no more bytes than the packet had.

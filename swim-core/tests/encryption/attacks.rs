@@ -332,30 +332,68 @@ fn members_join_although_each_packet_is_replayed_from_another_address_first() {
     assert_eq!(other, None);
 }
 
-/// The attacker sees each packet to a distant member, and at once forges an ICMP message "port
-/// unreachable". The answers take longer.
+/// The attacker sees each packet to `victim`, and at once forges an ICMP message "port
+/// unreachable". Returns how many were accepted.
+fn run_while_refused(world: &mut World, victim: u16, millis: u64) -> usize {
+    let mut accepted = 0;
+    for _ in 0..millis {
+        for sent in std::mem::take(&mut world.recorded) {
+            if sent.to != victim {
+                continue;
+            }
+            for _ in 0..3 {
+                accepted += usize::from(world.report_unreachable(sent.from, victim, &sent.bytes));
+            }
+        }
+        world.run_millis(1);
+    }
+    accepted
+}
+
+fn was_declared_dead(world: &World, member: u16) -> bool {
+    world.events.iter().any(|(_, event)| *event == Event::MemberDead(id(member)))
+}
+
+/// The member is distant, so its answers take longer than the forged messages.
 #[test]
-fn forged_port_unreachable_messages_evict_no_member() {
+fn forged_port_unreachable_messages_evict_no_member_that_answers() {
     const DISTANT: u16 = 5;
     let mut world = World::encrypted(5);
     world.far = Some(DISTANT);
     world.run(60);
     world.hush();
-    let mut accepted = 0;
-    for _ in 0..60_000 {
-        for sent in std::mem::take(&mut world.recorded) {
-            if sent.to == DISTANT {
-                accepted += (0..3)
-                    .filter(|_| world.report_unreachable(sent.from, DISTANT, &sent.bytes))
-                    .count();
-            }
-        }
-        world.run_millis(1);
-    }
+    let accepted = run_while_refused(&mut world, DISTANT, 60_000);
     assert!(accepted > 100, "{accepted}");
-    let dead = world.events.iter().filter(|(_, event)| *event == Event::MemberDead(id(DISTANT)));
-    assert_eq!(dead.count(), 0);
+    assert!(!was_declared_dead(&world, DISTANT));
     world.expect_no_suspicion();
+}
+
+#[test]
+fn forged_port_unreachable_messages_evict_a_paused_member_unless_icmp_is_distrusted() {
+    const PAUSED: u16 = 5;
+    for distrust_icmp in [false, true] {
+        let mut world = World::encrypted_with(Config { distrust_icmp, ..Config::lan() }, 5);
+        let paused = world.nodes.remove(&PAUSED).unwrap();
+        world.hush();
+        assert!(run_while_refused(&mut world, PAUSED, 1_500) > 0);
+        world.nodes.insert(PAUSED, paused);
+        run_while_refused(&mut world, PAUSED, 10_000);
+        assert_eq!(was_declared_dead(&world, PAUSED), !distrust_icmp);
+        world.expect_all_alive();
+    }
+}
+
+#[test]
+fn forged_port_unreachable_messages_evict_a_member_under_loss_unless_icmp_is_distrusted() {
+    const DISTANT: u16 = 5;
+    for distrust_icmp in [false, true] {
+        let mut world = World::encrypted_with(Config { distrust_icmp, ..Config::lan() }, 5);
+        world.far = Some(DISTANT);
+        world.loss_percent = 30;
+        world.hush();
+        assert!(run_while_refused(&mut world, DISTANT, 120_000) > 100);
+        assert_eq!(was_declared_dead(&world, DISTANT), !distrust_icmp);
+    }
 }
 
 /// The attacker sees all packets, is faster than the network, and forges port unreachable messages.

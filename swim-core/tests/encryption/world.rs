@@ -34,6 +34,10 @@ pub struct World {
     /// An attacker that sends a copy of each packet, which arrives first, and forwards the answer
     /// with the original address.
     pub relayed_by: Option<u16>,
+    /// Of a hundred packets, so many are lost.
+    pub loss_percent: u64,
+    /// The state of the generator that chooses these packets.
+    loss_random: u64,
     /// The member to which it last sent a copy, for each member.
     relayed_for: BTreeMap<u16, u16>,
     flight: VecDeque<Sent>,
@@ -69,6 +73,8 @@ impl World {
             events: Vec::new(),
             far: None,
             relayed_by: None,
+            loss_percent: 0,
+            loss_random: 1,
             relayed_for: BTreeMap::new(),
             flight: VecDeque::new(),
             config,
@@ -78,7 +84,11 @@ impl World {
 
     /// Members `1..=count` that require encryption and have joined.
     pub fn encrypted(count: u16) -> Self {
-        let mut world = Self::new();
+        Self::encrypted_with(Config::lan(), count)
+    }
+
+    pub fn encrypted_with(config: Config, count: u16) -> Self {
+        let mut world = Self::with(config);
         for member in 1..=count {
             world.start_encrypted(member, &[1], 1_000_000);
         }
@@ -187,11 +197,17 @@ impl World {
         let is_there =
             |world: &Self| world.flight.iter().position(|sent| world.arrival(sent) <= world.now);
         while let Some(sent) = is_there(self).and_then(|place| self.flight.remove(place)) {
-            if self.nodes.contains_key(&sent.to) {
+            if !self.draw_loss() && self.nodes.contains_key(&sent.to) {
                 // Rejected packets are counted, and checked by the tests.
                 let _ = self.hand(sent.to, sent.from, &sent.bytes);
             }
         }
+    }
+
+    /// Whether the next packet is lost, by Knuth's linear congruential generator.
+    fn draw_loss(&mut self) -> bool {
+        self.loss_random = self.loss_random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
+        (self.loss_random >> 33) % 100 < self.loss_percent
     }
 
     fn drain(&mut self, from: u16) {

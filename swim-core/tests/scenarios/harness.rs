@@ -267,7 +267,7 @@ pub struct World<const MEMBERS: usize = 16, const METADATA: usize = 32> {
     /// Addresses whose host answers with port unreachable.
     refusing: BTreeSet<u16>,
     losses: Vec<Loss>,
-    /// When the next packet of an unknown node arrives, if there are such packets.
+    /// When the next empty packet of `B` arrives, if there are such packets.
     murmur_at: Option<Instant>,
     flight: VecDeque<Sent>,
     sent: Vec<Sent>,
@@ -486,7 +486,7 @@ impl<const MEMBERS: usize, const METADATA: usize> World<MEMBERS, METADATA> {
         self.losses.push(Box::new(loss));
     }
 
-    /// From now on, all nodes get an empty packet of an unknown node every second.
+    /// From now on, all nodes get an empty packet of the member `B` every second.
     pub fn murmur(&mut self) {
         self.murmur_at = Some(self.now);
     }
@@ -572,7 +572,7 @@ impl<const MEMBERS: usize, const METADATA: usize> World<MEMBERS, METADATA> {
         let nodes: Vec<u16> = self.nodes.keys().copied().collect();
         if self.murmur_at.is_some_and(|at| at <= self.now) {
             self.murmur_at = Some(self.now.after(Duration::from_secs(1)));
-            nodes.iter().for_each(|&node| self.gossip(node, &[]));
+            nodes.iter().for_each(|&node| self.gossip_from(B, node, &[]));
         }
         for node in nodes {
             self.fire(node);

@@ -1,4 +1,4 @@
-//! Isolation, the exception to R4. A node without any packet for longer than the
+//! Isolation, the exception to R4. A node without a packet of a live member for longer than the
 //! longest suspicion does not gossip its results. After this time multiplied by the number of
 //! others, it needs no witness.
 
@@ -26,7 +26,7 @@ fn probed_after(silence: Duration) -> World {
     let starts_at = world.node(A).poll_timeout().expect("a probe");
     let ends_at = starts_at.after(Duration::from_millis(1_400));
     world.run_to(ends_at.before(silence));
-    world.gossip(A, &[]);
+    world.gossip_from(B, A, &[]);
     world.run_to(ends_at);
     assert_eq!(world.stats(A).probes_failed, 1);
     world
@@ -148,6 +148,34 @@ fn the_last_live_node_detects_all_crashes() {
         }
         assert_eq!(world.node(A).live_count(), 1);
     }
+}
+
+/// The packets of a node that is no member do not show that any member is alive.
+#[test]
+fn packets_of_other_nodes_do_not_delay_the_last_live_node() {
+    let mut deaths = Vec::new();
+    for sender in [None, Some(UNKNOWN_NODE), Some(E)] {
+        let mut world = alone_with(exact(), &others(3));
+        world.gossip(A, &[dead(E, 0)]);
+        let start = world.now;
+        while world.node(A).live_count() > 1 && millis(start, world.now) < 300_000 {
+            if let Some(sender) = sender {
+                world.gossip_from(sender, A, &[]);
+            }
+            world.run(1_000);
+        }
+        assert_eq!(world.node(A).live_count(), 1, "with packets of {sender:?}");
+        deaths.push(millis(start, world.now));
+    }
+    assert_eq!(deaths, [deaths[0]; 3]);
+}
+
+#[test]
+fn a_node_that_was_alone_for_long_is_not_isolated_when_it_meets_a_member() {
+    let mut world = alone_with(exact(), &[]);
+    world.run(600_000);
+    world.introduce(A, &[B]);
+    assert_eq!((world.node(A).live_count(), world.node(A).is_isolated()), (2, false));
 }
 
 /// The others declare a node without inbound packets dead long before it suspects them. Its own

@@ -366,8 +366,8 @@ fn without_a_nack_no_member_is_suspected_and_local_health_gets_worse() {
     assert_eq!((world.node(A).health_score(), world.events(A)), (1, vec![]));
 }
 
-/// R4: never, as long as any packet arrives, and health does not get worse than 8. The event
-/// repeats every five minutes.
+/// R4: never, as long as a member sends packets, and health does not get worse than 8. The
+/// event repeats every five minutes.
 #[test]
 fn a_node_that_receives_no_answers_suspects_no_member() {
     let mut world = alone_with(exact(), &others(12));

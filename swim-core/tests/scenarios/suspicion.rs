@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use swim_protocol::wire::KnownState;
+use swim_protocol::wire::{KnownState, Message, Nack};
 use swim_protocol::{Accuser, Config, Event, Status};
 
 use crate::harness::*;
@@ -17,6 +17,8 @@ const LEAD: u128 = 600;
 const VERIFICATION: u128 = 9 * SPACING + 200;
 /// Between two of its pings.
 const SPACING: u128 = 105;
+/// The suspicion of a process whose host answers.
+const PAUSED: u128 = 10_000;
 /// For this time after a member was met, reported deaths of it are suspicions.
 const JUST_MET: u64 = 3_000;
 
@@ -354,6 +356,33 @@ fn a_reported_death_of_a_live_member_is_a_suspicion() {
 
 /// R9
 #[test]
+fn a_further_accuser_does_not_delay_a_death_that_another_node_has_verified() {
+    let mut world = six();
+    let start = world.now;
+    world.gossip(A, &[dead(B, 0)]);
+    world.run(300);
+    world.gossip(A, &[suspect(B, 0, C)]);
+    let died = world.until(A, Event::MemberDead(id(B)));
+    assert_eq!(died.since(start).as_millis(), FLOOR / 3 + VERIFICATION);
+    assert_eq!(world.stats(A).verification_pings, 10);
+}
+
+/// R9, R14
+#[test]
+fn the_answer_of_a_host_delays_a_death_that_another_node_has_verified() {
+    let mut world = six();
+    let start = world.now;
+    world.gossip(A, &[dead(B, 0)]);
+    world.run(300);
+    let mut paused = suspect(B, 0, C);
+    paused.state.accusers.insert(Accuser::HOST);
+    world.gossip(A, &[paused]);
+    let died = world.until(A, Event::MemberDead(id(B)));
+    assert_eq!(millis(start, died), PAUSED + LEAD);
+}
+
+/// R9
+#[test]
 fn a_reported_death_is_accepted_after_a_third_of_the_minimum_suspicion() {
     for (age, status) in [(0, Status::Suspect), (833, Status::Suspect), (834, Status::Dead)] {
         let mut world = six();
@@ -445,6 +474,40 @@ fn a_copied_table_reports_a_death_as_such_if_several_members_confirm_it() {
     world.tell(A, C, last_page(9), &rows).unwrap();
     let statuses = [B, E, F].map(|member| world.status(A, member).unwrap());
     assert_eq!(statuses, [Status::Dead, Status::Suspect, Status::Suspect]);
+}
+
+/// R11: the members that report the death trust ICMP errors, this node does not.
+#[test]
+fn a_node_that_distrusts_icmp_waits_for_a_member_whose_port_others_found_unreachable() {
+    for message in [None, last_page(9)] {
+        let mut world = alone_with(Config { distrust_icmp: true, ..idle() }, &others(5));
+        world.run(JUST_MET);
+        for _ in 0..10 {
+            world.tell(A, C, message, &[condemned(B, 0, &[C, D, E])]).unwrap();
+            world.run(1_000);
+            assert_eq!(world.status(A, B), Some(Status::Suspect));
+        }
+        world.run(1_000);
+        assert_eq!(world.status(A, B), Some(Status::Dead));
+    }
+}
+
+/// R11: the relays trust ICMP errors, this node does not.
+#[test]
+fn a_node_that_distrusts_icmp_waits_for_a_member_whose_port_its_relays_found_unreachable() {
+    let mut world = alone_with(Config { distrust_icmp: true, ..idle() }, &others(5));
+    let target = next_probe(&mut world).to;
+    world.unreachable(A, target);
+    let requests = next_stage(&mut world);
+    world.unreachable(A, target);
+    for request in requests {
+        let nack = Nack { number: request.request().unwrap().number, port_unreachable: true };
+        world.tell(A, request.to, Some(Message::Nack(nack)), &[]).unwrap();
+    }
+    assert_eq!(world.status(A, target), Some(Status::Alive));
+    let suspected = world.until(A, Event::MemberSuspected(id(target)));
+    let died = world.until(A, Event::MemberDead(id(target)));
+    assert!(millis(suspected, died) >= PAUSED);
 }
 
 /// R6: a cluster with fewer than four possible accusers does not wait for them.

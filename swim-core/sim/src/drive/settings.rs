@@ -31,6 +31,7 @@ pub fn config(bytes: &mut Bytes<'_>) -> Config {
     Config {
         pause_tolerance,
         anti_entropy: !is_set(0),
+        distrust_icmp: is_set(1) && is_set(2),
         hints_to_unknown_nodes: true,
         reconnect_interval: pick(3, preset.reconnect_interval, Duration::ZERO),
         gossip_interval: pick(4, preset.gossip_interval, Duration::ZERO),

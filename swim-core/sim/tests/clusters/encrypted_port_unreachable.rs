@@ -136,7 +136,8 @@ fn answer_to_junk(member: &mut Traced<SimAddress, SimStorage>, now: Instant) -> 
 
 /// Members with latencies of 1 to 50 ms. An outsider that knows the address of one of them sends
 /// 2 500 forged port unreachable messages a second to each of the others. They quote the latest
-/// packets that it can make them send to it.
+/// packets that it can make them send to it. After 20 s the member pauses for 1.5 s, and after 25 s
+/// the network begins to lose 30 % of all packets.
 #[test]
 fn ten_thousand_forged_port_unreachable_messages_a_second_cause_no_death() -> Result<(), Failure> {
     const VICTIM: usize = 4;
@@ -156,7 +157,15 @@ fn ten_thousand_forged_port_unreachable_messages_a_second_cause_no_death() -> Re
     cluster.run_for(Duration::from_secs(10))?;
     let victim = cluster.address(VICTIM);
     let mut hints = vec![Vec::new(); VICTIM];
-    for turn in 0..50_000 {
+    for turn in 0..87_500 {
+        if turn == 50_000 {
+            let suspected = cluster.total(|stats| stats.suspected);
+            cluster.expect("no member was suspected", suspected == 0)?;
+            cluster.freeze(VICTIM, Duration::from_millis(1_500));
+        }
+        if turn == 62_500 {
+            cluster.network.link = cluster.network.link.losing(300);
+        }
         for (node, hint) in hints.iter_mut().enumerate() {
             if turn % 1_000 == 0 {
                 *hint = cluster.command(node, answer_to_junk).flatten().unwrap();
@@ -168,6 +177,5 @@ fn ten_thousand_forged_port_unreachable_messages_a_second_cause_no_death() -> Re
         cluster.run_for(PERIOD)?;
     }
     assert!(hints.iter().all(|hint| hint.len() > 50));
-    let suspected = cluster.total(|stats| stats.suspected + stats.deaths_declared);
-    cluster.expect("no member was suspected", suspected == 0)
+    cluster.expect("no member was declared dead", cluster.total(|stats| stats.died) == 0)
 }

@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use swim_protocol::wire::{Header, PacketWriter, Update};
 use swim_protocol::{
-    Address, Config, Event, Identity, Incarnation, Instant, Label, Node, NodeId, NodeInfo, Status,
+    Address, Config, EncryptionMode, Event, Identity, Incarnation, Instant, Key, KeyRing, Label,
+    Node, NodeId, NodeInfo, Nonces, Status,
 };
 use swim_sim::{
     Checks, Cluster, Failure, Link, Scenario, SimAddress, SimStorage, address, seeds, storage,
@@ -20,7 +21,23 @@ fn settled(name: &'static str, seed: u64) -> Result<Cluster, Failure> {
 }
 
 fn settled_with(members: usize, name: &'static str, seed: u64) -> Result<Cluster, Failure> {
-    let scenario = Scenario::new(name, seed, storage::server(64, 0));
+    settle(members, scenario(name, seed))
+}
+
+fn scenario(name: &'static str, seed: u64) -> Scenario {
+    Scenario::new(name, seed, storage::server(64, 0))
+}
+
+fn keys(_node: usize) -> (KeyRing, EncryptionMode) {
+    (KeyRing::new(Key::new([7; 32])), EncryptionMode::Require)
+}
+
+fn distrusting() -> Config {
+    Config { distrust_icmp: true, ..Config::lan() }
+}
+
+fn settle(members: usize, scenario: Scenario) -> Result<Cluster, Failure> {
+    let seed = scenario.seed;
     let link = Link::lan().losing(10);
     let mut cluster = Cluster::new(Scenario { checks: Checks::Light, link, ..scenario });
     cluster.add_many(members);
@@ -170,7 +187,87 @@ fn a_member_is_dead_as_soon_if_another_node_has_its_address() -> Outcome {
     Ok(())
 }
 
-/// A node that knows three others, which do not answer, and the packets that it has sent.
+/// For `seconds`, all other members get bytes that are no packet from the address of the victim.
+fn run_with_junk(cluster: &mut Cluster, seconds: u32) -> Outcome {
+    let from = cluster.address(VICTIM);
+    for _ in 0..seconds * 5 {
+        for node in (0..cluster.len()).filter(|&node| node != VICTIM) {
+            let mut junk = *b"unknown command";
+            cluster.command(node, |node, now| node.handle_datagram(from, &mut junk, now).is_ok());
+        }
+        cluster.run_for(SECOND / 5)?;
+    }
+    Ok(())
+}
+
+/// The host of the victim answers, and does not refuse its port.
+#[test]
+fn a_member_without_a_key_is_dead_as_soon_if_another_program_answers_at_its_address() -> Outcome {
+    let name = "a_member_without_a_key_is_dead_as_soon_if_another_program_answers_at_its_address";
+    for seed in seeds(1..11) {
+        let mut cluster = settled(name, seed)?;
+        let start = cluster.now();
+        cluster.freeze(VICTIM, SECOND * 60);
+        run_with_junk(&mut cluster, 6)?;
+        cluster.expect("all know of it", reported(&cluster, start).len() == 15)?;
+    }
+    Ok(())
+}
+
+#[test]
+fn forged_bytes_from_the_address_of_a_paused_member_do_not_shorten_its_time() -> Outcome {
+    let name = "forged_bytes_from_the_address_of_a_paused_member_do_not_shorten_its_time";
+    for seed in seeds(1..4) {
+        let encrypted = Scenario { keys: Some(keys), ..scenario(name, seed) };
+        for scenario in [encrypted, Scenario { config: distrusting(), ..scenario(name, seed) }] {
+            let mut cluster = settle(8, scenario)?;
+            let start = cluster.now();
+            cluster.freeze(VICTIM, SECOND * 8);
+            run_with_junk(&mut cluster, 15)?;
+            cluster.expect("no member declares it dead", reported(&cluster, start).is_empty())?;
+        }
+    }
+    Ok(())
+}
+
+/// The attacker forges errors about all members, so also about the relays.
+#[test]
+fn members_that_distrust_icmp_wait_for_a_paused_process_despite_forged_errors() -> Outcome {
+    let name = "members_that_distrust_icmp_wait_for_a_paused_process_despite_forged_errors";
+    for seed in seeds(1..6) {
+        let mut cluster = settle(5, Scenario { config: distrusting(), ..scenario(name, seed) })?;
+        cluster.freeze(VICTIM, SECOND * 8);
+        for _ in 0..750 {
+            for node in (0..5).filter(|&node| node != VICTIM) {
+                for refused in 0..5 {
+                    let address = cluster.address(refused);
+                    cluster.command(node, |node, now| node.handle_port_unreachable(address, now));
+                }
+            }
+            cluster.run_for(SECOND / 50)?;
+        }
+        cluster.expect("no member is declared dead", cluster.total(|stats| stats.died) == 0)?;
+    }
+    Ok(())
+}
+
+#[test]
+fn members_that_distrust_icmp_detect_a_killed_process_like_one_that_hangs() -> Outcome {
+    let name = "members_that_distrust_icmp_detect_a_killed_process_like_one_that_hangs";
+    for seed in seeds(1..6) {
+        let mut cluster = settle(16, Scenario { config: distrusting(), ..scenario(name, seed) })?;
+        let start = cluster.now();
+        cluster.kill(VICTIM);
+        cluster.run_for(SECOND * 14)?;
+        let times = reported(&cluster, start);
+        println!("seed {seed}: {:?} to {:?}", times.first(), times.last());
+        cluster.expect("all know of it", times.len() == 15)?;
+        cluster.expect("not early", times.iter().all(|time| *time > SECOND * 9))?;
+    }
+    Ok(())
+}
+
+/// A node that knows others, which do not answer, and the packets that it has sent.
 struct Observer {
     node: Node<SimAddress, SimStorage>,
     now: Instant,
@@ -178,12 +275,12 @@ struct Observer {
 }
 
 impl Observer {
-    fn new() -> Self {
+    fn new(config: Config, others: u32) -> Self {
         let identity = Identity::new(NodeId::new(1), address(1));
         let storage = storage::server(16, 0);
-        let node = Node::new(identity, Config::lan(), storage, 1, Instant::ZERO).unwrap();
+        let node = Node::new(identity, config, storage, 1, Instant::ZERO).unwrap();
         let mut observer = Self { node, now: Instant::ZERO, sent: Vec::new() };
-        (2..5).for_each(|member| observer.introduce(member));
+        (2..2 + others).for_each(|member| observer.introduce(member));
         observer
     }
 
@@ -219,7 +316,7 @@ impl Observer {
 
 #[test]
 fn the_answer_of_a_host_counts_only_for_the_ping_that_it_quotes() {
-    let mut observer = Observer::new();
+    let mut observer = Observer::new(Config::lan(), 3);
     let now = Instant::ZERO.after(SECOND * 2);
     observer.run_until(now);
     let (closed_port, ping) = observer.closed_port_ping();
@@ -235,4 +332,33 @@ fn the_answer_of_a_host_counts_only_for_the_ping_that_it_quotes() {
     assert!(!observer.node.handle_icmp_unreachable(closed_port, &ping, gone), "recorded");
     let members = observer.node.members();
     assert!(members.filter(|member| member.status == Status::Suspect).all(|it| !it.paused));
+}
+
+/// Only a program at the address, or an attacker on the path, can return the ping.
+#[test]
+fn a_member_with_a_key_has_not_paused_if_its_address_returns_the_ping() {
+    let member = address(2);
+    let cases = [
+        (Config::lan(), member, false),
+        (Config::lan(), address(66), true),
+        (distrusting(), member, true),
+    ];
+    for (config, returned_from, has_paused) in cases {
+        let mut observer = Observer::new(config, 1);
+        let (ring, mode) = keys(0);
+        let nonces = Nonces { salt: 77, seconds: 1_000_000 };
+        observer.node.set_keys(ring, mode, nonces, Instant::ZERO).unwrap();
+        while observer.node.stats().suspected == 0 {
+            observer.run_until(observer.now.after(SECOND / 50));
+            for (to, mut packet) in std::mem::take(&mut observer.sent) {
+                let (node, now) = (&mut observer.node, observer.now);
+                if to == member {
+                    assert!(node.handle_datagram(returned_from, &mut packet, now).is_err());
+                } else {
+                    assert!(node.handle_icmp_unreachable(to, &packet, now));
+                }
+            }
+        }
+        assert_eq!(observer.node.member(NodeId::new(2)).unwrap().paused, has_paused);
+    }
 }

@@ -152,6 +152,7 @@ fn options_override_variables_and_variables_override_the_file() {
         ("SWIM_LABEL", "variable"),
         ("SWIM_PROBE_INTERVAL", "3s"),
         ("SWIM_JSON", "false"),
+        ("SWIM_DISTRUST_ICMP", "true"),
         ("SWIM_TAG", r"role=db,zones=eu\,us"),
         // What Kubernetes sets for a service, and an empty variable.
         ("SWIM_PORT", "tcp://10.0.0.1:7946"),
@@ -165,6 +166,7 @@ fn options_override_variables_and_variables_override_the_file() {
             "label = \"option\"  # --label",
             "probe-interval = \"3s\"  # SWIM_PROBE_INTERVAL",
             "json = false  # SWIM_JSON",
+            "distrust-icmp = true  # SWIM_DISTRUST_ICMP",
             "tag = [\"role=db\", \"zones=eu,us\"]  # SWIM_TAG",
             "bind = \"0.0.0.0:7946\"  # default",
             "pause-tolerance = \"2s 500ms\"  # profile lan",

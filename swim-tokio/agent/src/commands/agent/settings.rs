@@ -54,6 +54,12 @@ pub struct Settings {
     /// runs: without it, a process that pauses is declared dead like a crashed host.
     #[arg(long)]
     no_host_pings: bool,
+
+    /// Never take an ICMP error as proof of a death. For networks in which attackers can see
+    /// packets: they can forge the error, also without the key. A killed process is then detected
+    /// after about 11s instead of 0.6s. Use it on all members.
+    #[arg(long)]
+    distrust_icmp: bool,
 }
 
 impl Settings {
@@ -69,6 +75,7 @@ impl Settings {
             tombstone_time: self.tombstone_time.unwrap_or(preset.tombstone_time),
             reconnect_interval: self.reconnect_interval.unwrap_or(preset.reconnect_interval),
             host_pings: preset.host_pings && !self.no_host_pings,
+            distrust_icmp: self.distrust_icmp,
             datagram_len_max: self.packet_size.unwrap_or(preset.datagram_len_max),
             ..preset
         }
@@ -199,6 +206,11 @@ mod tests {
             assert_eq!(config.probe_interval, profile.config().probe_interval);
             assert_eq!(config.validate(), Ok(()), "{name:?}");
         }
+    }
+
+    #[test]
+    fn icmp_errors_can_be_distrusted() {
+        assert_eq!(config(&["--distrust-icmp"]), Config { distrust_icmp: true, ..Config::lan() });
     }
 
     #[test]
