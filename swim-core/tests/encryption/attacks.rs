@@ -369,7 +369,7 @@ fn forged_port_unreachable_messages_evict_no_member_that_answers() {
 }
 
 #[test]
-fn forged_port_unreachable_messages_evict_a_paused_member_unless_icmp_is_distrusted() {
+fn forged_errors_evict_a_paused_member_unless_icmp_is_distrusted() {
     const PAUSED: u16 = 5;
     for distrust_icmp in [false, true] {
         let mut world = World::encrypted_with(Config { distrust_icmp, ..Config::lan() }, 5);
@@ -384,7 +384,7 @@ fn forged_port_unreachable_messages_evict_a_paused_member_unless_icmp_is_distrus
 }
 
 #[test]
-fn forged_port_unreachable_messages_evict_a_member_under_loss_unless_icmp_is_distrusted() {
+fn forged_errors_evict_a_member_under_loss_unless_icmp_is_distrusted() {
     const DISTANT: u16 = 5;
     for distrust_icmp in [false, true] {
         let mut world = World::encrypted_with(Config { distrust_icmp, ..Config::lan() }, 5);

@@ -478,7 +478,7 @@ fn a_copied_table_reports_a_death_as_such_if_several_members_confirm_it() {
 
 /// R11: the members that report the death trust ICMP errors, this node does not.
 #[test]
-fn a_node_that_distrusts_icmp_waits_for_a_member_whose_port_others_found_unreachable() {
+fn a_node_that_distrusts_icmp_waits_although_others_report_the_death() {
     for message in [None, last_page(9)] {
         let mut world = alone_with(Config { distrust_icmp: true, ..idle() }, &others(5));
         world.run(JUST_MET);
@@ -494,7 +494,7 @@ fn a_node_that_distrusts_icmp_waits_for_a_member_whose_port_others_found_unreach
 
 /// R11: the relays trust ICMP errors, this node does not.
 #[test]
-fn a_node_that_distrusts_icmp_waits_for_a_member_whose_port_its_relays_found_unreachable() {
+fn a_node_that_distrusts_icmp_waits_although_its_relays_were_refused() {
     let mut world = alone_with(Config { distrust_icmp: true, ..idle() }, &others(5));
     let target = next_probe(&mut world).to;
     world.unreachable(A, target);
