@@ -3,15 +3,12 @@
 pub mod set;
 
 use std::io::{self, IsTerminal, Write};
-use std::time::Duration;
 
 use axum::Json;
 use axum::extract::{Path, Query, State};
 use axum::response::Response;
 use clap::Subcommand;
 use serde::{Deserialize, Serialize};
-use swim_tokio::Changes;
-use tokio::time::timeout;
 
 use super::info::warn_if_isolated;
 use super::members::find;
@@ -260,11 +257,7 @@ pub async fn changes(
         loop {
             let (changes, is_last) = tokio::select! {
                 changes = entries.changed() => (changes, false),
-                () = feed.complete(), if !is_complete => {
-                    // What has arrived before.
-                    let latest = timeout(Duration::ZERO, entries.changed()).await;
-                    (latest.unwrap_or_else(|_| Ok(Changes::default())), true)
-                }
+                () = feed.complete(), if !is_complete => (Ok(entries.take_changes()), true),
                 () = lines.closed() => return,
             };
             let Ok(changes) = changes else { return };
