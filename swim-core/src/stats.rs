@@ -99,6 +99,10 @@ counters! {
         pub ignored_unknown_members,
         /// New members ignored because unverified packets brought too many.
         pub ignored_newcomers,
+        /// Pings to addresses that a cleartext packet gave to other members than its sender.
+        pub hearsay_pings,
+        /// Such addresses ignored without a ping, mostly because the outbox was full.
+        pub hearsay_ignored,
         /// New members ignored because the packet may come from another cluster.
         pub ignored_foreign,
         /// Addresses ignored because they are not allowed: see [`Node::allow`](crate::Node::allow).

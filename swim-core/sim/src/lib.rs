@@ -93,7 +93,9 @@ mod uplink;
 mod wan;
 
 pub use action::Action;
-pub use adversaries::{Ahead, Fault, Insider, Intrusion, MissingMembers, Outsider, Source};
+pub use adversaries::{
+    Ahead, Claim, Fault, Insider, Intrusion, MissingMembers, Outsider, Reflection, Source, Spread,
+};
 pub use burst::Burst;
 pub use cluster::{Cluster, MemberView};
 pub use deliveries::{Delivered, Deliveries};

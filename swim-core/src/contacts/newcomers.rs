@@ -1,7 +1,7 @@
 //! Limits on new members from unverified packets, and on what these make this node send.
 
 use crate::rate_limit::Quota;
-use crate::time::Instant;
+use crate::time::{Duration, Instant};
 
 /// Maximum number of new members from one unverified packet.
 pub const NEWCOMERS_PER_PACKET_MAX: u8 = 64;
@@ -21,13 +21,27 @@ pub(crate) struct Newcomers {
     /// Bytes that this node may still send to the addresses in the packet, to ask whether they are
     /// right. They may belong to third parties.
     question_bytes: u16,
+    /// From this time on, one more member may be admitted from hearsay, without a ping.
+    trust_at: Instant,
+    /// All members are admitted from hearsay: see `Node::trust_hearsay`.
+    #[cfg(feature = "internals")]
+    pub trusts_hearsay: bool,
 }
 
 impl Newcomers {
     pub(crate) const fn new(per_second_max: u16) -> Self {
         let quota = Quota::new(per_second_max, per_second_max);
-        let (is_requested, is_foreign) = (false, false);
-        Self { quota, ended: quota, left: 0, is_requested, is_foreign, question_bytes: 0 }
+        Self {
+            quota,
+            ended: quota,
+            left: 0,
+            is_requested: false,
+            is_foreign: false,
+            question_bytes: 0,
+            trust_at: Instant::ZERO,
+            #[cfg(feature = "internals")]
+            trusts_hearsay: false,
+        }
     }
 
     /// Begins a packet, which may cause questions of so many bytes.
@@ -47,6 +61,15 @@ impl Newcomers {
         let may_ask = self.question_bytes > 0;
         self.question_bytes = self.question_bytes.saturating_sub(len);
         may_ask
+    }
+
+    /// Whether a member may be admitted without a ping. If so, the next one may be after `pause`.
+    pub(crate) fn take_trust(&mut self, pause: Duration, now: Instant) -> bool {
+        let is_trusted = now >= self.trust_at;
+        if is_trusted {
+            self.trust_at = now.after(pause);
+        }
+        is_trusted
     }
 
     /// Whether one more member may be added.

@@ -36,6 +36,8 @@ pub(crate) enum PacketOptions {
     Full,
     /// Message and record. No piggybacked gossip: the destination was chosen by a peer.
     Bare,
+    /// As `Bare`, padded to its maximum length, so that a reply of that length is allowed.
+    Padded,
     /// As `Bare`, but the packet is not sent if the record does not fit.
     ForRival,
     /// The page that answers the message, which is a pull.
@@ -70,6 +72,9 @@ impl<A> Intent<A> {
 
     /// Whether the packet is without gossip.
     pub(crate) fn is_bare(&self) -> bool {
-        matches!(self.options, PacketOptions::Bare | PacketOptions::ForRival)
+        matches!(
+            self.options,
+            PacketOptions::Bare | PacketOptions::Padded | PacketOptions::ForRival
+        )
     }
 }

@@ -398,7 +398,7 @@ impl<const MEMBERS: usize, const METADATA: usize> World<MEMBERS, METADATA> {
                 };
                 let header = self.header(UNKNOWN_NODE);
                 let bytes = forge(&header, last_page(0), &[Update::alive(id, info)]);
-                self.hand(node, UNKNOWN_NODE, &bytes).expect("a page");
+                self.hand_trusted(node, UNKNOWN_NODE, &bytes).expect("a page");
             }
             self.events(node);
         }
@@ -417,7 +417,7 @@ impl<const MEMBERS: usize, const METADATA: usize> World<MEMBERS, METADATA> {
         updates: &[Update<'_, u16>],
     ) -> Result<(), Rejected> {
         let bytes = forge(&self.header(from), message, updates);
-        self.hand(node, from, &bytes)
+        self.hand_trusted(node, from, &bytes)
     }
 
     /// Delivers gossip of an unknown node to `node`.
@@ -428,6 +428,16 @@ impl<const MEMBERS: usize, const METADATA: usize> World<MEMBERS, METADATA> {
     /// Delivers gossip of a member to `node`.
     pub fn gossip_from(&mut self, from: u16, node: u16, updates: &[Update<'_, u16>]) {
         self.tell(node, from, None, updates).expect("gossip");
+    }
+
+    /// Delivers a packet whose members `node` admits without a ping: most of them do not exist.
+    pub fn hand_trusted(&mut self, node: u16, from: u16, bytes: &[u8]) -> Result<(), Rejected> {
+        self.act(node, |twin, now| {
+            both!(twin, trust_hearsay(true));
+            let outcome = twin.handle_datagram(from, bytes, now);
+            both!(twin, trust_hearsay(false));
+            outcome
+        })
     }
 
     pub fn hand(&mut self, node: u16, from: u16, bytes: &[u8]) -> Result<(), Rejected> {

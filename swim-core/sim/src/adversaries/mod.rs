@@ -8,6 +8,7 @@ mod insider;
 mod lies;
 mod missing;
 mod outsider;
+mod reflection;
 
 use core::time::Duration;
 
@@ -24,6 +25,7 @@ use super::scenario::{SimAddress, address};
 pub use insider::{Ahead, Fault, Insider};
 pub use missing::MissingMembers;
 pub use outsider::{Intrusion, Outsider, Source};
+pub use reflection::{Claim, Reflection, Spread};
 
 use outsider::Captured;
 
@@ -81,6 +83,7 @@ pub(super) struct Adversaries {
     /// How many of them have been stopped, from the first one on.
     stopped: usize,
     captured: Vec<Captured>,
+    reflected_bytes: u64,
     rng: Rng,
 }
 
@@ -88,7 +91,7 @@ impl Adversaries {
     /// Without adversaries.
     pub fn new(seed: u64) -> Self {
         let rng = Rng::new(seed ^ SEED_MARK);
-        Self { all: Vec::new(), stopped: 0, captured: Vec::new(), rng }
+        Self { all: Vec::new(), stopped: 0, captured: Vec::new(), reflected_bytes: 0, rng }
     }
 
     fn active(&self) -> impl Iterator<Item = &Adversary> {
@@ -144,6 +147,11 @@ impl Cluster {
         self.outsider_load
     }
 
+    /// The bytes that members have sent to the third party of a [`Reflection`].
+    pub fn reflected_bytes(&self) -> u64 {
+        self.adversaries.reflected_bytes
+    }
+
     /// Sends the next packet of an adversary.
     pub(super) fn attack(&mut self, number: u32) -> Result<(), Violation> {
         let index = number as usize;
@@ -160,8 +168,11 @@ impl Cluster {
         Ok(())
     }
 
-    /// Counts a packet to the address of an outsider.
+    /// Counts a packet to the address of an outsider, or of a third party.
     pub(super) fn note_outsider_load(&mut self, to: SimAddress, len: usize) {
+        if reflection::is_third_party(to) {
+            self.adversaries.reflected_bytes += len as u64;
+        }
         let mut outsiders = self.adversaries.all.iter().filter_map(Adversary::outsider);
         if outsiders.any(|outsider| outsider.address == Some(to)) {
             self.outsider_load.packets_in += 1;

@@ -9,7 +9,7 @@ use swim_protocol::Instant;
 use swim_protocol::internals::Rng;
 
 use super::forger::Forger;
-use super::{CAPTURED_MAX, Contact};
+use super::{CAPTURED_MAX, Contact, Reflection};
 
 /// Maximum length of a random packet.
 const NOISE_LEN_MAX: usize = 1_400;
@@ -48,6 +48,8 @@ pub enum Intrusion {
     Mangle,
     /// Forged packets with a dozen invented members each, at unused addresses.
     Ghosts,
+    /// Forged packets with members at the addresses of a third party.
+    Reflection(Reflection),
     /// Packets in the names of members, with probe periods in which no member probes the victim.
     ChoosePeriods {
         /// The index of the victim.
@@ -150,6 +152,12 @@ impl Cluster {
                 let speaker = any(rng, contacts)?;
                 let mut forger = Forger::new(rng, contacts, &self.scenario.config);
                 Some(Prepared { from: speaker.address, to, bytes: forger.ghosts(speaker) })
+            }
+            Intrusion::Reflection(reflection) => {
+                let speaker = any(rng, contacts)?;
+                let mut forger = Forger::new(rng, contacts, &self.scenario.config);
+                let bytes = forger.reflection(speaker, reflection);
+                Some(Prepared { from: speaker.address, to, bytes })
             }
             Intrusion::ChoosePeriods { victim } => self.distraction(receiver, victim),
             Intrusion::Replay { after } => {

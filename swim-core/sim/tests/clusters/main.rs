@@ -26,6 +26,7 @@ mod paths;
 mod paused;
 mod placements;
 mod radio;
+mod reflection;
 mod restarts;
 mod sleep;
 mod snapshots;

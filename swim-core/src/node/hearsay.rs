@@ -1,0 +1,106 @@
+//! Hearsay: an address that a cleartext packet gives to a member other than its sender.
+//!
+//! Any machine can send such a record, and the address may be that of a third machine. A member in
+//! the table gets probes, gossip and the packets of layers from the whole cluster. So the node
+//! pings the address, and merges the record in the answer (decision 10).
+
+use crate::address::{ADDRESS_LEN_MAX, Address};
+use crate::member::{Incarnation, NodeId, Status};
+use crate::merge::NodeInfo;
+use crate::node::outbox::{Intent, PacketOptions};
+use crate::storage::{Counter, List, Storage};
+use crate::wire::{KnownState, Message, Ping, Update};
+
+use super::guard::SourceTrust;
+use super::receive::PacketContext;
+use super::{Lifecycle, Node};
+
+/// Maximum length of an ack with the record of its sender, without address and metadata.
+const ANSWER_LEN: usize = 55;
+
+/// Once in so many probe intervals, a new member is admitted without a ping.
+const TRUST_INTERVALS: u32 = 10;
+
+/// Room in the outbox that the pings leave for the replies to the packet itself.
+const REPLIES_MAX: usize = 3;
+
+impl<A: Address, S: Storage> Node<A, S> {
+    /// Whether a record about another member than the sender may be merged. If not, its address is
+    /// pinged. `found` is the row of the member.
+    pub(super) fn admits_hearsay(
+        &mut self,
+        update: &Update<'_, A>,
+        found: Option<u32>,
+        context: &PacketContext<'_, A>,
+    ) -> bool {
+        let Some(info) = update.info else { return true };
+        // A leaf knows few members, so it would ping for most of the gossip that it gets.
+        if context.number.is_some() || self.is_requested_copy(context) || self.is_leaf() {
+            return true;
+        }
+        #[cfg(feature = "internals")]
+        if self.contacts.newcomers.trusts_hearsay {
+            return true;
+        }
+        let known = found.and_then(|row| self.table.row(row));
+        let keeps_address = known.is_some_and(|row| {
+            row.address() == Some(info.address) || !row.merge(update).info_replaced
+        });
+        if keeps_address {
+            return true;
+        }
+        // The news of a single join is not delayed, and spreads also if the member has crashed
+        // since. A live member is never moved on trust: at a wrong address it would seem dead.
+        let is_live = known.is_some_and(|row| row.is_live());
+        let pause = self.config.probe_interval.times(TRUST_INTERVALS);
+        if !is_live
+            && self.source_trust(context) >= SourceTrust::Member
+            && self.contacts.newcomers.take_trust(pause, self.now)
+        {
+            return true;
+        }
+        self.ping_hearsay(update.id, &info);
+        false
+    }
+
+    /// Whether a packet answers the ping to an `address` that this node knew from hearsay.
+    pub(super) fn confirms_hearsay(&self, address: A, context: &PacketContext<'_, A>) -> bool {
+        let Some(Message::Ack(ack)) = context.packet.message else { return false };
+        context.number.is_none() && self.crypto.secret.is_cookie(ack.number, address, self.now)
+    }
+
+    /// Whether a packet has rows that this node has asked for. They are not pinged: they include
+    /// members that sleep, or that this node reaches through relays only.
+    fn is_requested_copy(&self, context: &PacketContext<'_, A>) -> bool {
+        // Any machine can get the cookie for a step of a reconciliation.
+        self.contacts.newcomers.is_requested
+            && !matches!(context.packet.message, Some(Message::Sync(_)))
+    }
+
+    /// Asks a member for its record. The node keeps no state and does not repeat the ping: gossip
+    /// repeats the record of a real member, and anti-entropy brings it at last.
+    fn ping_hearsay(&mut self, target: NodeId, info: &NodeInfo<'_, A>) {
+        let has_room = self.outbox.has_room_for(REPLIES_MAX.saturating_add(1));
+        if !has_room || self.local.lifecycle != Lifecycle::Alive {
+            return self.stats.hearsay_ignored.inc();
+        }
+        self.stats.hearsay_pings.inc();
+        // A member adds its record to the ack if the ping has an outdated incarnation.
+        let incarnation = Incarnation::new(info.incarnation.number().wrapping_sub(1));
+        let known_state = Some(KnownState { incarnation, status: Status::Alive });
+        let number = self.crypto.secret.cookie(info.address, self.now);
+        let ping = Ping { number, target, known_state, digest: None };
+        let intent = Intent::new(info.address, Some(Message::Ping(ping)));
+        let len = answer_len(info).saturating_add(self.crypto.packets.overhead_len());
+        let len_max = u16::try_from(len).unwrap_or(u16::MAX);
+        self.post(Intent { options: PacketOptions::Padded, len_max, ..intent });
+    }
+}
+
+/// Length of a ping to which this record can be the answer: no answer is longer than its ping.
+fn answer_len<A: Address>(info: &NodeInfo<'_, A>) -> usize {
+    let mut buffer = [0; ADDRESS_LEN_MAX];
+    let address = postcard::to_slice(&info.address, &mut buffer);
+    let address_len = address.map_or(ADDRESS_LEN_MAX, |address| address.len());
+    ANSWER_LEN.saturating_add(address_len).saturating_add(info.metadata.len())
+}
