@@ -117,7 +117,8 @@ impl Server {
         let identity = Identity::new(id(0), address(0));
         let (config, storage) =
             (Config { newcomers_per_second_max: u16::MAX, ..Config::lan() }, Growable::default());
-        let node = Node::new(identity, config, storage, 1, Instant::ZERO).expect("a node");
+        let mut node = Node::new(identity, config, storage, 1, Instant::ZERO).expect("a node");
+        node.trust_hearsay(true);
         let metadata = vec![7; metadata_len];
         let mut server = Self { node, now: Instant::ZERO, metadata, buffer: [0; DATAGRAM_LEN] };
         chunks(1..members).for_each(|some| {

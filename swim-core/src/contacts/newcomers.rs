@@ -23,6 +23,8 @@ pub(crate) struct Newcomers {
     question_bytes: u16,
     /// From this time on, one more member may be admitted from hearsay, without a ping.
     trust_at: Instant,
+    /// The update that is being merged was admitted so, and its row has yet to be marked.
+    pub is_on_trust: bool,
     /// All members are admitted from hearsay: see `Node::trust_hearsay`.
     #[cfg(feature = "internals")]
     pub trusts_hearsay: bool,
@@ -39,6 +41,7 @@ impl Newcomers {
             is_foreign: false,
             question_bytes: 0,
             trust_at: Instant::ZERO,
+            is_on_trust: false,
             #[cfg(feature = "internals")]
             trusts_hearsay: false,
         }
@@ -65,11 +68,11 @@ impl Newcomers {
 
     /// Whether a member may be admitted without a ping. If so, the next one may be after `pause`.
     pub(crate) fn take_trust(&mut self, pause: Duration, now: Instant) -> bool {
-        let is_trusted = now >= self.trust_at;
-        if is_trusted {
+        self.is_on_trust = now >= self.trust_at;
+        if self.is_on_trust {
             self.trust_at = now.after(pause);
         }
-        is_trusted
+        self.is_on_trust
     }
 
     /// Whether one more member may be added.

@@ -46,6 +46,8 @@ const HAS_INFO: u8 = 1 << 3;
 const IS_CUT: u8 = 1 << 4;
 /// The member has shown that it gets packets at its address.
 const IS_PROVEN: u8 = 1 << 5;
+/// The address was accepted from a packet that any machine could have sent.
+const IS_HEARSAY: u8 = 1 << 6;
 
 impl<A: Copy + PartialEq> MemberRecord<A> {
     /// A member without [`NodeInfo`]. `source` is the address that the first update came from.
@@ -83,6 +85,15 @@ impl<A: Copy + PartialEq> MemberRecord<A> {
 
     pub(crate) fn note_proof(&mut self) {
         self.status_and_flags |= IS_PROVEN;
+    }
+
+    /// Whether the member may be invented: it is known from hearsay, and has never answered.
+    pub(crate) fn is_hearsay(&self) -> bool {
+        self.status_and_flags.get() & (IS_HEARSAY | IS_PROVEN) == IS_HEARSAY
+    }
+
+    pub(crate) fn note_hearsay(&mut self) {
+        self.status_and_flags |= IS_HEARSAY;
     }
 
     /// Whether the member is alive or suspect, and its address is known.
@@ -131,7 +142,7 @@ impl<A: Copy + PartialEq> MemberRecord<A> {
     pub(crate) fn set_info(&mut self, info: &NodeInfo<'_, A>, whole: bool) {
         let mut flags = HAS_INFO | if whole { 0 } else { IS_CUT };
         if info.address == self.address {
-            flags |= self.status_and_flags.get() & IS_PROVEN;
+            flags |= self.status_and_flags.get() & (IS_PROVEN | IS_HEARSAY);
         } else {
             self.round_trip = None;
         }
@@ -152,7 +163,7 @@ impl<A: Copy + PartialEq> MemberRecord<A> {
 
     pub(crate) fn set_status(&mut self, incarnation: Incarnation, status: Status) {
         self.incarnation = incarnation;
-        let flags = self.status_and_flags.get() & (HAS_INFO | IS_CUT | IS_PROVEN);
+        let flags = self.status_and_flags.get() & (HAS_INFO | IS_CUT | IS_PROVEN | IS_HEARSAY);
         self.status_and_flags = NonZeroU8::MIN | (status as u8) << STATUS_SHIFT | flags;
     }
 }

@@ -59,7 +59,10 @@ impl<A: Address, S: Storage> Node<A, S> {
         {
             return true;
         }
-        self.ping_hearsay(update.id, &info);
+        // The source address gets the reply, and all of it is no longer than the packet.
+        if info.address != context.from {
+            self.ping_hearsay(update.id, &info);
+        }
         false
     }
 
@@ -69,12 +72,14 @@ impl<A: Address, S: Storage> Node<A, S> {
         context.number.is_none() && self.crypto.secret.is_cookie(ack.number, address, self.now)
     }
 
-    /// Whether a packet has rows that this node has asked for. They are not pinged: they include
+    /// Whether a packet has rows of a sync that cannot be forged. They are not pinged: they include
     /// members that sleep, or that this node reaches through relays only.
     fn is_requested_copy(&self, context: &PacketContext<'_, A>) -> bool {
-        // Any machine can get the cookie for a step of a reconciliation.
-        self.contacts.newcomers.is_requested
-            && !matches!(context.packet.message, Some(Message::Sync(_)))
+        // Any machine can get the cookie for a step of a reconciliation that it begins itself.
+        let is_pushed = matches!(context.packet.message, Some(Message::Sync(_)));
+        let sender = context.row.and_then(|row| self.table.row(row));
+        let is_known = sender.is_some_and(|row| row.address() == Some(context.from));
+        self.contacts.newcomers.is_requested && (is_known || !is_pushed)
     }
 
     /// Asks a member for its record. The node keeps no state and does not repeat the ping: gossip

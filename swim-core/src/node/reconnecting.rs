@@ -155,6 +155,11 @@ impl<A: Address, S: Storage> Node<A, S> {
         if change.after != Status::Dead {
             return self.contacts.lost_peers.remove(row.id, row.address());
         }
+        // It may be invented. If it is real, its seed and the members that it has answered look for
+        // it, and it looks for all members itself.
+        if row.is_hearsay() {
+            return;
+        }
         let Some(address) = row.address() else { return };
         let incarnation = row.incarnation;
         if !self.contacts.lost_peers.note(row.id, address, incarnation, self.now) {
@@ -240,6 +245,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         let (lost, now) = (&self.contacts.lost_peers, self.now);
         let dead = self.table.pick_tombstone(&mut self.rng, |row| {
             row.status() == Status::Dead
+                && !row.is_hearsay()
                 && row.address().is_some_and(|address| !lost.is_paused(address, now))
         });
         let Some(row) = dead.and_then(|row| self.table.row(row)) else { return false };

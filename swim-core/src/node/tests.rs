@@ -9,9 +9,12 @@ type Small = Node<u16, Fixed<16, 128>>;
 
 const OTHER: NodeId = NodeId::new(2);
 
+/// A node that admits members without a ping: those of these tests do not exist.
 fn node(config: Config) -> Small {
     let identity = Identity::new(NodeId::new(1), 1);
-    Node::new(identity, config, Fixed::new(), 7, Instant::ZERO).unwrap()
+    let mut node = Node::new(identity, config, Fixed::new(), 7, Instant::ZERO).unwrap();
+    node.trust_hearsay(true);
+    node
 }
 
 fn without_reconnect() -> Config {
@@ -263,6 +266,7 @@ fn relays_in_other_subnets_are_preferred() {
     let identity = Identity::new(NodeId::new(1), address(0, 1));
     let mut node: Node<_, Fixed<32, 0>> =
         Node::new(identity, without_reconnect(), Fixed::new(), 7, Instant::ZERO).unwrap();
+    node.trust_hearsay(true);
     let mut buffer = vec![0; 1_400];
     for host in 2..=13u8 {
         let incarnation = Incarnation::new(0);

@@ -327,7 +327,7 @@ fn a_ping_to_a_suspect_is_long_enough_for_its_refutation() {
 fn name_many(world: &mut World<512, 0>, from: u16, message: Option<Message<u16>>, count: u16) {
     let updates: Vec<_> = (100..100 + count).map(|member| alive(member, 0)).collect();
     let bytes = forge(&world.header(from), message, &updates);
-    world.hand(A, from, &bytes).expect("a packet");
+    world.hand_trusted(A, from, &bytes).expect("a packet");
 }
 
 #[test]
@@ -360,7 +360,7 @@ fn new_members_reported_by_established_members_are_not_limited() {
     // The claim to be that member is not enough.
     let updates: Vec<_> = (600..700).map(|member| alive(member, 0)).collect();
     let bytes = forge(&world.header(B), None, &updates);
-    world.hand(A, VICTIM, &bytes).expect("a packet");
+    world.hand_trusted(A, VICTIM, &bytes).expect("a packet");
     assert_eq!(world.node(A).live_count(), 302);
 }
 

@@ -118,6 +118,7 @@ mod early_leave;
 mod floods;
 mod forged;
 mod harness;
+mod hearsay;
 mod hostile;
 mod identity;
 mod isolation;

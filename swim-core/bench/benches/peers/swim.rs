@@ -29,7 +29,8 @@ impl Swim {
         let identity = Identity::new(id(usize::MAX), own_address());
         let storage = Growable::new(members + 1, 0);
         let config = Config { newcomers_per_second_max: u16::MAX, ..Config::lan() };
-        let node = Node::new(identity, config, storage, 1, Instant::ZERO).expect("a node");
+        let mut node = Node::new(identity, config, storage, 1, Instant::ZERO).expect("a node");
+        node.trust_hearsay(true);
         let buffer = [0; DATAGRAM_LEN_MAX];
         let mut swim = Self { node, now: Instant::ZERO, received: buffer, buffer, sent: None };
         let all: Vec<_> = (0..members).map(|member| (member, 0)).collect();

@@ -36,9 +36,11 @@ fn invented_members_bring_a_third_party_few_bytes_in_a_thousand_histories() -> O
     histories("invented_members_bring_a_third_party_few_bytes_in_a_thousand_histories", 0..1_000)
 }
 
+/// With `--nocapture`, this prints the figures of SECURITY.md.
 #[test]
-fn the_bytes_that_a_stranger_reflects_do_not_grow_with_the_cluster() -> Outcome {
-    const NAME: &str = "the_bytes_that_a_stranger_reflects_do_not_grow_with_the_cluster";
+#[ignore = "slow"]
+fn forty_invented_members_bring_few_bytes_in_large_clusters() -> Outcome {
+    const NAME: &str = "forty_invented_members_bring_few_bytes_in_large_clusters";
     for source in [Source::Own, Source::Original] {
         for size in [5, 30, 100] {
             let mut cluster = settled(NAME, 1, size)?;
