@@ -87,4 +87,5 @@ calls! {
     AddLostPeer = add_lost_peer(id: NodeId, address: A as "place") at now -> bool;
     SetSalt = set_salt(salt: u64) -> bool;
     SetEncryptionMode = set_encryption_mode(mode: EncryptionMode) -> Result<bool, MetadataTooLong>;
+    TrustHearsay = trust_hearsay(is_trusted: bool);
 }
