@@ -34,8 +34,13 @@ impl<A: Address, S: Storage> Node<A, S> {
         context: &PacketContext<'_, A>,
     ) -> bool {
         let Some(info) = update.info else { return true };
+        // The peer of a sync has shown its own address. Its rows include members that sleep, or
+        // that this node reaches through relays only.
+        if context.number.is_some() || self.contacts.newcomers.is_requested {
+            return true;
+        }
         // A leaf knows few members, so it would ping for most of the gossip that it gets.
-        if context.number.is_some() || self.is_requested_copy(context) || self.is_leaf() {
+        if self.is_leaf() {
             return true;
         }
         #[cfg(feature = "internals")]
@@ -49,9 +54,12 @@ impl<A: Address, S: Storage> Node<A, S> {
         if keeps_address {
             return true;
         }
-        // The news of a single join is not delayed, and spreads also if the member has crashed
-        // since. A live member is never moved on trust: at a wrong address it would seem dead.
+        // A live member is never moved on trust: at a wrong address it would seem dead.
         let is_live = known.is_some_and(|row| row.is_live());
+        if !is_live && self.is_catching_up() {
+            return true;
+        }
+        // The news of a single join is not delayed, and spreads also if the member has crashed.
         let pause = self.config.probe_interval.times(TRUST_INTERVALS);
         if !is_live
             && self.source_trust(context) >= SourceTrust::Member
@@ -72,14 +80,11 @@ impl<A: Address, S: Storage> Node<A, S> {
         context.number.is_none() && self.crypto.secret.is_cookie(ack.number, address, self.now)
     }
 
-    /// Whether a packet has rows of a sync that cannot be forged. They are not pinged: they include
-    /// members that sleep, or that this node reaches through relays only.
-    fn is_requested_copy(&self, context: &PacketContext<'_, A>) -> bool {
-        // Any machine can get the cookie for a step of a reconciliation that it begins itself.
-        let is_pushed = matches!(context.packet.message, Some(Message::Sync(_)));
-        let sender = context.row.and_then(|row| self.table.row(row));
-        let is_known = sender.is_some_and(|row| row.address() == Some(context.from));
-        self.contacts.newcomers.is_requested && (is_known || !is_pushed)
+    /// Whether this node has just joined, or has just received many rows. Most gossip is new to it
+    /// then, and pings would double the traffic of a cluster that starts.
+    fn is_catching_up(&self) -> bool {
+        // Without anti-entropy, or without other members, a node never counts as converged.
+        self.config.anti_entropy && !self.is_alone() && !self.sync.sessions.is_converged
     }
 
     /// Asks a member for its record. The node keeps no state and does not repeat the ping: gossip
