@@ -127,6 +127,11 @@ impl<A: Copy + PartialEq, B: Bounds> LostPeers<A, B> {
         self.iter().any(|peer| peer.id == id)
     }
 
+    /// Whether this member is lost, and had this address.
+    pub(crate) fn was_at(&self, id: NodeId, address: A) -> bool {
+        self.iter().any(|peer| peer.id == id && peer.address == address)
+    }
+
     /// The incarnation at which a member died that the table has forgotten.
     pub(crate) fn died_at(&self, id: NodeId) -> Option<Incarnation> {
         self.iter().find(|peer| peer.id == id)?.incarnation

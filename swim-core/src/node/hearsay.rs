@@ -59,6 +59,10 @@ impl<A: Address, S: Storage> Node<A, S> {
         if !is_live && self.is_catching_up() {
             return true;
         }
+        // A lost member has returned to its address. After a cut, all members would ping it.
+        if !is_live && self.contacts.lost_peers.was_at(update.id, info.address) {
+            return true;
+        }
         // The news of a single join is not delayed, and spreads also if the member has crashed.
         let pause = self.config.probe_interval.times(TRUST_INTERVALS);
         if !is_live
