@@ -115,7 +115,7 @@
 //! | messages of others | [`MessageOptions::memory`] | the oldest are dropped | |
 //! | unread messages of a subscriber | [`Options::updates_max`], 16 MiB | [`Message::Lagged`] | |
 //! | messages to one member, not confirmed | 1 024 | [`SendError::TooManyOpen`] | |
-//! | instances of a service at a member | 256 | later keys are ignored | [`Swim::service_entry_count`] |
+//! | instances of a service at a member | 256 | later keys are ignored | |
 //! | open queries | 1 024 | [`SendError::TooManyOpen`] | |
 //! | packets with messages in one round | 64 | the others wait for the next round | |
 //!
@@ -185,8 +185,9 @@ pub use shared::{
 pub use swim_messages;
 pub use swim_protocol;
 pub use swim_protocol::{
-    AccuserIds, Config, Decision, EncryptionMode, Event, Incarnation, Key, KeyError, KeyId,
-    KeyRing, Label, NodeId, RejectReason, RemoveError, Stats, Status, Tags, TagsBuf, TagsError,
+    AccuserIds, Config, Decision, DisplayName, EncryptionMode, Event, Incarnation, Key, KeyError,
+    KeyId, KeyRing, Label, NodeId, RejectReason, RemoveError, Stats, Status, Tags, TagsBuf,
+    TagsError,
 };
 pub use swim_state;
 pub use swim_state::{Limits, UpdateError};

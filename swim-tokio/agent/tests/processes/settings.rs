@@ -152,6 +152,7 @@ fn options_override_variables_and_variables_override_the_file() {
         ("SWIM_LABEL", "variable"),
         ("SWIM_PROBE_INTERVAL", "3s"),
         ("SWIM_JSON", "false"),
+        ("SWIM_DISTRUST_ICMP", "true"),
         ("SWIM_TAG", r"role=db,zones=eu\,us"),
         // What Kubernetes sets for a service, and an empty variable.
         ("SWIM_PORT", "tcp://10.0.0.1:7946"),
@@ -165,6 +166,7 @@ fn options_override_variables_and_variables_override_the_file() {
             "label = \"option\"  # --label",
             "probe-interval = \"3s\"  # SWIM_PROBE_INTERVAL",
             "json = false  # SWIM_JSON",
+            "distrust-icmp = true  # SWIM_DISTRUST_ICMP",
             "tag = [\"role=db\", \"zones=eu,us\"]  # SWIM_TAG",
             "bind = \"0.0.0.0:7946\"  # default",
             "pause-tolerance = \"2s 500ms\"  # profile lan",
@@ -224,4 +226,13 @@ fn invalid_variables_and_combinations_are_errors_that_name_their_source() {
     // The key file can come from another source than the option that needs it.
     let printed = in_force(&["--encryption", "send"], &[("SWIM_KEY_FILE", "swim.keys")]);
     assert_lines(&printed, &["key-file = \"swim.keys\"  # SWIM_KEY_FILE"]);
+}
+
+#[test]
+fn a_table_names_the_members_that_may_offer_a_service() {
+    let file = Settings::new("offered-by", "[offered-by]\ndb = ['db-*', 'backup']\nweb = 'w'\n");
+    let shown = in_force(&["--config", file.path()], &[]);
+    assert!(shown.contains(r#"offered-by = ["db=db-*", "db=backup", "web=w"]"#), "{shown}");
+    let file = Settings::new("offered-by-none", "[offered-by]\ndb = []\n");
+    assert!(usage_error(&["--config", file.path()], &[]).contains("offered-by"));
 }

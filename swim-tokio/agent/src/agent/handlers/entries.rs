@@ -12,6 +12,7 @@ use super::backlog::{Backlog, Change};
 use super::event::HandlerEvent;
 use super::filter::{EventType, Handler};
 use crate::agent::Feed;
+use crate::print::unnamed;
 use crate::terminal::is_hidden;
 
 /// The entries that a handler is for. Of those below `service/`, only instances count: scripts write them
@@ -88,7 +89,7 @@ impl Entries {
             self.names.clear();
             return None;
         };
-        let member = self.names.get(&member).cloned().unwrap_or_else(|| member.to_string());
+        let member = self.names.get(&member).cloned().unwrap_or_else(|| unnamed(member));
         Some(HandlerEvent::State { member, key, value: change.into_value() })
     }
 
