@@ -30,8 +30,8 @@ pub(crate) struct MemberEntries {
 struct Refusal {
     /// The length of the entries at that moment, in bytes.
     len: usize,
-    /// With so much free memory, they are loaded again.
-    memory_needed: usize,
+    /// With so much free memory, they are loaded again. `None` while they are too long.
+    memory_needed: Option<usize>,
 }
 
 /// A record of another member.
@@ -65,7 +65,7 @@ impl MemberEntries {
         if let Some(refusal) = &mut self.refusal {
             // The owner writes its log again when its entries have become much shorter.
             if record.first > self.log.0 {
-                refusal.memory_needed = 0;
+                refusal.memory_needed = Some(0);
             }
             return;
         }
@@ -78,7 +78,7 @@ impl MemberEntries {
         }
         if len > len_max {
             self.log.0 = record.first;
-            self.refuse(Refusal { len, memory_needed: usize::MAX }, note);
+            self.refuse(Refusal { len, memory_needed: None }, note);
         }
     }
 
@@ -111,7 +111,7 @@ impl MemberEntries {
     /// Drops the entries, because those of all members take too much memory.
     pub(crate) fn make_room(&mut self, note: impl FnMut(Changed)) {
         // More than they took: they may have been incomplete, and would be dropped again.
-        let memory_needed = self.memory().saturating_add(self.memory() / 8);
+        let memory_needed = Some(self.memory().saturating_add(self.memory() / 8));
         self.refuse(Refusal { len: self.entries.len(), memory_needed }, note);
     }
 
@@ -128,7 +128,7 @@ impl MemberEntries {
 
     /// The free memory with which refused entries are worth another try, in bytes.
     pub(crate) fn memory_needed(&self) -> Option<usize> {
-        self.refusal.map(|refusal| refusal.memory_needed)
+        self.refusal?.memory_needed
     }
 
     /// The memory that the entries take, in bytes.

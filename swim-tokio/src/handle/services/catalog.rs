@@ -11,6 +11,7 @@ use swim_protocol::NodeId;
 
 use super::entry::ServiceEntry;
 use super::instance::{Instance, is_about_equal, use_reserves};
+use crate::handle::changes::Changes;
 use crate::handle::state_watch::{StateEntry, StateWatch, keys_of};
 use crate::offered_by::OfferedBy;
 use crate::shared::{MemberInfo, Shared};
@@ -27,6 +28,7 @@ pub(crate) struct Catalog {
     entries: Option<StateWatch>,
     /// By their names in lower case.
     services: BTreeMap<Arc<str>, Service>,
+    all: Option<Cached>,
     /// The round trips that count: see [`member`](Self::member).
     round_trips: BTreeMap<NodeId, Duration>,
 }
@@ -55,6 +57,7 @@ impl Catalog {
             offered_by,
             entries: None,
             services: BTreeMap::new(),
+            all: None,
             round_trips: BTreeMap::new(),
         }
     }
@@ -65,17 +68,13 @@ impl Catalog {
         // Before the table is read: a change in between makes the list old, and is not missed.
         let version = self.shared.view.version();
         let Some((name, service)) = self.services.get_key_value(name) else { return [].into() };
-        if let Some(cached) = &service.cached
-            && cached.version == version
-            && cached.made_at.elapsed() < ROUND_TRIP_TIME
-        {
-            return Arc::clone(&cached.instances);
+        if let Some(instances) = Cached::current(&service.cached, version) {
+            return instances;
         }
         let name = Arc::clone(name);
         let instances: Arc<[Instance]> = self.read(&name).into();
         if let Some(service) = self.services.get_mut(&name) {
-            let instances = Arc::clone(&instances);
-            service.cached = Some(Cached { instances, version, made_at: Instant::now() });
+            service.cached = Some(Cached::new(&instances, version));
         }
         instances
     }
@@ -83,8 +82,14 @@ impl Catalog {
     /// The instances of all services, in the order of names, members and keys.
     pub(super) fn all(&mut self) -> Arc<[Instance]> {
         self.catch_up();
+        let version = self.shared.view.version();
+        if let Some(instances) = Cached::current(&self.all, version) {
+            return instances;
+        }
         let names: Vec<_> = self.services.keys().cloned().collect();
-        names.iter().flat_map(|name| self.read(name)).collect()
+        let instances = names.iter().flat_map(|name| self.read(name)).collect();
+        self.all = Some(Cached::new(&instances, version));
+        instances
     }
 
     /// Number of entries below the prefix of services, also of those that are no instances.
@@ -98,6 +103,9 @@ impl Catalog {
             .entries
             .get_or_insert_with(|| StateWatch::new(ServiceEntry::PREFIX, Arc::clone(&self.shared)));
         let changes = entries.take_changes();
+        if changes != Changes::default() {
+            self.all = None;
+        }
         for StateEntry { member, key, .. } in changes.added.into_iter().chain(changes.changed) {
             let Some(name) = ServiceEntry::service_of(&key) else { continue };
             let service = self.services.entry(name.to_ascii_lowercase().into()).or_default();
@@ -162,5 +170,18 @@ impl Catalog {
             member.round_trip = Some(*former);
         }
         Some(member)
+    }
+}
+
+impl Cached {
+    fn new(instances: &Arc<[Instance]>, version: u64) -> Self {
+        Self { instances: Arc::clone(instances), version, made_at: Instant::now() }
+    }
+
+    /// The instances, if they still hold for this version of the member table.
+    fn current(cached: &Option<Self>, version: u64) -> Option<Arc<[Instance]>> {
+        let cached = cached.as_ref()?;
+        let is_current = cached.version == version && cached.made_at.elapsed() < ROUND_TRIP_TIME;
+        is_current.then(|| Arc::clone(&cached.instances))
     }
 }

@@ -7,6 +7,7 @@ pub(crate) mod instance;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use swim_protocol::NodeId;
 use tokio::sync::broadcast::Receiver;
@@ -26,6 +27,8 @@ use instance::{Endpoint, Instance, usable};
 /// A watch reads its list again only after so many times as long as that has taken. So a member
 /// that changes thousands of instances without a pause does not keep the thread of the reader busy.
 const READ_FACTOR: u32 = 5;
+/// A read also takes long if the process pauses meanwhile.
+const READ_DELAY_MAX: Duration = Duration::from_millis(500);
 
 /// The instances of one service or of all that work: made by [`Swim::service`] and
 /// [`Swim::services`].
@@ -136,7 +139,8 @@ impl ServiceWatch {
         let instances = self.all();
         let services = instances.chunk_by(|one, next| one.service == next.service);
         let mut endpoints: Vec<_> = services.flat_map(Endpoint::of).collect();
-        // Clients prefer the first address. They must not all prefer the same one.
+        // Clients prefer the first address. They must not all prefer the same one. The agent has
+        // the same rule for DNS, where answers can be cut.
         endpoints.sort_by_key(|endpoint| (endpoint.distance, endpoint.member));
         let mut ranked = Vec::with_capacity(endpoints.len());
         for of_member in endpoints.chunk_by_mut(|one, next| one.member == next.member) {
@@ -182,10 +186,11 @@ impl ServiceWatch {
     fn read(&mut self) {
         // Before the list is read, so that no later change is missed.
         let mut notices = Notices::new(&self.shared);
+        let started_at = Instant::now();
         let list = self.list();
         let keyed = list.iter().map(|it| ((it.member.id, Arc::clone(&it.key)), it.clone()));
         self.reported.replace(.., keyed.collect::<BTreeMap<_, _>>());
-        notices.next_read_at += notices.next_read_at.elapsed() * READ_FACTOR;
+        notices.next_read_at += READ_DELAY_MAX.min(started_at.elapsed() * READ_FACTOR);
         self.notices = Some(notices);
     }
 }

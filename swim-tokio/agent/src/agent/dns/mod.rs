@@ -5,12 +5,12 @@
 
 mod answer;
 mod budget;
-mod catalog;
 mod clients;
 mod datagrams;
 #[cfg(test)]
 #[path = "tests/fuzzed.rs"]
 mod fuzzed;
+mod names;
 mod server;
 mod wakeups;
 
@@ -27,8 +27,8 @@ use tokio::time::timeout;
 use super::Feed;
 use crate::failure::Failure;
 use answer::{Zone, checked_domain};
-use catalog::Catalog;
 use datagrams::Datagrams;
+use names::Names;
 pub use server::{ANSWERED, IGNORED};
 use server::{Find, serve_datagrams, serve_streams};
 use wakeups::Wakeups;
@@ -96,8 +96,8 @@ impl Listening {
     pub async fn serve(self, swim: Swim, feed: Feed) {
         // The sockets keep the queries meanwhile.
         let _ = timeout(START_TIME, feed.catalog_ready()).await;
-        let mut catalog = Catalog::new(&swim, feed);
-        let find: Find = Box::new(move |name| catalog.find(name));
+        let mut names = Names::new(&swim, feed);
+        let find: Find = Box::new(move |name| names.find(name));
         let zone = Arc::new(Mutex::new(Zone::new(self.domains, self.addresses_max, find)));
         let wakeups = Arc::new(Wakeups::new());
         let datagrams = serve_datagrams(self.datagrams, Arc::clone(&zone), &wakeups);

@@ -48,7 +48,10 @@ impl Backlog {
     /// Merges a change with the one that waits for this entry.
     pub fn push(&mut self, member: NodeId, key: Arc<str>, change: Change) {
         self.count += 1;
-        let queue = self.members.entry(member).or_default();
+        // A new member queues up behind the others. Otherwise a few that come and go without end
+        // would get all turns.
+        let new = Queue { last_turn: self.count, ..Queue::default() };
+        let queue = self.members.entry(member).or_insert(new);
         let (number, merged) = match queue.remove(&key) {
             Some((number, former)) => (number, former.then(change)),
             None => (self.count, Some(change)),
@@ -81,6 +84,10 @@ impl Backlog {
         self.failures_in_a_row = if is_in_a_row { self.failures_in_a_row + 1 } else { 0 };
         self.forget_if_idle(member);
         Some((member, key, change))
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.is_through(self.count)
     }
 
     /// Stands for the changes until now: see [`is_through`](Self::is_through).
@@ -191,6 +198,16 @@ mod tests {
     }
 
     #[test]
+    fn members_that_come_and_go_do_not_get_all_turns() {
+        let mut backlog = Backlog::default();
+        backlog.push(REAL, "web".into(), Change::Added(value(0)));
+        backlog.pop();
+        backlog.push(REAL, "web".into(), Change::Changed(value(1)));
+        push_all(&mut backlog, 5, 1, &Change::Added(value(0)));
+        assert_eq!(place_of_real(&mut backlog), 0);
+    }
+
+    #[test]
     fn what_a_handler_gets_adds_up_to_the_entries() {
         let mut rng = fastrand::Rng::with_seed(7);
         let mut backlog = Backlog::default();
@@ -213,7 +230,7 @@ mod tests {
                 assert_eq!(was_told, !matches!(change, Change::Added(_)));
                 told.extend(change.into_value().map(|value| ((member, key), value)));
             }
-            assert!(!backlog.is_through(backlog.mark()) || told == entries);
+            assert!(!backlog.is_empty() || told == entries);
         }
     }
 }

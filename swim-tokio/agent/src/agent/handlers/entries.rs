@@ -55,7 +55,7 @@ impl Entries {
     pub async fn next(&mut self) -> Option<HandlerEvent> {
         loop {
             // A failure that has just arrived goes before what waits.
-            let is_waiting = !self.backlog.is_through(self.backlog.mark());
+            let is_waiting = !self.backlog.is_empty();
             tokio::select! {
                 biased;
                 Some(changes) = next_instances(&mut self.instances) => self.push_instances(changes),
@@ -85,11 +85,11 @@ impl Entries {
 
     /// The next event of those that wait.
     pub fn take(&mut self) -> Option<HandlerEvent> {
-        let Some((member, key, change)) = self.backlog.pop() else {
-            self.names.clear();
-            return None;
-        };
+        let (member, key, change) = self.backlog.pop()?;
         let member = self.names.get(&member).cloned().unwrap_or_else(|| unnamed(member));
+        if self.backlog.is_empty() {
+            self.names.clear();
+        }
         Some(HandlerEvent::State { member, key, value: change.into_value() })
     }
 

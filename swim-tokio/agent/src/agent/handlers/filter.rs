@@ -79,8 +79,16 @@ impl Handler {
 impl Filter {
     fn names(&self, event: EventType, name: &str) -> bool {
         let Self::Named(wanted, wanted_name) = self else { return false };
-        let is_prefix = event == EventType::State && name.starts_with(wanted_name);
-        *wanted == event && (is_prefix || wanted_name == name)
+        if *wanted != event {
+            return false;
+        }
+        if event != EventType::State {
+            return wanted_name == name;
+        }
+        // As in DNS, the names of services are equal in upper and lower case.
+        let Some(beginning) = name.get(..wanted_name.len()) else { return false };
+        let is_of_service = name.starts_with(SERVICES) && wanted_name.starts_with(SERVICES);
+        beginning == wanted_name || (is_of_service && beginning.eq_ignore_ascii_case(wanted_name))
     }
 }
 
@@ -159,6 +167,7 @@ mod tests {
     fn a_handler_for_a_service_gets_the_entries_of_its_instances() {
         let handler = handler("service:web=./run");
         assert!(handler.matches(EventType::State, "service/web/8080"));
+        assert!(handler.matches(EventType::State, "service/WEB/8080"));
         assert!(!handler.matches(EventType::State, "service/web-2/8080"));
         assert_eq!(handler.state_prefix(), Some("service/web/"));
     }

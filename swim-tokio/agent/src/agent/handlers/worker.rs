@@ -1,5 +1,6 @@
 //! The task of one handler.
 
+use std::future::ready;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -75,6 +76,12 @@ impl Worker {
                 Some(event) = next_entry(&mut self.entries) => vec![event],
             };
             self.handle(events).await;
+            // Events that never end must not keep the failure of a service from the handler.
+            tokio::select! {
+                biased;
+                Some(event) = next_entry(&mut self.entries) => self.handle(vec![event]).await,
+                () = ready(()) => {}
+            }
         }
         // Such as that the agent itself has left. The next worker with this command begins with
         // what is there then, so it reports nothing as removed that goes before.

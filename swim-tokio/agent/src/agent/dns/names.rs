@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use swim_tokio::{Endpoint, Instance, NodeId, Swim, Tags};
@@ -15,23 +15,30 @@ use crate::agent::shown::ip_address_of;
 const ANSWERS_MAX: usize = 1_024;
 /// An address keeps its name for this time after its member or service is gone.
 const ADDRESS_TIME: Duration = Duration::from_secs(1);
-/// All addresses are collected again only after so many times as long as that has taken. So
-/// questions for addresses that do not exist take a small part of the time.
-const COLLECTION_FACTOR: u32 = 20;
+/// Lists are read again only after so many times as long as that has taken. So a member that
+/// changes thousands of entries without end, and questions for addresses that do not exist, take a
+/// small part of the time. Usual lists take microseconds.
+const READ_FACTOR: u32 = 10;
+/// A read also takes long if the process pauses meanwhile.
+const READ_DELAY_MAX: Duration = Duration::from_millis(200);
 
 /// The names below `service`, `node` and `addr`, without the domain.
-pub struct Catalog {
+pub struct Names {
     swim: Swim,
     feed: Feed,
     /// By the name of the service and the tag.
     answers: BTreeMap<(String, Option<String>), Answer>,
+    /// Until then, those answers are given without a look at the lists.
+    next_read_at: Instant,
     addresses: Addresses,
 }
 
 /// What a name of a service stands for, as long as the library returns the same list.
 struct Answer {
-    instances: Arc<[Instance]>,
+    instances: Weak<[Instance]>,
     found: Arc<Found>,
+    /// When it was last seen to be right.
+    checked_at: Instant,
 }
 
 /// The addresses of all members and services.
@@ -40,10 +47,16 @@ struct Addresses {
     next_collection_at: Instant,
 }
 
-impl Catalog {
+impl Names {
     pub fn new(swim: &Swim, feed: Feed) -> Self {
         let addresses = Addresses { known: BTreeSet::new(), next_collection_at: Instant::now() };
-        Self { swim: swim.clone(), feed, answers: BTreeMap::new(), addresses }
+        Self {
+            swim: swim.clone(),
+            feed,
+            answers: BTreeMap::new(),
+            next_read_at: Instant::now(),
+            addresses,
+        }
     }
 
     /// The names are those of Consul, so that programs keep their settings.
@@ -84,13 +97,24 @@ impl Catalog {
 
     /// The instances of a service that have the tag.
     fn named(&mut self, name: &str, tag: Option<&str>) -> Option<Arc<Found>> {
-        let instances = self.swim.service(name).with_failing().list();
         let question = (name.to_owned(), tag.map(str::to_owned));
-        if let Some(answer) = self.answers.get(&question)
-            && Arc::ptr_eq(&answer.instances, &instances)
+        let start = Instant::now();
+        let former = self.answers.get_mut(&question);
+        if let Some(former) = &former
+            && start < self.next_read_at
+            && start < former.checked_at + READ_DELAY_MAX
         {
-            return Some(Arc::clone(&answer.found));
+            return Some(Arc::clone(&former.found));
         }
+        let instances = self.swim.service(name).with_failing().list();
+        self.next_read_at = next_read_after(start);
+        if let Some(former) = former
+            && std::ptr::addr_eq(former.instances.as_ptr(), Arc::as_ptr(&instances))
+        {
+            former.checked_at = Instant::now();
+            return Some(Arc::clone(&former.found));
+        }
+        self.answers.remove(&question);
         let tagged: Vec<_> = instances.iter().filter(|it| has_tag(it, tag)).collect();
         tagged.first()?;
         let tags: BTreeSet<_> = tagged.iter().flat_map(|instance| &instance.tags).collect();
@@ -110,7 +134,14 @@ impl Catalog {
         if self.answers.len() >= ANSWERS_MAX {
             self.answers.clear();
         }
-        self.answers.insert(question, Answer { instances, found: Arc::clone(&found) });
+        self.answers.insert(
+            question,
+            Answer {
+                instances: Arc::downgrade(&instances),
+                found: Arc::clone(&found),
+                checked_at: Instant::now(),
+            },
+        );
         Some(found)
     }
 
@@ -145,8 +176,13 @@ impl Catalog {
         let of_members = members.iter().filter_map(|member| ip_address_of(&self.swim, member));
         let ips = of_members.chain(instances.iter().map(|instance| instance.address.ip()));
         self.addresses.known = ips.map(|ip| ip.to_canonical()).collect();
-        self.addresses.next_collection_at = start + start.elapsed() * COLLECTION_FACTOR;
+        self.addresses.next_collection_at = next_read_after(start);
     }
+}
+
+fn next_read_after(start: Instant) -> Instant {
+    let now = Instant::now();
+    now + READ_DELAY_MAX.min((now - start) * READ_FACTOR)
 }
 
 fn has_tag(instance: &Instance, tag: Option<&str>) -> bool {
