@@ -1,91 +1,173 @@
-//! A list of living members that is kept up to date.
+//! The list of members that pass a filter, and the owners of keys.
 
-use std::collections::btree_map;
-use std::fmt;
-use std::net::SocketAddr;
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use swim_protocol::NodeId;
 use tokio::sync::broadcast::Receiver;
 
-use super::changes::{Changes, Follow, SETTLE_TIME, Tracked};
-use crate::shared::{Closed, MemberInfo, Shared};
+use super::changes::{Changes, Follow, Tracked};
+use super::watch::{Scope, SharedList, Source, Tracker, Watch};
+use crate::shared::{MemberInfo, View};
 
-pub(crate) type Filter = Box<dyn Fn(&MemberInfo) -> bool + Send + Sync>;
-
-/// The living members that pass a filter, in order of their ids: made by
-/// [`Swim::watch`](crate::Swim::watch).
+/// The members that work and pass a filter: made by [`Swim::watch`](crate::Swim::watch).
 ///
-/// The list changes only in [`changed`](Self::changed) and [`wait_for`](Self::wait_for). While
-/// nothing happens in the cluster, it costs no time.
-pub struct MemberWatch {
-    members: Tracked<NodeId, MemberInfo>,
-    filter: Filter,
-    changes: Receiver<NodeId>,
-    shared: Arc<Shared>,
-}
+/// A member has changed if it has restarted, or has another status, address or metadata. Its round
+/// trip and incarnation are those of its last change.
+pub type MemberWatch = Watch<MemberInfo>;
+
+pub(crate) type Filter = Arc<dyn Fn(&MemberInfo) -> bool + Send + Sync>;
 
 impl MemberWatch {
-    pub(crate) fn new(filter: Filter, shared: Arc<Shared>) -> Self {
-        let members = Tracked::new(|one, other| seen(one) == seen(other));
-        let mut watch = Self { members, filter, changes: shared.view.changes.subscribe(), shared };
-        watch.update(None);
-        watch
-    }
-
-    /// Waits until the list has changed, and returns how: a member joined, left, died or restarted,
-    /// or has another address or other metadata. The first call returns at once, with the present
-    /// members. A suspicion alone is no change. Changes within 5 ms are reported together, because
-    /// a new member learns of many others at once. Cancel safe.
-    ///
-    /// # Errors
-    ///
-    /// The member has ended, so the list will not change any more.
-    pub async fn changed(&mut self) -> Result<Changes<MemberInfo>, Closed> {
-        while !self.members.is_due() {
-            self.wait().await?;
-            tokio::time::sleep(SETTLE_TIME).await;
-            self.catch_up();
-        }
-        self.catch_up();
-        Ok(self.members.report(|_, member| member))
-    }
-
-    /// Waits until `condition` is true for the list. A later call of [`changed`](Self::changed)
-    /// returns what has changed meanwhile. Cancel safe.
+    /// The member that owns a key. `None` if the list is empty.
     ///
     /// ```no_run
-    /// # async fn start(swim: swim_tokio::Swim) -> Result<(), swim_tokio::Closed> {
-    /// let mut databases = swim.watch(|member| member.tag("role") == Some("db"));
-    /// databases.wait_for(|databases| databases.len() >= 3).await?;
-    /// # Ok(())
+    /// # fn route(swim: swim_tokio::Swim) {
+    /// let caches = swim.watch(|member| member.tag("role") == Some("cache"));
+    /// if let Some(cache) = caches.owner("user/4711") {
+    ///     println!("ask {cache}");
+    /// }
     /// # }
     /// ```
     ///
-    /// # Errors
+    /// This is rendezvous hashing: all members with the same list get the same owner, and if a
+    /// member comes or goes, only its own keys move. Lists differ for a moment after each change,
+    /// and for as long as the network is cut: an owner holds no lock.
     ///
-    /// As [`changed`](Self::changed).
-    pub async fn wait_for(&mut self, condition: impl FnMut(&Self) -> bool) -> Result<(), Closed> {
-        self.wait_until(condition).await
+    /// The result is the same on all machines and in all releases. The owner has the greatest
+    /// `mix(fnv(key) ^ mix(id))`, where `fnv` is FNV-1a with 64 bits, `id` is [`NodeId::number`],
+    /// and `mix` is the finalizer of SplitMix64. A call takes some nanoseconds for each member.
+    pub fn owner(&self, key: impl AsRef<[u8]>) -> Option<MemberInfo> {
+        let hash = fnv1a(key.as_ref());
+        self.list().iter().max_by_key(|member| score(hash, member.id)).cloned()
     }
 
-    /// The members, in order of their ids.
-    pub fn iter(&self) -> btree_map::Values<'_, NodeId, MemberInfo> {
-        self.members.present.values()
+    /// Up to `count` members for a key: its [owner](Self::owner), then the member that would own it
+    /// without that one, and so on. Use them for replicas, or to ask the next one.
+    pub fn owners(&self, key: impl AsRef<[u8]>, count: usize) -> Vec<MemberInfo> {
+        let hash = fnv1a(key.as_ref());
+        let list = self.list();
+        let mut members: Vec<_> = list.iter().collect();
+        members.sort_unstable_by_key(|member| Reverse(score(hash, member.id)));
+        members.into_iter().take(count).cloned().collect()
     }
 
-    /// How many members there are.
-    pub fn len(&self) -> usize {
-        self.members.present.len()
+    /// A watch of these members, which never changes. Tests need no socket and no runtime for it:
+    ///
+    /// ```
+    /// use swim_tokio::{MemberInfo, MemberWatch};
+    ///
+    /// let caches = MemberWatch::fixed([
+    ///     MemberInfo::named("cache-1", &[("http", "10.0.0.1:80")])?,
+    ///     MemberInfo::named("cache-2", &[("http", "10.0.0.2:80")])?,
+    /// ]);
+    /// assert_eq!(caches.owners("user/4711", 5).len(), 2);
+    /// # Ok::<(), swim_tokio::TagsError>(())
+    /// ```
+    pub fn fixed(members: impl IntoIterator<Item = MemberInfo>) -> Self {
+        let view = View::default();
+        for member in members {
+            view.set(member.id, Some(member));
+        }
+        view.close();
+        Self::of(Arc::new(view), Arc::new(|_| true))
     }
 
-    /// Whether there is none.
-    pub fn is_empty(&self) -> bool {
-        self.members.present.is_empty()
+    pub(crate) fn of(view: Arc<View>, filter: Filter) -> Self {
+        let selection = Selection { view, filter, scope: Scope::Working };
+        Self::new(Members { selection, list: SharedList::new() })
     }
 }
 
-impl Follow for MemberWatch {
+fn score(hash: u64, member: NodeId) -> u64 {
+    mix(hash ^ mix(member.number()))
+}
+
+/// The protocol has the same two functions. These stay as they are if it changes.
+fn fnv1a(bytes: &[u8]) -> u64 {
+    let mut hash: u64 = 0xcbf2_9ce4_8422_2325;
+    for byte in bytes {
+        hash = (hash ^ u64::from(*byte)).wrapping_mul(0x100_0000_01b3);
+    }
+    hash
+}
+
+fn mix(mut value: u64) -> u64 {
+    value = (value ^ (value >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+    value = (value ^ (value >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
+    value ^ (value >> 31)
+}
+
+/// Which members are listed.
+#[derive(Clone)]
+struct Selection {
+    view: Arc<View>,
+    filter: Filter,
+    scope: Scope,
+}
+
+struct Members {
+    selection: Selection,
+    list: SharedList<MemberInfo>,
+}
+
+struct MemberTracker {
+    selection: Selection,
+    members: Tracked<NodeId, MemberInfo>,
+    changes: Receiver<NodeId>,
+}
+
+impl Selection {
+    fn has(&self, member: &MemberInfo) -> bool {
+        let is_in_scope = match self.scope {
+            Scope::Working => self.view.works(member),
+            _ => member.status.is_live(),
+        };
+        is_in_scope && (self.filter)(member)
+    }
+}
+
+impl Source<MemberInfo> for Members {
+    fn list(&self) -> Arc<[MemberInfo]> {
+        self.list.get(self)
+    }
+
+    fn tracker(&self) -> Box<dyn Tracker<MemberInfo>> {
+        let mut tracker = MemberTracker {
+            selection: self.selection.clone(),
+            members: Tracked::new(is_same),
+            changes: self.selection.view.changes.subscribe(),
+        };
+        tracker.update(None);
+        Box::new(tracker)
+    }
+
+    fn notices(&self) -> Receiver<()> {
+        self.selection.view.notices.subscribe()
+    }
+
+    fn with_scope(&self, scope: Scope) -> Arc<dyn Source<MemberInfo>> {
+        let selection = Selection { scope, ..self.selection.clone() };
+        Arc::new(Self { selection, list: SharedList::new() })
+    }
+}
+
+impl Tracker<MemberInfo> for MemberTracker {
+    fn catch_up(&mut self) {
+        self.follow();
+    }
+
+    fn report(&mut self) -> Changes<MemberInfo> {
+        self.members.report(|_, member| member)
+    }
+
+    fn items(&self) -> Arc<[MemberInfo]> {
+        self.members.present.values().cloned().collect()
+    }
+}
+
+impl Follow for MemberTracker {
     type Change = NodeId;
 
     fn changes(&mut self) -> &mut Receiver<NodeId> {
@@ -93,34 +175,82 @@ impl Follow for MemberWatch {
     }
 
     fn update(&mut self, changed: Option<NodeId>) {
-        let Some(id) = changed else {
-            let known: Vec<_> = self.members.present.keys().copied().collect();
-            let all = self.shared.view.members().into_iter().map(|member| member.id);
-            return known.into_iter().chain(all).for_each(|id| self.update(Some(id)));
-        };
-        let is_listed = |member: &MemberInfo| member.status.is_live() && (self.filter)(member);
-        self.members.set(id, self.shared.view.member(id).filter(is_listed));
+        let selection = &self.selection;
+        match changed {
+            Some(id) => self.members.set(id, selection.view.member(id).filter(|it| selection.has(it))),
+            None => {
+                let listed = selection.view.members().into_iter().filter(|it| selection.has(it));
+                let listed: BTreeMap<_, _> = listed.map(|member| (member.id, member)).collect();
+                self.members.replace(.., listed);
+            }
+        }
     }
 }
 
-impl<'a> IntoIterator for &'a MemberWatch {
-    type Item = &'a MemberInfo;
-    type IntoIter = btree_map::Values<'a, NodeId, MemberInfo>;
-
-    fn into_iter(self) -> Self::IntoIter {
-        self.iter()
-    }
+fn is_same(one: &MemberInfo, other: &MemberInfo) -> bool {
+    one.address == other.address
+        && one.generation == other.generation
+        && one.metadata == other.metadata
+        && one.status == other.status
+        && one.asleep == other.asleep
 }
 
-impl fmt::Debug for MemberWatch {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("MemberWatch")
-            .field("members", &self.members.present)
-            .finish_non_exhaustive()
-    }
-}
+#[cfg(test)]
+mod tests {
+    use swim_protocol::Status;
 
-/// The fields that count as a change.
-fn seen(member: &MemberInfo) -> (NodeId, Option<SocketAddr>, u16, &[u8], bool) {
-    (member.id, member.address, member.generation, &member.metadata, member.asleep)
+    use super::*;
+
+    fn caches(numbers: impl IntoIterator<Item = u32>) -> MemberWatch {
+        let names = numbers.into_iter().map(|number| format!("cache-{number}"));
+        MemberWatch::fixed(names.map(|name| MemberInfo::named(&name, &[]).unwrap()))
+    }
+
+    /// Computed in Python from the description at `owner`.
+    #[test]
+    fn the_owners_of_a_key_never_change() {
+        assert_eq!(score(fnv1a(b"user/4711"), NodeId::new(1)), SCORE);
+        let owners = caches(1..=5).owners("user/4711", 3);
+        assert_eq!(owners.iter().map(|it| it.name().unwrap()).collect::<Vec<_>>(), OWNERS);
+    }
+
+    #[test]
+    fn keys_spread_evenly_and_only_those_of_a_member_that_goes_move() {
+        let all = caches(1..=5);
+        let rest = caches(2..=5);
+        let mut counts = BTreeMap::new();
+        for key in (0..10_000).map(|number| format!("user/{number}")) {
+            let owners = all.owners(&key, 2);
+            assert_eq!(all.owner(&key).as_ref(), owners.first());
+            let next = owners.iter().find(|owner| owner.name() != Some("cache-1"));
+            assert_eq!(rest.owner(&key).map(|owner| owner.id), next.map(|owner| owner.id));
+            *counts.entry(owners[0].id).or_insert(0) += 1;
+        }
+        assert!(counts.values().all(|count| (1_850..2_150).contains(count)), "{counts:?}");
+        assert_eq!(caches([]).owner("key"), None);
+    }
+
+    #[test]
+    fn suspected_and_sleeping_members_are_listed_on_request_and_in_an_isolation() {
+        let view = Arc::new(View::default());
+        let mut working = MemberWatch::of(Arc::clone(&view), Arc::new(|_| true));
+        let living = working.clone().with_suspected();
+        let member = MemberInfo::named("cache", &[]).unwrap();
+        for (status, asleep, is_isolated, expected) in [
+            (Status::Alive, false, false, (1, 1)),
+            (Status::Suspect, false, false, (0, 1)),
+            (Status::Suspect, false, true, (1, 1)),
+            (Status::Suspect, false, false, (0, 1)),
+            (Status::Alive, false, false, (1, 1)),
+            (Status::Alive, true, false, (0, 1)),
+            (Status::Dead, false, false, (0, 0)),
+        ] {
+            if view.status(member.id) != Some(status) || asleep {
+                view.set(member.id, Some(MemberInfo { status, asleep, ..member.clone() }));
+            }
+            view.set_isolated(is_isolated);
+            assert_eq!((working.len(), living.len()), expected, "{status} {asleep} {is_isolated}");
+            assert_eq!(working.take_changes().added.len(), expected.0);
+        }
+    }
 }

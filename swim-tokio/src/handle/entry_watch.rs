@@ -1,0 +1,178 @@
+//! The list of entries whose keys have a prefix.
+
+use std::collections::BTreeSet;
+use std::ops::Bound;
+use std::sync::Arc;
+
+use swim_protocol::NodeId;
+use tokio::sync::broadcast::Receiver;
+
+use super::changes::{Changes, Follow, Tracked};
+use super::watch::{Scope, SharedList, Source, Tracker, Watch};
+use crate::shared::{ChangedEntry, Replica, View};
+
+/// An entry of a member.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Entry {
+    /// The member.
+    pub member: NodeId,
+    /// The key.
+    pub key: Arc<str>,
+    /// The value.
+    pub value: Arc<[u8]>,
+}
+
+/// The entries of the members that work whose keys have a prefix: made by
+/// [`Entries::watch`](crate::Entries::watch).
+///
+/// All changes of one [`update`](crate::Entries::update) come together.
+pub type EntryWatch = Watch<Entry>;
+
+/// The member and the key of an entry.
+type EntryId = (NodeId, Arc<str>);
+
+/// Which entries are listed.
+#[derive(Clone)]
+pub(super) struct Selection {
+    pub view: Arc<View>,
+    pub prefix: Arc<str>,
+    pub scope: Scope,
+}
+
+struct Entries {
+    selection: Selection,
+    list: SharedList<Entry>,
+}
+
+/// A copy of the selected entries.
+pub(super) struct EntryTracker {
+    selection: Selection,
+    entries: Tracked<EntryId, Arc<[u8]>>,
+    changes: Receiver<ChangedEntry>,
+}
+
+impl Entry {
+    /// An entry with these fields, for tests of code that reads entries.
+    pub fn new(member: NodeId, key: &str, value: impl AsRef<[u8]>) -> Self {
+        Self { member, key: key.into(), value: value.as_ref().into() }
+    }
+}
+
+impl Selection {
+    pub(super) fn watch(self) -> EntryWatch {
+        Watch::new(Entries { selection: self, list: SharedList::new() })
+    }
+
+    fn has(&self, replica: &Replica, member: NodeId) -> bool {
+        let is_in_scope = self.scope != Scope::Working || self.view.member_works(member);
+        is_in_scope && replica.counts(&self.view, member)
+    }
+}
+
+impl Source<Entry> for Entries {
+    fn list(&self) -> Arc<[Entry]> {
+        self.list.get(self)
+    }
+
+    fn tracker(&self) -> Box<dyn Tracker<Entry>> {
+        Box::new(EntryTracker::new(self.selection.clone()))
+    }
+
+    fn notices(&self) -> Receiver<()> {
+        self.selection.view.notices.subscribe()
+    }
+
+    fn with_scope(&self, scope: Scope) -> Arc<dyn Source<Entry>> {
+        let selection = Selection { scope, ..self.selection.clone() };
+        Arc::new(Self { selection, list: SharedList::new() })
+    }
+}
+
+impl EntryTracker {
+    pub(super) fn new(selection: Selection) -> Self {
+        let changes = selection.view.entry_changes();
+        let mut tracker = Self { selection, entries: Tracked::new(Arc::eq), changes };
+        tracker.update(None);
+        tracker
+    }
+
+    pub(super) fn get(&self, member: NodeId, key: &Arc<str>) -> Option<&Arc<[u8]>> {
+        self.entries.present.get(&(member, Arc::clone(key)))
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.entries.present.len()
+    }
+
+    /// The members that have entries, here or in the replica.
+    fn members(&self) -> BTreeSet<NodeId> {
+        let replica = self.selection.view.replica();
+        let mut members: BTreeSet<_> = replica.iter().flat_map(|it| it.state.members()).collect();
+        drop(replica);
+        members.extend(self.entries.present.keys().map(|(member, _)| *member));
+        members
+    }
+}
+
+impl Tracker<Entry> for EntryTracker {
+    fn catch_up(&mut self) {
+        self.follow();
+    }
+
+    fn report(&mut self) -> Changes<Entry> {
+        self.entries.report(|(member, key), value| Entry { member, key, value })
+    }
+
+    fn items(&self) -> Arc<[Entry]> {
+        let entries = self.entries.present.clone().into_iter();
+        entries.map(|((member, key), value)| Entry { member, key, value }).collect()
+    }
+}
+
+impl Follow for EntryTracker {
+    type Change = ChangedEntry;
+
+    fn changes(&mut self) -> &mut Receiver<ChangedEntry> {
+        &mut self.changes
+    }
+
+    /// The runner needs the lock of the replica for each packet. So entries are only copied while
+    /// it is held, and those of one member at a time.
+    fn update(&mut self, change: Option<ChangedEntry>) {
+        let Some((member, key)) = change else {
+            for member in self.members() {
+                self.update(Some((member, None)));
+            }
+            return;
+        };
+        let Selection { view, prefix, .. } = &self.selection;
+        if key.as_ref().is_some_and(|key| !key.starts_with(&**prefix)) {
+            return;
+        }
+        let Some(replica) = view.replica() else { return };
+        let is_listed = self.selection.has(&replica, member);
+        if let Some(key) = key {
+            let value = replica.state.get(member, &key).filter(|_| is_listed).cloned();
+            drop(replica);
+            self.entries.set((member, key), value);
+            return;
+        }
+        let mut entries = Vec::new();
+        if is_listed {
+            let present = replica.state.entries(member, prefix);
+            entries.extend(present.map(|(key, value)| ((member, key.clone()), value.clone())));
+        }
+        drop(replica);
+        self.entries.replace(keys_of(member), entries);
+    }
+}
+
+/// The range of all entries of a member.
+pub(super) fn keys_of(member: NodeId) -> (Bound<EntryId>, Bound<EntryId>) {
+    let end = match member.number().checked_add(1) {
+        Some(next) => Bound::Excluded((NodeId::new(next), Arc::default())),
+        None => Bound::Unbounded,
+    };
+    (Bound::Included((member, Arc::default())), end)
+}

@@ -1,0 +1,277 @@
+//! Lists that are kept up to date: one rule for members, entries and instances of services.
+
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::broadcast::Receiver;
+use tokio::sync::broadcast::error::RecvError;
+use tokio::time::{Instant, sleep_until};
+
+use super::changes::Changes;
+use crate::lock::Lock;
+use crate::shared::Closed;
+
+/// A watch looks for changes again only after so many times as long as the last look has taken. So
+/// a member that changes thousands of entries without end does not keep the reader's thread busy.
+const LOOK_FACTOR: u32 = 5;
+/// A look also takes long if the process pauses meanwhile.
+const LOOK_DELAY_MAX: Duration = Duration::from_millis(500);
+
+/// A list of what works right now, and notice when it changes: members
+/// ([`Swim::watch`](crate::Swim::watch)), their entries (`Entries::watch`), or instances of
+/// services (`Swim::service`).
+///
+/// - **What is listed:** members that answer, this one included, and what belongs to them. A member
+///   is left out as soon as it is suspected, one or two seconds after its process has hung, and
+///   while it sleeps. It is back when it answers. [`with_suspected`](Self::with_suspected) lists it
+///   until it has died or left. An [isolated](crate::Swim::is_isolated) member cannot tell, and
+///   lists the suspected ones too.
+/// - **[`list`](Self::list)** has the present items. It does not wait, and needs no task that calls
+///   `changed`. Clones are cheap: put one into the state of a web server, for all its handlers.
+/// - **[`changed`](Self::changed)** waits, and returns what was added, changed and removed since
+///   its last call; at first everything. A slow reader misses nothing: changes are merged. A clone
+///   begins anew.
+///
+/// ```no_run
+/// # async fn route(swim: swim_tokio::Swim) -> Result<(), swim_tokio::Closed> {
+/// let mut caches = swim.watch(|member| member.tag("role") == Some("cache"));
+/// for cache in &caches {
+///     println!("{cache} works");
+/// }
+/// loop {
+///     let changes = caches.changed().await?; // at first, all that are there
+///     println!("{} caches, {} are new", caches.len(), changes.added.len());
+/// }
+/// # }
+/// ```
+pub struct Watch<T> {
+    source: Arc<dyn Source<T>>,
+    /// `None` until the first report: most clones only read the list.
+    reader: Option<Reader<T>>,
+}
+
+/// What a watch lists.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Scope {
+    Working,
+    /// Also what belongs to suspected and sleeping members.
+    Living,
+    /// Also instances whose checks fail.
+    #[cfg(feature = "state")]
+    Failing,
+}
+
+/// Where the items of a watch come from. Its clones share it.
+pub(crate) trait Source<T>: Send + Sync {
+    fn list(&self) -> Arc<[T]>;
+    fn tracker(&self) -> Box<dyn Tracker<T>>;
+    /// Gets a notice after each change, also after those that do not concern this list.
+    fn notices(&self) -> Receiver<()>;
+    fn with_scope(&self, scope: Scope) -> Arc<dyn Source<T>>;
+}
+
+/// A copy of a list, and what differs from its last report.
+pub(crate) trait Tracker<T>: Send + Sync {
+    /// Takes over all changes that are known, without waiting.
+    fn catch_up(&mut self);
+    /// What has changed since the last report.
+    fn report(&mut self) -> Changes<T>;
+    fn items(&self) -> Arc<[T]>;
+}
+
+struct Reader<T> {
+    tracker: Box<dyn Tracker<T>>,
+    notices: Receiver<()>,
+    /// A notice has come, and there was no look since.
+    is_pending: bool,
+    next_look_at: Instant,
+}
+
+/// The list of a source, for all clones. It is copied again only after a change.
+pub(crate) struct SharedList<T>(Lock<Option<Listed<T>>>);
+
+struct Listed<T> {
+    tracker: Box<dyn Tracker<T>>,
+    items: Arc<[T]>,
+}
+
+impl<T> Watch<T> {
+    pub(crate) fn new(source: impl Source<T> + 'static) -> Self {
+        Self { source: Arc::new(source), reader: None }
+    }
+
+    /// A watch that also lists suspected and sleeping members, and what belongs to them. Use it if
+    /// a change of the list is expensive, such as moving data or replacing a voter of Raft.
+    #[must_use]
+    pub fn with_suspected(self) -> Self {
+        self.with_scope(Scope::Living)
+    }
+
+    pub(crate) fn with_scope(self, scope: Scope) -> Self {
+        Self { source: self.source.with_scope(scope), reader: None }
+    }
+
+    /// The present items, in the order of the ids of members and then of keys. Instances are in the
+    /// order of their services first. Does not wait, and copies nothing unless there was a change.
+    pub fn list(&self) -> Arc<[T]> {
+        self.source.list()
+    }
+
+    /// How many items the [list](Self::list) has.
+    pub fn len(&self) -> usize {
+        self.list().len()
+    }
+
+    /// Whether it has none.
+    pub fn is_empty(&self) -> bool {
+        self.list().is_empty()
+    }
+
+    /// Waits until the list has changed, and returns how. The first call returns at once, with
+    /// everything as added. Cancel safe.
+    ///
+    /// # Errors
+    ///
+    /// The member has ended, so the list will not change any more.
+    pub async fn changed(&mut self) -> Result<Changes<T>, Closed> {
+        let Some(reader) = &mut self.reader else { return Ok(self.take_changes()) };
+        loop {
+            reader.wait().await?;
+            let changes = reader.look();
+            if !changes.is_empty() {
+                return Ok(changes);
+            }
+        }
+    }
+
+    /// As [`changed`](Self::changed), but does not wait: there may be no change.
+    pub fn take_changes(&mut self) -> Changes<T> {
+        let reader = self.reader.get_or_insert_with(|| Reader {
+            // Before the list is read, so that no later change is missed.
+            notices: self.source.notices(),
+            tracker: self.source.tracker(),
+            is_pending: false,
+            next_look_at: Instant::now(),
+        });
+        reader.look()
+    }
+
+    /// Waits until `condition` is true for the list, and returns the list. It has no effect on what
+    /// [`changed`](Self::changed) returns. Cancel safe.
+    ///
+    /// ```no_run
+    /// # async fn start(swim: swim_tokio::Swim) -> Result<(), swim_tokio::Closed> {
+    /// let databases = swim.watch(|member| member.tag("role") == Some("db"));
+    /// let three = databases.wait_for(|databases| databases.len() >= 3).await?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// As [`changed`](Self::changed).
+    pub async fn wait_for(
+        &self,
+        mut condition: impl FnMut(&[T]) -> bool,
+    ) -> Result<Arc<[T]>, Closed> {
+        let mut notices = self.source.notices();
+        loop {
+            let list = self.list();
+            if condition(&list) {
+                return Ok(list);
+            }
+            next_notice(&mut notices).await?;
+        }
+    }
+}
+
+impl<T> Reader<T> {
+    /// Waits until a look is due. Cancel safe.
+    async fn wait(&mut self) -> Result<(), Closed> {
+        if !self.is_pending {
+            next_notice(&mut self.notices).await?;
+            self.is_pending = true;
+        }
+        if self.next_look_at > Instant::now() {
+            sleep_until(self.next_look_at).await;
+        }
+        Ok(())
+    }
+
+    fn look(&mut self) -> Changes<T> {
+        self.is_pending = false;
+        let started_at = Instant::now();
+        self.tracker.catch_up();
+        let changes = self.tracker.report();
+        // A timer cannot wait for less than a millisecond, and most looks take microseconds.
+        let delay = LOOK_DELAY_MAX.min(started_at.elapsed() * LOOK_FACTOR);
+        if delay >= Duration::from_millis(1) {
+            self.next_look_at = Instant::now() + delay;
+        }
+        changes
+    }
+}
+
+async fn next_notice(notices: &mut Receiver<()>) -> Result<(), Closed> {
+    match notices.recv().await {
+        Ok(()) | Err(RecvError::Lagged(_)) => Ok(()),
+        Err(RecvError::Closed) => Err(Closed),
+    }
+}
+
+impl<T> SharedList<T> {
+    pub(crate) fn new() -> Self {
+        Self(Lock::new(None))
+    }
+
+    pub(crate) fn get(&self, source: &impl Source<T>) -> Arc<[T]> {
+        let mut listed = self.0.lock();
+        let listed =
+            listed.get_or_insert_with(|| Listed { tracker: source.tracker(), items: [].into() });
+        listed.tracker.catch_up();
+        if !listed.tracker.report().is_empty() {
+            listed.items = listed.tracker.items();
+        }
+        Arc::clone(&listed.items)
+    }
+}
+
+impl<T> Clone for Watch<T> {
+    fn clone(&self) -> Self {
+        Self { source: Arc::clone(&self.source), reader: None }
+    }
+}
+
+/// Copies of the items of the present [list](Watch::list).
+impl<T: Clone> IntoIterator for &Watch<T> {
+    type Item = T;
+    type IntoIter = Items<T>;
+
+    fn into_iter(self) -> Items<T> {
+        Items { list: self.list(), position: 0 }
+    }
+}
+
+/// The items that a [`Watch`] had when the loop over it began.
+#[derive(Clone, Debug)]
+pub struct Items<T> {
+    list: Arc<[T]>,
+    position: usize,
+}
+
+impl<T: Clone> Iterator for Items<T> {
+    type Item = T;
+
+    fn next(&mut self) -> Option<T> {
+        let item = self.list.get(self.position)?.clone();
+        self.position += 1;
+        Some(item)
+    }
+}
+
+impl<T: fmt::Debug> fmt::Debug for Watch<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Watch").field(&self.list()).finish()
+    }
+}
