@@ -21,7 +21,7 @@ pub enum Event<A> {
         /// The member that answered.
         by: NodeId,
     },
-    /// A seed rejected this node. The node retries with increasing pauses.
+    /// A seed rejected this node. The node retries with increasing delays.
     JoinRejected {
         /// The seed, as passed to `join`.
         seed: A,

@@ -91,13 +91,13 @@
 //! step are reported by [`Event::UnknownKey`], [`Event::PacketsRejected`] and
 //! [`Event::CleartextRejected`].
 //!
-//! # Delays and closed ports
+//! # Delays and unreachable ports
 //!
 //! All waiting packets are read before a timer fires. So a process that was paused does not suspect
 //! others because of its own delay. On Linux, this includes a suspension of the machine.
 //!
-//! A killed process on a running host is detected soonest, within about a second: its host rejects
-//! packets (ICMP port unreachable). Only members on Linux read these errors, and three of them must
+//! A killed process on a running host is detected soonest, within about a second: its host reports
+//! "port unreachable" (ICMP). Only members on Linux read these errors, and three of them must
 //! agree: the one that probes, and two that it asks. If only two members are left, both must.
 //! Otherwise, or if a firewall drops the errors, or if the host is down, missing answers are the
 //! only sign: about four seconds.

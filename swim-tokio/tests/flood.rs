@@ -14,7 +14,7 @@ use tokio::sync::Mutex;
 use tokio::time;
 
 const PACKETS_PER_SECOND: u32 = 50_000;
-/// Sent back to back, then a pause: threads do not sleep for less.
+/// Sent back to back, then a delay: threads do not sleep for less.
 const BURST: u32 = 100;
 /// Below it a long flood shows nothing: the machine is too slow, or has other work.
 const PACKETS_PER_SECOND_MIN: f64 = 40_000.0;

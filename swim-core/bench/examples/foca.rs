@@ -77,10 +77,10 @@ fn main() -> Result<(), Box<dyn Error>> {
         }
 
         let deadline = timers.peek().map_or(next_join, |Reverse((deadline, _))| *deadline);
-        let pause = deadline.saturating_duration_since(Instant::now());
+        let wait = deadline.saturating_duration_since(Instant::now());
         // As in foca's own agent, errors are about single packets and timers.
-        if !pause.is_zero() {
-            socket.set_read_timeout(Some(pause))?;
+        if !wait.is_zero() {
+            socket.set_read_timeout(Some(wait))?;
             if let Ok(len) = socket.recv(&mut buffer) {
                 let _ = foca.handle_data(&buffer[..len], &mut runtime);
             }

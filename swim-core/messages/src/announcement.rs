@@ -94,7 +94,7 @@ impl Announcement {
     }
 
     /// The time until the next attempt.
-    pub(crate) fn pause(&self, retry: Duration) -> Duration {
+    pub(crate) fn delay(&self, retry: Duration) -> Duration {
         retry.saturating_mul(1 << (self.attempts / 4).min(3))
     }
 }

@@ -6,7 +6,7 @@
 /// Every eighth request in vain goes to the owner, although others have announced the log.
 const OWNER_EVERY: u8 = 8;
 /// Requests in vain that may follow each other at once. Later ones wait for their time, so that no
-/// two members exchange requests and refusals without a pause.
+/// two members exchange requests and refusals without a delay.
 pub(crate) const IMMEDIATE_MAX: u8 = 3;
 
 /// What has happened.

@@ -30,7 +30,7 @@ pub enum Action {
     Join(u8, u8),
     /// A node crashes with its host.
     Crash(u8),
-    /// The process of a node is killed. Its host reports the closed port.
+    /// The process of a node is killed. Its host reports "port unreachable".
     Kill(u8),
     /// A node restarts, and joins through another one.
     Restart(u8, u8),

@@ -18,7 +18,7 @@
 //!   [outbound](Network::drop_outbound) packets, [loses](Network::set_node_loss) a share of them,
 //!   or [rejects](Network::reject_inbound) inbound packets like a firewall.
 //! - Processes: a node [crashes](Cluster::crash) with its host, is [killed](Cluster::kill) on a
-//!   live host that reports the closed port, [freezes](Cluster::freeze), has [delayed
+//!   live host that reports "port unreachable", [freezes](Cluster::freeze), has [delayed
 //!   reads](Cluster::delay_reads), restarts (empty or [from a
 //!   snapshot](Cluster::restart_from_snapshot)), changes its address, or leaves.
 //! - Member tables: a node [loses a row](Cluster::forget).

@@ -421,7 +421,7 @@ mod tests {
             network.rejects_inbound(1) && !network.rejects_inbound(0) && !network.is_faultless()
         );
         assert_eq!(arrivals(&mut network, 1, 0), 10_000);
-        // The network delivers the packet. The destination host rejects it.
+        // The network delivers the packet. The destination host reports "port unreachable".
         network.clear_faults(1);
         assert!(!network.rejects_inbound(1) && network.is_faultless());
     }

@@ -59,23 +59,24 @@ impl MinSuspicion {
 
     /// Time between two of the last pings.
     pub fn verification_spacing(&self) -> Duration {
-        self.verification_pauses(1)
+        self.verification_intervals(1)
     }
 
     /// From the first of the last pings to the death, with time for an answer to the last one.
     pub fn verification_len(&self) -> Duration {
-        let pauses = u32::from(VERIFICATION_PINGS).saturating_sub(1);
-        self.verification_pauses(pauses).saturating_add(self.answer_timeout)
+        let intervals = u32::from(VERIFICATION_PINGS).saturating_sub(1);
+        self.verification_intervals(intervals).saturating_add(self.answer_timeout)
     }
 
-    /// So many pauses between the last pings. These are spread over half of the minimum, because
+    /// So many intervals between the last pings. These are spread over half of the minimum, because
     /// the other half may have passed before the suspicion (R13), but not more than an answer
     /// timeout apart.
-    fn verification_pauses(&self, pauses: u32) -> Duration {
+    fn verification_intervals(&self, intervals: u32) -> Duration {
         let twice_left = self.wait_min.saturating_sub(self.answer_timeout.times(2));
-        let even = twice_left.times(pauses).part(u32::from(VERIFICATION_PINGS).saturating_mul(2));
+        let even =
+            twice_left.times(intervals).part(u32::from(VERIFICATION_PINGS).saturating_mul(2));
         let [least, most] = [VERIFICATION_SPACING_MIN, self.answer_timeout];
-        even.min(most.times(pauses)).max(least.times(pauses))
+        even.min(most.times(intervals)).max(least.times(intervals))
     }
 }
 

@@ -6,14 +6,14 @@
 //! the order of the deaths, so each dead member is kept by some node.
 //!
 //! Now and then the address of a lost member receives no packet for a while. A NAT or firewall may
-//! lead packets to the former process for as long as they keep coming; only after a pause do they
-//! reach its replacement.
+//! lead packets to the former process for as long as they keep coming; only after a quiet time do
+//! they reach its replacement.
 
 use crate::member::{Incarnation, NodeId};
 use crate::storage::{Board, Bounds, LOST_PEERS_MAX, List};
 use crate::time::{Duration, Instant};
 
-use super::seeds::FLOW_TIME as PAUSE;
+use super::seeds::FLOW_TIME as QUIET_TIME;
 
 /// For so long after the start, a node looks for members at addresses that they have exchanged.
 /// Later, these may belong to other nodes.
@@ -28,7 +28,7 @@ pub(crate) struct LostPeer<A> {
     pub incarnation: Option<Incarnation>,
     /// When it was lost.
     pub since: Instant,
-    /// The time of the last ping, or the end of a pause.
+    /// The time of the last ping, or the end of a quiet time.
     tried_at: Option<Instant>,
     /// Whether it was found elsewhere, or another member at its address.
     may_be_exchanged: bool,
@@ -138,17 +138,17 @@ impl<A: Copy + PartialEq, B: Bounds> LostPeers<A, B> {
     }
 
     /// Whether `address` receives no packet now.
-    pub(crate) fn is_paused(&self, address: A, now: Instant) -> bool {
-        self.iter().any(|peer| peer.address == address && peer.is_paused(self.local, now))
+    pub(crate) fn is_quiet(&self, address: A, now: Instant) -> bool {
+        self.iter().any(|peer| peer.address == address && peer.is_quiet(self.local, now))
     }
 
-    /// Begins a pause: another process announces `address`, but does not answer there. Returns the
-    /// end of the pause; `None` if no lost member was there.
-    pub(crate) fn pause(&mut self, address: A, now: Instant) -> Option<Instant> {
-        let end = now.after(PAUSE);
+    /// Begins a quiet time: another process announces `address`, but does not answer there. Returns
+    /// the end of the quiet time; `None` if no lost member was there.
+    pub(crate) fn begin_quiet_time(&mut self, address: A, now: Instant) -> Option<Instant> {
+        let end = now.after(QUIET_TIME);
         let peers = self.peers.as_mut_slice().iter_mut();
-        let paused = peers.filter(|peer| peer.address == address);
-        paused.map(|peer| peer.tried_at = Some(end)).last().map(|()| end)
+        let there = peers.filter(|peer| peer.address == address);
+        there.map(|peer| peer.tried_at = Some(end)).last().map(|()| end)
     }
 
     /// Removes members that were lost `time` ago. Returns their number.
@@ -165,7 +165,7 @@ impl<A: Copy + PartialEq, B: Bounds> LostPeers<A, B> {
     pub(crate) fn next(&mut self, now: Instant) -> Option<LostPeer<A>> {
         let local = self.local;
         let peers = self.peers.as_mut_slice().iter_mut();
-        let next = peers.filter(|peer| !peer.is_paused(local, now)).min_by_key(|it| it.tried_at)?;
+        let next = peers.filter(|peer| !peer.is_quiet(local, now)).min_by_key(|it| it.tried_at)?;
         next.tried_at = Some(now);
         Some(*next)
     }
@@ -188,10 +188,10 @@ impl<A> LostPeer<A> {
     }
 
     /// Whether its address receives no packet from the node `local`. That is so in the second or
-    /// the last of every three periods. Two nodes that have lost each other seldom pause together,
-    /// and a node that has lost many others always pings some.
-    fn is_paused(&self, local: NodeId, now: Instant) -> bool {
-        const PERIOD_SECS: u64 = PAUSE.as_secs();
+    /// the last of every three periods. Two nodes that have lost each other are seldom quiet
+    /// together, and a node that has lost many others always pings some.
+    fn is_quiet(&self, local: NodeId, now: Instant) -> bool {
+        const PERIOD_SECS: u64 = QUIET_TIME.as_secs();
         let is_first = id_between(local, self.id).sort_key().is_multiple_of(2);
         let period = if is_first == (self.id.sort_key() < local.sort_key()) { 1 } else { 2 };
         self.tried_at.is_some_and(|end| end > now)

@@ -66,11 +66,12 @@ impl Newcomers {
         may_ask
     }
 
-    /// Whether a member may be admitted without a ping. If so, the next one may be after `pause`.
-    pub(crate) fn take_trust(&mut self, pause: Duration, now: Instant) -> bool {
+    /// Whether a member may be admitted without a ping. If so, the next one may be after
+    /// `interval`.
+    pub(crate) fn take_trust(&mut self, interval: Duration, now: Instant) -> bool {
         self.is_on_trust = now >= self.trust_at;
         if self.is_on_trust {
-            self.trust_at = now.after(pause);
+            self.trust_at = now.after(interval);
         }
         self.is_on_trust
     }

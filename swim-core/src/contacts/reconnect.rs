@@ -8,8 +8,8 @@ use crate::member::NodeId;
 use crate::rng::Rng;
 use crate::time::{Duration, Instant};
 
-/// Pings in each pause between two joins, by a node without live peers.
-const ATTEMPTS_PER_PAUSE: u64 = 4;
+/// Pings in each delay between two joins, by a node without live peers.
+const ATTEMPTS_PER_DELAY: u64 = 4;
 
 /// Number of pings whose answer is awaited. The oldest is replaced: a node without live peers does
 /// not wait for an answer before the next ping.
@@ -22,9 +22,9 @@ pub(crate) struct Reconnect<A> {
     pub next_at: Instant,
     /// Pings left in the current burst.
     urgent: usize,
-    /// The last pause between two joins, of a node without live peers; else zero. In nanoseconds,
+    /// The last delay between two joins, of a node without live peers; else zero. In nanoseconds,
     /// because it grows by small parts.
-    pause_ns: u64,
+    delay_ns: u64,
     numbers: heapless::Vec<u32, AWAITED_MAX, u8>,
     /// The member that was the last to answer a probe, and the address at which it did. No packet
     /// of another node can change it.
@@ -35,13 +35,13 @@ impl<A: Copy> Reconnect<A> {
     /// The first ping is due at `first_at`.
     pub(crate) const fn new(first_at: Instant) -> Self {
         let numbers = heapless::Vec::new();
-        Self { next_at: first_at, urgent: 0, pause_ns: 0, numbers, last_answer: None }
+        Self { next_at: first_at, urgent: 0, delay_ns: 0, numbers, last_answer: None }
     }
 
     /// Starts a burst of pings at `first_at`.
     pub(crate) fn start_burst(&mut self, attempts: usize, first_at: Instant) {
         self.urgent = attempts;
-        self.pause_ns = 0;
+        self.delay_ns = 0;
         self.next_at = self.next_at.min(first_at);
     }
 
@@ -54,23 +54,23 @@ impl<A: Copy> Reconnect<A> {
 
     /// Schedules the next ping after `interval`, ±50 %.
     pub(crate) fn wait(&mut self, interval: Duration, rng: &mut Rng, now: Instant) {
-        self.pause_ns = 0;
+        self.delay_ns = 0;
         self.next_at = now.after(rng.jittered(interval));
     }
 
-    /// Schedules the next ping of a node without live peers. The pause grows between `min` and
-    /// `max`, the pauses between two joins, with several pings in each, since any may be lost.
+    /// Schedules the next ping of a node without live peers. The delay grows between `min` and
+    /// `max`, the delays between two joins, with several pings in each, since any may be lost.
     pub(crate) fn back_off(
         &mut self,
         (min, max): (Duration, Duration),
         rng: &mut Rng,
         now: Instant,
     ) {
-        let [min, max] = [min, max].map(|pause| pause.times(1_000).as_micros());
-        let grown = self.pause_ns.saturating_add(self.pause_ns / ATTEMPTS_PER_PAUSE);
-        self.pause_ns = grown.max(min).min(max);
-        let pause = Duration::from_micros(self.pause_ns / ATTEMPTS_PER_PAUSE / 1_000);
-        self.next_at = now.after(rng.jittered(pause));
+        let [min, max] = [min, max].map(|delay| delay.times(1_000).as_micros());
+        let grown = self.delay_ns.saturating_add(self.delay_ns / ATTEMPTS_PER_DELAY);
+        self.delay_ns = grown.max(min).min(max);
+        let delay = Duration::from_micros(self.delay_ns / ATTEMPTS_PER_DELAY / 1_000);
+        self.next_at = now.after(rng.jittered(delay));
     }
 
     /// Notes a ping.
@@ -125,8 +125,8 @@ mod tests {
         let mut attempts = 0;
         while now < Instant::from_secs(120) {
             reconnect.back_off(BACKOFF, &mut rng, now);
-            let pause = reconnect.next_at.elapsed(now);
-            assert!(pause >= Duration::from_millis(50) && pause < Duration::from_millis(3_750));
+            let delay = reconnect.next_at.elapsed(now);
+            assert!(delay >= Duration::from_millis(50) && delay < Duration::from_millis(3_750));
             now = reconnect.next_at;
             attempts += 1;
             if attempts == LOST_PEERS_MAX {

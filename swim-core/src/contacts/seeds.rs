@@ -1,4 +1,4 @@
-//! Joining: requests to seeds, repeated with growing pauses until a seed admits this node.
+//! Joining: requests to seeds, repeated with growing delays until a seed admits this node.
 
 use crate::event::Event;
 use crate::member::NodeId;
@@ -7,11 +7,11 @@ use crate::storage::{Board, Bounds, List, SEEDS_MAX};
 use crate::time::{Duration, Instant};
 use crate::wire::RejectReason;
 
-/// Attempts after the first at the shortest pause. If a thousand nodes join at once and a third of
+/// Attempts after the first at the shortest delay. If a thousand nodes join at once and a third of
 /// all packets is lost, one of them needs as many, and until then no member table is complete.
 const EAGER_ATTEMPTS: u8 = 8;
 
-/// After this time without an answer, one pause is longer by [`FLOW_TIME`].
+/// After this time without an answer, one delay is longer by [`FLOW_TIME`].
 const FLOW_INTERVAL: Duration = Duration::from_secs(300);
 
 /// A NAT or firewall may lead packets to a former process, or to none, for as long as they keep
@@ -32,10 +32,10 @@ pub(crate) struct Seed<A> {
     number: u32,
     /// When the next request is due; `None` after the seed has admitted this node.
     next_at: Option<Instant>,
-    pause: Duration,
-    /// Attempts left at the shortest pause.
+    delay: Duration,
+    /// Attempts left at the shortest delay.
     eager: u8,
-    /// The end of the last long pause, or the first request.
+    /// The end of the last quiet time, or the first request.
     flow_since: Instant,
     /// Whether an answer is awaited.
     is_pending: bool,
@@ -55,7 +55,7 @@ pub(crate) enum Answer {
     Rejected(RejectReason),
 }
 
-/// The range of the pauses between two requests.
+/// The range of the delays between two requests.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Backoff {
     pub min: Duration,
@@ -79,7 +79,7 @@ impl<A: Copy + PartialEq, B: Bounds> Seeds<A, B> {
             address,
             number,
             next_at: Some(now),
-            pause: retry.min,
+            delay: retry.min,
             eager: EAGER_ATTEMPTS,
             flow_since: now,
             is_pending: false,
@@ -113,7 +113,7 @@ impl<A: Copy + PartialEq, B: Bounds> Seeds<A, B> {
     pub(crate) fn restart(&mut self, retry: Backoff, now: Instant) {
         for seed in self.seeds.as_mut_slice().iter_mut() {
             if seed.next_at.is_none() {
-                (seed.pause, seed.eager) = (retry.min, EAGER_ATTEMPTS);
+                (seed.delay, seed.eager) = (retry.min, EAGER_ATTEMPTS);
                 seed.flow_since = now;
                 seed.answer = None;
             }
@@ -125,7 +125,7 @@ impl<A: Copy + PartialEq, B: Bounds> Seeds<A, B> {
     }
 
     /// Stops the requests to seeds that have answered, until the next [`restart`](Self::restart).
-    pub(crate) fn pause_answered(&mut self) {
+    pub(crate) fn suspend_answered(&mut self) {
         let answered = self.seeds.as_mut_slice().iter_mut().filter(|seed| seed.answer.is_some());
         answered.for_each(|seed| seed.next_at = None);
     }
@@ -158,17 +158,17 @@ impl<A: Copy + PartialEq, B: Bounds> Seeds<A, B> {
         let due = |seed: &&mut Seed<A>| seed.next_at.is_some_and(|at| at <= now);
         let seed = self.seeds.as_mut_slice().iter_mut().find(due)?;
         seed.is_pending = true;
-        let mut pause = rng.jittered(seed.pause);
+        let mut delay = rng.jittered(seed.delay);
         if now.elapsed(seed.flow_since) >= FLOW_INTERVAL {
-            pause = pause.saturating_add(FLOW_TIME);
-            seed.flow_since = now.after(pause);
+            delay = delay.saturating_add(FLOW_TIME);
+            seed.flow_since = now.after(delay);
         }
-        seed.next_at = (!seed.is_revisited).then(|| now.after(pause));
+        seed.next_at = (!seed.is_revisited).then(|| now.after(delay));
         match seed.eager.checked_sub(1) {
             Some(left) => seed.eager = left,
             None => {
-                let doubled = seed.pause.times(2);
-                seed.pause = doubled.min(retry.max);
+                let doubled = seed.delay.times(2);
+                seed.delay = doubled.min(retry.max);
             }
         }
         Some((seed.address, seed.number))
@@ -251,18 +251,18 @@ mod tests {
     const BY: Answer = Answer::Admitted { by: NodeId::new(5) };
 
     #[test]
-    fn requests_to_a_silent_seed_never_stop_and_their_pauses_grow() {
+    fn requests_to_a_silent_seed_never_stop_and_their_delays_grow() {
         let mut seeds = Seeds::new(&Server);
         let mut rng = Rng::new(1);
         assert!(seeds.add(3u16, 77, BACKOFF, Instant::ZERO));
         let mut now = Instant::ZERO;
         let eager = std::iter::repeat_n(1, usize::from(EAGER_ATTEMPTS));
-        for pause in eager.chain([1, 2, 4, 8, 8, 8]) {
+        for delay in eager.chain([1, 2, 4, 8, 8, 8]) {
             assert_eq!(seeds.pop_due(BACKOFF, &mut rng, now), Some((3, 77)));
             assert_eq!(seeds.pop_due(BACKOFF, &mut rng, now), None);
             let next = seeds.deadline();
             let waited = next.elapsed(now).as_millis();
-            assert!((pause * 500..pause * 1_500).contains(&waited), "{waited}");
+            assert!((delay * 500..delay * 1_500).contains(&waited), "{waited}");
             now = next;
         }
     }
@@ -353,7 +353,7 @@ mod tests {
     }
 
     #[test]
-    fn seeds_that_have_answered_pause_until_the_next_restart() {
+    fn seeds_that_have_answered_are_suspended_until_the_next_restart() {
         let mut seeds = Seeds::new(&Server);
         let mut rng = Rng::new(1);
         let mut due = |seeds: &mut Seeds<u16, Server>, now| {
@@ -365,7 +365,7 @@ mod tests {
         );
         assert_eq!(due(&mut seeds, Instant::ZERO), [3, 4]);
         assert!(seeds.answered(3, Answer::Rejected(RejectReason::IdInUse), Instant::ZERO));
-        seeds.pause_answered();
+        seeds.suspend_answered();
         let later = Instant::from_secs(20);
         assert_eq!(due(&mut seeds, later), [4]);
         seeds.restart(BACKOFF, later);

@@ -89,9 +89,14 @@ impl<A: Copy> Vote<A> {
         }
     }
 
-    /// The step that is due at `now`. Rounds are `pause` apart. `age` is that of this node, in
+    /// The step that is due at `now`. Rounds are `interval` apart. `age` is that of this node, in
     /// seconds.
-    pub(crate) fn step(&mut self, pause: Duration, age: u32, now: Instant) -> Option<VoteStep<A>> {
+    pub(crate) fn step(
+        &mut self,
+        interval: Duration,
+        age: u32,
+        now: Instant,
+    ) -> Option<VoteStep<A>> {
         if self.deadline() > now {
             return None;
         }
@@ -101,7 +106,7 @@ impl<A: Copy> Vote<A> {
             return Some(VoteStep::Tell(self.rival));
         }
         self.rounds = self.rounds.saturating_add(1);
-        self.at = now.after(pause);
+        self.at = now.after(interval);
         Some(VoteStep::Ask { number: self.number, unanswered })
     }
 
@@ -174,7 +179,7 @@ fn rank(number: u32) -> u16 {
 mod tests {
     use super::*;
 
-    const PAUSE: Duration = Duration::from_secs(1);
+    const INTERVAL: Duration = Duration::from_secs(1);
     const RIVAL: (u16, u16) = (9, 2);
 
     fn vote(number: u32, others: usize, now: Instant) -> Vote<u16> {
@@ -206,16 +211,19 @@ mod tests {
         let at = Instant::from_secs;
         let mut vote = vote(0xff, 3, at(5));
         let ask = |unanswered| Some(VoteStep::Ask { number: 0xe0, unanswered });
-        assert_eq!(vote.step(PAUSE, 0, at(5)), ask(0b111));
+        assert_eq!(vote.step(INTERVAL, 0, at(5)), ask(0b111));
         for (number, is_for_local) in [(0xe1, true), (0xe1, false), (0xe3, true), (0xdf, true)] {
             vote.note_answer(number, is_for_local, at(5));
         }
-        assert_eq!((vote.step(PAUSE, 0, at(5)), vote.step(PAUSE, 0, at(6))), (None, ask(0b101)));
+        assert_eq!(
+            (vote.step(INTERVAL, 0, at(5)), vote.step(INTERVAL, 0, at(6))),
+            (None, ask(0b101))
+        );
         vote.note_answer(0xe0, false, at(6));
         vote.note_answer(0xe2, true, at(6));
         assert_eq!((vote.standing(at(6)), vote.deadline()), (Some(UNKNOWN), at(6)));
-        assert_eq!(vote.step(PAUSE, 0, at(6)), Some(VoteStep::Tell(RIVAL)));
-        assert_eq!((vote.step(PAUSE, 0, at(7)), vote.deadline()), (None, Instant::MAX), "once");
+        assert_eq!(vote.step(INTERVAL, 0, at(6)), Some(VoteStep::Tell(RIVAL)));
+        assert_eq!((vote.step(INTERVAL, 0, at(7)), vote.deadline()), (None, Instant::MAX), "once");
         let result = Some(standing(2, 0));
         assert_eq!([6, 15, 16].map(|now| vote.standing(at(now))), [result, result, None]);
     }
@@ -224,12 +232,12 @@ mod tests {
     fn members_that_do_not_answer_are_asked_again_and_then_left_out() {
         let mut vote = vote(0, 100, Instant::ZERO);
         for round in 0..u64::from(ROUNDS_MAX) {
-            let step = vote.step(PAUSE, 0, Instant::from_secs(round));
+            let step = vote.step(INTERVAL, 0, Instant::from_secs(round));
             assert!(matches!(step, Some(VoteStep::Ask { .. })), "{round}");
         }
         (0..4).for_each(|number| vote.note_answer(number, number < 3, Instant::ZERO));
         let end = Instant::from_secs(ROUNDS_MAX.into());
-        assert_eq!(vote.step(PAUSE, 0, end), Some(VoteStep::Tell(RIVAL)));
+        assert_eq!(vote.step(INTERVAL, 0, end), Some(VoteStep::Tell(RIVAL)));
         assert_eq!(vote.standing(end), Some(standing(75, 0)));
     }
 }

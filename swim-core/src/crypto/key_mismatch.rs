@@ -16,13 +16,13 @@ const HINTS_PER_SHARE_MAX: u8 = 8;
 const SHARES: usize = 32;
 
 /// Minimum time between two equal events.
-const PAUSE: Duration = Duration::from_secs(10);
+const INTERVAL: Duration = Duration::from_secs(10);
 
-/// Number of keys that are reported within [`PAUSE`]. Further ones are not reported.
+/// Number of keys that are reported within [`INTERVAL`]. Further ones are not reported.
 const KEYS_REPORTED_MAX: usize = 4;
 
 /// Minimum time between two events about different keys.
-const KEY_PAUSE: Duration = Duration::from_secs(1);
+const KEY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// What is known about the sender of a rejected packet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -150,8 +150,8 @@ impl<A> ReportLimit<A> {
         }
         let free = self.reported.iter_mut().find(|(_, until)| *until <= second(now));
         let Some(free) = free else { return };
-        *free = (key, second(now.after(PAUSE)));
-        self.quiet_until = now.after(KEY_PAUSE);
+        *free = (key, second(now.after(INTERVAL)));
+        self.quiet_until = now.after(KEY_INTERVAL);
         self.unreported = Some((key, from));
     }
 }
@@ -160,7 +160,7 @@ fn second(now: Instant) -> u32 {
     u32::try_from(now.elapsed(Instant::ZERO).as_secs()).unwrap_or(u32::MAX)
 }
 
-/// An event that is reported at most once in [`PAUSE`].
+/// An event that is reported at most once in [`INTERVAL`].
 pub(crate) struct Once<T> {
     quiet_until: Instant,
     unreported: Option<T>,
@@ -174,7 +174,7 @@ impl<T> Once<T> {
     pub(crate) fn note(&mut self, event: T, now: Instant) {
         if now >= self.quiet_until {
             self.unreported = Some(event);
-            self.quiet_until = now.after(PAUSE);
+            self.quiet_until = now.after(INTERVAL);
         }
     }
 }

@@ -39,7 +39,7 @@ pub enum Decision<A> {
         after: Status,
         /// The incarnation that the new status belongs to.
         incarnation: Incarnation,
-        /// The members that suspect it, or whose packets its host refused.
+        /// The members that suspect it, or to which its host reported "port unreachable".
         accusers: AccuserIds,
         /// Of a suspect: whether its host answers, so that its process has paused.
         host_answers: bool,
@@ -66,11 +66,11 @@ pub enum Decision<A> {
         /// The members that suspected it.
         accusers: AccuserIds,
     },
-    /// This node declares a member dead: the host of the member refuses packets to it.
+    /// This node declares a member dead: the host of the member reports "port unreachable".
     PortUnreachable {
         /// The member that is declared dead.
         member: NodeId,
-        /// The members whose packets were refused.
+        /// The members that have received this error.
         by: AccuserIds,
     },
     /// Another member reported this node as suspect, dead or departed, or confused it with its

@@ -64,10 +64,10 @@ impl<A: Address, S: Storage> Node<A, S> {
             return true;
         }
         // The news of a single join is not delayed, and spreads also if the member has crashed.
-        let pause = self.config.probe_interval.times(TRUST_INTERVALS);
+        let interval = self.config.probe_interval.times(TRUST_INTERVALS);
         if !is_live
             && self.source_trust(context) >= SourceTrust::Member
-            && self.contacts.newcomers.take_trust(pause, self.now)
+            && self.contacts.newcomers.take_trust(interval, self.now)
         {
             return true;
         }

@@ -40,7 +40,7 @@ pub trait Members {
     /// The usual round trip with a member, if known.
     fn round_trip(&self, id: NodeId) -> Option<Duration>;
 
-    /// How long a packet that arrives `now` may have waited for this process: the length of a pause
+    /// How long a packet that arrives `now` may have waited for this process: the length of a stall
     /// that has just ended. Zero if the process has run all the time.
     fn backlog(&self, now: Instant) -> Duration;
 

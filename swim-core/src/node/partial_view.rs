@@ -52,10 +52,10 @@ impl Leaf {
         }
     }
 
-    /// A new member found no room. The table counts as partial for `pause`; repeated reports extend
-    /// that time.
-    fn note_table_full(&mut self, pause: Duration, now: Instant) {
-        self.partial_until = now.after(pause);
+    /// A new member found no room. The table counts as partial for `duration`; repeated reports
+    /// extend that time.
+    fn note_table_full(&mut self, duration: Duration, now: Instant) {
+        self.partial_until = now.after(duration);
         if self.full_report == FullReport::NotNeeded {
             self.full_report = FullReport::Pending;
         }
@@ -66,10 +66,10 @@ impl Leaf {
         self.replaced.is_none() && now >= self.replace_at
     }
 
-    /// A member was replaced. The next replacement is possible after `pause`.
-    fn note_replaced(&mut self, replaced: NodeId, pause: Duration, now: Instant) {
+    /// A member was replaced. The next replacement is possible after `delay`.
+    fn note_replaced(&mut self, replaced: NodeId, delay: Duration, now: Instant) {
         self.replaced = Some(replaced);
-        self.replace_at = now.after(pause);
+        self.replace_at = now.after(delay);
     }
 
     /// Whether an event is pending.
@@ -123,8 +123,8 @@ impl<A: Address, S: Storage> Node<A, S> {
         let removed = self.table.forget(row);
         if removed {
             self.stats.members_replaced.inc();
-            let pause = self.config.probe_interval.times(PROBES_PER_REPLACEMENT);
-            self.local.leaf.note_replaced(id, pause, self.now);
+            let delay = self.config.probe_interval.times(PROBES_PER_REPLACEMENT);
+            self.local.leaf.note_replaced(id, delay, self.now);
         }
         removed
     }
@@ -147,7 +147,7 @@ impl<A: Address, S: Storage> Node<A, S> {
 mod tests {
     use super::*;
 
-    const PAUSE: Duration = Duration::from_secs(4);
+    const DELAY: Duration = Duration::from_secs(4);
 
     fn at(secs: u64) -> Instant {
         Instant::from_secs(secs)
@@ -158,7 +158,7 @@ mod tests {
         let mut leaf = Leaf::new(at(4));
         let a = NodeId::new(1);
         assert!(!leaf.may_replace(at(3)) && leaf.may_replace(at(4)));
-        leaf.note_replaced(a, PAUSE, at(4));
+        leaf.note_replaced(a, DELAY, at(4));
         assert!(!leaf.may_replace(at(9)), "the last one is not reported yet");
         assert_eq!(leaf.pop_event(), Some(Event::<u16>::MemberForgotten(a)));
         assert!(!leaf.may_replace(at(7)) && leaf.may_replace(at(8)));
@@ -167,19 +167,19 @@ mod tests {
     #[test]
     fn a_full_table_is_reported_once() {
         let mut leaf = Leaf::new(at(0));
-        leaf.note_table_full(PAUSE, at(1));
+        leaf.note_table_full(DELAY, at(1));
         assert_eq!(leaf.pop_event(), Some(Event::<u16>::TableFull));
         assert_eq!(leaf.pop_event::<u16>(), None);
-        leaf.note_table_full(PAUSE, at(2));
+        leaf.note_table_full(DELAY, at(2));
         assert!(!leaf.has_event());
     }
 
     #[test]
-    fn a_view_is_complete_again_after_the_pause() {
+    fn a_view_is_complete_again_after_the_delay() {
         let mut leaf = Leaf::new(at(0));
         assert_eq!(leaf.partial_until, at(0));
-        leaf.note_table_full(PAUSE, at(10));
-        leaf.note_table_full(PAUSE, at(12));
+        leaf.note_table_full(DELAY, at(10));
+        leaf.note_table_full(DELAY, at(12));
         assert_eq!(leaf.partial_until, at(16));
     }
 }

@@ -214,8 +214,8 @@ impl<A: Address, S: Storage> Node<A, S> {
     fn schedule_reconnect(&mut self) {
         let has_contact = !self.is_alone() && !self.is_isolated();
         if self.contacts.reconnect.take_urgent() || !has_contact {
-            let pauses = (self.config.join_retry_min, self.config.join_retry_max);
-            self.contacts.reconnect.back_off(pauses, &mut self.rng, self.now);
+            let delays = (self.config.join_retry_min, self.config.join_retry_max);
+            self.contacts.reconnect.back_off(delays, &mut self.rng, self.now);
         } else {
             let interval = self.config.reconnect_interval_at(self.table.live_count());
             self.contacts.reconnect.wait(interval, &mut self.rng, self.now);
@@ -227,7 +227,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     fn ping_last_answer(&mut self) -> bool {
         let last = self.contacts.reconnect.last_answer;
         let lost = &self.contacts.lost_peers;
-        let last = last.filter(|&(_, address)| !lost.is_paused(address, self.now));
+        let last = last.filter(|&(_, address)| !lost.is_quiet(address, self.now));
         let Some((id, address)) = last else { return false };
         let known_state = self.table.member(id).map(|row| row.state().into());
         self.ping_lost((id, address), known_state, u16::MAX);
@@ -246,7 +246,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         let dead = self.table.pick_tombstone(&mut self.rng, |row| {
             row.status() == Status::Dead
                 && !row.is_hearsay()
-                && row.address().is_some_and(|address| !lost.is_paused(address, now))
+                && row.address().is_some_and(|address| !lost.is_quiet(address, now))
         });
         let Some(row) = dead.and_then(|row| self.table.row(row)) else { return false };
         let Some(address) = row.address() else { return false };

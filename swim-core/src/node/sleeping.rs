@@ -83,7 +83,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         self.stats.probes_void.inc_by(self.detector.reset(self.now));
         self.detector.stall.note_sleep(self.now);
         self.detector.prober.skip(self.config.probe_interval, self.now);
-        self.sync.sessions.mark_diverged(usize::MAX, self.pauses(), &mut self.rng, self.now);
+        self.sync.sessions.mark_diverged(usize::MAX, self.sync_backoff(), &mut self.rng, self.now);
     }
 
     /// Falls asleep once the announcement has been gossiped, or the time for that has passed.

@@ -73,7 +73,7 @@ impl<A: Address, S: Storage> Node<A, S> {
 
     fn start_session(&mut self, peer: SyncPeer<A>, kind: SyncKind) {
         let number = self.draw_number();
-        let timeout = self.pauses().timeout;
+        let timeout = self.sync_backoff().timeout;
         let session = self.sync.sessions.start((number, peer), kind, timeout, self.now);
         if let Some(session) = session {
             self.stats.syncs.inc();
@@ -150,7 +150,8 @@ impl<A: Address, S: Storage> Node<A, S> {
             return;
         }
         self.sync.sessions.note_rows(learnt, 0);
-        let session = self.sync.sessions.answered(page.number, self.pauses().timeout, self.now);
+        let session =
+            self.sync.sessions.answered(page.number, self.sync_backoff().timeout, self.now);
         let Some(session) = session else { return };
         if step == PageStep::More && !self.is_leaf() {
             return self.send_request(session);
@@ -185,7 +186,7 @@ impl<A: Address, S: Storage> Node<A, S> {
             return self.send_busy(number, len_max, context);
         }
         self.stats.syncs_answered.inc();
-        self.sync.sessions.mark_diverged(learnt, self.pauses(), &mut self.rng, self.now);
+        self.sync.sessions.mark_diverged(learnt, self.sync_backoff(), &mut self.rng, self.now);
         self.apply_entries(number, context.packet);
         let reply = SyncReply {
             number,
@@ -234,7 +235,7 @@ impl<A: Address, S: Storage> Node<A, S> {
             return self.close(number);
         }
         let step = step.saturating_add(1);
-        self.sync.sessions.answered(number, self.pauses().timeout, self.now);
+        self.sync.sessions.answered(number, self.sync_backoff().timeout, self.now);
         let session = self.sync.sessions.change(number, |session| {
             session.kind = SyncKind::Reconcile { step };
             session.len_max = session.len_max.min(plausible_len(len_max));
@@ -289,7 +290,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     }
 
     fn close(&mut self, number: u32) {
-        let ended = self.sync.sessions.close(number, self.pauses(), &mut self.rng, self.now);
+        let ended = self.sync.sessions.close(number, self.sync_backoff(), &mut self.rng, self.now);
         match ended {
             Ended::Useless => self.stats.syncs_useless.inc(),
             Ended::Lost => self.stats.syncs_lost.inc(),
@@ -303,7 +304,7 @@ impl<A: Address, S: Storage> Node<A, S> {
             if !self.outbox.has_room_for(1) {
                 return;
             }
-            match self.sync.sessions.step(self.pauses(), &mut self.rng, self.now) {
+            match self.sync.sessions.step(self.sync_backoff(), &mut self.rng, self.now) {
                 None => return,
                 Some(SyncStep::Lost) => self.stats.syncs_lost.inc(),
                 Some(SyncStep::Repeat(session)) => self.repeat_request(session),

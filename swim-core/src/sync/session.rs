@@ -43,16 +43,16 @@ const STREAK_MIN_FRESH: u8 = 2;
 /// Number of rows, received at once, that make a node diverged: more are likely to be missing.
 pub(crate) const MOVED_MIN: usize = 8;
 
-/// A node has converged when its pause has reached this multiple of the minimum. A single equal
+/// A node has converged when its delay has reached this multiple of the minimum. A single equal
 /// table is not enough, because it may lack the same rows.
-const CONVERGED_PAUSE_FACTOR: u32 = 32;
+const CONVERGED_DELAY_FACTOR: u32 = 32;
 
 /// Number of failed sessions in a row after which the next one must be triggered by a digest.
 const LOST_IN_A_ROW_MAX: u8 = 30;
 
-/// Maximum pause after failed sessions, as a multiple of the minimum pause. It is short, because a
+/// Maximum delay after failed sessions, as a multiple of the minimum delay. It is short, because a
 /// failed session says nothing about the tables.
-const LOST_PAUSE_FACTOR: u32 = 20;
+const LOST_DELAY_FACTOR: u32 = 20;
 
 /// The running sessions, and the state that decides about the next one.
 pub(crate) struct SyncSessions<A, B: Bounds> {
@@ -109,20 +109,20 @@ pub(crate) enum Ended {
     Lost,
 }
 
-/// Timeouts and pauses.
+/// Timeouts and delays.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct SyncBackoff {
     /// Time to wait for one answer.
     pub timeout: Duration,
-    /// Pause after a session that transferred many rows.
-    pub pause_min: Duration,
-    /// Maximum pause, after many sessions without a result.
-    pub pause_max: Duration,
+    /// Delay after a session that transferred many rows.
+    pub delay_min: Duration,
+    /// Maximum delay, after many sessions without a result.
+    pub delay_max: Duration,
 }
 
 impl<A: Copy + PartialEq, B: Bounds> SyncSessions<A, B> {
     /// A diverged node without sessions.
-    pub(crate) fn new(now: Instant, pause: Duration, bounds: &B) -> Self {
+    pub(crate) fn new(now: Instant, delay: Duration, bounds: &B) -> Self {
         Self {
             sessions: bounds.list(),
             is_converged: false,
@@ -132,7 +132,7 @@ impl<A: Copy + PartialEq, B: Bounds> SyncSessions<A, B> {
             lasting: Lasting::default(),
             not_before: now,
             next_at: None,
-            backoff: (pause),
+            backoff: (delay),
             lost_in_a_row: 0,
             pull_failed: false,
             progress: SyncProgress { rows: 0, given: 0, lost: false, pulled: false },
@@ -152,11 +152,11 @@ impl<A: Copy + PartialEq, B: Bounds> SyncSessions<A, B> {
 
     /// Another table is equal to this one. A node without planned sessions has converged by that,
     /// for example the first node of a cluster.
-    pub(crate) fn note_equal(&mut self, pause_min: Duration) {
+    pub(crate) fn note_equal(&mut self, delay_min: Duration) {
         self.streak = 0;
         self.is_converged = self.is_converged || self.deadline() == Instant::MAX;
         if self.is_converged {
-            self.backoff = pause_min;
+            self.backoff = delay_min;
         }
     }
 
@@ -189,7 +189,7 @@ impl<A: Copy + PartialEq, B: Bounds> SyncSessions<A, B> {
         self.sessions.is_empty() && now >= self.not_before
     }
 
-    /// Plans a session that needs no digest, as soon as the pause is over.
+    /// Plans a session that needs no digest, as soon as the delay is over.
     pub(crate) fn schedule(&mut self, now: Instant) {
         self.next_at = self.next_at.or(Some(now.max(self.not_before)));
     }
@@ -199,7 +199,7 @@ impl<A: Copy + PartialEq, B: Bounds> SyncSessions<A, B> {
     pub(crate) fn mark_diverged(
         &mut self,
         rows: usize,
-        pauses: SyncBackoff,
+        backoff: SyncBackoff,
         rng: &mut Rng,
         now: Instant,
     ) {
@@ -207,7 +207,7 @@ impl<A: Copy + PartialEq, B: Bounds> SyncSessions<A, B> {
             self.is_converged = false;
             self.diverged_at = Some(now);
             self.pull_failed = false;
-            self.backoff = pauses.pause_min;
+            self.backoff = backoff.delay_min;
             if self.next_at.is_none() {
                 self.next_at = Some(now.after(rng.jittered(self.backoff)));
             }
@@ -217,7 +217,7 @@ impl<A: Copy + PartialEq, B: Bounds> SyncSessions<A, B> {
     /// The action that is due at `now`, if there is one.
     pub(crate) fn step(
         &mut self,
-        pauses: SyncBackoff,
+        backoff: SyncBackoff,
         rng: &mut Rng,
         now: Instant,
     ) -> Option<SyncStep<A>> {
@@ -232,12 +232,12 @@ impl<A: Copy + PartialEq, B: Bounds> SyncSessions<A, B> {
                 session.len_max = session.len_max.min(SHORT_DATAGRAM_LEN);
             }
             session.tries = session.tries.saturating_add(1);
-            session.deadline = now.after(pauses.timeout);
+            session.deadline = now.after(backoff.timeout);
             return Some(SyncStep::Repeat(*session));
         }
         self.sessions.swap_remove(position);
         self.progress.lost = true;
-        self.end(pauses, rng, now);
+        self.end(backoff, rng, now);
         Some(SyncStep::Lost)
     }
 
@@ -332,16 +332,16 @@ impl<A: Copy + PartialEq, B: Bounds> SyncSessions<A, B> {
     pub(crate) fn close(
         &mut self,
         number: u32,
-        pauses: SyncBackoff,
+        backoff: SyncBackoff,
         rng: &mut Rng,
         now: Instant,
     ) -> Ended {
         self.remove(number);
-        self.end(pauses, rng, now)
+        self.end(backoff, rng, now)
     }
 
     /// Evaluates all sessions after the last one has ended, and schedules the next.
-    fn end(&mut self, pauses: SyncBackoff, rng: &mut Rng, now: Instant) -> Ended {
+    fn end(&mut self, backoff: SyncBackoff, rng: &mut Rng, now: Instant) -> Ended {
         if !self.sessions.is_empty() {
             return Ended::StillRunning;
         }
@@ -352,13 +352,13 @@ impl<A: Copy + PartialEq, B: Bounds> SyncSessions<A, B> {
         if has_diverged {
             self.is_converged = false;
             self.diverged_at = Some(now);
-            self.backoff = pauses.pause_min;
+            self.backoff = backoff.delay_min;
         } else if lost {
-            let pause_max = pauses.pause_min.times(LOST_PAUSE_FACTOR);
-            self.backoff = doubled.min(pause_max);
+            let delay_max = backoff.delay_min.times(LOST_DELAY_FACTOR);
+            self.backoff = doubled.min(delay_max);
         } else {
-            self.is_converged |= self.backoff >= pauses.pause_min.times(CONVERGED_PAUSE_FACTOR);
-            self.backoff = doubled.min(pauses.pause_max);
+            self.is_converged |= self.backoff >= backoff.delay_min.times(CONVERGED_DELAY_FACTOR);
+            self.backoff = doubled.min(backoff.delay_max);
         }
         self.lost_in_a_row = if lost { self.lost_in_a_row.saturating_add(1) } else { 0 };
         self.not_before = now.after(rng.jittered(self.backoff));

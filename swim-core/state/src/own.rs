@@ -14,10 +14,10 @@ use crate::record::{Entry, KEY_LEN_MAX, is_key, write};
 /// The shortest time between two records of a member. Changes in between are merged: the latest
 /// value of each key counts.
 const PUBLISH_INTERVAL: Duration = Duration::from_millis(50);
-/// Bytes that a member publishes in a second, on average. So a member that writes without pause
+/// Bytes that a member publishes in a second, on average. So a member that writes all the time
 /// leaves the lines to others.
 const PUBLISHED_PER_SECOND: u64 = 256 << 10;
-/// Bytes that a member can publish at once after a pause.
+/// Bytes that a member can publish at once after an idle time.
 const PUBLISHED_AT_ONCE: u64 = 1 << 20;
 /// A log is written again when it is longer than twice its entries and this, in bytes.
 const SLACK: u64 = 256;
@@ -200,8 +200,8 @@ impl Own {
         self.credit = self.credit.saturating_add(earned).min(PUBLISHED_AT_ONCE);
         let overdrawn = len.saturating_sub(self.credit);
         self.credit = self.credit.saturating_sub(len);
-        let pause = overdrawn.saturating_mul(1_000) / PUBLISHED_PER_SECOND;
-        self.publish_at = now.after(Duration::from_millis(pause));
+        let delay = overdrawn.saturating_mul(1_000) / PUBLISHED_PER_SECOND;
+        self.publish_at = now.after(Duration::from_millis(delay));
         self.credited_at = self.publish_at;
     }
 }

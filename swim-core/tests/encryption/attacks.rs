@@ -334,7 +334,7 @@ fn members_join_although_each_packet_is_replayed_from_another_address_first() {
 
 /// The attacker sees each packet to `victim`, and at once forges an ICMP message "port
 /// unreachable". Returns how many were accepted.
-fn run_while_refused(world: &mut World, victim: u16, millis: u64) -> usize {
+fn run_while_unreachable(world: &mut World, victim: u16, millis: u64) -> usize {
     let mut accepted = 0;
     for _ in 0..millis {
         for sent in std::mem::take(&mut world.recorded) {
@@ -362,7 +362,7 @@ fn forged_port_unreachable_messages_evict_no_member_that_answers() {
     world.far = Some(DISTANT);
     world.run(60);
     world.hush();
-    let accepted = run_while_refused(&mut world, DISTANT, 60_000);
+    let accepted = run_while_unreachable(&mut world, DISTANT, 60_000);
     assert!(accepted > 100, "{accepted}");
     assert!(!was_declared_dead(&world, DISTANT));
     world.expect_no_suspicion();
@@ -375,9 +375,9 @@ fn forged_errors_evict_a_paused_member_unless_icmp_is_distrusted() {
         let mut world = World::encrypted_with(Config { distrust_icmp, ..Config::lan() }, 5);
         let paused = world.nodes.remove(&PAUSED).unwrap();
         world.hush();
-        assert!(run_while_refused(&mut world, PAUSED, 1_500) > 0);
+        assert!(run_while_unreachable(&mut world, PAUSED, 1_500) > 0);
         world.nodes.insert(PAUSED, paused);
-        run_while_refused(&mut world, PAUSED, 10_000);
+        run_while_unreachable(&mut world, PAUSED, 10_000);
         assert_eq!(was_declared_dead(&world, PAUSED), !distrust_icmp);
         world.expect_all_alive();
     }
@@ -391,7 +391,7 @@ fn forged_errors_evict_a_member_under_loss_unless_icmp_is_distrusted() {
         world.far = Some(DISTANT);
         world.loss_percent = 30;
         world.hush();
-        assert!(run_while_refused(&mut world, DISTANT, 120_000) > 100);
+        assert!(run_while_unreachable(&mut world, DISTANT, 120_000) > 100);
         assert_eq!(was_declared_dead(&world, DISTANT), !distrust_icmp);
     }
 }

@@ -160,7 +160,7 @@ impl World {
     /// Sends a forged ICMP message to a node: the port at `address` is unreachable.
     pub fn report_unreachable(&mut self, to: u16, address: u16, quoted: &[u8]) -> bool {
         let now = self.now;
-        let accepted = self.node(to).handle_icmp_unreachable(address, quoted, now);
+        let accepted = self.node(to).handle_quoted_port_unreachable(address, quoted, now);
         self.drain(to);
         accepted
     }

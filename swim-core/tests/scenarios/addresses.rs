@@ -239,7 +239,7 @@ fn a_replaced_node_that_returns_loses_its_id() {
 /// The process of `A` stalls, is replaced, and continues.
 #[test]
 fn a_suspended_node_that_was_replaced_loses_its_id() {
-    for (seed, pause) in (0..17).flat_map(|seed| [1_000, 4_000, 60_000].map(|pause| (seed, pause)))
+    for (seed, delay) in (0..17).flat_map(|seed| [1_000, 4_000, 60_000].map(|delay| (seed, delay)))
     {
         let mut world = world(Config::lan());
         (0..seed).for_each(|_| world.start(A));
@@ -249,14 +249,14 @@ fn a_suspended_node_that_was_replaced_loses_its_id() {
         world.hold(A);
         world.start_as(HERE, Identity::new(id(A), HERE));
         world.join(HERE, C);
-        world.run(pause);
-        assert_eq!(address_of(&world, B, A), Some(HERE), "{seed} {pause}");
+        world.run(delay);
+        assert_eq!(address_of(&world, B, A), Some(HERE), "{seed} {delay}");
         world.release(A);
         world.run(10_000);
-        assert_eq!(world.node(A).lifecycle(), Lifecycle::Silenced, "{seed} {pause}");
-        assert_eq!(world.node(HERE).lifecycle(), Lifecycle::Alive, "{seed} {pause}");
+        assert_eq!(world.node(A).lifecycle(), Lifecycle::Silenced, "{seed} {delay}");
+        assert_eq!(world.node(HERE).lifecycle(), Lifecycle::Alive, "{seed} {delay}");
         for node in [B, C, D] {
-            assert_eq!(address_of(&world, node, A), Some(HERE), "{seed} {pause}");
+            assert_eq!(address_of(&world, node, A), Some(HERE), "{seed} {delay}");
         }
     }
 }
@@ -265,8 +265,8 @@ fn a_suspended_node_that_was_replaced_loses_its_id() {
 const FLOW_TIME: Duration = Duration::from_secs(180);
 
 /// Kills the process of `replaced` and starts it again elsewhere, behind the same port mapping. The
-/// mapping leads the packets of each node to the former process until that node pauses. Until then,
-/// packets in the other direction have another source port, or are lost if not `translated`.
+/// mapping leads the packets of each node to the former process until that node is quiet. Until
+/// then, packets in the other direction have another source port, or are lost if not `translated`.
 fn replace_behind_a_port_mapping(world: &mut World, replaced: u16, translated: bool) {
     world.kill(replaced);
     let replaced_at = world.now;

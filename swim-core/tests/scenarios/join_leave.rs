@@ -25,8 +25,8 @@ fn a_seed_that_does_not_answer_is_retried_forever() {
     // 0.4, 0.8, .. up to 10 s, each +-50 %.
     assert!((8..=40).contains(&asked.len()), "{}", asked.len());
     for pair in asked.windows(2) {
-        let pause = pair[1].at.since(pair[0].at);
-        assert!(pause <= Duration::from_secs(15), "{pause:?}");
+        let delay = pair[1].at.since(pair[0].at);
+        assert!(delay <= Duration::from_secs(15), "{delay:?}");
     }
     assert_eq!(world.node(B).live_count(), 2);
 }

@@ -494,7 +494,7 @@ fn a_node_that_distrusts_icmp_waits_although_others_report_the_death() {
 
 /// R11: the relays trust ICMP errors, this node does not.
 #[test]
-fn a_node_that_distrusts_icmp_waits_although_its_relays_were_refused() {
+fn a_node_that_distrusts_icmp_waits_although_its_relays_report_port_unreachable() {
     let mut world = alone_with(Config { distrust_icmp: true, ..idle() }, &others(5));
     let target = next_probe(&mut world).to;
     world.unreachable(A, target);

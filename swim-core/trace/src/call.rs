@@ -68,7 +68,7 @@ macro_rules! calls {
 calls! {
     Timeout = handle_timeout() at now;
     PortUnreachable = handle_port_unreachable(address: A as "place") at now;
-    IcmpUnreachable = handle_icmp_unreachable<'a>(
+    QuotedPortUnreachable = handle_quoted_port_unreachable<'a>(
         address: A as "place", quoted: &'a [u8] as "bytes") at now -> bool;
     Join = join(seed: A as "place") at now -> Result<(), JoinError>;
     CancelJoin = cancel_join(seed: A as "place") -> bool;

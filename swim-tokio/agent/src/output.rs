@@ -12,10 +12,10 @@ use std::time::{Duration, Instant};
 const WAITING_LEN_MAX: usize = 1 << 20;
 /// How long the end of a program waits for a slow reader.
 pub const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
-/// Pause after a failed write: a full disk, a pipe without a reader.
-const RETRY_PAUSE: Duration = Duration::from_secs(1);
-/// Pause after a write to a full non-blocking stream.
-const POLL_PAUSE: Duration = Duration::from_millis(20);
+/// Delay after a failed write: a full disk, a pipe without a reader.
+const RETRY_DELAY: Duration = Duration::from_secs(1);
+/// Delay after a write to a full non-blocking stream.
+const POLL_DELAY: Duration = Duration::from_millis(20);
 
 const UNREAD: &str = "it is not being read";
 
@@ -161,7 +161,7 @@ impl Shared {
                 Ok(_) if rest.is_empty() => return true,
                 Ok(len @ 1..) => rest = &rest[len..],
                 Err(error) if error.kind() == ErrorKind::Interrupted => {}
-                Err(error) if error.kind() == ErrorKind::WouldBlock => thread::sleep(POLL_PAUSE),
+                Err(error) if error.kind() == ErrorKind::WouldBlock => thread::sleep(POLL_DELAY),
                 Ok(0) if !self.retry(&ErrorKind::WriteZero.into()) => return false,
                 Err(error) if !self.retry(&error) => return false,
                 _ => {}
@@ -173,7 +173,7 @@ impl Shared {
     fn retry(&self, error: &io::Error) -> bool {
         self.report(self.lock(), &error.to_string());
         let is_open = |state: &mut Queue| !state.is_closed;
-        let state = self.changed.wait_timeout_while(self.lock(), RETRY_PAUSE, is_open);
+        let state = self.changed.wait_timeout_while(self.lock(), RETRY_DELAY, is_open);
         !state.unwrap_or_else(PoisonError::into_inner).0.is_closed
     }
 }

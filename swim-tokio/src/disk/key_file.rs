@@ -33,7 +33,7 @@ const TEXT_LEN: usize = KEY_LEN.div_ceil(3) * 4;
 const DECODED_LEN_MAX: usize = 96;
 /// How long to wait for the writer of a pipe.
 const PIPE_WAIT_MAX: Duration = Duration::from_secs(5);
-const PIPE_PAUSE: Duration = Duration::from_millis(10);
+const PIPE_DELAY: Duration = Duration::from_millis(10);
 
 /// Reads a file of keys.
 ///
@@ -148,7 +148,7 @@ fn fill(file: &mut File, text: &mut [u8]) -> io::Result<usize> {
                 if begun.elapsed() > PIPE_WAIT_MAX {
                     return Err(io::ErrorKind::TimedOut.into());
                 }
-                thread::sleep(PIPE_PAUSE);
+                thread::sleep(PIPE_DELAY);
             }
             Err(error) => return Err(error),
         }

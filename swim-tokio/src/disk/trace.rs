@@ -53,7 +53,7 @@ use crate::options::{BindError, Options};
 /// Bytes that wait for the disk. If there are more, the trace ends.
 const WAITING_LEN_MAX: usize = 4 << 20;
 /// After this time without an entry, all bytes are handed to the system.
-const FLUSH_PAUSE: Duration = Duration::from_millis(100);
+const FLUSH_INTERVAL: Duration = Duration::from_millis(100);
 /// How long the end of a trace waits for the disk.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -187,7 +187,7 @@ fn write_all(
 ) -> io::Result<()> {
     let mut file = BufWriter::new(file);
     loop {
-        match entries.recv_timeout(FLUSH_PAUSE) {
+        match entries.recv_timeout(FLUSH_INTERVAL) {
             Ok(entry) => {
                 file.write_all(&entry)?;
                 waiting.fetch_sub(entry.len(), Ordering::Relaxed);

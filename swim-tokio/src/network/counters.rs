@@ -17,8 +17,8 @@ swim_protocol::counters! {
         pub sends_denied,
         /// Errors while receiving datagrams. Most are about datagrams sent earlier.
         pub receive_errors,
-        /// Datagrams to closed ports (ICMP port unreachable). Only Linux reports them.
-        pub datagrams_unreachable,
+        /// "Port unreachable" errors that the socket has read. Only Linux reports them.
+        pub port_unreachable_read,
         /// Other ICMP messages about datagrams, such as "host unreachable". Only Linux reports
         /// them.
         pub icmp_ignored,

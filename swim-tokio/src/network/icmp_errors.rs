@@ -8,9 +8,9 @@ use std::net::SocketAddr;
 
 pub(crate) use system::{ARE_READ, INTEREST, enable, next};
 
-/// A port whose host has rejected a datagram, because no process listens there. A firewall can send
+/// The error of a host that no process listens at an address. A firewall can send
 /// the same message. It quotes the beginning of the datagram.
-pub(crate) type ClosedPort = (SocketAddr, Vec<u8>);
+pub(crate) type PortUnreachable = (SocketAddr, Vec<u8>);
 
 #[cfg(target_os = "linux")]
 mod system {
@@ -27,7 +27,7 @@ mod system {
     use swim_protocol::{Address, QUOTE_LEN_MAX};
     use tokio::io::Interest;
 
-    use super::ClosedPort;
+    use super::PortUnreachable;
     use crate::network::normalized;
 
     /// Whether this system reports ICMP messages.
@@ -46,16 +46,16 @@ mod system {
     #[repr(align(16))]
     struct Control([[u8; 16]; 8]);
 
-    /// Without notices, a socket still works, but crashes are detected later.
+    /// Without ICMP errors, a socket still works, but crashes are detected later.
     pub(crate) fn enable(socket: &Socket) {
         // An IPv6 socket that takes IPv4 too needs both, an IPv4 socket knows only the first.
         let _ = setsockopt(socket, sockopt::Ipv4RecvErr, &true);
         let _ = setsockopt(socket, sockopt::Ipv6RecvErr, &true);
     }
 
-    /// One notice that is waiting, or `WouldBlock`. `None`: a datagram was lost on its way, because
+    /// One error that is waiting, or `WouldBlock`. `None`: a datagram was lost on its way, because
     /// there is no route, the host is unreachable, or it was filtered or too long.
-    pub(crate) fn next(socket: &UdpSocket) -> io::Result<Option<ClosedPort>> {
+    pub(crate) fn next(socket: &UdpSocket) -> io::Result<Option<PortUnreachable>> {
         let mut quote = [0; QUOTE_LEN_MAX];
         let mut beginning = [IoSliceMut::new(&mut quote)];
         let mut control = Control::default();
@@ -66,27 +66,27 @@ mod system {
             MsgFlags::MSG_ERRQUEUE,
         )?;
         let (to, len) = (message.address.as_ref().and_then(address), message.bytes);
-        let refused = message.cmsgs()?.any(|control| match control {
+        let is_unreachable = message.cmsgs()?.any(|control| match control {
             ControlMessageOwned::Ipv4RecvErr(error, sender) => {
                 let sender = sender.map(|it| Ipv4Addr::from_bits(u32::from_be(it.sin_addr.s_addr)));
-                is_refusal(&error, sender.map(IpAddr::from), to)
+                is_port_unreachable(&error, sender.map(IpAddr::from), to)
             }
             ControlMessageOwned::Ipv6RecvErr(error, sender) => {
                 let sender = sender.map(|it| Ipv6Addr::from(it.sin6_addr.s6_addr).to_canonical());
-                is_refusal(&error, sender, to)
+                is_port_unreachable(&error, sender, to)
             }
             _ => false,
         });
         let quote = || quote.get(..len).unwrap_or_default().to_vec();
-        Ok(to.filter(|_| refused).map(|to| (to, quote())))
+        Ok(to.filter(|_| is_unreachable).map(|to| (to, quote())))
     }
 
     /// Whether an ICMP message says that the port `to` is closed.
     ///
-    /// A ping to a [closed port](Address::closed_port) asks whether the host runs. So any rejection
-    /// counts, also that of a firewall, but only if the host itself has sent it: a router also
-    /// rejects packets for a host that is down.
-    fn is_refusal(
+    /// A ping to a [closed port](Address::closed_port) asks whether the host runs. So any
+    /// "destination unreachable" counts, also that of a firewall, but only if the host itself has
+    /// sent it: a router also sends it for a host that is down.
+    fn is_port_unreachable(
         error: &sock_extended_err,
         sender: Option<IpAddr>,
         to: Option<SocketAddr>,
@@ -118,14 +118,14 @@ mod system {
     use socket2::Socket;
     use tokio::io::Interest;
 
-    use super::ClosedPort;
+    use super::PortUnreachable;
 
     pub(crate) const ARE_READ: bool = false;
     pub(crate) const INTEREST: Interest = Interest::READABLE;
 
     pub(crate) fn enable(_socket: &Socket) {}
 
-    pub(crate) fn next(_socket: &UdpSocket) -> io::Result<Option<ClosedPort>> {
+    pub(crate) fn next(_socket: &UdpSocket) -> io::Result<Option<PortUnreachable>> {
         Err(io::ErrorKind::WouldBlock.into())
     }
 }

@@ -75,20 +75,20 @@ mod tests {
     async fn joins_come_from_new_ports_while_no_other_node_is_heard() {
         let main = Datagrams::open(([127, 0, 0, 1], 0).into()).unwrap();
         let (mut join_socket, mut now) = (JoinSocket::default(), Instant::ZERO);
-        let mut port = |join_socket: &mut JoinSocket, pause| {
-            now = now.after(pause);
+        let mut port = |join_socket: &mut JoinSocket, delay| {
+            now = now.after(delay);
             let port = join_socket.select(&main, now).local_addr.port();
             (port != main.local_addr.port()).then_some(port)
         };
-        let pause = Duration::from_millis(900);
-        assert_eq!([(); 2].map(|()| port(&mut join_socket, pause)), [None; 2]);
-        let silent = [(); 4].map(|()| port(&mut join_socket, pause).is_some());
+        let delay = Duration::from_millis(900);
+        assert_eq!([(); 2].map(|()| port(&mut join_socket, delay)), [None; 2]);
+        let silent = [(); 4].map(|()| port(&mut join_socket, delay).is_some());
         assert_eq!(silent, [true, false, true, false]);
         join_socket.echo_at = Some(Instant::from_secs(6));
-        let ports = [(); 4].map(|()| port(&mut join_socket, pause));
+        let ports = [(); 4].map(|()| port(&mut join_socket, delay));
         assert!(ports.iter().all(Option::is_some), "{ports:?}");
         assert_eq!(port(&mut join_socket, Duration::ZERO), ports[3], "joins of one moment");
-        assert!(port(&mut join_socket, pause) != ports[3]);
+        assert!(port(&mut join_socket, delay) != ports[3]);
         join_socket.heard_at = Instant::from_secs(100);
         assert_eq!(port(&mut join_socket, Duration::from_secs(90)), None);
     }

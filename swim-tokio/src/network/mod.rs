@@ -11,7 +11,7 @@ mod socket;
 pub(crate) use advertised::Advertised;
 pub(crate) use allow::AllowList;
 pub use counters::SocketStats;
-pub(crate) use icmp_errors::ClosedPort;
+pub(crate) use icmp_errors::PortUnreachable;
 pub(crate) use join_socket::JoinSocket;
 pub(crate) use link::Link;
 pub(crate) use socket::{Datagrams, normalized};

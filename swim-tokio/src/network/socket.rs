@@ -9,7 +9,7 @@ use tokio::io::Interest;
 
 use crate::lock::Lock;
 
-use super::{ClosedPort, Link, SocketStats, icmp_errors};
+use super::{Link, PortUnreachable, SocketStats, icmp_errors};
 
 /// The receive buffer. 2 MiB hold a second of traffic in a large cluster. Systems with a lower
 /// limit grant less.
@@ -74,7 +74,7 @@ impl Datagrams {
         Ok(Self { link: Arc::clone(&self.link), ..Self::new(udp.into())? })
     }
 
-    /// Waits until there may be something to read: a datagram or a notice. Cancel safe.
+    /// Waits until there may be something to read: a datagram or an ICMP error. Cancel safe.
     pub(crate) async fn ready(&self) -> io::Result<()> {
         self.reactor.ready(icmp_errors::INTEREST).await.map(drop)
     }
@@ -92,10 +92,10 @@ impl Datagrams {
     }
 
     /// What became of one datagram sent earlier, or `WouldBlock`. `None`: it was lost on its way.
-    pub(crate) fn try_notice(&self) -> io::Result<Option<ClosedPort>> {
-        let closed_port = self.ask(Interest::ERROR, icmp_errors::next)?;
+    pub(crate) fn try_port_unreachable(&self) -> io::Result<Option<PortUnreachable>> {
+        let error = self.ask(Interest::ERROR, icmp_errors::next)?;
         let announced = |peer| self.link.announced_for(self.link.announced(peer));
-        Ok(closed_port.map(|(peer, quote)| (announced(peer), quote)))
+        Ok(error.map(|(peer, quote)| (announced(peer), quote)))
     }
 
     /// Makes a call that does not wait.
@@ -242,30 +242,30 @@ mod tests {
 
     /// The ICMP error for that datagram.
     #[cfg(target_os = "linux")]
-    fn refused(closed: SocketAddr) -> Option<ClosedPort> {
+    fn unreachable(closed: SocketAddr) -> Option<PortUnreachable> {
         Some((closed, QUESTION.to_vec()))
     }
 
-    /// Waits for `count` notices.
+    /// Waits for `count` errors.
     #[cfg(target_os = "linux")]
-    async fn notices(datagrams: &Datagrams, count: usize) -> Vec<Option<ClosedPort>> {
-        let mut notices = Vec::new();
+    async fn wait_for_errors(datagrams: &Datagrams, count: usize) -> Vec<Option<PortUnreachable>> {
+        let mut errors = Vec::new();
         let read = async {
-            while notices.len() < count {
-                match datagrams.try_notice() {
-                    Ok(notice) => notices.push(notice),
+            while errors.len() < count {
+                match datagrams.try_port_unreachable() {
+                    Ok(error) => errors.push(error),
                     Err(_) => datagrams.ready().await.unwrap(),
                 }
             }
         };
         let read = tokio::time::timeout(std::time::Duration::from_secs(30), read).await;
-        assert!(read.is_ok(), "too few notices: {notices:?}");
-        notices
+        assert!(read.is_ok(), "too few errors: {errors:?}");
+        errors
     }
 
     #[cfg(target_os = "linux")]
     #[tokio::test]
-    async fn the_system_reports_the_address_that_refused_a_datagram() {
+    async fn the_system_reports_the_address_whose_port_is_unreachable() {
         let counters = Lock::<SocketStats>::default();
         for bind in ["127.0.0.1:0", "0.0.0.0:0", "[::]:0"] {
             let Ok(datagrams) = Datagrams::open(address(bind)) else {
@@ -273,10 +273,10 @@ mod tests {
                 continue;
             };
             let v4 = send_to_closed_port(&datagrams, Ipv4Addr::LOCALHOST.into(), &counters);
-            assert_eq!(notices(&datagrams, 1).await, [refused(v4)], "{bind}");
+            assert_eq!(wait_for_errors(&datagrams, 1).await, [unreachable(v4)], "{bind}");
             if datagrams.local_addr.is_ipv6() {
                 let v6 = send_to_closed_port(&datagrams, Ipv6Addr::LOCALHOST.into(), &counters);
-                assert_eq!(notices(&datagrams, 1).await, [refused(v6)], "{bind}");
+                assert_eq!(wait_for_errors(&datagrams, 1).await, [unreachable(v6)], "{bind}");
             }
         }
         assert_eq!(counters.lock().send_errors, 0);
@@ -290,8 +290,8 @@ mod tests {
         let peer = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
         datagrams.try_send(&[0; 65_508], peer.local_addr().unwrap(), &counters);
         assert_eq!(counters.lock().send_errors, 1);
-        while let Ok(notice) = datagrams.try_notice() {
-            assert_eq!(notice, None);
+        while let Ok(error) = datagrams.try_port_unreachable() {
+            assert_eq!(error, None);
         }
     }
 
@@ -306,7 +306,7 @@ mod tests {
         let mut icmp_errors = Vec::new();
         for number in 0..COUNT {
             let closed = send_to_closed_port(&datagrams, Ipv4Addr::LOCALHOST.into(), &counters);
-            icmp_errors.push(refused(closed));
+            icmp_errors.push(unreachable(closed));
             datagrams.try_send(&[number], peer.local_addr().unwrap(), &counters);
             peer.send_to(&[number], datagrams.local_addr).unwrap();
         }
@@ -321,7 +321,7 @@ mod tests {
             }
             assert_eq!(buffer[0], number, "what was received");
         }
-        assert_eq!(notices(&datagrams, icmp_errors.len()).await, icmp_errors);
+        assert_eq!(wait_for_errors(&datagrams, icmp_errors.len()).await, icmp_errors);
         assert_eq!(counters.lock().send_errors, 0);
     }
 }

@@ -19,9 +19,9 @@ use crate::shared::{Node, Shared};
 
 /// Added to the time between two writes for each saved member.
 const WRITE_INTERVAL_PER_MEMBER: Duration = Duration::from_micros(50);
-/// Pause after a failed write. It doubles with each failure.
-const RETRY_PAUSE_MIN: Duration = Duration::from_secs(1);
-const RETRY_PAUSE_MAX: Duration = Duration::from_secs(10);
+/// Delay after a failed write. It doubles with each failure.
+const RETRY_DELAY_MIN: Duration = Duration::from_secs(1);
+const RETRY_DELAY_MAX: Duration = Duration::from_secs(10);
 /// How long a member waits for the disk when it ends.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -68,8 +68,8 @@ pub(crate) struct DataWriter {
     has_changed: bool,
     /// The earliest time of the next write.
     next_at: Instant,
-    /// The pause after the last write, if it failed.
-    pause: Option<Duration>,
+    /// The delay after the last write, if it failed.
+    delay: Option<Duration>,
     /// Whether this run has written a state.
     has_written: bool,
     /// The write that runs. There is at most one.
@@ -106,7 +106,7 @@ impl DataWriter {
             local: local_state_of(node),
             has_changed: false,
             next_at: now,
-            pause: None,
+            delay: None,
             has_written: false,
             running: JoinSet::new(),
             shared,
@@ -206,15 +206,15 @@ impl DataWriter {
             Ok(()) => {
                 self.has_written = true;
                 self.shared.counters.lock().states_written += 1;
-                if self.pause.take().is_some() {
+                if self.delay.take().is_some() {
                     self.shared.data_error.lock().take();
                 }
             }
             Err(error) => {
-                let doubled = self.pause.map_or(RETRY_PAUSE_MIN, |pause| pause.saturating_mul(2));
-                let pause = doubled.min(RETRY_PAUSE_MAX);
-                (self.pause, self.has_changed) = (Some(pause), true);
-                self.next_at = self.shared.clock.now().after(pause);
+                let doubled = self.delay.map_or(RETRY_DELAY_MIN, |delay| delay.saturating_mul(2));
+                let delay = doubled.min(RETRY_DELAY_MAX);
+                (self.delay, self.has_changed) = (Some(delay), true);
+                self.next_at = self.shared.clock.now().after(delay);
                 self.shared.counters.lock().data_errors += 1;
                 let (path, reason) = (self.path.clone(), error.to_string());
                 *self.shared.data_error.lock() = Some(DataError::NotWritten { path, reason });

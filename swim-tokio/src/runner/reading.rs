@@ -1,11 +1,11 @@
-//! What arrives: datagrams, and notices that a port is closed.
+//! What arrives: datagrams, and "port unreachable" errors.
 
 use std::net::SocketAddr;
 
 use swim_protocol::{Instant, Rejected};
 use tokio::task;
 
-use crate::network::ClosedPort;
+use crate::network::PortUnreachable;
 
 use super::Runner;
 
@@ -15,22 +15,22 @@ const BATCH_LEN: usize = 128;
 /// buffer usually holds less.
 const DATAGRAMS_MAX: usize = 64 * BATCH_LEN;
 /// ICMP messages read at once. The others follow in the next round.
-const NOTICES_MAX: usize = 128;
+const ICMP_ERRORS_MAX: usize = 128;
 
 impl Runner {
     /// Reads everything that waits, so that no timer fires although the answer has arrived: this
     /// process may have been paused. Returns the time up to which everything was read. Later
     /// deadlines must wait for the next round.
     ///
-    /// Notices of closed ports are read first and handled last, with the time of the reading. A
+    /// "Port unreachable" errors are read first and handled last, with the time of the reading. A
     /// member that has answered since is alive.
     pub(super) async fn read_all(&mut self) -> Instant {
         let read_until = self.clock.now();
-        let icmp_errors = self.read_notices();
+        let errors = self.read_port_unreachable();
         self.read_datagrams().await;
         self.read_join_answers();
-        for (peer, quote) in icmp_errors {
-            self.node.handle_icmp_unreachable(peer, &quote, read_until);
+        for (peer, quote) in errors {
+            self.node.handle_quoted_port_unreachable(peer, &quote, read_until);
             self.flush();
         }
         read_until
@@ -98,19 +98,19 @@ impl Runner {
         }
     }
 
-    /// Reads ICMP messages. Returns the closed ports, with the quoted datagrams.
-    fn read_notices(&mut self) -> Vec<ClosedPort> {
-        let mut icmp_errors = Vec::new();
-        for _ in 0..NOTICES_MAX {
-            match self.datagrams.try_notice() {
-                Ok(Some(closed_port)) => {
-                    self.shared.counters.lock().datagrams_unreachable += 1;
-                    icmp_errors.push(closed_port);
+    /// Reads ICMP messages. Returns those that say "port unreachable".
+    fn read_port_unreachable(&mut self) -> Vec<PortUnreachable> {
+        let mut errors = Vec::new();
+        for _ in 0..ICMP_ERRORS_MAX {
+            match self.datagrams.try_port_unreachable() {
+                Ok(Some(error)) => {
+                    self.shared.counters.lock().port_unreachable_read += 1;
+                    errors.push(error);
                 }
                 Ok(None) => self.shared.counters.lock().icmp_ignored += 1,
                 Err(_) => break,
             }
         }
-        icmp_errors
+        errors
     }
 }

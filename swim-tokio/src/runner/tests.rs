@@ -46,8 +46,8 @@ async fn a_flood_of_icmp_errors_does_not_starve_a_member() {
         let knows = |one: &Swim, other: &Swim| {
             one.member(other.id()).is_some_and(|it| it.status == Status::Alive)
         };
-        let is_refused = || swim.socket_stats().datagrams_unreachable > 10_000;
-        while !(knows(&swim, &friend) && knows(&friend, &swim) && is_refused()) {
+        let is_flooded = || swim.socket_stats().port_unreachable_read > 10_000;
+        while !(knows(&swim, &friend) && knows(&friend, &swim) && is_flooded()) {
             swim.stats().await.expect("it obeys");
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
@@ -79,7 +79,7 @@ async fn all_that_arrived_during_a_stall_is_read_before_timers_fire() {
     let rejected_before = runner.node.stats().rejected_malformed;
     runner.read_all().await;
     assert_eq!(runner.node.stats().rejected_malformed - rejected_before, 1);
-    assert_eq!(swim.socket_stats().datagrams_unreachable, 1);
+    assert_eq!(swim.socket_stats().port_unreachable_read, 1);
 }
 
 async fn run_until(runner: &mut Runner, done: impl Fn(&Runner) -> bool) {
@@ -112,13 +112,13 @@ async fn a_restart_between_an_icmp_error_and_its_reading_is_no_death() {
         runner.fire_timers(runner.clock.now());
     }
     // Gossip may have been sent there as well.
-    let notices: Vec<_> = iter::from_fn(|| runner.datagrams.try_notice().ok()).collect();
+    let errors: Vec<_> = iter::from_fn(|| runner.datagrams.try_port_unreachable().ok()).collect();
     let (_restarted, restarted_runner) = member_at(address, "victim").await;
     tokio::spawn(restarted_runner.run());
-    for notice in notices {
-        let (refused, quote) = notice.expect("a closed port");
-        assert_eq!(refused, address);
-        runner.node.handle_icmp_unreachable(address, quote.as_slice(), runner.clock.now());
+    for error in errors {
+        let (peer, quote) = error.expect("port unreachable");
+        assert_eq!(peer, address);
+        runner.node.handle_quoted_port_unreachable(address, quote.as_slice(), runner.clock.now());
     }
     runner.flush();
 
@@ -139,10 +139,10 @@ async fn icmp_errors_that_were_read_do_not_wake_the_runner_again() {
     let wake = async {
         runner.datagrams.ready().await.expect("the reactor runs");
         runner.read_all().await;
-        swim.socket_stats().datagrams_unreachable
+        swim.socket_stats().port_unreachable_read
     };
-    let refused = tokio::time::timeout(Duration::from_secs(60), wake).await;
-    assert_eq!(refused, Ok(1));
+    let read = tokio::time::timeout(Duration::from_secs(60), wake).await;
+    assert_eq!(read, Ok(1));
     let again = tokio::time::timeout(Duration::from_millis(200), runner.datagrams.ready());
     assert!(again.await.is_err(), "there is nothing to read");
 }

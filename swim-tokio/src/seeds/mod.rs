@@ -45,7 +45,7 @@ const REST: Duration = Duration::from_secs(200);
 const START_TIME: Duration = Duration::from_secs(1);
 
 /// Limits the joins of a whole cluster to 20 datagrams and 7 lookups per second.
-const VISIT_PAUSE_PER_MEMBER: Duration = Duration::from_millis(150);
+const VISIT_DELAY_PER_MEMBER: Duration = Duration::from_millis(150);
 
 /// A change for the protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -57,7 +57,7 @@ pub(crate) enum Change {
 /// The time between attempts.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Backoff {
-    /// The first pause. It doubles each time. The protocol repeats its joins at the same intervals.
+    /// The first delay. It doubles each time. The protocol repeats its joins at the same intervals.
     pub min: Duration,
     pub max: Duration,
     /// After this time, a silent seed is reported.
@@ -77,7 +77,7 @@ pub(crate) struct Seeds {
     changes: Vec<Change>,
     /// When to begin the next attempt, or to end the present one.
     next: Instant,
-    pause: Duration,
+    delay: Duration,
     /// The end of the last [`REST`], or the first attempt.
     visited_since: Instant,
     /// The position of the first address to contact, in the order of all.
@@ -99,7 +99,7 @@ impl Seeds {
             contacted: BTreeMap::new(),
             changes: Vec::new(),
             next: Instant::ZERO,
-            pause: backoff.min,
+            delay: backoff.min,
             visited_since: Instant::ZERO,
             first: seed as usize,
             local,
@@ -170,8 +170,8 @@ impl Seeds {
         if self.next > now || !self.known.iter().any(KnownSeed::is_open) {
             return Vec::new();
         }
-        let pause = self.pause.max(visit_pause(live)).mul_f64(0.5 + self.rng.f64());
-        self.next = now.after(pause);
+        let delay = self.delay.max(visit_delay(live)).mul_f64(0.5 + self.rng.f64());
+        self.next = now.after(delay);
         if live > 1 && !self.contacted.is_empty() {
             self.contact(BTreeSet::new());
             if now.since(self.visited_since) >= VISITS_TIME {
@@ -183,7 +183,7 @@ impl Seeds {
         if live == 1 {
             self.visited_since = now;
         }
-        self.pause = self.pause.saturating_mul(2).min(self.backoff.max);
+        self.delay = self.delay.saturating_mul(2).min(self.backoff.max);
         self.first = self.first.wrapping_add(room(live));
         let lookups = self.known.iter_mut().filter_map(KnownSeed::look_up).collect();
         self.select(live, now);
@@ -256,7 +256,7 @@ impl Seeds {
     }
 
     /// The member `id` died or left. The seeds through which it admitted this member are contacted
-    /// again: at once if this member is alone, else after a random pause, because the whole cluster
+    /// again: at once if this member is alone, else after a random delay, because the whole cluster
     /// does the same.
     pub(crate) fn lost(&mut self, id: NodeId, live: usize, now: Instant) {
         if live == 1 {
@@ -271,16 +271,16 @@ impl Seeds {
             }
         }
         if is_idle && is_reopened {
-            let pause = visit_pause(live).mul_f64(self.rng.f64());
-            self.begin_at(now.after(pause));
+            let delay = visit_delay(live).mul_f64(self.rng.f64());
+            self.begin_at(now.after(delay));
         }
     }
 
     /// Contacts all seeds again.
     pub(crate) fn restart(&mut self, now: Instant) {
         (0..self.known.len()).for_each(|index| self.reopen(index, now));
-        let pause = self.backoff.min.mul_f64(self.rng.f64());
-        self.begin_at(now.after(pause));
+        let delay = self.backoff.min.mul_f64(self.rng.f64());
+        self.begin_at(now.after(delay));
     }
 
     /// Forgets seeds whose calls were cancelled. Returns the changes for the protocol, if anything
@@ -311,10 +311,10 @@ impl Seeds {
         self.has_changed = true;
     }
 
-    /// Begins with short pauses again.
+    /// Begins with short delays again.
     fn begin_at(&mut self, at: Instant) {
         self.contact(BTreeSet::new());
-        (self.next, self.pause, self.visited_since) = (at, self.backoff.min, at);
+        (self.next, self.delay, self.visited_since) = (at, self.backoff.min, at);
     }
 
     /// Selects the addresses to contact in this attempt.
@@ -359,11 +359,11 @@ fn room(live: usize) -> usize {
     if live > 1 { 1 } else { SEEDS_MAX }
 }
 
-/// The shortest pause before this member contacts a seed again. Zero for a member that is alone: no
+/// The shortest delay before this member contacts a seed again. Zero for a member that is alone: no
 /// other member contacts the same seeds then.
-fn visit_pause(live: usize) -> Duration {
+fn visit_delay(live: usize) -> Duration {
     let others = u32::try_from(live.saturating_sub(1)).unwrap_or(u32::MAX);
-    VISIT_PAUSE_PER_MEMBER.saturating_mul(others)
+    VISIT_DELAY_PER_MEMBER.saturating_mul(others)
 }
 
 #[cfg(test)]

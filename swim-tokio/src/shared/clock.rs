@@ -12,7 +12,7 @@ const SLEEP_MAX: Duration = Duration::from_secs(3_600);
 /// On Linux it includes the time in which the machine was suspended (`CLOCK_BOOTTIME`). A member
 /// must notice that it was away, or it would suspect others for its own silence. On other systems
 /// it is [`std::time::Instant`], and depends on the system. A paused virtual machine cannot notice
-/// the pause.
+/// the stall.
 ///
 /// Timers of tokio do not run while the machine is suspended. The first datagram wakes the runner
 /// before them.
@@ -50,7 +50,7 @@ fn suspended() -> Duration {
     use nix::time::{ClockId, clock_gettime};
 
     let read = |clock| clock_gettime(clock).map_or(Duration::ZERO, Duration::from);
-    // In this order, a pause between the two readings cannot look like a suspension.
+    // In this order, a stall between the two readings cannot look like a suspension.
     let since_boot = read(ClockId::CLOCK_BOOTTIME);
     since_boot.saturating_sub(read(ClockId::CLOCK_MONOTONIC))
 }
@@ -86,7 +86,7 @@ mod tests {
         let clock = Clock { suspended_before: hour, ..Clock::start() };
         assert_eq!(clock.at(hour), swim_protocol::Instant::ZERO);
         assert_eq!(clock.at(hour * 3), swim_protocol::Instant::ZERO.after(hour * 2));
-        // As after a pause between the two readings.
+        // As after a stall between the two readings.
         assert_eq!(clock.at(Duration::ZERO), swim_protocol::Instant::ZERO);
     }
 }

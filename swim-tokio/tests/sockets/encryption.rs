@@ -168,7 +168,7 @@ async fn a_member_tells_the_ids_of_its_keys() {
 
 /// A machine may have been copied between two packets.
 #[tokio::test]
-async fn the_salt_is_another_one_after_each_pause() {
+async fn the_salt_is_another_one_after_each_wake() {
     let seed = tokio::net::UdpSocket::bind("127.0.0.1:0").await.unwrap();
     let peer = Peer::start(encrypted("peer", 1)).await;
     peer.swim.keep_joining([seed.local_addr().unwrap()]).await;

@@ -14,7 +14,7 @@ use crate::isolation::{Server, follow};
 
 /// In milliseconds. Alone, a member has declared the others dead after the longest one, and has
 /// forgotten them.
-const PAUSES: [u64; 6] = [0, 30, 1_000, 7_000, 40_000, 300_000];
+const DELAYS: [u64; 6] = [0, 30, 1_000, 7_000, 40_000, 300_000];
 const SERVERS: usize = 4;
 const STEPS: usize = 25;
 /// All members have found each other again by then.
@@ -122,9 +122,9 @@ async fn history(seed: u64) {
             (Some(slot), _) if !slot.is_stopped => slot.change(step, &mut random).await,
             _ => {}
         }
-        let pause = PAUSES[random.usize(0..PAUSES.len())];
-        log.push((number, action, pause));
-        time::sleep(Duration::from_millis(pause)).await;
+        let delay = DELAYS[random.usize(0..DELAYS.len())];
+        log.push((number, action, delay));
+        time::sleep(Duration::from_millis(delay)).await;
         let has_removed = told.follow().await;
         let hears_nobody = slots.iter().flatten().all(|slot| slot.is_stopped);
         assert!(!(was_isolated && hears_nobody && has_removed), "seed {seed}: {log:?}");

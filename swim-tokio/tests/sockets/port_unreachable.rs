@@ -11,9 +11,9 @@ use crate::common::{Peer, cluster, ends, eventually, options};
 async fn a_crash_on_a_living_host_is_reported_by_its_system() {
     let peers = cluster(3).await;
     let [watcher, victim, _] = &peers[..] else { panic!("three peers") };
-    assert_eq!(watcher.swim.socket_stats().datagrams_unreachable, 0);
+    assert_eq!(watcher.swim.socket_stats().port_unreachable_read, 0);
     ends("the crash", victim.swim.shutdown()).await;
-    eventually("refused", || watcher.swim.socket_stats().datagrams_unreachable > 0).await;
+    eventually("port unreachable", || watcher.swim.socket_stats().port_unreachable_read > 0).await;
     // What was refused may have been gossip, which decides nothing: a ping follows.
     let refused = async {
         while watcher.swim.stats().await.expect("it runs").port_unreachable_received == 0 {
@@ -61,5 +61,5 @@ async fn a_dual_stack_member_learns_it_too() {
     let victim = Peer::named("victim").await;
     victim.join(&both).await;
     ends("the crash", victim.swim.shutdown()).await;
-    eventually("refused", || both.swim.socket_stats().datagrams_unreachable > 0).await;
+    eventually("port unreachable", || both.swim.socket_stats().port_unreachable_read > 0).await;
 }

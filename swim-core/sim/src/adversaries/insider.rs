@@ -45,7 +45,7 @@ pub enum Fault {
     Misplace,
     /// Answers pings for all targets, and acks every ping request without a ping.
     AckAll,
-    /// Answers every ping request with a closed port.
+    /// Answers every ping request with "port unreachable".
     NackAll,
     /// Sends digests that never match, and tables with invented members.
     Ghosts,

@@ -196,7 +196,7 @@ impl Room {
             self.receive(packet);
             self.poll(to);
         }
-        panic!("{EXCHANGE_MAX} packets without a pause");
+        panic!("{EXCHANGE_MAX} packets in a row");
     }
 
     fn receive(&mut self, Packet { from, to, mut bytes }: Packet) {

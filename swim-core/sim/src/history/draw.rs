@@ -51,7 +51,7 @@ impl History {
         let often = if draw.one_of(8) { 4 } else { 1 };
         for _ in 0..draw.rng.below(FAULTS_MAX * often) {
             draw.fault();
-            draw.pause();
+            draw.wait();
         }
         match draw.islands.len() {
             1 => draw.fault(),
@@ -175,7 +175,7 @@ impl Draw {
             1 => self.suspend_one(node),
             _ => {}
         }
-        self.pause();
+        self.wait();
         let seed = self.other(node);
         self.actions.push(Action::Duplicate(node, seed));
         self.len += 1;
@@ -191,7 +191,7 @@ impl Draw {
         let node = self.node();
         self.actions.push(Action::Save(node));
         if self.one_of(2) {
-            self.pause();
+            self.wait();
         }
         self.actions.push(Action::Restore(node));
     }
@@ -221,7 +221,7 @@ impl Draw {
         let (node, seconds) = (self.node(), self.rng.below(30) as u8);
         self.actions.push(Action::Sleep(node, seconds));
         if self.one_of(3) {
-            self.pause();
+            self.wait();
             self.actions.push(Action::Wake(node));
         }
     }
@@ -229,7 +229,7 @@ impl Draw {
     fn leave(&mut self) {
         let node = self.node();
         self.actions.push(Action::Leave(node));
-        self.pause();
+        self.wait();
         match self.rng.below(4) {
             0 => self.actions.push(Action::Rejoin(node)),
             1 => {
@@ -316,7 +316,7 @@ impl Draw {
     }
 
     /// Waits not at all, up to a second, or until a cluster can converge.
-    fn pause(&mut self) {
+    fn wait(&mut self) {
         match self.rng.below(4) {
             0 => {}
             1 => self.wait_below(1_000),

@@ -89,9 +89,9 @@ fn a_port_unreachable_message_is_accepted_if_it_quotes_a_pending_ping() {
         let (ping, now) = ping(&mut node);
         let end = if is_encrypted { 50 } else { 20 };
         for forged in [&[][..], &[0; 64], &ping[..end - 20], &[&ping[..10], &[9; 54]].concat()] {
-            assert!(!node.handle_icmp_unreachable(MEMBER, forged, now));
+            assert!(!node.handle_quoted_port_unreachable(MEMBER, forged, now));
         }
-        assert!(node.handle_icmp_unreachable(MEMBER, &ping[..end], now));
+        assert!(node.handle_quoted_port_unreachable(MEMBER, &ping[..end], now));
         assert_eq!(
             (node.stats().port_unreachable_received, node.stats().port_unreachable_unproven),
             (1, 4)
@@ -108,7 +108,7 @@ fn a_port_unreachable_message_with_any_other_quote_is_ignored() {
     let (_, now) = ping(&mut node);
     node.set_encryption_mode(EncryptionMode::Require).unwrap();
     let hint = draw_hint(&mut node, now);
-    assert!(!node.handle_icmp_unreachable(MEMBER, &hint, now), "a hint");
+    assert!(!node.handle_quoted_port_unreachable(MEMBER, &hint, now), "a hint");
     // Its content is known, so its key stream is known.
     let text = hint.len() - TAG_LEN - 2;
     for number in 0..1_000u32 {
@@ -118,7 +118,7 @@ fn a_port_unreachable_message_with_any_other_quote_is_ignored() {
         let known = ping.iter().zip(stream).map(|(byte, stream)| byte ^ stream);
         forged.extend(known.chain(number.to_be_bytes()));
         assert!(
-            !node.handle_icmp_unreachable(MEMBER, &forged, now),
+            !node.handle_quoted_port_unreachable(MEMBER, &forged, now),
             "with a number that was guessed"
         );
     }
@@ -170,8 +170,9 @@ fn ten_thousand_forged_port_unreachable_messages_a_second_cause_no_death() -> Re
             if turn % 1_000 == 0 {
                 *hint = cluster.command(node, answer_to_junk).flatten().unwrap();
             }
-            let accepted = cluster
-                .command(node, |member, now| member.handle_icmp_unreachable(victim, hint, now));
+            let accepted = cluster.command(node, |member, now| {
+                member.handle_quoted_port_unreachable(victim, hint, now)
+            });
             assert_eq!(accepted, Some(false));
         }
         cluster.run_for(PERIOD)?;

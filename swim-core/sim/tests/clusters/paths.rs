@@ -11,7 +11,7 @@ type Lab = Cluster;
 const MEMBERS: usize = 100;
 /// Time until all tables must be complete.
 const LIMIT: Duration = Duration::from_secs(5);
-/// Longer than all pauses between two comparisons of tables.
+/// Longer than all delays between two comparisons of tables.
 const STAY: Duration = Duration::from_secs(30);
 
 fn seconds(count: u64) -> Duration {

@@ -200,7 +200,7 @@ fn run_with_junk(cluster: &mut Cluster, seconds: u32) -> Outcome {
     Ok(())
 }
 
-/// The host of the victim answers, and does not refuse its port.
+/// The host of the victim answers, and reports no "port unreachable" for its port.
 #[test]
 fn a_member_without_a_key_is_dead_as_soon_if_another_program_answers_at_its_address() -> Outcome {
     let name = "a_member_without_a_key_is_dead_as_soon_if_another_program_answers_at_its_address";
@@ -324,12 +324,12 @@ fn the_answer_of_a_host_counts_only_for_the_ping_that_it_quotes() {
     let number = forged.len() - 10;
     forged[number..].iter_mut().for_each(|byte| *byte ^= 0x55);
     for quote in [&[][..], &[0; 64], &forged] {
-        assert!(!observer.node.handle_icmp_unreachable(closed_port, quote, now));
+        assert!(!observer.node.handle_quoted_port_unreachable(closed_port, quote, now));
     }
-    assert!(observer.node.handle_icmp_unreachable(closed_port, &ping, now));
+    assert!(observer.node.handle_quoted_port_unreachable(closed_port, &ping, now));
     let gone = now.after(SECOND * 30);
     observer.run_until(gone);
-    assert!(!observer.node.handle_icmp_unreachable(closed_port, &ping, gone), "recorded");
+    assert!(!observer.node.handle_quoted_port_unreachable(closed_port, &ping, gone), "recorded");
     let members = observer.node.members();
     assert!(members.filter(|member| member.status == Status::Suspect).all(|it| !it.paused));
 }
@@ -355,7 +355,7 @@ fn a_member_with_a_key_has_not_paused_if_its_address_returns_the_ping() {
                 if to == member {
                     assert!(node.handle_datagram(returned_from, &mut packet, now).is_err());
                 } else {
-                    assert!(node.handle_icmp_unreachable(to, &packet, now));
+                    assert!(node.handle_quoted_port_unreachable(to, &packet, now));
                 }
             }
         }

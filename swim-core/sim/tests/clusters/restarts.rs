@@ -68,8 +68,8 @@ impl Restarts {
             }
         }
         // Often the others do not know of the restart when the next ones are killed.
-        let pause = self.draw(2_000);
-        self.run(Duration::from_millis(pause as u64))
+        let delay = self.draw(2_000);
+        self.run(Duration::from_millis(delay as u64))
     }
 
     /// Lets time pass, and checks all member tables.

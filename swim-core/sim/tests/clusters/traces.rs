@@ -268,7 +268,7 @@ fn a_replay_shows_the_refutation_after_a_pause() -> Result<(), Failure> {
 }
 
 #[test]
-fn a_replay_explains_leaves_returns_and_closed_ports() -> Result<(), Failure> {
+fn a_replay_explains_leaves_returns_and_unreachable_ports() -> Result<(), Failure> {
     let (file, trace) = trace(LEN_MAX);
     let mut cluster = Cluster::new(Scenario::new("story", 4, storage::server(16, 0)));
     cluster.record(trace);
@@ -291,11 +291,11 @@ fn a_replay_explains_leaves_returns_and_closed_ports() -> Result<(), Failure> {
     };
     assert!(changes(cluster.id(1), Status::Alive, Status::Left));
     assert!(changes(cluster.id(1), Status::Left, Status::Alive));
-    let is_refused = |(_, _, decision): &Decided| match decision {
+    let is_unreachable = |(_, _, decision): &Decided| match decision {
         Decision::PortUnreachable { member, .. } => *member == cluster.id(2),
         _ => false,
     };
-    assert!(decisions.iter().any(is_refused), "{decisions:#?}");
+    assert!(decisions.iter().any(is_unreachable), "{decisions:#?}");
     Ok(())
 }
 

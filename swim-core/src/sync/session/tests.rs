@@ -8,8 +8,8 @@ type Small = SyncSessions<u16, Server>;
 const PEER: SyncPeer<u16> = SyncPeer { address: 7, receiver: Binding::NONE, cookie: 0 };
 const LASTING: Duration = Duration::from_secs(2);
 const BACKOFF: SyncBackoff =
-    SyncBackoff { timeout: milliseconds(100), pause_min: milliseconds(20), pause_max: PAUSE_MAX };
-const PAUSE_MAX: Duration = Duration::from_secs(16);
+    SyncBackoff { timeout: milliseconds(100), delay_min: milliseconds(20), delay_max: DELAY_MAX };
+const DELAY_MAX: Duration = Duration::from_secs(16);
 const PULL: SyncKind = SyncKind::Pull { from: 10, last: 99, pages: 0 };
 const RECONCILE: SyncKind = SyncKind::Reconcile { step: 0 };
 
@@ -22,7 +22,7 @@ const fn at(millisecond: u64) -> Instant {
 }
 
 fn converged() -> Small {
-    let mut sync = SyncSessions::new(at(0), BACKOFF.pause_min, &Server);
+    let mut sync = SyncSessions::new(at(0), BACKOFF.delay_min, &Server);
     (sync.is_converged, sync.diverged_at) = (true, None);
     sync
 }
@@ -65,11 +65,11 @@ fn lost_session(sync: &mut Small, rng: &mut Rng, mut now: Instant) -> Instant {
     }
 }
 
-/// Whether the pause after a session that ended at `now` is `pause`, with its jitter.
-fn is_pause(sync: &Small, now: Instant, pause: Duration) -> bool {
+/// Whether the delay after a session that ended at `now` is `delay`, with its jitter.
+fn is_delay(sync: &Small, now: Instant, delay: Duration) -> bool {
     let free_at = |at: Duration| sync.may_start(now.after(at));
-    !free_at(pause.part(2).saturating_sub(Duration::from_micros(1)))
-        && free_at(pause.times(3).part(2))
+    !free_at(delay.part(2).saturating_sub(Duration::from_micros(1)))
+        && free_at(delay.times(3).part(2))
 }
 
 #[test]
@@ -101,7 +101,7 @@ fn a_converged_node_reconciles_after_three_differences_over_two_seconds() {
 fn an_equal_digest_restarts_the_count() {
     let mut sync = converged();
     assert!(!differ(&mut sync, at(0)) && !differ(&mut sync, at(1_000)));
-    sync.note_equal(BACKOFF.pause_min);
+    sync.note_equal(BACKOFF.delay_min);
     assert!(!differ(&mut sync, at(3_000)));
     assert!(!differ(&mut sync, at(4_000)));
     assert!(!differ(&mut sync, at(4_999)), "two seconds since the equal one are not over");
@@ -114,7 +114,7 @@ fn a_constant_difference_persists_despite_equal_digests() {
     for nth in 0..20 {
         let now = at(nth * 100);
         assert!(!recur(&mut sync, 77, now), "not long enough");
-        sync.note_equal(BACKOFF.pause_min);
+        sync.note_equal(BACKOFF.delay_min);
     }
     assert!(recur(&mut sync, 77, at(2_000)));
     assert!(!recur(&mut sync, 99, at(2_100)), "another one");
@@ -123,7 +123,7 @@ fn a_constant_difference_persists_despite_equal_digests() {
 #[test]
 fn a_node_that_diverged_lately_reconciles_after_two_differences() {
     let after_two = |now: Instant| {
-        let mut sync = Small::new(at(0), BACKOFF.pause_min, &Server);
+        let mut sync = Small::new(at(0), BACKOFF.delay_min, &Server);
         assert!(!differ(&mut sync, at(9_000)), "only the first");
         differ(&mut sync, now)
     };
@@ -133,7 +133,7 @@ fn a_node_that_diverged_lately_reconciles_after_two_differences() {
 
 #[test]
 fn a_node_is_diverged_after_its_start_and_after_many_new_rows() {
-    assert!(!Small::new(at(0), BACKOFF.pause_min, &Server).is_converged);
+    assert!(!Small::new(at(0), BACKOFF.delay_min, &Server).is_converged);
     let mut sync = converged();
     assert_eq!(session(&mut sync, MOVED_MIN - 1, at(0)), Ended::Useful);
     assert!(sync.is_converged, "too few rows");
@@ -142,8 +142,8 @@ fn a_node_is_diverged_after_its_start_and_after_many_new_rows() {
 }
 
 #[test]
-fn a_diverged_node_reconciles_with_growing_pauses_until_it_has_converged() {
-    let mut sync = Small::new(at(0), BACKOFF.pause_min, &Server);
+fn a_diverged_node_reconciles_with_growing_delays_until_it_has_converged() {
+    let mut sync = Small::new(at(0), BACKOFF.delay_min, &Server);
     let (mut now, mut rng, mut sessions) = (at(0), Rng::new(1), 1);
     session(&mut sync, 0, now);
     while sync.deadline() < Instant::MAX {
@@ -151,7 +151,7 @@ fn a_diverged_node_reconciles_with_growing_pauses_until_it_has_converged() {
         now = sync.deadline();
         assert_eq!(sync.step(BACKOFF, &mut rng, now), Some(SyncStep::Start));
         assert!(start(&mut sync, 1, RECONCILE, now).is_some());
-        sync.note_equal(BACKOFF.pause_min);
+        sync.note_equal(BACKOFF.delay_min);
         sync.close(1, BACKOFF, &mut rng, now);
         sessions += 1;
     }
@@ -161,17 +161,17 @@ fn a_diverged_node_reconciles_with_growing_pauses_until_it_has_converged() {
 
 #[test]
 fn an_equal_table_makes_a_node_without_planned_sessions_converge() {
-    let mut sync = Small::new(at(0), BACKOFF.pause_min, &Server);
+    let mut sync = Small::new(at(0), BACKOFF.delay_min, &Server);
     sync.schedule(at(0));
-    sync.note_equal(BACKOFF.pause_min);
+    sync.note_equal(BACKOFF.delay_min);
     assert!(!sync.is_converged, "a session is to come");
     sync.clear();
-    sync.note_equal(BACKOFF.pause_min);
+    sync.note_equal(BACKOFF.delay_min);
     assert!(sync.is_converged);
 }
 
 #[test]
-fn no_session_starts_during_another_or_its_pause() {
+fn no_session_starts_during_another_or_its_delay() {
     let mut sync = converged();
     assert!(start(&mut sync, 1, RECONCILE, at(0)).is_some());
     assert!(!sync.may_start(at(50)));
@@ -181,7 +181,7 @@ fn no_session_starts_during_another_or_its_pause() {
     assert!(sync.may_start(at(50 + 60)));
     assert!(
         (at(52)..Instant::MAX).contains(&sync.deadline()),
-        "the planned session comes after the pause"
+        "the planned session comes after the delay"
     );
 }
 
@@ -199,31 +199,31 @@ fn a_planned_session_starts_once_when_it_is_due_and_no_other_runs() {
 }
 
 #[test]
-fn pauses_double_after_useless_sessions_and_are_reset_by_many_rows() {
+fn delays_double_after_useless_sessions_and_are_reset_by_many_rows() {
     let mut sync = converged();
-    let (mut now, mut pause) = (at(0), BACKOFF.pause_min);
+    let (mut now, mut delay) = (at(0), BACKOFF.delay_min);
     for _ in 0..20 {
         assert_eq!(session(&mut sync, 0, now), Ended::Useless);
-        pause = pause.times(2).min(PAUSE_MAX);
-        assert!(is_pause(&sync, now, pause), "{pause:?}");
+        delay = delay.times(2).min(DELAY_MAX);
+        assert!(is_delay(&sync, now, delay), "{delay:?}");
         assert_eq!(sync.deadline(), Instant::MAX, "the next one needs a digest");
-        now = now.after(PAUSE_MAX.times(2));
+        now = now.after(DELAY_MAX.times(2));
     }
-    assert_eq!(pause, PAUSE_MAX);
+    assert_eq!(delay, DELAY_MAX);
     session(&mut sync, MOVED_MIN, now);
-    assert!(is_pause(&sync, now, BACKOFF.pause_min));
+    assert!(is_delay(&sync, now, BACKOFF.delay_min));
     let next = sync.deadline();
     assert_eq!(sync.step(BACKOFF, &mut Rng::new(1), next), Some(SyncStep::Start));
     assert_eq!(sync.step(BACKOFF, &mut Rng::new(1), next), None, "once");
 }
 
 #[test]
-fn an_equal_table_resets_the_pause() {
+fn an_equal_table_resets_the_delay() {
     let mut sync = converged();
     (0..10).for_each(|nth| _ = session(&mut sync, 0, at(nth * 60_000)));
-    sync.note_equal(BACKOFF.pause_min);
+    sync.note_equal(BACKOFF.delay_min);
     session(&mut sync, 0, at(999_000));
-    assert!(is_pause(&sync, at(999_000), BACKOFF.pause_min.times(2)));
+    assert!(is_delay(&sync, at(999_000), BACKOFF.delay_min.times(2)));
 }
 
 #[test]
@@ -263,28 +263,28 @@ fn failed_sessions_are_retried_soon_but_a_limited_number_of_times() {
     let mut now = at(0);
     for nth in 1..=LOST_IN_A_ROW_MAX {
         now = lost_session(&mut sync, &mut rng, now);
-        let pause = BACKOFF.pause_min.times(2u32.pow(nth.min(10).into())).min(milliseconds(400));
-        assert!(is_pause(&sync, now, pause), "{nth}");
+        let delay = BACKOFF.delay_min.times(2u32.pow(nth.min(10).into())).min(milliseconds(400));
+        assert!(is_delay(&sync, now, delay), "{nth}");
         let next = sync.deadline();
         assert_eq!(sync.step(BACKOFF, &mut rng, next), Some(SyncStep::Start));
         now = next;
     }
     now = lost_session(&mut sync, &mut rng, now);
     assert_eq!(sync.deadline(), Instant::MAX, "the next one needs a digest");
-    session(&mut sync, 0, now.after(PAUSE_MAX));
-    lost_session(&mut sync, &mut rng, now.after(PAUSE_MAX.times(9)));
+    session(&mut sync, 0, now.after(DELAY_MAX));
+    lost_session(&mut sync, &mut rng, now.after(DELAY_MAX.times(9)));
     assert!(sync.deadline() < Instant::MAX, "an answer has reset the count");
 }
 
 #[test]
-fn failed_sessions_have_shorter_pauses_than_useless_ones() {
+fn failed_sessions_have_shorter_delays_than_useless_ones() {
     let mut sync = converged();
     let mut rng = Rng::new(1);
     let now = lost_session(&mut sync, &mut rng, at(0));
     start(&mut sync, 2, RECONCILE, now);
     sync.note_failure();
     sync.close(2, BACKOFF, &mut rng, now);
-    assert!(is_pause(&sync, now, BACKOFF.pause_min.times(4)));
+    assert!(is_delay(&sync, now, BACKOFF.delay_min.times(4)));
     assert!(sync.deadline() < Instant::MAX, "another try");
 }
 
@@ -349,7 +349,7 @@ fn a_pull_with_few_rows_is_followed_by_a_reconciliation() {
     start(&mut sync, 1, PULL, at(0));
     sync.note_rows(MOVED_MIN - 1, 0);
     sync.close(1, BACKOFF, &mut rng, at(0));
-    sync.note_equal(BACKOFF.pause_min);
+    sync.note_equal(BACKOFF.delay_min);
     assert!(!sync.may_pull());
     session(&mut sync, 0, at(0));
     assert!(sync.may_pull());

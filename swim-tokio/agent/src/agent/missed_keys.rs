@@ -20,7 +20,7 @@ const ASKED_MAX: usize = 5;
 /// After a return, until most of the members are known.
 const SETTLE_TIME: Duration = Duration::from_secs(1);
 /// The shortest time between two rounds of questions.
-const PAUSE: Duration = Duration::from_secs(60);
+const INTERVAL: Duration = Duration::from_secs(60);
 /// Keys that are remembered. If there are more, the one with the lowest id is forgotten.
 const KNOWN_MAX: usize = 256;
 
@@ -71,7 +71,7 @@ pub async fn fetch_after_returns(swim: Swim, keys: KeyStore) {
         sleep(SETTLE_TIME).await;
         while let Ok(Some(_)) = timeout(Duration::ZERO, events.next()).await {}
         fetch(&swim, &keys).await;
-        sleep(PAUSE).await;
+        sleep(INTERVAL).await;
     }
 }
 

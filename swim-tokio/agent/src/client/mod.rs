@@ -27,8 +27,8 @@ use place::Place;
 /// How long the agent can take to begin its answer. A join takes some seconds.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// How long a response that arrives piece by piece can pause. The agent sends something every ten
-/// seconds.
+/// How long a response that arrives piece by piece can be silent. The agent sends something every
+/// ten seconds.
 const SILENCE_MAX: Duration = Duration::from_secs(30);
 
 /// A client of one agent.

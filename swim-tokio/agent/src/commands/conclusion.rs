@@ -60,7 +60,7 @@ impl Conclusion {
             None => Self::NotAMember,
             Some((Status::Left, _)) if was_dead(entries) => Self::Removed,
             Some((Status::Left, _)) => Self::Left,
-            Some((Status::Dead, _)) => match entries.iter().rev().find_map(port_closed) {
+            Some((Status::Dead, _)) => match entries.iter().rev().find_map(port_unreachable) {
                 Some(true) => Self::ProcessEnded,
                 _ if has_paused(entries) => Self::ProcessHangs,
                 _ => Self::NoAnswer,
@@ -169,7 +169,7 @@ impl Conclusion {
                 ),
             ),
             Self::ProcessEnded => (
-                "Its process has ended: packets to its port are rejected, by its host or a router.",
+                "Its process has ended: its host or a router reports that its port is unreachable.",
                 format!("Look for the reason on {host}, such as in its log. Then start it again."),
             ),
             Self::ProcessHangs => (
@@ -210,7 +210,7 @@ fn since_last_alive(entries: &[HistoryEntry]) -> impl Iterator<Item = Step> {
 }
 
 /// For the entry of a death: whether the host has said that the port is closed.
-fn port_closed(entry: &HistoryEntry) -> Option<bool> {
+fn port_unreachable(entry: &HistoryEntry) -> Option<bool> {
     match entry.step {
         Step::Decision(Decision::PortUnreachable { .. }) => Some(true),
         Step::Decision(Decision::SuspicionExpired { .. }) => Some(false),

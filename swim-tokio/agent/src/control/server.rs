@@ -45,8 +45,8 @@ const HEAD_TIMEOUT: Duration = Duration::from_secs(2);
 const HEAD_LEN_MAX: usize = 16 << 10;
 /// How long a client can stop to read.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(30);
-/// The pause after a failure, such as too many open files.
-const RETRY_PAUSE: Duration = Duration::from_millis(100);
+/// The delay after a failure, such as too many open files.
+const RETRY_DELAY: Duration = Duration::from_millis(100);
 /// Time between two log lines about such failures.
 const REPORT_INTERVAL: Duration = Duration::from_secs(60);
 
@@ -127,7 +127,7 @@ pub async fn serve(listener: Listener, router: Router, places: Places) {
                     );
                     reported_at = Some(Instant::now());
                 }
-                sleep(RETRY_PAUSE).await;
+                sleep(RETRY_DELAY).await;
             }
         }
     }

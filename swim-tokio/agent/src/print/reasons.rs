@@ -70,7 +70,7 @@ impl<N: Names> Reasons<N> {
             }
             Decision::PortUnreachable { by, .. } => {
                 let by = self.names(&by);
-                format!("declared dead, its host rejected packets from {by} (port closed)")
+                format!("declared dead, its host reported port unreachable to {by}")
             }
             Decision::Refuted { claimed, incarnation, accusers, by } => {
                 let accusers = self.accusers(&accusers, by).join(", ");
@@ -126,10 +126,7 @@ impl<N: Names> Reasons<N> {
             Status::Alive => "alive again".to_owned(),
             Status::Suspect => format!("suspected by {}", self.names(accusers)),
             Status::Dead if is_named => {
-                format!(
-                    "dead, its host rejected packets from {} (port closed)",
-                    self.names(accusers)
-                )
+                format!("dead, its host reported port unreachable to {}", self.names(accusers))
             }
             status => status.to_string(),
         }

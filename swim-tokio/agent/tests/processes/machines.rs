@@ -364,20 +364,20 @@ fn a_replacement_keeps_its_name_when_the_isolated_agent_returns(network: &Networ
 #[test]
 #[ignore = "takes minutes, and checks times"]
 fn fifty_replacements_keep_their_names_after_partitions_of_any_length() {
-    let run = |pause| Network::new().map_or(Duration::ZERO, |it| replace_isolated(&it, pause));
-    for pause in [0, 1, 4, 8, 20].map(Duration::from_secs) {
+    let run = |delay| Network::new().map_or(Duration::ZERO, |it| replace_isolated(&it, delay));
+    for delay in [0, 1, 4, 8, 20].map(Duration::from_secs) {
         let taken = thread::scope(|scope| {
-            let runs = [(); 10].map(|()| scope.spawn(move || run(pause)));
+            let runs = [(); 10].map(|()| scope.spawn(move || run(delay)));
             runs.map(|run| run.join().unwrap())
         });
-        println!("isolated for {pause:?} after the replacement: {taken:?}");
-        assert!(taken.iter().all(|taken| *taken <= DECIDED), "{pause:?}: {taken:?}");
+        println!("isolated for {delay:?} after the replacement: {taken:?}");
+        assert!(taken.iter().all(|taken| *taken <= DECIDED), "{delay:?}: {taken:?}");
     }
 }
 
 /// Isolates an agent, starts another one with the same name, and reconnects the first one after
-/// `pause`. Returns the time from then until the first one ended.
-fn replace_isolated(network: &Network, pause: Duration) -> Duration {
+/// `delay`. Returns the time from then until the first one ended.
+fn replace_isolated(network: &Network, delay: Duration) -> Duration {
     let [a, b, c, d, e] = [1, 2, 3, 4, 5].map(|it| network.machine(&format!("10.0.0.{it}/24")));
     let seed = ["--join", "10.0.0.1"];
     let others = [a.agent("a", &[]), b.agent("b", &seed), c.agent("c", &seed)];
@@ -389,7 +389,7 @@ fn replace_isolated(network: &Network, pause: Duration) -> Duration {
         let moved = |event: &Value| event["name"] == "x" && event["address"] == "10.0.0.5:7946";
         assert!(other.wait_for(TIMEOUT, moved).is_some(), "{} does not know it", other.name);
     }
-    thread::sleep(pause);
+    thread::sleep(delay);
     let start = Instant::now();
     network.reconnect(&d);
     let ended = replaced.end(TIMEOUT).expect("one of the two ends");

@@ -143,7 +143,7 @@ fn the_monitor_shows_the_log_from_before_its_start_and_then_events() {
     let lines = lines_of(BufReader::new(monitor.stdout.take().unwrap()));
     let reason = loop {
         let line = next(&lines, "log");
-        if line["text"].as_str().unwrap().contains("port closed") {
+        if line["text"].as_str().unwrap().contains("port unreachable") {
             break line;
         }
     };

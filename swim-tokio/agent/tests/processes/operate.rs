@@ -255,7 +255,7 @@ fn a_member_that_restarts_during_a_key_change_is_not_cut_off() {
     let seed =
         json_lines(&machine.output(&["info", "--agent", "a", "--json"]))[0]["address"].clone();
     let rejoin = ["--key-file", files[1].to_str().unwrap(), "--join", seed.as_str().unwrap()];
-    for pause in [0, 100, 300, 600] {
+    for delay in [0, 100, 300, 600] {
         machine.output(&["keys", "--install", "--agent", "a"]);
         let text = fs::read_to_string(&files[0]).unwrap();
         let new = text.trim().rsplit(' ').next().unwrap().to_owned();
@@ -263,7 +263,7 @@ fn a_member_that_restarts_during_a_key_change_is_not_cut_off() {
             machine.agents.last_mut().unwrap().kill().unwrap();
             let command = [&["keys", "--agent", "a"], &step[..]].concat();
             let mut change = machine.command(&command).spawn().unwrap();
-            std::thread::sleep(Duration::from_millis(pause));
+            std::thread::sleep(Duration::from_millis(delay));
             machine.start("b", &rejoin);
             wait(&mut change);
             machine.wait_for_members("a", 2);

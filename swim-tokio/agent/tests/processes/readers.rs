@@ -15,7 +15,7 @@ use serde_json::Value;
 
 use crate::launch::{TIMEOUT, free_address, lines_of, wait};
 
-/// Signals with this pause between them count as two requests.
+/// Signals with this interval between them count as two requests.
 const ANOTHER_REQUEST: Duration = Duration::from_millis(500);
 
 /// Dropping it kills the process.

@@ -43,7 +43,7 @@ fn killed_restarted_and_departed_members_are_told_apart() {
     machine.signal(1, "KILL");
     let killed = machine.wait_for_conclusion("b", "process_ended");
     assert_eq!(killed["status"], "dead");
-    assert!(last(&killed).contains("port closed"), "{killed:#}");
+    assert!(last(&killed).contains("port unreachable"), "{killed:#}");
     let text = machine.output(&["why", "b", "--agent", "a"]);
     assert!(text.starts_with("b at 127.0.0.1:") && text.contains(": dead since "), "{text}");
     assert!(text.contains("Its process has ended") && text.contains("start it again"), "{text}");

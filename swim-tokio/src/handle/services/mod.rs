@@ -24,7 +24,7 @@ use entry::ServiceEntry;
 use instance::{Endpoint, Instance, usable};
 
 /// A watch reads its list again only after so many times as long as that has taken. So a member
-/// that changes thousands of instances without a pause does not keep the thread of the reader busy.
+/// that changes thousands of instances all the time does not keep the thread of the reader busy.
 const READ_FACTOR: u32 = 5;
 
 /// The instances of one service or of all that work: made by [`Swim::service`] and

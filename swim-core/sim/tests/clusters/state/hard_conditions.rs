@@ -1,4 +1,4 @@
-//! State on slow and narrow paths, beside members that write without pause, and through many
+//! State on slow and narrow paths, beside members that write all the time, and through many
 //! restarts.
 
 use super::*;
@@ -57,7 +57,7 @@ fn a_state_passes_paths_that_drop_long_packets() {
 }
 
 #[test]
-fn a_member_that_writes_without_pause_does_not_delay_the_entries_of_others() {
+fn a_member_that_writes_all_the_time_does_not_delay_the_entries_of_others() {
     let (mut cluster, mut model) = filled(30, 10, (5, 0));
     let mut rng = Rng::new(2);
     let (mut slowest, mut set_at) = (Duration::ZERO, cluster.now());

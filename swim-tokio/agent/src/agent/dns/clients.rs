@@ -16,7 +16,7 @@ const CLIENTS_MAX: usize = 128;
 const CLIENTS_OF_SOURCE_MAX: usize = 16;
 /// A client that has no answer yet counts as idle after this time.
 const FIRST_QUESTION_TIME: Duration = Duration::from_millis(100);
-/// The pause before the next look for an idle client.
+/// The delay before the next look for an idle client.
 const LOOK_INTERVAL: Duration = Duration::from_millis(10);
 /// Turns until tasks have read what has arrived: they are woken in the first one.
 const TURNS_TO_READ: usize = 2;

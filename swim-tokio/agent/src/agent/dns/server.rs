@@ -21,8 +21,8 @@ use crate::agent::lock;
 const IDLE_TIMEOUT: Duration = Duration::from_secs(5);
 /// A client is disconnected after this time, between two questions. It can connect again.
 const CONNECTION_TIME_MAX: Duration = Duration::from_secs(10);
-/// The pause after a failure to accept a client.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+/// The delay after a failure to accept a client.
+const ACCEPT_DELAY: Duration = Duration::from_millis(100);
 /// The source of a datagram can be forged. So another machine gets at most so many times the length
 /// of the question, and asks again over TCP for more.
 const AMPLIFICATION_MAX: usize = 4;
@@ -79,7 +79,7 @@ pub async fn serve_streams(listener: TcpListener, zone: SharedZone, wakeups: Arc
     loop {
         let Ok((stream, client)) = listener.accept().await else {
             // Such as too many open files.
-            sleep(ACCEPT_PAUSE).await;
+            sleep(ACCEPT_DELAY).await;
             continue;
         };
         let source = client.ip().to_canonical();
@@ -116,8 +116,8 @@ async fn serve_stream(
         timeout(IDLE_TIMEOUT, stream.read_exact(&mut request)).await??;
         loop {
             let counted = lock(&budgets).count(source);
-            let Err(pause) = counted else { break };
-            sleep(pause).await;
+            let Err(delay) = counted else { break };
+            sleep(delay).await;
         }
         wakeups.caught_up().await;
         let answer = lock(&zone).answer(&request, u16::MAX, false);

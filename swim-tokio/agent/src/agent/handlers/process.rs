@@ -22,7 +22,7 @@ const READ_LEN: usize = 64 << 10;
 /// What a command writes to standard error and is logged, in bytes. The rest is discarded.
 const LOGGED_MAX: u64 = 8 << 10;
 /// After each read of discarded output, so that a flood costs little time.
-const DISCARD_PAUSE: Duration = Duration::from_millis(1);
+const DISCARD_DELAY: Duration = Duration::from_millis(1);
 /// What is kept of the latest output of a check, in bytes.
 const LATEST_LEN: usize = 4 << 10;
 /// How long to wait for the end of a process that was killed.
@@ -238,7 +238,7 @@ fn read_latest(
                 latest.drain(..surplus);
             }
             if len == READ_LEN {
-                sleep(DISCARD_PAUSE).await;
+                sleep(DISCARD_DELAY).await;
             }
         }
     }
@@ -278,7 +278,7 @@ async fn log_lines(stderr: Option<impl AsyncRead + Unpin>, command: &str) {
 async fn discard(mut output: impl AsyncRead + Unpin) {
     let mut buffer = vec![0; READ_LEN];
     while output.read(&mut buffer).await.is_ok_and(|len| len > 0) {
-        sleep(DISCARD_PAUSE).await;
+        sleep(DISCARD_DELAY).await;
     }
 }
 

@@ -103,7 +103,7 @@ pub struct Args {
     settings: Settings,
 
     /// Keep data in this directory, so that a restarted agent finds its cluster without --join,
-    /// and keeps its incarnation, the pauses it has measured, and what `swim tags`, `swim state`
+    /// and keeps its incarnation, the stalls it has measured, and what `swim tags`, `swim state`
     /// and `swim service` have set. Its files are written at most every five seconds, those of the
     /// tags and the services at once.
     #[arg(long, value_name = "DIR")]

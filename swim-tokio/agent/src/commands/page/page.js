@@ -359,14 +359,14 @@ function addEvent({ unix_ms, event, name, payload, from, reason, text }) {
   }
 }
 
-function pause(ms) {
+function wait(ms) {
   return new Promise(resolve => setTimeout(resolve, ms))
 }
 
 async function refreshAlways() {
   for (;;) {
     await refresh()
-    await pause(REFRESH_MS)
+    await wait(REFRESH_MS)
   }
 }
 
@@ -377,7 +377,7 @@ async function followAlways() {
     } catch (error) {
       at('events').replaceChildren(make('li', { class: 'quiet' }, error.message))
     }
-    await pause(REFRESH_MS)
+    await wait(REFRESH_MS)
   }
 }
 

@@ -16,11 +16,11 @@ pub const PROGRAM: &str = "messages::member::program";
 /// Room for all pieces of a long file: a sender drops the first one after 5 s if it needs the room,
 /// even if slow members still fetch it.
 const MEMORY: usize = 16 << 20;
-/// The pause before a message is sent again that had no room.
-const FULL_PAUSE: Duration = Duration::from_millis(20);
+/// The interval before a message is sent again that had no room.
+const FULL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// Reads commands from standard input: `send COUNT LEN PAUSE`, with a pause in microseconds, and
-/// `counters`. Prints what happens. In the usual run of the tests it does nothing.
+/// Reads commands from standard input: `send COUNT LEN INTERVAL`, with an interval in microseconds,
+/// and `counters`. Prints what happens. In the usual run of the tests it does nothing.
 #[test]
 fn program() {
     let Ok(addresses) = env::var(ADDRESSES) else { return };
@@ -57,15 +57,15 @@ async fn run(own: &str, seed: &str) {
 
 async fn send(swim: Swim, command: String) {
     let numbers = command.split(' ').skip(1).map(|number| number.parse().expect("a number"));
-    let [count, len, pause] = numbers.collect::<Vec<u64>>()[..] else { panic!("{command}") };
+    let [count, len, interval] = numbers.collect::<Vec<u64>>()[..] else { panic!("{command}") };
     for number in 0..count {
         while let Err(error) = swim.broadcast(content(number, len as usize, micros())).await {
             assert_eq!(error, SendError::Full);
-            tokio::time::sleep(FULL_PAUSE).await;
+            tokio::time::sleep(FULL_INTERVAL).await;
         }
         // Even the shortest sleep takes some milliseconds.
-        if pause > 0 {
-            tokio::time::sleep(Duration::from_micros(pause)).await;
+        if interval > 0 {
+            tokio::time::sleep(Duration::from_micros(interval)).await;
         }
     }
 }

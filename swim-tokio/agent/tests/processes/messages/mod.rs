@@ -25,9 +25,9 @@ const START_MARGIN: Duration = Duration::from_secs(2);
 #[test]
 fn eight_processes_get_all_messages_in_order_despite_losses_and_a_restart() {
     let Some(mut cluster) = Cluster::start(8) else { return };
-    Burst { senders: 2, count: 50, len: LEN, pause: Duration::ZERO }.run(&mut cluster);
+    Burst { senders: 2, count: 50, len: LEN, interval: Duration::ZERO }.run(&mut cluster);
     cluster.lose_packets();
-    let steady = Burst { senders: 2, count: 50, len: LEN, pause: Duration::from_millis(60) };
+    let steady = Burst { senders: 2, count: 50, len: LEN, interval: Duration::from_millis(60) };
     steady.run_with_restart(&mut cluster);
 }
 
@@ -35,11 +35,11 @@ fn eight_processes_get_all_messages_in_order_despite_losses_and_a_restart() {
 #[ignore = "slow"]
 fn sixty_four_processes_get_all_messages_in_order_despite_losses_and_a_restart() {
     let Some(mut cluster) = Cluster::start(64) else { return };
-    Burst { senders: 10, count: 100, len: LEN, pause: Duration::ZERO }.run(&mut cluster);
+    Burst { senders: 10, count: 100, len: LEN, interval: Duration::ZERO }.run(&mut cluster);
     // The memory of a sender has room for one of these, so the second one waits for the first.
-    Burst { senders: 1, count: 2, len: LEN_MAX, pause: Duration::ZERO }.run(&mut cluster);
+    Burst { senders: 1, count: 2, len: LEN_MAX, interval: Duration::ZERO }.run(&mut cluster);
     cluster.lose_packets();
-    let steady = Burst { senders: 10, count: 100, len: LEN, pause: Duration::from_millis(100) };
+    let steady = Burst { senders: 10, count: 100, len: LEN, interval: Duration::from_millis(100) };
     steady.run_with_restart(&mut cluster);
 }
 
@@ -51,7 +51,7 @@ struct Burst {
     count: usize,
     len: usize,
     /// Between two messages of a sender.
-    pause: Duration,
+    interval: Duration,
 }
 
 impl Burst {
@@ -66,7 +66,7 @@ impl Burst {
     /// The last process is killed and started again while others send.
     fn run_with_restart(self, cluster: &mut Cluster) {
         let before = self.send(cluster);
-        let (last, duration) = (cluster.processes.len() - 1, self.pause * self.count as u32);
+        let (last, duration) = (cluster.processes.len() - 1, self.interval * self.count as u32);
         thread::sleep(duration / 4);
         cluster.kill(last);
         thread::sleep(duration / 4);
@@ -80,11 +80,11 @@ impl Burst {
 
     /// Returns the processor time of each process until now.
     fn send(self, cluster: &mut Cluster) -> Vec<Duration> {
-        let Self { senders, count, len, pause } = self;
+        let Self { senders, count, len, interval } = self;
         let before = cluster.processes.iter().map(Process::processor_time).collect();
         cluster.processes.iter().for_each(|process| process.log().arrivals.clear());
         for sender in &mut cluster.processes[..senders] {
-            sender.command(&format!("send {count} {len} {}", pause.as_micros()));
+            sender.command(&format!("send {count} {len} {}", interval.as_micros()));
         }
         before
     }
