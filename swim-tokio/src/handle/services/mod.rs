@@ -25,7 +25,7 @@ use entry::ServiceEntry;
 use instance::{Endpoint, Instance, usable};
 
 /// A watch reads its list again only after so many times as long as that has taken. So a member
-/// that changes thousands of instances without a pause does not keep the thread of the reader busy.
+/// that changes thousands of instances all the time does not keep the thread of the reader busy.
 const READ_FACTOR: u32 = 5;
 /// A read also takes long if the process pauses meanwhile.
 const READ_DELAY_MAX: Duration = Duration::from_millis(500);
