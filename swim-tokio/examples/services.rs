@@ -24,12 +24,12 @@ pub async fn register(
 ) -> Result<Swim, BindError> {
     // The others get both entries together.
     let member = Swim::builder(name).bind(bind).join(seed);
-    member.state("api/address", address).state("api/health", HEALTHY).start().await
+    member.entry("api/address", address).entry("api/health", HEALTHY).start().await
 }
 
 /// The living members whose instance of a service is healthy, with its address.
 pub fn healthy(swim: &Swim, service: &str) -> Vec<(NodeId, String)> {
-    let state = swim.state();
+    let state = swim.entries();
     let instances = state.members_with(&format!("{service}/health"));
     let healthy = instances.into_iter().filter(|(_, health)| **health == *HEALTHY);
     let address = |member: NodeId| {
@@ -51,14 +51,14 @@ async fn main() -> Result<(), Box<dyn Error>> {
                 let is_up = tokio::net::TcpStream::connect(address).await.is_ok();
                 let health = if is_up { HEALTHY } else { b"failing" };
                 // An equal value sends nothing.
-                swim.state().set("api/health", health).await?;
+                swim.entries().set("api/health", health).await?;
             }
         }
         ["find", bind, seed] => {
             let swim = Swim::builder("client").bind(bind).join(seed).start().await?;
             // If no seed answers, it begins with what is here.
-            let _ = time::timeout(Duration::from_secs(10), swim.state().complete()).await;
-            let mut entries = swim.state().watch("api/");
+            let _ = time::timeout(Duration::from_secs(10), swim.entries().complete()).await;
+            let mut entries = swim.entries().watch("api/");
             loop {
                 entries.changed().await?;
                 println!("healthy: {:?}", healthy(&swim, "api"));

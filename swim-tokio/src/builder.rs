@@ -4,7 +4,7 @@ use std::io;
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::path::PathBuf;
 
-use swim_protocol::{Config, KeyRing, TagsBuf, TagsError};
+use swim_protocol::{Config, TagsBuf, TagsError};
 
 use crate::bind::bind;
 use crate::handle::Swim;
@@ -35,10 +35,12 @@ pub struct Builder {
     tags: Result<TagsBuf, TagsError>,
     bind: io::Result<SocketAddr>,
     seeds: Vec<Seed>,
+    #[cfg(feature = "state")]
     entries: Vec<(String, Option<Vec<u8>>)>,
     options: Options,
 }
 
+/// # Start
 impl Swim {
     /// Starts to describe a member, to be started by [`Builder::start`]. Its name is unique in the
     /// cluster and the same after a restart: the id is made of it. Names that differ only by
@@ -59,6 +61,7 @@ impl Swim {
             tags: TagsBuf::new(name),
             bind: Ok(bind),
             seeds: Vec::new(),
+            #[cfg(feature = "state")]
             entries: Vec::new(),
             options,
         }
@@ -73,9 +76,10 @@ impl Builder {
         self
     }
 
-    /// Sets an entry of the [state](Swim::state) of this member. All entries that are set here
+    /// Sets an [entry](Swim::entries) of this member. All entries that are set here
     /// reach the others together.
-    pub fn state(mut self, key: &str, value: impl AsRef<[u8]>) -> Self {
+    #[cfg(feature = "state")]
+    pub fn entry(mut self, key: &str, value: impl AsRef<[u8]>) -> Self {
         self.entries.push((key.to_owned(), Some(value.as_ref().to_vec())));
         self
     }
@@ -102,13 +106,15 @@ impl Builder {
         self
     }
 
-    /// Encrypts all packets: see [`Options::keys`].
-    pub fn keys(mut self, keys: KeyRing) -> Self {
-        self.options.keys = Some(keys);
+    /// Encrypts all packets: see [`Options::encryption`].
+    #[cfg(feature = "crypto")]
+    pub fn keys(mut self, keys: swim_protocol::KeyRing) -> Self {
+        self.options.encryption = crate::options::Encryption::new(keys);
         self
     }
 
-    /// Keeps what this member has learned across restarts: see [`Options::data_dir`].
+    /// Keeps what this member has learned across restarts: see [`Options::data_dir`]. Entries are
+    /// not kept: a program sets its own again at each start.
     pub fn data_dir(mut self, directory: impl Into<PathBuf>) -> Self {
         self.options.data_dir = Some(directory.into());
         self
@@ -159,16 +165,19 @@ impl Builder {
     ///
     /// As [`start`](Self::start).
     pub async fn build(self) -> Result<(Swim, Runner), BindError> {
-        let Self { tags, bind: address, seeds, entries, mut options } = self;
+        let Self { tags, bind: address, seeds, mut options, .. } = self;
         options.metadata = tags.map_err(BindError::Tags)?.as_bytes().to_vec();
         options.bind = address.map_err(BindError::Address)?;
         check(&seeds)?;
         let (swim, mut runner) = bind(options).await?;
         // `Swim::seeds` shows what becomes of them.
         drop(runner.add_seeds(seeds, true));
-        let shared = &swim.shared;
-        if let Some(mut replica) = shared.view.replica().filter(|_| !entries.is_empty()) {
-            replica.update(&entries, None, shared.clock.now()).map_err(BindError::State)?;
+        #[cfg(feature = "state")]
+        if !self.entries.is_empty()
+            && let Some(mut replica) = swim.shared.view.replica()
+        {
+            let now = swim.shared.clock.now();
+            replica.update(&self.entries, None, now).map_err(BindError::Entry)?;
         }
         Ok((swim, runner))
     }

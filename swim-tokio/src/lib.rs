@@ -18,7 +18,8 @@
 //!
 //! - [`Swim::builder`] starts a member: one task, and one UDP port.
 //! - [`Swim`] is the handle of the member. It is cheap to clone, and never delays the protocol.
-//! - [`Swim::watch`] lists the living members that pass a filter, and waits for changes.
+//! - [`Swim::watch`] lists the members that work and pass a filter, says which of them owns a key,
+//!   and waits for changes.
 //! - [`Swim::members`] lists all members. It reads a copy of the table and does not wait.
 //! - [`Swim::events`] reports every change. A subscriber that is too slow gets a snapshot instead
 //!   of the events it missed.
@@ -26,6 +27,9 @@
 //!   receives them.
 //! - [`Swim::leave`] announces that this member leaves. [`Swim::shutdown`] does not: the
 //!   others detect a failure.
+//! - [`Swim::entries`] has keys and values that members publish, [`Swim::service`] the addresses of
+//!   a service.
+//! - [`Swim::diagnostics`] has counters and errors.
 //! - [`bind`] takes all [`Options`], and returns a [`Runner`] to spawn.
 //!
 //! The protocol is [`swim_protocol`], which runs without tokio too.
@@ -53,8 +57,8 @@
 //! | call | what the others get | when it returns |
 //! |---|---|---|
 //! | [`Swim::broadcast`] | [`Message::Bytes`], all members | at once |
-//! | [`Swim::event`] | [`Message::Event`] with a name, all members | at once |
-//! | [`Swim::send`] | [`Message::Bytes`], one member | when it has arrived |
+//! | [`Swim::broadcast_event`] | [`Message::Event`] with a name, all members | at once |
+//! | [`Swim::send`] | [`Message::Direct`], one member | when it has arrived |
 //! | [`Swim::query`] | [`Message::Question`], members with some tags | at once; answers follow |
 //!
 //! Each member gets a message once, and those of one sender in their order. Lost packets are
@@ -64,9 +68,10 @@
 //! [`Options::messages`] has the memory and the timing, and switches messages off. A member without
 //! subscribers still passes them on to others.
 //!
-//! # State
+//! # Entries
 //!
-//! Every member has entries that all others can read: [`State`]. [`Options::state`] has the limits.
+//! Every member has entries that all others can read: [`Entries`]. [`Options::entries`] has the
+//! limits.
 //!
 //! # Encryption
 //!
@@ -111,8 +116,8 @@
 //! |---|---|---|---|
 //! | networks | [`Options::allow`] | packets are dropped unread | `*_denied` |
 //! | datagrams read before timers fire | 8 192 | the others wait, in a buffer of 2 MiB | |
-//! | own messages | [`MessageOptions::memory`] in 5 s | [`SendError::Full`] | |
-//! | messages of others | [`MessageOptions::memory`] | the oldest are dropped | |
+//! | own messages | [`MessageOptions::own_len_max`] in 5 s | [`SendError::Full`] | |
+//! | messages of others | [`MessageOptions::others_len_max`] | the oldest are dropped | |
 //! | unread messages of a subscriber | [`Options::updates_max`], 16 MiB | [`Message::Lagged`] | |
 //! | messages to one member, not confirmed | 1 024 | [`SendError::TooManyOpen`] | |
 //! | instances of a service at a member | 256 | later keys are ignored | |
@@ -121,7 +126,14 @@
 //!
 //! # Cargo features
 //!
-//! None is on by default.
+//! These three are on by default. A program that only needs members and their tags compiles faster
+//! with `default-features = false`, and can be in one cluster with the others.
+//!
+//! - `crypto`: encrypted packets, and files of keys.
+//! - `messages`: broadcasts, events, requests and queries.
+//! - `state`: entries, and the services that they describe.
+//!
+//! These are off by default:
 //!
 //! - `trace`: records the inputs of a member to a file, for `swim replay`: `Options::trace`.
 //! - `tracing`: every [`Event`] also goes to the subscriber of the crate `tracing`, as the line
@@ -150,6 +162,7 @@ mod shared;
 
 pub use bind::bind;
 pub use builder::Builder;
+#[cfg(feature = "crypto")]
 pub use disk::key_file;
 /// For the command alone.
 #[doc(hidden)]
@@ -159,18 +172,13 @@ pub use disk::saved::DataError;
 pub use disk::trace;
 pub use handle::Swim;
 pub use handle::changes::Changes;
+pub use handle::diagnostics::Diagnostics;
 pub use handle::events::{Decisions, Events};
 pub use handle::member_watch::MemberWatch;
-pub use handle::messages::Messages;
-pub use handle::services::ServiceWatch;
-pub use handle::services::entry::{ServiceEntry, ServiceEntryError};
-pub use handle::services::instance::{Endpoint, Instance};
-pub use handle::state::State;
-pub use handle::state_watch::{StateEntry, StateWatch};
-pub use ipnet::IpNet;
-pub use network::SocketStats;
+pub use handle::watch::{Items, Watch};
+pub use network::{Network, NetworkError, SocketStats};
 pub use offered_by::{OfferedBy, OfferedByError};
-pub use options::{BindError, MessageOptions, Options};
+pub use options::{BindError, Encryption, EntryOptions, MessageOptions, Options};
 pub use runner::Runner;
 pub use seeds::{
     DEFAULT_PORT, JoinFailure, JoinResults, ResolveError, Resolver, Seed, SeedError, SeedStatus,
@@ -178,19 +186,35 @@ pub use seeds::{
 /// Public only for the package `swim-agent`.
 #[doc(hidden)]
 pub use shared::mailbox;
-pub use shared::{
-    Answer, CallError, Closed, KeyFailure, LeaveError, MemberInfo, Message, Query, Question,
-    SendError, StateError, Update,
-};
-pub use swim_messages;
+pub use shared::{CallError, Closed, LeaveError, MemberInfo, Update};
 pub use swim_protocol;
 pub use swim_protocol::{
-    AccuserIds, Config, Decision, DisplayName, EncryptionMode, Event, Incarnation, Key, KeyError,
-    KeyId, KeyRing, Label, NodeId, RejectReason, RemoveError, Stats, Status, Tags, TagsBuf,
-    TagsError,
+    AccuserIds, Config, Decision, DisplayName, Event, Incarnation, KeyId, Label, NodeId,
+    RejectReason, RemoveError, Stats, Status, Tags, TagsBuf, TagsError,
 };
-pub use swim_state;
-pub use swim_state::{Limits, UpdateError};
+
+#[cfg(feature = "crypto")]
+pub use {
+    shared::KeyFailure,
+    swim_protocol::{EncryptionMode, Key, KeyError, KeyRing},
+};
+
+#[cfg(feature = "messages")]
+pub use {
+    handle::messages::{MessageStats, Messages},
+    shared::{Answer, Message, Query, Question, SendError},
+};
+
+#[cfg(feature = "state")]
+pub use {
+    handle::entries::Entries,
+    handle::entry_watch::{Entry, EntryWatch},
+    handle::services::ServiceWatch,
+    handle::services::entry::{ServiceEntry, ServiceEntryError},
+    handle::services::instance::{Endpoint, Instance},
+    shared::EntryError,
+    swim_state::UpdateError,
+};
 
 /// The programs in the guides compile.
 #[cfg(doctest)]

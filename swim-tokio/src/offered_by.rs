@@ -28,6 +28,7 @@ pub struct OfferedBy {
 #[non_exhaustive]
 pub struct OfferedByError;
 
+#[cfg(feature = "state")]
 impl OfferedBy {
     /// Whether these rules let a member offer a service, whose name is in lower case.
     pub(crate) fn permits(rules: &[Self], service: &str, member: Option<&str>) -> bool {
@@ -57,6 +58,7 @@ impl FromStr for OfferedBy {
     }
 }
 
+#[cfg(feature = "state")]
 fn matches(pattern: &str, name: &str) -> bool {
     let mut parts = pattern.split('*');
     let Some(mut rest) = parts.next().and_then(|first| name.strip_prefix(first)) else {
@@ -70,7 +72,7 @@ fn matches(pattern: &str, name: &str) -> bool {
     rest.ends_with(last)
 }
 
-#[cfg(test)]
+#[cfg(all(test, feature = "state"))]
 mod tests {
     use super::*;
 

@@ -5,20 +5,18 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use ipnet::IpNet;
-use swim_messages::{Server, Settings};
-use swim_protocol::{
-    Config, EncryptionMode, KeyRing, MetadataTooLong, NewError, NodeId, TagsError,
-};
-use swim_state::{Limits, UpdateError};
+use swim_protocol::{Config, MetadataTooLong, NewError, NodeId, TagsError};
+#[cfg(feature = "crypto")]
+use swim_protocol::{EncryptionMode, KeyRing};
 use thiserror::Error;
 
+use crate::network::Network;
 use crate::offered_by::OfferedBy;
 use crate::random::random;
 use crate::seeds::{JoinFailure, Resolver, Seed};
 
 /// Everything that [`bind`](crate::bind) needs. [`Swim::builder`](crate::Swim::builder) sets the
-/// common ones. Start with [`Options::new`], and change what you need:
+/// common ones. Later releases add fields, so always end with `..Options::new(bind)`:
 ///
 /// ```
 /// use swim_tokio::{Config, Options};
@@ -44,13 +42,9 @@ pub struct Options {
     /// nothing is sent there, and members there are ignored. Use the same list on all members. An
     /// IPv4-mapped IPv6 address matches IPv4 networks. An empty list allows none. This does not
     /// protect from forged source addresses. Default: `None`, all networks.
-    pub allow: Option<Vec<IpNet>>,
-    /// The keys to encrypt packets with. [`key_file::read`](crate::key_file::read) reads them from
-    /// a file. Default: `None`, packets are not encrypted.
-    pub keys: Option<KeyRing>,
-    /// With keys: whether to send encrypted packets, and to accept others. Default:
-    /// [`EncryptionMode::Require`], send and accept encrypted packets only.
-    pub encryption_mode: EncryptionMode,
+    pub allow: Option<Vec<Network>>,
+    /// The keys with which packets are encrypted. Default: none.
+    pub encryption: Encryption,
     /// The name that the id is made of, if `id` is `None`. It must be unique in the cluster, and
     /// the same after a restart. Other members get the id only: put a name that they shall see into
     /// `metadata`, as [`TagsBuf`](swim_protocol::TagsBuf). Default: `None`.
@@ -66,13 +60,14 @@ pub struct Options {
     pub metadata: Vec<u8>,
     /// The settings of the protocol. Default: [`Config::lan`].
     pub config: Config,
-    /// Messages between members: their memory and timing. `None` switches them off: this member
-    /// sends, relays and receives none, and the others know it. Default: on.
+    /// Messages between members: their memory and timing. `None` switches them off, as a build
+    /// without the feature `messages` does: this member sends, relays and receives none, and the
+    /// others know it. Default: on.
     pub messages: Option<MessageOptions>,
-    /// The maximum lengths of the [state](crate::Swim::state). `None` switches it off: this member
-    /// has no entries and gets none. Default: 1 MiB of this member, 64 MiB of all others.
-    pub state: Option<Limits>,
-    /// Which members may offer a [service](crate::Swim::service). This member ignores the instances
+    /// The room for entries. `None` switches them off, as a build without the feature `state` does:
+    /// this member has no entries and gets none. Default: on.
+    pub entries: Option<EntryOptions>,
+    /// Which members may offer a service (`Swim::service`). This member ignores the instances
     /// of others. Any member may offer a service without a rule. Default: no rules.
     pub offered_by: Vec<OfferedBy>,
     /// The maximum number of members in the table, this one and dead ones included. Memory grows
@@ -83,21 +78,19 @@ pub struct Options {
     /// a restarted member finds its cluster without seeds, if one of them is still there.
     ///
     /// Members can share a directory: each id has a file of its own. A damaged file is moved aside,
-    /// and reported by [`Swim::data_error`](crate::Swim::data_error). Needs a `name` or an `id`.
+    /// and reported by [`Diagnostics::data_error`](crate::Diagnostics::data_error). Needs a `name` or an `id`.
     /// Default: `None`, nothing is saved.
     pub data_dir: Option<PathBuf>,
     /// The shortest time between two writes of that file. Each saved member adds 50 µs. Default:
     /// 5 s.
     pub data_interval: Duration,
-    /// A new file that records all inputs of this member, for `swim replay`: see
-    /// [`trace`](crate::trace). Only its owner may read it, because it contains decrypted packets;
-    /// keys are not in it. If the file exists, this is an error. Default: `None`. Needs the feature
-    /// `trace`.
-    #[cfg(feature = "trace")]
+    /// A new file that records all inputs of this member, for `swim replay`: see the module
+    /// `trace`. Only its owner may read it, because it contains decrypted packets;
+    /// keys are not in it. If the file exists, this is an error. Default: `None`. Without the feature
+    /// `trace`, a file is an error too.
     pub trace: Option<PathBuf>,
     /// The maximum length of that file, in bytes. The recording ends there, the member goes on.
     /// Default: 256 MiB.
-    #[cfg(feature = "trace")]
     pub trace_len_max: u64,
     /// How long [`Swim::join`](crate::Swim::join) waits for its seeds. After this time, but at most
     /// 1.5 s, a silent seed is reported in
@@ -112,39 +105,95 @@ pub struct Options {
     pub updates_max: usize,
 }
 
-/// Messages between members: [`Options::messages`](crate::Options::messages). Members of one
-/// cluster may have different ones.
+/// Whether and how packets are encrypted: [`Options::encryption`]. The default is not at all, and
+/// the only value without the feature `crypto`.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct Encryption {
+    #[cfg(feature = "crypto")]
+    pub(crate) keys: Option<(KeyRing, EncryptionMode)>,
+}
+
+#[cfg(feature = "crypto")]
+impl Encryption {
+    /// Sends and accepts encrypted packets only. [`key_file::read`](crate::key_file::read) reads
+    /// keys from a file.
+    pub fn new(keys: KeyRing) -> Self {
+        Self::with_mode(keys, EncryptionMode::Require)
+    }
+
+    /// For a running cluster that becomes encrypted: the mode says whether to send encrypted
+    /// packets, and whether to accept others.
+    pub fn with_mode(keys: KeyRing, mode: EncryptionMode) -> Self {
+        Self { keys: Some((keys, mode)) }
+    }
+
+    /// The keys, if there are any.
+    pub fn keys(&self) -> Option<&KeyRing> {
+        self.keys.as_ref().map(|(keys, _)| keys)
+    }
+}
+
+/// Messages between members: [`Options::messages`]. Members of one cluster may have different ones.
+/// Later releases add fields, so end with `..MessageOptions::default()`:
 ///
 /// ```
-/// use swim_tokio::swim_messages::Server;
 /// use swim_tokio::{MessageOptions, Swim};
 ///
 /// // Messages of up to 64 MiB. Members with less memory miss the long ones.
-/// let memory = Server { log_len_max: 64 << 20, store_max: 256 << 20, ..Server::default() };
-/// let messages = Some(MessageOptions { memory, ..MessageOptions::default() });
-/// let builder = Swim::builder("db-1").options(|options| options.messages = messages);
+/// let messages = MessageOptions {
+///     own_len_max: 64 << 20,
+///     others_len_max: 256 << 20,
+///     ..MessageOptions::default()
+/// };
+/// let builder = Swim::builder("db-1").options(|options| options.messages = Some(messages));
 /// ```
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MessageOptions {
-    /// When messages are sent, and how long they are kept. Default: [`Settings::lan`], which suits
-    /// members in several regions too.
-    pub settings: Settings,
-    /// The memory for messages. It grows with them. Default: 4 MiB for the own ones, which limits
-    /// the length of a message too, and 16 MiB for those of others.
+    /// The memory for own messages, in bytes. It is also the maximum length of a message that this
+    /// member sends or receives. Default: 4 MiB.
     ///
-    /// A member drops an own message when the next one needs the room, but not in the first 5 s
-    /// ([`Settings::settle`]). Members that still fetch it then [miss](crate::Message::Missed) it.
-    /// So a member that sends long files needs room for all pieces; the others need no more.
-    pub memory: Server,
-    /// How long [`Swim::send`](crate::Swim::send) waits for the receiver, and
-    /// [`Swim::query`](crate::Swim::query) for answers. Default: 10 s.
+    /// A member drops an own message when the next one needs the room, but not in the first 5 s.
+    /// Members that still fetch it then miss it (`Message::Missed`). So a member that sends long
+    /// files needs room for all pieces; the others need no more.
+    pub own_len_max: usize,
+    /// The memory for the messages of all others, in bytes. Default: 16 MiB.
+    pub others_len_max: usize,
+    /// How long messages are kept for members that were cut off. Maximum: 150 s. Default: 2 min.
+    pub retention: Duration,
+    /// How long `Swim::send` waits for the receiver, and `Swim::query` for answers. Default: 10 s.
     pub timeout: Duration,
 }
 
 impl Default for MessageOptions {
     fn default() -> Self {
-        let (settings, memory) = (Settings::lan(), Server::default());
-        Self { settings, memory, timeout: Duration::from_secs(10) }
+        Self {
+            own_len_max: 4 << 20,
+            others_len_max: 16 << 20,
+            retention: Duration::from_secs(120),
+            timeout: Duration::from_secs(10),
+        }
+    }
+}
+
+/// The room for entries: [`Options::entries`]. Later releases add fields, so end with
+/// `..EntryOptions::default()`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct EntryOptions {
+    /// The entries of this member, in bytes: keys, values, and 8 bytes for each. Default: 1 MiB.
+    ///
+    /// Entries of another member that are longer than this, and than the default, are refused. So
+    /// raise it on all members.
+    pub own_len_max: usize,
+    /// The memory for the entries of all others, in bytes: keys, values, and 136 bytes for each.
+    /// Their logs can take as much again. If it is full, the member with the most is refused.
+    /// Default: 64 MiB.
+    pub others_len_max: usize,
+}
+
+impl Default for EntryOptions {
+    fn default() -> Self {
+        Self { own_len_max: 1 << 20, others_len_max: 64 << 20 }
     }
 }
 
@@ -158,21 +207,18 @@ impl Options {
             bind,
             advertise: None,
             allow: None,
-            keys: None,
-            encryption_mode: EncryptionMode::Require,
+            encryption: Encryption::default(),
             name: None,
             id: None,
             metadata: Vec::new(),
             config: Config::lan(),
             messages: Some(MessageOptions::default()),
-            state: Some(Limits::default()),
+            entries: Some(EntryOptions::default()),
             offered_by: Vec::new(),
             members_max: 100_000,
             data_dir: None,
             data_interval: Duration::from_secs(5),
-            #[cfg(feature = "trace")]
             trace: None,
-            #[cfg(feature = "trace")]
             trace_len_max: 256 << 20,
             join_deadline: Duration::from_secs(5),
             resolver: Resolver::system(),
@@ -204,9 +250,10 @@ pub enum BindError {
     /// The text given to [`Builder::bind`](crate::Builder::bind) is no address with a port.
     #[error("expected an address to listen on, as 0.0.0.0:7946")]
     Address(#[source] io::Error),
-    /// An entry given to [`Builder::state`](crate::Builder::state) cannot be set.
+    /// An entry given to [`Builder::entry`](crate::Builder::entry) cannot be set.
     #[error("an entry of the state cannot be set")]
-    State(#[source] UpdateError),
+    #[cfg(feature = "state")]
+    Entry(#[source] swim_state::UpdateError),
     /// The name or a tag given to [`Swim::builder`](crate::Swim::builder) breaks a rule.
     #[error("the name or a tag cannot be used")]
     Tags(#[source] TagsError),
@@ -227,7 +274,7 @@ pub enum BindError {
         source: io::Error,
     },
     /// [`Options::data_dir`] cannot be used: a wrong path, no permission, or neither a name nor an
-    /// id. A full or read-only disk is reported by [`Swim::data_error`](crate::Swim::data_error)
+    /// id. A full or read-only disk is reported by [`Diagnostics::data_error`](crate::Diagnostics::data_error)
     /// instead.
     #[error("cannot save the state of this member in {directory}")]
     Data {
@@ -251,7 +298,7 @@ pub enum BindError {
         /// The address that this member would announce.
         advertised: SocketAddr,
     },
-    /// With [`Options::keys`], the metadata does not fit into a datagram.
+    /// With [`Options::encryption`], the metadata does not fit into a datagram.
     #[error("the metadata is too long for encrypted packets")]
     MetadataTooLong(#[source] MetadataTooLong),
     /// The random number generator of the system failed.

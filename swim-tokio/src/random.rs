@@ -2,8 +2,10 @@
 
 use std::hash::{BuildHasher, RandomState};
 use std::io;
+#[cfg(feature = "crypto")]
 use std::time::SystemTime;
 
+#[cfg(feature = "crypto")]
 use swim_protocol::Nonces;
 
 /// The secret seed of all random decisions in this run.
@@ -14,6 +16,7 @@ pub(crate) fn secret() -> io::Result<u128> {
 }
 
 /// A random salt: two runs of one member must never encrypt with the same nonces.
+#[cfg(feature = "crypto")]
 pub(crate) fn nonces() -> io::Result<Nonces> {
     let salt = getrandom::u64().map_err(io::Error::other)?;
     let since_1970 = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();

@@ -64,7 +64,7 @@ async fn withstand(key: Option<Key>, duration: Duration) -> f64 {
     let (sent, took) = flood.join().expect("it only sends");
     let growth =
         memory_before.zip(resident_bytes()).map(|(before, after)| after.saturating_sub(before));
-    let stats = ends("the target", peers[0].swim.stats()).await.expect("it runs");
+    let stats = ends("the target", peers[0].swim.diagnostics().stats()).await.expect("it runs");
     let rejected = [
         stats.rejected_malformed,
         stats.rejected_version,

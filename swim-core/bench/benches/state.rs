@@ -78,7 +78,7 @@ impl Peer for Swim {
         });
         let swim = builder.start().await.expect("loopback");
         for (key, value) in entries.iter().filter(|(_, value)| value.len() > SHORT_LEN) {
-            swim.state().set(key, value).await.expect("it is short enough");
+            swim.entries().set(key, value).await.expect("it is short enough");
         }
         swim
     }

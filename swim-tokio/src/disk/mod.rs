@@ -1,5 +1,6 @@
 //! Files: the saved state, keys and traces.
 
+#[cfg(feature = "crypto")]
 pub mod key_file;
 pub mod private_file;
 pub(crate) mod saved;

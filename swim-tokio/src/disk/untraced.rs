@@ -1,5 +1,6 @@
 //! Takes the place of the module `trace` without the feature of this name: no node is recorded.
 
+use std::io;
 use std::net::SocketAddr;
 use std::ops::{Deref, DerefMut};
 
@@ -15,8 +16,10 @@ pub(crate) type Recording = ();
 pub(crate) enum TraceFile {}
 
 impl TraceFile {
-    pub(crate) fn open(_: &Options) -> Result<Option<Self>, BindError> {
-        Ok(None)
+    pub(crate) fn open(options: &Options) -> Result<Option<Self>, BindError> {
+        let Some(path) = options.trace.clone() else { return Ok(None) };
+        let reason = "swim-tokio was built without its feature `trace`";
+        Err(BindError::Trace { path, source: io::Error::new(io::ErrorKind::Unsupported, reason) })
     }
 
     pub(crate) fn recording(&self) -> Recording {}
@@ -48,6 +51,7 @@ impl Node {
         self.0.allow(predicate);
     }
 
+    #[cfg(any(feature = "messages", feature = "state"))]
     pub(crate) fn for_layers(&mut self) -> &mut swim_protocol::Node<SocketAddr, Growable> {
         &mut self.0
     }

@@ -2,27 +2,21 @@
 
 use std::collections::BTreeMap;
 use std::ops::RangeBounds;
-use std::time::Duration;
 
 use tokio::sync::broadcast::Receiver;
-use tokio::sync::broadcast::error::{RecvError, TryRecvError};
-
-use crate::shared::Closed;
-
-/// How long a watch waits for further changes, to report them together.
-pub(super) const SETTLE_TIME: Duration = Duration::from_millis(5);
+use tokio::sync::broadcast::error::TryRecvError;
 
 /// After so many single changes, the whole list is read. A member can change its entries faster than
 /// a reader follows.
 const CHANGES_AT_ONCE_MAX: usize = 2_048;
 
 /// What has changed in a list since the last report: made by
-/// [`MemberWatch::changed`](crate::MemberWatch::changed) and
-/// [`StateWatch::changed`](crate::StateWatch::changed).
+/// [`Watch::changed`](crate::Watch::changed).
 ///
 /// The first report has everything in [`added`](Self::added). So a list that is kept by these
 /// changes alone always equals the watched one.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct Changes<T> {
     /// New in the list.
     pub added: Vec<T>,
@@ -30,6 +24,13 @@ pub struct Changes<T> {
     pub changed: Vec<T>,
     /// No longer in the list, as they were in it.
     pub removed: Vec<T>,
+}
+
+impl<T> Changes<T> {
+    /// Whether nothing has changed.
+    pub fn is_empty(&self) -> bool {
+        self.added.is_empty() && self.changed.is_empty() && self.removed.is_empty()
+    }
 }
 
 impl<T> Default for Changes<T> {
@@ -48,7 +49,7 @@ pub(crate) trait Follow {
     fn update(&mut self, change: Option<Self::Change>);
 
     /// Takes over all changes that are known, without waiting.
-    fn catch_up(&mut self) {
+    fn follow(&mut self) {
         for _ in 0..CHANGES_AT_ONCE_MAX {
             match self.changes().try_recv() {
                 Ok(change) => self.update(Some(change)),
@@ -56,33 +57,9 @@ pub(crate) trait Follow {
                 Err(TryRecvError::Empty | TryRecvError::Closed) => return,
             }
         }
-        self.read_all();
-    }
-
-    /// Reads the whole list again, which has all changes that wait.
-    fn read_all(&mut self) {
+        // The whole list has all changes that still wait.
         *self.changes() = self.changes().resubscribe();
         self.update(None);
-    }
-
-    /// Waits for the next change. Cancel safe.
-    async fn wait(&mut self) -> Result<(), Closed> {
-        match self.changes().recv().await {
-            Ok(change) => self.update(Some(change)),
-            Err(RecvError::Lagged(_)) => self.read_all(),
-            Err(RecvError::Closed) => return Err(Closed),
-        }
-        self.catch_up();
-        Ok(())
-    }
-
-    /// Waits until `condition` is true. Cancel safe.
-    async fn wait_until(&mut self, mut condition: impl FnMut(&Self) -> bool) -> Result<(), Closed> {
-        self.catch_up();
-        while !condition(self) {
-            self.wait().await?;
-        }
-        Ok(())
     }
 }
 
@@ -94,14 +71,12 @@ pub(crate) struct Tracked<K, V> {
     /// The values at the last report, where they differ from the present ones.
     former: BTreeMap<K, Option<V>>,
     is_equal: fn(&V, &V) -> bool,
-    has_reported: bool,
 }
 
 impl<K: Ord + Clone, V: Clone> Tracked<K, V> {
     /// An empty list. Values that are equal by `is_equal` are no change.
     pub(crate) fn new(is_equal: fn(&V, &V) -> bool) -> Self {
-        let (present, former) = (BTreeMap::new(), BTreeMap::new());
-        Self { present, former, is_equal, has_reported: false }
+        Self { present: BTreeMap::new(), former: BTreeMap::new(), is_equal }
     }
 
     /// Sets or removes a value. One that returns to what was reported is no change any more.
@@ -143,14 +118,8 @@ impl<K: Ord + Clone, V: Clone> Tracked<K, V> {
         }
     }
 
-    /// Whether there is anything to report. The first report is due at once, even if it is empty.
-    pub(crate) fn is_due(&self) -> bool {
-        !self.has_reported || !self.former.is_empty()
-    }
-
     /// Everything that differs from the last report, in the order of the keys.
     pub(crate) fn report<T>(&mut self, item: impl Fn(K, V) -> T) -> Changes<T> {
-        self.has_reported = true;
         let mut changes = Changes::default();
         for (key, former) in std::mem::take(&mut self.former) {
             match (former, self.present.get(&key).cloned()) {
@@ -186,8 +155,9 @@ mod tests {
                 assert_eq!(list.present, expected);
             }
             let has_changed = told != list.present;
-            assert_eq!(list.is_due(), has_changed || !list.has_reported);
-            let Changes { added, changed, removed } = list.report(|key, value| (key, value));
+            let changes = list.report(|key, value| (key, value));
+            assert_eq!(changes.is_empty(), !has_changed);
+            let Changes { added, changed, removed } = changes;
             for (key, value) in added {
                 assert_eq!(told.insert(key, value), None);
             }

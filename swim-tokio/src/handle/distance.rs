@@ -7,6 +7,7 @@ use swim_protocol::NodeId;
 use super::{MemberInfo, Swim};
 use crate::shared::{Closed, Command, PAGE_LEN};
 
+/// # Distances
 impl Swim {
     /// The usual time from a ping to the answer of a member, as measured by failure detection: of
     /// the member itself, or until then of its subnet. `None` if neither has answered.
@@ -20,8 +21,8 @@ impl Swim {
     }
 
     /// The `count` nearest members that `filter` accepts, by [round trip](Self::round_trip), the
-    /// nearest first. Only living ones, without this member. Those that
-    /// were not measured yet come last.
+    /// nearest first. Only those that work, as in a [watch](Self::watch), and
+    /// without this member. Those that were not measured yet come last.
     ///
     /// ```no_run
     /// # async fn nearest(swim: &swim_tokio::Swim) -> Result<(), swim_tokio::Closed> {
@@ -41,8 +42,9 @@ impl Swim {
         filter: impl Fn(&MemberInfo) -> bool,
     ) -> Result<Vec<MemberInfo>, Closed> {
         let mut members = self.members();
-        members
-            .retain(|member| member.id != self.id() && member.status.is_live() && filter(member));
+        members.retain(|member| {
+            member.id != self.id() && self.shared.view.works(member) && filter(member)
+        });
         let ids: Vec<_> = members.iter().map(|member| member.id).collect();
         let mut distances = Vec::with_capacity(ids.len());
         for page in ids.chunks(PAGE_LEN) {

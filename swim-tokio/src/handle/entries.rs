@@ -6,10 +6,11 @@ use std::time::Duration;
 use swim_protocol::NodeId;
 use tokio::time;
 
-use crate::shared::{Command, Loading, MemberInfo, StateError};
+use crate::shared::{Command, EntryError, Loading, MemberInfo};
 
 use super::Swim;
-use super::state_watch::StateWatch;
+use super::entry_watch::{EntryWatch, Selection};
+use super::watch::Scope;
 
 /// The time between two looks whether everything is here.
 const LOADING_INTERVAL: Duration = Duration::from_millis(10);
@@ -17,18 +18,18 @@ const LOADING_INTERVAL: Duration = Duration::from_millis(10);
 /// arrives some milliseconds after the answer of a seed.
 const WITHOUT_OWNER_MAX: u32 = 100;
 
-/// The state of the members: [`Swim::state`].
+/// The entries of all members, also called their state: [`Swim::entries`].
 ///
 /// Every member has entries, keys with values of any bytes, and a copy of those of all others. Only
 /// the member itself changes its entries.
 ///
 /// ```no_run
 /// # async fn run() -> Result<(), Box<dyn std::error::Error>> {
-/// let swim = swim_tokio::Swim::builder("db-1").state("grpc", "10.0.0.7:5000").start().await?;
-/// let state = swim.state();
-/// state.set("load", "0.3").await?;
-/// state.complete().await?;
-/// for (member, address) in state.members_with("grpc") {
+/// let swim = swim_tokio::Swim::builder("db-1").entry("grpc", "10.0.0.7:5000").start().await?;
+/// let entries = swim.entries();
+/// entries.set("load", "0.3").await?;
+/// entries.complete().await?;
+/// for (member, address) in entries.members_with("grpc") {
 ///     println!("{member}: {}", String::from_utf8_lossy(&address));
 /// }
 /// # Ok(())
@@ -39,17 +40,25 @@ const WITHOUT_OWNER_MAX: u32 = 100;
 /// left do not count any more: [`members_with`](Self::members_with) and [`watch`](Self::watch)
 /// leave them out. They can be read by its id while it is in the [table](Swim::members).
 #[derive(Clone, Debug)]
-pub struct State(pub(super) Swim);
+pub struct Entries(Swim);
 
-impl State {
+/// # Entries
+impl Swim {
+    /// The entries of all members: keys and values that each one publishes.
+    pub fn entries(&self) -> Entries {
+        Entries(self.clone())
+    }
+}
+
+impl Entries {
     /// Sets an entry of this member. An equal value sends nothing. If a value changes several times
     /// within 50 ms, others may get only the latest one.
     ///
     /// # Errors
     ///
     /// The key is empty or longer than 255 bytes, or the entries of this member exceed
-    /// [`Limits::own`](crate::Limits::own). Nothing has changed.
-    pub async fn set(&self, key: &str, value: impl AsRef<[u8]>) -> Result<(), StateError> {
+    /// [`own_len_max`](crate::EntryOptions::own_len_max). Nothing has changed.
+    pub async fn set(&self, key: &str, value: impl AsRef<[u8]>) -> Result<(), EntryError> {
         self.update([(key, Some(value))]).await
     }
 
@@ -59,8 +68,8 @@ impl State {
     ///
     /// ```no_run
     /// # use std::time::Duration;
-    /// # async fn run(swim: swim_tokio::Swim) -> Result<(), swim_tokio::StateError> {
-    /// swim.state().set_with_ttl("draining", "until 12:30", Duration::from_secs(600)).await?;
+    /// # async fn run(swim: swim_tokio::Swim) -> Result<(), swim_tokio::EntryError> {
+    /// swim.entries().set_with_ttl("draining", "until 12:30", Duration::from_secs(600)).await?;
     /// # Ok(())
     /// # }
     /// ```
@@ -73,7 +82,7 @@ impl State {
         key: &str,
         value: impl AsRef<[u8]>,
         ttl: Duration,
-    ) -> Result<(), StateError> {
+    ) -> Result<(), EntryError> {
         self.change([(key, Some(value))], Some(ttl)).await
     }
 
@@ -82,11 +91,19 @@ impl State {
     /// # Errors
     ///
     /// This member has ended.
-    pub async fn remove(&self, key: &str) -> Result<(), StateError> {
+    pub async fn remove(&self, key: &str) -> Result<(), EntryError> {
         self.update([(key, None::<&[u8]>)]).await
     }
 
     /// Sets and removes entries of this member. Others see either all of these changes or none.
+    ///
+    /// ```no_run
+    /// # async fn run(entries: swim_tokio::Entries) -> Result<(), swim_tokio::EntryError> {
+    /// entries.update([("primary", Some("db-2")), ("election", None)]).await?;
+    /// entries.update([("a", None::<&str>), ("b", None)]).await?; // removals alone need a type
+    /// # Ok(())
+    /// # }
+    /// ```
     ///
     /// # Errors
     ///
@@ -94,7 +111,7 @@ impl State {
     pub async fn update<K: AsRef<str>, V: AsRef<[u8]>>(
         &self,
         changes: impl IntoIterator<Item = (K, Option<V>)>,
-    ) -> Result<(), StateError> {
+    ) -> Result<(), EntryError> {
         self.change(changes, None).await
     }
 
@@ -102,7 +119,7 @@ impl State {
         &self,
         changes: impl IntoIterator<Item = (K, Option<V>)>,
         ttl: Option<Duration>,
-    ) -> Result<(), StateError> {
+    ) -> Result<(), EntryError> {
         let owned = |(key, value): (K, Option<V>)| {
             (key.as_ref().to_owned(), value.map(|value| value.as_ref().to_vec()))
         };
@@ -117,14 +134,14 @@ impl State {
 
     /// The entries of a member whose keys begin with `prefix`, in the order of the keys. Does not
     /// wait.
-    pub fn entries(&self, member: NodeId, prefix: &str) -> Vec<(Arc<str>, Arc<[u8]>)> {
+    pub fn of(&self, member: NodeId, prefix: &str) -> Vec<(Arc<str>, Arc<[u8]>)> {
         let Some(replica) = self.0.shared.view.replica() else { return Vec::new() };
         let entries = replica.state.entries(member, prefix);
         entries.map(|(key, value)| (Arc::clone(key), Arc::clone(value))).collect()
     }
 
-    /// The living members that have an entry, with its value. This member is included if it has
-    /// one. Does not wait.
+    /// The members that [work](crate::Watch) and have an entry, with its value. This member is
+    /// included if it has one. Does not wait.
     pub fn members_with(&self, key: &str) -> Vec<(MemberInfo, Arc<[u8]>)> {
         let view = &self.0.shared.view;
         let with_value = |member: MemberInfo| {
@@ -132,16 +149,16 @@ impl State {
             let value = replica.state.get(member.id, key)?;
             replica.counts(view, member.id).then(|| (member, Arc::clone(value)))
         };
-        let members = self.0.members().into_iter().filter(|member| member.status.is_live());
+        let members = self.0.members().into_iter().filter(|member| view.works(member));
         members.filter_map(with_value).collect()
     }
 
-    /// The entries of all living members whose keys begin with `prefix`, and notice when they
-    /// change. This member is included.
+    /// The entries whose keys begin with `prefix` of all members that [work](crate::Watch), and
+    /// notice when they change. This member is included.
     ///
     /// ```no_run
     /// # async fn watch(swim: swim_tokio::Swim) -> Result<(), swim_tokio::Closed> {
-    /// let mut shards = swim.state().watch("shard/");
+    /// let mut shards = swim.entries().watch("shard/");
     /// loop {
     ///     let changes = shards.changed().await?; // at first, all that is there
     ///     for entry in changes.added.iter().chain(&changes.changed) {
@@ -153,8 +170,9 @@ impl State {
     /// }
     /// # }
     /// ```
-    pub fn watch(&self, prefix: &str) -> StateWatch {
-        StateWatch::new(prefix, Arc::clone(&self.0.shared))
+    pub fn watch(&self, prefix: &str) -> EntryWatch {
+        let view = Arc::clone(&self.0.shared.view);
+        Selection { view, prefix: prefix.into(), scope: Scope::Working }.watch()
     }
 
     /// Waits until this member has all entries that the others had when it joined. Returns at once
@@ -168,8 +186,8 @@ impl State {
     /// ```no_run
     /// # use std::time::Duration;
     /// # async fn start(swim: swim_tokio::Swim) {
-    /// let state = swim.state();
-    /// if tokio::time::timeout(Duration::from_secs(10), state.complete()).await.is_err() {
+    /// let entries = swim.entries();
+    /// if tokio::time::timeout(Duration::from_secs(10), entries.complete()).await.is_err() {
     ///     eprintln!("no seed answers: serving with what is here");
     /// }
     /// # }
@@ -177,10 +195,10 @@ impl State {
     ///
     /// # Errors
     ///
-    /// This member has no state, or has ended.
-    pub async fn complete(&self) -> Result<(), StateError> {
+    /// Entries are switched off, or this member has ended.
+    pub async fn complete(&self) -> Result<(), EntryError> {
         if self.0.shared.view.replica().is_none() {
-            return Err(StateError::SwitchedOff);
+            return Err(EntryError::SwitchedOff);
         }
         let mut without_owner = 0;
         loop {
@@ -194,7 +212,7 @@ impl State {
         }
     }
 
-    /// The members whose entries are not here because they exceed the [`Limits`](crate::Limits),
+    /// The members whose entries are not here because they exceed the [room](crate::EntryOptions),
     /// with their length in bytes, as far as it is known.
     pub fn refused(&self) -> Vec<(NodeId, u64)> {
         let replica = self.0.shared.view.replica();

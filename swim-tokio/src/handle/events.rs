@@ -33,7 +33,7 @@ impl Events {
 }
 
 /// Decisions of this member with their reasons: made by
-/// [`Swim::decisions`](crate::Swim::decisions).
+/// [`Diagnostics::decisions`](crate::Diagnostics::decisions).
 #[derive(Debug)]
 pub struct Decisions(pub(crate) broadcast::Receiver<Decision<SocketAddr>>);
 

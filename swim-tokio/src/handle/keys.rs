@@ -1,14 +1,15 @@
 //! The keys of a running member.
 
-use swim_protocol::{EncryptionMode, KeyId, KeyRing};
+use swim_protocol::{EncryptionMode, KeyRing};
 
 use crate::random::nonces;
-use crate::shared::{CallError, Closed, Command, KeyFailure};
+use crate::shared::{CallError, Command, KeyFailure};
 
 use CallError::Rejected;
 
 use super::Swim;
 
+/// # Keys
 impl Swim {
     /// Encrypts packets with `keys` from now on, in place of the former keys: to start with
     /// encryption, to change its mode, or to take over a changed key file.
@@ -25,14 +26,5 @@ impl Swim {
         let nonces = nonces().map_err(|error| Rejected(KeyFailure::NoRandomness(error.kind())))?;
         let set_keys = |reply| Command::SetKeys(keys, encryption_mode, nonces, reply);
         self.call(set_keys).await?.map_err(|error| Rejected(KeyFailure::MetadataTooLong(error)))
-    }
-
-    /// The ids of the keys of this member, the one that encrypts first. Empty without keys.
-    ///
-    /// # Errors
-    ///
-    /// The runner has ended.
-    pub async fn key_ids(&self) -> Result<Vec<KeyId>, Closed> {
-        self.call(Command::KeyIds).await
     }
 }

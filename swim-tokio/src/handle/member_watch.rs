@@ -3,6 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use swim_protocol::NodeId;
 use tokio::sync::broadcast::Receiver;
@@ -11,10 +12,13 @@ use super::changes::{Changes, Follow, Tracked};
 use super::watch::{Scope, SharedList, Source, Tracker, Watch};
 use crate::shared::{MemberInfo, View};
 
+/// A new member learns of many others at once.
+const SETTLE_TIME: Duration = Duration::from_millis(5);
+
 /// The members that work and pass a filter: made by [`Swim::watch`](crate::Swim::watch).
 ///
 /// A member has changed if it has restarted, or has another status, address or metadata. Its round
-/// trip and incarnation are those of its last change.
+/// trip and incarnation are those of its last change. Changes within 5 ms are reported together.
 pub type MemberWatch = Watch<MemberInfo>;
 
 pub(crate) type Filter = Arc<dyn Fn(&MemberInfo) -> bool + Send + Sync>;
@@ -165,6 +169,10 @@ impl Tracker<MemberInfo> for MemberTracker {
     fn items(&self) -> Arc<[MemberInfo]> {
         self.members.present.values().cloned().collect()
     }
+
+    fn settle_time(&self) -> Duration {
+        SETTLE_TIME
+    }
 }
 
 impl Follow for MemberTracker {
@@ -177,7 +185,9 @@ impl Follow for MemberTracker {
     fn update(&mut self, changed: Option<NodeId>) {
         let selection = &self.selection;
         match changed {
-            Some(id) => self.members.set(id, selection.view.member(id).filter(|it| selection.has(it))),
+            Some(id) => {
+                self.members.set(id, selection.view.member(id).filter(|it| selection.has(it)))
+            }
             None => {
                 let listed = selection.view.members().into_iter().filter(|it| selection.has(it));
                 let listed: BTreeMap<_, _> = listed.map(|member| (member.id, member)).collect();
@@ -209,9 +219,12 @@ mod tests {
     /// Computed in Python from the description at `owner`.
     #[test]
     fn the_owners_of_a_key_never_change() {
-        assert_eq!(score(fnv1a(b"user/4711"), NodeId::new(1)), SCORE);
+        assert_eq!(score(fnv1a(b"user/4711"), NodeId::new(1)), 2_036_919_072_320_813_946);
         let owners = caches(1..=5).owners("user/4711", 3);
-        assert_eq!(owners.iter().map(|it| it.name().unwrap()).collect::<Vec<_>>(), OWNERS);
+        assert_eq!(
+            owners.iter().map(|it| it.name().unwrap()).collect::<Vec<_>>(),
+            ["cache-4", "cache-2", "cache-5"]
+        );
     }
 
     #[test]
@@ -245,7 +258,7 @@ mod tests {
             (Status::Alive, true, false, (0, 1)),
             (Status::Dead, false, false, (0, 0)),
         ] {
-            if view.status(member.id) != Some(status) || asleep {
+            if view.member(member.id).is_none_or(|it| it.status != status) || asleep {
                 view.set(member.id, Some(MemberInfo { status, asleep, ..member.clone() }));
             }
             view.set_isolated(is_isolated);

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use swim_messages::{Answer, Filter, Kind, NamedEvent, Stats};
+use swim_messages::{Answer, Filter, Kind, NamedEvent};
 use swim_protocol::NodeId;
 use tokio::sync::mpsc;
 
@@ -15,6 +15,7 @@ use super::Swim;
 /// Bytes of the contents of [`swim_messages`] besides name, payload and filter.
 const CONTENT_OVERHEAD: usize = 40;
 
+/// # Messages
 impl Swim {
     /// Sends bytes to all other members. Each one that stays alive gets them once, and all messages
     /// of this member in their order. This returns before they have arrived.
@@ -39,11 +40,11 @@ impl Swim {
     }
 
     /// Sends a named event to all other members: as [`broadcast`](Self::broadcast), in the same
-    /// order.
+    /// order. They get it from [`messages`](Self::messages), as [`Message::Event`].
     ///
     /// ```no_run
     /// # async fn deploy(swim: swim_tokio::Swim) -> Result<(), swim_tokio::SendError> {
-    /// swim.event("deploy", "v2").await?;
+    /// swim.broadcast_event("deploy", "v2").await?;
     /// # Ok(())
     /// # }
     /// ```
@@ -51,7 +52,11 @@ impl Swim {
     /// # Errors
     ///
     /// As [`broadcast`](Self::broadcast).
-    pub async fn event(&self, name: &str, payload: impl AsRef<[u8]>) -> Result<(), SendError> {
+    pub async fn broadcast_event(
+        &self,
+        name: &str,
+        payload: impl AsRef<[u8]>,
+    ) -> Result<(), SendError> {
         let event = named(name, payload.as_ref());
         self.call(|reply| Command::Broadcast(Kind::Event, event, reply)).await?
     }
@@ -116,7 +121,7 @@ impl Swim {
         name: &str,
         payload: impl AsRef<[u8]>,
     ) -> Result<Arc<[u8]>, SendError> {
-        self.request_within(self.shared.message_timeout, to, name, payload).await
+        self.request_within(to, name, payload, self.shared.message_timeout).await
     }
 
     /// As [`request`](Self::request), with its own time limit instead of
@@ -127,7 +132,7 @@ impl Swim {
     /// # use std::time::Duration;
     /// # async fn run(swim: swim_tokio::Swim) -> Result<(), swim_tokio::SendError> {
     /// let worker = swim_tokio::NodeId::from_name("worker-1");
-    /// let film = swim.request_within(Duration::from_secs(600), worker, "encode", "7.mov").await?;
+    /// let film = swim.request_within(worker, "encode", "7.mov", Duration::from_secs(600)).await?;
     /// println!("{}", String::from_utf8_lossy(&film));
     /// # Ok(())
     /// # }
@@ -138,10 +143,10 @@ impl Swim {
     /// As [`request`](Self::request).
     pub async fn request_within(
         &self,
-        timeout: Duration,
         to: NodeId,
         name: &str,
         payload: impl AsRef<[u8]>,
+        timeout: Duration,
     ) -> Result<Arc<[u8]>, SendError> {
         let (number, question) = self.question("", name, payload.as_ref());
         let mut query = Query::open(number, vec![to], Vec::new(), timeout, &self.shared)?;
@@ -155,7 +160,7 @@ impl Swim {
     }
 
     /// Sends a question to all other members that have these tags, such as
-    /// `"role=cache,zone=eu"`; `""` selects all, `"name=cache-1"` one: see [`Filter`]. They get a
+    /// `"role=cache,zone=eu"`; `""` selects all, `"name=cache-1"` one. They get a
     /// [`Question`](crate::Question).
     ///
     /// ```no_run
@@ -215,15 +220,6 @@ impl Swim {
         Messages(self.shared.subscribers.subscribe())
     }
 
-    /// The counters of messages.
-    ///
-    /// # Errors
-    ///
-    /// This member has no messages, or has ended.
-    pub async fn message_stats(&self) -> Result<Stats, SendError> {
-        self.call(Command::MessageStats).await?
-    }
-
     /// A question with a new number. Answers to a former run of this member do not match.
     fn question(&self, filter: &str, name: &str, payload: &[u8]) -> (u32, Vec<u8>) {
         let number = random() as u32;
@@ -263,6 +259,21 @@ impl Messages {
     pub async fn next(&mut self) -> Option<Message> {
         let next = self.0.next().await?;
         Some(next.unwrap_or_else(|missed| Message::Lagged { missed }))
+    }
+}
+
+/// The counters of messages: made by
+/// [`Diagnostics::message_stats`](crate::Diagnostics::message_stats).
+#[derive(Clone, Copy, Debug)]
+pub struct MessageStats(pub(crate) swim_messages::Stats);
+
+impl MessageStats {
+    /// What each counter counts, in the order of [`iter`](Self::iter).
+    pub const DOCS: &[&str] = &swim_messages::Stats::DOCS;
+
+    /// The name and the value of each counter, such as `bytes_sent`.
+    pub fn iter(&self) -> impl Iterator<Item = (&'static str, u64)> + use<> {
+        self.0.into_iter()
     }
 }
 

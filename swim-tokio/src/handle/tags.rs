@@ -8,6 +8,7 @@ use CallError::Rejected;
 
 use super::Swim;
 
+/// # Tags
 impl Swim {
     /// Adds a tag to this member, or replaces its value. All members see it within seconds.
     ///

@@ -65,6 +65,7 @@ pub(crate) enum Scope {
 /// Where the items of a watch come from. Its clones share it.
 pub(crate) trait Source<T>: Send + Sync {
     fn list(&self) -> Arc<[T]>;
+    /// A copy of the present list, of which nothing was reported yet.
     fn tracker(&self) -> Box<dyn Tracker<T>>;
     /// Gets a notice after each change, also after those that do not concern this list.
     fn notices(&self) -> Receiver<()>;
@@ -78,6 +79,11 @@ pub(crate) trait Tracker<T>: Send + Sync {
     /// What has changed since the last report.
     fn report(&mut self) -> Changes<T>;
     fn items(&self) -> Arc<[T]>;
+
+    /// How long to wait after a change for further ones, to report them together.
+    fn settle_time(&self) -> Duration {
+        Duration::ZERO
+    }
 }
 
 struct Reader<T> {
@@ -192,6 +198,7 @@ impl<T> Reader<T> {
         if !self.is_pending {
             next_notice(&mut self.notices).await?;
             self.is_pending = true;
+            self.next_look_at = self.next_look_at.max(Instant::now() + self.tracker.settle_time());
         }
         if self.next_look_at > Instant::now() {
             sleep_until(self.next_look_at).await;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use ipnet::{IpNet, Ipv4Net};
 use swim_protocol::AddressPredicate;
 
-use super::normalized;
+use super::{Network, normalized};
 
 /// Leading bits of an IPv6 address that carries an IPv4 one (RFC 4291, section 2.5.5.2).
 const IPV4_MAPPED_BITS: u8 = 96;
@@ -16,8 +16,8 @@ const IPV4_MAPPED_BITS: u8 = 96;
 pub(crate) struct AllowList(Option<Arc<[IpNet]>>);
 
 impl AllowList {
-    pub(crate) fn new(networks: Option<&[IpNet]>) -> Self {
-        Self(networks.map(|networks| networks.iter().copied().map(as_ipv4).collect()))
+    pub(crate) fn new(networks: Option<&[Network]>) -> Self {
+        Self(networks.map(|networks| networks.iter().map(|it| as_ipv4(it.0)).collect()))
     }
 
     /// Whether packets from and to `address` pass.
@@ -42,7 +42,7 @@ impl AllowList {
     /// The list from its text, for a replay. `None` if the text is no list.
     #[cfg(any(test, feature = "trace"))]
     pub(crate) fn named(name: &str) -> Option<Self> {
-        let networks: Result<Vec<IpNet>, _> = name.split_whitespace().map(str::parse).collect();
+        let networks: Result<Vec<Network>, _> = name.split_whitespace().map(str::parse).collect();
         Some(Self::new(Some(&networks.ok()?)))
     }
 }
@@ -62,7 +62,7 @@ mod tests {
     use super::*;
 
     fn permits(networks: Option<&[&str]>, ip: &str) -> bool {
-        let networks: Option<Vec<IpNet>> =
+        let networks: Option<Vec<Network>> =
             networks.map(|list| list.iter().map(|text| text.parse().unwrap()).collect());
         let address = SocketAddr::new(ip.parse().unwrap(), 7_946);
         AllowList::new(networks.as_deref()).permits(address)

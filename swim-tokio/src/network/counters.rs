@@ -2,7 +2,7 @@
 
 swim_protocol::counters! {
     /// Counters of the socket and the state file since the start: `for (name, value) in
-    /// swim.socket_stats()`. They only grow. Those of the protocol are in
+    /// swim.diagnostics().socket_stats()`. They only grow. Those of the protocol are in
     /// [`Stats`](swim_protocol::Stats).
     #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
     #[non_exhaustive]

@@ -2,13 +2,15 @@
 
 use std::time::Duration;
 
-use swim_messages::Server;
 use swim_protocol::{Instant, Lifecycle, NodeId, TagsBuf, TagsError};
 
-use crate::shared::{Command, Reply, SendError, StateError};
+#[cfg(feature = "state")]
+use crate::shared::EntryError;
+use crate::shared::{Command, Reply};
 
 use super::Runner;
-use super::messaging::Messaging;
+#[cfg(feature = "messages")]
+use {crate::shared::SendError, swim_messages::Server};
 
 /// The shortest time between two checks of a member.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -39,9 +41,11 @@ impl Runner {
             Command::SetTag { key, value, reply } => {
                 self.reply(reply, |it| it.set_tag(&key, value.as_deref()));
             }
+            #[cfg(feature = "crypto")]
             Command::SetKeys(keys, mode, nonces, reply) => {
                 self.reply(reply, |it| it.node.set_keys(keys, mode, nonces, now));
             }
+            #[cfg(feature = "crypto")]
             Command::KeyIds(reply) => self.reply(reply, |it| {
                 it.node.keys().map(|keys| keys.ids().collect()).unwrap_or_default()
             }),
@@ -49,22 +53,30 @@ impl Runner {
                 .reply(reply, |it| members.into_iter().map(|id| it.node.round_trip(id)).collect()),
             Command::Stats(reply) => self.reply(reply, |it| *it.node.stats()),
             Command::KeepDecisions(reply) => self.reply(reply, |it| it.node.keep_decisions()),
+            #[cfg(feature = "messages")]
             Command::Broadcast(kind, message, reply) => {
-                self.reply(reply, |it| Ok(it.messages()?.broadcast_as(kind, &message, now)?));
+                self.reply(reply, |it| {
+                    it.messages()?.broadcast_as(kind, &message, now).map_err(SendError::of)
+                });
             }
+            #[cfg(feature = "messages")]
             Command::MessageStats(reply) => self.reply(reply, |it| Ok(*it.messages()?.stats())),
+            #[cfg(feature = "messages")]
             Command::Send { to, kind, message, timeout, reply } => self.reply(reply, |it| {
                 let messaging = it.messaging.as_mut().ok_or(SendError::SwitchedOff)?;
                 messaging.send(&it.node, to, (kind, &message), timeout, now)
             }),
+            #[cfg(feature = "messages")]
             Command::Query { number, filter, question, reply } => self.reply(reply, |it| {
                 let messaging = it.messaging.as_mut().ok_or(SendError::SwitchedOff)?;
                 messaging.query(&it.node, (number, &filter), &question, now)
             }),
+            #[cfg(feature = "state")]
             Command::UpdateState { changes, ttl, reply } => self.reply(reply, |it| {
-                let mut replica = it.shared.view.replica().ok_or(StateError::SwitchedOff)?;
-                replica.update(&changes, ttl, now).map_err(StateError::Update)
+                let mut replica = it.shared.view.replica().ok_or(EntryError::SwitchedOff)?;
+                replica.update(&changes, ttl, now).map_err(EntryError::Update)
             }),
+            #[cfg(feature = "state")]
             Command::Loading(reply) => self.reply(reply, |it| it.advance_loading()),
         }
         self.flush();
@@ -86,9 +98,13 @@ impl Runner {
         if self.has_left() {
             return count;
         }
-        let messages = self.messaging.as_ref().filter(|_| self.is_alive());
-        let settled_at = messages.and_then(Messaging::settled_at);
-        self.leave_at.get_or_insert(settled_at.map_or(now, |at| at.max(now)));
+        #[cfg(feature = "messages")]
+        if let Some(settled_at) = self.messaging.as_ref().and_then(|it| it.settled_at())
+            && self.is_alive()
+        {
+            self.leave_at.get_or_insert(settled_at.max(now));
+        }
+        self.leave_at.get_or_insert(now);
         self.leave_if_due(now);
         count + 1
     }
@@ -112,6 +128,7 @@ impl Runner {
         }
     }
 
+    #[cfg(feature = "messages")]
     fn messages(&mut self) -> Result<&mut swim_messages::Messages<Server>, SendError> {
         self.messaging.as_mut().map(|it| &mut it.messages).ok_or(SendError::SwitchedOff)
     }

@@ -39,10 +39,12 @@ impl Runner {
     /// end of a round.
     pub(super) fn exchange_messages(&mut self) {
         let now = self.clock.now();
+        #[cfg(feature = "messages")]
         if let Some(messaging) = &mut self.messaging {
             messaging.handle_timeout(&self.node, now);
             messaging.deliver(&self.node);
         }
+        #[cfg(feature = "state")]
         if let Some(mut replica) = self.shared.view.replica() {
             replica.handle_timeout(&self.node, &self.shared.view, now);
         }
@@ -55,11 +57,19 @@ impl Runner {
             let mut write = |to, fill: &mut dyn FnMut(&mut PacketWriter<'_>)| {
                 self.node.write_to(to, now, &mut self.packet, fill)
             };
-            let messaging = self.messaging.as_mut();
-            let transmit = messaging.and_then(|it| it.messages.poll_transmit(now, &mut write));
+            let mut transmit = None;
+            #[cfg(feature = "messages")]
+            if let Some(messaging) = &mut self.messaging {
+                transmit = messaging.messages.poll_transmit(now, &mut write);
+            }
             // Messages go first.
-            let state = || self.shared.view.replica()?.state.poll_transmit(now, write);
-            match transmit.or_else(state) {
+            #[cfg(feature = "state")]
+            if transmit.is_none()
+                && let Some(mut replica) = self.shared.view.replica()
+            {
+                transmit = replica.state.poll_transmit(now, &mut write);
+            }
+            match transmit {
                 Some(transmit) if self.send(&transmit) => {}
                 Some(_) => return Backlog::Blocked,
                 None => return Backlog::Empty,

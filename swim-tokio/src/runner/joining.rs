@@ -2,10 +2,13 @@
 
 use std::sync::atomic::Ordering;
 
+#[cfg(feature = "state")]
 use swim_messages::{Layer, Members};
 
 use crate::seeds::{Change, Found, JoinCall, JoinFailure, Seed, SeedStatus};
-use crate::shared::{Loading, Update};
+#[cfg(feature = "state")]
+use crate::shared::Loading;
+use crate::shared::Update;
 
 use super::Runner;
 
@@ -26,6 +29,7 @@ impl Runner {
 
     /// Returns how far this member has the entries that the others had when it joined. If there are
     /// no others to wait for, it begins the cluster: members that join it then lack nothing either.
+    #[cfg(feature = "state")]
     pub(crate) fn advance_loading(&mut self) -> Loading {
         let awaits_others = self.awaits_others();
         let Some(mut replica) = self.shared.view.replica() else { return Loading::Complete };
@@ -46,6 +50,7 @@ impl Runner {
 
     /// Whether this member, which is alone, may find others: through a seed that does not lead back
     /// to it, or those of its last run.
+    #[cfg(feature = "state")]
     fn awaits_others(&self) -> bool {
         let is_own = |error| matches!(error, JoinFailure::OwnAddress | JoinFailure::NotAllowed);
         let mut seeds = self.seeds.status().into_iter();

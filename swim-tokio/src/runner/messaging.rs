@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use swim_messages::{
-    Answer, Body, CAPABILITY, Event, Filter, Kind, NamedEvent, Question, Receipt, Server,
+    Answer, Body, CAPABILITY, Event, Filter, Kind, NamedEvent, Question, Receipt, Server, Settings,
 };
 use swim_protocol::{Instant, Member, NodeId};
 use tokio::sync::oneshot;
@@ -35,11 +35,17 @@ pub(crate) struct Messaging {
 
 impl Messaging {
     pub(crate) fn new(
-        MessageOptions { settings, memory, .. }: MessageOptions,
+        options: MessageOptions,
         node: &Node,
         shared: Arc<Shared>,
         now: Instant,
     ) -> Self {
+        let settings = Settings { retention: options.retention, ..Settings::lan() };
+        let memory = Server {
+            log_len_max: options.own_len_max,
+            store_max: options.others_len_max,
+            ..Server::default()
+        };
         let run = (node.id(), node.local().generation);
         Self {
             messages: swim_messages::Messages::new(settings, memory, run, random(), now),
@@ -102,10 +108,11 @@ impl Messaging {
         let receipt = match self.messages.send_to(&**node, to, message, timeout, now) {
             Err(swim_messages::SendError::TooManyOpen) => {
                 self.take_back();
-                self.messages.send_to(&**node, to, message, timeout, now)?
+                self.messages.send_to(&**node, to, message, timeout, now)
             }
-            sent => sent?,
+            sent => sent,
         };
+        let receipt = receipt.map_err(SendError::of)?;
         let (sender, outcome) = oneshot::channel();
         self.unconfirmed.insert(receipt, sender);
         Ok(outcome)
@@ -137,7 +144,7 @@ impl Messaging {
         let (timeout, shared) = (self.shared.message_timeout, &self.shared);
         let query = Query::open(number, ids(&supported), ids(&unsupported), timeout, shared)?;
         if !supported.is_empty() {
-            self.messages.broadcast_as(Kind::Query, message, now)?;
+            self.messages.broadcast_as(Kind::Query, message, now).map_err(SendError::of)?;
         }
         Ok(query)
     }

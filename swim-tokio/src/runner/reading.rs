@@ -79,9 +79,11 @@ impl Runner {
             }
             _ => self.join_socket.heard_at = now,
         }
+        #[cfg(feature = "messages")]
         if let (Ok(received), Some(messaging)) = (&accepted, &mut self.messaging) {
             messaging.messages.handle(self.node.for_layers(), received, now);
         }
+        #[cfg(feature = "state")]
         if let (Ok(received), Some(mut replica)) = (&accepted, self.shared.view.replica()) {
             replica.handle(&mut self.node, received, now);
         }
@@ -93,6 +95,7 @@ impl Runner {
         }
         self.flush();
         // After the events, which may be about the sender.
+        #[cfg(feature = "messages")]
         if let Some(messaging) = &mut self.messaging {
             messaging.deliver(&self.node);
         }

@@ -46,16 +46,16 @@ async fn a_flood_of_icmp_errors_does_not_starve_a_member() {
         let knows = |one: &Swim, other: &Swim| {
             one.member(other.id()).is_some_and(|it| it.status == Status::Alive)
         };
-        let is_flooded = || swim.socket_stats().port_unreachable_read > 10_000;
+        let is_flooded = || swim.diagnostics().socket_stats().port_unreachable_read > 10_000;
         while !(knows(&swim, &friend) && knows(&friend, &swim) && is_flooded()) {
-            swim.stats().await.expect("it obeys");
+            swim.diagnostics().stats().await.expect("it obeys");
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     };
     let ended = tokio::time::timeout(Duration::from_secs(60), all_is_well).await;
     stop.store(true, Ordering::Relaxed);
     flood.join().expect("it only sends");
-    ended.unwrap_or_else(|_| panic!("starved: {:?}", swim.socket_stats()));
+    ended.unwrap_or_else(|_| panic!("starved: {:?}", swim.diagnostics().socket_stats()));
 }
 
 /// The process stands still until a timer is due, and everything arrives meanwhile.
@@ -79,7 +79,7 @@ async fn all_that_arrived_during_a_stall_is_read_before_timers_fire() {
     let rejected_before = runner.node.stats().rejected_malformed;
     runner.read_all().await;
     assert_eq!(runner.node.stats().rejected_malformed - rejected_before, 1);
-    assert_eq!(swim.socket_stats().port_unreachable_read, 1);
+    assert_eq!(swim.diagnostics().socket_stats().port_unreachable_read, 1);
 }
 
 async fn run_until(runner: &mut Runner, done: impl Fn(&Runner) -> bool) {
@@ -139,7 +139,7 @@ async fn icmp_errors_that_were_read_do_not_wake_the_runner_again() {
     let wake = async {
         runner.datagrams.ready().await.expect("the reactor runs");
         runner.read_all().await;
-        swim.socket_stats().port_unreachable_read
+        swim.diagnostics().socket_stats().port_unreachable_read
     };
     let read = tokio::time::timeout(Duration::from_secs(60), wake).await;
     assert_eq!(read, Ok(1));

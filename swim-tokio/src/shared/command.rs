@@ -3,16 +3,18 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use swim_messages::Kind;
-use swim_protocol::{
-    EncryptionMode, KeyId, KeyRing, MetadataTooLong, NodeId, Nonces, RemoveError, SleepError,
-    Stats, TagsError,
-};
+#[cfg(feature = "crypto")]
+use swim_protocol::{EncryptionMode, KeyId, KeyRing, Nonces};
+use swim_protocol::{MetadataTooLong, NodeId, RemoveError, SleepError, Stats, TagsError};
 use tokio::sync::{mpsc, oneshot};
 
 use crate::seeds::{JoinCall, Seed};
 
-use super::{Closed, Loading, Query, SendError, StateError};
+use super::Closed;
+#[cfg(feature = "state")]
+use super::{EntryError, Loading};
+#[cfg(feature = "messages")]
+use {super::Query, super::SendError, swim_messages::Kind};
 
 /// Commands that wait for the runner. Handles wait until there is room.
 pub(crate) const COMMANDS_MAX: usize = 64;
@@ -21,6 +23,7 @@ pub(crate) const COMMANDS_MAX: usize = 64;
 pub(crate) type Reply<T> = oneshot::Sender<T>;
 
 /// Gets the end of a message to one member. If it is dropped before, the message is taken back.
+#[cfg(feature = "messages")]
 pub(crate) type Delivery = oneshot::Receiver<Result<(), SendError>>;
 
 #[derive(Debug)]
@@ -48,14 +51,18 @@ pub(crate) enum Command {
         value: Option<String>,
         reply: Reply<Result<bool, TagsError>>,
     },
+    #[cfg(feature = "crypto")]
     SetKeys(KeyRing, EncryptionMode, Nonces, Reply<Result<(), MetadataTooLong>>),
+    #[cfg(feature = "crypto")]
     KeyIds(Reply<Vec<KeyId>>),
 
     RoundTrips(Vec<NodeId>, Reply<Vec<Option<Duration>>>),
     Stats(Reply<Stats>),
     KeepDecisions(Reply<()>),
 
+    #[cfg(feature = "messages")]
     Broadcast(Kind, Vec<u8>, Reply<Result<(), SendError>>),
+    #[cfg(feature = "messages")]
     Send {
         to: NodeId,
         kind: Kind,
@@ -65,20 +72,24 @@ pub(crate) enum Command {
         reply: Reply<Result<Delivery, SendError>>,
     },
     /// Sends a question with this number to all members that the filter matches.
+    #[cfg(feature = "messages")]
     Query {
         number: u32,
         filter: String,
         question: Vec<u8>,
         reply: Reply<Result<Query, SendError>>,
     },
+    #[cfg(feature = "messages")]
     MessageStats(Reply<Result<swim_messages::Stats, SendError>>),
 
     /// Sets entries, and removes those without a value. With a `ttl`, they end after this time.
+    #[cfg(feature = "state")]
     UpdateState {
         changes: Vec<(String, Option<Vec<u8>>)>,
         ttl: Option<Duration>,
-        reply: Reply<Result<(), StateError>>,
+        reply: Reply<Result<(), EntryError>>,
     },
+    #[cfg(feature = "state")]
     Loading(Reply<Loading>),
 }
 

@@ -1,10 +1,7 @@
 //! Errors of calls on a handle.
 
-use std::io;
 use std::net::SocketAddr;
 
-use swim_protocol::MetadataTooLong;
-use swim_state::UpdateError;
 use thiserror::Error;
 
 /// The member has ended: its runner returned or was dropped.
@@ -15,6 +12,7 @@ pub struct Closed;
 /// A message was not sent, or not confirmed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
+#[cfg(feature = "messages")]
 pub enum SendError {
     /// The receiver has not confirmed the message in time. It may have arrived, or still arrive.
     #[error("the receiver has not confirmed the message in time")]
@@ -28,8 +26,8 @@ pub enum SendError {
         len_max: usize,
     },
     /// Too many messages to all members in a short time: the latest ones may not have reached them.
-    /// Try again in some seconds. [`MessageOptions::memory`](crate::MessageOptions::memory) is the
-    /// limit.
+    /// Try again in some seconds.
+    /// [`MessageOptions::own_len_max`](crate::MessageOptions::own_len_max) is the limit.
     #[error("{}", swim_messages::SendError::Full)]
     Full,
     /// Too many messages to single members wait for a confirmation, or too many of their bytes, or
@@ -50,14 +48,16 @@ pub enum SendError {
     Closed,
 }
 
+#[cfg(feature = "messages")]
 impl From<Closed> for SendError {
     fn from(Closed: Closed) -> Self {
         Self::Closed
     }
 }
 
-impl From<swim_messages::SendError> for SendError {
-    fn from(error: swim_messages::SendError) -> Self {
+#[cfg(feature = "messages")]
+impl SendError {
+    pub(crate) fn of(error: swim_messages::SendError) -> Self {
         match error {
             swim_messages::SendError::TooLong { len, len_max } => Self::TooLong { len, len_max },
             swim_messages::SendError::Full => Self::Full,
@@ -71,19 +71,21 @@ impl From<swim_messages::SendError> for SendError {
 /// An entry of this member was not changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
-pub enum StateError {
+#[cfg(feature = "state")]
+pub enum EntryError {
     /// A key or the state is too long.
     #[error(transparent)]
-    Update(UpdateError),
-    /// This member has [no state](crate::Options::state).
-    #[error("state is switched off for this member")]
+    Update(swim_state::UpdateError),
+    /// This member has [no entries](crate::Options::entries).
+    #[error("entries are switched off for this member")]
     SwitchedOff,
     /// This member has ended.
     #[error("this member has ended")]
     Closed,
 }
 
-impl From<Closed> for StateError {
+#[cfg(feature = "state")]
+impl From<Closed> for EntryError {
     fn from(Closed: Closed) -> Self {
         Self::Closed
     }
@@ -92,13 +94,14 @@ impl From<Closed> for StateError {
 /// The keys could not be changed. The old ones are still in use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
+#[cfg(feature = "crypto")]
 pub enum KeyFailure {
     /// The metadata does not fit into an encrypted datagram.
     #[error(transparent)]
-    MetadataTooLong(MetadataTooLong),
+    MetadataTooLong(swim_protocol::MetadataTooLong),
     /// The random number generator of the system failed.
     #[error("the random number generator of the system failed: {0}")]
-    NoRandomness(io::ErrorKind),
+    NoRandomness(std::io::ErrorKind),
 }
 
 /// The cluster was not informed that this member left.

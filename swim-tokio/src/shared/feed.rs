@@ -11,6 +11,9 @@ const ITEMS_MAX: usize = 1_024;
 #[derive(Debug)]
 pub(crate) struct Feed<T>(Lock<Option<broadcast::Sender<T>>>);
 
+/// Tells watches that a member or an entry has changed, but not which one.
+pub(crate) type Notices = Feed<()>;
+
 impl<T: Clone> Feed<T> {
     pub(crate) fn new(items_max: usize) -> Self {
         Self(Lock::new(Some(broadcast::Sender::new(items_max))))

@@ -6,36 +6,48 @@ mod error;
 mod feed;
 pub mod mailbox;
 mod member_info;
+#[cfg(feature = "messages")]
 pub(crate) mod message;
+#[cfg(feature = "messages")]
 pub(crate) mod query;
+#[cfg(feature = "state")]
 mod replica;
 mod update;
 mod view;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::Duration;
 
-use swim_messages::Queries;
 use swim_protocol::{Decision, NodeId};
-use tokio::sync::mpsc;
+#[cfg(feature = "messages")]
+use {mailbox::Sender, std::time::Duration, swim_messages::Queries, tokio::sync::mpsc};
 
 use crate::disk::saved::DataError;
 use crate::lock::Lock;
 use crate::network::SocketStats;
 use crate::seeds::LocalAddrs;
 
-use mailbox::Sender;
-
 pub(crate) use crate::disk::trace::Node;
 pub(crate) use clock::Clock;
-pub(crate) use command::{COMMANDS_MAX, Command, Delivery, Reply, call};
-pub use error::{CallError, Closed, KeyFailure, LeaveError, SendError, StateError};
-pub(crate) use feed::Feed;
+#[cfg(feature = "messages")]
+pub(crate) use command::Delivery;
+pub(crate) use command::{COMMANDS_MAX, Command, Reply, call};
+#[cfg(feature = "state")]
+pub use error::EntryError;
+#[cfg(feature = "crypto")]
+pub use error::KeyFailure;
+#[cfg(feature = "messages")]
+pub use error::SendError;
+pub use error::{CallError, Closed, LeaveError};
+pub(crate) use feed::{Feed, Notices};
 pub use member_info::MemberInfo;
+#[cfg(feature = "messages")]
 pub(crate) use message::Subscribers;
+#[cfg(feature = "messages")]
 pub use message::{Message, Question};
+#[cfg(feature = "messages")]
 pub use query::{Answer, Query};
+#[cfg(feature = "state")]
 pub(crate) use replica::{ChangedEntry, Loading, Replica};
 pub use update::Update;
 pub(crate) use view::{PAGE_LEN, View};
@@ -46,14 +58,18 @@ pub(crate) struct Shared {
     pub id: NodeId,
     pub clock: Clock,
     pub local: Arc<LocalAddrs>,
-    pub view: View,
+    pub view: Arc<View>,
     pub updates: Feed<Update>,
     pub decisions: Feed<Decision<SocketAddr>>,
+    #[cfg(feature = "messages")]
     pub subscribers: Subscribers,
     /// For answers to questions.
+    #[cfg(feature = "messages")]
     pub commands: mpsc::WeakSender<Command>,
     /// How long to wait for confirmations and answers.
+    #[cfg(feature = "messages")]
     pub message_timeout: Duration,
+    #[cfg(feature = "messages")]
     pub queries: Lock<Queries<Sender<Answer>>>,
     pub counters: Lock<SocketStats>,
     pub data_error: Lock<Option<DataError>>,

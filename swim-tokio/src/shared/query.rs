@@ -22,6 +22,7 @@ pub struct Query {
 
 /// The answer of one member.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct Answer {
     /// The member, as this one knew it then.
     pub from: MemberInfo,
@@ -41,7 +42,7 @@ impl Query {
         let (sender, answers) = mailbox::mailbox(members.len());
         let deadline = shared.clock.now().after(timeout);
         let mut queries = shared.queries.lock();
-        queries.check_room()?;
+        queries.check_room().map_err(SendError::of)?;
         queries.open(number, members, deadline, sender);
         Ok(Self { answers, number, unsupported, shared: Arc::clone(shared) })
     }

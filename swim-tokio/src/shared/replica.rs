@@ -10,7 +10,7 @@ use swim_state::{Entry, Limits, UpdateError};
 
 use crate::random::random;
 
-use super::{Feed, Node, View};
+use super::{Feed, Node, Notices, View};
 
 /// An entry that may have changed: its member and its key. Without a key, any entry of the member.
 pub(crate) type ChangedEntry = (NodeId, Option<Arc<str>>);
@@ -36,14 +36,15 @@ pub(crate) struct Replica {
     ends: BTreeMap<String, Instant>,
     /// Sent before the lock is released, so that a reader sees all changes of one update or none.
     pub changes: Feed<ChangedEntry>,
+    notices: Arc<Notices>,
 }
 
 impl Replica {
-    pub(crate) fn new(limits: Limits, node: &Node, now: Instant) -> Self {
+    pub(crate) fn new(limits: Limits, node: &Node, notices: Arc<Notices>, now: Instant) -> Self {
         let run = (node.id(), node.local().generation);
         let state = swim_state::State::new(limits, run, random(), now);
         let (returning, ends) = (BTreeMap::new(), BTreeMap::new());
-        Self { state, returning, ends, changes: Feed::default() }
+        Self { state, returning, ends, changes: Feed::default(), notices }
     }
 
     pub(crate) fn handle(&mut self, node: &mut Node, received: &Received<'_>, now: Instant) {
@@ -75,7 +76,7 @@ impl Replica {
             }
             None if was_live => {
                 self.returning.remove(&id);
-                self.changes.send((id, None));
+                self.report((id, None));
             }
             _ => {}
         }
@@ -118,21 +119,28 @@ impl Replica {
 
     fn deliver(&mut self) {
         while let Some(change) = self.state.poll_change() {
-            self.changes.send((change.member, Some(change.key)));
+            self.report((change.member, Some(change.key)));
         }
         self.readmit();
     }
 
     /// The entries of members that are back count again, once they are those of the present run.
     fn readmit(&mut self) {
-        let Self { state, returning, changes, .. } = self;
-        returning.retain(|id, run| {
-            let is_back = state.is_current(*id, *run);
-            if is_back {
-                changes.send((*id, None));
-            }
+        let mut back = Vec::new();
+        self.returning.retain(|id, run| {
+            let is_back = self.state.is_current(*id, *run);
+            back.extend(is_back.then_some(*id));
             !is_back
         });
+        for id in back {
+            self.report((id, None));
+        }
+    }
+
+    /// Tells the watches.
+    pub(super) fn report(&self, change: ChangedEntry) {
+        self.changes.send(change);
+        self.notices.send(());
     }
 }
 

@@ -2,11 +2,11 @@
 
 use std::net::SocketAddr;
 
-use swim_tokio::{BindError, IpNet, JoinFailure, Options};
+use swim_tokio::{BindError, JoinFailure, Network, Options};
 
 use crate::common::{Peer, ends, eventually, options};
 
-fn networks(texts: &[&str]) -> Option<Vec<IpNet>> {
+fn networks(texts: &[&str]) -> Option<Vec<Network>> {
     Some(texts.iter().map(|text| text.parse().expect("a network")).collect())
 }
 
@@ -19,7 +19,7 @@ async fn members_of_allowed_networks_know_each_other() {
     let one = Peer::start(allowing("one", &["10.0.0.0/8", "127.0.0.0/8"])).await;
     let other = Peer::start(allowing("other", &["127.0.0.1/32"])).await;
     other.join(&one).await;
-    let stats = other.swim.socket_stats();
+    let stats = other.swim.diagnostics().socket_stats();
     assert_eq!((stats.datagrams_denied, stats.sends_denied), (0, 0));
 }
 
@@ -33,8 +33,8 @@ async fn what_comes_from_elsewhere_is_not_read() {
     for _ in 0..3 {
         unknown_node.send_to(b"junk", target).await.expect("sent");
     }
-    eventually("denied", || peer.swim.socket_stats().datagrams_denied == 3).await;
-    assert_eq!(peer.swim.stats().await.expect("it runs").rejected_malformed, 0);
+    eventually("denied", || peer.swim.diagnostics().socket_stats().datagrams_denied == 3).await;
+    assert_eq!(peer.swim.diagnostics().stats().await.expect("it runs").rejected_malformed, 0);
 }
 
 #[cfg(target_os = "linux")]
@@ -44,7 +44,7 @@ async fn a_member_that_is_not_on_the_list_is_not_admitted() {
     let bind = "127.0.0.2:0".parse().expect("an address");
     let unknown_node = Peer::start(Options { bind, ..options("unknown") }).await;
     unknown_node.swim.keep_joining([peer.addr()]).await;
-    eventually("denied", || peer.swim.socket_stats().datagrams_denied > 0).await;
+    eventually("denied", || peer.swim.diagnostics().socket_stats().datagrams_denied > 0).await;
     assert_eq!(peer.swim.members().len(), 1);
 }
 
@@ -59,7 +59,7 @@ async fn a_member_elsewhere_is_not_known_by_gossip() {
     let strict = Peer::start(allowing("strict", &["127.0.0.1/32"])).await;
     strict.join(&liberal).await;
     let known = async {
-        while strict.swim.stats().await.expect("it runs").ignored_forbidden == 0 {
+        while strict.swim.diagnostics().stats().await.expect("it runs").ignored_forbidden == 0 {
             tokio::time::sleep(std::time::Duration::from_millis(20)).await;
         }
     };
@@ -91,7 +91,7 @@ async fn an_empty_list_makes_a_member_that_stays_alone() {
     let alone = Peer::start(allowing("alone", &[])).await;
     let friend = Peer::named("friend").await;
     friend.swim.keep_joining([alone.addr()]).await;
-    eventually("denied", || alone.swim.socket_stats().datagrams_denied > 1).await;
+    eventually("denied", || alone.swim.diagnostics().socket_stats().datagrams_denied > 1).await;
     let outcome = ends("the join", alone.swim.join([friend.addr()])).await;
     assert_eq!(outcome[0].1, Err(JoinFailure::NotAllowed));
     assert_eq!((alone.swim.members().len(), friend.swim.members().len()), (1, 1));

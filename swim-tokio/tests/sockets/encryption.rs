@@ -101,7 +101,7 @@ async fn a_running_cluster_becomes_encrypted_in_three_steps() {
     let mut events = straggler.swim.events();
     straggler.swim.keep_joining([peers[0].addr()]).await;
     assert_eq!(unknown_key(&mut events, peers[0].addr()).await, key(1).id());
-    let stats = peers[0].swim.stats().await.expect("it runs");
+    let stats = peers[0].swim.diagnostics().stats().await.expect("it runs");
     assert!(stats.rejected_cleartext > 0, "{stats:?}");
     assert!(peers[0].swim.member(straggler.id()).is_none());
 
@@ -124,8 +124,8 @@ async fn the_key_of_a_running_cluster_is_changed_in_three_steps() {
     }
     no_member_was_suspected(&mut events).await;
     for peer in &peers {
-        assert_eq!(peer.swim.key_ids().await.expect("it runs"), [key(2).id()]);
-        let stats = peer.swim.stats().await.expect("it runs");
+        assert_eq!(peer.swim.diagnostics().key_ids().await.expect("it runs"), [key(2).id()]);
+        let stats = peer.swim.diagnostics().stats().await.expect("it runs");
         let rejected =
             stats.rejected_cleartext + stats.rejected_unknown_key + stats.rejected_forged;
         assert_eq!(rejected, 0, "{stats:?}");
@@ -161,9 +161,9 @@ async fn a_member_that_missed_a_change_of_keys_learns_which_key_it_lacks() {
 #[tokio::test]
 async fn a_member_tells_the_ids_of_its_keys() {
     let peer = Peer::named("plain").await;
-    assert_eq!(peer.swim.key_ids().await, Ok(vec![]));
+    assert_eq!(peer.swim.diagnostics().key_ids().await, Ok(vec![]));
     peer.swim.set_keys(ring(2, 1), EncryptionMode::Accept).await.expect("room");
-    assert_eq!(peer.swim.key_ids().await, Ok(vec![key(2).id(), key(1).id()]));
+    assert_eq!(peer.swim.diagnostics().key_ids().await, Ok(vec![key(2).id(), key(1).id()]));
 }
 
 /// A machine may have been copied between two packets.

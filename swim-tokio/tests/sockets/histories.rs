@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use fastrand::Rng;
-use swim_tokio::{Changes, Config, MemberInfo, MemberWatch, NodeId, StateWatch};
+use swim_tokio::{Changes, Config, EntryWatch, MemberInfo, MemberWatch, NodeId};
 use tokio::time;
 
 use crate::isolation::{Server, follow};
@@ -25,7 +25,7 @@ type Entries = BTreeMap<NodeId, Arc<[u8]>>;
 /// What the watches of a client have told it.
 struct Told {
     client: Server,
-    state: StateWatch,
+    state: EntryWatch,
     entries: Entries,
     members: MemberWatch,
     living: BTreeMap<NodeId, u16>,
@@ -34,7 +34,7 @@ struct Told {
 impl Told {
     async fn new() -> Self {
         let client = Server::start("client", None, Config::local()).await;
-        let (state, members) = (client.swim.state().watch("grpc"), client.swim.watch(|_| true));
+        let (state, members) = (client.swim.entries().watch("grpc"), client.swim.watch(|_| true));
         Self { client, state, entries: Entries::new(), members, living: BTreeMap::new() }
     }
 
@@ -56,7 +56,7 @@ impl Told {
 
     fn equals_query(&self) -> bool {
         let swim = &self.client.swim;
-        let entries = swim.state().members_with("grpc").into_iter();
+        let entries = swim.entries().members_with("grpc").into_iter();
         let living = swim.members().into_iter().filter(|member| member.status.is_live());
         let living: BTreeMap<_, _> = living.map(|member| (member.id, member.generation)).collect();
         self.entries == entries.map(|(member, value)| (member.id, value)).collect::<Entries>()
@@ -86,7 +86,7 @@ impl Slot {
     }
 
     async fn change(&mut self, step: usize, random: &mut Rng) {
-        let state = self.server.swim.state();
+        let state = self.server.swim.entries();
         match random.u8(0..6) {
             0 if self.has_left => self.server.swim.rejoin().await.unwrap(),
             0 => self.server.swim.leave().await.unwrap(),

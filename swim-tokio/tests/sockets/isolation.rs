@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use swim_tokio::{
-    Changes, Config, Event, MemberInfo, NodeId, Options, StateWatch, Status, Swim, Update,
+    Changes, Config, EntryWatch, Event, MemberInfo, NodeId, Options, Status, Swim, Update,
 };
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
@@ -49,7 +49,7 @@ impl Server {
                 }
             }
         });
-        swim.state().set("grpc", name).await.unwrap();
+        swim.entries().set("grpc", name).await.unwrap();
         swim.keep_joining(seed.map(Swim::advertised)).await;
         Self { swim, is_stopped, task }
     }
@@ -76,7 +76,7 @@ async fn start(servers: usize) -> (Server, Vec<Server>) {
         );
     }
     let all = servers + 1;
-    until("all have all", || balancer.swim.state().members_with("grpc").len() == all).await;
+    until("all have all", || balancer.swim.entries().members_with("grpc").len() == all).await;
     time::sleep(Duration::from_secs(10)).await;
     (balancer, started)
 }
@@ -93,7 +93,7 @@ async fn until(what: &str, condition: impl Fn() -> bool) {
 }
 
 /// Keeps a list by the reports alone. Returns how many entries were removed.
-pub async fn follow(watch: &mut StateWatch, list: &mut BTreeMap<NodeId, Arc<[u8]>>) -> usize {
+pub async fn follow(watch: &mut EntryWatch, list: &mut BTreeMap<NodeId, Arc<[u8]>>) -> usize {
     let mut count = 0;
     while let Ok(changes) = time::timeout(Duration::from_millis(100), watch.changed()).await {
         let Changes { added, changed, removed } = changes.unwrap();
@@ -108,13 +108,13 @@ pub async fn follow(watch: &mut StateWatch, list: &mut BTreeMap<NodeId, Arc<[u8]
 #[tokio::test(start_paused = true)]
 async fn an_isolated_member_keeps_all_entries_however_long_it_takes() {
     let (balancer, servers) = start(3).await;
-    let (mut watch, mut list) = (balancer.swim.state().watch("grpc"), BTreeMap::new());
+    let (mut watch, mut list) = (balancer.swim.entries().watch("grpc"), BTreeMap::new());
     follow(&mut watch, &mut list).await;
     servers.iter().for_each(|server| server.stop(true));
     // Longer than the table has dead members.
     time::sleep(SILENCE + Config::lan().tombstone_time * 2).await;
     assert!(balancer.swim.is_isolated());
-    assert_eq!(balancer.swim.state().members_with("grpc").len(), 4);
+    assert_eq!(balancer.swim.entries().members_with("grpc").len(), 4);
     assert_eq!((follow(&mut watch, &mut list).await, list.len()), (0, 4));
 
     let mut events = balancer.swim.events();
@@ -132,7 +132,7 @@ async fn an_isolated_member_keeps_all_entries_however_long_it_takes() {
 #[tokio::test(start_paused = true)]
 async fn members_that_were_replaced_during_an_isolation_are_reported_after_it() {
     let (balancer, servers) = start(3).await;
-    let (mut watch, mut list) = (balancer.swim.state().watch("grpc"), BTreeMap::new());
+    let (mut watch, mut list) = (balancer.swim.entries().watch("grpc"), BTreeMap::new());
     let mut events = balancer.swim.events();
     servers.iter().for_each(|server| server.stop(true));
     time::sleep(SILENCE + Config::lan().tombstone_time * 2).await;
@@ -236,7 +236,7 @@ async fn a_return_through_a_seed_removes_nothing() {
         let seed = servers[0].swim.advertised();
         balancer.swim.keep_joining([seed]).await;
         time::sleep(Duration::from_secs(5)).await;
-        let (mut watch, mut list) = (balancer.swim.state().watch("grpc"), BTreeMap::new());
+        let (mut watch, mut list) = (balancer.swim.entries().watch("grpc"), BTreeMap::new());
         follow(&mut watch, &mut list).await;
         servers.iter().for_each(|server| server.stop(true));
         time::sleep(SILENCE).await;

@@ -74,7 +74,7 @@ async fn ten_members_get_all_messages_in_order() {
             assert!(bytes(inbox).await.1 == *message, "{} bytes", message.len());
         }
     }
-    peers[0].swim.event("deploy", "v2").await.expect("room");
+    peers[0].swim.broadcast_event("deploy", "v2").await.expect("room");
     let Message::Event { from, name, payload } = next(&mut own).await else { panic!("an event") };
     assert_eq!((from.id, &*name, &*payload), (peers[0].id(), "deploy", &b"v2"[..]));
 }

@@ -11,18 +11,23 @@ use crate::common::{Peer, cluster, ends, eventually, options};
 async fn a_crash_on_a_living_host_is_reported_by_its_system() {
     let peers = cluster(3).await;
     let [watcher, victim, _] = &peers[..] else { panic!("three peers") };
-    assert_eq!(watcher.swim.socket_stats().port_unreachable_read, 0);
+    assert_eq!(watcher.swim.diagnostics().socket_stats().port_unreachable_read, 0);
     ends("the crash", victim.swim.shutdown()).await;
-    eventually("port unreachable", || watcher.swim.socket_stats().port_unreachable_read > 0).await;
+    eventually("port unreachable", || {
+        watcher.swim.diagnostics().socket_stats().port_unreachable_read > 0
+    })
+    .await;
     // What was refused may have been gossip, which decides nothing: a ping follows.
     let refused = async {
-        while watcher.swim.stats().await.expect("it runs").port_unreachable_received == 0 {
+        while watcher.swim.diagnostics().stats().await.expect("it runs").port_unreachable_received
+            == 0
+        {
             time::sleep(Duration::from_millis(10)).await;
         }
     };
     ends("a refused ping", refused).await;
     eventually("declared", || watcher.sees(victim.id(), Status::Dead)).await;
-    assert_eq!(watcher.swim.socket_stats().send_errors, 0);
+    assert_eq!(watcher.swim.diagnostics().socket_stats().send_errors, 0);
 }
 
 /// The members probe each other once an hour.
@@ -42,7 +47,7 @@ async fn a_program_that_cannot_reach_a_member_has_it_checked_at_once() {
     for _ in 0..20 {
         program.swim.check(healthy.id()).await.expect("it runs");
     }
-    assert_eq!(program.swim.stats().await.expect("it runs").probes_unscheduled, 1);
+    assert_eq!(program.swim.diagnostics().stats().await.expect("it runs").probes_unscheduled, 1);
     ends("the crash", victim.swim.shutdown()).await;
     program.swim.check(victim.id()).await.expect("it runs");
     eventually("all know", || peers[..3].iter().all(|it| it.sees(victim.id(), Status::Dead))).await;
@@ -61,5 +66,8 @@ async fn a_dual_stack_member_learns_it_too() {
     let victim = Peer::named("victim").await;
     victim.join(&both).await;
     ends("the crash", victim.swim.shutdown()).await;
-    eventually("port unreachable", || both.swim.socket_stats().port_unreachable_read > 0).await;
+    eventually("port unreachable", || {
+        both.swim.diagnostics().socket_stats().port_unreachable_read > 0
+    })
+    .await;
 }

@@ -65,7 +65,7 @@ async fn every_life_outranks_the_one_before() {
     for life in 0..3 {
         let peer = start("phoenix", &directory).await;
         assert_eq!(incarnation(&peer), life);
-        assert_eq!(peer.swim.data_error(), None);
+        assert_eq!(peer.swim.diagnostics().data_error(), None);
         assert!(kept(&directory).contains(&format!("incarnation {life}\n")));
         crash(peer).await;
     }
@@ -76,7 +76,7 @@ async fn what_changes_is_written_and_the_last_of_it_at_the_end() {
     let directory = directory("changes");
     let peer = start("busy", &directory).await;
     change(&peer, "1").await;
-    eventually("a write", || peer.swim.socket_stats().states_written == 1).await;
+    eventually("a write", || peer.swim.diagnostics().socket_stats().states_written == 1).await;
     assert!(kept(&directory).contains(&format!("incarnation {}\n", incarnation(&peer))));
     change(&peer, "2").await;
     let last = incarnation(&peer);
@@ -98,7 +98,11 @@ async fn a_busy_member_writes_no_more_often_than_it_may() {
     let swim = peer.swim.clone();
     end(peer).await;
     let writes_max = started.elapsed().as_secs() + 2;
-    assert!(swim.socket_stats().states_written <= writes_max, "{:?}", swim.socket_stats());
+    assert!(
+        swim.diagnostics().socket_stats().states_written <= writes_max,
+        "{:?}",
+        swim.diagnostics().socket_stats()
+    );
     assert!(kept(&directory).contains(&format!("incarnation {last}\n")));
 }
 
@@ -121,13 +125,13 @@ async fn a_file_of_no_use_is_reported_and_moved_aside() {
     for content in [&text.as_bytes()[..text.len() - 3], b"", b"swim-state 9\n", &[0xff; 4_096]] {
         fs::write(&file, content).expect("written");
         let peer = start("torn", &directory).await;
-        let error = peer.swim.data_error().expect("reported");
+        let error = peer.swim.diagnostics().data_error().expect("reported");
         let DataError::Ignored { path, moved_to, .. } = &error else { panic!("{error}") };
         assert_eq!((path, &fs::read(moved_to).expect("kept")[..]), (&file, content));
         assert_eq!(incarnation(&peer), 0);
         end(peer).await;
         let again = start("torn", &directory).await;
-        assert_eq!((again.swim.data_error(), incarnation(&again)), (None, 1));
+        assert_eq!((again.swim.diagnostics().data_error(), incarnation(&again)), (None, 1));
         end(again).await;
     }
 }
@@ -162,12 +166,12 @@ async fn a_disk_that_takes_nothing_keeps_no_member_from_using_what_it_finds() {
     let obstacle = obstacle(&directory);
     fs::create_dir(&obstacle).expect("created");
     let again = start("peer", &directory).await;
-    assert!(matches!(again.swim.data_error(), Some(DataError::NotWritten { .. })));
+    assert!(matches!(again.swim.diagnostics().data_error(), Some(DataError::NotWritten { .. })));
     assert!(incarnation(&again) > 0, "it outranks its former life");
     eventually("it finds its friend", || again.swim.live_count() == 2).await;
     assert_eq!(kept(&directory), before);
     fs::remove_dir(&obstacle).expect("removed");
-    eventually("written after all", || again.swim.data_error().is_none()).await;
+    eventually("written after all", || again.swim.diagnostics().data_error().is_none()).await;
     assert_ne!(kept(&directory), before);
 }
 
@@ -181,9 +185,10 @@ async fn a_file_of_no_use_that_cannot_be_moved_is_reported_too() {
         fs::create_dir_all(obstacle.join("full")).expect("created");
     }
     let peer = start("peer", &directory).await;
-    let error = peer.swim.data_error().expect("reported");
+    let error = peer.swim.diagnostics().data_error().expect("reported");
     assert!(matches!(&error, DataError::Ignored { moved_to, .. } if *moved_to == file));
-    let is_not_written = || matches!(peer.swim.data_error(), Some(DataError::NotWritten { .. }));
+    let is_not_written =
+        || matches!(peer.swim.diagnostics().data_error(), Some(DataError::NotWritten { .. }));
     eventually("what is wrong with the new one follows", is_not_written).await;
 }
 
@@ -204,13 +209,14 @@ async fn a_member_whose_disk_fails_lives_on_and_says_so() {
     friend.join(&peer).await;
     fs::remove_dir_all(&directory).expect("removed");
     change(&peer, "unkept").await;
-    let not_written = || matches!(peer.swim.data_error(), Some(DataError::NotWritten { .. }));
+    let not_written =
+        || matches!(peer.swim.diagnostics().data_error(), Some(DataError::NotWritten { .. }));
     eventually("reported", not_written).await;
-    assert!(peer.swim.socket_stats().data_errors > 0);
+    assert!(peer.swim.diagnostics().socket_stats().data_errors > 0);
     let is_known = || friend.swim.member(peer.id()).is_some_and(|it| *it.metadata == *b"unkept");
     eventually("the others know it", is_known).await;
     fs::create_dir_all(&directory).expect("created");
-    eventually("written after all", || peer.swim.data_error().is_none()).await;
+    eventually("written after all", || peer.swim.diagnostics().data_error().is_none()).await;
 }
 
 /// A member that keeps its state and listens where it did before.
@@ -238,7 +244,7 @@ async fn a_member_finds_its_cluster_again_without_seeds() {
     let found =
         |peer: &Peer| peer.swim.member(id).is_some_and(|it| it.address == Some(again.addr()));
     eventually("both know where it is", || found(&two) && found(&third)).await;
-    assert_eq!(again.swim.stats().await.expect("it runs").joins_sent, 0);
+    assert_eq!(again.swim.diagnostics().stats().await.expect("it runs").joins_sent, 0);
 }
 
 #[tokio::test]
@@ -346,7 +352,7 @@ async fn a_member_that_finds_no_peer_forgets_none() {
     for _ in 0..3 {
         let lonely = start("one", &directory).await;
         change(&lonely, "still looking").await;
-        eventually("a write", || lonely.swim.socket_stats().states_written > 0).await;
+        eventually("a write", || lonely.swim.diagnostics().socket_stats().states_written > 0).await;
         assert!(kept(&directory).contains(&line));
         end(lonely).await;
         assert!(kept(&directory).contains(&line));
@@ -364,8 +370,8 @@ fn binding_can_be_spawned() {
 async fn a_member_that_returns_without_seeds_waits_for_the_entries_of_the_others() {
     let directory = directory("entries");
     let (mut one, other) = (start("one", &directory).await, Peer::named("other").await);
-    ends("no other member is known", one.swim.state().complete()).await.unwrap();
-    other.swim.state().set("grpc", "10.0.0.7:5000").await.unwrap();
+    ends("no other member is known", one.swim.entries().complete()).await.unwrap();
+    other.swim.entries().set("grpc", "10.0.0.7:5000").await.unwrap();
     one.join(&other).await;
     for leaves in [false, true] {
         if leaves {
@@ -373,8 +379,8 @@ async fn a_member_that_returns_without_seeds_waits_for_the_entries_of_the_others
         }
         end(one).await;
         one = start("one", &directory).await;
-        ends("complete", one.swim.state().complete()).await.unwrap();
-        assert_eq!(one.swim.state().members_with("grpc").len(), 1);
+        ends("complete", one.swim.entries().complete()).await.unwrap();
+        assert_eq!(one.swim.entries().members_with("grpc").len(), 1);
     }
 }
 
@@ -387,7 +393,7 @@ async fn members_of_the_last_run_that_do_not_return_are_not_waited_for_for_ever(
     end(one).await;
     end(other).await;
     let one = start("one", &directory).await;
-    let state = one.swim.state();
+    let state = one.swim.entries();
     assert!(time::timeout(Duration::from_secs(20), state.complete()).await.is_err());
     time::timeout(Duration::from_secs(20), state.complete()).await.unwrap().unwrap();
 }
@@ -410,13 +416,13 @@ async fn after_a_planned_stop_of_all_a_member_is_complete_with_or_without_the_ot
             end(peer).await;
         }
         first = again(0).await;
-        first.swim.state().set("grpc", "10.0.0.7:5000").await.unwrap();
+        first.swim.entries().set("grpc", "10.0.0.7:5000").await.unwrap();
         if !returns {
             crash(first).await;
             first = Peer::named("another").await;
         }
         last = again(1).await;
-        ends("complete", last.swim.state().complete()).await.unwrap();
-        assert_eq!(last.swim.state().members_with("grpc").len(), usize::from(returns));
+        ends("complete", last.swim.entries().complete()).await.unwrap();
+        assert_eq!(last.swim.entries().members_with("grpc").len(), usize::from(returns));
     }
 }

@@ -16,7 +16,7 @@ async fn start(name: &str, id: NodeId) -> Peer {
 async fn offer(swim: &Swim, service: &str, ports: impl IntoIterator<Item = u16>) {
     let entries = ports.into_iter().map(ServiceEntry::new);
     let entries = entries.map(|entry| (entry.key(service), Some(entry.to_string())));
-    swim.state().update(entries).await.unwrap();
+    swim.entries().update(entries).await.unwrap();
 }
 
 #[tokio::test]
@@ -29,7 +29,7 @@ async fn a_member_has_one_share_and_a_limited_number_of_instances() {
     offer(&greedy.swim, "WEB", 2_000..2_300).await;
     greedy.join(&honest).await;
     client.join(&honest).await;
-    eventually("all are there", || client.swim.service_entry_count() == 601).await;
+    eventually("all are there", || client.swim.diagnostics().service_entry_count() == 601).await;
     let web = client.swim.service("Web");
     assert_eq!(web.list().len(), 1 + ServiceEntry::INSTANCES_MAX);
     assert_eq!(client.swim.services().list().len(), 1 + ServiceEntry::INSTANCES_MAX);
@@ -52,7 +52,7 @@ async fn a_service_with_a_rule_has_only_the_instances_of_the_named_members() {
     offer(&liar.swim, "db", [4]).await;
     web.join(&db).await;
     liar.join(&db).await;
-    eventually("all are there", || db.swim.service_entry_count() == 4).await;
+    eventually("all are there", || db.swim.diagnostics().service_entry_count() == 4).await;
     let instances = db.swim.services().with_failing().list();
     assert_eq!(instances.iter().map(|it| it.address.port()).collect::<Vec<_>>(), [1, 3]);
 }
@@ -74,9 +74,9 @@ async fn the_reports_of_a_watch_add_up_to_the_instances_that_work() {
     offer(&server.swim, "web", [1, 2]).await;
     offer(&server.swim, "db", [3]).await;
     expect(&[1, 2]).await;
-    server.swim.state().set("service/web/1", "1 failing=timed out").await.unwrap();
+    server.swim.entries().set("service/web/1", "1 failing=timed out").await.unwrap();
     expect(&[2]).await;
-    server.swim.state().set("service/web/2", "no place").await.unwrap();
+    server.swim.entries().set("service/web/2", "no place").await.unwrap();
     expect(&[]).await;
     offer(&server.swim, "web", [1]).await;
     expect(&[1]).await;

@@ -28,7 +28,7 @@ async fn commands_after_the_end_say_so() {
     let peer = Peer::named("alone").await;
     ends("shutdown", peer.swim.shutdown()).await;
     assert_eq!(peer.swim.leave().await, Err(LeaveError::Closed));
-    assert_eq!(peer.swim.stats().await, Err(Closed));
+    assert_eq!(peer.swim.diagnostics().stats().await, Err(Closed));
     assert_eq!(peer.swim.set_metadata(Vec::new()).await, Err(CallError::Closed));
     ends("shutdown again", peer.swim.shutdown()).await;
     assert_eq!(peer.swim.members().len(), 1, "the last view stays");

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use swim_tokio::{
-    Changes, Closed, Config, Limits, NodeId, Options, StateEntry, StateError, StateWatch, Swim,
+    Changes, Closed, Config, Entry, EntryError, EntryWatch, Limits, NodeId, Options, Swim,
     UpdateError,
 };
 
@@ -18,49 +18,49 @@ use tokio::time;
 use crate::common::{Peer, cluster, ends, eventually, fast, options};
 
 /// What has changed: members, keys, and values, or `None` for removed entries.
-async fn next(watch: &mut StateWatch) -> Vec<(NodeId, String, Option<Vec<u8>>)> {
+async fn next(watch: &mut EntryWatch) -> Vec<(NodeId, String, Option<Vec<u8>>)> {
     let changes = ends("a change", watch.changed()).await.expect("the member runs");
     let Changes { added, changed, removed } = changes;
     let removed = removed.into_iter().map(|entry| (entry, true));
     let set = added.into_iter().chain(changed).map(|entry| (entry, false));
-    let row = |(StateEntry { member, key, value }, is_removed): (StateEntry, bool)| {
+    let row = |(Entry { member, key, value }, is_removed): (Entry, bool)| {
         (member, key.to_string(), (!is_removed).then(|| value.to_vec()))
     };
     removed.chain(set).map(row).collect()
 }
 
 /// The entries of a list, with the values as text.
-fn rows(watch: &StateWatch) -> Vec<(NodeId, String, String)> {
+fn rows(watch: &EntryWatch) -> Vec<(NodeId, String, String)> {
     let text = |value: &[u8]| String::from_utf8_lossy(value).into_owned();
     watch.iter().map(|((member, key), value)| (*member, key.to_string(), text(value))).collect()
 }
 
 fn value(swim: &Swim, member: NodeId, key: &str) -> Option<Arc<[u8]>> {
-    swim.state().get(member, key)
+    swim.entries().get(member, key)
 }
 
 #[tokio::test]
 async fn an_entry_is_at_all_members_until_it_is_removed() {
     let peers = cluster(3).await;
-    let (owner, state) = (peers[0].id(), peers[0].swim.state());
+    let (owner, state) = (peers[0].id(), peers[0].swim.entries());
     state.update([("grpc", Some("10.0.0.7:5000")), ("load", Some("0.3"))]).await.unwrap();
     let have = |key, expected: Option<&[u8]>| {
         peers.iter().all(|peer| value(&peer.swim, owner, key).as_deref() == expected)
     };
     eventually("all have the entry", || have("grpc", Some(b"10.0.0.7:5000"))).await;
     assert!(have("load", Some(b"0.3")), "both together");
-    let with: Vec<_> = peers[2].swim.state().members_with("load");
+    let with: Vec<_> = peers[2].swim.entries().members_with("load");
     assert_eq!(with.iter().map(|(member, _)| member.id).collect::<Vec<_>>(), [owner]);
     state.remove("load").await.unwrap();
     eventually("the entry is gone", || have("load", None)).await;
-    let entries = peers[1].swim.state().entries(owner, "g");
+    let entries = peers[1].swim.entries().of(owner, "g");
     assert_eq!(entries.iter().map(|(key, _)| &**key).collect::<Vec<_>>(), ["grpc"]);
 }
 
 #[tokio::test]
 async fn an_entry_with_a_time_to_live_ends_by_itself_unless_it_is_set_again() {
     let peers = cluster(2).await;
-    let (owner, state) = (peers[0].id(), peers[0].swim.state());
+    let (owner, state) = (peers[0].id(), peers[0].swim.entries());
     let ttl = Duration::from_secs(1);
     for key in ["lease", "renewed", "kept"] {
         state.set_with_ttl(key, "a", ttl).await.unwrap();
@@ -80,18 +80,18 @@ async fn an_entry_with_a_time_to_live_ends_by_itself_unless_it_is_set_again() {
 #[tokio::test]
 async fn a_watch_has_the_present_entries_first_and_then_the_changes() {
     let peers = cluster(2).await;
-    let (id, state) = (peers[0].id(), peers[0].swim.state());
+    let (id, state) = (peers[0].id(), peers[0].swim.entries());
     state.set("shard/1", "a").await.unwrap();
     state.set("other", "b").await.unwrap();
     eventually("it arrives", || value(&peers[1].swim, id, "other").is_some()).await;
     for peer in &peers {
-        let mut watch = peer.swim.state().watch("shard/");
+        let mut watch = peer.swim.entries().watch("shard/");
         assert_eq!(next(&mut watch).await, [(id, "shard/1".into(), Some(b"a".to_vec()))]);
         let value = vec![peer.id().number() as u8];
         state.set("shard/2", &value).await.unwrap();
         assert_eq!(next(&mut watch).await, [(id, "shard/2".into(), Some(value))]);
     }
-    let mut nothing = peers[1].swim.state().watch("none/");
+    let mut nothing = peers[1].swim.entries().watch("none/");
     assert_eq!(next(&mut nothing).await, [], "at once, so that the list can be trusted");
     peers[1].swim.shutdown().await;
     assert_eq!(ends("the end", nothing.changed()).await, Err(Closed));
@@ -110,7 +110,7 @@ async fn the_entries_of_a_restarted_member_replace_the_former_ones_without_a_gap
     };
     let former = start(&[("kept", "1"), ("gone", "2")]).await;
     let id = former.id();
-    let mut watch = seed.swim.state().watch("");
+    let mut watch = seed.swim.entries().watch("");
     let one = |key: &str, value: &str| (id, key.to_owned(), Some(value.as_bytes().to_vec()));
     ends("the entries", watch.wait_for(|entries| entries.len() == 2)).await.unwrap();
     assert_eq!(next(&mut watch).await, [one("gone", "2"), one("kept", "1")]);
@@ -125,10 +125,10 @@ async fn the_entries_of_a_restarted_member_replace_the_former_ones_without_a_gap
 async fn a_member_is_complete_when_it_has_what_the_others_had() {
     let peers = cluster(4).await;
     for peer in &peers {
-        peer.swim.state().set("long", vec![1; 200_000]).await.unwrap();
+        peer.swim.entries().set("long", vec![1; 200_000]).await.unwrap();
     }
     let alone = Peer::named("alone").await;
-    ends("alone", alone.swim.state().complete()).await.unwrap();
+    ends("alone", alone.swim.entries().complete()).await.unwrap();
     let everywhere = || {
         let has = |peer: &Peer| peers.iter().all(|it| value(&peer.swim, it.id(), "long").is_some());
         peers.iter().all(has)
@@ -144,7 +144,7 @@ async fn a_member_is_complete_when_it_has_what_the_others_had() {
 #[tokio::test]
 async fn a_newcomer_whose_seed_is_leaving_is_not_complete() {
     let seed = Peer::named("seed").await;
-    seed.swim.state().set("grpc", "10.0.0.7:5000").await.unwrap();
+    seed.swim.entries().set("grpc", "10.0.0.7:5000").await.unwrap();
     seed.swim.leave().await.unwrap();
     let newcomer = Swim::builder("new").bind("127.0.0.1:0").join(seed.addr()).config(fast());
     let newcomer = newcomer.start().await.unwrap();
@@ -159,7 +159,7 @@ async fn a_newcomer_whose_seed_is_leaving_is_not_complete() {
 #[tokio::test]
 async fn own_entries_count_while_the_member_is_in_its_cluster() {
     let peer = Peer::named("server").await;
-    let (id, state) = (peer.id(), peer.swim.state());
+    let (id, state) = (peer.id(), peer.swim.entries());
     state.set("grpc", "1").await.unwrap();
     let mut watch = state.watch("");
     let set = [(id, "grpc".to_owned(), Some(b"1".to_vec()))];
@@ -174,8 +174,8 @@ async fn own_entries_count_while_the_member_is_in_its_cluster() {
 #[tokio::test]
 async fn a_watch_that_is_read_late_has_missed_nothing() {
     let peers = cluster(2).await;
-    let state = peers[0].swim.state();
-    let mut watches = [&peers[0], &peers[1]].map(|peer| peer.swim.state().watch("job/"));
+    let state = peers[0].swim.entries();
+    let mut watches = [&peers[0], &peers[1]].map(|peer| peer.swim.entries().watch("job/"));
     for round in 0..10 {
         let keys: Vec<_> = (0..1_000).map(|job| format!("job/{round}/{job}")).collect();
         state.update(keys.iter().map(|key| (key, Some("")))).await.unwrap();
@@ -194,27 +194,27 @@ async fn a_watch_that_is_read_late_has_missed_nothing() {
 async fn what_does_not_fit_is_an_error_and_changes_nothing() {
     let limits = Limits { own: 1_000, others: 2_000 };
     let peer = Peer::start(Options { state: Some(limits), ..options("small") }).await;
-    let state = peer.swim.state();
+    let state = peer.swim.entries();
     state.set("a", "1").await.unwrap();
     let too_long = state.update([("a", Some(vec![0u8; 10])), ("b", Some(vec![0; 1_000]))]).await;
     assert!(matches!(
         too_long,
-        Err(StateError::Update(UpdateError::TooLong { len_max: 1_000, .. }))
+        Err(EntryError::Update(UpdateError::TooLong { len_max: 1_000, .. }))
     ));
     for key in ["", &"k".repeat(256)] {
         let wrong = state.set(key, "").await;
-        assert_eq!(wrong, Err(StateError::Update(UpdateError::KeyLength { len: key.len() })));
+        assert_eq!(wrong, Err(EntryError::Update(UpdateError::KeyLength { len: key.len() })));
     }
     assert_eq!(value(&peer.swim, peer.id(), "a").as_deref(), Some(&b"1"[..]));
     // The entries of a member that are too long for this one are named.
     let long = Peer::named("long").await;
-    long.swim.state().set("plan", vec![7; 5_000]).await.unwrap();
+    long.swim.entries().set("plan", vec![7; 5_000]).await.unwrap();
     long.join(&peer).await;
     eventually("it is refused", || state.refused().iter().any(|(id, _)| *id == long.id())).await;
     let off = Peer::start(Options { state: None, ..options("off") }).await;
     off.join(&peer).await;
-    assert_eq!(off.swim.state().set("a", "1").await, Err(StateError::SwitchedOff));
-    assert_eq!(off.swim.state().complete().await, Err(StateError::SwitchedOff));
+    assert_eq!(off.swim.entries().set("a", "1").await, Err(EntryError::SwitchedOff));
+    assert_eq!(off.swim.entries().complete().await, Err(EntryError::SwitchedOff));
 }
 
 #[tokio::test]
@@ -227,7 +227,7 @@ async fn a_client_always_has_a_healthy_service() {
     let (first, second) = (start("api-1").await, start("api-2").await);
     let has = |count| services::healthy(&seed.swim, "api").len() == count;
     eventually("both serve", || has(2)).await;
-    first.state().set("api/health", "failing").await.unwrap();
+    first.entries().set("api/health", "failing").await.unwrap();
     eventually("one is left out", || has(1)).await;
     assert_eq!(services::healthy(&seed.swim, "api")[0].0, second.id());
     second.shutdown().await;
@@ -240,9 +240,9 @@ async fn entries_of_a_member_count_while_it_lives() {
     let seed = Peer::named("client").await;
     let start = async |name: &str, port: u16, value: &str| {
         let builder = Swim::builder(name).bind(("127.0.0.1", port)).join(seed.addr());
-        builder.config(fast()).state("grpc", value).start().await.unwrap()
+        builder.config(fast()).entry("grpc", value).start().await.unwrap()
     };
-    let mut watch = seed.swim.state().watch("grpc");
+    let mut watch = seed.swim.entries().watch("grpc");
     assert_eq!(next(&mut watch).await, []);
     let server = start("server", 0, "10.0.0.1:5000").await;
     let (id, port) = (server.id(), server.local_addr().port());
@@ -251,7 +251,7 @@ async fn entries_of_a_member_count_while_it_lives() {
 
     server.leave().await.unwrap();
     assert_eq!(next(&mut watch).await, [(id, "grpc".into(), None)], "it left");
-    assert!(seed.swim.state().members_with("grpc").is_empty());
+    assert!(seed.swim.entries().members_with("grpc").is_empty());
     server.rejoin().await.unwrap();
     assert_eq!(next(&mut watch).await, set("10.0.0.1:5000"), "the same entry as before");
 
@@ -277,7 +277,7 @@ async fn a_newcomer_is_complete_at_each_of_two_hundred_starts() {
 async fn starts_complete(count: usize) {
     let peers = cluster(3).await;
     for peer in &peers {
-        peer.swim.state().set("grpc", "10.0.0.7:5000").await.unwrap();
+        peer.swim.entries().set("grpc", "10.0.0.7:5000").await.unwrap();
     }
     for start in 0..count {
         let newcomer = Swim::builder(&format!("new-{start}")).bind("127.0.0.1:0").config(fast());
@@ -310,12 +310,12 @@ impl Server {
             Some(swim) => {
                 // With an equal value in one of three cases.
                 let value = format!("value {}", step / 3);
-                swim.state().set("grpc", &value).await.unwrap();
+                swim.entries().set("grpc", &value).await.unwrap();
                 (self.running, self.value) = (Some(swim), Some(value));
             }
             None => {
                 let swim = Swim::builder(self.name).bind("127.0.0.1:0").join(seed).config(fast());
-                let swim = swim.state("grpc", "as before").start().await.unwrap();
+                let swim = swim.entry("grpc", "as before").start().await.unwrap();
                 (self.running, self.value) = (Some(swim), Some("as before".to_owned()));
             }
         }
@@ -349,7 +349,7 @@ async fn histories(seeds: std::ops::Range<u64>) {
     let client = Peer::named("client").await;
     for seed in seeds {
         let mut random = fastrand::Rng::with_seed(seed);
-        let mut watch = client.swim.state().watch("grpc");
+        let mut watch = client.swim.entries().watch("grpc");
         let told = Arc::new(std::sync::Mutex::new(BTreeMap::new()));
         let list = Arc::clone(&told);
         let follow = tokio::spawn(async move {
@@ -373,7 +373,7 @@ async fn histories(seeds: std::ops::Range<u64>) {
             entries.collect::<BTreeMap<NodeId, Arc<[u8]>>>()
         };
         let query = || {
-            let entries = client.swim.state().members_with("grpc").into_iter();
+            let entries = client.swim.entries().members_with("grpc").into_iter();
             entries.map(|(member, value)| (member.id, value)).collect::<BTreeMap<_, _>>()
         };
         eventually("the query is right", || query() == expected()).await;

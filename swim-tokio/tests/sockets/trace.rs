@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use swim_tokio::swim_protocol::KEY_LEN;
-use swim_tokio::{BindError, EncryptionMode, IpNet, Key, KeyRing, Options, Status, trace};
+use swim_tokio::{BindError, EncryptionMode, Key, KeyRing, Network, Options, Status, trace};
 use swim_trace::{Counts, Outcome, Reader, Replay, ReplayError, Stopped};
 use tokio::time;
 
@@ -45,7 +45,7 @@ fn replay(path: &Path, keys: &[Key]) -> Result<(Counts, bool), ReplayError<Socke
 }
 
 async fn sends(peer: &Peer, packets: u64) {
-    while peer.swim.stats().await.expect("it runs").packets_sent < packets {
+    while peer.swim.diagnostics().stats().await.expect("it runs").packets_sent < packets {
         time::sleep(Duration::from_millis(20)).await;
     }
 }
@@ -79,7 +79,7 @@ const NAMES: [&str; 4] = ["a", "b", "c", "d"];
 async fn a_live_trace_replays_to_the_same_packets() {
     let directory = directory("traces-in-clear");
     let data_dir = Some(directory.join("state"));
-    let allow: Vec<IpNet> = vec!["127.0.0.0/8".parse().unwrap()];
+    let allow: Vec<Network> = vec!["127.0.0.0/8".parse().unwrap()];
     let mut peers = Vec::new();
     for name in NAMES {
         let (data_dir, allow) = (data_dir.clone(), Some(allow.clone()));
@@ -133,11 +133,11 @@ async fn a_trace_that_is_full_is_reported_and_the_member_goes_on() {
     let other = Peer::named("other").await;
     full.join(&other).await;
     let is_full = || {
-        let progress = full.swim.trace_progress().expect("it records");
+        let progress = full.swim.diagnostics().trace_progress().expect("it records");
         progress.stopped == Some(Stopped::Full) && progress.entries_lost > 100
     };
     eventually("it is full", is_full).await;
-    assert!(other.swim.trace_progress().is_none());
+    assert!(other.swim.diagnostics().trace_progress().is_none());
     ends("a shutdown", full.swim.shutdown()).await;
     let path = file(&directory, "full");
     assert!(fs::metadata(&path).expect("a file").len() <= 4_000);

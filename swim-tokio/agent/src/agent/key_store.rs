@@ -298,7 +298,7 @@ mod tests {
         let install = KeyRequest::Change(KeyStep::Install(line.to_string()));
         store.apply(install, swim.id()).await.unwrap();
         assert!(store.ids().contains(&new));
-        assert_eq!(swim.key_ids().await.unwrap(), store.ids());
+        assert_eq!(swim.diagnostics().key_ids().await.unwrap(), store.ids());
 
         // The agent has not read this change, which would cut it off.
         let (_, foreign) = key_file::generate().unwrap();
@@ -307,7 +307,7 @@ mod tests {
         let install = KeyRequest::Change(KeyStep::Install(line.to_string()));
         let refused = store.apply(install, swim.id()).await.unwrap_err();
         assert!(refused.contains("has changed"), "{refused}");
-        assert_eq!(swim.key_ids().await.unwrap(), store.ids());
+        assert_eq!(swim.diagnostics().key_ids().await.unwrap(), store.ids());
         std::fs::remove_file(file).unwrap();
     }
 }

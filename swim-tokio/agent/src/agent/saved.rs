@@ -7,7 +7,7 @@ use std::{fs, io};
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use swim_tokio::{NodeId, StateError, blocking, private_file};
+use swim_tokio::{EntryError, NodeId, blocking, private_file};
 
 use crate::diagnostics;
 
@@ -31,8 +31,8 @@ pub enum ChangeError {
     NotSaved(String),
 }
 
-impl From<StateError> for ChangeError {
-    fn from(error: StateError) -> Self {
+impl From<EntryError> for ChangeError {
+    fn from(error: EntryError) -> Self {
         Self::Refused(error.to_string())
     }
 }

@@ -10,7 +10,7 @@ use std::{fs, io};
 use base64ct::{Base64, Encoding};
 use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
-use swim_tokio::{StateError, Swim};
+use swim_tokio::{EntryError, Swim};
 use tokio::sync::{Mutex, Notify};
 use tokio::time::{sleep, timeout};
 
@@ -105,7 +105,7 @@ impl SavedState {
         data_dir: Option<&Path>,
         given: &[(String, String)],
         interval: Duration,
-    ) -> Result<Self, StateError> {
+    ) -> Result<Self, EntryError> {
         let mut saved = Saved::<SavedEntry>::read("entries", data_dir, swim.id());
         let boot_id = boot_id();
         saved.retain(|entry| entry.boot_id.is_none() || entry.boot_id == boot_id);
@@ -133,7 +133,7 @@ impl SavedState {
         let mut entries = self.0.entries.lock().await;
         let deleted = change.delete.iter().map(|key| (key, None));
         let set = change.set.iter().map(|(key, entry)| (key, Some(entry.value())));
-        self.0.swim.state().update(deleted.chain(set)).await?;
+        self.0.swim.entries().update(deleted.chain(set)).await?;
         if entries.saved.apply(change) {
             entries.is_changed = true;
             self.0.changed.notify_one();
@@ -150,13 +150,13 @@ impl SavedState {
         &self,
         before: &[(String, String)],
         now: &[(String, String)],
-    ) -> Result<(), StateError> {
+    ) -> Result<(), EntryError> {
         let entries = self.0.entries.lock().await;
         let [before, now] = [before, now].map(|them| them.iter().map(|(key, it)| (&**key, &**it)));
         let Change { delete, set } = entries.saved.change_of_settings(before, now);
         let deleted = delete.iter().map(|key| (key, None));
         let set = set.iter().map(|(key, value)| (key, Some(value)));
-        self.0.swim.state().update(deleted.chain(set)).await
+        self.0.swim.entries().update(deleted.chain(set)).await
     }
 
     /// Saves the latest changes.
@@ -201,8 +201,8 @@ async fn publish(
     swim: &Swim,
     given: &[(String, String)],
     saved: &mut Saved<SavedEntry>,
-) -> Result<bool, StateError> {
-    let state = swim.state();
+) -> Result<bool, EntryError> {
+    let state = swim.entries();
     let given = given.iter().map(|(key, value)| (&**key, Some(value.as_bytes())));
     let given: BTreeMap<_, _> = given.collect();
     let is_overruled = saved.check(|key, entry| match given.get(key) {

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
-use swim_tokio::{Changes, NodeId, ServiceEntry, StateEntry, Swim};
+use swim_tokio::{Changes, Entry, NodeId, ServiceEntry, Swim};
 
 use super::{SERVICES, lock};
 use crate::clock::unix_ms;
@@ -25,22 +25,22 @@ struct Seen {
 impl ServiceTimes {
     /// Runs until the agent ends.
     pub async fn follow(self, swim: Swim) {
-        let mut entries = swim.state().watch(SERVICES);
+        let mut entries = swim.entries().watch(SERVICES);
         while let Ok(changes) = entries.changed().await {
             self.note(changes, unix_ms());
         }
     }
 
-    fn note(&self, changes: Changes<StateEntry>, now_unix_ms: u64) {
+    fn note(&self, changes: Changes<Entry>, now_unix_ms: u64) {
         let mut seen = lock(&self.0);
-        for StateEntry { member, key, .. } in changes.removed {
+        for Entry { member, key, .. } in changes.removed {
             seen.remove(&(member, key));
         }
-        for StateEntry { member, key, value } in changes.added {
+        for Entry { member, key, value } in changes.added {
             let is_failing = is_failing(&value);
             seen.insert((member, key), Seen { is_failing, since_unix_ms: None });
         }
-        for StateEntry { member, key, value } in changes.changed {
+        for Entry { member, key, value } in changes.changed {
             let is_failing = is_failing(&value);
             let before = seen.get(&(member, Arc::clone(&key)));
             // Another reason or tag is no change of the state.
@@ -69,8 +69,8 @@ mod tests {
 
     const MEMBER: NodeId = NodeId::new(1);
 
-    fn entry(key: &str, value: &str) -> Vec<StateEntry> {
-        vec![StateEntry { member: MEMBER, key: key.into(), value: value.as_bytes().into() }]
+    fn entry(key: &str, value: &str) -> Vec<Entry> {
+        vec![Entry { member: MEMBER, key: key.into(), value: value.as_bytes().into() }]
     }
 
     fn since(times: &ServiceTimes) -> Option<u64> {

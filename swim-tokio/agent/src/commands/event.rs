@@ -47,7 +47,7 @@ pub async fn send(
     Input(Args { name, payload }): Input<Args>,
 ) -> Result<Json<Sent>, Refusal> {
     check_name(&name)?;
-    swim.event(&name, &payload).await?;
+    swim.broadcast_event(&name, &payload).await?;
     handlers.send_user_event(&name.into(), &payload.into_bytes().into());
     Ok(Json(Sent { members: swim.live_count().saturating_sub(1) }))
 }

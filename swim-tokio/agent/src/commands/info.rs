@@ -128,7 +128,8 @@ impl Info {
 /// An error of this machine, which explains why no other member answers.
 fn own_error(swim: &Swim) -> Option<String> {
     let others = swim.members().into_iter().filter(|member| member.id != swim.id());
-    let error = |member: MemberInfo| Some((swim.send_error(member.address?)?, member));
+    let error =
+        |member: MemberInfo| Some((swim.diagnostics().send_error(member.address?)?, member));
     let (error, member) = others.into_iter().find_map(error)?;
     Some(format!(
         "this machine cannot send to {member}: {error}; check its routes and its firewall"
@@ -153,7 +154,7 @@ pub async fn show(
         isolated: feed.readiness.is_isolated(&swim),
         cut_off: feed.readiness.cut_off(),
         isolation: feed.readiness.check(&swim).err().or_else(|| own_error(&swim)),
-        health_score: swim.health_score(),
+        health_score: swim.diagnostics().health_score(),
         keys: keys.id_texts(),
         counters: counters.into_iter().map(|it| (it.name, it.value)).collect(),
     }))

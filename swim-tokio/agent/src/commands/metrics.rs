@@ -34,15 +34,15 @@ pub struct Counter {
 ///
 /// The node has ended.
 pub async fn counters(swim: &Swim) -> Result<Vec<Counter>, Refusal> {
-    let protocol = swim.stats().await?;
-    let messages = swim.message_stats().await?;
+    let protocol = swim.diagnostics().stats().await?;
+    let messages = swim.diagnostics().message_stats().await?;
     let counter = |((name, value), doc): ((&str, u64), &'static str)| Counter {
         name: name.to_owned(),
         value,
         doc,
     };
     let protocol = protocol.into_iter().zip(Stats::DOCS).map(counter);
-    let sockets = swim.socket_stats().into_iter().zip(SocketStats::DOCS).map(counter);
+    let sockets = swim.diagnostics().socket_stats().into_iter().zip(SocketStats::DOCS).map(counter);
     let messages = messages.into_iter().zip(MessageStats::DOCS).map(counter);
     let messages = messages.map(|it| Counter { name: format!("messages_{}", it.name), ..it });
     Ok(protocol.chain(sockets).chain(messages).collect())
@@ -83,7 +83,7 @@ fn add_members(metrics: &mut String, members: &[MemberState]) {
 
 fn add_agent(metrics: &mut String, Agent { swim, feed, .. }: &Agent) {
     let help = "0 if answers of other members arrive in time. It grows with missing answers.";
-    add(metrics, "gauge", "swim_health_score", help, [("", swim.health_score())]);
+    add(metrics, "gauge", "swim_health_score", help, [("", swim.diagnostics().health_score())]);
     let isolated = u8::from(feed.readiness.is_isolated(swim));
     add(metrics, "gauge", "swim_isolated", "1 if no other member answers.", [("", isolated)]);
     let start = feed.started() as f64 / 1e3;
@@ -94,10 +94,10 @@ fn add_agent(metrics: &mut String, Agent { swim, feed, .. }: &Agent) {
 }
 
 fn add_state(metrics: &mut String, swim: &Swim) {
-    let state = swim.state();
+    let state = swim.entries();
     let (mut count, mut len) = (0, 0);
     for member in swim.members() {
-        let entries = state.entries(member.id, "");
+        let entries = state.of(member.id, "");
         count += entries.len();
         len += entries.iter().map(|(key, value)| key.len() + value.len()).sum::<usize>();
     }
@@ -116,7 +116,7 @@ fn add_services(metrics: &mut String, swim: &Swim) {
     let values = states.map(|(state, count)| (format!("{{state=\"{state}\"}}"), count));
     let help = "Instances of services of the living members.";
     add(metrics, "gauge", "swim_service_instances", help, values);
-    let ignored = swim.service_entry_count().saturating_sub(instances.len());
+    let ignored = swim.diagnostics().service_entry_count().saturating_sub(instances.len());
     let help = "Entries below service/ that are invalid, too many, or against --offered-by.";
     add(metrics, "gauge", "swim_service_entries_ignored", help, [("", ignored)]);
     let own = instances.iter().filter(|instance| instance.member.id == swim.id());

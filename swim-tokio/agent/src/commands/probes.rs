@@ -19,7 +19,7 @@ pub async fn health(
     if let Some(reason) = feed.readiness.cut_off() {
         return Err(unavailable(&reason));
     }
-    match timeout(ANSWER_TIMEOUT, swim.stats()).await {
+    match timeout(ANSWER_TIMEOUT, swim.diagnostics().stats()).await {
         Ok(Ok(_)) => Ok("ok\n"),
         Ok(Err(_)) => Err(Refusal::ended()),
         Err(_) => Err(unavailable("the protocol does not answer: the machine may be overloaded")),

@@ -273,7 +273,7 @@ mod tests {
     async fn the_reason_of_a_failing_service_adds_no_line() {
         let swim = Swim::builder("a").bind("127.0.0.1:0").start().await.unwrap();
         let reason = "1 failing=no answer\n2026-01-01T00:00:00.000Z  x db-1  dead";
-        swim.state().set("service/web/1", reason).await.unwrap();
+        swim.entries().set("service/web/1", reason).await.unwrap();
         let explanation = explain(&swim, "web").unwrap().explanation;
         assert!(explanation.ends_with(r"no answer\n2026-01-01T00:00:00.000Z  x db-1  dead"));
     }

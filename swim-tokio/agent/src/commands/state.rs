@@ -210,7 +210,7 @@ pub async fn list(
         Some(Path(name)) => find(&swim, &name)?,
         None => swim.member(swim.id()).ok_or_else(Refusal::ended)?,
     };
-    let (name, entries) = (name_of(&member), swim.state().entries(member.id, &prefix));
+    let (name, entries) = (name_of(&member), swim.entries().of(member.id, &prefix));
     let entries =
         entries.iter().map(|(key, value)| NamedEntry::new(name.clone(), key, Some(value)));
     Ok(Json(entries.collect()))
@@ -226,7 +226,7 @@ pub async fn value(
         Some(name) => find(&swim, name)?.id,
         None => swim.id(),
     };
-    let value = swim.state().get(owner, &key).map(|value| value.to_vec());
+    let value = swim.entries().get(owner, &key).map(|value| value.to_vec());
     value.ok_or_else(|| {
         let of = member.as_deref().unwrap_or("the agent");
         Refusal::unknown(format!("{of} has no entry {key:?}"))
@@ -238,7 +238,7 @@ pub async fn with_key(
     State(Agent { swim, .. }): State<Agent>,
     Path(key): Path<String>,
 ) -> Json<Vec<NamedEntry>> {
-    let members = swim.state().members_with(&key);
+    let members = swim.entries().members_with(&key);
     let entries =
         members.iter().map(|(member, value)| NamedEntry::new(name_of(member), &key, Some(value)));
     let mut entries: Vec<_> = entries.collect();
@@ -251,7 +251,7 @@ pub async fn changes(
     State(Agent { swim, feed, .. }): State<Agent>,
     Query(Parameters { prefix, .. }): Query<Parameters>,
 ) -> Response {
-    let mut entries = swim.state().watch(&prefix);
+    let mut entries = swim.entries().watch(&prefix);
     stream(async move |lines| {
         let mut is_complete = false;
         loop {

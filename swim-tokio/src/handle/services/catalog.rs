@@ -4,6 +4,7 @@
 //! delay the protocol.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -11,21 +12,22 @@ use swim_protocol::NodeId;
 
 use super::entry::ServiceEntry;
 use super::instance::{Instance, is_about_equal, use_reserves};
-use crate::handle::changes::Changes;
-use crate::handle::state_watch::{StateEntry, StateWatch, keys_of};
+use crate::handle::entry_watch::{Entry, EntryTracker, Selection, keys_of};
+use crate::handle::watch::{Scope, Tracker};
 use crate::offered_by::OfferedBy;
-use crate::shared::{MemberInfo, Shared};
+use crate::shared::{MemberInfo, View};
 
 /// Round trips change without notice. So the instances of a service are read again after this time.
 const ROUND_TRIP_TIME: Duration = Duration::from_secs(1);
 
 /// The instances of all living members.
-#[derive(Debug)]
 pub(crate) struct Catalog {
-    shared: Arc<Shared>,
+    view: Arc<View>,
+    /// The id of this member.
+    id: NodeId,
     offered_by: Vec<OfferedBy>,
     /// `None` until the first reader: a program without services copies no entries.
-    entries: Option<StateWatch>,
+    entries: Option<EntryTracker>,
     /// By their names in lower case.
     services: BTreeMap<Arc<str>, Service>,
     all: Option<Cached>,
@@ -51,9 +53,10 @@ struct Cached {
 }
 
 impl Catalog {
-    pub(crate) fn new(shared: Arc<Shared>, offered_by: Vec<OfferedBy>) -> Self {
+    pub(crate) fn new(view: Arc<View>, id: NodeId, offered_by: Vec<OfferedBy>) -> Self {
         Self {
-            shared,
+            view,
+            id,
             offered_by,
             entries: None,
             services: BTreeMap::new(),
@@ -66,7 +69,7 @@ impl Catalog {
     pub(super) fn named(&mut self, name: &str) -> Arc<[Instance]> {
         self.catch_up();
         // Before the table is read: a change in between makes the list old, and is not missed.
-        let version = self.shared.view.version();
+        let version = self.view.version();
         let Some((name, service)) = self.services.get_key_value(name) else { return [].into() };
         if let Some(instances) = Cached::current(&service.cached, version) {
             return instances;
@@ -82,7 +85,7 @@ impl Catalog {
     /// The instances of all services, in the order of names, members and keys.
     pub(super) fn all(&mut self) -> Arc<[Instance]> {
         self.catch_up();
-        let version = self.shared.view.version();
+        let version = self.view.version();
         if let Some(instances) = Cached::current(&self.all, version) {
             return instances;
         }
@@ -93,26 +96,32 @@ impl Catalog {
     }
 
     /// Number of entries below the prefix of services, also of those that are no instances.
-    pub(super) fn entry_count(&mut self) -> usize {
+    pub(crate) fn entry_count(&mut self) -> usize {
         self.catch_up();
-        self.entries.as_ref().map_or(0, StateWatch::len)
+        self.entries.as_ref().map_or(0, EntryTracker::len)
     }
 
     fn catch_up(&mut self) {
-        let entries = self
-            .entries
-            .get_or_insert_with(|| StateWatch::new(ServiceEntry::PREFIX, Arc::clone(&self.shared)));
-        let changes = entries.take_changes();
-        if changes != Changes::default() {
+        let entries = self.entries.get_or_insert_with(|| {
+            let view = Arc::clone(&self.view);
+            EntryTracker::new(Selection {
+                view,
+                prefix: ServiceEntry::PREFIX.into(),
+                scope: Scope::Living,
+            })
+        });
+        entries.catch_up();
+        let changes = entries.report();
+        if !changes.is_empty() {
             self.all = None;
         }
-        for StateEntry { member, key, .. } in changes.added.into_iter().chain(changes.changed) {
+        for Entry { member, key, .. } in changes.added.into_iter().chain(changes.changed) {
             let Some(name) = ServiceEntry::service_of(&key) else { continue };
             let service = self.services.entry(name.to_ascii_lowercase().into()).or_default();
             service.keys.insert((member, key));
             service.cached = None;
         }
-        for StateEntry { member, key, .. } in changes.removed {
+        for Entry { member, key, .. } in changes.removed {
             let name = ServiceEntry::service_of(&key).unwrap_or_default().to_ascii_lowercase();
             let Some(service) = self.services.get_mut(name.as_str()) else { continue };
             service.keys.remove(&(member, key));
@@ -121,7 +130,7 @@ impl Catalog {
                 self.services.remove(name.as_str());
             }
         }
-        let view = &self.shared.view;
+        let view = &self.view;
         if self.round_trips.len() > 2 * view.live_count() {
             self.round_trips.retain(|id, _| view.status(*id).is_some_and(|it| it.is_live()));
         }
@@ -142,7 +151,9 @@ impl Catalog {
             let keys = service.keys.range(keys_of(id));
             for (_, key) in keys.take(ServiceEntry::INSTANCES_MAX) {
                 let Some(value) = entries.get(id, key) else { continue };
-                instances.extend(Instance::new(name, &member, key, value));
+                let Some(mut instance) = Instance::new(name, &member, key, value) else { continue };
+                instance.is_answering = self.view.works(&member);
+                instances.push(instance);
             }
         }
         use_reserves(&mut instances);
@@ -159,8 +170,8 @@ impl Catalog {
     /// A living member. A round trip that is similar to its former one changes nothing: otherwise
     /// instances would go from one group of distances to another all the time.
     fn member(&mut self, id: NodeId) -> Option<MemberInfo> {
-        let mut member = self.shared.view.member(id).filter(|it| it.status.is_live())?;
-        if id == self.shared.id {
+        let mut member = self.view.member(id).filter(|it| it.status.is_live())?;
+        if id == self.id {
             member.round_trip = Some(Duration::ZERO);
         } else if let Some(measured) = member.round_trip {
             let former = self.round_trips.entry(id).or_insert(measured);
@@ -170,6 +181,12 @@ impl Catalog {
             member.round_trip = Some(*former);
         }
         Some(member)
+    }
+}
+
+impl fmt::Debug for Catalog {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Catalog").finish_non_exhaustive()
     }
 }
 

@@ -7,7 +7,7 @@ use std::str::FromStr;
 /// Separates the reason from the words before it.
 const FAILING: &str = " failing=";
 
-/// The value of an entry `service/NAME/PLACE` in the [state](crate::State) of a member, by which
+/// The value of an entry `service/NAME/PLACE` among the [entries](crate::Entries) of a member, by which
 /// the member offers a service.
 ///
 /// It is a text of words. The first one is the place: a port at the address of the member, or an

@@ -33,6 +33,8 @@ pub struct Instance {
     /// The value of its entry, as the member has published it.
     pub value: Arc<[u8]>,
     is_reserve: bool,
+    /// Whether its member is neither suspected nor asleep.
+    pub(super) is_answering: bool,
 }
 
 /// Where a service works.
@@ -66,12 +68,13 @@ impl Instance {
             key: Arc::clone(key),
             value: Arc::clone(value),
             is_reserve: entry.is_reserve,
+            is_answering: member.status == Status::Alive && !member.asleep,
         })
     }
 
     /// Whether its check succeeds, and its member answers.
-    fn is_present(&self) -> bool {
-        self.failing.is_none() && self.member.status == Status::Alive && !self.member.asleep
+    pub(super) fn is_present(&self) -> bool {
+        self.failing.is_none() && self.is_answering
     }
 }
 
@@ -112,7 +115,7 @@ impl Endpoint {
 
 /// The instances of one service that clients use. A false suspicion costs nothing while another
 /// instance works, but must not take the last one.
-pub(super) fn usable(mut instances: Vec<&Instance>) -> Vec<&Instance> {
+fn usable(mut instances: Vec<&Instance>) -> Vec<&Instance> {
     let has_present = instances.iter().any(|instance| instance.is_present());
     instances.retain(|it| if has_present { it.is_present() } else { it.failing.is_none() });
     instances

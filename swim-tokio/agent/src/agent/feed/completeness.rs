@@ -46,7 +46,7 @@ impl Completeness {
         };
         // An error if there is no other member, or none that has answered yet.
         let _ = timeout(NOTICE_TIME, noticed).await;
-        if swim.state().complete().await.is_ok() {
+        if swim.entries().complete().await.is_ok() {
             // Errors if they are set already.
             let _ = self.complete.set(());
             let _ = self.catalog_ready.set(());

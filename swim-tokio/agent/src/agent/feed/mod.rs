@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
 use swim_tokio::mailbox::{Receiver, Sender, mailbox};
-use swim_tokio::{Changes, Decision, Event, NodeId, StateEntry, Swim, Update};
+use swim_tokio::{Changes, Decision, Entry, Event, NodeId, Swim, Update};
 
 use super::lock;
 use crate::clock::{millis, unix_ms};
@@ -145,7 +145,7 @@ impl Feed {
     /// value if there is one.
     pub fn named(
         &self,
-        Changes { added, changed, removed }: Changes<StateEntry>,
+        Changes { added, changed, removed }: Changes<Entry>,
     ) -> impl Iterator<Item = (String, Arc<str>, Option<Arc<[u8]>>)> {
         let removed = removed.into_iter().map(|it| (it.member, it.key, None));
         let set = added.into_iter().chain(changed).map(|it| (it.member, it.key, Some(it.value)));

@@ -4,9 +4,7 @@ use std::collections::BTreeMap;
 use std::future::ready;
 use std::sync::Arc;
 
-use swim_tokio::{
-    Changes, Instance, NodeId, ServiceEntry, ServiceWatch, StateEntry, StateWatch, Swim,
-};
+use swim_tokio::{Changes, Entry, EntryWatch, Instance, NodeId, ServiceEntry, ServiceWatch, Swim};
 
 use super::backlog::{Backlog, Change};
 use super::event::HandlerEvent;
@@ -19,7 +17,7 @@ use crate::terminal::is_hidden;
 /// into the lists of load balancers, which must have what DNS has.
 pub struct Entries {
     /// `None` if the prefix is that of services.
-    entries: Option<StateWatch>,
+    entries: Option<EntryWatch>,
     /// `None` if no key of a service has the prefix.
     instances: Option<ServiceWatch>,
     handler: Handler,
@@ -42,7 +40,7 @@ impl Entries {
             None => None,
         };
         Some(Self {
-            entries: below_services.is_none().then(|| swim.state().watch(prefix)),
+            entries: below_services.is_none().then(|| swim.entries().watch(prefix)),
             instances: instances.map(ServiceWatch::with_failing),
             handler: handler.clone(),
             backlog: Backlog::default(),
@@ -64,7 +62,7 @@ impl Entries {
                 else => return None,
             }
             // Instances that change all the time must not keep the other entries out.
-            if let Some(changes) = self.entries.as_mut().map(StateWatch::take_changes) {
+            if let Some(changes) = self.entries.as_mut().map(EntryWatch::take_changes) {
                 self.push_entries(changes);
             }
             if let Some(event) = self.take() {
@@ -78,7 +76,7 @@ impl Entries {
         if let Some(changes) = self.instances.as_mut().map(ServiceWatch::take_changes) {
             self.push_instances(changes);
         }
-        if let Some(changes) = self.entries.as_mut().map(StateWatch::take_changes) {
+        if let Some(changes) = self.entries.as_mut().map(EntryWatch::take_changes) {
             self.push_entries(changes);
         }
     }
@@ -98,7 +96,7 @@ impl Entries {
         &self.backlog
     }
 
-    fn push_entries(&mut self, Changes { added, changed, removed }: Changes<StateEntry>) {
+    fn push_entries(&mut self, Changes { added, changed, removed }: Changes<Entry>) {
         let removed = removed.into_iter().map(|it| (it.member, it.key, Change::Removed));
         let added = added.into_iter().map(|it| (it.member, it.key, Change::Added(it.value)));
         let changed = changed.into_iter().map(|it| (it.member, it.key, Change::Changed(it.value)));
@@ -136,7 +134,7 @@ impl Entries {
 }
 
 /// `None` if there will be none. Cancel safe.
-async fn next_entries(entries: &mut Option<StateWatch>) -> Option<Changes<StateEntry>> {
+async fn next_entries(entries: &mut Option<EntryWatch>) -> Option<Changes<Entry>> {
     entries.as_mut()?.changed().await.ok()
 }
 
@@ -168,7 +166,7 @@ mod tests {
             ("service/web/3\nserver evil 203.0.113.66:80 #", "3"),
             ("service/db/4", "4"),
         ];
-        swim.state().update(entries.map(|(key, value)| (key, Some(value)))).await.unwrap();
+        swim.entries().update(entries.map(|(key, value)| (key, Some(value)))).await.unwrap();
         let web = "service/web/1 1 failing=??[2J?n";
         for (types, expected) in [
             ("service:web", &[web][..]),

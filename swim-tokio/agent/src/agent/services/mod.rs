@@ -19,7 +19,7 @@ use std::path::Path;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use swim_tokio::{OfferedBy, ServiceEntry, StateError, Status, Swim};
+use swim_tokio::{EntryError, OfferedBy, ServiceEntry, Status, Swim};
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep};
 
@@ -208,7 +208,7 @@ impl Services {
         pauses: BTreeMap<String, Pause>,
         known: &mut Known,
     ) -> Result<(), ChangeError> {
-        self.0.swim.state().update(known.changed_by(&pauses)).await?;
+        self.0.swim.entries().update(known.changed_by(&pauses)).await?;
         known.pauses.replace(pauses);
         known.pauses.save().await
     }
@@ -223,7 +223,7 @@ impl Services {
         &self,
         before: &[Definition],
         now: &[Definition],
-    ) -> Result<(), StateError> {
+    ) -> Result<(), EntryError> {
         let new = now.iter().filter(|it| !before.contains(it)).cloned();
         let checked = Checked::all(&self.0.swim, new).await;
         let given: BTreeSet<_> = now.iter().map(Definition::key).collect();
@@ -244,7 +244,7 @@ impl Services {
         removed: &[String],
         added: Vec<Checked>,
         known: &mut Known,
-    ) -> Result<(), StateError> {
+    ) -> Result<(), EntryError> {
         let ports = self.0.ports.get();
         if let Some(ports) = ports {
             // A program may have opened its port just before it was added.
@@ -260,7 +260,7 @@ impl Services {
             let value = entry(&service.definition, service.state(), &pauses);
             entries.insert(service.definition.key(), Some(value));
         }
-        self.0.swim.state().update(entries).await?;
+        self.0.swim.entries().update(entries).await?;
         if known.pauses.replace(pauses) {
             known.pauses.write_or_report().await;
         }
@@ -359,7 +359,7 @@ impl Services {
         offered.set_state(service.state().clone(), Instant::now());
         log_state(offered);
         let value = entry(&service.definition, service.state(), known.pauses.values());
-        if let Err(error) = self.0.swim.state().set(&key, value).await {
+        if let Err(error) = self.0.swim.entries().set(&key, value).await {
             log::write(Level::Warn, &format!("{key} cannot be published: {error}"));
         }
     }
@@ -405,9 +405,9 @@ mod tests {
         let (services, checked) = Services::read(&swim, None, &given).await;
         let entries = services.entries(&checked).await;
         let entries = entries.into_iter().map(|(key, value)| (key, Some(value)));
-        swim.state().update(entries).await.unwrap();
+        swim.entries().update(entries).await.unwrap();
         assert_eq!(given.each_ref().map(|it| services.is_last(it)), [true, false, false, true]);
-        swim.state().set("service/db/4", "4 failing=x").await.unwrap();
+        swim.entries().set("service/db/4", "4 failing=x").await.unwrap();
         assert!(!services.is_last(&given[3]));
     }
 }

@@ -60,7 +60,7 @@ impl CutOff {
             if self.report.is_none() {
                 continue;
             }
-            let Ok(stats) = self.agent.swim.stats().await else { continue };
+            let Ok(stats) = self.agent.swim.diagnostics().stats().await else { continue };
             let reason = self.check(&stats);
             let was_cut_off = self.agent.feed.readiness.set_cut_off(reason.clone());
             match reason {

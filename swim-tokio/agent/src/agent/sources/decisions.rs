@@ -36,7 +36,7 @@ impl DecisionLog {
     /// The node has ended.
     pub async fn new(agent: &Agent) -> Result<Self, Closed> {
         let (swim, feed) = (agent.swim.clone(), agent.feed.clone());
-        let decisions = swim.decisions().await?;
+        let decisions = swim.diagnostics().decisions().await?;
         Ok(Self { feed, reasons: Reasons(swim), decisions, refuted: None })
     }
 

@@ -46,7 +46,7 @@ impl Polled {
             }
             self.polls.tick().await;
             reap_orphans();
-            if let Ok(stats) = self.swim.stats().await {
+            if let Ok(stats) = self.swim.diagnostics().stats().await {
                 self.poll(&stats);
             }
         }
@@ -58,7 +58,7 @@ impl Polled {
             let previous = replace(&mut self.advertised, address);
             self.pending.push_back(AgentEvent::AddressChanged { address, previous });
         }
-        let error = self.swim.data_error();
+        let error = self.swim.diagnostics().data_error();
         if error != self.data_error {
             let reason = error.as_ref().map(ToString::to_string);
             self.pending.extend(reason.map(|reason| AgentEvent::DataError { reason }));
@@ -68,7 +68,8 @@ impl Polled {
         if members > 0 {
             self.pending.push_back(AgentEvent::TombstonesExpired { members });
         }
-        let stopped = self.swim.trace_progress().and_then(|progress| progress.stopped);
+        let stopped =
+            self.swim.diagnostics().trace_progress().and_then(|progress| progress.stopped);
         if let Some(reason) = stopped.and_then(end_of_trace)
             && !replace(&mut self.has_trace_ended, true)
         {

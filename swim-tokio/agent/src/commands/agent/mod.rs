@@ -11,7 +11,7 @@ use std::path::PathBuf;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use swim_tokio::{Config, Events, IpNet, NodeId, Options, Seed, Swim, TagsBuf};
+use swim_tokio::{Config, Events, Network, NodeId, Options, Seed, Swim, TagsBuf};
 use tokio::sync::{mpsc, oneshot};
 
 use super::routes::router;
@@ -67,7 +67,7 @@ pub struct Args {
     /// Accept packets from this network only, such as 10.0.0.0/8 or fd00::/8. Repeatable. Members
     /// with an address outside of these networks are ignored. [default: all networks]
     #[arg(long, value_name = "NETWORK", value_parser = network)]
-    allow: Vec<IpNet>,
+    allow: Vec<Network>,
 
     #[command(flatten)]
     keys: KeySource,
@@ -374,7 +374,7 @@ fn tags(args: &Args) -> Result<TagsBuf, Failure> {
 }
 
 /// Accepts a single address too.
-fn network(text: &str) -> Result<IpNet, &'static str> {
-    let address = || text.parse::<IpAddr>().map(IpNet::from);
+fn network(text: &str) -> Result<Network, &'static str> {
+    let address = || text.parse::<IpAddr>().map(Network::from);
     text.parse().or_else(|_| address()).map_err(|_| "expected IP/LENGTH, such as 10.0.0.0/8")
 }

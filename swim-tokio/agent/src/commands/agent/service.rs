@@ -24,7 +24,7 @@ pub async fn feed_watchdog(swim: Swim) {
         loop {
             feedings.tick().await;
             // The answer of the protocol, which has a thread of its own.
-            if swim.stats().await.is_err() {
+            if swim.diagnostics().stats().await.is_err() {
                 return;
             }
             notify("WATCHDOG=1");

@@ -45,7 +45,7 @@ async fn run(own: &str, seed: &str) {
             Some(message) = messages.next() => print(&message),
             command = commands.next_line() => match command.expect("readable") {
                 Some(command) if command == "counters" => {
-                    let stats = swim.message_stats().await.expect("it runs");
+                    let stats = swim.diagnostics().message_stats().await.expect("it runs");
                     println!("counters {} {}", stats.bytes_sent, stats.duplicate_bytes);
                 }
                 Some(command) => _ = tokio::spawn(send(swim.clone(), command)),
