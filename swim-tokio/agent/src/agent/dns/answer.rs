@@ -23,6 +23,9 @@ const TTL: u32 = 0;
 const HEADER_LEN: usize = 12;
 /// The length of a record without its data, if its name is that of the question.
 const RECORD_LEN: usize = 12;
+/// The same for an SRV record without the text of its target: three numbers, and a length at each
+/// end of that name. Targets are not compressed (RFC 2782).
+const SRV_LEN: usize = RECORD_LEN + 8;
 const FORMAT_ERROR: u8 = 1;
 const NOT_IMPLEMENTED: u8 = 4;
 
@@ -155,7 +158,7 @@ impl<F: FnMut(&str) -> Result<Arc<Found>, Missing>> Zone<F> {
         if let Ok(found) = &found {
             let name = &question.qname;
             match question.qtype {
-                QTYPE::TYPE(TYPE::SRV) => add_srv_records(name, domain, found, reply),
+                QTYPE::TYPE(TYPE::SRV) => add_srv_records(name, domain, found, len_max, reply),
                 QTYPE::TYPE(TYPE::TXT) => reply.answers.extend(texts(name, &found.texts)),
                 QTYPE::TYPE(TYPE::SOA) if is_zone => reply.answers.push(authority(&text)),
                 kind => self.add_addresses(name, kind, found, len_max, reply),
@@ -246,12 +249,16 @@ impl Place {
 
 /// How many addresses fit an answer that has none yet.
 fn fitting_addresses(reply: &Packet<'_>, kind: QTYPE, len_max: usize) -> usize {
-    let len = reply.build_bytes_vec_compressed().map_or(len_max, |message| message.len());
     let record_len = match kind {
         QTYPE::TYPE(TYPE::A) => RECORD_LEN + 4,
         _ => RECORD_LEN + 16,
     };
-    len_max.saturating_sub(len) / record_len
+    room_in(reply, len_max) / record_len
+}
+
+/// The bytes that an answer has left for further records.
+fn room_in(reply: &Packet<'_>, len_max: usize) -> usize {
+    reply.build_bytes_vec_compressed().map_or(0, |message| len_max.saturating_sub(message.len()))
 }
 
 /// The zones below a domain. A resolver can forward any of them alone.
@@ -270,23 +277,36 @@ fn zone_of<'n>(name: &'n str, prefix: &str) -> &'n str {
 ///
 /// The names of members can be invalid in DNS, and a service can have another address than its
 /// member. So each address has a name of its own.
-fn add_srv_records(name: &Name<'_>, domain: &str, found: &Found, reply: &mut Packet<'_>) {
-    let mut ips = BTreeSet::new();
+fn add_srv_records(
+    name: &Name<'_>,
+    domain: &str,
+    found: &Found,
+    len_max: usize,
+    reply: &mut Packet<'_>,
+) {
+    let mut room = room_in(reply, len_max);
     let mut places = BTreeSet::new();
+    let mut targets = Vec::new();
     for Place { address: place, distance, .. } in &found.places {
         if place.port() == 0 || !places.insert(place) {
             continue;
         }
         let target = format!("{}.addr.{domain}", label_of(place.ip()));
+        // Records that do not fit are not made: of hundreds, they would take most of the time.
+        let Some(rest) = room.checked_sub(SRV_LEN + target.len()) else {
+            reply.set_flags(PacketFlag::TRUNCATION);
+            return;
+        };
+        room = rest;
         // An error if the domain is very long.
         let Ok(target) = Name::new(&target).map(Name::into_owned) else { continue };
-        let data =
-            SRV { priority: *distance, weight: 1, port: place.port(), target: target.clone() };
+        targets.push((place.ip(), target.clone()));
+        let data = SRV { priority: *distance, weight: 1, port: place.port(), target };
         reply.answers.push(record(name, RData::SRV(data)));
-        if ips.insert(place.ip()) {
-            reply.additional_records.push(record(&target, address(place.ip())));
-        }
     }
+    let mut ips = BTreeSet::new();
+    targets.retain(|(ip, _)| ips.insert(*ip));
+    reply.additional_records.extend(targets.iter().map(|(ip, name)| record(name, address(*ip))));
 }
 
 /// Says that a missing record is missing only now.
