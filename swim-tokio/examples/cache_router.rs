@@ -1,4 +1,4 @@
-//! A sharded cache: each key is at one of the living caches, by rendezvous hashing. If that one
+//! A sharded cache: each key is at one of the caches that work, by rendezvous hashing. If that one
 //! does not answer, the next one is asked. In two terminals:
 //!
 //! ```sh
@@ -9,11 +9,10 @@
 //! Type a key to look it up, or `-key` to remove it from all caches.
 
 use std::collections::BTreeSet;
-use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::{Arc, Mutex};
-use std::{cmp::Reverse, env, error::Error, time::Duration};
+use std::{env, error::Error, time::Duration};
 
-use swim_tokio::{MemberInfo, MemberWatch, Message, Swim};
+use swim_tokio::{MemberWatch, Message, Swim};
 use tokio::io::{AsyncBufReadExt, BufReader, stdin};
 
 /// Maximum time to wait for the answer of a cache.
@@ -61,10 +60,10 @@ impl Cache {
         Self { swim, keys: Arc::default() }
     }
 
-    /// Asks the caches in their order, until one of them answers: at the latest this one.
+    /// Asks the owner of the key, then the next one, and at last answers itself.
     pub async fn look_up(&self, caches: &MemberWatch, key: &str) -> String {
-        for cache in route(caches, key).into_iter().take_while(|it| it.id != self.swim.id()) {
-            match self.swim.request_within(REQUEST_TIMEOUT, cache.id, "look up", key).await {
+        for cache in caches.owners(key, 2).into_iter().take_while(|it| it.id != self.swim.id()) {
+            match self.swim.request_within(cache.id, "look up", key, REQUEST_TIMEOUT).await {
                 Ok(answer) => return String::from_utf8_lossy(&answer).into_owned(),
                 // The cluster learns soon if it has failed. An error if this member has ended.
                 Err(_) => _ = self.swim.check(cache.id).await,
@@ -99,16 +98,4 @@ impl Cache {
             }
         }
     }
-}
-
-/// The caches in the order in which they are asked for a key: by the hash of key and id. If one of
-/// them fails, only its own keys move.
-pub fn route<'c>(caches: &'c MemberWatch, key: &str) -> Vec<&'c MemberInfo> {
-    let mut route: Vec<_> = caches.iter().collect();
-    route.sort_by_key(|cache| {
-        let mut hasher = DefaultHasher::new();
-        (key, cache.id).hash(&mut hasher);
-        Reverse(hasher.finish())
-    });
-    route
 }

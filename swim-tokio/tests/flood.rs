@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use common::{Peer, ends, eventually, options};
 use swim_tokio::swim_protocol::KEY_LEN;
-use swim_tokio::{Config, Event, Events, Key, KeyId, KeyRing, NodeId, Options, Update};
+use swim_tokio::{Config, Encryption, Event, Events, Key, KeyId, KeyRing, NodeId, Options, Update};
 use tokio::sync::Mutex;
 use tokio::time;
 
@@ -125,7 +125,7 @@ async fn lan(count: usize, key: Option<&Key>) -> Vec<Peer> {
         peers.push(
             Peer::start(Options {
                 config: Config::lan(),
-                keys: key.cloned().map(KeyRing::new),
+                encryption: key.cloned().map(KeyRing::new).map(Encryption::new).unwrap_or_default(),
                 ..options(&name)
             })
             .await,

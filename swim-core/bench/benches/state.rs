@@ -88,13 +88,13 @@ impl Peer for Swim {
     }
 
     async fn has(&self, member: usize, key: &str, value: &str) -> bool {
-        let found = self.state().get(swim_tokio::NodeId::from_name(&name(member)), key);
+        let found = self.entries().get(swim_tokio::NodeId::from_name(&name(member)), key);
         found.is_some_and(|found| *found == *value.as_bytes())
     }
 
     async fn count(&self, members: usize, prefix: &str) -> usize {
         let ids = (0..members).map(|member| swim_tokio::NodeId::from_name(&name(member)));
-        ids.map(|id| self.state().entries(id, prefix).len()).sum()
+        ids.map(|id| self.entries().of(id, prefix).len()).sum()
     }
 
     async fn stop(self) {

@@ -70,7 +70,7 @@ impl Server {
 
     /// Sends an event to all members.
     pub fn send_event(&self, runtime: &Runtime, name: &str) {
-        runtime.block_on(self.swim.event(name, "")).expect("there is room");
+        runtime.block_on(self.swim.broadcast_event(name, "")).expect("there is room");
     }
 
     /// Asks all members, and returns those that have answered.

@@ -124,6 +124,11 @@ impl<T> Watch<T> {
         self.source.list()
     }
 
+    /// Copies of the present items, as in `for item in &watch`.
+    pub fn iter(&self) -> Items<T> {
+        Items { list: self.list(), position: 0 }
+    }
+
     /// How many items the [list](Self::list) has.
     pub fn len(&self) -> usize {
         self.list().len()
@@ -256,7 +261,7 @@ impl<T: Clone> IntoIterator for &Watch<T> {
     type IntoIter = Items<T>;
 
     fn into_iter(self) -> Items<T> {
-        Items { list: self.list(), position: 0 }
+        self.iter()
     }
 }
 

@@ -77,7 +77,8 @@ mod tests {
     #[test]
     fn a_list_is_found_again_by_its_name() {
         for networks in [&["10.0.0.0/8", "fd00::/16"][..], &[]] {
-            let networks: Vec<IpNet> = networks.iter().map(|text| text.parse().unwrap()).collect();
+            let networks: Vec<Network> =
+                networks.iter().map(|text| text.parse().unwrap()).collect();
             let list = AllowList::new(Some(&networks));
             assert_eq!(AllowList::named(&list.name()).map(|it| it.0), Some(list.0));
         }

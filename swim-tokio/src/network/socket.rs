@@ -81,6 +81,7 @@ impl Datagrams {
 
     /// Waits until the buffer has room, after [`try_send`](Self::try_send) has returned false. An
     /// error is reported by the next call. Cancel safe.
+    #[cfg(any(feature = "messages", feature = "state"))]
     pub(crate) async fn writable(&self) {
         let _ = self.reactor.writable().await;
     }

@@ -94,6 +94,7 @@ impl FormerMembers {
 
     /// Whether one may still answer. Not for ever: others may be started only when this member is
     /// ready.
+    #[cfg_attr(not(feature = "state"), expect(dead_code, reason = "only entries wait for them"))]
     pub(crate) fn are_awaited(&self, now: Instant) -> bool {
         let limit = if self.generations.is_empty() { ANSWER_TIME * 2 } else { RETURN_TIME };
         let is_early = now.since(self.began_at) < limit;

@@ -7,7 +7,8 @@ use std::time::Duration;
 use swim_tokio::swim_protocol::KEY_LEN;
 use swim_tokio::swim_protocol::wire::OuterHeader;
 use swim_tokio::{
-    EncryptionMode, Event, Events, JoinFailure, Key, KeyId, KeyRing, Options, Status, Update,
+    Encryption, EncryptionMode, Event, Events, JoinFailure, Key, KeyId, KeyRing, Options, Status,
+    Update,
 };
 use tokio::time;
 
@@ -28,7 +29,7 @@ fn ring(first: u8, second: u8) -> KeyRing {
 }
 
 fn encrypted(name: &str, number: u8) -> Options {
-    Options { keys: Some(KeyRing::new(key(number))), ..options(name) }
+    Options { encryption: Encryption::new(KeyRing::new(key(number))), ..options(name) }
 }
 
 async fn encrypted_cluster(count: usize, number: u8) -> Vec<Peer> {

@@ -34,7 +34,10 @@ struct Told {
 impl Told {
     async fn new() -> Self {
         let client = Server::start("client", None, Config::local()).await;
-        let (state, members) = (client.swim.entries().watch("grpc"), client.swim.watch(|_| true));
+        let (state, members) = (
+            client.swim.entries().watch("grpc").with_suspected(),
+            client.swim.watch(|_| true).with_suspected(),
+        );
         Self { client, state, entries: Entries::new(), members, living: BTreeMap::new() }
     }
 
@@ -45,7 +48,7 @@ impl Told {
         while let Ok(changes) =
             time::timeout(Duration::from_millis(50), self.members.changed()).await
         {
-            let Changes { added, changed, removed } = changes.unwrap();
+            let Changes { added, changed, removed, .. } = changes.unwrap();
             has_removed |= !removed.is_empty();
             removed.iter().for_each(|member| assert!(self.living.remove(&member.id).is_some()));
             added.iter().for_each(|member| assert!(!self.living.contains_key(&member.id)));
@@ -56,10 +59,10 @@ impl Told {
 
     fn equals_query(&self) -> bool {
         let swim = &self.client.swim;
-        let entries = swim.entries().members_with("grpc").into_iter();
+        let entries = swim.entries().watch("grpc").with_suspected().iter();
         let living = swim.members().into_iter().filter(|member| member.status.is_live());
         let living: BTreeMap<_, _> = living.map(|member| (member.id, member.generation)).collect();
-        self.entries == entries.map(|(member, value)| (member.id, value)).collect::<Entries>()
+        self.entries == entries.map(|entry| (entry.member, entry.value)).collect::<Entries>()
             && self.living == living
             && living.len() == swim.live_count()
     }

@@ -96,7 +96,7 @@ async fn until(what: &str, condition: impl Fn() -> bool) {
 pub async fn follow(watch: &mut EntryWatch, list: &mut BTreeMap<NodeId, Arc<[u8]>>) -> usize {
     let mut count = 0;
     while let Ok(changes) = time::timeout(Duration::from_millis(100), watch.changed()).await {
-        let Changes { added, changed, removed } = changes.unwrap();
+        let Changes { added, changed, removed, .. } = changes.unwrap();
         count += removed.len();
         removed.iter().for_each(|entry| assert!(list.remove(&entry.member).is_some()));
         added.iter().for_each(|entry| assert!(!list.contains_key(&entry.member)));
@@ -108,7 +108,8 @@ pub async fn follow(watch: &mut EntryWatch, list: &mut BTreeMap<NodeId, Arc<[u8]
 #[tokio::test(start_paused = true)]
 async fn an_isolated_member_keeps_all_entries_however_long_it_takes() {
     let (balancer, servers) = start(3).await;
-    let (mut watch, mut list) = (balancer.swim.entries().watch("grpc"), BTreeMap::new());
+    let (mut watch, mut list) =
+        (balancer.swim.entries().watch("grpc").with_suspected(), BTreeMap::new());
     follow(&mut watch, &mut list).await;
     servers.iter().for_each(|server| server.stop(true));
     // Longer than the table has dead members.
@@ -132,7 +133,8 @@ async fn an_isolated_member_keeps_all_entries_however_long_it_takes() {
 #[tokio::test(start_paused = true)]
 async fn members_that_were_replaced_during_an_isolation_are_reported_after_it() {
     let (balancer, servers) = start(3).await;
-    let (mut watch, mut list) = (balancer.swim.entries().watch("grpc"), BTreeMap::new());
+    let (mut watch, mut list) =
+        (balancer.swim.entries().watch("grpc").with_suspected(), BTreeMap::new());
     let mut events = balancer.swim.events();
     servers.iter().for_each(|server| server.stop(true));
     time::sleep(SILENCE + Config::lan().tombstone_time * 2).await;
@@ -236,7 +238,8 @@ async fn a_return_through_a_seed_removes_nothing() {
         let seed = servers[0].swim.advertised();
         balancer.swim.keep_joining([seed]).await;
         time::sleep(Duration::from_secs(5)).await;
-        let (mut watch, mut list) = (balancer.swim.entries().watch("grpc"), BTreeMap::new());
+        let (mut watch, mut list) =
+            (balancer.swim.entries().watch("grpc").with_suspected(), BTreeMap::new());
         follow(&mut watch, &mut list).await;
         servers.iter().for_each(|server| server.stop(true));
         time::sleep(SILENCE).await;
@@ -249,4 +252,26 @@ async fn a_return_through_a_seed_removes_nothing() {
         }
         assert!(!balancer.swim.is_isolated() && list.len() == 3);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_member_that_hangs_leaves_all_lists_before_its_death_and_returns_when_it_answers() {
+    let (balancer, servers) = start(3).await;
+    let swim = &balancer.swim;
+    let hung = &servers[0];
+    hung.swim.entries().set("service/web/1", "1").await.unwrap();
+    let members = swim.watch(|_| true);
+    let entries = swim.entries().watch("grpc");
+    let web = swim.service("web");
+    let lens = || (members.len(), entries.len(), web.len());
+    until("all are listed", || lens() == (4, 4, 1)).await;
+    hung.stop(true);
+    members.wait_for(|members| members.len() == 3).await.unwrap();
+    assert_eq!(swim.member(hung.swim.id()).unwrap().status, Status::Suspect);
+    assert_eq!(lens(), (3, 3, 0));
+    assert_eq!(swim.nearest(9, |_| true).await.unwrap().len(), 2);
+    assert_eq!(members.clone().with_suspected().len(), 4);
+    assert_eq!(web.addresses().len(), 1, "the last address stays");
+    hung.stop(false);
+    until("it is back", || lens() == (4, 4, 1)).await;
 }

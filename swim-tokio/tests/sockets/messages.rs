@@ -8,11 +8,10 @@ use std::net::SocketAddr;
 use std::sync::mpsc::Receiver;
 use std::time::Duration;
 
-use swim_tokio::swim_messages::Server;
 use swim_tokio::swim_protocol::KEY_LEN;
 use swim_tokio::{
-    Config, Key, KeyRing, MemberInfo, Message, MessageOptions, Messages, NodeId, Options, Query,
-    SendError, Status,
+    Config, Encryption, Key, KeyRing, MemberInfo, Message, MessageOptions, Messages, NodeId,
+    Options, Query, SendError, Status,
 };
 use tokio::runtime::Builder;
 use tokio::sync::oneshot;
@@ -96,9 +95,9 @@ async fn messages_of_all_members_at_once_reach_all() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn messages_are_encrypted_like_all_packets() {
-    let keys = || Some(KeyRing::new(Key::new([3; KEY_LEN])));
-    let first = Peer::start(Options { keys: keys(), ..options("first") }).await;
-    let second = join(&first, Options { keys: keys(), ..options("second") }).await;
+    let encryption = || Encryption::new(KeyRing::new(Key::new([3; KEY_LEN])));
+    let first = Peer::start(Options { encryption: encryption(), ..options("first") }).await;
+    let second = join(&first, Options { encryption: encryption(), ..options("second") }).await;
     let mut messages = second.swim.messages();
     first.swim.broadcast("secret").await.expect("room");
     assert_eq!(bytes(&mut messages).await.1, b"secret");
@@ -176,7 +175,7 @@ async fn a_request_can_wait_longer_or_shorter_than_others() {
         }
     });
     let request = async |timeout| {
-        let request = asker.swim.request_within(timeout, worker.id(), "job", "");
+        let request = asker.swim.request_within(worker.id(), "job", "", timeout);
         ends("a request", request).await
     };
     assert_eq!(request(Duration::from_millis(200)).await, Err(SendError::Late));
@@ -297,8 +296,7 @@ async fn a_slow_subscriber_learns_how_many_messages_it_has_missed() {
 #[tokio::test]
 async fn a_member_learns_that_it_has_missed_a_message_too_long_for_its_memory() {
     let sender = Peer::named("sender").await;
-    let memory = Server { log_len_max: 10_000, ..Server::default() };
-    let messages = Some(MessageOptions { memory, ..MessageOptions::default() });
+    let messages = Some(MessageOptions { own_len_max: 10_000, ..MessageOptions::default() });
     let reader = join(&sender, Options { messages, ..options("reader") }).await;
     let mut messages = reader.swim.messages();
     for len in [5_000, 20_000, 6_000] {
@@ -384,7 +382,7 @@ mod traces {
         let key = || Key::new([7; KEY_LEN]);
         let traced = |name: &str| Options {
             trace: Some(directory.join(name)),
-            keys: Some(KeyRing::new(key())),
+            encryption: Encryption::new(KeyRing::new(key())),
             ..options(name)
         };
         let first = Peer::start(traced("first")).await;
@@ -409,7 +407,7 @@ mod traces {
         let traced = |name: &str| Options { trace: Some(directory.join(name)), ..options(name) };
         let first = Peer::start(traced("first")).await;
         let second = join(&first, traced("second")).await;
-        let off = join(&first, Options { messages: None, state: None, ..traced("off") }).await;
+        let off = join(&first, Options { messages: None, entries: None, ..traced("off") }).await;
         all_know_all(&[&first, &second, &off]).await;
         let mut messages = second.swim.messages();
         first.swim.broadcast(vec![1; 10_000]).await.expect("room");

@@ -30,9 +30,12 @@ async fn a_member_has_one_share_and_a_limited_number_of_instances() {
     greedy.join(&honest).await;
     client.join(&honest).await;
     eventually("all are there", || client.swim.diagnostics().service_entry_count() == 601).await;
-    let web = client.swim.service("Web");
+    let web = client.swim.service("Web").with_suspected();
     assert_eq!(web.list().len(), 1 + ServiceEntry::INSTANCES_MAX);
-    assert_eq!(client.swim.services().list().len(), 1 + ServiceEntry::INSTANCES_MAX);
+    assert_eq!(
+        client.swim.services().with_suspected().list().len(),
+        1 + ServiceEntry::INSTANCES_MAX
+    );
     // On a busy machine, one of the two can seem farther or be suspected for a while.
     eventually("each is first in half of the lists", || {
         let firsts = (0..100).map(|_| web.first().unwrap().port());

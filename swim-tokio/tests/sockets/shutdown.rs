@@ -56,7 +56,7 @@ async fn a_departed_member_ends_with_its_last_handle() {
     ends("leave", peer.swim.leave()).await.expect("it runs");
     let clone = peer.swim.clone();
     drop(peer.swim);
-    assert!(clone.stats().await.is_ok(), "a handle is left");
+    assert!(clone.diagnostics().stats().await.is_ok(), "a handle is left");
     drop(clone);
     ends("the runner", peer.task).await.expect("it did not panic");
 }

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use swim_tokio::{
-    Changes, Closed, Config, Entry, EntryError, EntryWatch, Limits, NodeId, Options, Swim,
+    Changes, Closed, Config, Entry, EntryError, EntryOptions, EntryWatch, NodeId, Options, Swim,
     UpdateError,
 };
 
@@ -20,10 +20,10 @@ use crate::common::{Peer, cluster, ends, eventually, fast, options};
 /// What has changed: members, keys, and values, or `None` for removed entries.
 async fn next(watch: &mut EntryWatch) -> Vec<(NodeId, String, Option<Vec<u8>>)> {
     let changes = ends("a change", watch.changed()).await.expect("the member runs");
-    let Changes { added, changed, removed } = changes;
+    let Changes { added, changed, removed, .. } = changes;
     let removed = removed.into_iter().map(|entry| (entry, true));
     let set = added.into_iter().chain(changed).map(|entry| (entry, false));
-    let row = |(Entry { member, key, value }, is_removed): (Entry, bool)| {
+    let row = |(Entry { member, key, value, .. }, is_removed): (Entry, bool)| {
         (member, key.to_string(), (!is_removed).then(|| value.to_vec()))
     };
     removed.chain(set).map(row).collect()
@@ -32,7 +32,7 @@ async fn next(watch: &mut EntryWatch) -> Vec<(NodeId, String, Option<Vec<u8>>)> 
 /// The entries of a list, with the values as text.
 fn rows(watch: &EntryWatch) -> Vec<(NodeId, String, String)> {
     let text = |value: &[u8]| String::from_utf8_lossy(value).into_owned();
-    watch.iter().map(|((member, key), value)| (*member, key.to_string(), text(value))).collect()
+    watch.iter().map(|it| (it.member, it.key.to_string(), text(&it.value))).collect()
 }
 
 fn value(swim: &Swim, member: NodeId, key: &str) -> Option<Arc<[u8]>> {
@@ -84,14 +84,17 @@ async fn a_watch_has_the_present_entries_first_and_then_the_changes() {
     state.set("shard/1", "a").await.unwrap();
     state.set("other", "b").await.unwrap();
     eventually("it arrives", || value(&peers[1].swim, id, "other").is_some()).await;
+    let mut watches = Vec::new();
     for peer in &peers {
-        let mut watch = peer.swim.entries().watch("shard/");
+        let mut watch = peer.swim.entries().watch("shard/").with_suspected();
         assert_eq!(next(&mut watch).await, [(id, "shard/1".into(), Some(b"a".to_vec()))]);
-        let value = vec![peer.id().number() as u8];
-        state.set("shard/2", &value).await.unwrap();
-        assert_eq!(next(&mut watch).await, [(id, "shard/2".into(), Some(value))]);
+        watches.push(watch);
     }
-    let mut nothing = peers[1].swim.entries().watch("none/");
+    state.set("shard/2", "c").await.unwrap();
+    for watch in &mut watches {
+        assert_eq!(next(watch).await, [(id, "shard/2".into(), Some(b"c".to_vec()))]);
+    }
+    let mut nothing = peers[1].swim.entries().watch("none/").with_suspected();
     assert_eq!(next(&mut nothing).await, [], "at once, so that the list can be trusted");
     peers[1].swim.shutdown().await;
     assert_eq!(ends("the end", nothing.changed()).await, Err(Closed));
@@ -105,12 +108,12 @@ async fn the_entries_of_a_restarted_member_replace_the_former_ones_without_a_gap
     let start = async |entries: &[(&str, &str)]| {
         let builder = Swim::builder("db-1").bind("127.0.0.1:0").join(seed.addr()).config(fast());
         let add =
-            |builder: swim_tokio::Builder, (key, value): &(&str, &str)| builder.state(key, value);
+            |builder: swim_tokio::Builder, (key, value): &(&str, &str)| builder.entry(key, value);
         entries.iter().fold(builder, add).start().await.unwrap()
     };
     let former = start(&[("kept", "1"), ("gone", "2")]).await;
     let id = former.id();
-    let mut watch = seed.swim.entries().watch("");
+    let mut watch = seed.swim.entries().watch("").with_suspected();
     let one = |key: &str, value: &str| (id, key.to_owned(), Some(value.as_bytes().to_vec()));
     ends("the entries", watch.wait_for(|entries| entries.len() == 2)).await.unwrap();
     assert_eq!(next(&mut watch).await, [one("gone", "2"), one("kept", "1")]);
@@ -136,7 +139,7 @@ async fn a_member_is_complete_when_it_has_what_the_others_had() {
     eventually("the others are complete", everywhere).await;
     let newcomer = Swim::builder("new").bind("127.0.0.1:0").join(peers[1].addr()).config(fast());
     let newcomer = newcomer.start().await.unwrap();
-    ends("complete", newcomer.state().complete()).await.unwrap();
+    ends("complete", newcomer.entries().complete()).await.unwrap();
     assert!(peers.iter().all(|peer| value(&newcomer, peer.id(), "long").is_some()));
 }
 
@@ -148,7 +151,7 @@ async fn a_newcomer_whose_seed_is_leaving_is_not_complete() {
     seed.swim.leave().await.unwrap();
     let newcomer = Swim::builder("new").bind("127.0.0.1:0").join(seed.addr()).config(fast());
     let newcomer = newcomer.start().await.unwrap();
-    let state = newcomer.state();
+    let state = newcomer.entries();
     let early = tokio::time::timeout(Duration::from_secs(2), state.complete()).await;
     assert!(early.is_err(), "{early:?}");
     seed.swim.rejoin().await.unwrap();
@@ -161,7 +164,7 @@ async fn own_entries_count_while_the_member_is_in_its_cluster() {
     let peer = Peer::named("server").await;
     let (id, state) = (peer.id(), peer.swim.entries());
     state.set("grpc", "1").await.unwrap();
-    let mut watch = state.watch("");
+    let mut watch = state.watch("").with_suspected();
     let set = [(id, "grpc".to_owned(), Some(b"1".to_vec()))];
     assert_eq!(next(&mut watch).await, set);
     peer.swim.leave().await.unwrap();
@@ -175,7 +178,8 @@ async fn own_entries_count_while_the_member_is_in_its_cluster() {
 async fn a_watch_that_is_read_late_has_missed_nothing() {
     let peers = cluster(2).await;
     let state = peers[0].swim.entries();
-    let mut watches = [&peers[0], &peers[1]].map(|peer| peer.swim.entries().watch("job/"));
+    let mut watches =
+        [&peers[0], &peers[1]].map(|peer| peer.swim.entries().watch("job/").with_suspected());
     for round in 0..10 {
         let keys: Vec<_> = (0..1_000).map(|job| format!("job/{round}/{job}")).collect();
         state.update(keys.iter().map(|key| (key, Some("")))).await.unwrap();
@@ -192,8 +196,8 @@ async fn a_watch_that_is_read_late_has_missed_nothing() {
 
 #[tokio::test]
 async fn what_does_not_fit_is_an_error_and_changes_nothing() {
-    let limits = Limits { own: 1_000, others: 2_000 };
-    let peer = Peer::start(Options { state: Some(limits), ..options("small") }).await;
+    let limits = EntryOptions { own_len_max: 1_000, others_len_max: 2_000 };
+    let peer = Peer::start(Options { entries: Some(limits), ..options("small") }).await;
     let state = peer.swim.entries();
     state.set("a", "1").await.unwrap();
     let too_long = state.update([("a", Some(vec![0u8; 10])), ("b", Some(vec![0; 1_000]))]).await;
@@ -211,7 +215,7 @@ async fn what_does_not_fit_is_an_error_and_changes_nothing() {
     long.swim.entries().set("plan", vec![7; 5_000]).await.unwrap();
     long.join(&peer).await;
     eventually("it is refused", || state.refused().iter().any(|(id, _)| *id == long.id())).await;
-    let off = Peer::start(Options { state: None, ..options("off") }).await;
+    let off = Peer::start(Options { entries: None, ..options("off") }).await;
     off.join(&peer).await;
     assert_eq!(off.swim.entries().set("a", "1").await, Err(EntryError::SwitchedOff));
     assert_eq!(off.swim.entries().complete().await, Err(EntryError::SwitchedOff));
@@ -242,7 +246,7 @@ async fn entries_of_a_member_count_while_it_lives() {
         let builder = Swim::builder(name).bind(("127.0.0.1", port)).join(seed.addr());
         builder.config(fast()).entry("grpc", value).start().await.unwrap()
     };
-    let mut watch = seed.swim.entries().watch("grpc");
+    let mut watch = seed.swim.entries().watch("grpc").with_suspected();
     assert_eq!(next(&mut watch).await, []);
     let server = start("server", 0, "10.0.0.1:5000").await;
     let (id, port) = (server.id(), server.local_addr().port());
@@ -282,8 +286,8 @@ async fn starts_complete(count: usize) {
     for start in 0..count {
         let newcomer = Swim::builder(&format!("new-{start}")).bind("127.0.0.1:0").config(fast());
         let newcomer = newcomer.join(peers[start % 3].addr()).start().await.unwrap();
-        ends("complete", newcomer.state().complete()).await.unwrap();
-        assert_eq!(newcomer.state().members_with("grpc").len(), 3, "start {start}");
+        ends("complete", newcomer.entries().complete()).await.unwrap();
+        assert_eq!(newcomer.entries().members_with("grpc").len(), 3, "start {start}");
         newcomer.shutdown().await;
     }
 }
@@ -349,11 +353,11 @@ async fn histories(seeds: std::ops::Range<u64>) {
     let client = Peer::named("client").await;
     for seed in seeds {
         let mut random = fastrand::Rng::with_seed(seed);
-        let mut watch = client.swim.entries().watch("grpc");
+        let mut watch = client.swim.entries().watch("grpc").with_suspected();
         let told = Arc::new(std::sync::Mutex::new(BTreeMap::new()));
         let list = Arc::clone(&told);
         let follow = tokio::spawn(async move {
-            while let Ok(Changes { added, changed, removed }) = watch.changed().await {
+            while let Ok(Changes { added, changed, removed, .. }) = watch.changed().await {
                 let mut list = list.lock().unwrap();
                 removed.iter().for_each(|entry| assert!(list.remove(&entry.member).is_some()));
                 added.iter().for_each(|entry| assert!(!list.contains_key(&entry.member)));

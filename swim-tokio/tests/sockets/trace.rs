@@ -7,7 +7,9 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use swim_tokio::swim_protocol::KEY_LEN;
-use swim_tokio::{BindError, EncryptionMode, Key, KeyRing, Network, Options, Status, trace};
+use swim_tokio::{
+    BindError, Encryption, EncryptionMode, Key, KeyRing, Network, Options, Status, trace,
+};
 use swim_trace::{Counts, Outcome, Reader, Replay, ReplayError, Stopped};
 use tokio::time;
 
@@ -105,8 +107,8 @@ async fn an_encrypted_trace_replays_with_the_keys_alone() {
     let directory = directory("traces-encrypted");
     let mut peers = Vec::new();
     for name in NAMES {
-        let keys = Some(KeyRing::new(key(1)));
-        peers.push(traced(&directory, name, Options { keys, ..options(name) }).await);
+        let encryption = Encryption::new(KeyRing::new(key(1)));
+        peers.push(traced(&directory, name, Options { encryption, ..options(name) }).await);
     }
     let mut both = KeyRing::new(key(1));
     both.add(key(2)).expect("room for a key");

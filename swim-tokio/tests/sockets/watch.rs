@@ -9,7 +9,7 @@ use std::future::poll_fn;
 use std::pin::pin;
 use std::task::Poll;
 
-use cache_router::{Cache, route};
+use cache_router::Cache;
 use swim_tokio::{Closed, MemberWatch, NodeId, Swim};
 
 use crate::common::{ends, eventually, fast};
@@ -20,8 +20,8 @@ async fn member(name: &str, role: &str, seed: Option<&Swim>) -> Swim {
     builder.join_all(seed).start().await.expect("it starts")
 }
 
-fn names(caches: &MemberWatch) -> Vec<&str> {
-    let mut names: Vec<_> = caches.iter().filter_map(|member| member.name()).collect();
+fn names(caches: &MemberWatch) -> Vec<String> {
+    let mut names: Vec<_> = caches.iter().map(|it| it.display_name().to_string()).collect();
     names.sort_unstable();
     names
 }
@@ -31,6 +31,7 @@ async fn until(caches: &mut MemberWatch, expected: &[&str]) {
         while names(caches) != expected {
             caches.changed().await.expect("it runs");
         }
+        caches.take_changes();
     };
     ends("the expected members", changes).await;
 }
@@ -45,7 +46,7 @@ async fn has_changed(caches: &mut MemberWatch) -> bool {
 #[tokio::test]
 async fn a_watch_follows_the_members_that_pass_its_filter() {
     let first = member("cache-1", "cache", None).await;
-    let mut caches = first.watch(|member| member.tag("role") == Some("cache"));
+    let mut caches = first.watch(|member| member.tag("role") == Some("cache")).with_suspected();
     assert_eq!(names(&caches), ["cache-1"], "the member itself");
 
     let second = member("cache-2", "cache", Some(&first)).await;
@@ -77,7 +78,7 @@ fn the_part_for_raft_in_the_guide_is_that_of_the_example() {
 #[tokio::test]
 async fn what_was_waited_for_is_reported_as_well() {
     let first = member("cache-1", "cache", None).await;
-    let mut caches = first.watch(|member| member.tag("role") == Some("cache"));
+    let mut caches = first.watch(|member| member.tag("role") == Some("cache")).with_suspected();
     let _second = member("cache-2", "cache", Some(&first)).await;
     ends("both", caches.wait_for(|caches| caches.len() == 2)).await.expect("it runs");
     let changes = ends("a change", caches.changed()).await.expect("it runs");
@@ -93,7 +94,7 @@ async fn a_slow_watch_catches_up() {
         swim.set_tag("number", number.to_string()).await.expect("a valid tag");
     }
     ends("a change", caches.changed()).await.expect("it runs");
-    assert_eq!(caches.iter().next().and_then(|member| member.tag("number")), Some("299"));
+    assert_eq!(caches.list()[0].tag("number"), Some("299"));
     assert!(!has_changed(&mut caches).await, "all changes are reported once");
 }
 
@@ -105,12 +106,12 @@ async fn the_next_cache_answers_for_one_that_has_failed() {
         member("cache-3", "cache", Some(&first)).await,
     ];
     others.iter().for_each(|swim| _ = tokio::spawn(Cache::new(swim.clone()).serve()));
-    let mut caches = first.watch(|member| member.tag("role") == Some("cache"));
+    let mut caches = first.watch(|member| member.tag("role") == Some("cache")).with_suspected();
     until(&mut caches, &["cache-1", "cache-2", "cache-3"]).await;
     let cache = Cache::new(first.clone());
     others[0].shutdown().await;
     // The list still has the member that has failed.
-    let is_of = |key: &String, place: usize, of: &Swim| route(&caches, key)[place].id == of.id();
+    let is_of = |key: &String, place: usize, of: &Swim| caches.owners(key, 2)[place].id == of.id();
     let keys = (0..).map(|key: u32| key.to_string());
     let key = { keys }.find(|key| is_of(key, 0, &others[0]) && is_of(key, 1, &others[1])).unwrap();
     for how in ["loaded", "cached"] {
@@ -124,11 +125,11 @@ async fn only_the_keys_of_a_failed_cache_move() {
     let first = member("cache-1", "cache", None).await;
     let second = member("cache-2", "cache", Some(&first)).await;
     let _third = member("cache-3", "cache", Some(&first)).await;
-    let mut caches = first.watch(|member| member.tag("role") == Some("cache"));
+    let mut caches = first.watch(|member| member.tag("role") == Some("cache")).with_suspected();
     until(&mut caches, &["cache-1", "cache-2", "cache-3"]).await;
 
     let routes = |caches: &MemberWatch| -> BTreeMap<u32, NodeId> {
-        let cache = |key: u32| route(caches, &key.to_string())[0].id;
+        let cache = |key: u32| caches.owner(key.to_string()).unwrap().id;
         (0..100).map(|key| (key, cache(key))).collect()
     };
     let before = routes(&caches);

@@ -25,7 +25,7 @@ struct Seen {
 impl ServiceTimes {
     /// Runs until the agent ends.
     pub async fn follow(self, swim: Swim) {
-        let mut entries = swim.entries().watch(SERVICES);
+        let mut entries = swim.entries().watch(SERVICES).with_suspected();
         while let Ok(changes) = entries.changed().await {
             self.note(changes, unix_ms());
         }
@@ -36,11 +36,11 @@ impl ServiceTimes {
         for Entry { member, key, .. } in changes.removed {
             seen.remove(&(member, key));
         }
-        for Entry { member, key, value } in changes.added {
+        for Entry { member, key, value, .. } in changes.added {
             let is_failing = is_failing(&value);
             seen.insert((member, key), Seen { is_failing, since_unix_ms: None });
         }
-        for Entry { member, key, value } in changes.changed {
+        for Entry { member, key, value, .. } in changes.changed {
             let is_failing = is_failing(&value);
             let before = seen.get(&(member, Arc::clone(&key)));
             // Another reason or tag is no change of the state.
@@ -69,8 +69,11 @@ mod tests {
 
     const MEMBER: NodeId = NodeId::new(1);
 
-    fn entry(key: &str, value: &str) -> Vec<Entry> {
-        vec![Entry { member: MEMBER, key: key.into(), value: value.as_bytes().into() }]
+    /// A change of the one entry of these tests. `list` says of which kind.
+    fn changes(list: fn(&mut Changes<Entry>) -> &mut Vec<Entry>, value: &str) -> Changes<Entry> {
+        let mut changes = Changes::default();
+        list(&mut changes).push(Entry::new(MEMBER, "service/web/80", value));
+        changes
     }
 
     fn since(times: &ServiceTimes) -> Option<u64> {
@@ -81,19 +84,16 @@ mod tests {
     fn the_time_is_that_of_the_last_change_between_working_and_failing() {
         let times = ServiceTimes::default();
         let change = |value, now| {
-            let changed = entry("service/web/80", value);
-            times.note(Changes { changed, ..Changes::default() }, now);
+            times.note(changes(|it| &mut it.changed, value), now);
             since(&times)
         };
-        let added = entry("service/web/80", "80 failing=timed out");
-        times.note(Changes { added, ..Changes::default() }, 1);
+        times.note(changes(|it| &mut it.added, "80 failing=timed out"), 1);
         assert_eq!(since(&times), None);
         assert_eq!(change("80 failing=connection refused", 2), None);
         assert_eq!(change("80", 3), Some(3));
         assert_eq!(change("80 tag=blue", 4), Some(3));
         assert_eq!(change("80 tag=blue failing=timed out", 5), Some(5));
-        let removed = entry("service/web/80", "");
-        times.note(Changes { removed, ..Changes::default() }, 6);
+        times.note(changes(|it| &mut it.removed, ""), 6);
         assert_eq!(since(&times), None);
     }
 }

@@ -254,18 +254,10 @@ mod tests {
     const BY: [Option<NodeId>; 4] = [Some(NodeId::from_name("b")), None, None, None];
 
     fn member(status: Status, generation: u16) -> MemberInfo {
-        MemberInfo {
-            id: NodeId::from_name("a"),
-            address: None,
-            status,
-            incarnation: swim_tokio::Incarnation::default(),
-            generation,
-            metadata: Vec::new().into(),
-            asleep: false,
-            paused: false,
-            since: std::time::UNIX_EPOCH,
-            round_trip: None,
-        }
+        let mut member = MemberInfo::named("a", &[]).unwrap();
+        member.status = status;
+        member.generation = generation;
+        member
     }
 
     fn step(decision: Decision<std::net::SocketAddr>) -> HistoryEntry {
@@ -319,7 +311,8 @@ mod tests {
             let member = member(status, generation);
             assert_eq!(Conclusion::of(Some(&member), &entries, false), conclusion, "{entries:?}");
         }
-        let pausing = MemberInfo { paused: true, ..member(Status::Suspect, 1) };
+        let mut pausing = member(Status::Suspect, 1);
+        pausing.paused = true;
         assert_eq!(Conclusion::of(Some(&pausing), &[paused], false), Conclusion::Paused);
         let alive = member(Status::Alive, 1);
         assert_eq!(Conclusion::of(Some(&alive), &[silent], true), Conclusion::Isolated);

@@ -6,8 +6,7 @@ use std::sync::atomic::Ordering;
 use axum::extract::State;
 use axum::http::header::CONTENT_TYPE;
 use axum::response::IntoResponse;
-use swim_tokio::swim_messages::Stats as MessageStats;
-use swim_tokio::{SocketStats, Stats, Status, Swim};
+use swim_tokio::{MessageStats, SocketStats, Stats, Status, Swim};
 
 use crate::agent::Agent;
 use crate::agent::dns::{ANSWERED, IGNORED};
@@ -43,7 +42,7 @@ pub async fn counters(swim: &Swim) -> Result<Vec<Counter>, Refusal> {
     };
     let protocol = protocol.into_iter().zip(Stats::DOCS).map(counter);
     let sockets = swim.diagnostics().socket_stats().into_iter().zip(SocketStats::DOCS).map(counter);
-    let messages = messages.into_iter().zip(MessageStats::DOCS).map(counter);
+    let messages = messages.iter().zip(MessageStats::DOCS.iter().copied()).map(counter);
     let messages = messages.map(|it| Counter { name: format!("messages_{}", it.name), ..it });
     Ok(protocol.chain(sockets).chain(messages).collect())
 }

@@ -238,10 +238,15 @@ pub async fn with_key(
     State(Agent { swim, .. }): State<Agent>,
     Path(key): Path<String>,
 ) -> Json<Vec<NamedEntry>> {
-    let members = swim.entries().members_with(&key);
-    let entries =
-        members.iter().map(|(member, value)| NamedEntry::new(name_of(member), &key, Some(value)));
-    let mut entries: Vec<_> = entries.collect();
+    let mut entries = Vec::new();
+    // A suspicion changes nothing here, as for `swim state watch` and handlers.
+    for entry in &swim.entries().watch(&key).with_suspected() {
+        if *entry.key == key
+            && let Some(member) = swim.member(entry.member)
+        {
+            entries.push(NamedEntry::new(name_of(&member), &key, Some(&entry.value)));
+        }
+    }
     entries.sort_by(|one, other| one.name.cmp(&other.name));
     Json(entries)
 }
@@ -251,7 +256,7 @@ pub async fn changes(
     State(Agent { swim, feed, .. }): State<Agent>,
     Query(Parameters { prefix, .. }): Query<Parameters>,
 ) -> Response {
-    let mut entries = swim.entries().watch(&prefix);
+    let mut entries = swim.entries().watch(&prefix).with_suspected();
     stream(async move |lines| {
         let mut is_complete = false;
         loop {

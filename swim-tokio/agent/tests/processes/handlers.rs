@@ -123,7 +123,7 @@ fn a_handler_runs_for_an_event_with_a_very_long_name() {
     let program = runtime.block_on(program).unwrap();
     machine.wait_for_members("a", 2);
     for len in [200 << 10, 3 << 20, 1_024] {
-        runtime.block_on(program.event(&"n".repeat(len), len.to_string())).unwrap();
+        runtime.block_on(program.broadcast_event(&"n".repeat(len), len.to_string())).unwrap();
     }
     machine.wait_for_file("events", "1024 204800\n1024 3145728\n1024 1024\n");
     for command in ["event", "query"] {

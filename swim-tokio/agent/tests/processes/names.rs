@@ -120,12 +120,12 @@ fn a_member_with_another_id_is_shown_as_name_and_id() {
     assert_eq!(own.name(), None);
     assert_eq!(own.to_string(), format!("db@5 at {}", liar.advertised()));
 
-    cluster.runtime.block_on(liar.state().set("service/web/80", "80")).unwrap();
+    cluster.runtime.block_on(liar.entries().set("service/web/80", "80")).unwrap();
     cluster.wait_for_handler("service/web/80 db@5");
     assert_eq!(cluster.field(&["services"], "member"), ["db@5"]);
     assert_eq!(cluster.field(&["state", "db@5"], "name"), ["db@5"]);
     assert!(cluster.field(&["state", "db"], "name").is_empty());
-    cluster.runtime.block_on(liar.event("deploy", "")).unwrap();
+    cluster.runtime.block_on(liar.broadcast_event("deploy", "")).unwrap();
     assert_eq!(next(&cluster.events, "user_event")["from"], "db@5");
 
     cluster.runtime.block_on(liar.shutdown());

@@ -177,7 +177,7 @@ fn monitors_that_do_not_read_share_a_limit_of_memory() {
     let payload = vec![1; 1 << 20];
     for program in &programs {
         for _ in 0..2 {
-            while runtime.block_on(program.event("x", &payload)).is_err() {
+            while runtime.block_on(program.broadcast_event("x", &payload)).is_err() {
                 std::thread::sleep(Duration::from_millis(50));
             }
         }

@@ -20,7 +20,8 @@ const MISSING_MAX: u64 = 100;
 
 /// Runs until this member ends.
 pub async fn follow(swim: Swim, raft: Raft) {
-    let mut nodes = swim.watch(|member| member.tag("role") == Some("kv"));
+    // A suspicion alone must not cost a node its vote.
+    let mut nodes = swim.watch(|member| member.tag("role") == Some("kv")).with_suspected();
     let mut seen = BTreeMap::new();
     // Every second too: grace periods end, learners catch up, and changes of Raft can fail.
     while !matches!(timeout(Duration::from_secs(1), nodes.changed()).await, Ok(Err(_))) {

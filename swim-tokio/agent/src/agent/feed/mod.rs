@@ -145,7 +145,7 @@ impl Feed {
     /// value if there is one.
     pub fn named(
         &self,
-        Changes { added, changed, removed }: Changes<Entry>,
+        Changes { added, changed, removed, .. }: Changes<Entry>,
     ) -> impl Iterator<Item = (String, Arc<str>, Option<Arc<[u8]>>)> {
         let removed = removed.into_iter().map(|it| (it.member, it.key, None));
         let set = added.into_iter().chain(changed).map(|it| (it.member, it.key, Some(it.value)));

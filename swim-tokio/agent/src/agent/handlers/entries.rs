@@ -40,7 +40,9 @@ impl Entries {
             None => None,
         };
         Some(Self {
-            entries: below_services.is_none().then(|| swim.entries().watch(prefix)),
+            entries: below_services
+                .is_none()
+                .then(|| swim.entries().watch(prefix).with_suspected()),
             instances: instances.map(ServiceWatch::with_failing),
             handler: handler.clone(),
             backlog: Backlog::default(),
@@ -96,7 +98,7 @@ impl Entries {
         &self.backlog
     }
 
-    fn push_entries(&mut self, Changes { added, changed, removed }: Changes<Entry>) {
+    fn push_entries(&mut self, Changes { added, changed, removed, .. }: Changes<Entry>) {
         let removed = removed.into_iter().map(|it| (it.member, it.key, Change::Removed));
         let added = added.into_iter().map(|it| (it.member, it.key, Change::Added(it.value)));
         let changed = changed.into_iter().map(|it| (it.member, it.key, Change::Changed(it.value)));
@@ -107,7 +109,7 @@ impl Entries {
         }
     }
 
-    fn push_instances(&mut self, Changes { added, changed, removed }: Changes<Instance>) {
+    fn push_instances(&mut self, Changes { added, changed, removed, .. }: Changes<Instance>) {
         for instance in removed {
             self.push(instance.member.id, instance.key, Change::Removed);
         }

@@ -152,27 +152,12 @@ fn one_word(name: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use swim_tokio::{NodeId, Status, TagsBuf};
-
     use super::*;
 
     fn member() -> MemberInfo {
-        let mut tags: TagsBuf = TagsBuf::new("db-1").unwrap();
-        for (key, value) in [("role", "db"), ("zone-1", "a=b")] {
-            tags = tags.with(key, value).unwrap();
-        }
-        MemberInfo {
-            id: NodeId::from_name("db-1"),
-            address: Some("[::ffff:10.0.0.1]:7946".parse().unwrap()),
-            status: Status::Alive,
-            incarnation: Default::default(),
-            generation: 1,
-            metadata: tags.as_bytes().into(),
-            asleep: false,
-            paused: false,
-            since: std::time::UNIX_EPOCH,
-            round_trip: None,
-        }
+        let mut member = MemberInfo::named("db-1", &[("role", "db"), ("zone-1", "a=b")]).unwrap();
+        member.address = "[::ffff:10.0.0.1]:7946".parse().ok();
+        member
     }
 
     fn user_event(name: &str, payload: &str) -> HandlerEvent {
@@ -187,9 +172,10 @@ mod tests {
 
     #[test]
     fn a_name_with_a_space_is_one_word_but_selects_its_agent() {
-        let tags: TagsBuf = TagsBuf::new("db 1").unwrap();
-        let id = NodeId::from_name("db 1");
-        let member = MemberInfo { id, metadata: tags.as_bytes().into(), ..member() };
+        let address = member().address;
+        let mut member = MemberInfo::named("db 1", &[]).unwrap();
+        member.address = address;
+        let id = member.id;
         assert_eq!(member_line(&member), format!("db_1@{id}\t10.0.0.1\t\t\n"));
         let environment = HandlerEvent::Complete.environment(&member);
         assert!(environment.contains(&variable("SWIM_AGENT", "db 1")));

@@ -31,7 +31,7 @@ struct Known {
 
 impl Members {
     pub fn new(swim: Swim) -> Self {
-        let watch = swim.watch(|_| true);
+        let watch = swim.watch(|_| true).with_suspected();
         let (known, lines) = Default::default();
         Self { swim, watch, known, lines, polls: polls() }
     }
@@ -44,7 +44,7 @@ impl Members {
             let gone: Vec<_> = gone.map(|(id, _)| *id).collect();
             let (living, gone) = tokio::select! {
                 changes = self.watch.changed() => {
-                    let Changes { mut added, changed, removed } = changes.ok()?;
+                    let Changes { mut added, changed, removed, .. } = changes.ok()?;
                     added.extend(changed);
                     (added, removed.iter().map(|member| member.id).collect())
                 }
@@ -139,9 +139,12 @@ mod tests {
             let changes = std::mem::take(&mut members.lines);
             assert!(changes.keys().eq(expected), "{status:?}: {changes:?}");
         }
-        members.note_living(&MemberInfo { generation: a.generation + 1, ..a.clone() });
+        let mut later = a.clone();
+        later.generation = a.generation.wrapping_add(1);
+        members.note_living(&later);
         assert!(std::mem::take(&mut members.lines).keys().eq(&[MemberUpdate]));
-        members.note_living(&MemberInfo { address: "10.0.0.7:1".parse().ok(), ..a.clone() });
+        later.address = "10.0.0.7:1".parse().ok();
+        members.note_living(&later);
         let moved = [(MemberLeave, "a\t127.0.0.1\t\t\n"), (MemberJoin, "a\t10.0.0.7\t\t\n")];
         assert!(members.lines.iter().map(|(change, line)| (*change, &**line)).eq(moved));
     }

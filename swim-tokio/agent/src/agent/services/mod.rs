@@ -19,7 +19,7 @@ use std::path::Path;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use swim_tokio::{EntryError, OfferedBy, ServiceEntry, Status, Swim};
+use swim_tokio::{EntryError, OfferedBy, ServiceEntry, Swim};
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep};
 
@@ -341,9 +341,8 @@ impl Services {
         let swim = &self.0.swim;
         let address = definition.address(swim.advertised().ip());
         let instances = swim.service(&definition.name).list();
-        let working = instances.iter().filter(|it| it.member.status == Status::Alive);
         let (own, others): (Vec<_>, Vec<_>) =
-            working.partition(|it| it.member.id == swim.id() && it.address == address);
+            instances.iter().partition(|it| it.member.id == swim.id() && it.address == address);
         let tags: BTreeSet<_> = others.iter().flat_map(|it| &it.tags).map(|tag| &**tag).collect();
         let has_lonely_tag = definition.tags.iter().any(|tag| !tags.contains(tag.as_str()));
         !own.is_empty() && (others.is_empty() || has_lonely_tag)

@@ -6,12 +6,12 @@ mod settings;
 mod tags;
 
 use std::io::{self, Write};
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use swim_tokio::{Config, Events, Network, NodeId, Options, Seed, Swim, TagsBuf};
+use swim_tokio::{Config, Encryption, Events, Network, NodeId, Options, Seed, Swim, TagsBuf};
 use tokio::sync::{mpsc, oneshot};
 
 use super::routes::router;
@@ -66,7 +66,7 @@ pub struct Args {
 
     /// Accept packets from this network only, such as 10.0.0.0/8 or fd00::/8. Repeatable. Members
     /// with an address outside of these networks are ignored. [default: all networks]
-    #[arg(long, value_name = "NETWORK", value_parser = network)]
+    #[arg(long, value_name = "NETWORK", value_parser = str::parse::<Network>)]
     allow: Vec<Network>,
 
     #[command(flatten)]
@@ -244,7 +244,7 @@ async fn start(
     let data_dir = args.data_dir.as_deref();
     let tags = SavedTags::read(data_dir, NodeId::from_name(given.as_tags().name()));
     let options = options(args, &tags.add_to(given.clone()).await).await?;
-    let ring = options.keys.clone();
+    let ring = options.encryption.keys().cloned();
     let (swim, events) = start_member(options).await?;
     let (services, checked) = Services::read(&swim, data_dir, &args.services.service).await;
     let mut entries = services.entries(&checked).await;
@@ -348,11 +348,14 @@ async fn options(args: &Args, tags: &TagsBuf) -> Result<Options, Failure> {
         Some(advertise) => Some(advertise.resolve(args.bind).await?),
         None => None,
     };
+    let encryption = match args.keys.ring()? {
+        Some(keys) => Encryption::with_mode(keys, args.keys.encryption()),
+        None => Encryption::default(),
+    };
     Ok(Options {
         advertise,
         allow: (!args.allow.is_empty()).then(|| args.allow.clone()),
-        keys: args.keys.ring()?,
-        encryption_mode: args.keys.encryption(),
+        encryption,
         id: Some(NodeId::from_name(tags.as_tags().name())),
         metadata: tags.as_bytes().to_vec(),
         config: Config { hints_to_unknown_nodes: !args.keys.silent, ..args.settings.config() },
@@ -371,10 +374,4 @@ fn tags(args: &Args) -> Result<TagsBuf, Failure> {
         None => gethostname::gethostname().to_string_lossy().into_owned(),
     };
     tags::tags(&name, &args.tag)
-}
-
-/// Accepts a single address too.
-fn network(text: &str) -> Result<Network, &'static str> {
-    let address = || text.parse::<IpAddr>().map(Network::from);
-    text.parse().or_else(|_| address()).map_err(|_| "expected IP/LENGTH, such as 10.0.0.0/8")
 }

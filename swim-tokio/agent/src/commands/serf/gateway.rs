@@ -164,7 +164,9 @@ impl Gateway {
         let serf = Member::start(args.serf, true).await?;
         let ring = args.swim_key_file.as_deref().map(read).transpose().map_err(Failure::Runtime)?;
         let builder = Swim::builder(&name).tag(GATEWAY_TAG, &name).bind(args.swim_bind);
-        let builder = builder.options(|options| options.keys = ring.clone());
+        let builder = builder.options(|options| {
+            options.encryption = ring.clone().map(swim_tokio::Encryption::new).unwrap_or_default()
+        });
         let swim = builder.join_all(args.swim_join).start().await;
         let swim = swim.map_err(|error| Failure::Runtime(with_causes(&error)))?;
         Ok(Self {
@@ -278,8 +280,9 @@ impl Gateway {
         }
         // It only answers pings.
         let builder = builder.bind(bind).join(seed).options(|options| {
-            (options.messages, options.state) = (None, None);
-            options.keys = self.questions.keys.ring();
+            (options.messages, options.entries) = (None, None);
+            options.encryption =
+                self.questions.keys.ring().map(swim_tokio::Encryption::new).unwrap_or_default();
         });
         let swim = builder.start().await.map_err(|error| with_causes(&error))?;
         self.in_swim.insert(name.to_owned(), swim);

@@ -4,7 +4,6 @@ use std::env;
 use std::time::{Duration, UNIX_EPOCH};
 
 use fastrand::Rng;
-use swim_tokio::swim_messages::Server;
 use swim_tokio::{Message, MessageOptions, SendError, Swim};
 use tokio::io::{AsyncBufReadExt, BufReader, stdin};
 
@@ -30,8 +29,7 @@ fn program() {
 }
 
 async fn run(own: &str, seed: &str) {
-    let memory = Server { log_len_max: MEMORY, ..Server::default() };
-    let messages = Some(MessageOptions { memory, ..MessageOptions::default() });
+    let messages = Some(MessageOptions { own_len_max: MEMORY, ..MessageOptions::default() });
     let builder = Swim::builder(own).bind(own).join(seed);
     let builder = builder.options(|options| options.messages = messages);
     let swim = builder.start().await.expect("it starts");
@@ -41,17 +39,18 @@ async fn run(own: &str, seed: &str) {
     let mut commands = BufReader::new(stdin()).lines();
     loop {
         tokio::select! {
-            Some(_) = events.next() => println!("members {}", swim.live_count()),
-            Some(message) = messages.next() => print(&message),
-            command = commands.next_line() => match command.expect("readable") {
-                Some(command) if command == "counters" => {
-                    let stats = swim.diagnostics().message_stats().await.expect("it runs");
-                    println!("counters {} {}", stats.bytes_sent, stats.duplicate_bytes);
+                    Some(_) = events.next() => println!("members {}", swim.live_count()),
+                    Some(message) = messages.next() => print(&message),
+                    command = commands.next_line() => match command.expect("readable") {
+                        Some(command) if command == "counters" => {
+                            let stats = swim.diagnostics().message_stats().await.expect("it runs");
+                            let stats: std::collections::BTreeMap<_, _> = stats.iter().collect();
+        println!("counters {} {}", stats["bytes_sent"], stats["duplicate_bytes"]);
+                        }
+                        Some(command) => _ = tokio::spawn(send(swim.clone(), command)),
+                        None => return,
+                    },
                 }
-                Some(command) => _ = tokio::spawn(send(swim.clone(), command)),
-                None => return,
-            },
-        }
     }
 }
 
