@@ -1,9 +1,10 @@
 //! Failures of the command.
 
-use std::error::Error;
 use std::fmt;
 use std::io;
 use std::process::ExitCode;
+
+pub use swim_answers::with_causes;
 
 use crate::signals::Signal;
 
@@ -53,15 +54,4 @@ impl fmt::Display for Failure {
             Self::Interrupted(_) => f.write_str("interrupted"),
         }
     }
-}
-
-/// An error and its causes, on one line.
-pub fn with_causes(error: &dyn Error) -> String {
-    let mut line = error.to_string();
-    let mut cause = error.source();
-    while let Some(error) = cause {
-        line = format!("{line}: {error}");
-        cause = error.source();
-    }
-    line
 }

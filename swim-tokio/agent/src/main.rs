@@ -30,9 +30,7 @@ use std::process::ExitCode;
 
 use clap::{ArgAction, CommandFactory, FromArgMatches, Parser, Subcommand, ValueEnum};
 
-#[cfg(feature = "serf")]
-use commands::serf;
-use commands::{demo, generated, keygen, replay};
+use commands::{demo, generated, keygen, replay, serf};
 use configuration::CommandLine;
 use failure::Failure;
 use log::Level;
@@ -71,8 +69,7 @@ enum Command {
     Replay(replay::Args),
     #[command(flatten)]
     Control(Box<commands::Command>),
-    #[cfg(feature = "serf")]
-    Serf(Box<serf::Args>),
+    Serf(serf::Args),
     Completions(generated::CompletionsArgs),
     Man(generated::ManArgs),
 }
@@ -111,8 +108,7 @@ fn run(line: CommandLine) -> Result<(), Failure> {
         Command::Keygen(args) => keygen::run(args),
         Command::Replay(args) => replay::run(args),
         Command::Control(command) => commands::run(*command),
-        #[cfg(feature = "serf")]
-        Command::Serf(args) => serf::run(*args),
+        Command::Serf(_) => serf::run(),
         Command::Completions(args) => generated::completions(&args, Cli::command()),
         Command::Man(args) => generated::man(args, Cli::command()),
     }

@@ -17,8 +17,6 @@ mod monitor;
 mod packet;
 mod peer;
 mod recordings;
-mod serf;
-mod serf_tcp;
 mod settings;
 mod snapshot;
 mod solo;
@@ -29,8 +27,6 @@ pub use decode::decode;
 pub use encrypted::encrypted;
 pub use messages::messages;
 pub use recordings::recordings;
-pub use serf::serf;
-pub use serf_tcp::serf_tcp;
 pub use snapshot::snapshot;
 pub use solo::node;
 pub use together::cluster;
@@ -59,8 +55,6 @@ pub const TARGETS: &[Target] = &[
     Target { name: "encrypted", run: encrypted },
     Target { name: "messages", run: messages },
     Target { name: "recordings", run: recordings },
-    Target { name: "serf", run: serf },
-    Target { name: "serf_tcp", run: serf_tcp },
     Target { name: "snapshot", run: snapshot },
     Target { name: "trace", run: trace },
 ];

@@ -2,21 +2,16 @@
 //! `handlers` runs commands for it.
 
 mod address;
-mod answers;
 pub mod dns;
 mod feed;
 mod handlers;
-pub mod key_store;
 mod keys;
-mod missed_keys;
 mod printer;
-mod reservation;
 mod saved;
 mod saved_state;
 mod saved_tags;
 mod service_times;
 mod services;
-pub mod shown;
 pub mod sources;
 pub mod stop;
 
@@ -28,24 +23,24 @@ use tokio::sync::mpsc;
 
 use crate::client::token::SharedToken;
 pub use address::{Advertise, follow_name, parse_bind};
-pub use answers::{Answers, HeldKeys, KEYS, ROUND_TRIP, UNKNOWN};
 pub use dns::DnsArgs;
 pub use feed::Feed;
 pub use feed::history::{HistoryEntry, Step};
 pub use handlers::{HandlerArgs, Handlers, VARIABLE_LEN_MAX};
-pub use key_store::{Absent, KeyRequest, KeyStep, KeyStore, id_of};
 pub use keys::KeySource;
-pub use missed_keys::fetch_after_returns;
 pub use printer::Printer;
-pub use reservation::RESERVED;
 pub use saved::{Change, ChangeError};
 pub use saved_state::{SavedEntry, SavedState};
 pub use saved_tags::{SavedTags, TagChange, Tags};
 pub use service_times::ServiceTimes;
 pub use services::definition::Definition;
 pub use services::{SERVICES, ServiceArgs, Services};
-pub use shown::is_shown;
 pub use sources::Sources;
+pub use swim_answers::shown::is_shown;
+pub use swim_answers::{
+    Absent, Answers, HeldKeys, KEYS, KeyRequest, KeyStep, KeyStore, RESERVED, ROUND_TRIP, UNKNOWN,
+    fetch_after_returns, id_of, key_store, shown,
+};
 
 /// A running agent. Clones share it.
 #[derive(Clone)]

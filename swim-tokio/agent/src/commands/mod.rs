@@ -22,7 +22,6 @@ mod remove;
 pub mod replay;
 mod routes;
 mod rtt;
-#[cfg(feature = "serf")]
 pub mod serf;
 mod services;
 mod state;

@@ -34,7 +34,7 @@ mod replaced;
 mod replay;
 #[cfg(target_os = "linux")]
 mod saved;
-#[cfg(all(unix, feature = "serf"))]
+#[cfg(unix)]
 mod serf;
 #[cfg(unix)]
 mod service;

@@ -26,6 +26,7 @@ use crate::configuration::{CommandLine, ConfigurationArgs, Derived};
 use crate::control::{Control, ControlArgs};
 use crate::diagnostics;
 use crate::failure::{Failure, with_causes};
+use crate::log::{self, Level};
 use crate::print::listening;
 use crate::report::AgentEvent;
 use crate::signals::{Hangups, accept_hangups};
@@ -254,7 +255,9 @@ async fn start(
     services.run(checked).await;
     let key_file = args.keys.key_file.clone();
     let keys = KeyStore::new(swim.clone(), key_file, args.keys.encryption(), ring);
-    tokio::spawn(fetch_after_returns(swim.clone(), keys.clone()));
+    tokio::spawn(fetch_after_returns(swim.clone(), keys.clone(), |text| {
+        log::write(Level::Warn, text)
+    }));
     let feed = Feed::new(swim.clone(), started);
     let handlers = Handlers::start(&args.handlers, &swim, feed.clone(), reports);
     let service_times = ServiceTimes::default();

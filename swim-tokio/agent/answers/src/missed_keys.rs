@@ -13,7 +13,6 @@ use swim_tokio::{EncryptionMode, Event, Events, KeyId, MemberInfo, Swim, Update}
 use tokio::time::{sleep, timeout};
 
 use super::{HeldKeys, KEYS, KeyRequest, KeyStep, KeyStore};
-use crate::log::{self, Level};
 
 /// Members that are asked. Those that have started after the installation do not know of it.
 const ASKED_MAX: usize = 5;
@@ -61,8 +60,8 @@ impl InstalledKeys {
 }
 
 /// Asks for missed keys after each return of this agent or of others: a network that was cut has
-/// two sides. Runs until the agent ends.
-pub async fn fetch_after_returns(swim: Swim, keys: KeyStore) {
+/// two sides. Runs until the agent ends. `warn` writes a line to the log.
+pub async fn fetch_after_returns(swim: Swim, keys: KeyStore, warn: fn(&str)) {
     if !keys.has_file() || keys.encryption() != EncryptionMode::Require {
         return;
     }
@@ -70,7 +69,7 @@ pub async fn fetch_after_returns(swim: Swim, keys: KeyStore) {
     while next_return(&mut events).await.is_some() {
         sleep(SETTLE_TIME).await;
         while let Ok(Some(_)) = timeout(Duration::ZERO, events.next()).await {}
-        fetch(&swim, &keys).await;
+        fetch(&swim, &keys, warn).await;
         sleep(PAUSE).await;
     }
 }
@@ -88,7 +87,7 @@ async fn next_return(events: &mut Events) -> Option<()> {
     }
 }
 
-async fn fetch(swim: &Swim, keys: &KeyStore) {
+async fn fetch(swim: &Swim, keys: &KeyStore, warn: fn(&str)) {
     let order = RandomState::new();
     let mut others = swim.members();
     others.retain(|member: &MemberInfo| member.status.is_live() && member.id != swim.id());
@@ -101,10 +100,7 @@ async fn fetch(swim: &Swim, keys: &KeyStore) {
         for line in new.into_iter().take(KEYS_MAX).filter(|line| keys.lacks(line)) {
             let install = KeyRequest::Change(KeyStep::Install(line));
             if let Err(reason) = keys.apply(install, swim.id()).await {
-                log::write(
-                    Level::Warn,
-                    &format!("a key that was installed meanwhile is refused: {reason}"),
-                );
+                warn(&format!("a key that was installed meanwhile is refused: {reason}"));
             }
         }
     }

@@ -1,4 +1,4 @@
-//! `swim serf agent` and `swim serf watchdog`.
+//! `swim-serf agent` and `swim-serf watchdog`.
 
 use std::collections::BTreeSet;
 use std::error::Error;
@@ -7,18 +7,17 @@ use std::net::{IpAddr, SocketAddr, UdpSocket};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use swim_answers::with_causes;
 use swim_serf::socket::Socket;
 use swim_serf::{Event, JoinError, Key, Serf, Settings, SettingsError};
 use swim_tokio::{Seed, key_file, private_file};
 use tokio::sync::mpsc;
 
-use super::input::{parse_id, read_input};
-use super::print::{Printer, describe, fields_of};
-use crate::agent::{parse_bind, stop};
-use crate::commands::key_and_value;
-use crate::diagnostics;
-use crate::failure::{Failure, with_causes};
-use crate::log::{self, Level};
+use crate::failure::Failure;
+use crate::input::{parse_id, read_input};
+use crate::print::{Printer, describe, fields_of};
+use crate::values::{key_and_value, parse_bind};
+use crate::{diagnostics, signals};
 
 /// What standard input can have.
 const COMMANDS: &str =
@@ -35,13 +34,13 @@ const RETRY_PAUSE: Duration = Duration::from_secs(1);
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
-  swim serf agent --join 10.0.0.1 --tag role=billing
-  swim serf agent --join consul-1:8301 --bind 0.0.0.0:8304 --consul-datacenter dc1 --json")]
+  swim-serf agent --join 10.0.0.1 --tag role=billing
+  swim-serf agent --join consul-1:8301 --bind 0.0.0.0:8304 --consul-datacenter dc1 --json")]
 pub struct Args {
     #[command(flatten)]
     member: MemberArgs,
 
-    /// Also look for crashed processes, as `swim serf watchdog` does.
+    /// Also look for crashed processes, as `swim-serf watchdog` does.
     #[arg(long)]
     watchdog: bool,
 }
@@ -55,8 +54,8 @@ pub struct Args {
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
-  swim serf watchdog --name watchdog --join 10.0.0.1
-  swim serf watchdog --name watchdog --bind 0.0.0.0:8304 --join consul-1:8301 \\
+  swim-serf watchdog --name watchdog --join 10.0.0.1
+  swim-serf watchdog --name watchdog --bind 0.0.0.0:8304 --join consul-1:8301 \\
       --consul-datacenter dc1")]
 pub struct WatchdogArgs {
     #[command(flatten)]
@@ -197,7 +196,7 @@ impl Member {
         is_watchdog: bool,
         mut input: mpsc::Receiver<String>,
     ) -> Result<(), Failure> {
-        let (_leave, mut stop) = stop::requests(false)?;
+        let mut stop = signals::requests_to_leave()?;
         let mut member = tokio::select! {
             member = Self::start(args, is_watchdog) => member?,
             Some(()) = stop.recv() => return Ok(()),
@@ -312,7 +311,7 @@ async fn advertised(
         if let Some(ip) = source_of_packets(bind.ip(), seed) {
             return (SocketAddr::new(ip, bind.port()), Some(seed));
         }
-        log::write(Level::Warn, &format!("there is no route to {seed}; --advertise may help"));
+        diagnostics::warn(&format!("there is no route to {seed}; --advertise may help"));
     }
     (bind, None)
 }
@@ -347,7 +346,7 @@ async fn look_up(seeds: Vec<Seed>, found: mpsc::Sender<SocketAddr>) {
                     }
                 }
                 Err(error) => {
-                    log::write(Level::Warn, &format!("--join {seed}: {error}; trying again"));
+                    diagnostics::warn(&format!("--join {seed}: {error}; trying again"));
                     pause = retry_pause;
                 }
             }

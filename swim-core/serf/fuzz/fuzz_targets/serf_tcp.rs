@@ -1,6 +1,9 @@
 //! Requests and answers over TCP for a member of a Serf cluster, with a limit on its memory.
 #![no_main]
 
+#[path = "../../tests/fuzzed/serf_tcp.rs"]
+mod driver;
+
 use peak_alloc::PeakAlloc;
 
 #[global_allocator]
@@ -13,7 +16,7 @@ const MEMORY_MAX: usize = 16 << 20;
 libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
     let before = MEMORY.current_usage();
     MEMORY.reset_peak_usage();
-    swim_sim::drive::serf_tcp(bytes);
+    driver::serf_tcp(bytes);
     let peak = MEMORY.peak_usage().saturating_sub(before);
     assert!(peak < MEMORY_MAX, "{peak} bytes");
 });

@@ -1,13 +1,15 @@
 //! A gateway as a member of the swim cluster: it answers questions, and its keys can change.
 
-use std::future::ready;
 use std::path::PathBuf;
 
-use swim_tokio::{EncryptionMode, KeyRing, Message, Swim};
+use swim_answers::{Answers, KEYS, KeyStore, UNKNOWN, fetch_after_returns};
+use swim_tokio::{EncryptionMode, KeyRing, Message, Question, Swim};
+use tokio::sync::Semaphore;
 
-use crate::agent::sources::messages::reply;
-use crate::agent::{Answers, KEYS, KeyStore, UNKNOWN, fetch_after_returns};
 use crate::diagnostics;
+
+/// Answers that are being sent at the same time. Further queries get none.
+static REPLIES: Semaphore = Semaphore::const_new(256);
 
 /// Answers the questions of other members.
 pub struct Questions {
@@ -19,7 +21,7 @@ impl Questions {
     /// `ring` has the keys that were read from the file.
     pub fn new(swim: &Swim, file: Option<PathBuf>, ring: Option<KeyRing>) -> Self {
         let keys = KeyStore::new(swim.clone(), file, EncryptionMode::Require, ring);
-        tokio::spawn(fetch_after_returns(swim.clone(), keys.clone()));
+        tokio::spawn(fetch_after_returns(swim.clone(), keys.clone(), diagnostics::warn));
         let answers = Answers::new(swim.clone(), keys.clone());
         Self { keys, answers }
     }
@@ -36,7 +38,7 @@ impl Questions {
         if *name == *KEYS {
             self.share_keys(shown).await;
         }
-        reply(question, ready(answer.into_bytes()));
+        reply(question, answer);
     }
 
     /// Reads the key file again.
@@ -58,4 +60,16 @@ impl Questions {
             let _ = swim.set_keys(ring.clone(), EncryptionMode::Require).await;
         }
     }
+}
+
+/// Sends an answer without waiting until it has arrived.
+fn reply(question: Question, answer: String) {
+    let Ok(permit) = REPLIES.try_acquire() else { return };
+    tokio::spawn(async move {
+        if let Err(error) = question.reply(answer.into_bytes()).await {
+            let to = &question.from;
+            diagnostics::inform(&format!("an answer to {to} was not delivered: {error}"));
+        }
+        drop(permit);
+    });
 }

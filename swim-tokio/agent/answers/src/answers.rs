@@ -4,10 +4,9 @@ use std::time::{Duration, Instant};
 
 use humantime::format_duration;
 use serde::{Deserialize, Serialize};
-use swim_tokio::{NodeId, Swim};
+use swim_tokio::{DisplayName, NodeId, Swim};
 
 use super::key_store::{Absent, KeyRequest, KeyStore};
-use crate::print::member_named;
 
 /// The query for a [`KeyRequest`]. It can contain a key, so it is not printed, and no handler gets
 /// it.
@@ -41,6 +40,7 @@ pub struct HeldKeys {
 }
 
 impl Answers {
+    /// The uptime counts from this call.
     pub fn new(swim: Swim, keys: KeyStore) -> Self {
         Self { swim, started: Instant::now(), keys }
     }
@@ -71,7 +71,8 @@ impl Answers {
     /// In microseconds. Empty if it was not measured.
     async fn round_trip(&self, payload: &[u8]) -> String {
         let member = std::str::from_utf8(payload).ok();
-        let Some(member) = member.and_then(|name| member_named(&self.swim, name)) else {
+        let Some(member) = member.and_then(|name| self.swim.member(DisplayName::id_of(name)))
+        else {
             return String::new();
         };
         let round_trip = self.swim.round_trip(member.id).await.ok().flatten();

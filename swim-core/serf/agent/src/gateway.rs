@@ -1,4 +1,4 @@
-//! `swim serf gateway`: one process in two clusters, which shows the members of each in the other.
+//! `swim-serf gateway`: one process in two clusters, which shows the members of each in the other.
 
 mod names;
 mod omissions;
@@ -10,17 +10,18 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
+use swim_answers::key_store::read;
+use swim_answers::shown::{ADDRESS_TAG, GATEWAY_TAG};
+use swim_answers::with_causes;
 use swim_serf::{Event, Member as SerfMember, Status as SerfStatus};
 use swim_tokio::{NodeId, Seed, Status, Swim, Tags, TagsBuf, TagsError};
 use tokio::time::{MissedTickBehavior, interval};
 
-use super::member::{Member, MemberArgs};
-use super::print::describe;
-use crate::agent::key_store::read;
-use crate::agent::shown::{ADDRESS_TAG, GATEWAY_TAG};
-use crate::agent::{parse_bind, stop};
-use crate::failure::{Failure, with_causes};
-use crate::signals::Hangups;
+use crate::failure::Failure;
+use crate::member::{Member, MemberArgs};
+use crate::print::describe;
+use crate::signals::{self, Hangups};
+use crate::values::parse_bind;
 use names::Names;
 use omissions::Omissions;
 use questions::Questions;
@@ -41,7 +42,7 @@ const PREFIX_LEN_MAX: usize = 100;
 #[derive(clap::Args)]
 #[command(after_help = "\
 Example:
-  swim serf gateway --name gateway --join serf-1 --swim-join swim-1")]
+  swim-serf gateway --name gateway --join serf-1 --swim-join swim-1")]
 pub struct Args {
     #[command(flatten)]
     serf: MemberArgs,
@@ -81,8 +82,8 @@ pub struct Args {
 /// A setting is invalid, or a port is in use.
 pub async fn run(args: Args) -> Result<(), Failure> {
     args.check()?;
-    let (_leave, mut stop) = stop::requests(false)?;
-    let mut hangups = Hangups::listen().map_err(stop::no_signals)?;
+    let mut stop = signals::requests_to_leave()?;
+    let mut hangups = Hangups::listen().map_err(Failure::no_signals)?;
     let mut gateway = tokio::select! {
         gateway = Gateway::start(args) => gateway?,
         Some(()) = stop.recv() => return Ok(()),

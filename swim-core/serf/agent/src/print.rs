@@ -2,18 +2,15 @@
 
 use std::collections::BTreeMap;
 use std::io;
+use std::time::{SystemTime, UNIX_EPOCH};
 
 use humantime::format_rfc3339_millis;
 use serde_json::{Value, json};
 use swim_serf::{Event, Member, Status};
 
-use super::input::id_text;
-use crate::clock::{at_unix_ms, unix_ms};
-use crate::diagnostics;
 use crate::failure::Failure;
-use crate::output::{CLOSE_TIMEOUT, Output};
-use crate::print::quoted;
-use crate::terminal::Visible;
+use crate::input::id_text;
+use crate::output::{Output, is_hidden, visible};
 
 /// Prints to standard output.
 pub struct Printer {
@@ -23,44 +20,44 @@ pub struct Printer {
 
 impl Printer {
     pub fn start(json: bool) -> Result<Self, Failure> {
-        let gap = move |lines| gap(lines, json);
-        let output = Output::start("swim-stdout", io::stdout(), report_loss, gap);
+        let output = Output::start(io::stdout(), move |lines| gap(lines, json));
         Ok(Self { json, output: output.map_err(Failure::no_thread)? })
     }
 
     /// The name of an event, and its fields.
-    pub fn print(&self, (event, fields): (&str, Value)) {
+    pub fn print(&mut self, (event, fields): (&str, Value)) {
         self.output.write(line_of(event, fields, self.json));
     }
 
     /// Waits until all is written, for a second at most.
-    pub fn close(&self) {
-        self.output.close(CLOSE_TIMEOUT);
+    pub fn close(self) {
+        self.output.close();
     }
 }
 
 /// `2026-03-01T12:00:01.204Z  member-join  name=db-1  address=10.0.0.1:7946`, or a JSON object.
-fn line_of(event: &str, fields: Value, json: bool) -> Vec<u8> {
-    let unix_ms = unix_ms();
+fn line_of(event: &str, fields: Value, json: bool) -> String {
+    let now = SystemTime::now();
     let line = if json {
+        let unix_ms = now.duration_since(UNIX_EPOCH).unwrap_or_default().as_millis();
         let mut line = json!({ "unix_ms": unix_ms, "event": event });
         if let (Some(line), Value::Object(fields)) = (line.as_object_mut(), fields) {
             line.extend(fields);
         }
         line.to_string()
     } else {
-        let time = format_rfc3339_millis(at_unix_ms(unix_ms));
+        let time = format_rfc3339_millis(now);
         let fields = fields.as_object().into_iter().flatten();
         let fields = fields.map(|(name, value)| format!("  {name}={}", in_words(value)));
         format!("{time}  {event}{}", fields.collect::<String>())
     };
-    format!("{}\n", Visible::from(line)).into_bytes()
+    format!("{}\n", visible(&line))
 }
 
 /// A text, quoted where its end would not be clear; tags with commas between them.
 fn in_words(value: &Value) -> String {
     match value {
-        Value::String(text) => quoted(text).into_owned(),
+        Value::String(text) => quoted(text),
         Value::Object(tags) => {
             let tags =
                 tags.iter().map(|(key, value)| format!("{}={}", quoted(key), in_words(value)));
@@ -68,6 +65,15 @@ fn in_words(value: &Value) -> String {
         }
         value => value.to_string(),
     }
+}
+
+/// Adds quotation marks where the end of the text would not be clear without.
+fn quoted(text: &str) -> String {
+    let has_separator = text.contains(char::is_whitespace) || text.contains(['"', '=']);
+    if text.is_empty() || has_separator || text.contains(is_hidden) {
+        return format!("{text:?}");
+    }
+    text.to_owned()
 }
 
 /// The name of an event, and its fields.
@@ -112,11 +118,7 @@ pub fn fields_of(member: &Member) -> Value {
     json!({ "name": name, "address": address, "status": status, "tags": tags })
 }
 
-fn report_loss(reason: &str) {
-    diagnostics::say(&format!("cannot write to standard output: {reason}; lines are dropped"));
-}
-
-fn gap(lines: u64, json: bool) -> Vec<u8> {
+fn gap(lines: u64, json: bool) -> String {
     line_of("lines-dropped", json!({ "lines": lines }), json)
 }
 
@@ -127,9 +129,9 @@ mod tests {
     #[test]
     fn dropped_lines_are_reported_in_the_form_of_the_others() {
         let line = gap(3, true);
-        let line: Value = serde_json::from_slice(&line).unwrap();
+        let line: Value = serde_json::from_str(&line).unwrap();
         assert_eq!((&line["event"], &line["lines"]), (&json!("lines-dropped"), &json!(3)));
-        let line = String::from_utf8(gap(3, false)).unwrap();
+        let line = gap(3, false);
         assert!(line.ends_with("Z  lines-dropped  lines=3\n"), "{line}");
     }
 

@@ -1,23 +1,24 @@
 //! This board as a member of a cluster of HashiCorp Serf. It takes the arguments `ip`, `port`,
-//! `name`, `join` and `exit-after` of the program `board`, and leaves after that time.
+//! `name`, `join` and `exit-after` of the firmware of `swim-embassy`, whose drivers it uses, and
+//! leaves after that time.
 
 #![no_std]
 #![no_main]
 
-#[path = "../arguments.rs"]
+#[path = "../../../../swim-embassy/firmware/src/arguments.rs"]
 mod arguments;
-#[path = "../board.rs"]
+#[path = "../../../../swim-embassy/firmware/src/board.rs"]
 mod board;
-#[path = "../lan9118.rs"]
+#[path = "../../../../swim-embassy/firmware/src/lan9118.rs"]
 mod lan9118;
-#[path = "../register.rs"]
+#[path = "../../../../swim-embassy/firmware/src/register.rs"]
 mod register;
-#[path = "../semihosting.rs"]
+#[path = "../../../../swim-embassy/firmware/src/semihosting.rs"]
 mod semihosting;
-#[path = "../time_driver.rs"]
+#[path = "../../../../swim-embassy/firmware/src/time_driver.rs"]
 mod time_driver;
 #[allow(dead_code, reason = "this program reads no lines")]
-#[path = "../uart.rs"]
+#[path = "../../../../swim-embassy/firmware/src/uart.rs"]
 mod uart;
 
 use core::net::SocketAddr;

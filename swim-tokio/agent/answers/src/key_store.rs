@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
 use serde::{Deserialize, Serialize};
@@ -10,12 +10,10 @@ use swim_tokio::key_file::{self, KeyChange, KeyChangeError};
 use swim_tokio::{EncryptionMode, KeyId, KeyRing, NodeId, Status, Swim, blocking};
 use tokio::sync::{Mutex as AsyncMutex, Notify};
 
-use super::lock;
 use super::missed_keys::InstalledKeys;
 use super::reservation::Reservation;
 use super::shown::is_shown;
-use crate::failure::with_causes;
-use crate::print::name_of;
+use crate::with_causes;
 
 /// Absent members in one answer. One is enough to refuse a change.
 const ABSENT_MAX: usize = 100;
@@ -53,8 +51,11 @@ pub enum KeyRequest {
 /// A member that is dead or has left.
 #[derive(Serialize, Deserialize)]
 pub struct Absent {
+    /// The id of the member.
     pub id: NodeId,
+    /// Its name, as `swim members` prints it.
     pub name: String,
+    /// False if it is dead.
     pub has_left: bool,
     /// False after `swim remove`.
     pub may_return: bool,
@@ -99,10 +100,12 @@ impl KeyStore {
         }))
     }
 
+    /// Which packets the agent encrypts.
     pub fn encryption(&self) -> EncryptionMode {
         self.0.encryption
     }
 
+    /// Whether the agent was started with a key file.
     pub fn has_file(&self) -> bool {
         self.0.file.is_some()
     }
@@ -118,7 +121,6 @@ impl KeyStore {
     }
 
     /// The keys in use.
-    #[cfg(feature = "serf")]
     pub fn ring(&self) -> Option<KeyRing> {
         lock(&self.0.ring).clone()
     }
@@ -203,7 +205,7 @@ impl KeyStore {
     }
 
     /// The lines of the file with keys that were installed, and never used.
-    pub async fn new_keys(&self) -> Vec<String> {
+    pub(crate) async fn new_keys(&self) -> Vec<String> {
         let Ok(file) = self.file().map(Path::to_owned) else { return Vec::new() };
         let text = blocking::run(move || Ok(key_file::text_of(&file))).await;
         let Ok(Ok(text)) = text else { return Vec::new() };
@@ -213,7 +215,7 @@ impl KeyStore {
     }
 
     /// Whether this agent has never had the key in this line of a key file.
-    pub fn lacks(&self, line: &str) -> bool {
+    pub(crate) fn lacks(&self, line: &str) -> bool {
         let is_missing = |id| !self.ids().contains(&id) && !lock(&self.0.installed).is_known(id);
         key_file::id(line).is_ok_and(is_missing)
     }
@@ -233,7 +235,7 @@ impl KeyStore {
         let absent = absent.filter(|member| !is_shown(swim, member));
         let absent = absent.map(|member| Absent {
             id: member.id,
-            name: name_of(&member),
+            name: member.display_name().to_string(),
             has_left: member.status == Status::Left,
             may_return: removed.get(&member.id) != Some(&member.generation),
         });
@@ -279,6 +281,11 @@ pub fn id_of(text: &str) -> Result<KeyId, String> {
     let is_id = text.len() == 8;
     let number = u32::from_str_radix(text, 16).ok().filter(|_| is_id);
     number.map(KeyId).ok_or_else(|| format!("{text:?} is no id of a key: 8 hexadecimal digits"))
+}
+
+/// The content of all locks here is valid after every change.
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]

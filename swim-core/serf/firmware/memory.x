@@ -1,0 +1,1 @@
+../../../swim-embassy/firmware/memory.x
