@@ -29,6 +29,8 @@ pub(crate) enum Content {
     Confirm(LogId),
     /// The answer to a request without the right cookie.
     Retry(Number),
+    /// The answer to a comparison that shows no missing state.
+    Complete,
     /// Bytes of a log.
     Data { log: LogId, from: u64, until: u64, number: Number },
     /// The sum of all logs.

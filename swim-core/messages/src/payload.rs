@@ -26,7 +26,7 @@ impl<'a> Body<'a> {
             Kind::Event => NamedEvent::read(message).map(Self::Event),
             Kind::Query => Question::read(message).map(Self::Question),
             Kind::Answer => Answer::read(message).map(Self::Answer),
-            Kind::Entries | Kind::Start | Kind::Unknown(_) => None,
+            Kind::Entries | Kind::Start | Kind::Filler | Kind::Unknown(_) => None,
         }
     }
 

@@ -7,13 +7,13 @@
 //!
 //! Now and then the address of a lost member receives no packet for a while. A NAT or firewall may
 //! lead packets to the former process for as long as they keep coming; only after a quiet time do
-//! they reach its replacement.
+//! they reach its replacement. See `docs/decisions/040-stale-flows.md`.
 
 use crate::member::{Incarnation, NodeId};
 use crate::storage::{Board, Bounds, LOST_PEERS_MAX, List};
 use crate::time::{Duration, Instant};
 
-use super::seeds::FLOW_TIME as QUIET_TIME;
+use super::seeds::QUIET_TIME;
 
 /// For so long after the start, a node looks for members at addresses that they have exchanged.
 /// Later, these may belong to other nodes.

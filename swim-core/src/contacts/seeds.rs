@@ -11,12 +11,13 @@ use crate::wire::RejectReason;
 /// all packets is lost, one of them needs as many, and until then no member table is complete.
 const EAGER_ATTEMPTS: u8 = 8;
 
-/// After this time without an answer, one delay is longer by [`FLOW_TIME`].
-const FLOW_INTERVAL: Duration = Duration::from_secs(300);
+/// After this time without an answer, one delay is longer by [`QUIET_TIME`].
+const QUIET_AFTER: Duration = Duration::from_secs(300);
 
-/// A NAT or firewall may lead packets to a former process, or to none, for as long as they keep
-/// coming. Linux forgets a flow of UDP packets after 120 s, older versions after 180 s.
-pub(crate) const FLOW_TIME: Duration = Duration::from_secs(200);
+/// An address gets no packets for so long. A NAT or firewall may lead packets to a former process,
+/// or to none, for as long as they keep coming. Linux forgets a flow of UDP packets after 120 s,
+/// older versions after 180 s. See `docs/decisions/040-stale-flows.md`.
+pub(crate) const QUIET_TIME: Duration = Duration::from_secs(200);
 
 /// The seeds of a node.
 pub(crate) struct Seeds<A, B: Bounds> {
@@ -30,22 +31,44 @@ pub(crate) struct Seed<A> {
     address: A,
     /// The number of the requests, which answers repeat.
     number: u32,
-    /// When the next request is due; `None` after the seed has admitted this node.
-    next_at: Option<Instant>,
+    progress: Progress,
+    schedule: Schedule,
+    /// The time after the next request, without jitter.
     delay: Duration,
     /// Attempts left at the shortest delay.
     eager: u8,
-    /// The end of the last quiet time, or the first request.
+    /// The first request, the last answer, or the end of the last quiet time.
     flow_since: Instant,
-    /// Whether an answer is awaited.
-    is_pending: bool,
-    /// The seed has admitted this node before: it receives one request only.
-    is_revisited: bool,
-    answer: Option<Answer>,
     /// The seed has admitted this node, but the tables were not compared yet.
     is_unread: bool,
     /// The application has not received the answer.
-    unreported: bool,
+    is_unreported: bool,
+}
+
+/// What the requests to a seed have achieved.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Progress {
+    /// No request was sent, so no answer counts.
+    Unsent,
+    /// A request was sent, and the seed has not answered.
+    Awaited,
+    /// The seed may still admit this node, so a further answer counts.
+    Rejected(RejectReason),
+    /// No further answer counts.
+    Admitted { by: NodeId },
+    /// The seed has admitted this node before, and has not answered the request after that.
+    Revisited { by: NodeId },
+}
+
+/// When the next request goes to a seed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Schedule {
+    /// At this time, and again until the seed admits this node.
+    Repeated(Instant),
+    /// At this time only: see [`Seeds::revisit`].
+    Once(Instant),
+    /// Not before a restart or a revisit.
+    Stopped,
 }
 
 /// The answer of a seed.
@@ -78,20 +101,21 @@ impl<A: Copy + PartialEq, B: Bounds> Seeds<A, B> {
         let seed = Seed {
             address,
             number,
-            next_at: Some(now),
+            progress: Progress::Unsent,
+            schedule: Schedule::Repeated(now),
             delay: retry.min,
             eager: EAGER_ATTEMPTS,
             flow_since: now,
-            is_pending: false,
-            is_revisited: false,
-            answer: None,
             is_unread: false,
-            unreported: false,
+            is_unreported: false,
         };
         let place =
             self.seeds.as_slice().iter().position(|known| known.address == address).or_else(|| {
                 let full = self.seeds.is_full();
-                self.seeds.as_slice().iter().position(|known| full && known.next_at.is_none())
+                self.seeds
+                    .as_slice()
+                    .iter()
+                    .position(|known| full && known.schedule == Schedule::Stopped)
             });
         match place.and_then(|place| self.seeds.as_mut_slice().get_mut(place)) {
             Some(known) => {
@@ -111,39 +135,47 @@ impl<A: Copy + PartialEq, B: Bounds> Seeds<A, B> {
 
     /// Sends requests to all seeds again, as after a start: this node has no live peers.
     pub(crate) fn restart(&mut self, retry: Backoff, now: Instant) {
-        for seed in self.seeds.as_mut_slice().iter_mut() {
-            if seed.next_at.is_none() {
-                (seed.delay, seed.eager) = (retry.min, EAGER_ATTEMPTS);
-                seed.flow_since = now;
-                seed.answer = None;
+        let soon = now.after(retry.min);
+        for seed in self.seeds.as_mut_slice() {
+            if let Some(at) = seed.schedule.next_at() {
+                // The delays do not begin again, but a quiet time ends.
+                seed.flow_since = seed.flow_since.min(now);
+                seed.schedule = Schedule::Repeated(at.clamp(now, soon));
+                continue;
             }
-            seed.flow_since = seed.flow_since.min(now);
-            seed.is_revisited = false;
-            let soon = now.after(retry.min);
-            seed.next_at = Some(seed.next_at.unwrap_or(soon).clamp(now, soon));
+            // The former answer is forgotten, so that the next one is reported.
+            seed.progress =
+                if seed.progress.is_pending() { Progress::Awaited } else { Progress::Unsent };
+            seed.schedule = Schedule::Repeated(soon);
+            seed.delay = retry.min;
+            seed.eager = EAGER_ATTEMPTS;
+            seed.flow_since = now;
         }
     }
 
     /// Stops the requests to seeds that have answered, until the next [`restart`](Self::restart).
     pub(crate) fn suspend_answered(&mut self) {
-        let answered = self.seeds.as_mut_slice().iter_mut().filter(|seed| seed.answer.is_some());
-        answered.for_each(|seed| seed.next_at = None);
+        for seed in self.seeds.as_mut_slice() {
+            if seed.progress.answer().is_some() {
+                seed.schedule = Schedule::Stopped;
+            }
+        }
     }
 
     /// Sends one request to a seed that has admitted this node, if the member there `is_gone`.
     /// False if there is no such seed.
     pub(crate) fn revisit(&mut self, is_gone: impl Fn(NodeId) -> bool, now: Instant) -> bool {
-        let lost = |seed: &Seed<A>| {
-            let gone = match seed.answer {
-                Some(Answer::Admitted { by }) => is_gone(by),
+        let place = self.seeds.as_slice().iter().position(|seed| {
+            let is_lost = match seed.progress {
+                Progress::Admitted { by } | Progress::Revisited { by } => is_gone(by),
                 // It was revisited, and has rejected this node or not answered.
-                Some(Answer::Rejected(_)) | None => true,
+                Progress::Unsent | Progress::Awaited | Progress::Rejected(_) => true,
             };
-            seed.next_at.is_none() && gone
-        };
-        let Some(place) = self.seeds.as_slice().iter().position(lost) else { return false };
+            seed.schedule == Schedule::Stopped && is_lost
+        });
+        let Some(place) = place else { return false };
         let Some(mut seed) = self.seeds.remove(place) else { return false };
-        (seed.next_at, seed.is_revisited) = (Some(now), true);
+        seed.schedule = Schedule::Once(now);
         // At the end, so that the others have their turn before it.
         self.seeds.push(seed).is_ok()
     }
@@ -155,50 +187,56 @@ impl<A: Copy + PartialEq, B: Bounds> Seeds<A, B> {
         rng: &mut Rng,
         now: Instant,
     ) -> Option<(A, u32)> {
-        let due = |seed: &&mut Seed<A>| seed.next_at.is_some_and(|at| at <= now);
-        let seed = self.seeds.as_mut_slice().iter_mut().find(due)?;
-        seed.is_pending = true;
+        let mut seeds = self.seeds.as_mut_slice().iter_mut();
+        let seed = seeds.find(|seed| seed.schedule.next_at().is_some_and(|at| at <= now))?;
+        seed.progress = seed.progress.after_request();
         let mut delay = rng.jittered(seed.delay);
-        if now.elapsed(seed.flow_since) >= FLOW_INTERVAL {
-            delay = delay.saturating_add(FLOW_TIME);
+        if now.elapsed(seed.flow_since) >= QUIET_AFTER {
+            delay = delay.saturating_add(QUIET_TIME);
             seed.flow_since = now.after(delay);
         }
-        seed.next_at = (!seed.is_revisited).then(|| now.after(delay));
+        seed.schedule = match seed.schedule {
+            Schedule::Repeated(_) => Schedule::Repeated(now.after(delay)),
+            Schedule::Once(_) | Schedule::Stopped => Schedule::Stopped,
+        };
         match seed.eager.checked_sub(1) {
             Some(left) => seed.eager = left,
-            None => {
-                let doubled = seed.delay.times(2);
-                seed.delay = doubled.min(retry.max);
-            }
+            None => seed.delay = seed.delay.times(2).min(retry.max),
         }
         Some((seed.address, seed.number))
     }
 
     /// Whether a request with this number awaits an answer.
     pub(crate) fn is_pending(&self, number: u32) -> bool {
-        self.seeds.as_slice().iter().any(|seed| seed.number == number && seed.is_pending)
+        self.seeds.as_slice().iter().any(|seed| seed.number == number && seed.progress.is_pending())
     }
 
     /// Whether a request to this address awaits an answer.
     pub(crate) fn is_pending_at(&self, address: A) -> bool {
-        self.seeds.as_slice().iter().any(|seed| seed.address == address && seed.is_pending)
+        let mut seeds = self.seeds.as_slice().iter();
+        seeds.any(|seed| seed.address == address && seed.progress.is_pending())
     }
 
     /// Whether a seed has received a request, but neither admitted nor rejected this node yet.
     pub(crate) fn awaits_answer(&self) -> bool {
-        self.seeds.as_slice().iter().any(|seed| seed.is_pending && seed.answer.is_none())
+        self.seeds.as_slice().iter().any(|seed| seed.progress == Progress::Awaited)
     }
 
     /// Notes an answer. False if none was awaited.
     pub(crate) fn answered(&mut self, number: u32, answer: Answer, now: Instant) -> bool {
-        let awaits = |seed: &&mut Seed<A>| seed.number == number && seed.is_pending;
-        let Some(seed) = self.seeds.as_mut_slice().iter_mut().find(awaits) else { return false };
-        seed.unreported |= seed.answer != Some(answer);
-        seed.answer = Some(answer);
+        let mut seeds = self.seeds.as_mut_slice().iter_mut();
+        let seed = seeds.find(|seed| seed.number == number && seed.progress.is_pending());
+        let Some(seed) = seed else { return false };
+        // A seed rejects each repeated request again. The application learns of that once.
+        seed.is_unreported |= seed.progress.answer() != Some(answer);
+        // The flow leads to a process, so it needs no quiet time.
         seed.flow_since = now;
-        if matches!(answer, Answer::Admitted { .. }) {
-            seed.next_at = None;
-            seed.is_pending = false;
+        match answer {
+            Answer::Admitted { by } => {
+                seed.progress = Progress::Admitted { by };
+                seed.schedule = Schedule::Stopped;
+            }
+            Answer::Rejected(reason) => seed.progress = Progress::Rejected(reason),
         }
         true
     }
@@ -219,10 +257,10 @@ impl<A: Copy + PartialEq, B: Bounds> Seeds<A, B> {
 
     /// The next answer for the application.
     pub(crate) fn pop_event(&mut self) -> Option<Event<A>> {
-        let known = self.seeds.as_mut_slice().iter_mut().find(|seed| seed.unreported)?;
-        known.unreported = false;
+        let known = self.seeds.as_mut_slice().iter_mut().find(|seed| seed.is_unreported)?;
+        known.is_unreported = false;
         let seed = known.address;
-        Some(match known.answer? {
+        Some(match known.progress.answer()? {
             Answer::Admitted { by } => Event::Joined { seed, by },
             Answer::Rejected(reason) => Event::JoinRejected { seed, reason },
         })
@@ -233,12 +271,46 @@ impl<A: Copy + PartialEq, B: Bounds> Seeds<A, B> {
     }
 
     pub(crate) fn has_event(&self) -> bool {
-        self.seeds.as_slice().iter().any(|seed| seed.unreported)
+        self.seeds.as_slice().iter().any(|seed| seed.is_unreported)
     }
 
     /// When the next request is due; [`Instant::MAX`] if there is none.
     pub(crate) fn deadline(&self) -> Instant {
-        self.seeds.as_slice().iter().filter_map(|seed| seed.next_at).min().unwrap_or(Instant::MAX)
+        let times = self.seeds.as_slice().iter().filter_map(|seed| seed.schedule.next_at());
+        times.min().unwrap_or(Instant::MAX)
+    }
+}
+
+impl Progress {
+    /// Whether an answer counts.
+    const fn is_pending(self) -> bool {
+        matches!(self, Self::Awaited | Self::Rejected(_) | Self::Revisited { .. })
+    }
+
+    /// The latest answer.
+    const fn answer(self) -> Option<Answer> {
+        match self {
+            Self::Unsent | Self::Awaited => None,
+            Self::Rejected(reason) => Some(Answer::Rejected(reason)),
+            Self::Admitted { by } | Self::Revisited { by } => Some(Answer::Admitted { by }),
+        }
+    }
+
+    const fn after_request(self) -> Self {
+        match self {
+            Self::Unsent => Self::Awaited,
+            Self::Admitted { by } => Self::Revisited { by },
+            Self::Awaited | Self::Rejected(_) | Self::Revisited { .. } => self,
+        }
+    }
+}
+
+impl Schedule {
+    const fn next_at(self) -> Option<Instant> {
+        match self {
+            Self::Repeated(at) | Self::Once(at) => Some(at),
+            Self::Stopped => None,
+        }
     }
 }
 

@@ -2,7 +2,8 @@
 //!
 //! The address of a service (Docker Swarm, a ClusterIP of Kubernetes) stands for several members,
 //! and packets from one port all go to the same one, for as long as they keep coming. That may be a
-//! member that is gone, or the sender itself. Packets from a new port are led anew.
+//! member that is gone, or the sender itself. Packets from a new port are led anew. See
+//! `docs/decisions/040-stale-flows.md`.
 
 use std::io;
 use std::net::SocketAddr;

@@ -169,7 +169,7 @@ mod tests {
         let mut seeds = seeds();
         let call = join(&mut seeds, &[seed(1), seed(2), seed(3)]);
         seeds.admitted(address(2), NodeId::new(9));
-        seeds.refused(address(3), RejectReason::OtherCluster);
+        seeds.rejected(address(3), RejectReason::OtherCluster);
         assert!(!call.is_complete(&seeds.status()), "one seed has not answered yet");
         let rejected = JoinFailure::Rejected(RejectReason::OtherCluster);
         let expected = [

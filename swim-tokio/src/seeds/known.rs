@@ -13,18 +13,34 @@ pub(super) struct KnownSeed {
     pub place: Place,
     pub kept: Kept,
     pub addresses: Vec<SocketAddr>,
-    /// False while the name is looked up: its addresses may have changed.
-    pub is_resolved: bool,
-    /// Where this member was admitted, and by which node.
-    pub admitted: Option<(SocketAddr, NodeId)>,
+    pub stage: Stage,
     pub contacted_since: Instant,
     pub last_error: Option<JoinFailure>,
+}
+
+/// How far this member has come with a seed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Stage {
+    /// Its addresses can be contacted.
+    Ready,
+    /// Its name is being looked up. Its addresses may have changed, so no further one is contacted.
+    LookingUp,
+    /// The node `by` has admitted this member at `address`. The seed is not contacted until that
+    /// node is gone.
+    Admitted { address: SocketAddr, by: NodeId },
 }
 
 impl KnownSeed {
     /// Whether it has not admitted this member.
     pub(super) fn is_open(&self) -> bool {
-        self.admitted.is_none()
+        self.admitted_by().is_none()
+    }
+
+    pub(super) fn admitted_by(&self) -> Option<NodeId> {
+        match self.stage {
+            Stage::Admitted { by, .. } => Some(by),
+            Stage::Ready | Stage::LookingUp => None,
+        }
     }
 
     /// Whether this member can be admitted at `address` through this seed.
@@ -42,10 +58,10 @@ impl KnownSeed {
     /// The name to look up before the next attempt.
     pub(super) fn look_up(&mut self) -> Option<Lookup> {
         let Place::Name { host, port } = &self.place else { return None };
-        let lookup = Lookup { seed: self.seed.clone(), host: host.clone(), port: *port };
-        self.is_open().then(|| {
-            self.is_resolved = false;
-            lookup
-        })
+        if !self.is_open() {
+            return None;
+        }
+        self.stage = Stage::LookingUp;
+        Some(Lookup { seed: self.seed.clone(), host: host.clone(), port: *port })
     }
 }

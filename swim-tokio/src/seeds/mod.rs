@@ -18,7 +18,7 @@ use std::time::Duration;
 use fastrand::Rng;
 use swim_protocol::{Instant, JoinError, NodeId, RejectReason, SEEDS_MAX};
 
-use known::KnownSeed;
+use known::{KnownSeed, Stage};
 use resolver::Lookup;
 use seed::Place;
 
@@ -37,10 +37,11 @@ pub(crate) const KNOWN_MAX: usize = 64;
 const ADDRESSES_MAX: usize = 256;
 /// How long a member with a cluster contacts one address: enough for three datagrams.
 const VISIT_TIME: Duration = Duration::from_secs(2);
-/// After this time without an answer, seeds are left alone for [`REST`]. A NAT on the path may lead
-/// packets to a former process for as long as they keep coming.
-const VISITS_TIME: Duration = Duration::from_secs(300);
-const REST: Duration = Duration::from_secs(200);
+/// After visits without an answer for this time, seeds get no packets for [`QUIET_TIME`]. A NAT on
+/// the path may lead packets to a former process for as long as they keep coming. See
+/// `docs/decisions/040-stale-flows.md`.
+const QUIET_AFTER: Duration = Duration::from_secs(300);
+const QUIET_TIME: Duration = Duration::from_secs(200);
 /// A new member gets its seeds within this time.
 const START_TIME: Duration = Duration::from_secs(1);
 
@@ -68,17 +69,39 @@ pub(crate) struct Backoff {
 /// a copy of this: a seed that is not kept is forgotten with the last one.
 pub(crate) type Kept = Arc<AtomicBool>;
 
+/// What came of the requests to an address.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Contact {
+    Awaited,
+    /// The protocol repeats the request, but no call waits for that.
+    Rejected,
+}
+
+/// How the open seeds are contacted at the moment.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Phase {
+    /// This member knows no other. It contacts as many addresses as it can, all the time.
+    Alone,
+    /// This member has a cluster, and contacts an address for [`VISIT_TIME`].
+    Visiting,
+    /// This member has a cluster, and contacts no address.
+    BetweenVisits,
+}
+
 /// All seeds of one member.
 #[derive(Debug)]
 pub(crate) struct Seeds {
     known: Vec<KnownSeed>,
-    /// The addresses that the protocol contacts, and whether they have rejected this member.
-    contacted: BTreeMap<SocketAddr, bool>,
-    changes: Vec<Change>,
-    /// When to begin the next attempt, or to end the present one.
+    /// The addresses that the protocol contacts.
+    contacted: BTreeMap<SocketAddr, Contact>,
+    /// What the protocol has yet to learn. Empty if only the status has changed, `None` if nothing
+    /// has.
+    changes: Option<Vec<Change>>,
+    /// When the present visit ends, or else the next attempt begins: see [`Phase`].
     next: Instant,
+    /// The time after the next attempt, without jitter.
     delay: Duration,
-    /// The end of the last [`REST`], or the first attempt.
+    /// The end of the last [`QUIET_TIME`], or the first attempt.
     visited_since: Instant,
     /// The position of the first address to contact, in the order of all.
     first: usize,
@@ -87,7 +110,6 @@ pub(crate) struct Seeds {
     pub own_error: Option<JoinFailure>,
     backoff: Backoff,
     rng: Rng,
-    has_changed: bool,
     /// The last result of [`take_expected`](Self::take_expected).
     are_expected: bool,
 }
@@ -97,7 +119,7 @@ impl Seeds {
         Self {
             known: Vec::new(),
             contacted: BTreeMap::new(),
-            changes: Vec::new(),
+            changes: None,
             next: Instant::ZERO,
             delay: backoff.min,
             visited_since: Instant::ZERO,
@@ -106,7 +128,6 @@ impl Seeds {
             own_error: None,
             backoff,
             rng: Rng::with_seed(seed),
-            has_changed: false,
             are_expected: false,
         }
     }
@@ -122,7 +143,7 @@ impl Seeds {
     /// No seed can admit this member, for this reason.
     pub(crate) fn note_own_error(&mut self, last_error: JoinFailure) {
         self.own_error = Some(last_error);
-        self.has_changed = true;
+        self.note_change();
     }
 
     /// Starts to contact `seed`, again if it is known.
@@ -133,14 +154,14 @@ impl Seeds {
             Place::Name { .. } => Vec::new(),
         };
         let former = self.known.iter().position(|other| other.seed == *seed);
+        // Calls that wait for this seed already share the flag with the new one.
         let kept = former.map(|index| Arc::clone(&self.known[index].kept)).unwrap_or_default();
         let known = KnownSeed {
             seed: seed.clone(),
             place,
             kept: Arc::clone(&kept),
             addresses,
-            is_resolved: true,
-            admitted: None,
+            stage: Stage::Ready,
             contacted_since: now,
             last_error: None,
         };
@@ -172,45 +193,45 @@ impl Seeds {
         }
         let delay = self.delay.max(visit_delay(live)).mul_f64(0.5 + self.rng.f64());
         self.next = now.after(delay);
-        if live > 1 && !self.contacted.is_empty() {
-            self.contact(BTreeSet::new());
-            if now.since(self.visited_since) >= VISITS_TIME {
-                self.next = self.next.after(REST);
-                self.visited_since = self.next;
+        match self.phase(live) {
+            Phase::Visiting => {
+                self.end_visit(now);
+                Vec::new()
             }
-            return Vec::new();
+            Phase::BetweenVisits => self.begin_attempt(live, now),
+            Phase::Alone => {
+                // The requests run without an end, so the protocol makes the quiet times.
+                self.visited_since = now;
+                self.begin_attempt(live, now)
+            }
         }
-        if live == 1 {
-            self.visited_since = now;
-        }
-        self.delay = self.delay.saturating_mul(2).min(self.backoff.max);
-        self.first = self.first.wrapping_add(room(live));
-        let lookups = self.known.iter_mut().filter_map(KnownSeed::look_up).collect();
-        self.select(live, now);
-        lookups
     }
 
     /// Handles the result of a lookup. If it failed, the former addresses stay in use.
     pub(crate) fn found(&mut self, Found { seed, addresses }: Found, live: usize, now: Instant) {
         let is_it = |known: &&mut KnownSeed| known.seed == seed && known.is_open();
         let Some(known) = self.known.iter_mut().find(is_it) else { return };
-        known.is_resolved = true;
+        known.stage = Stage::Ready;
         let found = addresses.map_err(JoinFailure::Unresolved);
         match found.and_then(|found| self.local.others(found)) {
             Ok(mut addresses) => {
                 use JoinFailure::{NotAllowed, OwnAddress, Unresolved};
+                // Of a name with too many addresses, each lookup keeps another sample.
                 self.rng.shuffle(&mut addresses);
                 addresses.truncate(ADDRESSES_MAX);
+                // The seed was not silent while it had no address.
                 if known.addresses.is_empty() {
                     known.contacted_since = now;
                 }
                 known.addresses = addresses;
+                // A lookup ends only the errors of lookups. A rejection, for example, stays.
                 let is_old = |error: &mut JoinFailure| {
                     matches!(error, Unresolved(_) | OwnAddress | NotAllowed)
                 };
                 known.last_error.take_if(is_old);
             }
             Err(failure) => {
+                // The name server has answered then, so the former addresses are outdated.
                 if matches!(failure, JoinFailure::OwnAddress | JoinFailure::NotAllowed) {
                     known.addresses.clear();
                 }
@@ -225,23 +246,24 @@ impl Seeds {
         self.own_error = None;
         self.contacted.remove(&address);
         for known in self.known.iter_mut().filter(|known| known.has(address)) {
-            (known.admitted, known.last_error) = (Some((address, by)), None);
+            known.stage = Stage::Admitted { address, by };
+            known.last_error = None;
             known.kept.store(true, Ordering::Relaxed);
         }
         self.cancel_unwanted();
     }
 
     /// The node at `address` rejected this member. The protocol repeats the request later.
-    pub(crate) fn refused(&mut self, address: SocketAddr, reason: RejectReason) {
+    pub(crate) fn rejected(&mut self, address: SocketAddr, reason: RejectReason) {
         self.note_error(address, &JoinFailure::Rejected(reason));
-        self.contacted.entry(address).and_modify(|is_rejected| *is_rejected = true);
+        self.contacted.entry(address).and_modify(|contact| *contact = Contact::Rejected);
     }
 
     /// The node at `address` did not admit this member. The protocol repeats the request later.
     pub(crate) fn note_error(&mut self, address: SocketAddr, error: &JoinFailure) {
         for known in self.known.iter_mut().filter(|known| known.has(address)) {
             known.last_error = Some(error.clone());
-            self.has_changed = true;
+            self.changes.get_or_insert_default();
         }
     }
 
@@ -262,10 +284,11 @@ impl Seeds {
         if live == 1 {
             return self.restart(now);
         }
+        // A visit that runs is not cut short. The reopened seeds have their turn after it.
         let is_idle = self.contacted.is_empty();
         let mut is_reopened = false;
         for index in 0..self.known.len() {
-            if self.known[index].admitted.is_some_and(|(_, by)| by == id) {
+            if self.known[index].admitted_by() == Some(id) {
                 self.reopen(index, now);
                 is_reopened = true;
             }
@@ -286,35 +309,74 @@ impl Seeds {
     /// Forgets seeds whose calls were cancelled. Returns the changes for the protocol, if anything
     /// has changed; [`status`](Self::status) has too then.
     pub(crate) fn take_changes(&mut self) -> Option<Vec<Change>> {
+        // `get_mut` fails while a call that waits for the seed has a copy.
         let is_wanted = |known: &mut KnownSeed| {
             Arc::get_mut(&mut known.kept).is_none_or(|is_kept| *is_kept.get_mut())
         };
         if self.known.extract_if(.., |known| !is_wanted(known)).count() > 0 {
             self.cancel_unwanted();
         }
-        std::mem::take(&mut self.has_changed).then(|| std::mem::take(&mut self.changes))
+        self.changes.take()
+    }
+
+    fn phase(&self, live: usize) -> Phase {
+        if live <= 1 {
+            Phase::Alone
+        } else if self.contacted.is_empty() {
+            Phase::BetweenVisits
+        } else {
+            Phase::Visiting
+        }
+    }
+
+    /// Contacts the next addresses. Returns the names to look up.
+    fn begin_attempt(&mut self, live: usize, now: Instant) -> Vec<Lookup> {
+        self.delay = self.delay.saturating_mul(2).min(self.backoff.max);
+        // If there are more addresses than room, they take turns.
+        self.first = self.first.wrapping_add(room(live));
+        let lookups = self.known.iter_mut().filter_map(KnownSeed::look_up).collect();
+        self.select(live, now);
+        lookups
+    }
+
+    fn end_visit(&mut self, now: Instant) {
+        self.contact(BTreeSet::new());
+        // Each visit is a new join for the protocol, so its own quiet time never comes.
+        if now.since(self.visited_since) >= QUIET_AFTER {
+            self.next = self.next.after(QUIET_TIME);
+            self.visited_since = self.next;
+        }
+    }
+
+    /// The status has changed. Returns the changes for the protocol, to which the caller can add.
+    fn note_change(&mut self) -> &mut Vec<Change> {
+        self.changes.get_or_insert_default()
     }
 
     /// Whether one of its addresses is contacted and has not answered.
     fn is_awaited(&self, known: &KnownSeed) -> bool {
-        let is_contacted = |address| self.contacted.get(address) == Some(&false);
+        let is_contacted = |address| self.contacted.get(address) == Some(&Contact::Awaited);
         known.is_open() && known.addresses.iter().any(is_contacted)
     }
 
     fn reopen(&mut self, index: usize, now: Instant) {
         let known = &mut self.known[index];
         known.contacted_since = now;
-        if let Some((address, _)) = known.admitted.take() {
+        if let Stage::Admitted { address, .. } = known.stage {
+            known.stage = Stage::Ready;
             self.contacted.remove(&address);
-            self.changes.push(Change::Cancel(address));
+            // The protocol has kept the address, but the name may stand for another one by now.
+            self.note_change().push(Change::Cancel(address));
         }
-        self.has_changed = true;
+        self.note_change();
     }
 
     /// Begins with short delays again.
     fn begin_at(&mut self, at: Instant) {
         self.contact(BTreeSet::new());
-        (self.next, self.delay, self.visited_since) = (at, self.backoff.min, at);
+        self.next = at;
+        self.delay = self.backoff.min;
+        self.visited_since = at;
     }
 
     /// Selects the addresses to contact in this attempt.
@@ -322,13 +384,14 @@ impl Seeds {
         let open = self.known.iter().filter(|known| known.is_open());
         let addresses = open.flat_map(|known| known.addresses.iter().map(move |it| (it, known)));
         let is_ready = |(address, known): &(&SocketAddr, &KnownSeed)| {
-            known.is_resolved || self.contacted.contains_key(address)
+            // A slow lookup does not interrupt the requests that run.
+            known.stage == Stage::Ready || self.contacted.contains_key(address)
         };
         let ready: BTreeSet<_> = addresses.filter(is_ready).map(|(address, _)| *address).collect();
         let first = self.first.checked_rem(ready.len()).unwrap_or_default();
         let selected = ready.iter().cycle().skip(first).take(room(live).min(ready.len()));
         self.contact(selected.copied().collect());
-        if live > 1 && !self.contacted.is_empty() {
+        if self.phase(live) == Phase::Visiting {
             self.next = now.after(VISIT_TIME);
         }
     }
@@ -341,16 +404,16 @@ impl Seeds {
 
     /// Lets the protocol contact these addresses and no others.
     fn contact(&mut self, addresses: BTreeSet<SocketAddr>) {
+        let changes = self.changes.get_or_insert_default();
         let cancelled = self.contacted.keys().filter(|address| !addresses.contains(address));
-        self.changes.extend(cancelled.copied().map(Change::Cancel));
+        changes.extend(cancelled.copied().map(Change::Cancel));
         self.contacted.retain(|address, _| addresses.contains(address));
         for address in addresses {
             self.contacted.entry(address).or_insert_with(|| {
-                self.changes.push(Change::Join(address));
-                false
+                changes.push(Change::Join(address));
+                Contact::Awaited
             });
         }
-        self.has_changed = true;
     }
 }
 
@@ -651,7 +714,7 @@ mod tests {
         world.add(&["db:7946"]);
         world.pass(Duration::ZERO, &[1, 2]);
         for (number, is_settled) in [(1, false), (2, true)] {
-            world.seeds.refused(address(number), RejectReason::OtherCluster);
+            world.seeds.rejected(address(number), RejectReason::OtherCluster);
             assert_eq!(world.seeds.status()[0].is_settled, is_settled);
         }
         let refused = JoinFailure::Rejected(RejectReason::OtherCluster);

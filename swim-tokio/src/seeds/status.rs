@@ -28,8 +28,9 @@ impl Seeds {
         let status = |known: &KnownSeed| SeedStatus {
             seed: known.seed.clone(),
             addresses: known.addresses.clone(),
-            admitted_by: known.admitted.map(|(_, by)| by),
+            admitted_by: known.admitted_by(),
             last_error: self.last_error_of(known),
+            // After a failure at one address of a name, another one may still admit this member.
             is_settled: !known.is_open() || (known.has_failed() && !self.is_awaited(known)),
         };
         self.known.iter().map(status).collect()
@@ -83,7 +84,7 @@ impl Seeds {
             let known = &self.known[index];
             if applies(known) && self.is_awaited(known) {
                 self.known[index].last_error = Some(error.clone());
-                self.has_changed = true;
+                self.note_change();
             }
         }
     }

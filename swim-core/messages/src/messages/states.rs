@@ -8,7 +8,7 @@ use swim_protocol::{Instant, Members, NodeId};
 
 use crate::buffer::Buffer;
 use crate::event::{Event, SendError};
-use crate::frame::{Number, Part};
+use crate::frame::{Complete, Part, Reply};
 use crate::layer::Layer;
 use crate::log::Log;
 use crate::log_id::{Lane, LogId, mix};
@@ -210,7 +210,14 @@ impl<M: Memory> Messages<M> {
         let knows_all =
             (self.loading.is_over && !is_new) || self.loading.time(self.now) > FIRST_STATE_MAX;
         let own = Content::Confirm(self.own_log(Lane::State));
-        self.send(member, if knows_all { Content::Retry(Number::default()) } else { own });
+        self.send(member, if knows_all { Content::Complete } else { own });
+    }
+
+    /// A member has no state that this one does not know of.
+    pub(super) fn handle_complete(&mut self, from: NodeId, complete: Complete) {
+        self.note_reply(from, Reply { cookie: complete.cookie, ..Reply::default() });
+        // Another member may have announced bytes that the sender lacks too.
+        self.loading.is_over |= self.fetches.is_empty();
     }
 
     /// Whether this member has a state of which it has published nothing yet. Meanwhile no other
