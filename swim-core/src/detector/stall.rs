@@ -75,6 +75,7 @@ impl Stall {
         if before < SUSPICION_TIME && former.accusation == Accusation::None {
             self.covering = covering.max(former.covering);
         }
+        // Packets that arrived during the former stall may still be unread.
         if before < BACKLOG_TIME {
             self.began_at = former.began_at;
         }
@@ -82,10 +83,13 @@ impl Stall {
 
     /// Others report this node. Returns whether it needs another grace period because of that.
     pub(crate) fn note_accusation(&mut self, accusation: Accusation, now: Instant) -> bool {
+        // The stall did not cause this accusation, so a grace period would not prevent it.
         if now.elapsed(self.ended_at) >= SUSPICION_TIME {
             return false;
         }
         self.accusation = self.accusation.max(accusation);
+        // A grace period delays the detection of a real crash. So it is taken back if the others
+        // report later that the host answered.
         let needed = match self.accusation {
             Accusation::None | Accusation::Paused => self.former_grace_period,
             Accusation::Suspect | Accusation::Dead => self.former_grace_period.max(self.covering),

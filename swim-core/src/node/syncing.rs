@@ -24,6 +24,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     pub(super) fn sync_with(&mut self, peer: SyncPeer<A>, members: u32) {
         let free =
             self.local.lifecycle == Lifecycle::Alive && self.sync.sessions.may_start(self.now);
+        // A partial table always differs from that of a peer, and has no room for the rest.
         if !free || self.is_leaf() {
             return;
         }
@@ -174,6 +175,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         learnt: usize,
     ) {
         let Sync { number, cookie, step, len_max } = sync;
+        // The answer is longer than the request, so the address must be proven first.
         let is_first = step == 0;
         if !self.has_valid_cookie(cookie, context) {
             return if is_first {
@@ -214,11 +216,14 @@ impl<A: Address, S: Storage> Node<A, S> {
     ) {
         let SyncReply { number, step, members, len_max } = reply;
         let packet = context.packet;
+        // Requests are repeated, so a reply can arrive twice. Only that to the last step counts.
         let last = SyncKind::Reconcile { step: step.saturating_sub(1) };
         let session = self.sync.sessions.find(number).filter(|session| session.kind == last);
         let Some(session) = session.filter(|_| self.sync.reply.is_available()) else { return };
         self.sync.sessions.note_rows(learnt, 0);
         let is_left = |update: Update<'_, A>| update.state.status == Status::Left;
+        // The first reply names no range that differs, so the tables are equal. Digests do not
+        // cover members that have left.
         if step == 1 && packet.entries().next().is_none() && packet.updates().all(is_left) {
             self.sync.sessions.note_equal(self.config.sync_pause_min);
             return self.close(number);
@@ -227,6 +232,7 @@ impl<A: Address, S: Storage> Node<A, S> {
             && is_much_smaller(self.digest_members(), members)
             && self.sync.sessions.may_pull()
         {
+            // Most rows are missing here, so whole pages replace the search for differences.
             self.sync.sessions.remove(number);
             return self.pull_from(session.peer, members);
         }

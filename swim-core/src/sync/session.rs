@@ -142,6 +142,7 @@ impl<A: Copy + PartialEq, B: Bounds> SyncSessions<A, B> {
     /// The time of the next [`step`](Self::step); [`Instant::MAX`] if there is none.
     pub(crate) fn deadline(&self) -> Instant {
         let sessions = self.sessions.as_slice().iter().map(|session| session.deadline);
+        // A planned session waits for those that run, so its time counts only without them.
         sessions.min().or(self.next_at).unwrap_or(Instant::MAX)
     }
 
@@ -171,6 +172,7 @@ impl<A: Copy + PartialEq, B: Bounds> SyncSessions<A, B> {
             self.streak_since = now;
         }
         self.streak = self.streak.saturating_add(1);
+        // Gossip in transit hardly ever makes three digests in a row differ (decision 24).
         let fresh = lasting.times(FRESH_FACTOR);
         let is_streak = match self.diverged_at.is_some_and(|at| now.elapsed(at) < fresh) {
             true => self.streak >= STREAK_MIN_FRESH,
@@ -348,6 +350,7 @@ impl<A: Copy + PartialEq, B: Bounds> SyncSessions<A, B> {
         let SyncProgress { rows, given, lost, pulled } = core::mem::take(&mut self.progress);
         let doubled = self.backoff.times(2);
         let has_diverged = rows >= MOVED_MIN;
+        // Pages have live members only. If they brought little, the next session compares ranges.
         self.pull_failed = pulled && !lost && !has_diverged;
         if has_diverged {
             self.is_converged = false;
@@ -362,6 +365,7 @@ impl<A: Copy + PartialEq, B: Bounds> SyncSessions<A, B> {
         }
         self.lost_in_a_row = if lost { self.lost_in_a_row.saturating_add(1) } else { 0 };
         self.not_before = now.after(rng.jittered(self.backoff));
+        // A failed session is repeated, although the node has converged: its cause is still there.
         let goes_on = match lost {
             true => self.lost_in_a_row <= LOST_IN_A_ROW_MAX,
             false => !self.is_converged,
@@ -370,6 +374,7 @@ impl<A: Copy + PartialEq, B: Bounds> SyncSessions<A, B> {
             self.next_at = Some(self.not_before);
         }
         self.streak = 0;
+        // The differences that were seen so far are older than this session.
         self.lasting = Lasting::default();
         match (rows > 0 || given > 0, lost) {
             (true, _) => Ended::Useful,

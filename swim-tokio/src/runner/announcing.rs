@@ -34,6 +34,7 @@ impl Runner {
         }
         self.address_check_at = now.after(CHECK_INTERVAL);
         let link = &self.shared.local.link;
+        // The first member is this one.
         let others = self.node.members().skip(1).filter(|member| member.status.is_live());
         let addresses = others.filter_map(|member| member.address);
         if let Some(address) = self.advertised.check(addresses.map(|it| link.scoped(it))) {

@@ -88,6 +88,7 @@ impl Runner {
         for change in changes {
             match change {
                 Change::Join(seed) => {
+                    // The join contains the own address, which depends on the route to the seed.
                     self.note_peer(seed, self.node.is_alone());
                     if let Err(error) = self.node.join(seed, now) {
                         self.seeds.not_joined(seed, error);

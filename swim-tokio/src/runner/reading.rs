@@ -45,6 +45,7 @@ impl Runner {
                 Err(_) => self.shared.counters.lock().receive_errors += 1,
             }
             if number % BATCH_LEN == 0 {
+                // `try_recv` never waits, so a flood would keep other tasks from this thread.
                 task::yield_now().await;
             }
         }
@@ -53,6 +54,7 @@ impl Runner {
     /// Reads what has arrived at the second socket.
     fn read_join_answers(&mut self) {
         if !self.node.is_alone() {
+            // Only a member that is alone sends joins from there.
             return self.join_socket.close();
         }
         self.join_socket.is_read = true;
@@ -73,6 +75,8 @@ impl Runner {
         let now = self.clock.now();
         let accepted = self.node.handle_datagram(from, datagram, now);
         match accepted {
+            // The address of a service has led a join back to this member. That is no sign of
+            // another node, and the next joins need a new port.
             Err(Rejected::Echo) if was_alone => {
                 self.join_socket.echo_at = Some(now);
                 self.seeds.note_echo();

@@ -165,6 +165,7 @@ impl Seeds {
             contacted_since: now,
             last_error: None,
         };
+        // A seed that has admitted this member has done its work, and can make room.
         let is_full = self.known.len() >= KNOWN_MAX;
         let spare = || self.known.iter().position(|other| is_full && !other.is_open());
         match former.or_else(spare) {
@@ -191,6 +192,7 @@ impl Seeds {
         if self.next > now || !self.known.iter().any(KnownSeed::is_open) {
             return Vec::new();
         }
+        // With jitter, because members that have lost the same seed begin at the same time.
         let delay = self.delay.max(visit_delay(live)).mul_f64(0.5 + self.rng.f64());
         self.next = now.after(delay);
         match self.phase(live) {
@@ -243,6 +245,7 @@ impl Seeds {
 
     /// The node at `address` admitted this member. The protocol keeps the address for later.
     pub(crate) fn admitted(&mut self, address: SocketAddr, by: NodeId) {
+        // A seed has reached this member, so its announced address works.
         self.own_error = None;
         self.contacted.remove(&address);
         for known in self.known.iter_mut().filter(|known| known.has(address)) {

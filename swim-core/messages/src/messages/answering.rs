@@ -29,12 +29,14 @@ impl<M: Memory> Messages<M> {
         request: (NodeId, LogId),
         pull: &Pull,
     ) {
-        match pull.gaps.is_empty() {
-            _ if !members.check_cookie(request.0, pull.proof.0, self.now) => {
-                self.send(request.0, Content::Retry(pull.number));
-            }
-            true => self.send_beginning(request, pull),
-            false => self.send_missing(request, pull),
+        let (from, _) = request;
+        if !members.check_cookie(from, pull.proof.0, self.now) {
+            // Data is much longer than the request, and would flood a forged address.
+            self.send(from, Content::Retry(pull.number));
+        } else if pull.gaps.is_empty() {
+            self.send_beginning(request, pull);
+        } else {
+            self.send_missing(request, pull);
         }
     }
 
@@ -55,6 +57,7 @@ impl<M: Memory> Messages<M> {
                 self.send(from, Content::Data { log, from: start, until, number });
             }
         }
+        // Some requested bytes are not here. The Have lets the reader ask elsewhere at once.
         if is_refused {
             self.send(from, Content::have(log, number));
         }
@@ -72,13 +75,19 @@ impl<M: Memory> Messages<M> {
             true => log.position_of(pull.since.age(log.extent(now).now), now, &mut passed),
             false => (log.first(), true),
         };
-        let _ = (0..passed / SEARCHED_AT_ONCE).take_while(|_| self.searches.take(self.now)).count();
+        // The length of a search is known only afterwards. A long one is charged now.
+        for _ in 0..passed / SEARCHED_AT_ONCE {
+            if !self.searches.take(self.now) {
+                break;
+            }
+        }
         if !is_exact && id.owner != self.id {
             // Another member, or the owner, may have what this one has dropped or never had.
             return self.send(from, Content::have(id, number));
         }
         let flags = Flags::BEGIN.with(Flags::LOST, !is_exact);
         self.send(from, Content::Have { log: id, first, flags, number });
+        // The first bytes follow without another request, which saves a round trip.
         let window = self.settings.window.min(flow::FIRST);
         let until = next.min(first.saturating_add(window.into()));
         if first < until {

@@ -105,6 +105,7 @@ impl<M: Memory> Loading<M> {
                 break;
             }
         }
+        // The confirmations were given in another set of members, or by former processes.
         if others != self.others {
             self.others = others;
             self.same_since = now;
