@@ -24,6 +24,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     pub(super) fn sync_with(&mut self, peer: SyncPeer<A>, members: u32) {
         let free =
             self.local.lifecycle == Lifecycle::Alive && self.sync.sessions.may_start(self.now);
+        // A partial table always differs from that of a peer, and has no room for the rest.
         if !free || self.is_leaf() {
             return;
         }
@@ -73,7 +74,7 @@ impl<A: Address, S: Storage> Node<A, S> {
 
     fn start_session(&mut self, peer: SyncPeer<A>, kind: SyncKind) {
         let number = self.draw_number();
-        let timeout = self.pauses().timeout;
+        let timeout = self.sync_backoff().timeout;
         let session = self.sync.sessions.start((number, peer), kind, timeout, self.now);
         if let Some(session) = session {
             self.stats.syncs.inc();
@@ -150,7 +151,8 @@ impl<A: Address, S: Storage> Node<A, S> {
             return;
         }
         self.sync.sessions.note_rows(learnt, 0);
-        let session = self.sync.sessions.answered(page.number, self.pauses().timeout, self.now);
+        let session =
+            self.sync.sessions.answered(page.number, self.sync_backoff().timeout, self.now);
         let Some(session) = session else { return };
         if step == PageStep::More && !self.is_leaf() {
             return self.send_request(session);
@@ -173,6 +175,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         learnt: usize,
     ) {
         let Sync { number, cookie, step, len_max } = sync;
+        // The answer is longer than the request, so the address must be proven first.
         let is_first = step == 0;
         if !self.has_valid_cookie(cookie, context) {
             return if is_first {
@@ -185,7 +188,7 @@ impl<A: Address, S: Storage> Node<A, S> {
             return self.send_busy(number, len_max, context);
         }
         self.stats.syncs_answered.inc();
-        self.sync.sessions.mark_diverged(learnt, self.pauses(), &mut self.rng, self.now);
+        self.sync.sessions.mark_diverged(learnt, self.sync_backoff(), &mut self.rng, self.now);
         self.apply_entries(number, context.packet);
         let reply = SyncReply {
             number,
@@ -213,11 +216,14 @@ impl<A: Address, S: Storage> Node<A, S> {
     ) {
         let SyncReply { number, step, members, len_max } = reply;
         let packet = context.packet;
+        // Requests are repeated, so a reply can arrive twice. Only that to the last step counts.
         let last = SyncKind::Reconcile { step: step.saturating_sub(1) };
         let session = self.sync.sessions.find(number).filter(|session| session.kind == last);
         let Some(session) = session.filter(|_| self.sync.reply.is_available()) else { return };
         self.sync.sessions.note_rows(learnt, 0);
         let is_left = |update: Update<'_, A>| update.state.status == Status::Left;
+        // The first reply names no range that differs, so the tables are equal. Digests do not
+        // cover members that have left.
         if step == 1 && packet.entries().next().is_none() && packet.updates().all(is_left) {
             self.sync.sessions.note_equal(self.config.sync_pause_min);
             return self.close(number);
@@ -226,6 +232,7 @@ impl<A: Address, S: Storage> Node<A, S> {
             && is_much_smaller(self.digest_members(), members)
             && self.sync.sessions.may_pull()
         {
+            // Most rows are missing here, so whole pages replace the search for differences.
             self.sync.sessions.remove(number);
             return self.pull_from(session.peer, members);
         }
@@ -234,7 +241,7 @@ impl<A: Address, S: Storage> Node<A, S> {
             return self.close(number);
         }
         let step = step.saturating_add(1);
-        self.sync.sessions.answered(number, self.pauses().timeout, self.now);
+        self.sync.sessions.answered(number, self.sync_backoff().timeout, self.now);
         let session = self.sync.sessions.change(number, |session| {
             session.kind = SyncKind::Reconcile { step };
             session.len_max = session.len_max.min(plausible_len(len_max));
@@ -289,7 +296,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     }
 
     fn close(&mut self, number: u32) {
-        let ended = self.sync.sessions.close(number, self.pauses(), &mut self.rng, self.now);
+        let ended = self.sync.sessions.close(number, self.sync_backoff(), &mut self.rng, self.now);
         match ended {
             Ended::Useless => self.stats.syncs_useless.inc(),
             Ended::Lost => self.stats.syncs_lost.inc(),
@@ -303,7 +310,7 @@ impl<A: Address, S: Storage> Node<A, S> {
             if !self.outbox.has_room_for(1) {
                 return;
             }
-            match self.sync.sessions.step(self.pauses(), &mut self.rng, self.now) {
+            match self.sync.sessions.step(self.sync_backoff(), &mut self.rng, self.now) {
                 None => return,
                 Some(SyncStep::Lost) => self.stats.syncs_lost.inc(),
                 Some(SyncStep::Repeat(session)) => self.repeat_request(session),
