@@ -78,16 +78,16 @@ pub struct Options {
     /// a restarted member finds its cluster without seeds, if one of them is still there.
     ///
     /// Members can share a directory: each id has a file of its own. A damaged file is moved aside,
-    /// and reported by [`Diagnostics::data_error`](crate::Diagnostics::data_error). Needs a `name` or an `id`.
-    /// Default: `None`, nothing is saved.
+    /// and reported by [`Diagnostics::data_error`](crate::Diagnostics::data_error). Needs a `name`
+    /// or an `id`. Default: `None`, nothing is saved.
     pub data_dir: Option<PathBuf>,
     /// The shortest time between two writes of that file. Each saved member adds 50 µs. Default:
     /// 5 s.
     pub data_interval: Duration,
     /// A new file that records all inputs of this member, for `swim replay`: see the module
     /// `trace`. Only its owner may read it, because it contains decrypted packets;
-    /// keys are not in it. If the file exists, this is an error. Default: `None`. Without the feature
-    /// `trace`, a file is an error too.
+    /// keys are not in it. If the file exists, this is an error. Default: `None`. Without the
+    /// feature `trace`, a file is an error too.
     pub trace: Option<PathBuf>,
     /// The maximum length of that file, in bytes. The recording ends there, the member goes on.
     /// Default: 256 MiB.
@@ -274,8 +274,8 @@ pub enum BindError {
         source: io::Error,
     },
     /// [`Options::data_dir`] cannot be used: a wrong path, no permission, or neither a name nor an
-    /// id. A full or read-only disk is reported by [`Diagnostics::data_error`](crate::Diagnostics::data_error)
-    /// instead.
+    /// id. A full or read-only disk is reported by
+    /// [`Diagnostics::data_error`](crate::Diagnostics::data_error) instead.
     #[error("cannot save the state of this member in {directory}")]
     Data {
         /// The directory.

@@ -24,8 +24,9 @@
 //!
 //! A thread writes the file, so the protocol does not wait for the disk. The trace ends if more
 //! than 4 MiB wait, if the disk is full, or at its [maximum length](crate::Options::trace_len_max).
-//! The member goes on: [`Diagnostics::trace_progress`](crate::Diagnostics::trace_progress) has the reason. If the
-//! process is killed, the last entries are missing: 8 KiB, or those of a tenth of a second.
+//! The member goes on: [`Diagnostics::trace_progress`](crate::Diagnostics::trace_progress) has the
+//! reason. If the process is killed, the last entries are missing: 8 KiB, or those of a tenth of a
+//! second.
 //!
 //! Invalid packets are recorded too, so a flood fills the trace.
 

@@ -6,8 +6,8 @@ use std::ops::RangeBounds;
 use tokio::sync::broadcast::Receiver;
 use tokio::sync::broadcast::error::TryRecvError;
 
-/// After so many single changes, the whole list is read. A member can change its entries faster than
-/// a reader follows.
+/// After so many single changes, the whole list is read. A member can change its entries faster
+/// than a reader follows.
 const CHANGES_AT_ONCE_MAX: usize = 2_048;
 
 /// What has changed in a list since the last report: made by

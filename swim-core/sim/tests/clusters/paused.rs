@@ -166,7 +166,8 @@ fn a_paused_process_that_is_killed_is_dead_within_three_seconds() -> Outcome {
     Ok(())
 }
 
-/// As when a container gets the address of another one. Its host answers, but no process has paused.
+/// As when a container gets the address of another one. Its host answers, but no process has
+/// paused.
 #[test]
 fn a_member_is_dead_as_soon_if_another_node_has_its_address() -> Outcome {
     let name = "a_member_is_dead_as_soon_if_another_node_has_its_address";

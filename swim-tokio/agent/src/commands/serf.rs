@@ -65,7 +65,8 @@ fn replace_process(command: &mut Command) -> io::Error {
     let status =
         tokio::runtime::Builder::new_current_thread().enable_all().build().and_then(|runtime| {
             let _context = runtime.enter();
-            // Ctrl-C reaches both processes. This one must stay until the other has left its cluster.
+            // Ctrl-C reaches both processes. This one must stay until the other has left its
+            // cluster.
             let _signals = crate::signals::Signals::listen()?;
             command.status()
         });

@@ -1,5 +1,5 @@
-//! Raft's log: a file of JSON lines, and a copy in memory. The file only grows: in production, write
-//! a new one after a purge.
+//! Raft's log: a file of JSON lines, and a copy in memory. The file only grows: in production,
+//! write a new one after a purge.
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;

@@ -7,8 +7,8 @@ use std::str::FromStr;
 /// Separates the reason from the words before it.
 const FAILING: &str = " failing=";
 
-/// The value of an entry `service/NAME/PLACE` among the [entries](crate::Entries) of a member, by which
-/// the member offers a service.
+/// The value of an entry `service/NAME/PLACE` among the [entries](crate::Entries) of a member, by
+/// which the member offers a service.
 ///
 /// It is a text of words. The first one is the place: a port at the address of the member, or an
 /// address with a port. `tag=TAG` and `reserve` can follow, and last `failing=` with a reason of

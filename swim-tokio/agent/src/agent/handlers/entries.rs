@@ -13,8 +13,8 @@ use crate::agent::Feed;
 use crate::print::unnamed;
 use crate::terminal::is_hidden;
 
-/// The entries that a handler is for. Of those below `service/`, only instances count: scripts write them
-/// into the lists of load balancers, which must have what DNS has.
+/// The entries that a handler is for. Of those below `service/`, only instances count: scripts
+/// write them into the lists of load balancers, which must have what DNS has.
 pub struct Entries {
     /// `None` if the prefix is that of services.
     entries: Option<EntryWatch>,

@@ -70,7 +70,8 @@ impl Worker {
                 () = self.feed.complete(), if !is_complete => {
                     is_complete = true;
                     let members = self.catch_up().await;
-                    before_complete = Some(self.entries.as_ref().map_or(0, |it| it.backlog().mark()));
+                    let entries = self.entries.as_ref();
+                    before_complete = Some(entries.map_or(0, |it| it.backlog().mark()));
                     members
                 }
                 Some(event) = next_entry(&mut self.entries) => vec![event],
