@@ -101,7 +101,7 @@ counters! {
         pub ignored_newcomers,
         /// Pings to addresses that a cleartext packet gave to other members than its sender.
         pub hearsay_pings,
-        /// Such addresses ignored without a ping, mostly because the outbox was full.
+        /// Such addresses ignored without a ping, mostly because the packet had too many.
         pub hearsay_ignored,
         /// New members ignored because the packet may come from another cluster.
         pub ignored_foreign,

@@ -6,6 +6,9 @@ use crate::time::{Duration, Instant};
 /// Maximum number of new members from one unverified packet.
 pub const NEWCOMERS_PER_PACKET_MAX: u8 = 64;
 
+/// All pings to the addresses in a cleartext packet are at most so many times as long as it.
+const AMPLIFICATION_MAX: u32 = 4;
+
 /// Counts new members.
 #[derive(Debug)]
 pub(crate) struct Newcomers {
@@ -21,10 +24,10 @@ pub(crate) struct Newcomers {
     /// Bytes that this node may still send to the addresses in the packet, to ask whether they are
     /// right. They may belong to third parties.
     question_bytes: u16,
+    /// What is left of [`AMPLIFICATION_MAX`], for these questions and the pings of hearsay.
+    ping_bytes: u32,
     /// From this time on, one more member may be admitted from hearsay, without a ping.
     trust_at: Instant,
-    /// The update that is being merged was admitted so, and its row has yet to be marked.
-    pub is_on_trust: bool,
     /// All members are admitted from hearsay: see `Node::trust_hearsay`.
     #[cfg(feature = "internals")]
     pub trusts_hearsay: bool,
@@ -40,8 +43,8 @@ impl Newcomers {
             is_requested: false,
             is_foreign: false,
             question_bytes: 0,
+            ping_bytes: 0,
             trust_at: Instant::ZERO,
-            is_on_trust: false,
             #[cfg(feature = "internals")]
             trusts_hearsay: false,
         }
@@ -57,22 +60,30 @@ impl Newcomers {
         self.left = NEWCOMERS_PER_PACKET_MAX;
         (self.is_requested, self.is_foreign) = (is_requested, is_foreign);
         self.question_bytes = question_bytes;
+        self.ping_bytes = u32::from(question_bytes).saturating_mul(AMPLIFICATION_MAX);
     }
 
     /// Whether the packet may cause one more question, of `len` bytes in all.
     pub(crate) fn take_question(&mut self, len: u16) -> bool {
         let may_ask = self.question_bytes > 0;
         self.question_bytes = self.question_bytes.saturating_sub(len);
-        may_ask
+        may_ask && self.take_ping_bytes(len)
+    }
+
+    /// Whether the packet may cause pings of `len` more bytes.
+    pub(crate) fn take_ping_bytes(&mut self, len: u16) -> bool {
+        let Some(left) = self.ping_bytes.checked_sub(len.into()) else { return false };
+        self.ping_bytes = left;
+        true
     }
 
     /// Whether a member may be admitted without a ping. If so, the next one may be after `pause`.
     pub(crate) fn take_trust(&mut self, pause: Duration, now: Instant) -> bool {
-        self.is_on_trust = now >= self.trust_at;
-        if self.is_on_trust {
-            self.trust_at = now.after(pause);
+        if now < self.trust_at {
+            return false;
         }
-        self.is_on_trust
+        self.trust_at = now.after(pause);
+        true
     }
 
     /// Whether one more member may be added.

@@ -88,8 +88,8 @@ impl<A: Address, S: Storage> Node<A, S> {
     }
 
     /// Whether replies to this packet reach its sender: it has a cookie that this node sent to its
-    /// address.
-    pub(super) fn has_valid_cookie(&mut self, cookie: u32, context: &PacketContext<'_, A>) -> bool {
+    /// address. If so, that address counts as proven from now on.
+    pub(super) fn accept_cookie(&mut self, cookie: u32, context: &PacketContext<'_, A>) -> bool {
         let is_valid = self.crypto.secret.is_cookie(cookie, context.from, self.now);
         if is_valid {
             // Notes the proof, if the sender is in the table with this address.

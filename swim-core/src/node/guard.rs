@@ -123,7 +123,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     /// wrong, and only the member itself can supersede it. It may be at either address: at each it
     /// is told the state in the other table.
     fn ping_both_addresses(&mut self, listed: &Update<'_, A>, context: &PacketContext<'_, A>) {
-        if !self.contacts.newcomers.take_question(context.len_max) {
+        if !self.contacts.newcomers.take_question(context.len_max.saturating_mul(2)) {
             return;
         }
         let Some(row) = self.table.member(listed.id) else { return };
@@ -180,7 +180,7 @@ impl<A: Address, S: Storage> Node<A, S> {
             return false;
         }
         let may_enter = self.contacts.newcomers.is_requested
-            || context.number.is_some()
+            || context.is_encrypted()
             || self.source_trust(context) >= SourceTrust::Member
             || self.contacts.newcomers.take(is_live, self.now);
         if !may_enter {

@@ -24,68 +24,101 @@ const TRUST_INTERVALS: u32 = 10;
 /// Room in the outbox that the pings leave for the replies to the packet itself.
 const REPLIES_MAX: usize = 3;
 
+/// Whether an update may be merged, as far as the address of its member is concerned.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Admission {
+    Refused,
+    Accepted,
+    /// Accepted, but the member may be invented. Its row is marked as hearsay.
+    OnTrust,
+}
+
+impl Admission {
+    pub(super) const fn accepted_if(is_accepted: bool) -> Self {
+        if is_accepted { Self::Accepted } else { Self::Refused }
+    }
+}
+
 impl<A: Address, S: Storage> Node<A, S> {
-    /// Whether a record about another member than the sender may be merged. If not, its address is
-    /// pinged. `found` is the row of the member.
-    pub(super) fn admits_hearsay(
+    /// Decides about the record of another member than the sender, and pings the address in a
+    /// record that it refuses. `found` is the row of the member.
+    pub(super) fn admit_hearsay(
         &mut self,
         update: &Update<'_, A>,
         found: Option<u32>,
         context: &PacketContext<'_, A>,
-    ) -> bool {
-        let Some(info) = update.info else { return true };
-        // The peer of a sync has shown its own address. Its rows include members that sleep, or
-        // that this node reaches through relays only.
-        if context.number.is_some() || self.contacts.newcomers.is_requested {
-            return true;
-        }
-        // A leaf knows few members, so it would ping for most of the gossip that it gets.
-        if self.is_leaf() {
-            return true;
-        }
-        #[cfg(feature = "internals")]
-        if self.contacts.newcomers.trusts_hearsay {
-            return true;
+    ) -> Admission {
+        if !self.may_be_forged(context) {
+            return Admission::Accepted;
         }
         let known = found.and_then(|row| self.table.row(row));
-        let keeps_address = known.is_some_and(|row| {
-            row.address() == Some(info.address) || !row.merge(update).info_replaced
-        });
-        if keeps_address {
-            return true;
+        let is_live = known.is_some_and(|row| row.is_live());
+        // A dead member that has never answered may be invented. Its address counts as new, or
+        // each forged record would revive it.
+        let is_established = is_live || known.is_some_and(|row| row.is_proven());
+        let Some(info) = update.info else {
+            // A suspicion at a later incarnation revives a dead member too. A real one refutes it.
+            let may_revive = update.state.status.is_live()
+                && !is_established
+                && known.is_some_and(|row| row.has_info());
+            return Admission::accepted_if(!may_revive);
+        };
+        let is_outdated = known.is_some_and(|row| !row.merge(update).info_replaced);
+        let keeps_address = known.is_some_and(|row| row.address() == Some(info.address));
+        if is_outdated || (is_established && keeps_address) {
+            return Admission::Accepted;
         }
         // A live member is never moved on trust: at a wrong address it would seem dead.
-        let is_live = known.is_some_and(|row| row.is_live());
-        if !is_live && self.is_catching_up() {
-            return true;
+        if !is_live && self.take_trust(update.id, info.address, context) {
+            return Admission::OnTrust;
         }
-        // A lost member has returned to its address. After a cut, all members would ping it.
-        if !is_live && self.contacts.lost_peers.was_at(update.id, info.address) {
-            return true;
-        }
-        // The news of a single join is not delayed, and spreads also if the member has crashed.
-        let pause = self.config.probe_interval.times(TRUST_INTERVALS);
-        if !is_live
-            && self.source_trust(context) >= SourceTrust::Member
-            && self.contacts.newcomers.take_trust(pause, self.now)
-        {
-            return true;
-        }
-        // The source address gets the reply, and all of it is no longer than the packet.
+        // If the packet came from this address, the reply to the packet goes there. That reply may
+        // be as long as the packet already, so no ping is added.
         if info.address != context.from {
             self.ping_hearsay(update.id, &info);
         }
-        false
+        Admission::Refused
+    }
+
+    /// Whether a machine that receives no packets of the cluster can have sent this one.
+    fn may_be_forged(&self, context: &PacketContext<'_, A>) -> bool {
+        #[cfg(feature = "internals")]
+        if self.contacts.newcomers.trusts_hearsay {
+            return false;
+        }
+        // The peer of a sync has shown its own address. Its rows include members that sleep, or
+        // that this node reaches through relays only.
+        !context.is_encrypted() && !self.contacts.newcomers.is_requested
+    }
+
+    /// Whether a new or dead member is admitted without a ping. This may use up the quota for that.
+    fn take_trust(&mut self, id: NodeId, address: A, context: &PacketContext<'_, A>) -> bool {
+        // A leaf knows few members, so it would ping for most of the gossip that it gets.
+        if self.is_leaf() || self.is_catching_up() {
+            return true;
+        }
+        if self.source_trust(context) < SourceTrust::Member {
+            return false;
+        }
+        // A lost member has returned to its address. After a cut, all members would ping it. If it
+        // dies again without an answer, the mark keeps it out of the list of lost members.
+        if self.contacts.lost_peers.was_at(id, address) {
+            return true;
+        }
+        // The news of a single join is not delayed, and spreads also if the member has crashed.
+        let interval = self.config.probe_interval.times(TRUST_INTERVALS);
+        self.contacts.newcomers.take_trust(interval, self.now)
     }
 
     /// Whether a packet answers the ping to an `address` that this node knew from hearsay.
     pub(super) fn confirms_hearsay(&self, address: A, context: &PacketContext<'_, A>) -> bool {
         let Some(Message::Ack(ack)) = context.packet.message else { return false };
-        context.number.is_none() && self.crypto.secret.is_cookie(ack.number, address, self.now)
+        !context.is_encrypted() && self.crypto.secret.is_cookie(ack.number, address, self.now)
     }
 
-    /// Whether this node has just joined, or has just received many rows. Most gossip is new to it
-    /// then, and pings would double the traffic of a cluster that starts.
+    /// Whether this node has just joined, woken up, reached a lost member, or received many rows in
+    /// a sync. Most gossip is new to it then, and pings would double the traffic of a cluster that
+    /// starts.
     fn is_catching_up(&self) -> bool {
         // Without anti-entropy, or without other members, a node never counts as converged.
         self.config.anti_entropy && !self.is_alone() && !self.sync.sessions.is_converged
@@ -98,6 +131,12 @@ impl<A: Address, S: Storage> Node<A, S> {
         if !has_room || self.local.lifecycle != Lifecycle::Alive {
             return self.stats.hearsay_ignored.inc();
         }
+        let len = answer_len(info).saturating_add(self.crypto.packets.overhead_len());
+        let len_max = u16::try_from(len).unwrap_or(u16::MAX);
+        // With short ids and addresses, a ping is more than four times as long as a record.
+        if !self.contacts.newcomers.take_ping_bytes(len_max) {
+            return self.stats.hearsay_ignored.inc();
+        }
         self.stats.hearsay_pings.inc();
         // A member adds its record to the ack if the ping has an outdated incarnation.
         let incarnation = Incarnation::new(info.incarnation.number().wrapping_sub(1));
@@ -105,8 +144,6 @@ impl<A: Address, S: Storage> Node<A, S> {
         let number = self.crypto.secret.cookie(info.address, self.now);
         let ping = Ping { number, target, known_state, digest: None };
         let intent = Intent::new(info.address, Some(Message::Ping(ping)));
-        let len = answer_len(info).saturating_add(self.crypto.packets.overhead_len());
-        let len_max = u16::try_from(len).unwrap_or(u16::MAX);
         self.post(Intent { options: PacketOptions::Padded, len_max, ..intent });
     }
 }

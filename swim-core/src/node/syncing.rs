@@ -116,7 +116,7 @@ impl<A: Address, S: Storage> Node<A, S> {
 
     /// Replies with a page of the table. `poll_transmit` reads the rows when it writes the packet.
     pub(super) fn handle_pull(&mut self, pull: Pull, context: &PacketContext<'_, A>) {
-        if !self.has_valid_cookie(pull.cookie, context) {
+        if !self.accept_cookie(pull.cookie, context) {
             return self.send_cookie(pull.number, context);
         }
         let cannot_sync = self.local.lifecycle != Lifecycle::Alive || self.is_leaf();
@@ -174,7 +174,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     ) {
         let Sync { number, cookie, step, len_max } = sync;
         let is_first = step == 0;
-        if !self.has_valid_cookie(cookie, context) {
+        if !self.accept_cookie(cookie, context) {
             return if is_first {
                 self.send_cookie(number, context)
             };

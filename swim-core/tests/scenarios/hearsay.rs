@@ -1,7 +1,7 @@
 //! Addresses that a cleartext packet gives to other members than its sender.
 
-use swim_protocol::wire::Update;
-use swim_protocol::{Config, NodeInfo, Status};
+use swim_protocol::wire::{Join, Message, Update};
+use swim_protocol::{Config, NodeInfo, Status, VALIDATIONS_MAX};
 
 use crate::harness::*;
 
@@ -48,4 +48,67 @@ fn a_member_from_hearsay_that_has_never_answered_is_not_looked_for() {
     assert_eq!(world.known(A, C), Some((Status::Dead, 0)));
     world.run(300_000);
     assert_eq!(world.stats(A).reconnects, 0);
+}
+
+#[test]
+fn a_live_member_is_not_replaced_while_there_is_no_room_to_ask_it() {
+    let mut world = cluster(still(), &[A, B, C]);
+    // Each stranger announces another address than the one that its packet comes from.
+    for stranger in (100..).take(VALIDATIONS_MAX) {
+        let join = Some(Message::Join(Join { number: 1 }));
+        let bytes = forge(&world.header(stranger), join, &[alive(stranger, 0)]);
+        world.hand(A, UNKNOWN_NODE, &bytes).expect("a join");
+    }
+    assert_eq!(world.stats(A).validations_full, 0);
+    let generation = world.node(C).local().generation.wrapping_add(1);
+    forge_gossip(&mut world, B, &[Update::alive(id(C), NodeInfo::new(at(1), generation, D))]);
+    assert_eq!(world.stats(A).validations_full, 1);
+    assert_eq!(world.node(A).member(C).and_then(|member| member.address), Some(C));
+}
+
+#[test]
+fn a_stranger_revives_no_dead_member_that_has_never_answered() {
+    // `C` is in the table as after a sync, so it becomes a lost member.
+    let mut world = cluster(quiet(), &[A, B]);
+    world.introduce(A, &[C]);
+    world.run(60_000);
+    for forged in [alive(C, 1), suspect(C, 1, B)] {
+        forge_gossip(&mut world, UNKNOWN_NODE, &[forged]);
+        assert_eq!(world.known(A, C), Some((Status::Dead, 0)), "{forged:?}");
+    }
+    world.run(world.config.tombstone_time.as_millis() as u64);
+    forge_gossip(&mut world, UNKNOWN_NODE, &[alive(C, 1)]);
+    assert_eq!(world.known(A, C), None);
+
+    // A member brings it back, although `D` has used up the quota.
+    forge_gossip(&mut world, B, &[alive(D, 0), alive(C, 1)]);
+    assert_eq!(world.known(A, C), Some((Status::Alive, 1)));
+}
+
+#[test]
+fn a_member_admitted_while_catching_up_that_has_never_answered_is_not_looked_for() {
+    let mut world = cluster(Config::lan(), &[A, B]);
+    world.kill(B);
+    forge_gossip(&mut world, UNKNOWN_NODE, &[alive(C, 0)]);
+    assert_eq!(world.known(A, C), Some((Status::Alive, 0)));
+    world.run(200_000);
+    assert_eq!(world.known(A, C), Some((Status::Dead, 0)));
+    world.sent();
+    world.run(300_000);
+    let sent = world.sent();
+    assert!(sent.iter().any(|sent| sent.to == B));
+    assert!(sent.iter().all(|sent| sent.to != C));
+}
+
+#[test]
+fn pings_because_of_the_shortest_records_are_at_most_four_times_as_long_as_their_packet() {
+    for count in [1, 2, 10, 40] {
+        let mut world = cluster(still(), &[A, B]);
+        let records: Vec<_> = (10..).take(count).map(|member| alive(member, 0)).collect();
+        let bytes = forge(&world.header(UNKNOWN_NODE), None, &records);
+        world.hand(A, UNKNOWN_NODE, &bytes).expect("gossip");
+        world.run(10_000);
+        let pinged: usize = world.sent().iter().map(|sent| sent.bytes.len()).sum();
+        assert!((1..=4 * bytes.len()).contains(&pinged), "{pinged} for {}", bytes.len());
+    }
 }
