@@ -77,12 +77,13 @@ impl Newcomers {
         true
     }
 
-    /// Whether a member may be admitted without a ping. If so, the next one may be after `pause`.
-    pub(crate) fn take_trust(&mut self, pause: Duration, now: Instant) -> bool {
+    /// Whether a member may be admitted without a ping. If so, the next one may be after
+    /// `interval`.
+    pub(crate) fn take_trust(&mut self, interval: Duration, now: Instant) -> bool {
         if now < self.trust_at {
             return false;
         }
-        self.trust_at = now.after(pause);
+        self.trust_at = now.after(interval);
         true
     }
 
