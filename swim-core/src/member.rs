@@ -286,8 +286,17 @@ impl GracePeriod {
     }
 }
 
+/// The bit of [`Member::capabilities`] by which a member says that its driver reports "port
+/// unreachable" ([`Node::handle_port_unreachable`](crate::Node::handle_port_unreachable)).
+///
+/// Set it in [`Identity::capabilities`](crate::Identity::capabilities) if yours does: other members
+/// then ask this one to confirm that a process has ended. With
+/// [`distrust_icmp`](crate::Config::distrust_icmp), a node does not announce it.
+pub const ICMP_CAPABILITY: u8 = 1 << 7;
+
 /// A member, as applications see it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct Member<'a, A> {
     /// The id.
     pub id: NodeId,
@@ -299,7 +308,8 @@ pub struct Member<'a, A> {
     pub incarnation: Incarnation,
     /// Identifies the run of the member's process. Changes with every restart.
     pub generation: u16,
-    /// One bit for each layer that the member runs. Bit 0 is `swim-messages`; the others are free.
+    /// One bit for each layer that the member runs: bit 0 is `swim-messages`, bit 1 `swim-state`.
+    /// Bit 7 is [`ICMP_CAPABILITY`]. The others are free.
     pub capabilities: u8,
     /// The metadata set by the member's application; empty by default.
     pub metadata: &'a [u8],

@@ -93,7 +93,7 @@ counters! {
         /// Rejected packets: the sender has this node's id.
         pub rejected_own_id,
         /// Updates ignored because their incarnation exceeds the limit
-        /// [`Config::incarnation_skew_max`](crate::Config::incarnation_skew_max).
+        /// [`INCARNATION_SKEW_MAX`](crate::INCARNATION_SKEW_MAX).
         pub rejected_skew,
         /// Suspicions ignored because the member is not in the table.
         pub ignored_unknown_members,

@@ -41,8 +41,10 @@ impl<const MEMBERS: usize, const METADATA: usize, M: MessageMemory> Swim<'_, MEM
     }
 
     /// The ids of all keys, the primary one first.
-    pub fn key_ids(self) -> Vec<KeyId, KEYS_MAX> {
-        self.shared.with(|node| node.keys().map(|keys| keys.ids().collect()).unwrap_or_default())
+    pub fn key_ids(self) -> impl Iterator<Item = KeyId> {
+        let ids: Option<Vec<KeyId, KEYS_MAX>> =
+            self.shared.with(|node| node.keys().map(|keys| keys.ids().collect()));
+        ids.unwrap_or_default().into_iter()
     }
 
     /// Adds, selects or removes keys. `None` if there are no keys.

@@ -84,7 +84,8 @@ impl<'b> Message<'b> {
             Body::Question(swim_messages::Question { number, name, payload, .. }) => {
                 Self::Question(Question { from, name, payload, number })
             }
-            Body::Answer(_) => return None,
+            // An answer, or a kind that a later release of the layer has added.
+            _ => return None,
         })
     }
 }

@@ -98,7 +98,7 @@
 //!
 //! A killed process on a running host is detected soonest, within about a second: its host reports
 //! "port unreachable" (ICMP). Only members on Linux read these errors, and three of them must
-//! agree: the one that probes, and two that it asks. If only two members are left, both must.
+//! agree: the one that probes, and two that it asks. If only two of them are left, both must.
 //! Otherwise, or if a firewall drops the errors, or if the host is down, missing answers are the
 //! only sign: about four seconds.
 //!

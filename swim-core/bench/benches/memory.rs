@@ -115,8 +115,10 @@ impl Server {
     /// The node knows this many members, and all updates have spread.
     fn settled(members: u32, metadata_len: usize) -> Self {
         let identity = Identity::new(id(0), address(0));
-        let (config, storage) =
-            (Config { newcomers_per_second_max: u16::MAX, ..Config::lan() }, Growable::default());
+        let (config, storage) = (
+            Config::lan().tuned(|tuning| tuning.newcomers_per_second_max = u16::MAX),
+            Growable::default(),
+        );
         let mut node = Node::new(identity, config, storage, 1, Instant::ZERO).expect("a node");
         node.trust_hearsay(true);
         let metadata = vec![7; metadata_len];

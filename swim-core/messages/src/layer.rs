@@ -8,6 +8,7 @@ pub const CAPABILITY: u8 = Layer::Messages.capability();
 /// What the logs of a [`Messages`](crate::Messages) have. A node can run one of each: their
 /// packets, comparisons and memory are separate, so neither delays the other.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum Layer {
     /// Messages, which every member forgets after the retention.
     #[default]

@@ -7,6 +7,7 @@ use crate::record::Kind;
 
 /// What a message contains, by its [`Kind`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum Body<'a> {
     /// Bytes of the application.
     Bytes(&'a [u8]),

@@ -7,6 +7,9 @@ use crate::stamp::AGE_MAX;
 
 /// When messages are sent, and how long they are kept. Members of one cluster may have different
 /// settings.
+///
+/// Write `Settings { retention, ..Settings::lan() }`, always with the `..`: later releases may add
+/// fields.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Settings {
     /// The time between two announcements of messages to all members. The first message is

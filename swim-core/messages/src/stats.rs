@@ -3,6 +3,7 @@
 swim_protocol::counters! {
     /// What the layer has done, and what it has dropped, since it was created.
     #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+    #[non_exhaustive]
     pub struct Stats {
         /// Messages of others that were delivered.
         pub delivered,

@@ -5,6 +5,7 @@ use thiserror::Error;
 /// A field of [`Config`](super::Config) is out of its range. No node was created.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[error("invalid configuration: {field} {rule}")]
+#[non_exhaustive]
 pub struct ConfigError {
     /// The name of the field.
     pub field: &'static str,

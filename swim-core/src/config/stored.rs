@@ -3,7 +3,7 @@
 
 use crate::time::Duration;
 
-use super::{Config, Label, TRANSMITS_MAX};
+use super::{Config, Label, TRANSMITS_MAX, Tuning, TuningValues};
 
 /// The limits of a timeout.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -26,14 +26,32 @@ impl TimeoutRange {
 /// Limits the pings to lost members to 20 a second in the whole cluster.
 const RECONNECT_INTERVAL_PER_MEMBER: Duration = Duration::from_millis(50);
 
+/// Number of transmissions of an update, as a multiple of the logarithm of the cluster's size (λ in
+/// SWIM).
+const RETRANSMIT_MULT: u32 = 4;
+
+/// Maximum wait for an ack, unless the probe interval is longer. Bad local health extends it up to
+/// five times.
+const PROBE_TIMEOUT_MAX: Duration = Duration::from_secs(3);
+
+/// Digests must differ for so many minimum answer timeouts before a reconciliation starts.
+const SYNC_AFTER_TIMEOUTS: u32 = 10;
+
 /// Declares the settings. A [`Config`] has durations of the standard library.
 macro_rules! settings {
-    (durations: $($duration:ident)*; others: $($other:ident: $kind:ty),*;) => {
+    (
+        durations: $($duration:ident)*;
+        others: $($other:ident: $kind:ty),*;
+        tuned durations: $($tuned_duration:ident)*;
+        tuned others: $($tuned_other:ident: $tuned_kind:ty),*;
+    ) => {
         /// A checked [`Config`], as a node stores it: see [`Config::check`].
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
         pub struct Settings {
             $(pub(crate) $duration: Duration,)*
             $(pub(crate) $other: $kind,)*
+            $(pub(crate) $tuned_duration: Duration,)*
+            $(pub(crate) $tuned_other: $tuned_kind,)*
         }
 
         impl Settings {
@@ -42,6 +60,8 @@ macro_rules! settings {
                 Self {
                     $($duration: Duration::of(config.$duration),)*
                     $($other: config.$other,)*
+                    $($tuned_duration: Duration::of(config.tuning.0.$tuned_duration),)*
+                    $($tuned_other: config.tuning.0.$tuned_other,)*
                 }
             }
 
@@ -50,6 +70,10 @@ macro_rules! settings {
                 Config {
                     $($duration: self.$duration.into(),)*
                     $($other: self.$other,)*
+                    tuning: Tuning(TuningValues {
+                        $($tuned_duration: self.$tuned_duration.into(),)*
+                        $($tuned_other: self.$tuned_other,)*
+                    }),
                 }
             }
         }
@@ -58,15 +82,17 @@ macro_rules! settings {
 
 settings! {
     durations:
-        pause_tolerance probe_interval probe_timeout probe_timeout_min probe_timeout_max
-        grace_period_max gossip_interval gossip_to_dead_time sync_after sync_pause_min
-        sync_pause_max sync_timeout reconnect_interval tombstone_time lost_peer_time
-        join_retry_min join_retry_max leave_timeout sleep_max sleep_margin;
+        pause_tolerance probe_interval probe_timeout gossip_interval reconnect_interval
+        tombstone_time;
     others:
-        label: Label, indirect_probes: u8, host_pings: bool, distrust_icmp: bool, gossip_nodes: u8,
-        retransmit_mult: u8, anti_entropy: bool, hints_to_unknown_nodes: bool,
-        pages_per_second_max: u16, newcomers_per_second_max: u16, datagram_len_max: u16,
-        incarnation_skew_max: u32;
+        label: Label, host_pings: bool, distrust_icmp: bool, gossip_nodes: u8,
+        hints_to_unknown_nodes: bool, datagram_len_max: u16;
+    tuned durations:
+        probe_timeout_min grace_period_max gossip_to_dead_time sync_delay_min sync_delay_max
+        sync_timeout join_retry_min join_retry_max leave_timeout sleep_margin;
+    tuned others:
+        indirect_probes: u8, anti_entropy: bool, pages_per_second_max: u16,
+        newcomers_per_second_max: u16;
 }
 
 impl Settings {
@@ -97,15 +123,34 @@ impl Settings {
     pub(crate) fn timeout_range(&self) -> TimeoutRange {
         TimeoutRange {
             initial: self.probe_timeout,
-            min: self.probe_timeout_min,
-            max: self.probe_timeout_max,
+            min: self.answer_timeout_min(),
+            max: self.answer_timeout_max(),
         }
+    }
+
+    /// Minimum wait for an ack once round trips are measured.
+    pub(crate) fn answer_timeout_min(&self) -> Duration {
+        self.probe_timeout_min.min(self.probe_timeout)
+    }
+
+    fn answer_timeout_max(&self) -> Duration {
+        PROBE_TIMEOUT_MAX.max(self.probe_interval)
+    }
+
+    /// How long digests must differ, three in a row, before a reconciliation starts: gossip repairs
+    /// most differences sooner.
+    pub(crate) fn sync_after(&self) -> Duration {
+        self.probe_timeout_min.times(SYNC_AFTER_TIMEOUTS)
     }
 
     /// The range of the wait for an answer of anti-entropy.
     pub(crate) fn sync_timeout_range(&self) -> TimeoutRange {
         let initial = self.sync_timeout.times(5);
-        TimeoutRange { initial, min: self.sync_timeout, max: self.probe_timeout_max.max(initial) }
+        TimeoutRange {
+            initial,
+            min: self.sync_timeout,
+            max: self.answer_timeout_max().max(initial),
+        }
     }
 
     /// R6: how much longer other members wait than the accusers: the time in which gossip reaches
@@ -126,7 +171,7 @@ impl Settings {
         // ceil(log10(N + 1))
         let digits = members.checked_ilog10().unwrap_or(0).saturating_add(1);
         let growth = digits.max(2);
-        let transmits = growth.saturating_mul(self.retransmit_mult.into());
+        let transmits = growth.saturating_mul(RETRANSMIT_MULT);
         u8::try_from(transmits).unwrap_or(TRANSMITS_MAX).min(TRANSMITS_MAX)
     }
 

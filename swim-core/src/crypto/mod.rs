@@ -14,6 +14,8 @@ pub(crate) mod cookie;
 #[cfg(feature = "crypto")]
 mod key;
 pub(crate) mod key_mismatch;
+#[cfg(feature = "crypto")]
+mod key_text;
 #[cfg_attr(not(feature = "crypto"), path = "no_crypto.rs")]
 mod packet_crypto;
 #[cfg(feature = "crypto")]
@@ -24,6 +26,8 @@ mod timestamp;
 
 #[cfg(feature = "crypto")]
 pub use key::{KEY_LEN, Key};
+#[cfg(feature = "crypto")]
+pub use key_text::KeyTextError;
 #[cfg(feature = "crypto")]
 pub use packet_crypto::EncryptionMode;
 pub use packet_crypto::PacketCrypto;

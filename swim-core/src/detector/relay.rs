@@ -30,6 +30,8 @@ pub(crate) struct Relay<A> {
     /// Maximum length of each packet that is sent for this request, to either side. `u16::MAX` if
     /// the address of the requester is verified.
     pub len_max: u16,
+    /// The requester is a member that does not read "port unreachable".
+    pub requester_lacks_icmp: bool,
 }
 
 impl<A> Relay<A> {
@@ -186,6 +188,7 @@ mod tests {
         request: 70,
         known_state: None,
         len_max: u16::MAX,
+        requester_lacks_icmp: false,
     };
     const TIMING: RelayTiming = RelayTiming {
         again_after: None,

@@ -3,7 +3,7 @@
 use crate::address::Address;
 use crate::config::INDIRECT_PROBES_MAX;
 use crate::detector::FailureDetector;
-use crate::detector::probe::is_first_stage;
+use crate::detector::probe::{Probe, is_first_stage};
 use crate::member::{NodeId, Status};
 use crate::members::{Row, Table};
 use crate::rng::Rng;
@@ -35,6 +35,9 @@ impl<A: Address, B: Bounds> FailureDetector<A, B> {
     /// Relays come first from parts of the network that neither this node nor the target is in, so
     /// that one broken switch does not supply all accusers. After the first stage, one relay is a
     /// member that has answered lately (R4): the others may all be dead or invented.
+    ///
+    /// If the port of the target is unreachable, members that can confirm that come before all
+    /// others (R11).
     pub(crate) fn select_relays<S: Storage>(
         &self,
         request: &PingRequest<A>,
@@ -49,10 +52,16 @@ impl<A: Address, B: Bounds> FailureDetector<A, B> {
         {
             let _ = relays.push(witness);
         }
-        for elsewhere in [true, false] {
+        let needs_readers =
+            self.prober.find(request.number).is_some_and(Probe::is_port_unreachable);
+        for (readers, elsewhere) in [(true, true), (true, false), (false, true), (false, false)] {
+            if readers && !needs_readers {
+                continue;
+            }
             let fits = |row: &Row<'_, A>| {
                 let apart = row.address().is_some_and(|address| !near.contains(&address.subnet()));
                 row.status() == Status::Alive
+                    && (row.reads_icmp() || !readers)
                     && (apart || !elsewhere)
                     && self.may_relay(request, row.id)
                     && relays.iter().all(|&selected| {

@@ -102,7 +102,7 @@ impl<A: Address, S: Storage> Table<A, S> {
     /// Adds a row to the ring, or removes it, as its state requires.
     pub(super) fn update_ring(&mut self, row: u32) {
         let Some(entry) = self.rows.get(row).filter(|_| row != LOCAL) else { return };
-        if !entry.is_live() || entry.capabilities == 0 {
+        if !entry.is_live() || !entry.has_layer() {
             return self.leave_ring(row);
         }
         let (key, rows) = (entry.ring_key(), &self.rows);

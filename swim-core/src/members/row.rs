@@ -5,7 +5,9 @@ use core::num::NonZeroU8;
 use core::ops::Deref;
 
 use crate::address::Address;
-use crate::member::{GracePeriod, Incarnation, Member, NodeId, RecordId, Status, mix};
+use crate::member::{
+    GracePeriod, ICMP_CAPABILITY, Incarnation, Member, NodeId, RecordId, Status, mix,
+};
 use crate::merge::{Accusers, MemberState, MergeResult, NodeInfo, StateMerge, merge};
 use crate::round_trip::RoundTrip;
 use crate::time::{Duration, Instant};
@@ -94,6 +96,16 @@ impl<A: Copy + PartialEq> MemberRecord<A> {
 
     pub(crate) fn note_hearsay(&mut self) {
         self.status_and_flags |= IS_HEARSAY;
+    }
+
+    /// Whether the member has announced that it reads "port unreachable".
+    pub(crate) fn reads_icmp(&self) -> bool {
+        self.capabilities & ICMP_CAPABILITY != 0
+    }
+
+    /// Whether the member runs any layer.
+    pub(crate) fn has_layer(&self) -> bool {
+        self.capabilities & !ICMP_CAPABILITY != 0
     }
 
     /// Whether the member is alive or suspect, and its address is known.

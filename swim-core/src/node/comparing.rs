@@ -37,7 +37,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     pub(super) fn handle_digest_result(&mut self, ack: &Ack, context: &PacketContext<'_, A>) {
         match ack.digest_result {
             DigestResult::NotCompared => {}
-            DigestResult::Equal => self.sync.sessions.note_equal(self.config.sync_pause_min),
+            DigestResult::Equal => self.sync.sessions.note_equal(self.config.sync_delay_min),
             DigestResult::Differs { digest, cookie } => {
                 self.compare(digest, ack.number, Some(context.sync_peer(cookie)));
                 self.repeat_recent_ends(context);
@@ -68,12 +68,12 @@ impl<A: Address, S: Storage> Node<A, S> {
     pub(super) fn compare(&mut self, theirs: Digest, number: u32, peer: Option<SyncPeer<A>>) {
         let Some(ours) = self.digest(number) else { return };
         if ours == theirs {
-            return self.sync.sessions.note_equal(self.config.sync_pause_min);
+            return self.sync.sessions.note_equal(self.config.sync_delay_min);
         }
         self.stats.digests_unequal.inc();
         let difference = Difference::between(ours, theirs, HashHalf::of_number(number));
         let lasts =
-            self.sync.sessions.note_difference(difference, self.config.sync_after, self.now);
+            self.sync.sessions.note_difference(difference, self.config.sync_after(), self.now);
         // If one table is much smaller, its owner asks at once. The other node waits.
         let at_once = match self.sync.sessions.is_converged {
             true => is_much_smaller(ours.members, theirs.members) && self.sync.sessions.may_pull(),

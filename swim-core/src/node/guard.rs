@@ -2,6 +2,7 @@
 
 use crate::address::Address;
 use crate::allow::AddressPredicate;
+use crate::config::INCARNATION_SKEW_MAX;
 use crate::detector::refutation::JUMP_MAX;
 use crate::member::Status;
 use crate::members::Row;
@@ -195,7 +196,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     fn is_skewed(&self, info: &NodeInfo<'_, A>, update: &Update<'_, A>) -> bool {
         let raised_max = match update.state.status {
             Status::Alive => JUMP_MAX,
-            _ => self.config.incarnation_skew_max,
+            _ => INCARNATION_SKEW_MAX,
         };
         let received = update.state.incarnation;
         received.ahead_of(info.incarnation) > raised_max || received.is_opposite(info.incarnation)

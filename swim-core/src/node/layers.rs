@@ -16,6 +16,7 @@ const PASSED_MAX: usize = 1_024;
 
 /// A member of the cluster, as a layer sees it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct Peer {
     /// The run of its process.
     pub generation: u16,

@@ -9,6 +9,9 @@ use super::partial_view::Leaf;
 use super::sleep_state::SleepState;
 
 /// What a node tells the other members about itself.
+///
+/// Write `Identity { metadata, ..Identity::new(id, address) }`, always with the `..`: later
+/// releases may add fields.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Identity<'a, A> {
     /// Unique among the live members.
@@ -23,7 +26,8 @@ pub struct Identity<'a, A> {
     /// Extra suspicion time that the node asks the other members for: the last
     /// [`Node::grace_period`](crate::Node::grace_period) of its former run, usually zero.
     pub grace_period: Duration,
-    /// One bit for each layer that the node runs: see [`Member::capabilities`].
+    /// One bit for each layer that the node runs, and one if its driver reads ICMP errors: see
+    /// [`Member::capabilities`].
     ///
     /// [`Member::capabilities`]: crate::Member::capabilities
     pub capabilities: u8,

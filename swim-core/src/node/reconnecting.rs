@@ -2,6 +2,7 @@
 //! earlier run. So two halves of a partitioned cluster find each other again.
 
 use crate::address::Address;
+use crate::config::LOST_PEER_TIME;
 #[cfg(feature = "alloc")]
 use crate::contacts::snapshot::SavedPeers;
 use crate::contacts::snapshot::SnapshotRecord;
@@ -9,7 +10,7 @@ use crate::member::{NodeId, Status};
 use crate::members::Change;
 use crate::node::outbox::Intent;
 use crate::storage::{Counter, List, Storage};
-use crate::time::Instant;
+use crate::time::{Duration, Instant};
 use crate::wire::{KnownState, Message, Ping};
 
 use super::{Lifecycle, Node};
@@ -97,7 +98,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     }
 
     /// Adds a member that is known from an earlier run. It is pinged soon, and then again at
-    /// intervals, until it answers or [`Config::lost_peer_time`](crate::Config::lost_peer_time) has
+    /// intervals, until it answers or [`LOST_PEER_TIME`] has
     /// passed.
     ///
     /// Returns false if there is nothing to do: the member is known as alive or as left, is this
@@ -129,12 +130,12 @@ impl<A: Address, S: Storage> Node<A, S> {
     ///
     /// Removes those that were added, or found alive. While this node [is alone](Self::is_alone),
     /// those that were added stay in the list, and are tried again. All are removed after
-    /// [`Config::lost_peer_time`](crate::Config::lost_peer_time).
+    /// [`LOST_PEER_TIME`].
     #[cfg(feature = "alloc")]
     pub fn add_saved_peers(&mut self, saved_peers: &mut SavedPeers<A>, now: Instant) {
         let now = self.advance(now);
         if !self.is_alone() {
-            saved_peers.expire(self.config.lost_peer_time, now);
+            saved_peers.expire(const { Duration::of(LOST_PEER_TIME) }, now);
         }
         for _ in 0..saved_peers.len().min(SAVED_PEERS_PER_CALL_MAX) {
             if !self.contacts.lost_peers.has_room() {
@@ -190,7 +191,8 @@ impl<A: Address, S: Storage> Node<A, S> {
         if self.reconnect_deadline() > self.now || !self.outbox.has_room_for(1) {
             return;
         }
-        let expired = self.contacts.lost_peers.expire(self.config.lost_peer_time, self.now);
+        let expired =
+            self.contacts.lost_peers.expire(const { Duration::of(LOST_PEER_TIME) }, self.now);
         self.stats.lost_peers_expired.inc_by(expired);
         self.schedule_reconnect();
         // Not always: that member may have failed.

@@ -107,6 +107,7 @@ impl<A: Address, S: Storage> Node<A, S> {
             request: request.number,
             known_state: request.known_state,
             len_max,
+            requester_lacks_icmp: self.sender(context).is_some_and(|row| !row.reads_icmp()),
         };
         if let Some(running) = self.detector.relays.find(&relay) {
             self.stats.relays_repeated.inc();

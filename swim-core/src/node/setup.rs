@@ -7,7 +7,7 @@ use crate::crypto::Crypto;
 use crate::crypto::secret::{Purpose, Secret};
 use crate::detector::FailureDetector;
 use crate::error::{BadAddress, MetadataTooLong, NewError};
-use crate::member::GracePeriod;
+use crate::member::{GracePeriod, ICMP_CAPABILITY};
 use crate::members::Table;
 use crate::merge::NodeInfo;
 use crate::rng::Rng;
@@ -61,6 +61,9 @@ impl<'a, A: Address, S: Storage> Setup<'a, A, S> {
             Rng::with_state([0, 1].map(|half| secret.hash(Purpose::Generator, half, &[])));
         let grace_period =
             GracePeriod::covering(grace_period.min(settings.grace_period_max.into()));
+        // This node would be asked to confirm errors that it ignores.
+        let capabilities =
+            if settings.distrust_icmp { capabilities & !ICMP_CAPABILITY } else { capabilities };
         let generation = rng.next_u32() as u16;
         let info =
             NodeInfo { incarnation, generation, grace_period, capabilities, address, metadata };

@@ -1,6 +1,7 @@
 //! Planned sleep: that of this node, and that of others.
 
 use crate::address::Address;
+use crate::config::SLEEP_MAX;
 use crate::error::SleepError;
 use crate::member::Status;
 use crate::members::{Change, LOCAL};
@@ -21,7 +22,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     ///
     /// # Errors
     ///
-    /// The duration is zero or above [`sleep_max`](crate::Config::sleep_max), or this node has left
+    /// The duration is zero or above [`SLEEP_MAX`], or this node has left
     /// or is leaving. Nothing has changed.
     pub fn sleep(
         &mut self,
@@ -29,15 +30,14 @@ impl<A: Address, S: Storage> Node<A, S> {
         now: Instant,
     ) -> Result<(), SleepError> {
         let now = self.advance(now);
-        let sleep_max = self.config.sleep_max;
         if self.local.lifecycle != Lifecycle::Alive {
             return Err(SleepError::NotAlive);
         }
         if duration.is_zero() {
             return Err(SleepError::Zero);
         }
-        if duration > sleep_max.into() {
-            return Err(SleepError::TooLong { sleep_max: sleep_max.into() });
+        if duration > SLEEP_MAX {
+            return Err(SleepError::TooLong { sleep_max: SLEEP_MAX });
         }
         if self.local.sleep.is_asleep() {
             self.end_sleep();
@@ -95,7 +95,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     }
 
     /// Another member has announced a sleep of this duration. It is not probed for so long, but for
-    /// no longer than [`sleep_max`](crate::Config::sleep_max).
+    /// no longer than [`SLEEP_MAX`].
     pub(super) fn note_sleep(&mut self, change: &Change, asleep: Duration) {
         if change.after != Status::Alive || asleep.is_zero() {
             return;
@@ -103,7 +103,8 @@ impl<A: Address, S: Storage> Node<A, S> {
         self.stats.sleeps_received.inc();
         let Some(sleeper) = self.table.row(change.row).map(|row| row.id) else { return };
         self.detector.prober.forget(sleeper);
-        let granted = asleep.min(self.config.sleep_max).saturating_add(self.config.sleep_margin);
+        let sleep_max = const { crate::time::Duration::of(SLEEP_MAX) };
+        let granted = asleep.min(sleep_max).saturating_add(self.config.sleep_margin);
         self.table.note(change.row, |row| row.active.reported.note_update());
         self.table.put_to_sleep(change.row, self.now.after(granted));
     }

@@ -220,7 +220,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         self.sync.sessions.note_rows(learnt, 0);
         let is_left = |update: Update<'_, A>| update.state.status == Status::Left;
         if step == 1 && packet.entries().next().is_none() && packet.updates().all(is_left) {
-            self.sync.sessions.note_equal(self.config.sync_pause_min);
+            self.sync.sessions.note_equal(self.config.sync_delay_min);
             return self.close(number);
         }
         if step == 1

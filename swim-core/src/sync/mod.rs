@@ -41,7 +41,7 @@ impl<A: Address, S: Storage> Dissemination<A, S> {
     ) -> Self {
         Self {
             gossip_timer: GossipTimer::new(first_gossip_at),
-            sessions: SyncSessions::new(now, config.sync_pause_min, &storage.bounds()),
+            sessions: SyncSessions::new(now, config.sync_delay_min, &storage.bounds()),
             reply: ReplyBuilder::new(storage),
             pages: Quota::new(config.pages_per_second_max, PAGES_BURST_MAX),
             steps: Quota::new(

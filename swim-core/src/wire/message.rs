@@ -215,7 +215,7 @@ pub enum RejectReason {
     #[error("the table of the seed is full; use another seed")]
     TableFull,
     /// The incarnation of the joining node exceeds the limit
-    /// [`Config::incarnation_skew_max`](crate::Config::incarnation_skew_max).
+    /// [`INCARNATION_SKEW_MAX`](crate::INCARNATION_SKEW_MAX).
     #[error("the incarnation of this node exceeds the limit of the seed")]
     Implausible,
     /// A reason that this release does not know.

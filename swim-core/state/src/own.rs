@@ -26,6 +26,7 @@ const SHORT: usize = 1 << 10;
 
 /// An update was not accepted. Nothing has changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
 pub enum UpdateError {
     /// A key is empty, or longer than [`KEY_LEN_MAX`].
     #[error("a key has {len} bytes; it can have 1 to {KEY_LEN_MAX}")]

@@ -12,9 +12,7 @@ use std::collections::HashSet;
 use std::time::Duration;
 
 use swim_protocol::wire::{ENCRYPTION_LEN, OuterHeader, Packet};
-use swim_protocol::{
-    Config, EncryptionMode, Event, MetadataTooLong, Nonces, REPLAY_WINDOW, Rejected,
-};
+use swim_protocol::{Config, EncryptionMode, Event, Nonces, REPLAY_WINDOW, Rejected};
 
 use world::{Sent, World, id, key, ring};
 
@@ -349,8 +347,8 @@ fn metadata_without_room_for_the_encryption_overhead_is_rejected() {
     let now = world.now;
     let node = world.start(1);
     node.set_metadata(&[5; 39], now).unwrap();
-    let refused = Err(MetadataTooLong { len: 39, len_max: 3 });
-    assert_eq!(node.set_keys(ring(&[1]), EncryptionMode::Send, nonces(0), now), refused);
+    let refused = node.set_keys(ring(&[1]), EncryptionMode::Send, nonces(0), now);
+    assert_eq!(refused.map_err(|error| (error.len, error.len_max)), Err((39, 3)));
     assert_eq!(node.set_keys(ring(&[1]), EncryptionMode::Accept, nonces(0), now), Ok(()));
     assert_eq!(node.set_encryption_mode(EncryptionMode::Require).map(drop), refused);
     assert_eq!(node.encryption_mode(), Some(EncryptionMode::Accept));

@@ -294,8 +294,8 @@ fn a_relay_pings_only_known_addresses_for_unknown_requesters() {
 #[test]
 fn a_suspect_is_notified_within_the_length_of_its_ping() {
     for leaf in [false, true] {
-        let config =
-            Config { anti_entropy: !leaf, gossip_interval: Duration::ZERO, ..Config::lan() };
+        let config = Config { gossip_interval: Duration::ZERO, ..Config::lan() }
+            .tuned(|tuning| tuning.anti_entropy = !leaf);
         let mut world = cluster(config, &[A, B]);
         world.run(3_000);
         world.gossip(B, &[accused(A, 0, &[C, D, E])]);
@@ -332,7 +332,7 @@ fn name_many(world: &mut World<512, 0>, from: u16, message: Option<Message<u16>>
 
 #[test]
 fn new_members_reported_by_unverified_nodes_are_limited() {
-    let config = Config { newcomers_per_second_max: 100, ..still() };
+    let config = still().tuned(|tuning| tuning.newcomers_per_second_max = 100);
     let mut world = World::<512, 0>::empty(config);
     world.start(A);
     for (taken, ignored) in [(64, 136), (100, 300), (100, 500)] {
@@ -351,7 +351,7 @@ fn new_members_reported_by_unverified_nodes_are_limited() {
 
 #[test]
 fn new_members_reported_by_established_members_are_not_limited() {
-    let config = Config { newcomers_per_second_max: 1, ..still() };
+    let config = still().tuned(|tuning| tuning.newcomers_per_second_max = 1);
     let mut world = World::<512, 0>::empty(config);
     world.start(A);
     world.introduce(A, &[B]);

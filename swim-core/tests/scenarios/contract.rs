@@ -3,9 +3,7 @@
 use std::time::Duration;
 
 use swim_protocol::wire::RejectReason;
-use swim_protocol::{
-    Config, ConfigError, Event, Identity, Instant, MetadataTooLong, NewError, Status,
-};
+use swim_protocol::{Config, Event, Identity, Instant, NewError, Status};
 
 use crate::harness::*;
 
@@ -136,56 +134,66 @@ fn every_setting_out_of_range_is_named_with_its_rule() {
     let (less, more) = ("is less than its minimum", "is more than its maximum");
     let (short, longer) = ("is shorter than its minimum", "is longer than its maximum");
     let timeout = "must be above 0 and below probe_interval";
-    let least = "must be above 0 and at most probe_timeout";
     let length = "must be from 127 to 65507";
-    let skew = "must be at least 1 and below 2^31";
     let tick = ms(1);
+    let sync_delay_max = base.tuning_values().sync_delay_max;
     let cases = [
         ("probe_interval", short, Config { probe_interval: Duration::from_micros(999), ..base }),
         ("probe_interval", longer, Config { probe_interval: hour + tick, ..base }),
         ("probe_timeout", timeout, Config { probe_timeout: Duration::ZERO, ..base }),
         ("probe_timeout", timeout, Config { probe_timeout: base.probe_interval, ..base }),
-        ("indirect_probes", more, Config { indirect_probes: 9, ..base }),
+        ("indirect_probes", more, base.tuned(|tuning| tuning.indirect_probes = 9)),
         ("pause_tolerance", short, Config { pause_tolerance: Duration::ZERO, ..base }),
         ("pause_tolerance", longer, Config { pause_tolerance: hour + tick, ..base }),
-        ("probe_timeout_min", least, Config { probe_timeout_min: Duration::ZERO, ..base }),
-        ("probe_timeout_min", least, Config { probe_timeout_min: ms(501), ..base }),
-        ("probe_timeout_max", short, Config { probe_timeout_max: ms(499), ..base }),
-        ("probe_timeout_max", longer, Config { probe_timeout_max: hour + tick, ..base }),
-        ("grace_period_max", longer, Config { grace_period_max: hour + tick, ..base }),
+        (
+            "probe_timeout_min",
+            short,
+            base.tuned(|tuning| tuning.probe_timeout_min = Duration::ZERO),
+        ),
+        ("probe_timeout_min", longer, base.tuned(|tuning| tuning.probe_timeout_min = hour + tick)),
+        ("grace_period_max", longer, base.tuned(|tuning| tuning.grace_period_max = hour + tick)),
         ("gossip_interval", short, Config { gossip_interval: Duration::from_micros(999), ..base }),
         ("gossip_interval", longer, Config { gossip_interval: hour + tick, ..base }),
         ("gossip_nodes", less, Config { gossip_nodes: 0, ..base }),
         ("gossip_nodes", more, Config { gossip_nodes: 9, ..base }),
-        ("gossip_to_dead_time", longer, Config { gossip_to_dead_time: day + tick, ..base }),
-        ("retransmit_mult", less, Config { retransmit_mult: 0, ..base }),
-        ("retransmit_mult", more, Config { retransmit_mult: 11, ..base }),
-        ("sync_after", longer, Config { sync_after: hour + tick, ..base }),
-        ("sync_pause_max", short, Config { sync_pause_max: Duration::ZERO, ..base }),
-        ("sync_pause_max", longer, Config { sync_pause_max: day + tick, ..base }),
-        ("sync_pause_min", short, Config { sync_pause_min: Duration::ZERO, ..base }),
-        ("sync_pause_min", longer, Config { sync_pause_min: base.sync_pause_max + tick, ..base }),
-        ("pages_per_second_max", "must be at least 1", Config { pages_per_second_max: 0, ..base }),
-        ("sync_timeout", short, Config { sync_timeout: Duration::ZERO, ..base }),
-        ("sync_timeout", longer, Config { sync_timeout: hour + tick, ..base }),
+        (
+            "gossip_to_dead_time",
+            longer,
+            base.tuned(|tuning| tuning.gossip_to_dead_time = day + tick),
+        ),
+        ("sync_delay_max", short, base.tuned(|tuning| tuning.sync_delay_max = Duration::ZERO)),
+        ("sync_delay_max", longer, base.tuned(|tuning| tuning.sync_delay_max = day + tick)),
+        ("sync_delay_min", short, base.tuned(|tuning| tuning.sync_delay_min = Duration::ZERO)),
+        (
+            "sync_delay_min",
+            longer,
+            base.tuned(|tuning| tuning.sync_delay_min = sync_delay_max + tick),
+        ),
+        (
+            "pages_per_second_max",
+            "must be at least 1",
+            base.tuned(|tuning| tuning.pages_per_second_max = 0),
+        ),
+        ("sync_timeout", short, base.tuned(|tuning| tuning.sync_timeout = Duration::ZERO)),
+        ("sync_timeout", longer, base.tuned(|tuning| tuning.sync_timeout = hour + tick)),
         ("tombstone_time", short, Config { tombstone_time: ms(999), ..base }),
         ("tombstone_time", longer, Config { tombstone_time: day * 30 + tick, ..base }),
-        ("lost_peer_time", short, Config { lost_peer_time: ms(999), ..base }),
-        ("lost_peer_time", longer, Config { lost_peer_time: day * 30 + tick, ..base }),
-        ("join_retry_max", short, Config { join_retry_max: Duration::ZERO, ..base }),
-        ("join_retry_max", longer, Config { join_retry_max: day + tick, ..base }),
-        ("join_retry_min", short, Config { join_retry_min: Duration::ZERO, ..base }),
-        ("join_retry_min", longer, Config { join_retry_min: base.join_retry_max + tick, ..base }),
-        ("leave_timeout", short, Config { leave_timeout: Duration::ZERO, ..base }),
-        ("leave_timeout", longer, Config { leave_timeout: hour + tick, ..base }),
+        ("join_retry_max", short, base.tuned(|tuning| tuning.join_retry_max = Duration::ZERO)),
+        ("join_retry_max", longer, base.tuned(|tuning| tuning.join_retry_max = day + tick)),
+        ("join_retry_min", short, base.tuned(|tuning| tuning.join_retry_min = Duration::ZERO)),
+        (
+            "join_retry_min",
+            longer,
+            base.tuned(|tuning| tuning.join_retry_min = base.join_retry_max() + tick),
+        ),
+        ("leave_timeout", short, base.tuned(|tuning| tuning.leave_timeout = Duration::ZERO)),
+        ("leave_timeout", longer, base.tuned(|tuning| tuning.leave_timeout = hour + tick)),
         ("datagram_len_max", length, Config { datagram_len_max: 126, ..base }),
         ("datagram_len_max", length, Config { datagram_len_max: 65_508, ..base }),
-        ("incarnation_skew_max", skew, Config { incarnation_skew_max: 0, ..base }),
-        ("incarnation_skew_max", skew, Config { incarnation_skew_max: 1 << 31, ..base }),
     ];
     for (field, rule, config) in cases {
-        let error = ConfigError { field, rule };
-        assert_eq!(config.validate(), Err(error));
+        let error = config.validate().expect_err(field);
+        assert_eq!((error.field, error.rule), (field, rule));
         let made = Twin::<4, 4>::new(Identity::new(id(A), A), config, 1, Instant::ZERO);
         assert_eq!(made.err(), Some(NewError::Config(error)));
         assert_eq!(error.to_string(), format!("invalid configuration: {field} {rule}"));
@@ -196,10 +204,10 @@ fn every_setting_out_of_range_is_named_with_its_rule() {
 #[test]
 fn metadata_that_is_too_long_is_rejected_without_effect() {
     let now = Instant::from_secs(5);
-    let too_long = MetadataTooLong { len: 33, len_max: 32 };
     let identity = Identity { metadata: &[1; 33], ..Identity::new(id(A), A) };
     let made = Twin::<16, 32>::new(identity, still(), 1, now);
-    assert_eq!(made.err(), Some(NewError::Metadata(too_long)));
+    let Err(NewError::Metadata(too_long)) = made else { panic!("{:?}", made.err()) };
+    assert_eq!((too_long.len, too_long.len_max), (33, 32));
     let identity = Identity { metadata: &[1; 32], ..Identity::new(id(A), A) };
     let mut twin = Twin::<16, 32>::new(identity, still(), 1, now).unwrap();
     assert_eq!(twin.set_metadata(&[2; 33], now), Err(too_long));
@@ -208,7 +216,8 @@ fn metadata_that_is_too_long_is_rejected_without_effect() {
     let config = Config { datagram_len_max: 127, ..still() };
     let identity = Identity { metadata: &[1; 42], ..Identity::new(id(A), A) };
     let made = Twin::<16, 64>::new(identity, config, 1, now);
-    assert_eq!(made.err(), Some(NewError::Metadata(MetadataTooLong { len: 42, len_max: 39 })));
+    let Err(NewError::Metadata(too_long)) = made else { panic!("{:?}", made.err()) };
+    assert_eq!((too_long.len, too_long.len_max), (42, 39));
 }
 
 #[test]

@@ -23,12 +23,8 @@ fn a_new_member_becomes_known_by_gossip_alone() {
 /// Scenario 40 (GossipToDead)
 #[test]
 fn gossip_goes_to_members_that_died_recently() {
-    let config = Config {
-        gossip_to_dead_time: Duration::from_millis(100),
-        gossip_interval: Duration::from_millis(10),
-        gossip_nodes: 8,
-        ..still()
-    };
+    let config = Config { gossip_interval: Duration::from_millis(10), gossip_nodes: 8, ..still() }
+        .tuned(|tuning| tuning.gossip_to_dead_time = Duration::from_millis(100));
     let mut world = alone_with(config, &[B, C, D, E]);
     world.gossip(A, &[suspect(C, 0, E)]);
     world.report_dead(A, &[B]);
@@ -64,7 +60,8 @@ fn a_node_falsely_declared_dead_is_notified_and_returns() {
 /// Scenario 41 (PushPull)
 #[test]
 fn anti_entropy_repairs_lost_gossip() {
-    let config = Config { gossip_interval: Duration::ZERO, anti_entropy: true, ..quiet() };
+    let config = Config { gossip_interval: Duration::ZERO, ..quiet() }
+        .tuned(|tuning| tuning.anti_entropy = true);
     let mut world = cluster(config, &[A, B]);
     [C, D, E, F].iter().for_each(|&member| world.puppet(member));
     [A, B].iter().for_each(|&node| world.introduce(node, &[C, D, E]));
@@ -96,12 +93,8 @@ fn transmissions(world: &mut World, node: u16) -> BTreeMap<u64, usize> {
 /// otherwise, some updates would miss a member in a small cluster.
 #[test]
 fn each_update_is_sent_lambda_log_n_times() {
-    for (members, lambda, times) in [(2, 4, 8), (9, 4, 8), (9, 1, 2), (14, 3, 6)] {
-        let config = Config {
-            retransmit_mult: lambda,
-            gossip_interval: Duration::from_millis(200),
-            ..still()
-        };
+    for (members, times) in [(2, 8), (9, 8), (14, 8)] {
+        let config = Config { gossip_interval: Duration::from_millis(200), ..still() };
         let others: Vec<u16> = (100..100 + members).collect();
         let mut world = alone_with(config, &others);
         // The death of an unknown node does not change the number of live members.
@@ -115,8 +108,8 @@ fn each_update_is_sent_lambda_log_n_times() {
 /// them first. A new update of the same member starts again.
 #[test]
 fn the_newest_updates_are_sent_first() {
-    // Four transmissions.
-    let mut world = alone_with(Config { retransmit_mult: 2, ..still() }, &[B, C, D]);
+    // Eight transmissions.
+    let mut world = alone_with(still(), &[B, C, D]);
     world.gossip(A, &[alive(B, 1)]);
     world.gossip(A, &[alive(C, 1)]);
     assert_eq!(world.ask(A).updates(), [alive(C, 1), alive(B, 1)]);
@@ -124,8 +117,8 @@ fn the_newest_updates_are_sent_first() {
     assert_eq!(world.ask(A).updates(), [alive(D, 1), alive(C, 1), alive(B, 1)]);
     world.gossip(A, &[alive(B, 2)]);
     assert_eq!(world.ask(A).updates()[0], alive(B, 2), "the newer replaces the older");
-    let rest: Vec<usize> = (0..4).map(|_| world.ask(A).updates().len()).collect();
-    assert_eq!(rest, [3, 2, 1, 0]);
+    let rest: Vec<usize> = (0..8).map(|_| world.ask(A).updates().len()).collect();
+    assert_eq!(rest, [3, 3, 3, 3, 3, 2, 1, 0]);
 }
 
 /// Scenario 43 (TransmitLimited): the byte limit.

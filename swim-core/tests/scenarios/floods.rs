@@ -335,7 +335,7 @@ fn timers_that_are_never_handled_cause_no_suspicion() {
     }
     let node = world.node(A);
     assert_eq!((node.health_score(), world.stats(A).suspected, world.stats(A).died), (8, 0, 0));
-    assert!(node.grace_period() <= world.config.grace_period_max);
+    assert!(node.grace_period() <= world.config.grace_period_max());
     assert!(
         node.incarnation() <= 150,
         "at most one for each tenth of a second of the grace period: {}",
@@ -346,11 +346,8 @@ fn timers_that_are_never_handled_cause_no_suspicion() {
 /// Probes that last longer than the interval run in parallel, up to a limit.
 #[test]
 fn a_period_is_skipped_while_too_many_probes_are_in_flight() {
-    let config = swim_protocol::Config {
-        probe_timeout: Duration::from_millis(900),
-        probe_timeout_min: Duration::from_millis(900),
-        ..exact()
-    };
+    let config = swim_protocol::Config { probe_timeout: Duration::from_millis(900), ..exact() }
+        .tuned(|tuning| tuning.probe_timeout_min = Duration::from_millis(900));
     let mut world = alone_with(config, &others(12));
     world.murmur();
     world.run(120_000);
@@ -501,7 +498,7 @@ proptest! {
             for &member in &members {
                 let twin = world.node(member);
                 prop_assert!(twin.health_score() <= 8);
-                prop_assert!(twin.grace_period() <= world.config.grace_period_max);
+                prop_assert!(twin.grace_period() <= world.config.grace_period_max());
                 prop_assert!(twin.members().len() <= 16);
                 prop_assert_eq!(twin.local().status, Status::Alive);
             }

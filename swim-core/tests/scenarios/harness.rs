@@ -25,7 +25,7 @@ const SEARCH_MAX: Duration = Duration::from_secs(86_000);
 
 /// Servers without anti-entropy.
 pub fn quiet() -> Config {
-    Config { anti_entropy: false, ..Config::lan() }
+    Config::lan().tuned(|tuning| tuning.anti_entropy = false)
 }
 
 /// One probe an hour, no gossip except in answers, and no ping to a suspect for half a minute.
@@ -33,7 +33,7 @@ pub fn still() -> Config {
     Config {
         pause_tolerance: Duration::from_secs(60),
         probe_interval: Duration::from_secs(3_600),
-        probe_timeout: Config::lan().probe_timeout_min,
+        probe_timeout: Config::lan().tuning_values().probe_timeout_min,
         gossip_interval: Duration::ZERO,
         ..quiet()
     }
@@ -389,11 +389,13 @@ impl<const MEMBERS: usize, const METADATA: usize> World<MEMBERS, METADATA> {
         for &node in members {
             for &other in members.iter().filter(|&&other| other != node) {
                 let info = self.nodes[&other].local();
-                let Member { id, incarnation, generation, address, metadata, .. } = info;
+                let Member { id, incarnation, generation, capabilities, address, metadata, .. } =
+                    info;
                 let metadata = metadata.to_vec();
                 let address = address.expect("an address of one's own");
                 let info = NodeInfo {
                     metadata: &metadata,
+                    capabilities,
                     ..NodeInfo::new(incarnation, generation, address)
                 };
                 let header = self.header(UNKNOWN_NODE);
@@ -453,7 +455,8 @@ impl<const MEMBERS: usize, const METADATA: usize> World<MEMBERS, METADATA> {
         let accusations: Vec<_> =
             reported().map(|(&m, &at)| suspect(m, at, UNKNOWN_NODE)).collect();
         self.gossip(node, &accusations);
-        let Config { pause_tolerance, probe_timeout, probe_timeout_min, .. } = self.config;
+        let Config { pause_tolerance, probe_timeout, .. } = self.config;
+        let probe_timeout_min = self.config.tuning_values().probe_timeout_min;
         let wait = pause_tolerance / 3 + probe_timeout - probe_timeout_min;
         self.run(wait.as_millis() as u64 + 1);
         let deaths: Vec<_> = reported().map(|(&member, &at)| dead(member, at)).collect();

@@ -42,7 +42,7 @@ fn a_live_member_is_not_moved_to_an_address_that_does_not_answer() {
 
 #[test]
 fn a_member_from_hearsay_that_has_never_answered_is_not_looked_for() {
-    let mut world = cluster(Config { anti_entropy: false, ..Config::lan() }, &[A, B]);
+    let mut world = cluster(Config::lan().tuned(|tuning| tuning.anti_entropy = false), &[A, B]);
     forge_gossip(&mut world, B, &[alive(C, 0)]);
     world.run(60_000);
     assert_eq!(world.known(A, C), Some((Status::Dead, 0)));

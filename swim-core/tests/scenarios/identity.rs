@@ -5,7 +5,9 @@ use std::time::Duration;
 use swim_protocol::wire::{
     Header, Join, JoinReject, Message, Page, Pull, RejectReason, Update, Welcome,
 };
-use swim_protocol::{Config, Event, Identity, Label, Lifecycle, NodeInfo, Status};
+use swim_protocol::{
+    Config, Event, INCARNATION_SKEW_MAX, Identity, Label, Lifecycle, NodeInfo, Status,
+};
 
 use crate::harness::*;
 
@@ -296,14 +298,13 @@ fn the_loser_that_returns_too_early_loses_again() {
 /// Incarnations are serial numbers: 0 follows the largest one.
 #[test]
 fn a_refutation_wraps_around_at_the_largest_incarnation() {
-    let mut world = world(Config { incarnation_skew_max: (1 << 31) - 1, ..quiet() });
-    let incarnation = at((1 << 31) - 1);
+    let mut world = world(quiet());
+    let incarnation = at(u32::MAX - 10);
     world.start_as(A, Identity { incarnation, ..Identity::new(id(A), A) });
     world.start(B);
     world.join(B, A);
     world.run(1_000);
-    // In steps of less than half of the range, like real incarnations.
-    for accused in [3 << 30, u32::MAX - 1] {
+    for accused in [u32::MAX - 5, u32::MAX - 1] {
         world.gossip(A, &[suspect(A, accused, C)]);
         world.run(10_000);
         assert_eq!(world.known(B, A), Some((Status::Alive, accused + 1)));
@@ -349,9 +350,12 @@ fn a_forged_record_of_an_unknown_node_does_not_lock_it_out() {
 
 #[test]
 fn an_update_with_an_implausible_incarnation_is_rejected_and_counted() {
-    let config = Config { incarnation_skew_max: 100, ..still() };
+    let config = still();
+    let skew = INCARNATION_SKEW_MAX;
     let jump = 1 << 30;
-    for rumour in [alive(B, jump + 1), suspect(B, 101, C), dead(B, 101), left(B, 101)] {
+    for rumour in
+        [alive(B, jump + 1), suspect(B, skew + 1, C), dead(B, skew + 1), left(B, skew + 1)]
+    {
         let mut world = alone_with(config, &[B]);
         world.gossip(A, &[rumour]);
         assert_eq!(
@@ -360,7 +364,7 @@ fn an_update_with_an_implausible_incarnation_is_rejected_and_counted() {
         );
         assert_eq!((world.events(A), world.ask(A).updates()), (vec![], vec![]));
     }
-    for rumour in [alive(B, jump), suspect(B, 100, C), dead(B, 100), left(B, 100)] {
+    for rumour in [alive(B, jump), suspect(B, skew, C), dead(B, skew), left(B, skew)] {
         let mut world = alone_with(config, &[B]);
         world.gossip(A, &[rumour]);
         let known = world.node(A).member(B).map(|member| member.incarnation);
@@ -371,12 +375,13 @@ fn an_update_with_an_implausible_incarnation_is_rejected_and_counted() {
 
 #[test]
 fn a_node_does_not_refute_an_implausible_incarnation() {
-    let config = Config { incarnation_skew_max: 100, ..still() };
+    let config = still();
+    let skew = INCARNATION_SKEW_MAX;
     let mut world = alone_with(config, &[B]);
-    world.gossip(A, &[dead(A, 101)]);
+    world.gossip(A, &[dead(A, skew + 1)]);
     assert_eq!((world.node(A).incarnation(), world.stats(A).rejected_skew), (0, 1));
-    world.gossip(A, &[dead(A, 100)]);
-    assert_eq!((world.node(A).incarnation(), world.stats(A).rejected_skew), (101, 1));
+    world.gossip(A, &[dead(A, skew)]);
+    assert_eq!((world.node(A).incarnation(), world.stats(A).rejected_skew), (skew + 1, 1));
 }
 
 #[test]

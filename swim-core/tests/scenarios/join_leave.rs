@@ -226,12 +226,12 @@ fn a_leave_is_complete_when_it_was_sent_as_often_as_any_update() {
 #[test]
 fn a_leave_is_complete_after_the_timeout() {
     let leave_timeout = Duration::from_millis(300);
-    let mut world = cluster(Config { leave_timeout, ..quiet() }, &[A, B]);
+    let mut world = cluster(quiet().tuned(|tuning| tuning.leave_timeout = leave_timeout), &[A, B]);
     world.act(A, |twin, now| twin.leave(now));
     let start = world.now;
     let departed = world.until(A, Event::LeftCluster);
     assert!(departed.since(start) <= leave_timeout);
-    let mut world = cluster(Config { leave_timeout, ..still() }, &[A, B]);
+    let mut world = cluster(still().tuned(|tuning| tuning.leave_timeout = leave_timeout), &[A, B]);
     world.act(A, |twin, now| twin.leave(now));
     let start = world.now;
     assert_eq!(millis(start, world.until(A, Event::LeftCluster)), 300, "no gossip, no ticks");

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use swim_protocol::wire::{Message, Pull};
-use swim_protocol::{Config, Event, Status};
+use swim_protocol::{Event, Status};
 
 use crate::harness::*;
 
@@ -12,7 +12,7 @@ const TURN: u64 = 4_000;
 
 /// A leaf with four rows. It knows `B`, `C` and `D`, which answer, and had no room for `E`.
 fn leaf() -> World<4, 8> {
-    let mut world = World::empty(Config { anti_entropy: true, ..quiet() });
+    let mut world = World::empty(quiet().tuned(|tuning| tuning.anti_entropy = true));
     world.start(A);
     [B, C, D, E, F].iter().for_each(|&member| world.puppet(member));
     world.introduce(A, &[B, C, D]);
@@ -81,7 +81,7 @@ fn sleeping_and_recovered_members_can_be_replaced_in_a_leaf() {
     let nap = Duration::from_secs(80_000);
     let sleepers = [B, C, D].map(|member| alive(member, 1).asleep(nap));
     for updates in [sleepers, [B, C, D].map(|member| alive(member, 1))] {
-        let mut world = World::<4, 8>::empty(Config { anti_entropy: true, ..quiet() });
+        let mut world = World::<4, 8>::empty(quiet().tuned(|tuning| tuning.anti_entropy = true));
         world.start(A);
         [B, C, D, E, F].iter().for_each(|&member| world.puppet(member));
         world.introduce(A, &[B, C, D]);

@@ -120,6 +120,7 @@ mod forged;
 mod harness;
 mod hearsay;
 mod hostile;
+mod icmp_capability;
 mod identity;
 mod isolation;
 mod join_leave;

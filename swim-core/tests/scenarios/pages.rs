@@ -9,7 +9,8 @@ use crate::harness::*;
 const METADATA: [u8; 32] = [9; 32];
 
 fn config(datagram_len_max: u16) -> Config {
-    Config { datagram_len_max, sync_timeout: Duration::from_millis(100), ..still() }
+    Config { datagram_len_max, ..still() }
+        .tuned(|tuning| tuning.sync_timeout = Duration::from_millis(100))
 }
 
 /// The seed `A` with a table of several pages, and `B`, which has just joined through it.

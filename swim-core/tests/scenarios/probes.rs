@@ -10,7 +10,7 @@ use crate::harness::*;
 /// A LAN with exact times: the answer timeout is always 200 ms, so the minimum suspicion is the
 /// tolerance itself, 2.5 s. No table synchronization, no reconnects.
 pub fn exact() -> Config {
-    let probe_timeout = Config::lan().probe_timeout_min;
+    let probe_timeout = Config::lan().tuning_values().probe_timeout_min;
     Config { probe_timeout, reconnect_interval: Duration::ZERO, ..quiet() }
 }
 

@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use swim_protocol::wire::{KnownState, Ping};
-use swim_protocol::{Config, Event, Identity, LOST_PEERS_MAX, SnapshotRecord, Status};
+use swim_protocol::{
+    Config, Event, Identity, LOST_PEER_TIME, LOST_PEERS_MAX, SnapshotRecord, Status,
+};
 
 use crate::harness::*;
 
@@ -191,10 +193,12 @@ fn a_node_with_members_contacts_saved_peers_at_the_reconnect_interval() {
 
 #[test]
 fn saved_peers_expire() {
-    let mut world = world(Config { lost_peer_time: Duration::from_secs(600), ..quiet() });
+    let mut world = world(still());
     world.start(A);
     assert!(world.act(A, |twin, now| twin.add_lost_peer(B, now)));
-    world.run(610_000);
+    world.run(LOST_PEER_TIME.as_millis() as u64 - 1);
+    assert_eq!(world.stats(A).lost_peers_expired, 0);
+    world.run(20_000);
     assert_eq!(world.stats(A).lost_peers_expired, 1);
     world.sent();
     assert_eq!(attempts(&mut world, 600_000).len(), 0);

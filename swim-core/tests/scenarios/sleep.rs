@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use swim_protocol::wire::{KnownState, Message, PingRequest};
-use swim_protocol::{Config, Event, Identity, Instant, Lifecycle, SleepError, Status};
+use swim_protocol::{Config, Event, Identity, Instant, Lifecycle, SLEEP_MAX, SleepError, Status};
 
 use crate::harness::*;
 use crate::probes::*;
@@ -28,7 +28,7 @@ fn napping() -> (World, Instant) {
 
 /// The end of the tolerance for the sleep of `A`.
 fn overdue(world: &World, until: Instant) -> Instant {
-    until.after(world.config.sleep_margin)
+    until.after(world.config.sleep_margin())
 }
 
 fn asleep(world: &World, node: u16, member: u16) -> Option<bool> {
@@ -109,11 +109,12 @@ fn a_sleeping_node_answers_and_sends_nothing_else() {
 
 #[test]
 fn a_sleep_is_accepted_up_to_the_receiver_s_maximum() {
-    let mut world = alone_with(Config { sleep_max: NAP, ..exact() }, &[B]);
+    let mut world =
+        alone_with(Config { probe_interval: Duration::from_secs(600), ..exact() }, &[B]);
     [B, C].iter().for_each(|&member| world.puppet(member));
-    world.gossip(A, &[alive(C, 1).asleep(Duration::from_secs(86_400))]);
+    world.gossip(A, &[alive(C, 1).asleep(SLEEP_MAX * 2)]);
     assert_eq!((world.stats(A).sleeps_received, asleep(&world, A, C)), (1, Some(true)));
-    let overdue = world.now.after(NAP).after(world.config.sleep_margin);
+    let overdue = world.now.after(SLEEP_MAX).after(world.config.sleep_margin());
     world.run_to(overdue.before(Duration::from_millis(1)));
     assert_eq!(asleep(&world, A, C), Some(true));
     world.run(1_000);
@@ -147,7 +148,7 @@ fn wake_ends_a_sleep_early() {
 #[test]
 fn a_sleep_is_rejected_after_a_leave_and_above_the_maximum() {
     let mut world = cluster(exact(), &[A, B]);
-    let sleep_max = world.config.sleep_max;
+    let sleep_max = SLEEP_MAX;
     let long = sleep_max + Duration::from_millis(1);
     let refused = world.act(A, |twin, now| twin.sleep(long, now));
     assert_eq!(refused, Err(SleepError::TooLong { sleep_max }));
@@ -176,7 +177,7 @@ fn a_node_that_is_alone_sleeps_at_once() {
     let began = world.now;
     world.act(A, |twin, now| twin.sleep(NAP, now)).expect("a sleep");
     let asleep_at = world.until(A, Event::Asleep);
-    assert_eq!(asleep_at, began.after(world.config.leave_timeout));
+    assert_eq!(asleep_at, began.after(world.config.leave_timeout()));
 }
 
 #[test]
@@ -285,7 +286,7 @@ fn every_sleep_is_reported_to_the_application() {
 /// A node that learns of the sleep within the margin gets the end of it.
 #[test]
 fn a_late_sleeper_is_not_suspected_within_the_margin() {
-    let config = Config { sleep_margin: NAP, ..exact() };
+    let config = exact().tuned(|tuning| tuning.sleep_margin = NAP);
     let mut world = cluster(config, &[A, B, C, D, E]);
     world.run(2_000);
     world.act(A, |twin, now| twin.sleep(NAP, now)).expect("a sleep");

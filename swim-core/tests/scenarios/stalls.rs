@@ -206,7 +206,8 @@ fn a_grace_period_grows_with_each_longer_stall_up_to_a_maximum() {
 /// R12: a node does not request what no other member would grant.
 #[test]
 fn with_a_maximum_of_zero_no_grace_period_is_requested() {
-    let mut world = alone_with(Config { grace_period_max: Duration::ZERO, ..exact() }, &others(5));
+    let mut world =
+        alone_with(exact().tuned(|tuning| tuning.grace_period_max = Duration::ZERO), &others(5));
     next_probe(&mut world);
     stall_as_suspect(&mut world, 4_000);
     assert_eq!((grace_period(&world), world.stats(A).stalls), (0, 1));
@@ -242,7 +243,7 @@ fn lasts_with(wanted: Duration, config: Config) -> u128 {
 #[test]
 fn a_grace_period_is_granted_up_to_the_maximum() {
     let forever = Duration::from_millis(u64::from(u16::MAX) * 100);
-    let none = Config { grace_period_max: Duration::ZERO, ..idle() };
+    let none = idle().tuned(|tuning| tuning.grace_period_max = Duration::ZERO);
     for (wanted, config, lasts) in [
         (Duration::ZERO, idle(), 2_500),
         (Duration::from_secs(2), idle(), 2_500),

@@ -7,7 +7,7 @@ use swim_protocol::{Config, Event, Lifecycle};
 use crate::harness::*;
 
 fn comparing() -> Config {
-    Config { anti_entropy: true, ..still() }
+    still().tuned(|tuning| tuning.anti_entropy = true)
 }
 
 /// The digest of `A` in its next probe.
@@ -35,7 +35,7 @@ fn a_node_with_a_full_table_synchronizes_again_when_it_has_room() {
 fn deaths_are_sent_although_pages_have_live_members_only() {
     let reconnect_interval = Duration::ZERO;
     let config = Config { gossip_interval: Duration::ZERO, reconnect_interval, ..quiet() };
-    let mut world = world(Config { anti_entropy: true, ..config });
+    let mut world = world(config.tuned(|tuning| tuning.anti_entropy = true));
     let others: Vec<u16> = (10..16).collect();
     others.iter().for_each(|&member| world.puppet(member));
     for pair in [[A, B], [C, D]] {

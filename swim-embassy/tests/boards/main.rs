@@ -171,7 +171,7 @@ fn sleep_as_planned(cluster: &mut Cluster) -> NodeId {
     cluster.boards.push(true_to_its_word);
     cluster.wait_until_all_hold(lost_id, "dead");
     let missed = lost_at.elapsed();
-    let due = SHORT_SLEEP + Config::local().sleep_margin;
+    let due = SHORT_SLEEP + Config::local().sleep_margin();
     assert!(due < missed && missed < due + MISSED_MAX, "{lost_id} was dead after {missed:?}");
     cluster.wait_until_agreed();
     assert_eq!(cluster.suspected_of(id), suspected, "{id} slept as announced");

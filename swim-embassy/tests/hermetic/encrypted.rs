@@ -32,7 +32,7 @@ fn boards_with_one_key_find_each_other_and_change_it() {
     }
     for board in &boards {
         board.swim.change_keys(|keys| keys.remove(key(1).id())).unwrap().unwrap();
-        assert_eq!(board.swim.key_ids(), [key(2).id()]);
+        assert!(board.swim.key_ids().eq([key(2).id()]));
         world.run_for(secs(3));
     }
     for board in &boards {

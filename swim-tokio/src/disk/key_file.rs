@@ -17,9 +17,9 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use base64ct::{Base64, Encoding};
-use swim_protocol::{KEY_LEN, KEYS_MAX, Key, KeyError, KeyId, KeyRing};
+use swim_protocol::{KEY_LEN, KEYS_MAX, Key, KeyError, KeyId, KeyRing, KeyTextError};
 use thiserror::Error;
-use zeroize::{Zeroize, Zeroizing};
+use zeroize::Zeroizing;
 
 use crate::disk::private_file;
 
@@ -29,8 +29,6 @@ pub use change::{KeyChange, KeyChangeError, change};
 const FILE_LEN_MAX: usize = 64 << 10;
 /// The length of a key in Base64.
 const TEXT_LEN: usize = KEY_LEN.div_ceil(3) * 4;
-/// The longest line whose length is reported.
-const DECODED_LEN_MAX: usize = 96;
 /// How long to wait for the writer of a pipe.
 const PIPE_WAIT_MAX: Duration = Duration::from_secs(5);
 const PIPE_DELAY: Duration = Duration::from_millis(10);
@@ -89,7 +87,7 @@ fn text_for(reader: Reader, path: &Path) -> Result<Zeroizing<String>, KeyFileErr
 ///
 /// The line has no key.
 pub fn id(line: &str) -> Result<KeyId, KeyFileError> {
-    key(without_comment(line), 1).map(|key| key.id())
+    key_id(without_comment(line), 1)
 }
 
 /// Generates a key. Returns its id, and a line for a file of keys with the id in a comment.
@@ -157,36 +155,26 @@ fn fill(file: &mut File, text: &mut [u8]) -> io::Result<usize> {
 }
 
 fn parse(text: &str) -> Result<KeyRing, KeyFileError> {
-    let mut ring = None;
-    for (number, line) in (1..).zip(text.lines()) {
-        let line = without_comment(line);
-        if line.is_empty() {
-            continue;
-        }
-        let key = key(line, number)?;
-        match &mut ring {
-            None => ring = Some(KeyRing::new(key)),
-            Some(ring) => {
-                ring.add(key).map_err(|reason| KeyFileError::Rejected { line: number, reason })?
-            }
-        }
-    }
-    ring.ok_or(KeyFileError::NoKey)
+    KeyRing::from_text(text).map_err(|error| match error {
+        KeyTextError::Malformed { line } => KeyFileError::Malformed { line },
+        KeyTextError::WrongLen { line, len } => KeyFileError::WrongLen { line, len },
+        KeyTextError::Rejected { line, reason } => KeyFileError::Rejected { line, reason },
+        _ => KeyFileError::NoKey,
+    })
 }
 
 fn without_comment(line: &str) -> &str {
     line.split('#').next().unwrap_or_default().trim()
 }
 
-fn key(text: &str, line: usize) -> Result<Key, KeyFileError> {
-    let mut bytes = Zeroizing::new([0; DECODED_LEN_MAX]);
-    let decoded = Base64::decode(text, bytes.as_mut_slice());
-    let decoded = decoded.map_err(|_| KeyFileError::Malformed { line })?;
-    let wrong_len = KeyFileError::WrongLen { line, len: decoded.len() };
-    let mut key = <[u8; KEY_LEN]>::try_from(decoded).map_err(|_| wrong_len)?;
-    let made = Key::new(key);
-    key.zeroize();
-    Ok(made)
+/// The id of the one key in `text`, which is the line with the number `line`, without its comment.
+fn key_id(text: &str, line: usize) -> Result<KeyId, KeyFileError> {
+    match KeyRing::from_text(text) {
+        Ok(ring) if !text.contains('\n') => Ok(ring.primary()),
+        Err(KeyTextError::WrongLen { len, .. }) => Err(KeyFileError::WrongLen { line, len }),
+        Err(KeyTextError::NoKey) => Err(KeyFileError::WrongLen { line, len: 0 }),
+        _ => Err(KeyFileError::Malformed { line }),
+    }
 }
 
 #[cfg(unix)]

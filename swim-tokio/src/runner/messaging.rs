@@ -181,6 +181,7 @@ fn message(body: Body<'_>, from: MemberInfo, is_direct: bool, shared: &Shared) -
             let question = message::Question { from, name, payload, is_direct, number, commands };
             Message::Question(question)
         }
-        Body::Answer(_) => return None,
+        // An answer, or a kind that a later release of the layer has added.
+        _ => return None,
     })
 }

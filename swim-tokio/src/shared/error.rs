@@ -63,7 +63,8 @@ impl From<swim_messages::SendError> for SendError {
             swim_messages::SendError::Full => Self::Full,
             swim_messages::SendError::TooManyOpen => Self::TooManyOpen,
             swim_messages::SendError::NoSuchMember => Self::NoSuchMember,
-            swim_messages::SendError::NotSupported => Self::NotSupported,
+            // Also a reason that a later release of the layer has added.
+            _ => Self::NotSupported,
         }
     }
 }

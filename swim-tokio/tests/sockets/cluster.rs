@@ -169,7 +169,7 @@ async fn a_member_sees_at_once_what_it_did_to_itself() {
 #[tokio::test]
 #[ignore = "slow"]
 async fn a_member_that_said_it_would_sleep_is_not_suspected_until_it_is_due() {
-    let config = Config { sleep_margin: Duration::from_millis(100), ..fast() };
+    let config = fast().tuned(|tuning| tuning.sleep_margin = Duration::from_millis(100));
     let sleeper = Peer::start(Options { config, ..options("sleeper") }).await;
     let friend = Peer::start(Options { config, ..options("friend") }).await;
     sleeper.join(&friend).await;

@@ -19,10 +19,10 @@ pub fn fast() -> Config {
     Config {
         probe_interval: Duration::from_millis(200),
         probe_timeout: Duration::from_millis(100),
-        probe_timeout_min: Duration::from_millis(50),
         pause_tolerance: Duration::from_millis(500),
         ..Config::local()
     }
+    .tuned(|tuning| tuning.probe_timeout_min = Duration::from_millis(50))
 }
 
 /// The defaults of a test: loopback, any port, fast.

@@ -101,7 +101,7 @@ async fn a_dropped_join_is_not_repeated() {
     // What was on its way before the call was dropped.
     joiner.swim.stats().await.expect("it runs");
     while silent.try_recv_from(&mut buffer).is_ok() {}
-    let several_retries = Config::local().join_retry_max * 2;
+    let several_retries = Config::local().join_retry_max() * 2;
     let contacted_again = time::timeout(several_retries, silent.recv_from(&mut buffer)).await;
     assert!(contacted_again.is_err(), "still contacted");
 }

@@ -28,7 +28,7 @@ impl Swim {
     pub fn new(members: usize) -> Self {
         let identity = Identity::new(id(usize::MAX), own_address());
         let storage = Growable::new(members + 1, 0);
-        let config = Config { newcomers_per_second_max: u16::MAX, ..Config::lan() };
+        let config = Config::lan().tuned(|tuning| tuning.newcomers_per_second_max = u16::MAX);
         let mut node = Node::new(identity, config, storage, 1, Instant::ZERO).expect("a node");
         node.trust_hearsay(true);
         let buffer = [0; DATAGRAM_LEN_MAX];

@@ -10,8 +10,8 @@ use swim_protocol::wire::{
     Sync, SyncReply, Update, Welcome,
 };
 use swim_protocol::{
-    ACCUSERS_MAX, Accuser, Accusers, Config, Incarnation, Label, MemberState, NodeId, NodeInfo,
-    Status,
+    ACCUSERS_MAX, Accuser, Accusers, Config, INCARNATION_SKEW_MAX, Incarnation, Label, MemberState,
+    NodeId, NodeInfo, Status,
 };
 
 use super::Contact;
@@ -38,15 +38,14 @@ pub(super) struct Forger<'a> {
     pub len_max: usize,
     /// What the clocks of members show, as times in their logs.
     pub stamps: Vec<(NodeId, [u8; 2])>,
-    skew_max: u32,
 }
 
 impl<'a> Forger<'a> {
     /// `contacts` are the known members.
     pub fn new(rng: &'a mut Rng, contacts: &'a [Contact], config: &Config) -> Self {
         let len_max = usize::from(config.datagram_len_max).saturating_sub(ENCRYPTION_LEN);
-        let (label, skew_max) = (config.label, config.incarnation_skew_max);
-        Self { rng, contacts, label, len_max, stamps: Vec::new(), skew_max }
+        let label = config.label;
+        Self { rng, contacts, label, len_max, stamps: Vec::new() }
     }
 
     /// A random packet with `sender` or an invented member as sender, sometimes of another cluster.
@@ -137,7 +136,7 @@ impl<'a> Forger<'a> {
         let known = member.incarnation.number();
         let number = match ahead {
             Ahead::By(by) => known.wrapping_add(by),
-            Ahead::Guard => known.wrapping_add(self.skew_max),
+            Ahead::Guard => known.wrapping_add(INCARNATION_SKEW_MAX),
             Ahead::Max => u32::MAX,
             Ahead::Mixed => {
                 let any = [Ahead::By(0), Ahead::By(1), Ahead::Guard, Ahead::Max];
@@ -187,8 +186,8 @@ impl<'a> Forger<'a> {
         match self.rng.below(8) {
             0 | 1 => known,
             2 => known.next(),
-            3 => ahead(self.skew_max),
-            4 => ahead(self.skew_max.wrapping_add(1)),
+            3 => ahead(INCARNATION_SKEW_MAX),
+            4 => ahead(INCARNATION_SKEW_MAX.wrapping_add(1)),
             5 => Incarnation::new(u32::MAX),
             6 => ahead(self.rng.below(16) as u32),
             _ => Incarnation::new(self.rng.next_u32()),

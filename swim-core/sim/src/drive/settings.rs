@@ -30,14 +30,18 @@ pub fn config(bytes: &mut Bytes<'_>) -> Config {
     let pick = |bit: u8, left: Duration, right: Duration| if is_set(bit) { right } else { left };
     Config {
         pause_tolerance,
-        anti_entropy: !is_set(0),
         distrust_icmp: is_set(1) && is_set(2),
         hints_to_unknown_nodes: true,
         reconnect_interval: pick(3, preset.reconnect_interval, Duration::ZERO),
         gossip_interval: pick(4, preset.gossip_interval, Duration::ZERO),
         tombstone_time: pick(5, preset.tombstone_time, Duration::from_secs(1)),
         datagram_len_max: if is_set(6) { 127 } else { preset.datagram_len_max },
-        pages_per_second_max: if is_set(7) { 1 } else { preset.pages_per_second_max },
         ..preset
     }
+    .tuned(|tuning| {
+        tuning.anti_entropy = !is_set(0);
+        if is_set(7) {
+            tuning.pages_per_second_max = 1;
+        }
+    })
 }

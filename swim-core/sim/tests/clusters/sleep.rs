@@ -45,7 +45,7 @@ fn put_to_sleep(
     cluster.expect("it may sleep", took_it)?;
     let config = cluster.node(node).map_or(Config::lan(), Node::config);
     let start = cluster.now();
-    let asleep = cluster.run_until(config.leave_timeout * 2, |cluster| {
+    let asleep = cluster.run_until(config.leave_timeout() * 2, |cluster| {
         let heard = cluster.events().iter().rev().take_while(|heard| heard.at >= start);
         heard.into_iter().any(|heard| heard.node == node && heard.event == Event::Asleep)
     })?;
@@ -168,7 +168,7 @@ fn a_member_that_oversleeps_is_suspected_and_returns() -> Outcome {
             cluster.switch_off(4, due.after(seconds(30)));
             cluster.run_for(due.after(seconds(30)).since(cluster.now()))?;
             let dead = first_heard(&cluster, Event::MemberDead(cluster.id(4)), start);
-            let (from, to) = (due.after(config.sleep_margin), due.after(DECLARED_MAX));
+            let (from, to) = (due.after(config.sleep_margin()), due.after(DECLARED_MAX));
             let in_time = dead.is_some_and(|at| from <= at && at <= to);
             cluster.expect("it is declared dead after its time, and soon", in_time)?;
             let back = cluster.run_until(seconds(60), Cluster::views_agree)?;

@@ -4,7 +4,7 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use swim_protocol::{Config, Event, NodeId, Status};
+use swim_protocol::{Config, Event, LOST_PEER_TIME, NodeId, Status};
 use swim_sim::{Checks, Cluster, Failure, NodeEvent, Scenario, SimStorage, seeds, storage};
 
 type Outcome = Result<(), Failure>;
@@ -120,15 +120,15 @@ fn a_complete_cluster_contacts_no_lost_peers() -> Outcome {
 #[test]
 fn lost_peers_expire() -> Outcome {
     let name = "lost_peers_expire";
-    let config = Config { lost_peer_time: seconds(1_000), ..Config::lan() };
+    let config = Config::radio();
     let mut cluster = Cluster::new(Scenario { config, ..Scenario::new(name, 1, STORAGE) });
     cluster.add_many(6);
     cluster.fill_tables();
     cluster.crash(5);
-    cluster.run_for(seconds(1_100))?;
+    cluster.run_for(LOST_PEER_TIME + seconds(1_000))?;
     cluster.expect("each gave up", cluster.total(|stats| stats.lost_peers_expired) == 5)?;
     let before = cluster.total(|stats| stats.reconnects);
-    cluster.run_for(seconds(300))?;
+    cluster.run_for(seconds(3_000))?;
     cluster.expect("no more attempts", cluster.total(|stats| stats.reconnects) == before)
 }
 

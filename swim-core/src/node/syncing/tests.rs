@@ -32,12 +32,9 @@ fn server(number: u32, rng: &mut Rng, len_max: u16) -> Server {
 }
 
 fn node<S: Storage>(number: u32, rng: &mut Rng, len_max: u16, storage: S) -> Node<SocketAddrV4, S> {
-    let config = Config {
-        datagram_len_max: len_max,
-        pages_per_second_max: u16::MAX,
-        reconnect_interval: Duration::ZERO,
-        ..Config::lan()
-    };
+    let config =
+        Config { datagram_len_max: len_max, reconnect_interval: Duration::ZERO, ..Config::lan() }
+            .tuned(|tuning| tuning.pages_per_second_max = u16::MAX);
     let identity = Identity::new(NodeId::from_random(rng.next_u64()), address(number));
     Node::new(identity, config, storage, rng.next_u64().into(), START).unwrap()
 }

@@ -16,7 +16,7 @@ use crate::disk::private_file;
 
 #[cfg(unix)]
 use super::open;
-use super::{KeyFileError, key, parse, text_of, without_comment};
+use super::{KeyFileError, key_id, parse, text_of, without_comment};
 
 /// How often the file can be replaced while this process waits for its lock.
 #[cfg(unix)]
@@ -119,7 +119,7 @@ impl<'a> Line<'a> {
     fn read(text: &'a str, number: usize) -> Result<Self, KeyFileError> {
         let key = match without_comment(text) {
             "" => None,
-            encoded => Some(key(encoded, number)?.id()),
+            encoded => Some(key_id(encoded, number)?),
         };
         Ok(Self { text, key })
     }

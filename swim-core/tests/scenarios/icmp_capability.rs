@@ -1,0 +1,70 @@
+//! R11 in clusters in which only some members read "port unreachable".
+
+use swim_protocol::{Config, Event, ICMP_CAPABILITY, Identity, Status};
+
+use crate::harness::*;
+
+/// Members that know each other. Only `readers` announce the capability.
+fn mixed(config: Config, readers: &[u16], others: &[u16]) -> World {
+    let mut world = world(config);
+    for &member in readers {
+        let identity = Identity::new(id(member), member);
+        world.start_as(member, Identity { capabilities: ICMP_CAPABILITY, ..identity });
+    }
+    for &member in others {
+        world.start(member);
+    }
+    world.acquaint(&[readers, others].concat());
+    world
+}
+
+/// Kills `victim`. Its host answers the packets of `readers`.
+fn kill(world: &mut World, victim: u16, readers: &'static [u16]) {
+    world.kill(victim);
+    world.refuse(victim);
+    world.lose(move |sent| sent.to == victim && !readers.contains(&sent.from));
+}
+
+/// Whichever member probes first, the death is known within one answer timeout after its ping.
+#[test]
+fn two_members_that_read_errors_suffice_among_others_that_do_not() {
+    for others in [&[D][..], &[D, E, F, 7, 8, 9, 10, 11]] {
+        for start in (10_000..20_000).step_by(500) {
+            let mut world = mixed(quiet(), &[A, B, C], others);
+            world.run(start);
+            kill(&mut world, C, &[A, B]);
+            // In the larger cluster, a member that reads no errors may choose no relay that does.
+            let ping = world.next(|sent| {
+                let counts = others.len() == 1 || [A, B].contains(&sent.from);
+                counts && sent.to == C && sent.ping().is_some()
+            });
+            world.run(world.config.probe_timeout.as_millis() as u64);
+            let is_known = [A, B].iter().any(|&node| world.status(node, C) == Some(Status::Dead));
+            assert!(is_known, "{start} ms, {} others, probed by {}", others.len(), ping.from);
+            for node in [A, B, D] {
+                let known_at = world.until(node, Event::MemberDead(id(C)));
+                assert!(known_at.since(ping.at).as_millis() < 2_000, "{start} ms, at {node}");
+            }
+        }
+    }
+}
+
+#[test]
+fn a_member_is_not_dead_at_once_without_a_second_reader_or_against_a_third() {
+    for readers in [&[A, C][..], &[A, B, C, E]] {
+        let others: Vec<_> = [B, D, E].into_iter().filter(|it| !readers.contains(it)).collect();
+        let mut world = mixed(quiet(), readers, &others);
+        world.run(10_000);
+        // In the first cluster, only `A` gets errors. In the second one, `E` could get some too.
+        kill(&mut world, C, if readers.contains(&B) { &[A, B] } else { &[A] });
+        world.next(|sent| [A, B].contains(&sent.from) && sent.to == C && sent.ping().is_some());
+        world.run(1_000);
+        assert_eq!(world.stats(A).deaths_declared + world.stats(B).deaths_declared, 0);
+    }
+}
+
+#[test]
+fn a_node_that_distrusts_errors_does_not_announce_that_it_reads_them() {
+    let world = mixed(Config { distrust_icmp: true, ..quiet() }, &[A], &[]);
+    assert_eq!(world.node(A).local().capabilities, 0);
+}
