@@ -30,8 +30,8 @@ const RECONNECT_INTERVAL_PER_MEMBER: Duration = Duration::from_millis(50);
 /// SWIM).
 const RETRANSMIT_MULT: u32 = 4;
 
-/// Maximum wait for an ack, unless the probe interval is longer. Bad local health extends it up to
-/// five times.
+/// Maximum wait for an ack, unless 2.5 times `probe_timeout` is longer. Bad local health extends it
+/// up to five times.
 const PROBE_TIMEOUT_MAX: Duration = Duration::from_secs(3);
 
 /// Digests must differ for so many minimum answer timeouts before a reconciliation starts.
@@ -134,7 +134,7 @@ impl Settings {
     }
 
     fn answer_timeout_max(&self) -> Duration {
-        PROBE_TIMEOUT_MAX.max(self.probe_interval)
+        PROBE_TIMEOUT_MAX.max(self.probe_timeout.times(5).part(2))
     }
 
     /// How long digests must differ, three in a row, before a reconciliation starts: gossip repairs

@@ -101,7 +101,7 @@ fn a_member_admitted_while_catching_up_that_has_never_answered_is_not_looked_for
 }
 
 #[test]
-fn pings_because_of_the_shortest_records_are_at_most_four_times_as_long_as_their_packet() {
+fn pings_for_short_records_are_at_most_four_times_as_long_as_their_packet() {
     for count in [1, 2, 10, 40] {
         let mut world = cluster(still(), &[A, B]);
         let records: Vec<_> = (10..).take(count).map(|member| alive(member, 0)).collect();
