@@ -93,7 +93,7 @@ counters! {
         /// Rejected packets: the sender has this node's id.
         pub rejected_own_id,
         /// Updates ignored because their incarnation exceeds the limit
-        /// [`Config::incarnation_skew_max`](crate::Config::incarnation_skew_max).
+        /// [`INCARNATION_SKEW_MAX`](crate::INCARNATION_SKEW_MAX).
         pub rejected_skew,
         /// Suspicions ignored because the member is not in the table.
         pub ignored_unknown_members,
@@ -101,7 +101,7 @@ counters! {
         pub ignored_newcomers,
         /// Pings to addresses that a cleartext packet gave to other members than its sender.
         pub hearsay_pings,
-        /// Such addresses ignored without a ping, mostly because the outbox was full.
+        /// Such addresses ignored without a ping, mostly because the packet had too many.
         pub hearsay_ignored,
         /// New members ignored because the packet may come from another cluster.
         pub ignored_foreign,

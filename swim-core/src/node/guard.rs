@@ -2,6 +2,7 @@
 
 use crate::address::Address;
 use crate::allow::AddressPredicate;
+use crate::config::INCARNATION_SKEW_MAX;
 use crate::detector::refutation::JUMP_MAX;
 use crate::member::Status;
 use crate::members::Row;
@@ -123,7 +124,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     /// wrong, and only the member itself can supersede it. It may be at either address: at each it
     /// is told the state in the other table.
     fn ping_both_addresses(&mut self, listed: &Update<'_, A>, context: &PacketContext<'_, A>) {
-        if !self.contacts.newcomers.take_question(context.len_max) {
+        if !self.contacts.newcomers.take_question(context.len_max.saturating_mul(2)) {
             return;
         }
         let Some(row) = self.table.member(listed.id) else { return };
@@ -180,7 +181,7 @@ impl<A: Address, S: Storage> Node<A, S> {
             return false;
         }
         let may_enter = self.contacts.newcomers.is_requested
-            || context.number.is_some()
+            || context.is_encrypted()
             || self.source_trust(context) >= SourceTrust::Member
             || self.contacts.newcomers.take(is_live, self.now);
         if !may_enter {
@@ -195,7 +196,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     fn is_skewed(&self, info: &NodeInfo<'_, A>, update: &Update<'_, A>) -> bool {
         let raised_max = match update.state.status {
             Status::Alive => JUMP_MAX,
-            _ => self.config.incarnation_skew_max,
+            _ => INCARNATION_SKEW_MAX,
         };
         let received = update.state.incarnation;
         received.ahead_of(info.incarnation) > raised_max || received.is_opposite(info.incarnation)

@@ -117,7 +117,7 @@ impl<A: Address, S: Storage> Node<A, S> {
 
     /// Replies with a page of the table. `poll_transmit` reads the rows when it writes the packet.
     pub(super) fn handle_pull(&mut self, pull: Pull, context: &PacketContext<'_, A>) {
-        if !self.has_valid_cookie(pull.cookie, context) {
+        if !self.accept_cookie(pull.cookie, context) {
             return self.send_cookie(pull.number, context);
         }
         let cannot_sync = self.local.lifecycle != Lifecycle::Alive || self.is_leaf();
@@ -177,7 +177,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         let Sync { number, cookie, step, len_max } = sync;
         // The answer is longer than the request, so the address must be proven first.
         let is_first = step == 0;
-        if !self.has_valid_cookie(cookie, context) {
+        if !self.accept_cookie(cookie, context) {
             return if is_first {
                 self.send_cookie(number, context)
             };
@@ -225,7 +225,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         // The first reply names no range that differs, so the tables are equal. Digests do not
         // cover members that have left.
         if step == 1 && packet.entries().next().is_none() && packet.updates().all(is_left) {
-            self.sync.sessions.note_equal(self.config.sync_pause_min);
+            self.sync.sessions.note_equal(self.config.sync_delay_min);
             return self.close(number);
         }
         if step == 1
