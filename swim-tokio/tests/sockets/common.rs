@@ -6,7 +6,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use swim_tokio::{Config, Event, Events, MemberInfo, NodeId, Options, Status, Swim, Update};
+use swim_tokio::{Config, Event, Events, Label, MemberInfo, NodeId, Options, Status, Swim, Update};
 use tokio::task::JoinHandle;
 use tokio::time;
 
@@ -16,7 +16,11 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Detects a crash in a second or two.
 pub fn fast() -> Config {
+    // Members still ping the port of one that has ended, and a member of another test may get that
+    // port. Their clusters must not merge. The thread has the name of the test.
+    let label = Label::new(std::thread::current().name().unwrap_or_default());
     Config {
+        label,
         probe_interval: Duration::from_millis(200),
         probe_timeout: Duration::from_millis(100),
         pause_tolerance: Duration::from_millis(500),
