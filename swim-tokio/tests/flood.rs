@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use common::{Peer, ends, eventually, options};
 use swim_tokio::swim_protocol::KEY_LEN;
-use swim_tokio::{Config, Event, Events, Key, KeyId, KeyRing, NodeId, Options, Update};
+use swim_tokio::{Config, Encryption, Event, Events, Key, KeyId, KeyRing, NodeId, Options, Update};
 use tokio::sync::Mutex;
 use tokio::time;
 
@@ -64,7 +64,7 @@ async fn withstand(key: Option<Key>, duration: Duration) -> f64 {
     let (sent, took) = flood.join().expect("it only sends");
     let growth =
         memory_before.zip(resident_bytes()).map(|(before, after)| after.saturating_sub(before));
-    let stats = ends("the target", peers[0].swim.stats()).await.expect("it runs");
+    let stats = ends("the target", peers[0].swim.diagnostics().stats()).await.expect("it runs");
     let rejected = [
         stats.rejected_malformed,
         stats.rejected_version,
@@ -125,7 +125,7 @@ async fn lan(count: usize, key: Option<&Key>) -> Vec<Peer> {
         peers.push(
             Peer::start(Options {
                 config: Config::lan(),
-                keys: key.cloned().map(KeyRing::new),
+                encryption: key.cloned().map(KeyRing::new).map(Encryption::new).unwrap_or_default(),
                 ..options(&name)
             })
             .await,

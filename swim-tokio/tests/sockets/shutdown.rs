@@ -28,7 +28,7 @@ async fn commands_after_the_end_say_so() {
     let peer = Peer::named("alone").await;
     ends("shutdown", peer.swim.shutdown()).await;
     assert_eq!(peer.swim.leave().await, Err(LeaveError::Closed));
-    assert_eq!(peer.swim.stats().await, Err(Closed));
+    assert_eq!(peer.swim.diagnostics().stats().await, Err(Closed));
     assert_eq!(peer.swim.set_metadata(Vec::new()).await, Err(CallError::Closed));
     ends("shutdown again", peer.swim.shutdown()).await;
     assert_eq!(peer.swim.members().len(), 1, "the last view stays");
@@ -56,7 +56,7 @@ async fn a_departed_member_ends_with_its_last_handle() {
     ends("leave", peer.swim.leave()).await.expect("it runs");
     let clone = peer.swim.clone();
     drop(peer.swim);
-    assert!(clone.stats().await.is_ok(), "a handle is left");
+    assert!(clone.diagnostics().stats().await.is_ok(), "a handle is left");
     drop(clone);
     ends("the runner", peer.task).await.expect("it did not panic");
 }
