@@ -30,7 +30,7 @@ pub enum Message<'b> {
         /// The bytes.
         bytes: &'b [u8],
     },
-    /// A named event of [`Swim::event`], for all members.
+    /// A named event of [`Swim::broadcast_event`], for all members.
     Event {
         /// The sender.
         from: NodeId,
@@ -122,7 +122,7 @@ impl<
     /// # Errors
     ///
     /// As [`broadcast`](Self::broadcast).
-    pub fn event(
+    pub fn broadcast_event(
         self,
         name: &str,
         payload: impl AsRef<[u8]>,

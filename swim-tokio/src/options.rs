@@ -251,7 +251,7 @@ pub enum BindError {
     #[error("expected an address to listen on, as 0.0.0.0:7946")]
     Address(#[source] io::Error),
     /// An entry given to [`Builder::entry`](crate::Builder::entry) cannot be set.
-    #[error("an entry of the state cannot be set")]
+    #[error("an entry cannot be set")]
     #[cfg(feature = "state")]
     Entry(#[source] swim_state::UpdateError),
     /// The name or a tag given to [`Swim::builder`](crate::Swim::builder) breaks a rule.

@@ -74,7 +74,7 @@ impl Peer for Swim {
         let builder = Swim::builder(&name(number)).bind(address::<Self>(number));
         let builder = builder.join_all(seed.map(address::<Self>));
         let builder = entries.iter().fold(builder, |builder, (key, value)| {
-            if value.len() == SHORT_LEN { builder.state(key, value) } else { builder }
+            if value.len() == SHORT_LEN { builder.entry(key, value) } else { builder }
         });
         let swim = builder.start().await.expect("loopback");
         for (key, value) in entries.iter().filter(|(_, value)| value.len() > SHORT_LEN) {
@@ -84,7 +84,7 @@ impl Peer for Swim {
     }
 
     async fn set(&self, key: &str, value: &str) {
-        self.state().set(key, value).await.expect("it is short enough");
+        self.entries().set(key, value).await.expect("it is short enough");
     }
 
     async fn has(&self, member: usize, key: &str, value: &str) -> bool {

@@ -306,7 +306,7 @@ impl<'a> Beacon<'a> {
             let envelope = Envelope { label: self.settings.label, keys: self.settings.keys };
             let nonce = self.nonces.next();
             if let Some(len) = envelope.write_packet(buffer, nonce, |to| self.write(content, to)) {
-                return Some(Transmit { to, len, is_join: false });
+                return Some(Transmit::new(to, len));
             }
         }
         None

@@ -5,6 +5,7 @@ use crate::wire::{Binding, KeyId, Message};
 
 /// A datagram to send: the first `len` bytes of the buffer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct Transmit<A> {
     /// The destination.
     pub to: A,
@@ -13,6 +14,13 @@ pub struct Transmit<A> {
     /// Whether the packet asks a seed to admit this node. It may be sent from another address than
     /// all others: the seed answers to the one that this node announces.
     pub is_join: bool,
+}
+
+impl<A> Transmit<A> {
+    /// A packet of `len` bytes that is no join: for other protocols with the same loop.
+    pub const fn new(to: A, len: usize) -> Self {
+        Self { to, len, is_join: false }
+    }
 }
 
 /// A packet that is not written yet.

@@ -35,7 +35,7 @@ pub async fn receive(swim: Swim) {
 pub async fn send(swim: Swim, verb: &str, word: &str) -> Option<()> {
     match verb {
         "broadcast" => report("sent", swim.broadcast(word.as_bytes())),
-        "event" => report("sent", swim.event(word, "")),
+        "event" => report("sent", swim.broadcast_event(word, "")),
         _ => {
             let id = u64::from_str_radix(word, 16).ok()?;
             report("sent", swim.send(NodeId::new(id), GREETING, "").await);

@@ -189,7 +189,7 @@ fn boards_and_a_server_exchange_messages_although_packets_are_lost() {
         let valve = NamedEvent { name: "valve", payload: &[1] };
         server.borrow_mut().broadcast(Kind::Event, valve.write(&mut [0; 99]).unwrap());
         boards[0].swim.broadcast(b"21 C").unwrap();
-        boards[2].swim.event("door", [7]).unwrap();
+        boards[2].swim.broadcast_event("door", [7]).unwrap();
         let sent = [(id(1), "21 C"), (id(3), "door [7]"), (id(SERVER), "valve [1]")];
         world.run_for(secs(30));
         let heard_by = |receiver, mut heard: Vec<Heard>| {
@@ -298,7 +298,7 @@ fn a_message_longer_than_the_memory_is_refused_or_missed() {
     let swim = boards[0].swim;
     let too_long = |len, len_max| Err(swim_messages::SendError::TooLong { len, len_max });
     assert_eq!(swim.broadcast(&[0; 300]), too_long(300, 248));
-    assert_eq!(swim.event("valve", [0; 240]), too_long(245, 240));
+    assert_eq!(swim.broadcast_event("valve", [0; 240]), too_long(245, 240));
     swim.broadcast(&[0; 100]).unwrap();
     swim.broadcast(b"short").unwrap();
     world.run_for(secs(20));
@@ -335,7 +335,7 @@ fn what_a_board_sends_before_it_sleeps_arrives() {
     let (swim, is_asleep) = (boards[2].swim, Rc::new(Cell::new(false)));
     let noted = Rc::clone(&is_asleep);
     world.spawn(3, async move {
-        swim.event("temperature", [21]).unwrap();
+        swim.broadcast_event("temperature", [21]).unwrap();
         swim.sleep_until(embassy_time::Instant::now() + Duration::from_secs(60)).await.unwrap();
         noted.set(true);
     });

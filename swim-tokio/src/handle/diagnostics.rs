@@ -11,6 +11,8 @@ use super::events::Decisions;
 use crate::disk::saved::DataError;
 use crate::network::SocketStats;
 use crate::shared::{Closed, Command};
+#[cfg(feature = "messages")]
+use {super::messages::MessageStats, crate::shared::SendError};
 
 /// Counters, errors and reasons of a member: [`Swim::diagnostics`].
 #[derive(Clone, Copy, Debug)]
@@ -46,8 +48,8 @@ impl Diagnostics<'_> {
     ///
     /// This member has no messages, or has ended.
     #[cfg(feature = "messages")]
-    pub async fn message_stats(&self) -> Result<crate::MessageStats, crate::SendError> {
-        Ok(crate::MessageStats(self.0.call(Command::MessageStats).await??))
+    pub async fn message_stats(&self) -> Result<MessageStats, SendError> {
+        Ok(MessageStats(self.0.call(Command::MessageStats).await??))
     }
 
     /// The local health score of Lifeguard: 0 if this member works normally, more if it is slow.

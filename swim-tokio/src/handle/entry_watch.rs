@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use swim_protocol::NodeId;
 use tokio::sync::broadcast::Receiver;
+use tokio::sync::watch;
 
 use super::changes::{Changes, Follow, Tracked};
 use super::watch::{Scope, SharedList, Source, Tracker, Watch};
@@ -42,7 +43,7 @@ pub(super) struct Selection {
 
 struct Entries {
     selection: Selection,
-    list: SharedList<Entry>,
+    list: SharedList<Entry, EntryTracker>,
 }
 
 /// A copy of the selected entries.
@@ -72,14 +73,14 @@ impl Selection {
 
 impl Source<Entry> for Entries {
     fn list(&self) -> Arc<[Entry]> {
-        self.list.get(self)
+        self.list.get(|| EntryTracker::new(self.selection.clone()), EntryTracker::items)
     }
 
     fn tracker(&self) -> Box<dyn Tracker<Entry>> {
         Box::new(EntryTracker::new(self.selection.clone()))
     }
 
-    fn notices(&self) -> Receiver<()> {
+    fn notices(&self) -> watch::Receiver<()> {
         self.selection.view.notices.subscribe()
     }
 
@@ -105,6 +106,11 @@ impl EntryTracker {
         self.entries.present.len()
     }
 
+    fn items(&self) -> Arc<[Entry]> {
+        let entries = self.entries.present.clone().into_iter();
+        entries.map(|((member, key), value)| Entry { member, key, value }).collect()
+    }
+
     /// The members that have entries, here or in the replica.
     fn members(&self) -> BTreeSet<NodeId> {
         let replica = self.selection.view.replica();
@@ -122,11 +128,6 @@ impl Tracker<Entry> for EntryTracker {
 
     fn report(&mut self) -> Changes<Entry> {
         self.entries.report(|(member, key), value| Entry { member, key, value })
-    }
-
-    fn items(&self) -> Arc<[Entry]> {
-        let entries = self.entries.present.clone().into_iter();
-        entries.map(|((member, key), value)| Entry { member, key, value }).collect()
     }
 }
 

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use swim_protocol::NodeId;
 use tokio::sync::broadcast::Receiver;
+use tokio::sync::watch;
 
 use super::changes::{Changes, Follow, Tracked};
 use super::watch::{Scope, SharedList, Source, Tracker, Watch};
@@ -57,7 +58,8 @@ impl MemberWatch {
         members.into_iter().take(count).cloned().collect()
     }
 
-    /// A watch of these members, which never changes. Tests need no socket and no runtime for it:
+    /// A watch of these members, which never changes: the second call of `changed` returns an
+    /// error. Tests need no socket and no runtime for it:
     ///
     /// ```
     /// use swim_tokio::{MemberInfo, MemberWatch};
@@ -113,7 +115,7 @@ struct Selection {
 
 struct Members {
     selection: Selection,
-    list: SharedList<MemberInfo>,
+    list: SharedList<MemberInfo, MemberTracker>,
 }
 
 struct MemberTracker {
@@ -134,26 +136,34 @@ impl Selection {
 
 impl Source<MemberInfo> for Members {
     fn list(&self) -> Arc<[MemberInfo]> {
-        self.list.get(self)
+        self.list.get(|| MemberTracker::new(self.selection.clone()), MemberTracker::items)
     }
 
     fn tracker(&self) -> Box<dyn Tracker<MemberInfo>> {
-        let mut tracker = MemberTracker {
-            selection: self.selection.clone(),
-            members: Tracked::new(is_same),
-            changes: self.selection.view.changes.subscribe(),
-        };
-        tracker.update(None);
-        Box::new(tracker)
+        Box::new(MemberTracker::new(self.selection.clone()))
     }
 
-    fn notices(&self) -> Receiver<()> {
+    fn notices(&self) -> watch::Receiver<()> {
         self.selection.view.notices.subscribe()
     }
 
     fn with_scope(&self, scope: Scope) -> Arc<dyn Source<MemberInfo>> {
-        let selection = Selection { scope, ..self.selection.clone() };
+        let selection =
+            Selection { scope: scope.max(self.selection.scope), ..self.selection.clone() };
         Arc::new(Self { selection, list: SharedList::new() })
+    }
+}
+
+impl MemberTracker {
+    fn new(selection: Selection) -> Self {
+        let changes = selection.view.changes.subscribe();
+        let mut tracker = Self { selection, members: Tracked::new(is_same), changes };
+        tracker.update(None);
+        tracker
+    }
+
+    fn items(&self) -> Arc<[MemberInfo]> {
+        self.members.present.values().cloned().collect()
     }
 }
 
@@ -164,10 +174,6 @@ impl Tracker<MemberInfo> for MemberTracker {
 
     fn report(&mut self) -> Changes<MemberInfo> {
         self.members.report(|_, member| member)
-    }
-
-    fn items(&self) -> Arc<[MemberInfo]> {
-        self.members.present.values().cloned().collect()
     }
 
     fn settle_time(&self) -> Duration {
@@ -197,12 +203,13 @@ impl Follow for MemberTracker {
     }
 }
 
-fn is_same(one: &MemberInfo, other: &MemberInfo) -> bool {
+pub(super) fn is_same(one: &MemberInfo, other: &MemberInfo) -> bool {
     one.address == other.address
         && one.generation == other.generation
         && one.metadata == other.metadata
         && one.status == other.status
         && one.asleep == other.asleep
+        && one.paused == other.paused
 }
 
 #[cfg(test)]
@@ -261,7 +268,7 @@ mod tests {
             if view.member(member.id).is_none_or(|it| it.status != status) || asleep {
                 view.set(member.id, Some(MemberInfo { status, asleep, ..member.clone() }));
             }
-            view.set_isolated(is_isolated);
+            view.keep_suspects(is_isolated);
             assert_eq!((working.len(), living.len()), expected, "{status} {asleep} {is_isolated}");
             assert_eq!(working.take_changes().added.len(), expected.0);
         }

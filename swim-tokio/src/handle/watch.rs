@@ -4,8 +4,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::sync::broadcast::Receiver;
-use tokio::sync::broadcast::error::RecvError;
+use tokio::sync::watch::Receiver;
 use tokio::time::{Instant, sleep_until};
 
 use super::changes::Changes;
@@ -51,8 +50,8 @@ pub struct Watch<T> {
     reader: Option<Reader<T>>,
 }
 
-/// What a watch lists.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// What a watch lists. Each includes the former ones.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Scope {
     Working,
     /// Also what belongs to suspected and sleeping members.
@@ -69,6 +68,7 @@ pub(crate) trait Source<T>: Send + Sync {
     fn tracker(&self) -> Box<dyn Tracker<T>>;
     /// Gets a notice after each change, also after those that do not concern this list.
     fn notices(&self) -> Receiver<()>;
+    /// The same source with at least this scope.
     fn with_scope(&self, scope: Scope) -> Arc<dyn Source<T>>;
 }
 
@@ -78,7 +78,6 @@ pub(crate) trait Tracker<T>: Send + Sync {
     fn catch_up(&mut self);
     /// What has changed since the last report.
     fn report(&mut self) -> Changes<T>;
-    fn items(&self) -> Arc<[T]>;
 
     /// How long to wait after a change for further ones, to report them together.
     fn settle_time(&self) -> Duration {
@@ -94,13 +93,9 @@ struct Reader<T> {
     next_look_at: Instant,
 }
 
-/// The list of a source, for all clones. It is copied again only after a change.
-pub(crate) struct SharedList<T>(Lock<Option<Listed<T>>>);
-
-struct Listed<T> {
-    tracker: Box<dyn Tracker<T>>,
-    items: Arc<[T]>,
-}
+/// The list of a source, for all clones, with the tracker `K` that keeps it up to date. It is
+/// copied again only after a change.
+pub(crate) struct SharedList<T, K>(Lock<Option<(K, Arc<[T]>)>>);
 
 impl<T> Watch<T> {
     pub(crate) fn new(source: impl Source<T> + 'static) -> Self {
@@ -188,11 +183,14 @@ impl<T> Watch<T> {
     ) -> Result<Arc<[T]>, Closed> {
         let mut notices = self.source.notices();
         loop {
+            let started_at = Instant::now();
             let list = self.list();
             if condition(&list) {
                 return Ok(list);
             }
-            next_notice(&mut notices).await?;
+            let next_look_at = next_look_after(started_at);
+            notices.changed().await.map_err(|_| Closed)?;
+            wait_until(next_look_at).await;
         }
     }
 }
@@ -201,13 +199,11 @@ impl<T> Reader<T> {
     /// Waits until a look is due. Cancel safe.
     async fn wait(&mut self) -> Result<(), Closed> {
         if !self.is_pending {
-            next_notice(&mut self.notices).await?;
+            self.notices.changed().await.map_err(|_| Closed)?;
             self.is_pending = true;
             self.next_look_at = self.next_look_at.max(Instant::now() + self.tracker.settle_time());
         }
-        if self.next_look_at > Instant::now() {
-            sleep_until(self.next_look_at).await;
-        }
+        wait_until(self.next_look_at).await;
         Ok(())
     }
 
@@ -216,36 +212,39 @@ impl<T> Reader<T> {
         let started_at = Instant::now();
         self.tracker.catch_up();
         let changes = self.tracker.report();
-        // A timer cannot wait for less than a millisecond, and most looks take microseconds.
-        let delay = LOOK_DELAY_MAX.min(started_at.elapsed() * LOOK_FACTOR);
-        if delay >= Duration::from_millis(1) {
-            self.next_look_at = Instant::now() + delay;
-        }
+        self.next_look_at = next_look_after(started_at);
         changes
     }
 }
 
-async fn next_notice(notices: &mut Receiver<()>) -> Result<(), Closed> {
-    match notices.recv().await {
-        Ok(()) | Err(RecvError::Lagged(_)) => Ok(()),
-        Err(RecvError::Closed) => Err(Closed),
+fn next_look_after(started_at: Instant) -> Instant {
+    let delay = LOOK_DELAY_MAX.min(started_at.elapsed() * LOOK_FACTOR);
+    // A timer cannot wait for less than a millisecond, and most looks take microseconds.
+    if delay < Duration::from_millis(1) { started_at } else { Instant::now() + delay }
+}
+
+/// A timer for a time that is over would still wait for the next tick.
+async fn wait_until(time: Instant) {
+    if time > Instant::now() {
+        sleep_until(time).await;
     }
 }
 
-impl<T> SharedList<T> {
+impl<T, K: Tracker<T>> SharedList<T, K> {
     pub(crate) fn new() -> Self {
         Self(Lock::new(None))
     }
 
-    pub(crate) fn get(&self, source: &impl Source<T>) -> Arc<[T]> {
-        let mut listed = self.0.lock();
-        let listed =
-            listed.get_or_insert_with(|| Listed { tracker: source.tracker(), items: [].into() });
-        listed.tracker.catch_up();
-        if !listed.tracker.report().is_empty() {
-            listed.items = listed.tracker.items();
+    pub(crate) fn get(&self, new: impl FnOnce() -> K, copy: fn(&K) -> Arc<[T]>) -> Arc<[T]> {
+        let mut shared = self.0.lock();
+        // Taken out, so that the next call begins anew if the filter of a program panics.
+        let (mut tracker, mut items) = shared.take().unwrap_or_else(|| (new(), [].into()));
+        tracker.catch_up();
+        if !tracker.report().is_empty() {
+            items = copy(&tracker);
         }
-        Arc::clone(&listed.items)
+        *shared = Some((tracker, Arc::clone(&items)));
+        items
     }
 }
 

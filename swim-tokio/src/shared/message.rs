@@ -23,7 +23,7 @@ pub enum Message {
         /// The bytes.
         bytes: Arc<[u8]>,
     },
-    /// A named event of [`Swim::event`](crate::Swim::event), for all members.
+    /// A named event of [`Swim::broadcast_event`](crate::Swim::broadcast_event), for all members.
     Event {
         /// The sender.
         from: MemberInfo,
@@ -45,7 +45,7 @@ pub enum Message {
     /// [`Swim::request`](crate::Swim::request) that this member shall [answer](Question::reply).
     Question(Question),
     /// Messages of a member are lost: this one was cut off for too long, or they are too long for
-    /// its [memory](crate::MessageOptions::memory).
+    /// its [memory](crate::MessageOptions::own_len_max).
     Missed {
         /// The sender.
         from: MemberInfo,

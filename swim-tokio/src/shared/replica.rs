@@ -140,7 +140,7 @@ impl Replica {
     /// Tells the watches.
     pub(super) fn report(&self, change: ChangedEntry) {
         self.changes.send(change);
-        self.notices.send(());
+        self.notices.send();
     }
 }
 

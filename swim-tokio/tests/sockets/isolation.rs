@@ -271,7 +271,18 @@ async fn a_member_that_hangs_leaves_all_lists_before_its_death_and_returns_when_
     assert_eq!(lens(), (3, 3, 0));
     assert_eq!(swim.nearest(9, |_| true).await.unwrap().len(), 2);
     assert_eq!(members.clone().with_suspected().len(), 4);
-    assert_eq!(web.addresses().len(), 1, "the last address stays");
+    assert_eq!((web.first(), web.clone().with_suspected().addresses().len()), (None, 1));
     hung.stop(false);
     until("it is back", || lens() == (4, 4, 1)).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn of_two_members_the_one_that_hangs_does_not_return_to_the_list_before_its_death() {
+    let (balancer, servers) = start(1).await;
+    let members = balancer.swim.watch(|_| true);
+    servers[0].stop(true);
+    members.wait_for(|members| members.len() == 1).await.unwrap();
+    let returns = time::timeout(SILENCE, members.wait_for(|members| members.len() == 2));
+    assert!(returns.await.is_err());
+    assert_eq!(balancer.swim.live_count(), 1);
 }

@@ -464,7 +464,10 @@ async fn requests_that_are_given_up_leave_room_for_others_and_do_not_arrive() {
     let (ready, still) = oneshot::channel();
     let (resume, resumed) = std::sync::mpsc::channel();
     let seed = asking.addr();
-    let paused = std::thread::spawn(move || stand_still(seed, ready, &resumed));
+    // The label of the cluster is made of the name of the thread.
+    let name = std::thread::current().name().unwrap_or_default().to_owned();
+    let thread = std::thread::Builder::new().name(name);
+    let paused = thread.spawn(move || stand_still(seed, ready, &resumed)).expect("a thread");
     let still = still.await.expect("it has started");
     for _ in 0..40 {
         let mut requests = JoinSet::new();

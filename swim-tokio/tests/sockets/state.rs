@@ -9,8 +9,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use swim_tokio::{
-    Changes, Closed, Config, Entry, EntryError, EntryOptions, EntryWatch, NodeId, Options, Swim,
-    UpdateError,
+    Changes, Closed, Config, Entry, EntryError, EntryOptions, EntryWatch, Label, NodeId, Options,
+    Swim, UpdateError,
 };
 
 use tokio::time;
@@ -223,7 +223,9 @@ async fn what_does_not_fit_is_an_error_and_changes_nothing() {
 
 #[tokio::test]
 async fn a_client_always_has_a_healthy_service() {
-    let seed = Peer::named("client").await;
+    // The example has no label.
+    let config = Config { label: Label::default(), ..fast() };
+    let seed = Peer::start(Options { config, ..options("client") }).await;
     let start = async |name: &str| {
         let (bind, seed) = ("127.0.0.1:0".parse().unwrap(), seed.addr());
         services::register(name, bind, seed.into(), "10.0.0.7:5000").await.unwrap()

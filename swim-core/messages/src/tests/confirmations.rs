@@ -127,15 +127,19 @@ fn a_message_to_a_new_member_survives_a_short_outage() {
     for outage in [100, 1_000, 3_000] {
         let mut room = Room::new(true, 5);
         room.start(31);
-        while !room.members[&2].0.member(id(31)).is_some_and(|it| it.status.is_live()) {
-            room.pass(5);
-        }
+        let sender = loop {
+            let mut senders = (2..=5).filter(|sender| !room.members[sender].0.is_proven(id(31)));
+            assert!(senders.clone().next().is_some(), "it has answered all");
+            if let Some(sender) = senders.find(|it| room.members[it].0.member(id(31)).is_some()) {
+                break sender;
+            }
+            room.pass(1);
+        };
         let away = room.members.remove(&31).unwrap();
-        assert!(!room.members[&2].0.is_proven(id(31)));
-        room.send(2, 31, b"order");
+        room.send(sender, 31, b"order");
         room.pass(outage);
         room.members.insert(31, away);
         room.pass(10_000 - outage);
-        assert_eq!((room.count(31, b"order"), room.confirmed(2)), (1, 1), "{outage} ms");
+        assert_eq!((room.count(31, b"order"), room.confirmed(sender)), (1, 1), "{outage} ms");
     }
 }

@@ -270,7 +270,7 @@ impl Serf {
                 writer.raw(&packet);
             };
             if let Some(len) = self.envelope().write_packet(buffer, nonce, write) {
-                return Some(Transmit { to, len, is_join: false });
+                return Some(Transmit::new(to, len));
             }
         }
         None

@@ -152,7 +152,7 @@ mod tests {
     }
 
     fn monitored(packet: &[u8]) {
-        let transmit = Transmit { to: 2, len: packet.len(), is_join: false };
+        let transmit = Transmit::new(2, packet.len());
         Monitor::default().packet(&node(1), transmit, packet);
     }
 
@@ -199,7 +199,7 @@ mod tests {
     fn a_packet_that_is_not_counted_is_detected() {
         let mut monitor = Monitor::default();
         let packet = empty_packet(1);
-        let transmit = Transmit { to: 2, len: packet.len(), is_join: false };
+        let transmit = Transmit::new(2, packet.len());
         monitor.packet(&node(1), transmit, &packet);
         monitor.check(&node(1), 4);
     }

@@ -148,12 +148,11 @@ impl Catalog {
             let (Some(service), Some(entries)) = (self.services.get(name), &self.entries) else {
                 break;
             };
+            let is_answering = self.view.works(&member);
             let keys = service.keys.range(keys_of(id));
             for (_, key) in keys.take(ServiceEntry::INSTANCES_MAX) {
                 let Some(value) = entries.get(id, key) else { continue };
-                let Some(mut instance) = Instance::new(name, &member, key, value) else { continue };
-                instance.is_answering = self.view.works(&member);
-                instances.push(instance);
+                instances.extend(Instance::new(name, &member, is_answering, key, value));
             }
         }
         use_reserves(&mut instances);

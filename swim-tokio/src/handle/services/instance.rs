@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use swim_protocol::{NodeId, Status};
+use swim_protocol::NodeId;
 
 use super::entry::ServiceEntry;
 use crate::shared::MemberInfo;
@@ -34,7 +34,7 @@ pub struct Instance {
     pub value: Arc<[u8]>,
     is_reserve: bool,
     /// Whether its member is neither suspected nor asleep.
-    pub(super) is_answering: bool,
+    is_answering: bool,
 }
 
 /// Where a service works.
@@ -54,6 +54,7 @@ impl Instance {
     pub(super) fn new(
         service: &Arc<str>,
         member: &MemberInfo,
+        is_answering: bool,
         key: &Arc<str>,
         value: &Arc<[u8]>,
     ) -> Option<Self> {
@@ -68,7 +69,7 @@ impl Instance {
             key: Arc::clone(key),
             value: Arc::clone(value),
             is_reserve: entry.is_reserve,
-            is_answering: member.status == Status::Alive && !member.asleep,
+            is_answering,
         })
     }
 
@@ -145,7 +146,7 @@ pub(super) fn is_about_equal(one: Duration, other: Duration) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use Status::{Alive, Suspect};
+    use swim_protocol::Status::{self, Alive, Suspect};
 
     fn instance(id: u64, status: Status, millis: Option<u64>, value: &str) -> Instance {
         let member = MemberInfo {
@@ -154,7 +155,14 @@ mod tests {
             round_trip: millis.map(Duration::from_millis),
             ..MemberInfo::unknown(NodeId::new(id))
         };
-        Instance::new(&"web".into(), &member, &"key".into(), &value.as_bytes().into()).unwrap()
+        Instance::new(
+            &"web".into(),
+            &member,
+            status == Alive,
+            &"key".into(),
+            &value.as_bytes().into(),
+        )
+        .unwrap()
     }
 
     fn of_one_member(entries: &[(Status, &str)]) -> Vec<Instance> {

@@ -9,7 +9,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use swim_protocol::NodeId;
-use tokio::sync::broadcast::Receiver;
+use tokio::sync::watch::Receiver;
 
 use crate::lock::Lock;
 use crate::random::random;
@@ -17,6 +17,7 @@ use crate::shared::View;
 
 use super::Swim;
 use super::changes::{Changes, Tracked};
+use super::member_watch;
 use super::watch::{Scope, Source, Tracker, Watch};
 use catalog::Catalog;
 use instance::{Endpoint, Instance};
@@ -26,7 +27,7 @@ use instance::{Endpoint, Instance};
 ///
 /// Of one member, only the first [`INSTANCES_MAX`](crate::ServiceEntry::INSTANCES_MAX) entries of a
 /// service count, and only if [`Options::offered_by`](crate::Options::offered_by) permits them. An
-/// instance has changed if it has another address or entry, or is a reserve that is needed now or
+/// instance has changed if its entry or its member has, or if it is a reserve that is needed now or
 /// no longer.
 pub type ServiceWatch = Watch<Instance>;
 
@@ -38,6 +39,14 @@ struct Instances {
     scope: Scope,
     catalog: Arc<Lock<Catalog>>,
     view: Arc<View>,
+    selected: Arc<Lock<Selected>>,
+}
+
+/// The instances in the scope, and the list of the catalog that they were taken from.
+#[derive(Default)]
+struct Selected {
+    instances: Arc<[Instance]>,
+    from: Arc<[Instance]>,
 }
 
 struct InstanceTracker {
@@ -77,7 +86,13 @@ impl Swim {
     fn instances(&self, name: Option<String>) -> ServiceWatch {
         let catalog = Arc::clone(&self.catalog);
         let view = Arc::clone(&self.shared.view);
-        Watch::new(Instances { name, scope: Scope::Working, catalog, view })
+        Watch::new(Instances {
+            name,
+            scope: Scope::Working,
+            catalog,
+            view,
+            selected: Arc::default(),
+        })
     }
 }
 
@@ -92,10 +107,10 @@ impl ServiceWatch {
     /// The addresses at which the service works, the nearest group first. The first one is that of
     /// a random member of this group, however many instances each member has.
     ///
-    /// As in DNS, the instances of suspected members are here if no other one works: a false
-    /// suspicion must not take the last address.
+    /// [With suspected members](Watch::with_suspected), these are the addresses of DNS: their
+    /// instances count only if no other one works, so a false suspicion does not take the last one.
     pub fn addresses(&self) -> Vec<SocketAddr> {
-        let instances = self.clone().with_failing().list();
+        let instances = self.list();
         let services = instances.chunk_by(|one, next| one.service == next.service);
         let mut endpoints: Vec<_> = services.flat_map(Endpoint::of).collect();
         // Clients prefer the first address. They must not all prefer the same one. The agent has
@@ -140,10 +155,15 @@ impl Instances {
 impl Source<Instance> for Instances {
     fn list(&self) -> Arc<[Instance]> {
         let instances = self.of_catalog();
-        if self.scope == Scope::Failing || instances.iter().all(|instance| self.has(instance)) {
+        if self.scope == Scope::Failing {
             return instances;
         }
-        instances.iter().filter(|instance| self.has(instance)).cloned().collect()
+        let mut selected = self.selected.lock();
+        if !Arc::ptr_eq(&selected.from, &instances) {
+            selected.instances = instances.iter().filter(|it| self.has(it)).cloned().collect();
+            selected.from = instances;
+        }
+        Arc::clone(&selected.instances)
     }
 
     fn tracker(&self) -> Box<dyn Tracker<Instance>> {
@@ -156,7 +176,7 @@ impl Source<Instance> for Instances {
     }
 
     fn with_scope(&self, scope: Scope) -> Arc<dyn Source<Instance>> {
-        Arc::new(Self { scope, ..self.clone() })
+        Arc::new(Self { scope: scope.max(self.scope), selected: Arc::default(), ..self.clone() })
     }
 }
 
@@ -175,12 +195,10 @@ impl Tracker<Instance> for InstanceTracker {
     fn report(&mut self) -> Changes<Instance> {
         self.instances.report(|_, instance| instance)
     }
-
-    fn items(&self) -> Arc<[Instance]> {
-        self.instances.present.values().cloned().collect()
-    }
 }
 
 fn is_same(one: &Instance, other: &Instance) -> bool {
-    one.address == other.address && one.value == other.value && one.failing == other.failing
+    one.value == other.value
+        && one.failing == other.failing
+        && member_watch::is_same(&one.member, &other.member)
 }

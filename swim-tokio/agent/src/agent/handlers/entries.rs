@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::future::ready;
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 use swim_tokio::{Changes, Entry, EntryWatch, Instance, NodeId, ServiceEntry, ServiceWatch, Swim};
@@ -21,11 +22,16 @@ pub struct Entries {
     /// `None` if no key of a service has the prefix.
     instances: Option<ServiceWatch>,
     handler: Handler,
+    /// The address and the value of each instance. The watch also reports other changes of its
+    /// member, such as a suspicion, which are no events of entries.
+    values: BTreeMap<(NodeId, Arc<str>), Value>,
     backlog: Backlog,
     /// Kept while changes of a member wait: the agent may forget the member meanwhile.
     names: BTreeMap<NodeId, String>,
     feed: Feed,
 }
+
+type Value = (SocketAddr, Arc<[u8]>);
 
 impl Entries {
     /// `None` if the handler is not for entries.
@@ -45,6 +51,7 @@ impl Entries {
                 .then(|| swim.entries().watch(prefix).with_suspected()),
             instances: instances.map(ServiceWatch::with_failing),
             handler: handler.clone(),
+            values: BTreeMap::new(),
             backlog: Backlog::default(),
             names: BTreeMap::new(),
             feed,
@@ -110,19 +117,22 @@ impl Entries {
     }
 
     fn push_instances(&mut self, Changes { added, changed, removed, .. }: Changes<Instance>) {
-        for instance in removed {
-            self.push(instance.member.id, instance.key, Change::Removed);
+        for Instance { member, key, .. } in removed {
+            self.values.remove(&(member.id, Arc::clone(&key)));
+            self.push(member.id, key, Change::Removed);
         }
-        for instance in added {
-            self.push(instance.member.id, instance.key, Change::Added(one_line(&instance.value)));
-        }
-        for instance in changed {
-            let value = one_line(&instance.value);
-            let change = match instance.failing {
-                Some(_) => Change::Failed(value),
-                None => Change::Changed(value),
+        for Instance { member, key, address, value, failing, .. } in
+            added.into_iter().chain(changed)
+        {
+            let present = (address, Arc::clone(&value));
+            let former = self.values.insert((member.id, Arc::clone(&key)), present.clone());
+            let change = match former {
+                None => Change::Added(one_line(&value)),
+                Some(former) if former == present => continue,
+                Some(_) if failing.is_some() => Change::Failed(one_line(&value)),
+                Some(_) => Change::Changed(one_line(&value)),
             };
-            self.push(instance.member.id, instance.key, change);
+            self.push(member.id, key, change);
         }
     }
 
