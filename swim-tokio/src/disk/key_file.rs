@@ -95,7 +95,7 @@ pub fn id(line: &str) -> Result<KeyId, KeyFileError> {
 /// # Errors
 ///
 /// The random number generator of the system failed.
-pub fn generate() -> io::Result<(KeyId, Zeroizing<String>)> {
+pub fn generate() -> io::Result<(KeyId, KeyLine)> {
     let mut bytes = Zeroizing::new([0; KEY_LEN]);
     getrandom::fill(bytes.as_mut_slice()).map_err(io::Error::other)?;
     let id = Key::new(*bytes).id();
@@ -105,7 +105,25 @@ pub fn generate() -> io::Result<(KeyId, Zeroizing<String>)> {
     let mut line = Zeroizing::new(String::with_capacity(text.len() + comment.len()));
     line.push_str(text);
     line.push_str(&comment);
-    Ok((id, line))
+    Ok((id, KeyLine(line)))
+}
+
+/// A line for a file of keys: made by [`generate`]. Its bytes are overwritten when it is dropped.
+pub struct KeyLine(Zeroizing<String>);
+
+impl std::ops::Deref for KeyLine {
+    type Target = String;
+
+    fn deref(&self) -> &String {
+        &self.0
+    }
+}
+
+/// Without the key.
+impl std::fmt::Debug for KeyLine {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("KeyLine").finish_non_exhaustive()
+    }
 }
 
 /// Writes a new file that only its owner may read.
