@@ -49,8 +49,8 @@ impl FromStr for OfferedBy {
         let (service, members) = text.split_once('=').ok_or(OfferedByError)?;
         let service = service.trim().to_owned();
         let members: Vec<_> = members.split(',').map(|name| name.trim().to_owned()).collect();
-        // A rule for `db*` or `db:5432` would protect nothing, without any sign of that.
-        let is_name = service.bytes().all(|it| it.is_ascii_alphanumeric() || b"-_.".contains(&it));
+        // A rule for `db*`, `db:5432` or the tag in `eu.db` would protect nothing.
+        let is_name = service.bytes().all(|it| it.is_ascii_alphanumeric() || b"-_".contains(&it));
         if !is_name || service.is_empty() || members.iter().any(String::is_empty) {
             return Err(OfferedByError);
         }
@@ -91,7 +91,7 @@ mod tests {
             assert_eq!(OfferedBy::permits(&rules, "db", member), expected, "{member:?}");
             assert!(OfferedBy::permits(&rules, "web", member));
         }
-        for text in ["db", "db=", "=a", "db*=a", "db:5432=a", "db=a,"] {
+        for text in ["db", "db=", "=a", "db*=a", "db:5432=a", "eu.db=a", "db=a,"] {
             assert_eq!(text.parse::<OfferedBy>(), Err(OfferedByError), "{text}");
         }
     }

@@ -19,6 +19,8 @@ use crate::shared::{MemberInfo, View};
 
 /// Round trips change without notice. So the instances of a service are read again after this time.
 const ROUND_TRIP_TIME: Duration = Duration::from_secs(1);
+/// The same for the list of all services, which can be long and is not used to choose a near one.
+const ALL_TIME: Duration = Duration::from_secs(60);
 
 /// The instances of all living members.
 pub(crate) struct Catalog {
@@ -71,7 +73,7 @@ impl Catalog {
         // Before the table is read: a change in between makes the list old, and is not missed.
         let version = self.view.version();
         let Some((name, service)) = self.services.get_key_value(name) else { return [].into() };
-        if let Some(instances) = Cached::current(&service.cached, version) {
+        if let Some(instances) = Cached::current(&service.cached, version, ROUND_TRIP_TIME) {
             return instances;
         }
         let name = Arc::clone(name);
@@ -86,7 +88,7 @@ impl Catalog {
     pub(super) fn all(&mut self) -> Arc<[Instance]> {
         self.catch_up();
         let version = self.view.version();
-        if let Some(instances) = Cached::current(&self.all, version) {
+        if let Some(instances) = Cached::current(&self.all, version, ALL_TIME) {
             return instances;
         }
         let names: Vec<_> = self.services.keys().cloned().collect();
@@ -195,9 +197,9 @@ impl Cached {
     }
 
     /// The instances, if they still hold for this version of the member table.
-    fn current(cached: &Option<Self>, version: u64) -> Option<Arc<[Instance]>> {
+    fn current(cached: &Option<Self>, version: u64, age_max: Duration) -> Option<Arc<[Instance]>> {
         let cached = cached.as_ref()?;
-        let is_current = cached.version == version && cached.made_at.elapsed() < ROUND_TRIP_TIME;
+        let is_current = cached.version == version && cached.made_at.elapsed() < age_max;
         is_current.then(|| Arc::clone(&cached.instances))
     }
 }

@@ -1,7 +1,7 @@
 //! The key and the value of the entry by which a member offers a service.
 
 use std::fmt;
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::str::FromStr;
 
 /// Separates the reason from the words before it.
@@ -149,7 +149,8 @@ fn place(word: &str) -> Option<(Option<IpAddr>, u16)> {
     }
     let address: SocketAddr = word.parse().ok()?;
     // A client that connects to `0.0.0.0` reaches its own machine.
-    if address.ip().to_canonical().is_unspecified() || address.ip().is_multicast() {
+    let ip = address.ip().to_canonical();
+    if ip.is_unspecified() || ip.is_multicast() || ip == Ipv4Addr::BROADCAST {
         return None;
     }
     Some((Some(address.ip()), address.port()))
@@ -175,7 +176,15 @@ mod tests {
 
     #[test]
     fn an_entry_begins_with_a_place_and_has_limits() {
-        for text in ["", "web", "70000", "10.0.0.7", "0.0.0.0:80", "80\n  http-request deny"] {
+        for text in [
+            "",
+            "web",
+            "70000",
+            "10.0.0.7",
+            "0.0.0.0:80",
+            "[::ffff:224.0.0.1]:1",
+            "80\n  http-request deny",
+        ] {
             assert_eq!(text.parse::<ServiceEntry>(), Err(ServiceEntryError::Place), "{text}");
         }
         for words in [" tag=a".repeat(65), " x".repeat(9_000)] {

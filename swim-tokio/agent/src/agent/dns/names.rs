@@ -14,7 +14,11 @@ use crate::agent::shown::ip_address_of;
 /// Maximum number of names whose answers are kept. Then all are dropped.
 const ANSWERS_MAX: usize = 1_024;
 /// An address keeps its name for this time after its member or service is gone.
-const ADDRESS_TIME: Duration = Duration::from_secs(1);
+const ADDRESS_TIME: Duration = Duration::from_secs(60);
+/// Maximum number of addresses. If answers have added more, all are collected again.
+const ADDRESSES_MAX: usize = 1 << 16;
+/// After a collection of all addresses, the next one waits at most so long.
+const COLLECTION_DELAY_MAX: Duration = Duration::from_secs(10);
 /// Lists are read again only after so many times as long as that has taken. So a member that
 /// changes thousands of entries without end, and questions for addresses that do not exist, take a
 /// small part of the time. Usual lists take microseconds.
@@ -107,7 +111,7 @@ impl Names {
             return Some(Arc::clone(&former.found));
         }
         let instances = self.swim.service(name).with_failing().list();
-        self.next_read_at = next_read_after(start);
+        self.next_read_at = next_read_after(start, READ_DELAY_MAX);
         if let Some(former) = former
             && std::ptr::addr_eq(former.instances.as_ptr(), Arc::as_ptr(&instances))
         {
@@ -126,11 +130,10 @@ impl Names {
         });
         let found = Arc::new(Found { places: places.collect(), texts });
         // Clients ask for the targets of SRV records at once, also for those of new instances.
-        // If the next question collects all addresses anyway, they need not pile up here.
-        if Instant::now() < self.addresses.next_collection_at {
-            let ips = found.places.iter().map(|place| place.address.ip().to_canonical());
-            self.addresses.known.extend(ips);
+        if self.addresses.known.len() > ADDRESSES_MAX {
+            self.addresses.known.clear();
         }
+        self.addresses.known.extend(found.places.iter().map(|it| it.address.ip().to_canonical()));
         if self.answers.len() >= ANSWERS_MAX {
             self.answers.clear();
         }
@@ -176,13 +179,13 @@ impl Names {
         let of_members = members.iter().filter_map(|member| ip_address_of(&self.swim, member));
         let ips = of_members.chain(instances.iter().map(|instance| instance.address.ip()));
         self.addresses.known = ips.map(|ip| ip.to_canonical()).collect();
-        self.addresses.next_collection_at = next_read_after(start);
+        self.addresses.next_collection_at = next_read_after(start, COLLECTION_DELAY_MAX);
     }
 }
 
-fn next_read_after(start: Instant) -> Instant {
+fn next_read_after(start: Instant, delay_max: Duration) -> Instant {
     let now = Instant::now();
-    now + READ_DELAY_MAX.min((now - start) * READ_FACTOR)
+    now + delay_max.min((now - start) * READ_FACTOR)
 }
 
 fn has_tag(instance: &Instance, tag: Option<&str>) -> bool {

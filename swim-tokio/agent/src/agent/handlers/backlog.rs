@@ -11,6 +11,9 @@ use swim_tokio::NodeId;
 /// After so many failures in a row, another change has its turn. Otherwise a member whose instances
 /// fail without end would keep all new ones out.
 const FAILURES_IN_A_ROW_MAX: usize = 16;
+/// Members with at most so many waiting changes get every second turn. A machine that dies with
+/// some instances must not wait a whole round for each of them.
+const FEW_CHANGES_MAX: usize = 16;
 
 /// What has happened to an entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -29,6 +32,7 @@ pub struct Backlog {
     /// Numbers the changes in the order of their arrival, and the turns.
     count: u64,
     failures_in_a_row: usize,
+    is_turn_of_few: bool,
 }
 
 /// The changes of one member.
@@ -68,8 +72,11 @@ impl Backlog {
     pub fn pop(&mut self) -> Option<(NodeId, Arc<str>, Change)> {
         let prefers_failures = self.failures_in_a_row < FAILURES_IN_A_ROW_MAX;
         let waiting = self.members.iter_mut().filter(|(_, queue)| !queue.changes.is_empty());
-        let (&member, queue) = waiting
-            .min_by_key(|(_, queue)| (queue.order(prefers_failures).is_empty(), queue.last_turn))?;
+        let (&member, queue) = waiting.min_by_key(|(_, queue)| {
+            let is_skipped = self.is_turn_of_few && queue.changes.len() > FEW_CHANGES_MAX;
+            (queue.order(prefers_failures).is_empty(), is_skipped, queue.last_turn)
+        })?;
+        self.is_turn_of_few = !self.is_turn_of_few;
         let preferred = queue.order(prefers_failures).first();
         let (_, key) = preferred.or(queue.order(!prefers_failures).first())?.clone();
         let (_, change) = queue.remove(&key)?;
@@ -84,6 +91,11 @@ impl Backlog {
         self.failures_in_a_row = if is_in_a_row { self.failures_in_a_row + 1 } else { 0 };
         self.forget_if_idle(member);
         Some((member, key, change))
+    }
+
+    /// Whether the handler has entries of a member, or changes of it wait.
+    pub fn knows(&self, member: NodeId) -> bool {
+        self.members.contains_key(&member)
     }
 
     pub fn is_empty(&self) -> bool {
@@ -195,6 +207,18 @@ mod tests {
         push_all(&mut backlog, 1, 200, &Change::Removed);
         backlog.push(REAL, "b".into(), Change::Added(value(0)));
         assert_eq!(place_of_real(&mut backlog), FAILURES_IN_A_ROW_MAX);
+    }
+
+    #[test]
+    fn the_failures_of_one_machine_do_not_wait_a_round_each() {
+        let mut backlog = Backlog::default();
+        let keys = ["a", "b", "c", "d"];
+        keys.iter().for_each(|key| backlog.push(REAL, (*key).into(), Change::Added(value(0))));
+        push_all(&mut backlog, 100, 25, &Change::Added(value(0)));
+        while backlog.pop().is_some() {}
+        push_all(&mut backlog, 100, 25, &Change::Removed);
+        keys.iter().for_each(|key| backlog.push(REAL, (*key).into(), Change::Removed));
+        assert!(keys.iter().all(|_| place_of_real(&mut backlog) <= 1));
     }
 
     #[test]

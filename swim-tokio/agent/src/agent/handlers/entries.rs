@@ -1,9 +1,10 @@
 //! Changes of entries and of instances, as events for one handler.
 
-use std::collections::BTreeMap;
-use std::future::ready;
+use std::collections::{BTreeMap, BTreeSet};
+use std::future::{poll_fn, ready};
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::task::Poll;
 
 use swim_tokio::{Changes, Entry, EntryWatch, Instance, NodeId, ServiceEntry, ServiceWatch, Swim};
 
@@ -17,16 +18,17 @@ use crate::terminal::is_hidden;
 /// The entries that a handler is for. Of those below `service/`, only instances count: scripts
 /// write them into the lists of load balancers, which must have what DNS has.
 pub struct Entries {
-    /// `None` if the prefix is that of services.
+    /// `None` if the handler is only for services.
     entries: Option<EntryWatch>,
-    /// `None` if no key of a service has the prefix.
-    instances: Option<ServiceWatch>,
+    /// One for each service, or one for all.
+    instances: Vec<ServiceWatch>,
     handler: Handler,
     /// The address and the value of each instance. The watch also reports other changes of its
     /// member, such as a suspicion, which are no events of entries.
     values: BTreeMap<(NodeId, Arc<str>), Value>,
     backlog: Backlog,
-    /// Kept while changes of a member wait: the agent may forget the member meanwhile.
+    /// Kept while the handler has entries of a member. Their removal must come under the same name,
+    /// also if the member has changed it, or the agent has forgotten the member.
     names: BTreeMap<NodeId, String>,
     feed: Feed,
 }
@@ -36,20 +38,33 @@ type Value = (SocketAddr, Arc<[u8]>);
 impl Entries {
     /// `None` if the handler is not for entries.
     pub fn new(swim: &Swim, handler: &Handler, feed: Feed) -> Option<Self> {
-        let prefix = handler.state_prefix()?;
-        let below_services = prefix.strip_prefix(ServiceEntry::PREFIX);
-        let instances = match below_services.and_then(|rest| rest.split_once('/')) {
-            Some((name, _)) => Some(swim.service(name)),
-            None if below_services.is_some() || ServiceEntry::PREFIX.starts_with(prefix) => {
-                Some(swim.services())
+        let prefixes = handler.state_prefixes();
+        prefixes.first()?;
+        let mut names = BTreeSet::new();
+        let mut has_all_services = false;
+        let mut others = Vec::new();
+        for prefix in prefixes {
+            let Some(rest) = prefix.strip_prefix(ServiceEntry::PREFIX) else {
+                has_all_services |= ServiceEntry::PREFIX.starts_with(prefix);
+                others.push(prefix);
+                continue;
+            };
+            match rest.split_once('/') {
+                Some((name, _)) => _ = names.insert(name.to_ascii_lowercase()),
+                None => has_all_services = true,
             }
-            None => None,
+        }
+        // A watch of all services reads all of them after each change.
+        let instances = if has_all_services {
+            vec![swim.services()]
+        } else {
+            names.iter().map(|name| swim.service(name)).collect()
         };
+        let common_prefix = if let [only] = others[..] { only } else { "" };
         Some(Self {
-            entries: below_services
-                .is_none()
-                .then(|| swim.entries().watch(prefix).with_suspected()),
-            instances: instances.map(ServiceWatch::with_failing),
+            entries: (!others.is_empty())
+                .then(|| swim.entries().watch(common_prefix).with_suspected()),
+            instances: instances.into_iter().map(ServiceWatch::with_failing).collect(),
             handler: handler.clone(),
             values: BTreeMap::new(),
             backlog: Backlog::default(),
@@ -82,7 +97,8 @@ impl Entries {
 
     /// Takes over everything that has changed until now.
     pub fn catch_up(&mut self) {
-        if let Some(changes) = self.instances.as_mut().map(ServiceWatch::take_changes) {
+        let all: Vec<_> = self.instances.iter_mut().map(ServiceWatch::take_changes).collect();
+        for changes in all {
             self.push_instances(changes);
         }
         if let Some(changes) = self.entries.as_mut().map(EntryWatch::take_changes) {
@@ -93,11 +109,12 @@ impl Entries {
     /// The next event of those that wait.
     pub fn take(&mut self) -> Option<HandlerEvent> {
         let (member, key, change) = self.backlog.pop()?;
-        let member = self.names.get(&member).cloned().unwrap_or_else(|| unnamed(member));
-        if self.backlog.is_empty() {
-            self.names.clear();
-        }
-        Some(HandlerEvent::State { member, key, value: change.into_value() })
+        let name = if self.backlog.knows(member) {
+            self.names.get(&member).cloned()
+        } else {
+            self.names.remove(&member)
+        };
+        Some(HandlerEvent::State { member: name?, key, value: change.into_value() })
     }
 
     /// The changes that wait.
@@ -140,8 +157,14 @@ impl Entries {
         if !self.handler.matches(EventType::State, &key) {
             return;
         }
-        self.names.extend(self.feed.name_of(member).map(|name| (member, name)));
         self.backlog.push(member, key, change);
+        if self.backlog.knows(member) {
+            let feed = &self.feed;
+            let name = self.names.entry(member);
+            name.or_insert_with(|| feed.name_of(member).unwrap_or_else(|| unnamed(member)));
+        } else {
+            self.names.remove(&member);
+        }
     }
 }
 
@@ -151,8 +174,16 @@ async fn next_entries(entries: &mut Option<EntryWatch>) -> Option<Changes<Entry>
 }
 
 /// `None` if there will be none. Cancel safe.
-async fn next_instances(instances: &mut Option<ServiceWatch>) -> Option<Changes<Instance>> {
-    instances.as_mut()?.changed().await.ok()
+async fn next_instances(watches: &mut [ServiceWatch]) -> Option<Changes<Instance>> {
+    // So that one service that changes all the time does not hide the others.
+    watches.rotate_left(watches.len().min(1));
+    let mut waits: Vec<_> = watches.iter_mut().map(|watch| Box::pin(watch.changed())).collect();
+    waits.first()?;
+    poll_fn(|context| {
+        let mut polls = waits.iter_mut().map(|wait| wait.as_mut().poll(context));
+        polls.find(Poll::is_ready).unwrap_or(Poll::Pending).map(Result::ok)
+    })
+    .await
 }
 
 /// The value of an instance on one line: a line break would begin a line of its own in a list. It
@@ -182,6 +213,7 @@ mod tests {
         let web = "service/web/1 1 failing=??[2J?n";
         for (types, expected) in [
             ("service:web", &[web][..]),
+            ("service:web,service:db,service:WEB", &["service/db/4 4", web]),
             ("state:ser", &["service/db/4 4", web]),
             ("state", &["service/db/4 4", web, "load 1\n2"]),
         ] {

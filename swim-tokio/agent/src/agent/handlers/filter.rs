@@ -59,15 +59,14 @@ impl Handler {
             .any(|event| *event <= EventType::MemberUpdate && self.matches(*event, ""))
     }
 
-    /// A prefix of all keys that the handler is for. `None` if it is not for entries.
-    pub fn state_prefix(&self) -> Option<&str> {
-        let mut prefixes = self.filters.iter().filter_map(|filter| match filter {
+    /// The prefixes of the keys that the handler is for.
+    pub fn state_prefixes(&self) -> Vec<&str> {
+        let prefixes = self.filters.iter().filter_map(|filter| match filter {
             Filter::Type(EventType::State) => Some(""),
             Filter::Named(EventType::State, prefix) => Some(prefix),
             _ => None,
         });
-        let first = prefixes.next()?;
-        Some(if prefixes.next().is_none() { first } else { "" })
+        prefixes.collect()
     }
 
     /// Whether the handler is for this query by its name, not only for all queries.
@@ -169,7 +168,7 @@ mod tests {
         assert!(handler.matches(EventType::State, "service/web/8080"));
         assert!(handler.matches(EventType::State, "service/WEB/8080"));
         assert!(!handler.matches(EventType::State, "service/web-2/8080"));
-        assert_eq!(handler.state_prefix(), Some("service/web/"));
+        assert_eq!(handler.state_prefixes(), ["service/web/"]);
     }
 
     #[test]
