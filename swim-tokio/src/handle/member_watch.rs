@@ -38,7 +38,9 @@ impl MemberWatch {
     ///
     /// This is rendezvous hashing: all members with the same list get the same owner, and if a
     /// member comes or goes, only its own keys move. Lists differ for a moment after each change,
-    /// and for as long as the network is cut: an owner holds no lock.
+    /// and for as long as the network is cut: an owner holds no lock. So mark a request that you
+    /// pass on, and do not pass it on again. An owner that returns has missed what was written
+    /// meanwhile. This member is the owner if the id is [`Swim::id`](crate::Swim::id).
     ///
     /// The result is the same on all machines and in all releases. The owner has the greatest
     /// `mix(fnv(key) ^ mix(id))`, where `fnv` is FNV-1a with 64 bits, `id` is [`NodeId::number`],
@@ -49,7 +51,8 @@ impl MemberWatch {
     }
 
     /// Up to `count` members for a key: its [owner](Self::owner), then the member that would own it
-    /// without that one, and so on. Use them for replicas, or to ask the next one.
+    /// without that one, and so on. Use them for replicas, or to ask the next one. If one does not
+    /// answer, call [`Swim::check`](crate::Swim::check): it then leaves the lists sooner.
     pub fn owners(&self, key: impl AsRef<[u8]>, count: usize) -> Vec<MemberInfo> {
         let hash = fnv1a(key.as_ref());
         let list = self.list();

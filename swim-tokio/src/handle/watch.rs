@@ -21,11 +21,11 @@ const LOOK_DELAY_MAX: Duration = Duration::from_millis(500);
 /// ([`Swim::watch`](crate::Swim::watch)), their entries (`Entries::watch`), or instances of
 /// services (`Swim::service`).
 ///
-/// - **What is listed:** members that answer, this one included, and what belongs to them. A member
-///   is left out as soon as it is suspected, one or two seconds after its process has hung, and
-///   while it sleeps. It is back when it answers. [`with_suspected`](Self::with_suspected) lists it
-///   until it has died or left. An [isolated](crate::Swim::is_isolated) member cannot tell, and
-///   lists the suspected ones too.
+/// - **What is listed:** members that answer, this one too until it leaves, and what belongs to
+///   them. A member is left out as soon as it is suspected, one or two seconds after its process
+///   has hung, and while it sleeps. It is back when it answers.
+///   [`with_suspected`](Self::with_suspected) lists it until it has died or left. An
+///   [isolated](crate::Swim::is_isolated) member cannot tell, and lists the suspected ones too.
 /// - **[`list`](Self::list)** has the present items. It does not wait, and needs no task that calls
 ///   `changed`. Clones are cheap: put one into the state of a web server, for all its handlers.
 /// - **[`changed`](Self::changed)** waits, and returns what was added, changed and removed since
