@@ -114,6 +114,18 @@ impl Settings {
         Self { label, ..self }
     }
 
+    /// These settings without [`Config::host_pings`], for a driver that reads no ICMP errors.
+    #[must_use]
+    pub const fn without_host_pings(self) -> Self {
+        Self { host_pings: false, ..self }
+    }
+
+    /// These settings with [`Config::distrust_icmp`].
+    #[must_use]
+    pub const fn distrusting_icmp(self) -> Self {
+        Self { distrust_icmp: true, ..self }
+    }
+
     /// See [`Config::datagram_len_max`].
     pub const fn datagram_len_max(&self) -> u16 {
         self.datagram_len_max
