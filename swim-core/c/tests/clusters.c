@@ -1,0 +1,190 @@
+/* Clusters in memory and in virtual time. Every run is the same. */
+#include <stdlib.h>
+
+#include "expect.h"
+#include "swim.h"
+
+enum { NODES_MAX = 50, ROOM = 40, PORT = 7946, SECOND = 1000000 };
+enum process { RUNNING, KILLED, PAUSED };
+
+static struct {
+    swim_node *node;
+    enum process process;
+    bool gets_icmp;
+    int events[SWIM_NODE_LEFT_CLUSTER + 1];
+} nodes[NODES_MAX];
+static int count;
+static uint64_t now;
+/* One datagram in sixteen is lost, and one is damaged. */
+static bool is_noisy;
+/* ICMP errors quote nothing, as forged ones may. */
+static bool is_quote_empty;
+static long accepted;
+static long rejected;
+
+static struct swim_node_address address_of(int i) {
+    return (struct swim_node_address){.ip = {[10] = 255, 255, 10, 0, 0, (uint8_t)i}, .port = PORT};
+}
+
+static void deliver(int from, struct swim_node_address to, const void *datagram, size_t size) {
+    int fate = is_noisy ? rand() % 16 : -1;
+    if (fate == 0 || to.ip[15] >= count) return;
+    if (to.port != PORT || nodes[to.ip[15]].process == KILLED) {
+        if (!nodes[from].gets_icmp) return;
+        size_t quoted = is_quote_empty ? 0 : size;
+        swim_node_handle_port_unreachable(nodes[from].node, &to, datagram, quoted, now);
+        return;
+    }
+    if (nodes[to.ip[15]].process == PAUSED) return;
+    unsigned char *exact = memcpy(malloc(size), datagram, size); /* so an overrun is noticed */
+    for (int damage = fate == 1 ? 1 + rand() % 4 : 0; damage; damage--) {
+        size_t position = (size_t)rand() % size;
+        exact[position] = (unsigned char)rand();
+    }
+    struct swim_node_address sender = address_of(from);
+    int error = swim_node_handle_datagram(nodes[to.ip[15]].node, &sender, exact, size, now);
+    *(error ? &rejected : &accepted) += 1;
+    free(exact);
+}
+
+static void run(int seconds) {
+    for (uint64_t end = now + (uint64_t)seconds * SECOND; now < end; now += SECOND / 100) {
+        for (int i = 0; i < count; i++) {
+            unsigned char buffer[SWIM_NODE_DATAGRAM_MAX];
+            char text[16]; /* too short */
+            struct swim_node_address to;
+            struct swim_node_event event;
+            size_t size;
+            swim_node *node = nodes[i].node;
+            if (nodes[i].process != RUNNING) continue;
+            swim_node_handle_timeout(node, now);
+            while ((size = swim_node_poll_transmit(node, &to, buffer, sizeof buffer, now))) {
+                deliver(i, to, buffer, size);
+            }
+            while (swim_node_poll_event(node, &event)) {
+                EXPECT(swim_node_event_text(node, text, sizeof text) > 0, 1);
+                nodes[i].events[event.kind]++;
+            }
+        }
+    }
+}
+
+static void stop(void) {
+    for (int i = 0; i < count; i++) free(nodes[i].node);
+    memset(nodes, 0, sizeof nodes);
+    count = 0;
+}
+
+/* Starts one more node, which joins the first one. `keys` may be NULL. */
+static void add(struct swim_node_settings settings, const char *keys) {
+    char name[16];
+    snprintf(name, sizeof name, "n%d", count);
+    if (!settings.name) settings.name = name;
+    settings.address = address_of(count);
+    settings.secret[0] = (uint8_t)(count + 1);
+    swim_node *node = malloc(swim_node_size(ROOM));
+    struct swim_node_address seed = address_of(0);
+    EXPECT(swim_node_start(node, swim_node_size(ROOM), &settings, now), 0);
+    if (keys) EXPECT(swim_node_set_keys(node, keys, (uint64_t)count, 0, now), 0);
+    if (count) EXPECT(swim_node_join(node, &seed, now), 0);
+    nodes[count].gets_icmp = settings.flags & SWIM_NODE_READS_ICMP;
+    nodes[count++].node = node;
+}
+
+static void start(int members, uint32_t flags, const char *keys) {
+    stop();
+    while (count < members) add((struct swim_node_settings){.flags = flags}, keys);
+    run(10);
+}
+
+static int known_to(int i) {
+    struct swim_node_member member = {0};
+    int known = 0;
+    while (swim_node_next_member(nodes[i].node, &member)) known++;
+    return known;
+}
+
+/* Whether the first of three members reports the death of the last one within `seconds`. */
+static bool dies(uint32_t flags, enum process process, int seconds) {
+    start(3, flags, NULL);
+    nodes[2].process = process;
+    run(seconds);
+    return nodes[0].events[SWIM_NODE_MEMBER_DEAD];
+}
+
+static void icmp_errors_tell_a_kill_from_a_pause(void) {
+    EXPECT(dies(SWIM_NODE_READS_ICMP, KILLED, 2), true);
+    EXPECT(dies(SWIM_NODE_READS_ICMP, PAUSED, 8), false);
+    EXPECT(dies(0, KILLED, 2), false);
+    EXPECT(dies(0, PAUSED, 8), true);
+    EXPECT(dies(SWIM_NODE_READS_ICMP | SWIM_NODE_DISTRUST_ICMP, KILLED, 8), false);
+}
+
+/* Whether two members that get ICMP errors find a kill within 2 s, among four that get none. */
+static bool two_of_six_find_a_kill(uint32_t flags) {
+    start(2, flags, NULL);
+    while (count < 6) add((struct swim_node_settings){0}, NULL);
+    nodes[0].gets_icmp = true;
+    nodes[1].gets_icmp = true;
+    run(10);
+    nodes[5].process = KILLED;
+    run(2);
+    return nodes[0].events[SWIM_NODE_MEMBER_DEAD];
+}
+
+static void members_announce_that_they_read_icmp_errors(void) {
+    EXPECT(two_of_six_find_a_kill(SWIM_NODE_READS_ICMP), true);
+    EXPECT(two_of_six_find_a_kill(0), false);
+}
+
+static void an_error_with_an_empty_quote_kills_no_member(void) {
+    is_quote_empty = true;
+    EXPECT(dies(SWIM_NODE_READS_ICMP, KILLED, 2), false);
+    is_quote_empty = false;
+}
+
+static void keys_and_labels_keep_other_nodes_out(void) {
+    start(2, 0, KEY);
+    add((struct swim_node_settings){0}, NULL);
+    add((struct swim_node_settings){.cluster = "other"}, KEY);
+    run(10);
+    EXPECT(known_to(0), 2);
+    EXPECT(nodes[2].events[SWIM_NODE_NOTICE] > 0, true);
+}
+
+static void events_have_the_numbers_of_the_header(void) {
+    start(4, 0, NULL);
+    EXPECT(nodes[1].events[SWIM_NODE_JOINED], 1);
+    EXPECT(nodes[1].events[SWIM_NODE_MEMBER_JOINED], 3);
+    EXPECT(swim_node_set_tag(nodes[0].node, "role", "db", now), 0);
+    EXPECT(swim_node_leave(nodes[3].node, now), 0);
+    add((struct swim_node_settings){.name = "n2"}, NULL);
+    run(20);
+    EXPECT(nodes[1].events[SWIM_NODE_MEMBER_UPDATED], 1);
+    EXPECT(nodes[1].events[SWIM_NODE_MEMBER_LEFT], 1);
+    EXPECT(nodes[3].events[SWIM_NODE_LEFT_CLUSTER], 1);
+    EXPECT(nodes[4].events[SWIM_NODE_NAME_LOST], 1);
+}
+
+static void a_cluster_larger_than_its_tables_survives_damaged_datagrams(void) {
+    is_noisy = true;
+    accepted = 0;
+    rejected = 0;
+    start(NODES_MAX, SWIM_NODE_READS_ICMP, NULL);
+    run(50);
+    for (int i = 0; i < count; i++) EXPECT(known_to(i), ROOM);
+    EXPECT(rejected > 0, true);
+    printf("%d members: %ld datagrams accepted, %ld rejected\n", count, accepted, rejected);
+    is_noisy = false;
+}
+
+int main(void) {
+    icmp_errors_tell_a_kill_from_a_pause();
+    members_announce_that_they_read_icmp_errors();
+    an_error_with_an_empty_quote_kills_no_member();
+    keys_and_labels_keep_other_nodes_out();
+    events_have_the_numbers_of_the_header();
+    a_cluster_larger_than_its_tables_survives_damaged_datagrams();
+    stop();
+    return failed;
+}
