@@ -99,7 +99,7 @@ counters! {
         pub ignored_unknown_members,
         /// New members ignored because unverified packets brought too many.
         pub ignored_newcomers,
-        /// Pings to addresses that a cleartext packet gave to other members than its sender.
+        /// Pings to addresses that a cleartext packet gave to a member.
         pub hearsay_pings,
         /// Such addresses ignored without a ping, mostly because the packet had too many.
         pub hearsay_ignored,

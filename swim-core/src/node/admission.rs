@@ -13,7 +13,8 @@ use super::{Lifecycle, Node};
 impl<A: Address, S: Storage> Node<A, S> {
     /// Admits a node, or rejects it. Its own record has been applied by now, if the table had room.
     /// If not, the members in the welcome will be asked to admit it: only a table that is smaller
-    /// than the cluster can be full.
+    /// than the cluster can be full. The welcome does not wait for a ping because of hearsay
+    /// either: that ping is sent first, so its answer arrives before the node asks for the table.
     pub(super) fn handle_join(
         &mut self,
         join: Join,

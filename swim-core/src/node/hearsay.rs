@@ -1,8 +1,9 @@
-//! Hearsay: an address that a cleartext packet gives to a member other than its sender.
+//! Hearsay: an address that a cleartext packet gives to a member, and that has not answered.
 //!
-//! Any machine can send such a record, and the address may be that of a third machine. A member in
-//! the table gets probes, gossip and the packets of layers from the whole cluster. So the node
-//! pings the address, and merges the record in the answer (decision 10).
+//! Any machine can send such a record, and the address may be that of a third machine. That holds
+//! for the sender's own record too, because the source address can be forged. A member in the table
+//! gets probes, gossip and the packets of layers from the whole cluster. So the node pings the
+//! address, and merges the record in the answer (decision 10).
 
 use crate::address::{ADDRESS_LEN_MAX, Address};
 use crate::member::{Incarnation, NodeId, Status};
@@ -40,8 +41,9 @@ impl Admission {
 }
 
 impl<A: Address, S: Storage> Node<A, S> {
-    /// Decides about the record of another member than the sender, and pings the address in a
-    /// record that it refuses. `found` is the row of the member.
+    /// Decides about the record of another member than the sender, or about the sender's own record
+    /// in a packet from the address in it. Pings the address in a record that it refuses. `found`
+    /// is the row of the member.
     pub(super) fn admit_hearsay(
         &mut self,
         update: &Update<'_, A>,
@@ -72,10 +74,14 @@ impl<A: Address, S: Storage> Node<A, S> {
         if !is_live && self.take_trust(update.id, info.address, context) {
             return Admission::OnTrust;
         }
-        // If the packet came from this address, the reply to the packet goes there. That reply may
-        // be as long as the packet already, so no ping is added.
-        if info.address != context.from {
-            self.ping_hearsay(update.id, &info);
+        // The reply to the packet goes to its source, and may be as long as the packet already. So
+        // the source gets a ping only for the sender's own record, and the reply counts as a ping.
+        if update.id != context.packet.header.sender {
+            if info.address != context.from {
+                self.ping_hearsay(update.id, &info, info.address);
+            }
+        } else if self.contacts.newcomers.take_ping_bytes(context.len_max) {
+            self.ping_hearsay(update.id, &info, context.from);
         }
         Admission::Refused
     }
@@ -97,8 +103,13 @@ impl<A: Address, S: Storage> Node<A, S> {
         if self.is_leaf() || self.is_catching_up() {
             return true;
         }
-        if self.source_trust(context) < SourceTrust::Member {
+        let is_own = id == context.packet.header.sender;
+        if !is_own && self.source_trust(context) < SourceTrust::Member {
             return false;
+        }
+        // A seed without members rejects a node that it has not added: see `handle_join`.
+        if is_own && self.is_alone() {
+            return true;
         }
         // A lost member has returned to its address. After a cut, all members would ping it. If it
         // dies again without an answer, the mark keeps it out of the list of lost members.
@@ -125,8 +136,9 @@ impl<A: Address, S: Storage> Node<A, S> {
     }
 
     /// Asks a member for its record. The node keeps no state and does not repeat the ping: gossip
-    /// repeats the record of a real member, and anti-entropy brings it at last.
-    fn ping_hearsay(&mut self, target: NodeId, info: &NodeInfo<'_, A>) {
+    /// repeats the record of a real member, the member introduces itself to nodes that do not know
+    /// it, and anti-entropy brings it at last.
+    fn ping_hearsay(&mut self, target: NodeId, info: &NodeInfo<'_, A>, to: A) {
         let has_room = self.outbox.has_room_for(REPLIES_MAX.saturating_add(1));
         if !has_room || self.local.lifecycle != Lifecycle::Alive {
             return self.stats.hearsay_ignored.inc();
@@ -143,7 +155,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         let known_state = Some(KnownState { incarnation, status: Status::Alive });
         let number = self.crypto.secret.cookie(info.address, self.now);
         let ping = Ping { number, target, known_state, digest: None };
-        let intent = Intent::new(info.address, Some(Message::Ping(ping)));
+        let intent = Intent::new(to, Some(Message::Ping(ping)));
         self.post(Intent { options: PacketOptions::Padded, len_max, ..intent });
     }
 }

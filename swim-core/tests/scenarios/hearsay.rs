@@ -1,6 +1,6 @@
-//! Addresses that a cleartext packet gives to other members than its sender.
+//! Addresses that a cleartext packet gives to members, and that have not answered.
 
-use swim_protocol::wire::{Join, Message, Update};
+use swim_protocol::wire::{Ack, DigestResult, Join, Message, Update};
 use swim_protocol::{Config, NodeInfo, Status, VALIDATIONS_MAX};
 
 use crate::harness::*;
@@ -9,6 +9,44 @@ use crate::harness::*;
 fn forge_gossip(world: &mut World, from: u16, updates: &[Update<'_, u16>]) {
     let bytes = forge(&world.header(from), None, updates);
     world.hand(A, from, &bytes).expect("gossip");
+}
+
+/// Delivers the own record of `sender` from its address. Returns the length of the packet.
+fn forge_introduction(world: &mut World, sender: u16, message: Option<Message<u16>>) -> usize {
+    let bytes = forge(&world.header(sender), message, &[alive(sender, 0)]);
+    world.hand(A, sender, &bytes).expect("an introduction");
+    bytes.len()
+}
+
+#[test]
+fn one_of_many_senders_that_do_not_answer_is_admitted() {
+    let ack = Ack { number: 1, unknown_node: false, digest_result: DigestResult::NotCompared };
+    for message in [Some(Message::Ack(ack)), Some(Message::Join(Join { number: 1 }))] {
+        let mut world = cluster(still(), &[A, B]);
+        forge_introduction(&mut world, C, message);
+        assert_eq!(world.known(A, C), Some((Status::Alive, 0)));
+        for sender in 100..140 {
+            let forged_len = forge_introduction(&mut world, sender, message);
+            world.run(1_000);
+            assert_eq!(world.known(A, sender), None);
+            let sent = world.sent();
+            let replies = sent.iter().filter(|sent| sent.to == sender);
+            let replied_len: usize = replies.map(|sent| sent.bytes.len()).sum();
+            assert!(replied_len <= 4 * forged_len, "{replied_len} for {forged_len}");
+        }
+    }
+}
+
+#[test]
+fn a_node_joins_with_its_first_request_while_joins_are_forged() {
+    let mut world = cluster(still(), &[A, B]);
+    forge_introduction(&mut world, D, Some(Message::Join(Join { number: 1 })));
+    world.start(C);
+    world.join(C, A);
+    world.run(0);
+    assert_eq!(world.known(A, C), Some((Status::Alive, 0)));
+    assert_eq!(world.known(C, B), Some((Status::Alive, 0)));
+    assert_eq!((world.stats(C).joins_sent, world.stats(A).hearsay_pings), (1, 1));
 }
 
 #[test]

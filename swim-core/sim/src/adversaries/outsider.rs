@@ -9,7 +9,7 @@ use swim_protocol::Instant;
 use swim_protocol::internals::Rng;
 
 use super::forger::Forger;
-use super::{CAPTURED_MAX, Contact, Reflection};
+use super::{CAPTURED_MAX, Contact, Reflection, Spread};
 
 /// Maximum length of a random packet.
 const NOISE_LEN_MAX: usize = 1_400;
@@ -50,6 +50,14 @@ pub enum Intrusion {
     Ghosts,
     /// Forged packets with members at the addresses of a third party.
     Reflection(Reflection),
+    /// Packets to the first member, in which invented members at the addresses of a third party
+    /// introduce themselves. With [`Source::Original`], they come from these addresses.
+    Introductions {
+        /// The addresses of the invented members.
+        spread: Spread,
+        /// Whether the packets are requests to join. If not, they are acks.
+        is_join: bool,
+    },
     /// Packets in the names of members, with probe periods in which no member probes the victim.
     ChoosePeriods {
         /// The index of the victim.
@@ -158,6 +166,12 @@ impl Cluster {
                 let mut forger = Forger::new(rng, contacts, &self.scenario.config);
                 let bytes = forger.reflection(speaker, reflection);
                 Some(Prepared { from: speaker.address, to, bytes })
+            }
+            Intrusion::Introductions { spread, is_join } => {
+                let index = rng.next_u32() as u8;
+                let mut forger = Forger::new(rng, contacts, &self.scenario.config);
+                let (from, bytes) = forger.introduction(spread, index, is_join);
+                Some(Prepared { from, to: contacts.first()?.address, bytes })
             }
             Intrusion::ChoosePeriods { victim } => self.distraction(receiver, victim),
             Intrusion::Replay { after } => {

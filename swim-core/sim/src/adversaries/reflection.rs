@@ -3,7 +3,7 @@
 use core::net::Ipv4Addr;
 use core::time::Duration;
 
-use swim_protocol::wire::Update;
+use swim_protocol::wire::{Ack, DigestResult, Join, Message, Update};
 use swim_protocol::{Incarnation, MemberState, NodeInfo, Status};
 
 use crate::scenario::SimAddress;
@@ -93,6 +93,23 @@ impl Forger<'_> {
             }
         }
         self.packet(sender, None, updates)
+    }
+
+    /// A packet with the own record of an invented member at the third party, and the address of
+    /// that member. `index` selects the address.
+    pub fn introduction(
+        &mut self,
+        spread: Spread,
+        index: u8,
+        is_join: bool,
+    ) -> (SimAddress, Vec<u8>) {
+        let sender = self.ghost(third_party(spread, index));
+        let info = NodeInfo::new(sender.incarnation, sender.generation, sender.address);
+        let alive = Update::alive(sender.id, NodeInfo { capabilities: ALL_LAYERS, ..info });
+        let number = index.into();
+        let ack = Ack { number, unknown_node: false, digest_result: DigestResult::NotCompared };
+        let message = if is_join { Message::Join(Join { number }) } else { Message::Ack(ack) };
+        (sender.address, self.packet(sender, Some(message), vec![alive]))
     }
 }
 

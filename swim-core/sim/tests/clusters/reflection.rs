@@ -52,6 +52,23 @@ fn forty_invented_members_bring_few_bytes_in_large_clusters() -> Outcome {
     Ok(())
 }
 
+/// With `--nocapture`, this prints the figures of SECURITY.md.
+#[test]
+fn forged_joins_bring_a_third_party_few_bytes() -> Outcome {
+    const NAME: &str = "forged_joins_bring_a_third_party_few_bytes";
+    for seed in seeds(0..12) {
+        let mut rng = Rng::new(seed);
+        let mut cluster = settled(NAME, seed, 2 + rng.below(9))?;
+        let spread = SPREADS[rng.below(SPREADS.len())];
+        let intrusion = Intrusion::Introductions { spread, is_join: seed % 2 == 0 };
+        cluster.add_outsider(Outsider::new(intrusion, Source::Original, 40));
+        cluster.run_for(SECOND)?;
+        // All packets go to one member, which admits one invented member without a ping.
+        watch(&mut cluster, intrusion, 1)?;
+    }
+    Ok(())
+}
+
 fn histories(name: &'static str, default: Range<u64>) -> Outcome {
     for seed in seeds(default) {
         let mut rng = Rng::new(seed);
@@ -84,8 +101,16 @@ fn settled(name: &'static str, seed: u64, size: usize) -> Result<Cluster, Failur
 
 /// Sends one forged packet a second while the layers are in use, and checks the next ten minutes.
 fn attack(cluster: &mut Cluster, reflection: Reflection, source: Source, packets: u32) -> Outcome {
-    cluster.add_outsider(Outsider::new(Intrusion::Reflection(reflection), source, 1));
+    let intrusion = Intrusion::Reflection(reflection);
+    cluster.add_outsider(Outsider::new(intrusion, source, 1));
     cluster.run_for(SECOND * packets - SECOND / 2)?;
+    let forged = cluster.outsider_load();
+    let on_trust = if source == Source::Original { forged.packets_out } else { 0 };
+    watch(cluster, intrusion, on_trust)
+}
+
+/// Ends an attack that may have added `on_trust` invented members, and checks the next ten minutes.
+fn watch(cluster: &mut Cluster, intrusion: Intrusion, on_trust: u64) -> Outcome {
     cluster.stop_adversaries();
     cluster.broadcast(0, b"message").expect("room for a message");
     let entry = Entry { key: "key", value: Some(b"value") };
@@ -93,13 +118,10 @@ fn attack(cluster: &mut Cluster, reflection: Reflection, source: Source, packets
     cluster.run_for(WATCH_TIME)?;
 
     let forged = cluster.outsider_load();
-    let on_trust = if source == Source::Original { forged.packets_out } else { 0 };
     let bytes_max =
         forged.bytes_out * FACTOR_MAX + on_trust * cluster.len() as u64 * BYTES_PER_MEMBER_MAX;
     let reflected = cluster.reflected_bytes();
-    if reflected > bytes_max {
-        println!("{reflection:?}, {source:?}, {forged:?}, {} members: {reflected}", cluster.len());
-    }
+    println!("{intrusion:?}, {forged:?}, {} members: {reflected}", cluster.len());
     cluster.expect("the third party gets few bytes", reflected <= bytes_max)?;
     cluster.expect("no live member was declared dead", cluster.report().false_deaths == 0)?;
     cluster.expect("the tables have the real members only", cluster.views_agree())
