@@ -110,7 +110,7 @@ fn suspicions_deaths_and_refutations_are_logged_with_their_reasons() {
 
     killed.signal("KILL");
     observer.wait_for("member_dead", Some("killed"));
-    observer.wait_for_log(&["killed: ", "dead", "rejected"]);
+    observer.wait_for_log(&["killed: ", "dead", "port unreachable"]);
 
     let restarted = Agent::start("killed", &["--join", &seed]);
     let refuted = restarted.wait_for("refuted", None);

@@ -18,6 +18,7 @@ pub struct Datagrams(UdpSocket);
 pub struct Path {
     pub client: SocketAddr,
     /// The address of this machine that was asked. `None` if the system does not tell.
+    #[cfg_attr(not(target_os = "linux"), expect(dead_code, reason = "only Linux tells"))]
     asked: Option<IpAddr>,
 }
 
