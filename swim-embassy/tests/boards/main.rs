@@ -53,6 +53,9 @@ fn boards_and_servers_are_one_cluster() {
     let _watchdog = Watchdog::start();
     let mut cluster = Cluster::start(&image, SEED);
     cluster.wait_until_agreed();
+    // A board can know a member from gossip long before it has the member's hardware address. Its
+    // answer to a question would then come too late.
+    thread::sleep(ACQUAINTANCE);
     cluster.lan.lose(LOSS);
     exchange_messages(&mut cluster);
     let (one, other) = (cluster.boards[1].ip, cluster.boards[2].ip);
