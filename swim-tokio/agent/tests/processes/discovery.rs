@@ -3,7 +3,7 @@
 mod offered;
 
 use std::fs;
-use std::io::{Read, Write};
+use std::io::{ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream, UdpSocket};
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
@@ -25,7 +25,13 @@ pub fn ask(server: SocketAddr, name: &str, kind: TYPE) -> (RCODE, Vec<String>) {
     socket.set_read_timeout(Some(TIMEOUT)).unwrap();
     socket.send_to(&request.build_bytes_vec().unwrap(), server).unwrap();
     let mut answer = [0; 2_048];
-    let len = socket.recv(&mut answer).unwrap();
+    let len = loop {
+        match socket.recv(&mut answer) {
+            // Linux does not restart a call with a timeout after a signal, such as from a child.
+            Err(error) if error.kind() == ErrorKind::Interrupted => {}
+            result => break result.unwrap(),
+        }
+    };
     let answer = Packet::parse(&answer[..len]).unwrap();
     let records = answer.answers.iter().map(|record| match &record.rdata {
         RData::SRV(service) => service.port.to_string(),
