@@ -197,7 +197,7 @@ pub use swim_protocol::{
 #[cfg(feature = "crypto")]
 pub use {
     shared::KeyFailure,
-    swim_protocol::{EncryptionMode, Key, KeyError, KeyRing},
+    swim_protocol::{EncryptionMode, Key, KeyError, KeyRing, KeyTextError},
 };
 
 #[cfg(feature = "messages")]
@@ -211,7 +211,7 @@ pub use {
     handle::entries::Entries,
     handle::entry_watch::{Entry, EntryWatch},
     handle::services::ServiceWatch,
-    handle::services::entry::{ServiceEntry, ServiceEntryError},
+    handle::services::entry::{CheckResult, CheckStatus, ServiceEntry, ServiceEntryError},
     handle::services::instance::{Endpoint, Instance},
     shared::EntryError,
     swim_state::UpdateError,

@@ -70,7 +70,7 @@ pub enum KeyTextError {
         reason: KeyError,
     },
     /// The text has only comments and empty lines.
-    #[error("the text has no key")]
+    #[error("there is no key in it")]
     NoKey,
 }
 

@@ -17,7 +17,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use base64ct::{Base64, Encoding};
-use swim_protocol::{KEY_LEN, KEYS_MAX, Key, KeyError, KeyId, KeyRing, KeyTextError};
+use swim_protocol::{KEY_LEN, Key, KeyId, KeyRing, KeyTextError};
 use thiserror::Error;
 use zeroize::Zeroizing;
 
@@ -173,12 +173,7 @@ fn fill(file: &mut File, text: &mut [u8]) -> io::Result<usize> {
 }
 
 fn parse(text: &str) -> Result<KeyRing, KeyFileError> {
-    KeyRing::from_text(text).map_err(|error| match error {
-        KeyTextError::Malformed { line } => KeyFileError::Malformed { line },
-        KeyTextError::WrongLen { line, len } => KeyFileError::WrongLen { line, len },
-        KeyTextError::Rejected { line, reason } => KeyFileError::Rejected { line, reason },
-        _ => KeyFileError::NoKey,
-    })
+    Ok(KeyRing::from_text(text)?)
 }
 
 fn without_comment(line: &str) -> &str {
@@ -189,9 +184,9 @@ fn without_comment(line: &str) -> &str {
 fn key_id(text: &str, line: usize) -> Result<KeyId, KeyFileError> {
     match KeyRing::from_text(text) {
         Ok(ring) if !text.contains('\n') => Ok(ring.primary()),
-        Err(KeyTextError::WrongLen { len, .. }) => Err(KeyFileError::WrongLen { line, len }),
-        Err(KeyTextError::NoKey) => Err(KeyFileError::WrongLen { line, len: 0 }),
-        _ => Err(KeyFileError::Malformed { line }),
+        Err(KeyTextError::WrongLen { len, .. }) => Err(KeyTextError::WrongLen { line, len }.into()),
+        Err(KeyTextError::NoKey) => Err(KeyTextError::WrongLen { line, len: 0 }.into()),
+        _ => Err(KeyTextError::Malformed { line }.into()),
     }
 }
 
@@ -271,39 +266,9 @@ pub enum KeyFileError {
     /// The file is not UTF-8.
     #[error("it is no text")]
     NotText,
-    /// A line is not Base64, or too long.
-    #[error("line {line} is not {KEY_LEN} bytes in Base64, as `swim keygen` makes")]
-    Malformed {
-        /// Its number, from 1.
-        line: usize,
-    },
-    /// A line is not 32 bytes in Base64.
-    #[error("line {line}: {KEY_LEN} bytes are needed, this has {len}")]
-    WrongLen {
-        /// Its number, from 1.
-        line: usize,
-        /// Its length in bytes.
-        len: usize,
-    },
-    /// A key cannot be added: it is repeated, or there are more than four.
-    #[error("line {line}: {}", rejection(*reason))]
-    Rejected {
-        /// The number of the line, from 1.
-        line: usize,
-        /// The reason.
-        reason: KeyError,
-    },
-    /// The file contains no key.
-    #[error("there is no key in it")]
-    NoKey,
-}
-
-/// A full ring needs advice.
-fn rejection(reason: KeyError) -> String {
-    match reason {
-        KeyError::Full => format!("at most {KEYS_MAX} keys: take an old one out"),
-        reason => reason.to_string(),
-    }
+    /// A line is no key, or the file has no key, or too many.
+    #[error(transparent)]
+    Text(#[from] KeyTextError),
 }
 
 #[cfg(test)]
@@ -327,7 +292,10 @@ mod tests {
         let (_, good) = generate().unwrap();
         for bad in ["secret", &good[1..44], &"A".repeat(400)] {
             let error = parse(&format!("{}{bad}\n", *good)).unwrap_err();
-            assert!(matches!(error, KeyFileError::Malformed { line: 2 }), "{bad}: {error}");
+            assert!(
+                matches!(error, KeyFileError::Text(KeyTextError::Malformed { line: 2 })),
+                "{bad}: {error}"
+            );
             assert!(!format!("{error} {error:?}").contains(bad), "{error}");
         }
         for (bad, len) in [("AAAA", 3), ("//////////8=", 8), (&"A".repeat(32), 24)] {
@@ -335,7 +303,7 @@ mod tests {
             let expected = format!("line 2: 32 bytes are needed, this has {len}");
             assert_eq!(error.to_string(), expected);
         }
-        assert!(matches!(parse("# nothing\n"), Err(KeyFileError::NoKey)));
+        assert!(matches!(parse("# nothing\n"), Err(KeyFileError::Text(KeyTextError::NoKey))));
     }
 
     #[test]
@@ -344,10 +312,10 @@ mod tests {
             (0..=swim_protocol::KEYS_MAX).map(|_| (*generate().unwrap().1).clone()).collect();
         let error = parse(&text).unwrap_err();
         assert!(
-            matches!(error, KeyFileError::Rejected { line: 5, reason: KeyError::Full }),
+            matches!(error, KeyFileError::Text(KeyTextError::Rejected { line: 5, .. })),
             "{error}"
         );
-        assert_eq!(error.to_string(), "line 5: at most 4 keys: take an old one out");
+        assert_eq!(error.to_string(), "line 5: the key ring is full (4 keys); remove a key first");
     }
 
     #[cfg(unix)]

@@ -79,5 +79,8 @@ fn a_pipe_is_read_and_one_without_a_writer_does_not_block() {
     });
     assert_eq!(key_file::read(&path).unwrap().primary(), id);
     writing.join().unwrap();
-    assert!(matches!(key_file::read(&path), Err(KeyFileError::NoKey)));
+    assert!(matches!(
+        key_file::read(&path),
+        Err(KeyFileError::Text(swim_tokio::KeyTextError::NoKey))
+    ));
 }

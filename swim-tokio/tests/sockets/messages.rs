@@ -1,7 +1,7 @@
 //! Messages between members.
 
 #[path = "../../examples/job_queue.rs"]
-#[allow(dead_code)]
+#[allow(dead_code, reason = "the tests do not call its `main`")]
 mod job_queue;
 
 use std::net::SocketAddr;

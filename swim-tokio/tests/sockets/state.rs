@@ -1,7 +1,7 @@
 //! The state of members, through the public API.
 
 #[path = "../../examples/services.rs"]
-#[allow(dead_code)]
+#[allow(dead_code, reason = "the tests do not call its `main`")]
 mod services;
 
 use std::collections::BTreeMap;

@@ -1,7 +1,7 @@
 //! Lists of living members that are kept up to date, and the example that uses one.
 
 #[path = "../../examples/cache_router.rs"]
-#[allow(dead_code)]
+#[allow(dead_code, reason = "the tests do not call its `main`")]
 mod cache_router;
 
 use std::collections::BTreeMap;

@@ -7,6 +7,7 @@
 #![forbid(unsafe_code)]
 
 mod answers;
+mod bind;
 pub mod key_store;
 mod missed_keys;
 mod reservation;
@@ -15,6 +16,7 @@ pub mod shown;
 use std::error::Error;
 
 pub use answers::{Answers, HeldKeys, KEYS, ROUND_TRIP, UNKNOWN};
+pub use bind::parse_bind;
 pub use key_store::{Absent, KeyRequest, KeyStep, KeyStore, id_of};
 pub use missed_keys::fetch_after_returns;
 pub use reservation::RESERVED;

@@ -1,10 +1,10 @@
 //! The addresses of the command line.
 
-use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
+use std::net::SocketAddr;
 use std::str::FromStr;
 use std::time::Duration;
 
-use swim_tokio::{DEFAULT_PORT, Seed, SeedError, Swim};
+use swim_tokio::{Seed, SeedError, Swim};
 use tokio::time::sleep;
 
 use crate::failure::Failure;
@@ -80,49 +80,9 @@ pub async fn follow_name(swim: Swim, advertise: Advertise) {
     }
 }
 
-/// Parses the value of `--bind`: an address of this machine, maybe with an interface.
-pub fn parse_bind(text: &str) -> Result<SocketAddr, &'static str> {
-    const EXPECTED: &str = "expected IP or IP:PORT, such as 0.0.0.0:7946 or [::]:7946";
-    if let Ok(address) = text.parse() {
-        return Ok(address);
-    }
-    let in_brackets = text.strip_prefix('[').and_then(|text| text.split_once(']'));
-    let (ip, port) = match in_brackets {
-        Some((ip, port)) if !port.is_empty() => (ip, port.strip_prefix(':').ok_or(EXPECTED)?),
-        Some((ip, _)) => (ip, ""),
-        None => (text, ""),
-    };
-    let port = if port.is_empty() { Ok(DEFAULT_PORT) } else { port.parse() };
-    let port = port.map_err(|_| EXPECTED)?;
-    if let Ok(ip) = ip.parse::<IpAddr>() {
-        return Ok(SocketAddr::new(ip, port));
-    }
-    // Only the system can resolve the name of an interface. This needs no name server.
-    let mut scoped = (ip, port).to_socket_addrs().ok().filter(|_| ip.contains('%'));
-    scoped.as_mut().and_then(Iterator::next).ok_or(EXPECTED)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_bind_address_without_a_port_gets_the_default_port() {
-        for (text, address) in [
-            ("127.0.0.1:0", "127.0.0.1:0"),
-            ("10.0.0.1", "10.0.0.1:7946"),
-            ("[::]:7", "[::]:7"),
-            ("[::1]", "[::1]:7946"),
-            ("::", "[::]:7946"),
-            ("[fe80::1%1]:7", "[fe80::1%1]:7"),
-            ("[fe80::1%1]", "[fe80::1%1]:7946"),
-        ] {
-            assert_eq!(parse_bind(text), Ok(address.parse().unwrap()), "{text}");
-        }
-        for text in ["localhost", "localhost:0", ":7946", "", "[fe80::1%no-such]:7", "[::1]:x"] {
-            assert!(parse_bind(text).is_err(), "{text}");
-        }
-    }
 
     #[tokio::test]
     async fn an_advertised_host_without_a_port_gets_the_bound_port() {

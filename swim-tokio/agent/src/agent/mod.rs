@@ -12,8 +12,10 @@ mod saved_state;
 mod saved_tags;
 mod service_times;
 mod services;
+pub mod sockets;
 pub mod sources;
 pub mod stop;
+mod wakeups;
 
 use std::net::SocketAddr;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -22,10 +24,10 @@ use swim_tokio::Swim;
 use tokio::sync::mpsc;
 
 use crate::client::token::SharedToken;
-pub use address::{Advertise, follow_name, parse_bind};
+pub use address::{Advertise, follow_name};
 pub use dns::DnsArgs;
-pub use feed::Feed;
 pub use feed::history::{HistoryEntry, Step};
+pub use feed::{Feed, START_TIME};
 pub use handlers::{HandlerArgs, Handlers, VARIABLE_LEN_MAX};
 pub use keys::KeySource;
 pub use printer::Printer;
@@ -33,14 +35,15 @@ pub use saved::{Change, ChangeError};
 pub use saved_state::{SavedEntry, SavedState};
 pub use saved_tags::{SavedTags, TagChange, Tags};
 pub use service_times::ServiceTimes;
-pub use services::definition::Definition;
-pub use services::{SERVICES, ServiceArgs, Services};
+pub use services::definition::{self, Definition};
+pub use services::{PAUSED, SERVICES, Selection, ServiceArgs, Services};
 pub use sources::Sources;
 pub use swim_answers::shown::is_shown;
 pub use swim_answers::{
     Absent, Answers, HeldKeys, KEYS, KeyRequest, KeyStep, KeyStore, RESERVED, ROUND_TRIP, UNKNOWN,
-    fetch_after_returns, id_of, key_store, shown,
+    fetch_after_returns, id_of, key_store, parse_bind, shown,
 };
+pub use wakeups::Wakeups;
 
 /// A running agent. Clones share it.
 #[derive(Clone)]

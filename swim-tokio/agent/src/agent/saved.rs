@@ -128,10 +128,12 @@ impl<V: PartialEq + Serialize + DeserializeOwned> Saved<V> {
     /// Writes the present values to the file, which only its owner can read. Does nothing without
     /// `--data-dir`.
     pub fn write(&self) -> impl Future<Output = io::Result<()>> + use<V> {
-        let file = self.file.clone();
-        // Maps of texts can be written as JSON.
-        let text = serde_json::to_string_pretty(&self.values).unwrap_or_default() + "\n";
-        blocking::run(move || file.map_or(Ok(()), |file| private_file::replace(&file, &text)))
+        let content = self.file.clone().map(|it| (it, serde_json::to_string_pretty(&self.values)));
+        async {
+            let Some((file, text)) = content else { return Ok(()) };
+            let text = text? + "\n";
+            blocking::run(move || private_file::replace(&file, &text)).await
+        }
     }
 
     /// The same after a change by a command.

@@ -113,8 +113,12 @@ impl Token {
         let Some((scheme, given)) = given.and_then(|value| value.split_once(' ')) else {
             return false;
         };
-        let is_equal = given.trim_start().as_bytes().ct_eq(self.as_str().as_bytes()).to_bool();
-        scheme.eq_ignore_ascii_case(BEARER) && is_equal
+        self.is_equal(given.trim_start().as_bytes()) && scheme.eq_ignore_ascii_case(BEARER)
+    }
+
+    /// The same for a token alone.
+    pub fn is_equal(&self, given: &[u8]) -> bool {
+        given.ct_eq(self.as_str().as_bytes()).to_bool()
     }
 }
 

@@ -1,5 +1,6 @@
 //! `GET /metrics`: the agent in numbers, for Prometheus and others that read its format.
 
+use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::sync::atomic::Ordering;
 
@@ -8,6 +9,7 @@ use axum::http::header::CONTENT_TYPE;
 use axum::response::IntoResponse;
 use swim_tokio::{MessageStats, SocketStats, Stats, Status, Swim};
 
+use super::consul;
 use crate::agent::Agent;
 use crate::agent::dns::{ANSWERED, IGNORED};
 use crate::commands::members::{MemberState, states};
@@ -118,13 +120,23 @@ fn add_services(metrics: &mut String, swim: &Swim) {
     let ignored = swim.diagnostics().service_entry_count().saturating_sub(instances.len());
     let help = "Entries below service/ that are invalid, too many, or against --offered-by.";
     add(metrics, "gauge", "swim_service_entries_ignored", help, [("", ignored)]);
-    let own = instances.iter().filter(|instance| instance.member.id == swim.id());
-    let values = own.map(|instance| {
+    // Instances with other ids or addresses can have the same labels, which Prometheus refuses.
+    let mut own = BTreeMap::new();
+    for instance in instances.iter().filter(|instance| instance.member.id == swim.id()) {
         let (name, port) = (&instance.service, instance.address.port());
-        (format!("{{service=\"{name}\",port=\"{port}\"}}"), u8::from(instance.failing.is_none()))
-    });
-    let help = "1 if the check of a service of this agent succeeds.";
-    add(metrics, "gauge", "swim_service_up", help, values);
+        let is_up = own.entry(format!("{{service=\"{name}\",port=\"{port}\"}}")).or_insert(1);
+        *is_up &= u8::from(instance.failing.is_none());
+    }
+    let help = "1 if the checks of a service of this agent succeed.";
+    add(metrics, "gauge", "swim_service_up", help, own);
+    let results = [("answered", &consul::ANSWERED), ("refused", &consul::REFUSED)];
+    let values =
+        results.map(|(it, count)| (format!("{{result=\"{it}\"}}"), count.load(Ordering::Relaxed)));
+    let help = "Requests to Consul's API.";
+    add(metrics, "counter", "swim_consul_requests_total", help, values);
+    let help = "Blocking queries that were answered early, because too many were waiting.";
+    let displaced = consul::DISPLACED.load(Ordering::Relaxed);
+    add(metrics, "counter", "swim_consul_queries_displaced_total", help, [("", displaced)]);
     let results = [("answered", &ANSWERED), ("ignored", &IGNORED)];
     let values =
         results.map(|(it, count)| (format!("{{result=\"{it}\"}}"), count.load(Ordering::Relaxed)));

@@ -3,6 +3,7 @@
 
 pub mod agent;
 mod conclusion;
+mod consul;
 pub mod demo;
 mod event;
 pub mod generated;

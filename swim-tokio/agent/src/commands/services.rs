@@ -1,28 +1,25 @@
 //! `swim services`: what the members offer, and whether it works. `swim service` changes what the
 //! agent offers.
 
-use std::time::Duration;
+use std::collections::BTreeMap;
 
 use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;
 use clap::Subcommand;
 use serde::{Deserialize, Serialize};
-use swim_tokio::{Instance, Swim};
+use swim_tokio::{CheckResult, CheckStatus, Instance, Swim};
 use tokio::time::timeout;
 
 use super::conclusion::Conclusion;
 use super::members::table;
 use super::why::Why;
 use super::{Target, print};
-use crate::agent::{Agent, Definition, ServiceTimes};
+use crate::agent::{Agent, Definition, START_TIME, Selection, ServiceTimes};
 use crate::control::input::{Input, Refusal};
 use crate::failure::Failure;
 use crate::print::{name_of, printable};
 
-/// How long the agent waits for the services of others before it answers with an error. The first
-/// agent of a cluster knows after two seconds that there are none.
-const ANSWER_TIMEOUT: Duration = Duration::from_millis(2_500);
 /// The columns of the list.
 const COLUMNS: [&str; 5] = ["service", "address", "member", "tags", "state"];
 
@@ -50,8 +47,9 @@ pub struct ChangeArgs {
 
 #[derive(Subcommand)]
 enum ChangeCommand {
-    /// Add a service, or replace the one with this name and port. Its text is that of --service of
-    /// `swim agent`, without `script=`: commands only come from the settings of the agent.
+    /// Add a service, or replace the one with this name and port, or with its `id=`. Its text is
+    /// that of --service of `swim agent`, without `script=`: commands only come from the settings
+    /// of the agent.
     Add {
         #[arg(value_name = "NAME[:PORT]")]
         service: String,
@@ -64,7 +62,7 @@ enum ChangeCommand {
         #[command(flatten)]
         target: Target,
     },
-    /// Remove the services with this name, or the one at this port.
+    /// Remove the services with this name, or the one at this port or with this id.
     Remove {
         #[arg(value_name = "NAME[:PORT]")]
         service: String,
@@ -102,7 +100,9 @@ enum ChangeCommand {
 /// The agent does not answer.
 pub async fn run(Args { name }: Args, target: &Target) -> Result<(), Failure> {
     let mut services: Vec<ServiceState> = target.client().await?.get("/v1/services").await?;
-    services.retain(|service| name.as_ref().is_none_or(|name| service.service == *name));
+    if let Some(name) = name {
+        services.retain(|service| service.service.eq_ignore_ascii_case(&name));
+    }
     list_in_words(target, &services)
 }
 
@@ -148,10 +148,28 @@ pub struct ServiceState {
     member: String,
     address: String,
     tags: Vec<String>,
+    /// What it is called among the instances of its member.
+    #[serde(default)]
+    id: String,
+    #[serde(default)]
+    meta: BTreeMap<String, String>,
+    /// Empty if it has no id and one ordinary check: then `failing` says all.
+    #[serde(default)]
+    checks: Vec<CheckState>,
     /// Why it does not work. `null` if it does.
     failing: Option<String>,
     /// Since when it works or fails, in Unix time. `null` if the agent has not seen the change.
     since_unix_ms: Option<u64>,
+}
+
+/// The result of a check.
+#[derive(Debug, Serialize, Deserialize)]
+struct CheckState {
+    id: String,
+    name: String,
+    status: CheckStatus,
+    output: String,
+    notes: String,
 }
 
 impl ServiceState {
@@ -161,9 +179,18 @@ impl ServiceState {
             member: name_of(&instance.member),
             address: instance.address.to_string(),
             tags: instance.tags.clone(),
+            id: instance.id.clone(),
+            meta: instance.meta.clone(),
+            checks: instance.checks.iter().cloned().map(CheckState::from).collect(),
             failing: instance.failing.clone(),
             since_unix_ms: times.since(instance.member.id, &instance.key),
         }
+    }
+}
+
+impl From<CheckResult> for CheckState {
+    fn from(CheckResult { id, name, status, output, notes, .. }: CheckResult) -> Self {
+        Self { id, name, status, output, notes }
     }
 }
 
@@ -184,14 +211,8 @@ pub struct ServiceChange {
 pub async fn list(
     State(Agent { swim, feed, service_times, .. }): State<Agent>,
 ) -> Result<Json<Vec<ServiceState>>, Refusal> {
-    if timeout(ANSWER_TIMEOUT, feed.catalog_ready()).await.is_err() {
-        let reason = feed.readiness.check(&swim).err();
-        let reason = reason.unwrap_or_else(|| "they are on their way".to_owned());
-        let error = format!(
-            "the agent has just started, and lacks the services of other members: {reason}; try \
-             again"
-        );
-        return Err(Refusal::new(StatusCode::SERVICE_UNAVAILABLE, error));
+    if timeout(START_TIME, feed.catalog_ready()).await.is_err() {
+        return Err(Refusal::new(StatusCode::SERVICE_UNAVAILABLE, feed.not_ready(&swim)));
     }
     Ok(Json(states(&swim, &service_times, |_| true)))
 }
@@ -204,13 +225,13 @@ pub async fn change_own(
     let add: Result<Vec<_>, _> = change.add.iter().map(|it| Definition::of_command(it)).collect();
     let add = add.map_err(Refusal::invalid)?;
     if !change.remove.is_empty() || !add.is_empty() {
-        services.change(change.remove, add).await?;
+        services.change(Selection::Named(&change.remove), add).await?;
     }
     if !change.pause.is_empty() {
-        services.pause(&change.pause, &change.reason).await?;
+        services.pause(Selection::Named(&change.pause), &change.reason).await?;
     }
     if !change.resume.is_empty() {
-        services.resume(&change.resume).await?;
+        services.resume(Selection::Named(&change.resume)).await?;
     }
     Ok(Json(states(&swim, &service_times, |instance| instance.member.id == swim.id())))
 }

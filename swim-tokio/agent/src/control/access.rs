@@ -76,7 +76,8 @@ fn is_readable(request: &Request) -> bool {
     request.method() == Method::GET && READABLE_PATHS.contains(&request.uri().path())
 }
 
-fn is_of_web_page(headers: &HeaderMap) -> bool {
+/// Whether a browser of this machine has sent the request for a page of another server.
+pub fn is_of_web_page(headers: &HeaderMap) -> bool {
     // A browser sets this header itself. `none` is an address that its user has typed.
     let is_own = |site: &HeaderValue| site == "none" || site == "same-origin";
     headers.contains_key(ORIGIN)

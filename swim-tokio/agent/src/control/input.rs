@@ -86,6 +86,13 @@ impl Refusal {
     }
 }
 
+/// Its status and its reason, for an interface whose errors have another form.
+impl From<Refusal> for (StatusCode, String) {
+    fn from(Refusal(status, problem): Refusal) -> Self {
+        (status, problem.error)
+    }
+}
+
 impl From<SendError> for Refusal {
     fn from(error: SendError) -> Self {
         let status = match error {

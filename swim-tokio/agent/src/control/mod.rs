@@ -30,7 +30,8 @@ use crate::client::place::Place;
 use crate::client::token::{SharedToken, Token};
 use crate::failure::Failure;
 use access::Access;
-use server::{Listener, Places};
+pub use access::is_of_web_page;
+pub use server::{Ends, Listener, Places, serve};
 use socket::Socket;
 
 /// How long the end of an agent waits for its clients.
@@ -55,8 +56,8 @@ pub struct ControlArgs {
 
     /// Take commands over TCP only from clients with the token in this file: one word of at least
     /// 16 characters. Only this user may be able to read the file, as for --key-file. SIGHUP reads
-    /// it again.
-    #[arg(long, value_name = "FILE", requires = "http")]
+    /// it again. The same token gives access to --consul.
+    #[arg(long, value_name = "FILE")]
     http_token_file: Option<PathBuf>,
 
     /// Use loopback TCP in place of a Unix socket, as on Windows.
@@ -76,23 +77,32 @@ struct Running {
 }
 
 impl ControlArgs {
+    /// `consul` is the address of Consul's API, which has the same token.
+    ///
     /// # Errors
     ///
     /// A combination that is not allowed.
-    pub fn check(&self) -> Result<(), Failure> {
+    pub fn check(&self, consul: Option<SocketAddr>) -> Result<(), Failure> {
         if let Some(path) = self.control.as_deref().and_then(|path| path.to_str())
             && Place::is_address(path)
         {
             let reason = format!("--control {path}: expected a path; use --http for TCP");
             return Err(Failure::Usage(reason));
         }
-        match self.http {
-            Some(http) if !http.ip().is_loopback() && self.http_token_file.is_none() => {
-                let reason = "an address other than loopback needs --http-token-file";
-                Err(Failure::Usage(format!("--http {http}: {reason}")))
-            }
-            _ => Ok(()),
+        let has_token = self.http_token_file.is_some();
+        if has_token && self.http.is_none() && consul.is_none() {
+            return Err(Failure::Usage("--http-token-file needs --http or --consul".to_owned()));
         }
+        for (option, address) in [("--http", self.http), ("--consul", consul)] {
+            if let Some(address) = address
+                && !address.ip().is_loopback()
+                && !has_token
+            {
+                let reason = "an address other than loopback needs --http-token-file";
+                return Err(Failure::Usage(format!("{option} {address}: {reason}")));
+            }
+        }
+        Ok(())
     }
 
     /// # Errors
@@ -164,7 +174,7 @@ impl Running {
     fn start(answers: &Router, socket: Option<Socket>, listener: Listener, access: Access) -> Self {
         let router = answers.clone().layer(middleware::from_fn_with_state(access, access::check));
         let clients = Places::default();
-        let server = tokio::spawn(server::serve(listener, router, clients.clone()));
+        let server = tokio::spawn(serve(listener, router, clients.clone()));
         Self { server, clients, socket }
     }
 }

@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 use std::convert::Infallible;
 use std::io;
+use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -61,16 +62,24 @@ pub enum Listener {
     Tcp(TcpListener),
 }
 
+/// The addresses of a connection over TCP. Its request has them as an extension.
+#[derive(Clone, Copy)]
+pub struct Ends {
+    pub client: SocketAddr,
+    pub server: SocketAddr,
+}
+
 impl Listener {
-    async fn accept(&self) -> io::Result<Connection> {
+    async fn accept(&self) -> io::Result<(Connection, Option<Ends>)> {
         Ok(match self {
             #[cfg(unix)]
-            Self::Unix(listener) => Box::new(listener.accept().await?.0),
+            Self::Unix(listener) => (Box::new(listener.accept().await?.0), None),
             Self::Tcp(listener) => {
-                let (client, _) = listener.accept().await?;
+                let (stream, client) = listener.accept().await?;
                 // Events are short, and must not wait for each other.
-                client.set_nodelay(true)?;
-                Box::new(client)
+                stream.set_nodelay(true)?;
+                let ends = Ends { client, server: stream.local_addr()? };
+                (Box::new(stream), Some(ends))
             }
         })
     }
@@ -92,6 +101,13 @@ impl Default for Places {
 }
 
 impl Places {
+    /// For an interface where any request can wait for a change: `waiting_max` more clients. The
+    /// interface must let no more of them wait.
+    pub fn with_waiting(waiting_max: usize) -> Self {
+        let [all, quick] = [(); 2].map(|()| Arc::new(Semaphore::new(CLIENTS_MAX + waiting_max)));
+        Self { all, quick, ..Self::default() }
+    }
+
     /// Returns when all clients have gone.
     pub async fn all_free(&self) {
         let _ = self.all.acquire_many(CLIENTS_MAX as u32).await;
@@ -104,7 +120,7 @@ pub async fn serve(listener: Listener, router: Router, places: Places) {
     let (mut clients, mut reported_at) = (Clients::default(), None::<Instant>);
     loop {
         match listener.accept().await {
-            Ok(connection) => {
+            Ok((connection, ends)) => {
                 if places.all.available_permits() == 0 {
                     clients.end_oldest_idle().await;
                 }
@@ -113,6 +129,7 @@ pub async fn serve(listener: Listener, router: Router, places: Places) {
                 let is_idle = Arc::new(AtomicBool::new(true));
                 let client = Client {
                     router: TowerToHyperService::new(router.clone()),
+                    ends,
                     places: places.clone(),
                     permit: Arc::new(Mutex::new(permit)),
                     is_idle: Arc::clone(&is_idle),
@@ -160,6 +177,7 @@ impl Clients {
 #[derive(Clone)]
 struct Client {
     router: TowerToHyperService<Router>,
+    ends: Option<Ends>,
     places: Places,
     permit: Arc<Mutex<OwnedSemaphorePermit>>,
     is_idle: Arc<AtomicBool>,
@@ -182,8 +200,11 @@ impl Client {
         }
     }
 
-    async fn answer(self, request: Request<Incoming>) -> Result<Response, Infallible> {
+    async fn answer(self, mut request: Request<Incoming>) -> Result<Response, Infallible> {
         self.is_idle.store(false, Ordering::Relaxed);
+        if let Some(ends) = self.ends {
+            request.extensions_mut().insert(ends);
+        }
         if is_lasting(&request) {
             let Ok(permit) = Arc::clone(&self.places.lasting).try_acquire_owned() else {
                 let reason = format!("{LASTING_MAX} clients wait for answers already: end one");
@@ -212,7 +233,7 @@ impl Client {
 /// Whether the answer can take seconds, or has no end.
 fn is_lasting(request: &Request<Incoming>) -> bool {
     let path = request.uri().path();
-    request.method() == Method::POST
+    matches!(*request.method(), Method::POST | Method::PUT | Method::DELETE)
         || path.starts_with("/v1/events")
         || path == "/v1/keys"
         || path == "/v1/state-changes"

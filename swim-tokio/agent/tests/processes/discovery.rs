@@ -3,7 +3,7 @@
 mod offered;
 
 use std::fs;
-use std::io::{ErrorKind, Read, Write};
+use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream, UdpSocket};
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
@@ -14,7 +14,7 @@ use simple_dns::rdata::RData;
 use simple_dns::{CLASS, Name, Packet, QCLASS, Question, RCODE, TYPE};
 
 use crate::launch::{TIMEOUT, free_address, json_lines};
-use crate::machine::Machine;
+use crate::machine::{Machine, receive};
 
 /// Asks a DNS server, and returns the answer with the ports or addresses in it.
 pub fn ask(server: SocketAddr, name: &str, kind: TYPE) -> (RCODE, Vec<String>) {
@@ -25,13 +25,7 @@ pub fn ask(server: SocketAddr, name: &str, kind: TYPE) -> (RCODE, Vec<String>) {
     socket.set_read_timeout(Some(TIMEOUT)).unwrap();
     socket.send_to(&request.build_bytes_vec().unwrap(), server).unwrap();
     let mut answer = [0; 2_048];
-    let len = loop {
-        match socket.recv(&mut answer) {
-            // Linux does not restart a call with a timeout after a signal, such as from a child.
-            Err(error) if error.kind() == ErrorKind::Interrupted => {}
-            result => break result.unwrap(),
-        }
-    };
+    let len = receive(|| socket.recv(&mut answer));
     let answer = Packet::parse(&answer[..len]).unwrap();
     let records = answer.answers.iter().map(|record| match &record.rdata {
         RData::SRV(service) => service.port.to_string(),

@@ -1,7 +1,7 @@
 //! Agents on this machine that take commands.
 
 use std::fs;
-use std::io::{BufReader, Read, Write};
+use std::io::{self, BufReader, ErrorKind, Read, Write};
 use std::os::unix::net::UnixStream;
 use std::path::PathBuf;
 use std::process::{Child, Command, Output, Stdio};
@@ -136,6 +136,17 @@ pub fn next(lines: &Receiver<String>, event: &str) -> Value {
         let line: Value = serde_json::from_str(&line).unwrap();
         if line["event"] == event {
             return line;
+        }
+    }
+}
+
+/// The length of a datagram. Linux does not restart a call with a timeout after a signal, such as
+/// from a child.
+pub fn receive(mut call: impl FnMut() -> io::Result<usize>) -> usize {
+    loop {
+        match call() {
+            Err(error) if error.kind() == ErrorKind::Interrupted => {}
+            result => return result.unwrap(),
         }
     }
 }

@@ -7,6 +7,8 @@ mod machine;
 mod network;
 
 mod command;
+#[cfg(target_os = "linux")]
+mod consul;
 #[cfg(unix)]
 mod control;
 #[cfg(unix)]

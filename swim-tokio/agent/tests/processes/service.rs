@@ -35,7 +35,7 @@ fn notices(machine: &mut Machine, variables: &[(&str, &str)]) -> impl Fn() -> St
     machine.agents.push(agent.spawn().unwrap());
     move || {
         let mut message = [0; 64];
-        let len = systemd.recv(&mut message).unwrap();
+        let len = crate::machine::receive(|| systemd.recv(&mut message));
         text(&message[..len]).trim_end().to_owned()
     }
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use swim_protocol::NodeId;
 
-use super::entry::ServiceEntry;
+use super::entry::{CheckResult, ServiceEntry};
 use crate::shared::MemberInfo;
 
 /// Two distances are about equal if the longer one is at most twice the shorter one and this.
@@ -24,8 +24,14 @@ pub struct Instance {
     pub member: MemberInfo,
     /// Where it is.
     pub address: SocketAddr,
+    /// What it is called among the instances of its member: [`ServiceEntry::id_or_place`].
+    pub id: String,
     /// What distinguishes it from other instances.
     pub tags: Vec<String>,
+    /// What programs want to know of it: keys with values.
+    pub meta: BTreeMap<String, String>,
+    /// The results of its checks, if its member lists them: [`ServiceEntry::checks`].
+    pub checks: Vec<CheckResult>,
     /// Why it does not work. `None` if it does, and for a reserve that is needed.
     pub failing: Option<String>,
     /// The key of its entry. It identifies the instance among those of its member.
@@ -64,7 +70,10 @@ impl Instance {
             service: Arc::clone(service),
             member: member.clone(),
             address: SocketAddr::new(ip, entry.port),
+            id: entry.id_or_place(service),
             tags: entry.tags,
+            meta: entry.meta,
+            checks: entry.checks,
             failing: entry.failing,
             key: Arc::clone(key),
             value: Arc::clone(value),
@@ -73,8 +82,9 @@ impl Instance {
         })
     }
 
-    /// Whether its check succeeds, and its member answers.
-    pub(super) fn is_present(&self) -> bool {
+    /// Whether its checks succeed, and its member answers. A watch lists only such instances, unless
+    /// it was asked for more.
+    pub fn is_present(&self) -> bool {
         self.failing.is_none() && self.is_answering
     }
 }

@@ -12,30 +12,23 @@ mod datagrams;
 mod fuzzed;
 mod names;
 mod server;
-mod wakeups;
 
 use std::io;
 use std::net::SocketAddr;
 use std::num::NonZeroUsize;
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
 
 use swim_tokio::Swim;
 use tokio::net::TcpListener;
 use tokio::time::timeout;
 
-use super::Feed;
+use super::{Feed, START_TIME, Wakeups};
 use crate::failure::Failure;
 use answer::{Zone, checked_domain};
 use datagrams::Datagrams;
 use names::Names;
 pub use server::{ANSWERED, IGNORED};
 use server::{Find, serve_datagrams, serve_streams};
-use wakeups::Wakeups;
-
-/// Queries wait so long for an agent that has just started: it usually has the entries of the
-/// others by then, or is the first one of its cluster. Later ones get an error while it lacks them.
-const START_TIME: Duration = Duration::from_millis(2_500);
 
 /// Where an agent answers.
 #[derive(clap::Args)]

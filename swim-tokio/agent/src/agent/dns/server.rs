@@ -14,7 +14,7 @@ use super::answer::{DATAGRAM_LEN_MAX, Found, Missing, Zone, deferral};
 use super::budget::Budgets;
 use super::clients::{Clients, HasAnswer};
 use super::datagrams::Datagrams;
-use super::wakeups::Wakeups;
+use crate::agent::Wakeups;
 use crate::agent::lock;
 
 /// A client that sends nothing for this time is disconnected.

@@ -9,6 +9,9 @@ use swim_tokio::{JoinFailure, Swim};
 use tokio::sync::SetOnce;
 use tokio::time::{Instant, sleep, timeout};
 
+/// Requests for lists wait so long for an agent that has just started: it usually has the entries
+/// of the others by then, or is the first one of its cluster. Then they get an error.
+pub const START_TIME: Duration = Duration::from_millis(2_500);
 /// An agent without seeds may be the first one of its cluster. But the agent that is the seed of
 /// all others has none either: after its restart, it is alone until one of them notices it, up to
 /// 1.7 s later. Meanwhile it must not seem to have everything.

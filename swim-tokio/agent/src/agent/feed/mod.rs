@@ -17,6 +17,7 @@ use crate::clock::{millis, unix_ms};
 use crate::print::{events_of, name_of, unnamed};
 use crate::report::{AgentEvent, Report, json_len};
 use completeness::Completeness;
+pub use completeness::START_TIME;
 use history::{History, HistoryEntry, Step};
 use readiness::Readiness;
 
@@ -174,6 +175,16 @@ impl Feed {
     /// Whether [`catalog_ready`](Self::catalog_ready) returns at once.
     pub fn is_catalog_ready(&self) -> bool {
         self.completeness.catalog_ready.initialized()
+    }
+
+    /// The error for a request that needs the services of all members before that.
+    pub fn not_ready(&self, swim: &Swim) -> String {
+        let reason = self.readiness.check(swim).err();
+        let reason = reason.unwrap_or_else(|| "they are on their way".to_owned());
+        format!(
+            "the agent has just started, and lacks the services of other members: {reason}; try \
+             again"
+        )
     }
 
     /// What a member is called, as by [`name_of`], also if it is no longer in the table. `None` if

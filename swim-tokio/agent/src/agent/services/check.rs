@@ -12,21 +12,17 @@ use tokio::io::{
 use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout};
 
-use super::definition::{Check, Definition, Place};
+use super::definition::{Check, Kind, Place, REASON_LEN_MAX};
 use super::heartbeat::Heartbeat;
 use crate::agent::handlers::process;
 use crate::print::printable;
 
-/// A check that takes longer has failed.
-const TIMEOUT: Duration = Duration::from_secs(2);
 /// What is read of an answer over HTTP, in bytes.
 const ANSWER_LEN_MAX: u64 = 1 << 20;
 /// The status of an answer after which the connection is not HTTP any more.
 const SWITCHING_PROTOCOLS: u16 = 101;
 /// How long the rest of an answer over HTTP is read. Some never end.
 const BODY_TIMEOUT: Duration = Duration::from_millis(100);
-/// All members get the reason of a failure. The rest is cut off.
-const REASON_LEN_MAX: usize = 200;
 /// Some programs touch their file a bit late.
 const TOUCH_DELAY_MAX: Duration = Duration::from_secs(1);
 
@@ -56,7 +52,7 @@ pub fn short(reason: &str) -> String {
     printable(reason).chars().take(REASON_LEN_MAX).collect()
 }
 
-impl Definition {
+impl Check {
     /// Checks the service at `address`. `heartbeat` is for its later checks.
     ///
     /// # Errors
@@ -67,15 +63,19 @@ impl Definition {
         address: SocketAddr,
         heartbeat: &mut Heartbeat,
     ) -> Result<(), Problem> {
-        match &self.check {
-            Check::None => Ok(()),
+        let time_max = self.timeout;
+        match &self.kind {
             // It ends at once: a server with one connection at a time is not kept from others.
-            Check::Connection(place) => in_time(connect(address, place)).await.map(drop),
-            Check::Http(place, path) => in_time(http(address, place, path)).await,
-            Check::Script(command) => {
-                process::run_check(command, TIMEOUT).await.map_err(Problem::new)
+            Kind::Connection(place) => in_time(time_max, connect(address, place)).await.map(drop),
+            Kind::Http(place, path) => in_time(time_max, http(address, place, path)).await,
+            Kind::Script(command) => {
+                process::run_check(command, time_max).await.map_err(Problem::new)
             }
-            Check::Touched(path) => in_time(touched(path.clone(), self.interval, heartbeat)).await,
+            Kind::Touched(path) => {
+                in_time(time_max, touched(path.clone(), self.interval, heartbeat)).await
+            }
+            // The agent looks at nothing. What the program reports is in its `Report`.
+            Kind::Ttl(_) => Ok(()),
         }
     }
 }
@@ -85,8 +85,8 @@ impl Definition {
 /// # Errors
 ///
 /// Nothing listens there.
-pub async fn check_port(address: SocketAddr) -> Result<(), Problem> {
-    match in_time(connect(address, &Place::Service)).await {
+pub async fn check_port(address: SocketAddr, time_max: Duration) -> Result<(), Problem> {
+    match in_time(time_max, connect(address, &Place::Service)).await {
         Err(problem) if problem.is_certain => {
             Err(Problem { reason: "its port is closed".to_owned(), ..problem })
         }
@@ -94,8 +94,11 @@ pub async fn check_port(address: SocketAddr) -> Result<(), Problem> {
     }
 }
 
-async fn in_time<T>(check: impl Future<Output = Result<T, Problem>>) -> Result<T, Problem> {
-    timeout(TIMEOUT, check).await.unwrap_or_else(|_| Err(Problem::new("timed out")))
+async fn in_time<T>(
+    time_max: Duration,
+    check: impl Future<Output = Result<T, Problem>>,
+) -> Result<T, Problem> {
+    timeout(time_max, check).await.unwrap_or_else(|_| Err(Problem::new("timed out")))
 }
 
 async fn connect(address: SocketAddr, place: &Place) -> Result<TcpStream, Problem> {
@@ -185,6 +188,7 @@ mod tests {
     use tokio::net::TcpListener;
 
     use super::*;
+    use crate::agent::Definition;
 
     async fn check_of(words: &str, answer: &'static str) -> Result<(), Problem> {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -202,7 +206,7 @@ mod tests {
         let service = (address.ip(), definition.port).into();
         let mut heartbeat = Heartbeat::default();
         tokio::select! {
-            result = definition.probe(service, &mut heartbeat) => result,
+            result = definition.checks[0].probe(service, &mut heartbeat) => result,
             never = server => match never {},
         }
     }
@@ -268,7 +272,7 @@ mod tests {
         });
         let definition: Definition = "web:1 http=/x".parse().unwrap();
         for _ in 0..50 {
-            definition.probe(address, &mut Heartbeat::default()).await.unwrap();
+            definition.checks[0].probe(address, &mut Heartbeat::default()).await.unwrap();
         }
         server.join().unwrap();
     }
@@ -303,7 +307,7 @@ mod tests {
         ] {
             let definition: Definition = format!("db script={command}").parse().unwrap();
             let address = ([127, 0, 0, 1], 0).into();
-            let result = definition.probe(address, &mut Heartbeat::default()).await;
+            let result = definition.checks[0].probe(address, &mut Heartbeat::default()).await;
             match (result, reason) {
                 (Ok(()), None) => {}
                 (Err(problem), Some(reason)) if problem.reason.contains(reason) => {}
@@ -319,8 +323,8 @@ mod tests {
         let address = listener.local_addr().unwrap();
         let definition: Definition = "web:1".parse().unwrap();
         let mut heartbeat = Heartbeat::default();
-        definition.probe(address, &mut heartbeat).await.unwrap();
+        definition.checks[0].probe(address, &mut heartbeat).await.unwrap();
         drop(listener);
-        assert!(definition.probe(address, &mut heartbeat).await.unwrap_err().is_certain);
+        assert!(definition.checks[0].probe(address, &mut heartbeat).await.unwrap_err().is_certain);
     }
 }

@@ -1,74 +1,113 @@
-//! A service with the results of its checks.
+//! A check of a service, with what it has found.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 use swim_tokio::Swim;
 use tokio::time::{Instant, timeout};
 
-use super::check::{Problem, check_port};
-use super::definition::Definition;
+use super::check::check_port;
+use super::definition::{Check, Definition};
 use super::health::{Health, State};
 use super::heartbeat::Heartbeat;
 use super::ports::Ports;
 
 /// How long a start of the agent, or a command, waits for the first checks.
 const FIRST_CHECK_MAX: Duration = Duration::from_secs(1);
+/// The reason of a check that has taken longer.
+const NO_ANSWER_YET: &str = "no answer yet";
 /// Time between the first two checks of a service that works while nothing listens at its port.
 const UNSEEN_INTERVAL: Duration = Duration::from_millis(200);
 
-/// A service, and what its checks have found until now.
+/// A service whose checks have run once.
 pub struct Checked {
+    pub definition: Arc<Definition>,
+    /// In the order of its checks.
+    pub checkers: Vec<Checker>,
+}
+
+/// Runs one check of a service, again and again.
+pub struct Checker {
     swim: Swim,
-    pub definition: Definition,
+    pub definition: Arc<Definition>,
+    /// Its position among the checks of the service.
+    pub number: usize,
     health: Health,
     heartbeat: Heartbeat,
-    /// What has listened at its port when it worked last.
+    /// What has listened at the port of the service when it worked last.
     sockets: BTreeSet<u64>,
-    /// Since when the checks succeed while no program of this machine listens at its port.
+    /// Since when the checks succeed while no program of this machine listens at that port.
     unseen_since: Option<Instant>,
-    /// Since when its program seems to be gone, for `remove-after`.
+    /// Since when the program seems to be gone, for `remove-after`.
     unused_since: Option<Instant>,
 }
 
 impl Checked {
-    /// Checks all at once.
+    /// Runs all checks at once.
     pub async fn all(swim: &Swim, definitions: impl IntoIterator<Item = Definition>) -> Vec<Self> {
-        let first_checks: Vec<_> = definitions
-            .into_iter()
-            .map(|definition| tokio::spawn(Self::first(swim.clone(), definition)))
-            .collect();
+        let mut running = Vec::new();
+        for definition in definitions.into_iter().map(Arc::new) {
+            let numbers = 0..definition.checks.len();
+            let first_checks =
+                numbers.map(|it| Checker::first(swim.clone(), definition.clone(), it));
+            let tasks: Vec<_> = first_checks.map(tokio::spawn).collect();
+            running.push((definition, tasks));
+        }
         let mut checked = Vec::new();
-        for first_check in first_checks {
-            // An error if it has panicked.
-            checked.extend(first_check.await);
+        for (definition, tasks) in running {
+            let mut checkers = Vec::new();
+            for task in tasks {
+                // An error if it has panicked.
+                checkers.extend(task.await);
+            }
+            if checkers.len() == definition.checks.len() {
+                checked.push(Self { definition, checkers });
+            }
         }
         checked
     }
+}
 
+impl Checker {
     /// A failure that may be a matter of time counts if the next check fails too.
-    async fn first(swim: Swim, definition: Definition) -> Self {
+    async fn first(swim: Swim, definition: Arc<Definition>, number: usize) -> Self {
         let mut heartbeat = Heartbeat::default();
         let address = definition.address(swim.advertised().ip());
+        let check = &definition.checks[number];
         let two_checks = async {
-            match definition.probe(address, &mut heartbeat).await {
-                Err(problem) if !problem.is_certain => {
-                    definition.probe(address, &mut heartbeat).await
-                }
+            match check.probe(address, &mut heartbeat).await {
+                Err(problem) if !problem.is_certain => check.probe(address, &mut heartbeat).await,
                 first => first,
             }
         };
-        let first = timeout(FIRST_CHECK_MAX, two_checks).await;
-        let first = first.unwrap_or_else(|_| Err(Problem::new("no answer yet")));
+        let state = match timeout(FIRST_CHECK_MAX, two_checks).await {
+            Ok(Ok(())) => State::Works,
+            Ok(Err(problem)) => State::Fails(problem.reason),
+            Err(_) => State::Fails(NO_ANSWER_YET.to_owned()),
+        };
         Self {
             swim,
             definition,
-            health: Health::new(first),
+            number,
+            health: Health::new(state),
             heartbeat,
             sockets: BTreeSet::new(),
             unseen_since: None,
             unused_since: None,
         }
+    }
+
+    /// The same check has run before, with this result. It holds until there is another one: a
+    /// service with a slow check must not fail each time that it is added again.
+    pub fn continue_from(&mut self, former: &State) {
+        if self.state().reason() == Some(NO_ANSWER_YET) {
+            self.health = Health::new(former.clone());
+        }
+    }
+
+    pub fn check(&self) -> &Check {
+        &self.definition.checks[self.number]
     }
 
     pub fn state(&self) -> &State {
@@ -78,13 +117,14 @@ impl Checked {
     /// Returns whether others must learn of a change.
     pub async fn check_again(&mut self, ports: &Ports) -> bool {
         let address = self.definition.address(self.swim.advertised().ip());
-        let mut result = self.definition.probe(address, &mut self.heartbeat).await;
+        let check = &self.definition.checks[self.number];
+        let mut result = check.probe(address, &mut self.heartbeat).await;
         let port = self.definition.port;
         let sockets = ports.sockets(&[port]);
         let has_closed = !self.sockets.is_subset(&sockets);
-        if result.is_ok() && has_closed && !self.definition.is_checked_at_its_port() {
+        if result.is_ok() && has_closed && !check.is_at_port_of_service() {
             // The socket can be that of another program, which has listened at another address.
-            result = check_port(address).await;
+            result = check_port(address, check.timeout).await;
         }
         let now = Instant::now();
         let is_unseen = result.is_ok() && port != 0 && sockets.is_empty();
@@ -106,7 +146,7 @@ impl Checked {
 
     /// Time until the next check.
     pub fn interval(&self) -> Duration {
-        let interval = self.health.next_check(self.definition.interval);
+        let interval = self.health.next_check(self.check().interval);
         let Some(since) = self.unseen_since else { return interval };
         // Either its program is elsewhere, such as in a container, or it has ended just after the
         // check. Then it must not count as working for longer than it has worked.

@@ -1,58 +1,90 @@
-//! A service of this machine as users describe it.
+//! A service of this machine as users describe it: in words, or field by field.
 
-use std::net::{IpAddr, SocketAddr};
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 use std::str::FromStr;
 use std::time::Duration;
 
 use hyper::Uri;
-use swim_tokio::ServiceEntry;
+use percent_encoding::percent_decode_str;
+use serde::{Deserialize, Serialize};
+use swim_tokio::{CheckResult, CheckStatus, ServiceEntry};
 
-use super::health::State;
-use crate::duration::{up_to_a_month, up_to_an_hour};
+use crate::duration::{up_to_a_day, up_to_a_month, up_to_an_hour};
 
+/// All members get the reason of a failure. Further characters are cut off.
+pub const REASON_LEN_MAX: usize = 200;
 /// Time between two checks of a service that works.
 const INTERVAL: Duration = Duration::from_secs(5);
+/// A check that takes longer has failed.
+const TIMEOUT: Duration = Duration::from_secs(2);
+/// The longest time of a check. A file of `--data-dir` could have any number.
+const TIME_MAX: Duration = Duration::from_secs(366 * 24 * 3_600);
 /// The port of a URL without one.
 const HTTP_PORT: u16 = 80;
 /// Maximum length of a label of DNS.
 const LABEL_LEN_MAX: usize = 63;
+/// Maximum length of the key of a service, which has its name and its id.
+const KEY_LEN_MAX: usize = 255;
+/// What a reason can add to an entry, in bytes: four for each character, and the words around it.
+const REASON_ROOM: usize = 4 * REASON_LEN_MAX + 40;
 
 /// A service: its name, its address, its tags, and how it is checked. This is the value of
 /// `--service`: `web:8080 tag=blue http=/health`.
-#[derive(Clone, Debug, PartialEq, Eq)]
+///
+/// One that was put together from fields is valid only after [`complete`](Self::complete).
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Definition {
-    /// As it was given.
-    pub text: String,
     pub name: String,
+    /// `None` for an instance that is known by its place.
+    pub id: Option<String>,
     /// `None` for the address of the agent.
-    ip: Option<IpAddr>,
+    pub ip: Option<IpAddr>,
     /// 0 for a service without one.
     pub port: u16,
     pub tags: Vec<String>,
-    pub check: Check,
+    pub meta: BTreeMap<String, String>,
+    /// It works while all of them succeed.
+    pub checks: Vec<Check>,
+}
+
+/// A check of a service.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Check {
+    /// No other check of the agent has it.
+    pub id: String,
+    /// For people, as the notes. Both can be empty.
+    pub name: String,
+    pub notes: String,
+    pub kind: Kind,
     pub interval: Duration,
-    /// A service that has failed for so long is removed.
+    pub timeout: Duration,
+    /// The service is removed if this check has failed for so long.
     pub remove_after: Option<Duration>,
 }
 
-/// How a service is checked.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Check {
-    /// It always counts as working.
-    None,
+/// What a check looks at.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Kind {
     /// A port accepts a connection.
     Connection(Place),
     /// The answer to a GET request for this path has a status from 200 to 299.
     Http(Place, String),
-    /// This command ends with status 0.
+    /// This command ends with status 0. The settings alone can name one, so no file has it.
+    #[serde(skip)]
     Script(String),
     /// The service touches this file at least once in each interval.
     Touched(PathBuf),
+    /// The service reports its status at least once in each interval: its time to live. Until the
+    /// first report, it has this one.
+    Ttl(CheckStatus),
 }
 
 /// Where a check connects to.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
 pub enum Place {
     /// The address of the service.
     Service,
@@ -60,6 +92,15 @@ pub enum Place {
     Port(u16),
     /// A host and its port, as this machine resolves the name: `localhost:9090`.
     Host(String),
+}
+
+/// The words of a text that describe one check.
+#[derive(Default)]
+struct CheckWords {
+    check: Check,
+    /// One of them has said what it looks at, or `unchecked`.
+    has_kind: bool,
+    is_unchecked: bool,
 }
 
 impl Definition {
@@ -71,29 +112,89 @@ impl Definition {
     /// The text describes no service, or has `script=`.
     pub fn of_command(text: &str) -> Result<Self, String> {
         let definition: Self = text.parse()?;
-        if matches!(definition.check, Check::Script(_)) {
+        if definition.checks.iter().any(|check| matches!(check.kind, Kind::Script(_))) {
             return Err("script= is only possible in the settings of the agent: --service".into());
         }
         Ok(definition)
     }
 
-    /// Several instances of one agent have different places.
+    /// Gives ids to the checks without one, as Consul does, and tests all fields.
+    ///
+    /// # Errors
+    ///
+    /// Other members could not use its entry, or a check could not run.
+    pub fn complete(mut self) -> Result<Self, String> {
+        let id = self.id();
+        let is_only = self.checks.len() == 1;
+        for (number, check) in (1..).zip(&mut self.checks) {
+            if check.id.is_empty() {
+                check.id = default_check_id(&id, (!is_only).then_some(number));
+            }
+        }
+        self.check_names()?;
+        let ip = self.ip.map(|ip| ip.to_canonical());
+        if let Some(ip) = ip
+            && (ip.is_unspecified() || ip.is_multicast() || ip == Ipv4Addr::BROADCAST)
+        {
+            return Err(format!("{id:?}: clients cannot connect to {ip}; leave it out"));
+        }
+        let mut ids = BTreeSet::new();
+        for check in &self.checks {
+            if !ids.insert(&check.id) {
+                return Err(format!("{id:?} has two checks with the id {:?}", check.id));
+            }
+            check.check_fields(&self)?;
+        }
+        // An entry that grew too long by a failure would take the service out of all lists.
+        let room = REASON_ROOM * (self.checks.len() + 1);
+        let longest = format!("{}{}", self.entry(), " ".repeat(room));
+        match longest.parse::<ServiceEntry>() {
+            Ok(_) => Ok(self),
+            Err(error) => Err(format!(
+                "{id:?} is too large: {error}; {room} of these bytes are kept for reasons"
+            )),
+        }
+    }
+
+    /// What it is called among the services of its agent: without `id=`, `web:8080`.
+    pub fn id(&self) -> String {
+        self.identity().id_or_place(&self.name)
+    }
+
+    pub fn has_id(&self, id: &str) -> bool {
+        match &self.id {
+            Some(own) => own == id,
+            None => id.starts_with(&self.name) && self.id() == id,
+        }
+    }
+
+    /// Several instances of one agent have different ids or places.
     pub fn key(&self) -> String {
-        self.working_entry().key(&self.name)
+        self.identity().key(&self.name)
     }
 
-    /// The value of its entry.
-    pub fn entry(&self, state: &State) -> String {
-        let mut entry = self.working_entry();
-        entry.failing = state.reason().map(str::to_owned);
-        entry.is_reserve = *state == State::Reserve;
-        entry.to_string()
+    /// Whether a command means it: by its name, its name with its place, or its id.
+    pub fn is_named(&self, text: &str) -> bool {
+        let mut without_id = self.identity();
+        without_id.id = None;
+        self.name.eq_ignore_ascii_case(text)
+            || without_id.id_or_place(&self.name).eq_ignore_ascii_case(text)
+            || self.id.as_deref() == Some(text)
     }
 
-    fn working_entry(&self) -> ServiceEntry {
-        let mut entry = ServiceEntry::new(self.port);
-        entry.ip = self.ip;
+    /// Its entry while all checks succeed.
+    pub fn entry(&self) -> ServiceEntry {
+        let mut entry = self.identity();
         entry.tags.clone_from(&self.tags);
+        entry.meta.clone_from(&self.meta);
+        // The usual entry is short, for boards and scripts. Its reason says all about its check.
+        let is_usual = match &self.checks[..] {
+            [only] => only.id == default_check_id(&self.id(), None) && only.is_unnamed(),
+            _ => false,
+        };
+        if self.id.is_some() || !is_usual {
+            entry.checks.extend(self.checks.iter().map(Check::success));
+        }
         entry
     }
 
@@ -103,57 +204,43 @@ impl Definition {
         SocketAddr::new(self.ip.unwrap_or(own), self.port)
     }
 
-    /// The ports of this machine that the result of its check depends on.
-    pub fn ports(&self) -> Vec<u16> {
-        let checked = match &self.check {
-            Check::Connection(Place::Port(port)) | Check::Http(Place::Port(port), _) => Some(*port),
-            Check::Connection(Place::Host(host)) | Check::Http(Place::Host(host), _) => {
-                host.rsplit(':').next().and_then(|port| port.parse().ok())
-            }
-            _ => None,
-        };
-        [self.port].into_iter().chain(checked).filter(|port| *port != 0).collect()
+    /// An entry with the fields that its key is made of.
+    fn identity(&self) -> ServiceEntry {
+        let mut entry = ServiceEntry::new(self.port);
+        entry.ip = self.ip;
+        entry.id.clone_from(&self.id);
+        entry
     }
 
-    /// Whether its check connects to its own port, as clients do.
-    pub fn is_checked_at_its_port(&self) -> bool {
-        matches!(self.check, Check::Connection(Place::Service) | Check::Http(Place::Service, _))
-    }
-
-    /// Its name and its place, as in commands: `web:8080`.
-    pub fn title(&self) -> &str {
-        self.text.split_whitespace().next().unwrap_or_default()
-    }
-
-    fn add(&mut self, word: &str) -> Result<(), String> {
-        let (name, value) = word.split_once('=').unwrap_or((word, ""));
-        match name {
-            "tag" => self.tags.push(label(value)?),
-            "every" => self.interval = up_to_an_hour(value)?,
-            "remove-after" => self.remove_after = Some(up_to_a_month(value)?),
-            "http" => {
-                let (place, path) = http(value)?;
-                self.set_check(Check::Http(place, path))?;
-            }
-            "tcp" => self.set_check(Check::Connection(tcp(value)?))?,
-            "touched" if !value.is_empty() => self.set_check(Check::Touched(value.into()))?,
-            "unchecked" if word == name => self.set_check(Check::None)?,
-            _ => {
-                return Err(format!(
-                    "{word:?} is unknown or has no valid value; expected tag=TAG, every=TIME, \
-                     remove-after=TIME, http=/PATH, http=URL, tcp=HOST:PORT, touched=FILE, \
-                     unchecked or script=COMMAND"
-                ));
-            }
+    fn check_names(&self) -> Result<(), String> {
+        let name = &self.name;
+        // Programs that register with an id have their own names, such as `Billing_API`, and their
+        // clients may not use DNS. In any other name, such a sign is a mistake.
+        if self.id.is_none() && !is_label(name) {
+            return Err(format!(
+                "{name:?} is no name in DNS: it needs 1 to {LABEL_LEN_MAX} of the characters a to \
+                 z, 0 to 9 and -, and - is not the first or the last one"
+            ));
+        }
+        if self.id.as_deref() == Some("") {
+            return Err(format!("{name:?} has an empty id; leave it out"));
+        }
+        let key = self.key();
+        if ServiceEntry::service_of(&key) != Some(name) {
+            return Err(format!(
+                "{name:?} is no name of a service: it can have ASCII letters, digits, -, _ and ."
+            ));
+        }
+        if key.len() > KEY_LEN_MAX {
+            return Err(format!(
+                "the name and the id of the service are too long: its key {key} can have \
+                 {KEY_LEN_MAX} bytes"
+            ));
+        }
+        if self.meta.contains_key("") {
+            return Err(format!("{name:?} has metadata without a key"));
         }
         Ok(())
-    }
-
-    fn set_check(&mut self, check: Check) -> Result<(), String> {
-        match std::mem::replace(&mut self.check, check) {
-            Check::Connection(Place::Service) => Ok(()),
-            _ => Err(format!("{:?} has two checks; keep one", self.text)),
-        }
     }
 }
 
@@ -162,7 +249,7 @@ impl FromStr for Definition {
 
     fn from_str(text: &str) -> Result<Self, String> {
         let (words, script) = match text.split_once(" script=") {
-            Some((words, command)) => (words, Some(Check::Script(command.to_owned()))),
+            Some((words, command)) => (words, Some(Kind::Script(command.to_owned()))),
             None => (text, None),
         };
         let mut words = words.split_whitespace();
@@ -173,37 +260,185 @@ impl FromStr for Definition {
             (_, Ok(address)) => (Some(address.ip()), address.port()),
             _ => return Err(format!("{first:?}: expected NAME:PORT or NAME:IP:PORT")),
         };
-        if let Some(ip) = ip.filter(|ip| ip.is_unspecified() || ip.is_multicast()) {
-            return Err(format!("{first:?}: clients cannot connect to {ip}; leave it out"));
+        let mut definition = Self { name: name.to_owned(), ip, port, ..Self::default() };
+        let mut present = CheckWords::default();
+        for word in words {
+            match word.split_once('=').unwrap_or((word, "")) {
+                ("id", id) if !id.is_empty() => definition.id = Some(decoded(id)),
+                ("tag", tag) if !tag.is_empty() => definition.tags.push(decoded(tag)),
+                ("meta", pair) if pair.contains('=') => {
+                    let (key, value) = pair.split_once('=').unwrap_or_default();
+                    definition.meta.insert(decoded(key), decoded(value));
+                }
+                ("check", id) if !id.is_empty() => {
+                    // Without words of its own, the first check is this one.
+                    if present.has_kind || present.check != Check::default() {
+                        definition.checks.extend(std::mem::take(&mut present).finish()?);
+                    }
+                    present.check.id = decoded(id);
+                }
+                _ => present.add(word)?,
+            }
         }
-        let mut definition = Self {
-            text: text.to_owned(),
-            name: label(name)?,
-            ip,
-            port,
-            tags: Vec::new(),
-            check: Check::Connection(Place::Service),
-            interval: INTERVAL,
-            remove_after: None,
-        };
-        words.try_for_each(|word| definition.add(word))?;
         if let Some(script) = script {
-            definition.set_check(script)?;
+            present.set_kind(script)?;
         }
-        if definition.tags.len() > ServiceEntry::TAGS_MAX {
-            return Err(format!("{first:?} has more than {} tags", ServiceEntry::TAGS_MAX));
-        }
-        if port == 0 && definition.is_checked_at_its_port() {
-            return Err(format!("{name:?} has no port to check: use NAME:PORT, or add unchecked"));
-        }
-        if definition.check == Check::None && definition.remove_after.is_some() {
-            return Err(format!("{text:?}: remove-after= needs a check"));
-        }
-        Ok(definition)
+        definition.checks.extend(present.finish()?);
+        definition.complete()
     }
 }
 
-/// `/health`, `:9090/health` or `http://localhost:9090/health`.
+impl Check {
+    /// Its result while it succeeds.
+    pub fn success(&self) -> CheckResult {
+        let mut result = CheckResult::new(&self.id, CheckStatus::Passing);
+        result.name.clone_from(&self.name);
+        result.notes.clone_from(&self.notes);
+        result
+    }
+
+    /// The ports of this machine that its result depends on, if its service has `port`.
+    pub fn ports(&self, port: u16) -> Vec<u16> {
+        let checked = match self.place() {
+            Some(Place::Port(port)) => Some(*port),
+            Some(Place::Host(host)) => host.rsplit(':').next().and_then(|port| port.parse().ok()),
+            Some(Place::Service) | None => None,
+        };
+        [port].into_iter().chain(checked).filter(|port| *port != 0).collect()
+    }
+
+    /// Whether it connects to the port of its service, as clients do.
+    pub fn is_at_port_of_service(&self) -> bool {
+        self.place() == Some(&Place::Service)
+    }
+
+    fn place(&self) -> Option<&Place> {
+        match &self.kind {
+            Kind::Connection(place) | Kind::Http(place, _) => Some(place),
+            Kind::Script(_) | Kind::Touched(_) | Kind::Ttl(_) => None,
+        }
+    }
+
+    fn is_unnamed(&self) -> bool {
+        self.name.is_empty() && self.notes.is_empty()
+    }
+
+    fn check_fields(&self, service: &Definition) -> Result<(), String> {
+        let Self { id, interval, timeout, remove_after, .. } = self;
+        if service.port == 0 && self.is_at_port_of_service() {
+            let name = &service.name;
+            return Err(format!("{name:?} has no port to check: use NAME:PORT, or add unchecked"));
+        }
+        let mut times = [interval, timeout].into_iter().chain(remove_after);
+        if times.any(|time| *time < Duration::from_millis(1) || *time > TIME_MAX) {
+            return Err(format!("the times of the check {id:?} must be from 1ms to a year"));
+        }
+        // They become a part of a request, to which a line break would add another one.
+        let host = if let Some(Place::Host(host)) = self.place() { &**host } else { "" };
+        let path = if let Kind::Http(_, path) = &self.kind { &**path } else { "" };
+        if host.chars().chain(path.chars()).any(|it| it.is_whitespace() || it.is_control()) {
+            return Err(format!("the address of the check {id:?} has a space or a line break"));
+        }
+        Ok(())
+    }
+}
+
+/// The port of the service accepts connections.
+impl Default for Check {
+    fn default() -> Self {
+        Self {
+            id: String::new(),
+            name: String::new(),
+            notes: String::new(),
+            kind: Kind::Connection(Place::Service),
+            interval: INTERVAL,
+            timeout: TIMEOUT,
+            remove_after: None,
+        }
+    }
+}
+
+impl CheckWords {
+    fn add(&mut self, word: &str) -> Result<(), String> {
+        let (name, value) = word.split_once('=').unwrap_or((word, ""));
+        match name {
+            "every" => self.check.interval = up_to_a_day(value)?,
+            "timeout" => self.check.timeout = up_to_an_hour(value)?,
+            "remove-after" => self.check.remove_after = Some(up_to_a_month(value)?),
+            "check-name" if !value.is_empty() => self.check.name = decoded(value),
+            "notes" if !value.is_empty() => self.check.notes = decoded(value),
+            "http" => self.set_kind(Kind::http(value)?)?,
+            "tcp" => self.set_kind(Kind::tcp(value)?)?,
+            "touched" if !value.is_empty() => self.set_kind(Kind::Touched(value.into()))?,
+            "unchecked" if word == name => {
+                self.set_kind(Kind::Connection(Place::Service))?;
+                self.is_unchecked = true;
+            }
+            _ => {
+                return Err(format!(
+                    "{word:?} is unknown or has no valid value; expected tag=TAG, meta=KEY=VALUE, \
+                     id=ID, every=TIME, timeout=TIME, remove-after=TIME, http=/PATH, http=URL, \
+                     tcp=HOST:PORT, touched=FILE, unchecked, check=ID, check-name=TEXT, \
+                     notes=TEXT or script=COMMAND"
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    fn set_kind(&mut self, kind: Kind) -> Result<(), String> {
+        if self.has_kind {
+            return Err(
+                "there are two checks: keep one, or write check=ID before the second".into()
+            );
+        }
+        self.has_kind = true;
+        self.check.kind = kind;
+        Ok(())
+    }
+
+    /// `None` for `unchecked`.
+    fn finish(self) -> Result<Option<Check>, String> {
+        if self.is_unchecked && self.check.remove_after.is_some() {
+            return Err("remove-after= needs a check".to_owned());
+        }
+        Ok((!self.is_unchecked).then_some(self.check))
+    }
+}
+
+impl Kind {
+    /// `/health`, `:9090/health` or `http://localhost:9090/health`.
+    ///
+    /// # Errors
+    ///
+    /// Any other text, also a URL with `https`.
+    pub fn http(value: &str) -> Result<Self, String> {
+        http(value).map(|(place, path)| Self::Http(place, path))
+    }
+
+    /// `:9090` or `localhost:9090`.
+    ///
+    /// # Errors
+    ///
+    /// Any other text.
+    pub fn tcp(value: &str) -> Result<Self, String> {
+        let (host, port) = value.rsplit_once(':').unwrap_or_default();
+        match (host, port_number(port)) {
+            ("", Some(port)) => Ok(Self::Connection(Place::Port(port))),
+            (_, Some(_)) if !host.contains('/') => Ok(Self::Connection(Place::Host(value.into()))),
+            _ => Err(format!("tcp={value}: expected tcp=:PORT or tcp=HOST:PORT")),
+        }
+    }
+}
+
+/// The id that Consul gives to the only check of a service, or to the one with this number.
+pub fn default_check_id(service_id: &str, number: Option<usize>) -> String {
+    match number {
+        Some(number) => format!("service:{service_id}:{number}"),
+        None => format!("service:{service_id}"),
+    }
+}
+
 fn http(value: &str) -> Result<(Place, String), String> {
     if value.starts_with('/') {
         return Ok((Place::Service, value.to_owned()));
@@ -231,38 +466,24 @@ fn http(value: &str) -> Result<(Place, String), String> {
     if host.is_empty() {
         return Err(unknown());
     }
-    let path = url.path_and_query().map_or("/", |path| path.as_str());
-    Ok((Place::Host(format!("{host}:{port}")), path.to_owned()))
-}
-
-/// `:9090` or `localhost:9090`.
-fn tcp(value: &str) -> Result<Place, String> {
-    let place = value.rsplit_once(':').and_then(|(host, port)| Some((host, port_number(port)?)));
-    match place {
-        Some(("", port)) => Ok(Place::Port(port)),
-        Some((host, _)) if !host.contains('/') => Ok(Place::Host(value.to_owned())),
-        _ => Err(format!("tcp={value}: expected tcp=:PORT or tcp=HOST:PORT")),
-    }
+    let query = url.query().map_or_else(String::new, |query| format!("?{query}"));
+    Ok((Place::Host(format!("{host}:{port}")), format!("{}{query}", url.path())))
 }
 
 fn port_number(text: &str) -> Option<u16> {
     text.parse().ok().filter(|port| *port != 0)
 }
 
-/// Names and tags are labels of DNS.
-fn label(text: &str) -> Result<String, String> {
-    let is_valid = |letter: u8| matches!(letter, b'a'..=b'z' | b'0'..=b'9' | b'-');
-    let is_label = (1..=LABEL_LEN_MAX).contains(&text.len())
-        && text.bytes().all(is_valid)
+/// Words have no spaces, so `%20` stands for one, as in a URL.
+fn decoded(word: &str) -> String {
+    percent_decode_str(word).decode_utf8_lossy().into_owned()
+}
+
+fn is_label(text: &str) -> bool {
+    (1..=LABEL_LEN_MAX).contains(&text.len())
+        && text.bytes().all(|letter| matches!(letter, b'a'..=b'z' | b'0'..=b'9' | b'-'))
         && !text.starts_with('-')
-        && !text.ends_with('-');
-    match is_label {
-        true => Ok(text.to_owned()),
-        false => Err(format!(
-            "{text:?} is no name in DNS: it needs 1 to {LABEL_LEN_MAX} of the characters a to z, 0 \
-             to 9 and -, and - is not the first or the last one"
-        )),
-    }
+        && !text.ends_with('-')
 }
 
 #[cfg(test)]
@@ -273,14 +494,18 @@ mod tests {
         text.parse().unwrap_or_else(|error| panic!("{text}: {error}"))
     }
 
+    fn kinds(text: &str) -> Vec<Kind> {
+        parsed(text).checks.into_iter().map(|check| check.kind).collect()
+    }
+
     #[test]
     fn words_select_the_check() {
-        assert_eq!(parsed("web:8080").check, Check::Connection(Place::Service));
-        assert_eq!(parsed("db unchecked").check, Check::None);
+        assert_eq!(kinds("web:8080"), [Kind::Connection(Place::Service)]);
+        assert_eq!(kinds("db unchecked"), []);
         let db = parsed("db:10.0.0.7:5432 tag=primary every=2s script=pg_isready -q tag=x");
         assert_eq!(db.key(), "service/db/10.0.0.7:5432");
-        assert_eq!(db.check, Check::Script("pg_isready -q tag=x".to_owned()));
-        assert_eq!(db.interval, Duration::from_secs(2));
+        assert_eq!(db.checks[0].kind, Kind::Script("pg_isready -q tag=x".to_owned()));
+        assert_eq!(db.checks[0].interval, Duration::from_secs(2));
     }
 
     #[test]
@@ -291,26 +516,63 @@ mod tests {
             ("http=:9090/health?full", Place::Port(9_090), "/health?full", &[80, 9_090]),
             ("http=http://localhost:9090/x", host("localhost:9090"), "/x", &[80, 9_090]),
             ("http=http://127.0.0.1", host("127.0.0.1:80"), "/", &[80, 80]),
+            ("http=http://127.0.0.1?full", host("127.0.0.1:80"), "/?full", &[80, 80]),
             ("http=http://[::1]:9090/x", host("[::1]:9090"), "/x", &[80, 9_090]),
         ] {
-            let definition = parsed(&format!("web:80 {word}"));
-            assert_eq!(definition.check, Check::Http(place, path.to_owned()), "{word}");
-            assert_eq!(definition.ports(), ports, "{word}");
+            let check = &parsed(&format!("web:80 {word}")).checks[0];
+            assert_eq!(check.kind, Kind::Http(place, path.to_owned()), "{word}");
+            assert_eq!(check.ports(80), ports, "{word}");
         }
-        assert_eq!(parsed("web:80 tcp=:81").check, Check::Connection(Place::Port(81)));
-        assert_eq!(parsed("web tcp=localhost:81").check, Check::Connection(host("localhost:81")));
+        assert_eq!(kinds("web:80 tcp=:81"), [Kind::Connection(Place::Port(81))]);
+        assert_eq!(kinds("web tcp=localhost:81"), [Kind::Connection(host("localhost:81"))]);
     }
 
     #[test]
-    fn the_entry_has_address_tags_and_reason() {
+    fn the_words_after_the_id_of_a_check_belong_to_it() {
+        let web = parsed("web:80 http=/ every=1s check=db tcp=:5432 timeout=9s notes=a%20b tag=x");
+        let times = web.checks.iter().map(|it| (it.interval.as_secs(), it.timeout.as_secs()));
+        assert_eq!(times.collect::<Vec<_>>(), [(1, 2), (5, 9)]);
+        let entry = "80 tag=x check=passing,service:web:80:1 check=passing,db,,,a%20b";
+        assert_eq!(web.entry().to_string(), entry);
+        assert_eq!(kinds("web:80 check=only http=/").len(), 1);
+        assert_eq!(kinds("web:80 check=port check=db script=true").len(), 2);
+    }
+
+    #[test]
+    fn the_entry_has_address_id_tags_and_metadata() {
         let db = parsed("db:10.0.0.7:5432 tag=primary tag=v2");
-        assert_eq!(db.entry(&State::Works), "10.0.0.7:5432 tag=primary tag=v2");
-        assert_eq!(parsed("db:[fd00::1]:1").entry(&State::Works), "[fd00::1]:1");
-        let web = parsed("web:80");
-        let failing = State::Fails("HTTP status 503".to_owned());
-        assert_eq!(web.entry(&failing), "80 failing=HTTP status 503");
-        assert!(web.entry(&State::Reserve).starts_with("80 reserve failing=works again"));
+        assert_eq!(db.entry().to_string(), "10.0.0.7:5432 tag=primary tag=v2");
+        assert_eq!(parsed("db:[fd00::1]:1").entry().to_string(), "[fd00::1]:1");
+        let web = parsed("Web_1:80 id=a%20b tag=Host(`a`)%20||%20x meta=v=1=2");
+        assert_eq!((&*web.tags[0], &*web.meta["v"]), ("Host(`a`) || x", "1=2"));
+        assert_eq!(web.entry().checks[0].id, "service:a b");
         assert_eq!(web.address([10, 0, 0, 1].into()), ([10, 0, 0, 1], 80).into());
+    }
+
+    #[test]
+    fn a_service_is_named_with_or_without_its_place_or_by_its_id() {
+        for (text, name, expected) in [
+            ("web:8080", "web", true),
+            ("web:8080", "web:8080", true),
+            ("web:8080", "web:80", false),
+            ("web:8080", "we", false),
+            ("db:10.0.0.7:5432", "db", true),
+            ("db:10.0.0.7:5432", "db:5432", false),
+            ("db:10.0.0.7:5432", "db:10.0.0.7:5432", true),
+            ("db:10.0.0.7:5432", "db:432", false),
+            ("Web:80 id=w-1", "w-1", true),
+            ("Web:80 id=w-1", "web:80", true),
+            ("Web:80 id=w-1", "w-2", false),
+        ] {
+            assert_eq!(parsed(text).is_named(name), expected, "{text} {name}");
+        }
+    }
+
+    #[test]
+    fn no_file_can_have_a_command() {
+        let text = serde_json::to_string(&parsed("web:80 touched=id")).unwrap();
+        assert_eq!(serde_json::from_str::<Definition>(&text).unwrap(), parsed("web:80 touched=id"));
+        assert!(serde_json::from_str::<Definition>(&text.replace("touched", "script")).is_err());
     }
 
     #[test]
@@ -320,7 +582,14 @@ mod tests {
             ("Web:1", "no name in DNS"),
             ("a.b:1", "no name in DNS"),
             ("-a:1", "no name in DNS"),
-            ("web:1 tag=A_b", "no name in DNS"),
+            ("a/b:1 id=x", "no name of a service"),
+            ("web:1 tag=", "no valid value"),
+            ("web:1 meta=x", "no valid value"),
+            ("web:1 meta==x", "without a key"),
+            ("web:1 check=a check=a", "two checks with the id"),
+            (&format!("web:1 id={}", "x".repeat(300)), "too long"),
+            (&format!("web:1 tag={}", "x".repeat(15_000)), "too large"),
+            (&format!("web:1{}", " tag=x".repeat(65)), "64 tags"),
             ("web:x", "expected NAME:PORT"),
             ("web:0.0.0.0:80", "cannot connect to 0.0.0.0"),
             ("web:1 every=x", "expected a duration"),

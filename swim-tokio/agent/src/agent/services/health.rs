@@ -1,4 +1,4 @@
-//! Whether a service works, after the results of its checks.
+//! Whether a check of a service counts as failing, after its results.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -67,15 +67,9 @@ pub struct Health {
 }
 
 impl Health {
-    /// After the first check.
-    pub fn new(first: Result<(), Problem>) -> Self {
-        Self {
-            state: first.map_or_else(|problem| State::Fails(problem.reason), |()| State::Works),
-            failures: 0,
-            failed_at: VecDeque::new(),
-            told_at: None,
-            works_since: None,
-        }
+    /// With the state after the first check.
+    pub fn new(state: State) -> Self {
+        Self { state, failures: 0, failed_at: VecDeque::new(), told_at: None, works_since: None }
     }
 
     pub fn state(&self) -> &State {
@@ -158,7 +152,7 @@ mod tests {
 
     #[test]
     fn one_uncertain_failure_does_not_count_and_a_second_check_follows_soon() {
-        let mut health = Health::new(Ok(()));
+        let mut health = Health::new(State::Works);
         let (now, interval) = (Instant::now(), Duration::from_secs(5));
         assert!(!health.note(problem("x", false), now));
         assert_eq!(health.next_check(interval), SECOND_CHECK);
@@ -175,7 +169,7 @@ mod tests {
     /// The states of a service that works for `up` checks and then fails for one, again and again.
     /// A check follows each `step`.
     fn states(up: usize, step: Duration) -> Vec<(usize, State)> {
-        let (mut health, mut now) = (Health::new(Ok(())), Instant::now());
+        let (mut health, mut now) = (Health::new(State::Works), Instant::now());
         let mut states = Vec::new();
         for check in 0..20 * (up + 1) {
             let result = if check % (up + 1) == 0 { problem("x", true) } else { Ok(()) };
@@ -207,7 +201,7 @@ mod tests {
 
     #[test]
     fn a_failure_long_ago_does_not_count() {
-        let (mut health, mut now) = (Health::new(Ok(())), Instant::now());
+        let (mut health, mut now) = (Health::new(State::Works), Instant::now());
         for _ in 0..9 {
             assert!(health.note(problem("x", true), now));
             assert!(health.note(Ok(()), now) && *health.state() == State::Works);
@@ -217,7 +211,7 @@ mod tests {
 
     #[test]
     fn another_reason_is_told_ever_more_rarely() {
-        let (mut health, start) = (Health::new(Ok(())), Instant::now());
+        let (mut health, start) = (Health::new(State::Works), Instant::now());
         let told = (0..600).filter(|second| {
             let result = problem(&format!("replication lag is {second} s"), true);
             health.note(result, start + Duration::from_secs(*second))

@@ -9,30 +9,32 @@ mod heartbeat;
 mod known;
 mod offered;
 mod ports;
-#[cfg(target_os = "linux")]
-mod sock_diag;
-#[cfg(target_os = "linux")]
-mod tables;
+mod report;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use swim_tokio::{EntryError, OfferedBy, ServiceEntry, Swim};
+use swim_tokio::{CheckStatus, EntryError, OfferedBy, ServiceEntry, Swim};
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep};
 
 use super::saved::{Change, ChangeError, Saved};
 use crate::failure::Failure;
 use crate::log::{self, Level};
+use crate::print::printable;
 use check::short;
 pub use checked::Checked;
+use checked::Checker;
 use definition::{Check, Definition};
 use health::State;
-use known::{Known, entry, log_state};
-use offered::{Offered, Pause, change_pauses};
+pub use known::Selection;
+use known::{Known, SavedService, log_state};
+pub use offered::PAUSED;
+use offered::{Finding, Pause, change_pauses};
 use ports::Ports;
+use report::Report;
 
 /// The beginning of the keys of services. Only this part changes them.
 pub const SERVICES: &str = ServiceEntry::PREFIX;
@@ -41,14 +43,19 @@ pub const SERVICES: &str = ServiceEntry::PREFIX;
 /// restart, the former one has just returned, and others must learn that first.
 const HANDOVER_TIME: Duration = Duration::from_millis(75);
 
+/// How often a change begins anew because another one has changed its service meanwhile. One of
+/// them succeeds each time, so this many programs can add checks to one service at once.
+const ATTEMPTS_MAX: usize = 2 * ServiceEntry::CHECKS_MAX;
+
 /// The option for services.
 #[derive(clap::Args)]
 pub struct ServiceArgs {
     /// Offer a service of this machine to all members: `web:8080`, or `db:10.0.0.7:5432` if it has
     /// another address than the agent. Repeatable. The agent checks that the port accepts
     /// connections: every 5 s, and when the port closes. Further words change that: `every=TIME`,
-    /// `http=/PATH`, `http=URL`, `tcp=HOST:PORT`, `touched=FILE`, `unchecked`. `tag=TAG`
-    /// distinguishes instances, and `script=COMMAND` takes the rest of the text.
+    /// `http=/PATH`, `http=URL`, `tcp=HOST:PORT`, `touched=FILE`, `unchecked`. `check=ID` begins
+    /// a further check. `tag=TAG`, `meta=KEY=VALUE` and `id=ID` describe the instance; in them, %20
+    /// stands for a space. `script=COMMAND` takes the rest of the text.
     #[arg(long, value_name = "NAME[:PORT] [WORDS]", value_parser = str::parse::<Definition>)]
     pub service: Vec<Definition>,
 
@@ -62,21 +69,28 @@ pub struct ServiceArgs {
 impl ServiceArgs {
     /// # Errors
     ///
-    /// Two services have the same key, or one shall end by itself.
+    /// Two services or checks have the same id, or one shall end by itself.
     pub fn check(&self) -> Result<(), Failure> {
-        if let Some(service) = self.service.iter().find(|it| it.remove_after.is_some()) {
-            return Err(Failure::Usage(format!(
-                "--service: {:?} has remove-after=, which is for `swim service add`: a service of \
-                 the settings stays until they change",
-                service.text
-            )));
+        let mut ids = BTreeSet::new();
+        let mut check_ids = BTreeSet::new();
+        for service in &self.service {
+            let id = service.id();
+            if service.checks.iter().any(|check| check.remove_after.is_some()) {
+                return Err(Failure::Usage(format!(
+                    "--service: {id:?} has remove-after=, which is for `swim service add`: a \
+                     service of the settings stays until they change"
+                )));
+            }
+            if !ids.insert(id.clone()) {
+                return Err(Failure::Usage(format!("--service: {} is there twice", service.key())));
+            }
+            for Check { id, .. } in &service.checks {
+                if !check_ids.insert(id) {
+                    return Err(Failure::Usage(format!("--service: check={id} is there twice")));
+                }
+            }
         }
-        let mut keys: Vec<_> = self.service.iter().map(Definition::key).collect();
-        keys.sort_unstable();
-        match keys.windows(2).find(|pair| pair[0] == pair[1]) {
-            Some(pair) => Err(Failure::Usage(format!("--service: {} is there twice", pair[0]))),
-            None => Ok(()),
-        }
+        Ok(())
     }
 }
 
@@ -99,15 +113,19 @@ impl Services {
         data_dir: Option<&Path>,
         given: &[Definition],
     ) -> (Self, Vec<Checked>) {
-        let given: BTreeMap<_, _> = given.iter().map(|it| (it.key(), it.clone())).collect();
-        let mut all = given.clone();
-        let mut saved = Saved::<String>::read("services", data_dir, swim.id());
-        let is_changed = saved.check(|key, text| match given.get(key) {
-            Some(given) if given.text != *text => Err(format!("--service has {:?}", given.text)),
-            _ => {
-                all.insert(key.to_owned(), Definition::of_command(text)?);
-                Ok(())
+        let mut all: BTreeMap<_, _> = given.iter().map(|it| (it.key(), it.clone())).collect();
+        let mut saved = Saved::<SavedService>::read("services", data_dir, swim.id());
+        let is_changed = saved.check(|key, service| {
+            let definition = service.definition()?;
+            if key != definition.key() {
+                return Err(format!("it describes {}", definition.key()));
             }
+            let id = definition.id();
+            if given.iter().any(|given| given.has_id(&id) && *given != definition) {
+                return Err("--service has another one in its place".to_owned());
+            }
+            all.insert(key.to_owned(), definition);
+            Ok(())
         });
         // Otherwise they would return when the settings no longer have them.
         if is_changed {
@@ -122,58 +140,158 @@ impl Services {
         if pauses.replace(present) {
             pauses.write_or_report().await;
         }
-        let checked = Checked::all(swim, all.into_values()).await;
-        let given = given.into_keys().collect();
-        let known = Mutex::new(Known { saved, pauses, given, offered: BTreeMap::new() });
+        let mut checked = Checked::all(swim, all.into_values()).await;
+        let now = Instant::now();
+        let mut known = Known {
+            saved,
+            pauses,
+            reports: Saved::read("reports", data_dir, swim.id()),
+            reports_saved_at: now,
+            given: given.iter().map(Definition::key).collect(),
+            offered: BTreeMap::new(),
+        };
+        for service in &mut checked {
+            let key = service.definition.key();
+            let mut offered = known.offer(service, now);
+            offered.is_of_last_run = !known.given.contains(&key);
+            known.offered.insert(key, offered);
+        }
+        let known = Mutex::new(known);
         (Self(Arc::new(Shared { swim: swim.clone(), known, ports: OnceLock::new() })), checked)
     }
 
-    /// The keys and values of the entries of these services.
-    pub async fn entries(&self, checked: &[Checked]) -> Vec<(String, String)> {
+    /// The keys and values of the entries of all services.
+    pub async fn entries(&self) -> Vec<(String, String)> {
         let known = self.0.known.lock().await;
-        let entry = |service: &Checked| {
-            let key = service.definition.key();
-            let value = entry(&service.definition, service.state(), known.pauses.values());
-            (key, value)
-        };
-        checked.iter().map(entry).collect()
+        known.offered.keys().filter_map(|key| Some((key.clone(), known.entry(key)?))).collect()
     }
 
     /// Begins to check these services, until the agent ends.
     pub async fn run(&self, checked: Vec<Checked>) {
         let mut known = self.0.known.lock().await;
         for service in checked {
-            let key = service.definition.key();
             self.start(service, &mut known);
-            let is_saved = known.saved.values().contains_key(&key) && !known.given.contains(&key);
-            if let Some(offered) = known.offered.get_mut(&key) {
-                offered.is_of_last_run = is_saved;
-            }
         }
     }
 
-    /// Removes services by `NAME` or `NAME:PORT`, and adds others.
+    /// The name and the entry of each service, with the last results of all its checks. Other
+    /// members can have less.
+    pub async fn list(&self) -> Vec<(String, ServiceEntry)> {
+        let known = self.0.known.lock().await;
+        let mut list = Vec::new();
+        for (key, service) in &known.offered {
+            let mut entry = service.entry(known.pauses.values().get(key));
+            entry.id = Some(service.definition.id());
+            entry.checks = service.results(Report::output);
+            list.push((service.definition.name.clone(), entry));
+        }
+        list
+    }
+
+    /// The id of the service that has this check.
+    pub async fn id_with_check(&self, check_id: &str) -> Option<String> {
+        let known = self.0.known.lock().await;
+        known.with_check(check_id).map(|(service, _)| service.definition.id())
+    }
+
+    /// Removes services, and adds others. An added one replaces that with its id.
     ///
     /// # Errors
     ///
-    /// The agent has no service with this name, it is in the settings, or the state is too long.
+    /// The agent has no such service, it is in the settings, another one has a check with the same
+    /// id, or the state is too long.
     pub async fn change(
         &self,
-        remove: Vec<String>,
+        remove: Selection<'_>,
         add: Vec<Definition>,
     ) -> Result<(), ChangeError> {
-        let set = add.iter().map(|it| (it.key(), it.text.clone())).collect();
         let checked = Checked::all(&self.0.swim, add).await;
         let mut known = self.0.known.lock().await;
-        let delete = known.named(&remove)?;
-        let added = checked.iter().map(|service| service.definition.key());
-        if let Some(key) = delete.iter().cloned().chain(added).find(|it| known.given.contains(it)) {
+        let removed = known.select(remove)?;
+        self.change_and_save(removed, checked, &mut known).await
+    }
+
+    /// Adds or replaces the service with this id. `edit` makes it of the present one. It is called
+    /// again if that changes while the first checks run.
+    ///
+    /// # Errors
+    ///
+    /// That of `edit`, and as [`change`](Self::change).
+    pub async fn edit(
+        &self,
+        id: &str,
+        edit: &(dyn Fn(Option<&Definition>) -> Result<Definition, ChangeError> + Sync),
+    ) -> Result<(), ChangeError> {
+        for _ in 0..ATTEMPTS_MAX {
+            let former = self.0.known.lock().await.definition(id);
+            let checked = Checked::all(&self.0.swim, [edit(former.as_deref())?]).await;
+            let mut known = self.0.known.lock().await;
+            if known.definition(id) == former {
+                return self.change_and_save(Vec::new(), checked, &mut known).await;
+            }
+        }
+        Err(ChangeError::Refused(format!("other requests change {id:?} all the time; try again")))
+    }
+
+    async fn change_and_save(
+        &self,
+        mut delete: Vec<String>,
+        added: Vec<Checked>,
+        known: &mut Known,
+    ) -> Result<(), ChangeError> {
+        delete.extend(known.replaced_by(&added));
+        let mut set = BTreeMap::new();
+        for Checked { definition, .. } in &added {
+            set.insert(definition.key(), SavedService::Fields(Definition::clone(definition)));
+        }
+        if let Some(key) = delete.iter().chain(set.keys()).find(|it| known.given.contains(*it)) {
             let reason = format!("{key} is in the settings of the agent: change --service there");
             return Err(ChangeError::Refused(reason));
         }
-        self.apply(&delete, checked, &mut known).await?;
+        known.check_ids(&delete, &added)?;
+        self.apply(&delete, added, known).await?;
         known.saved.apply(Change { delete, set });
         known.saved.save().await
+    }
+
+    /// Takes over what a program reports for a check with a time to live.
+    ///
+    /// # Errors
+    ///
+    /// The agent has no such check, or it is of another kind.
+    pub async fn report(
+        &self,
+        check_id: &str,
+        status: CheckStatus,
+        output: &str,
+    ) -> Result<(), ChangeError> {
+        let mut known = self.0.known.lock().await;
+        let Some((service, number)) = known.with_check(check_id) else {
+            return Err(ChangeError::Unknown(format!("the agent has no check {check_id:?}")));
+        };
+        if service.findings[number].report.is_none() {
+            let reason = format!("the check {check_id:?} has no TTL: the agent runs it itself");
+            return Err(ChangeError::Refused(reason));
+        }
+        let key = service.definition.key();
+        let ttl = service.definition.checks[number].interval;
+        let now = Instant::now();
+        let mut is_changed = false;
+        let note = |finding: &mut Finding| {
+            if let Some(report) = &mut finding.report {
+                is_changed = report.note(status, output, ttl, now);
+            }
+        };
+        self.publish(&key, number, note, &mut known).await;
+        if is_changed || known.are_reports_due(now) {
+            known.save_reports().await;
+        }
+        Ok(())
+    }
+
+    /// Saves what is not saved yet, at the end of the agent.
+    pub async fn close(&self) {
+        self.0.known.lock().await.save_reports().await;
     }
 
     /// Lets others see services as failing, also those of the settings, until they are resumed.
@@ -181,11 +299,11 @@ impl Services {
     /// # Errors
     ///
     /// The agent has no service with this name, or the state is too long.
-    pub async fn pause(&self, names: &[String], reason: &str) -> Result<(), ChangeError> {
+    pub async fn pause(&self, services: Selection<'_>, reason: &str) -> Result<(), ChangeError> {
         let mut known = self.0.known.lock().await;
         let mut pauses = known.pauses.values().clone();
         let pause = Pause { reason: short(reason), successor: None };
-        pauses.extend(known.named(names)?.into_iter().map(|key| (key, pause.clone())));
+        pauses.extend(known.select(services)?.into_iter().map(|key| (key, pause.clone())));
         self.replace_pauses(pauses, &mut known).await
     }
 
@@ -194,10 +312,10 @@ impl Services {
     /// # Errors
     ///
     /// As `pause`.
-    pub async fn resume(&self, names: &[String]) -> Result<(), ChangeError> {
+    pub async fn resume(&self, services: Selection<'_>) -> Result<(), ChangeError> {
         let mut known = self.0.known.lock().await;
         let mut pauses = known.pauses.values().clone();
-        for key in known.named(names)? {
+        for key in known.select(services)? {
             pauses.remove(&key);
         }
         self.replace_pauses(pauses, &mut known).await
@@ -228,9 +346,11 @@ impl Services {
         let checked = Checked::all(&self.0.swim, new).await;
         let given: BTreeSet<_> = now.iter().map(Definition::key).collect();
         let mut known = self.0.known.lock().await;
-        let removed: Vec<_> = known.given.difference(&given).cloned().collect();
+        let mut removed: Vec<_> = known.given.difference(&given).cloned().collect();
+        removed.extend(known.replaced_by(&checked));
         self.apply(&removed, checked, &mut known).await?;
-        let replaced = Change { delete: given.iter().cloned().collect(), ..Change::default() };
+        removed.extend(given.iter().cloned());
+        let replaced = Change { delete: removed, set: BTreeMap::new() };
         known.given = given;
         if known.saved.apply(replaced) {
             known.saved.write_or_report().await;
@@ -242,7 +362,7 @@ impl Services {
     async fn apply(
         &self,
         removed: &[String],
-        added: Vec<Checked>,
+        mut added: Vec<Checked>,
         known: &mut Known,
     ) -> Result<(), EntryError> {
         let ports = self.0.ports.get();
@@ -251,47 +371,46 @@ impl Services {
             ports.refresh();
         }
         let mut pauses = known.pauses.values().clone();
-        let definitions: Vec<_> = added.iter().map(|service| &service.definition).collect();
+        let definitions: Vec<_> = added.iter().map(|service| &*service.definition).collect();
         let own = self.0.swim.advertised().ip();
         change_pauses(&mut pauses, &known.offered, removed, &definitions, ports, own);
         let mut entries = BTreeMap::from_iter(known.changed_by(&pauses));
         entries.extend(removed.iter().map(|key| (key.clone(), None)));
-        for service in &added {
-            let value = entry(&service.definition, service.state(), &pauses);
-            entries.insert(service.definition.key(), Some(value));
+        let mut offered = BTreeMap::new();
+        for service in &mut added {
+            let key = service.definition.key();
+            let service = known.offer(service, Instant::now());
+            entries.insert(key.clone(), Some(service.entry(pauses.get(&key)).to_string()));
+            offered.insert(key, service);
         }
         self.0.swim.entries().update(entries).await?;
+        for key in removed {
+            known.offered.remove(key);
+        }
+        known.offered.extend(offered);
+        added.into_iter().for_each(|service| self.start(service, known));
         if known.pauses.replace(pauses) {
             known.pauses.write_or_report().await;
         }
-        for key in removed {
-            let task = known.offered.remove(key).and_then(|service| service.task);
-            if let Some(task) = task {
-                task.abort();
-            }
-        }
-        added.into_iter().for_each(|service| self.start(service, known));
+        known.save_reports().await;
         Ok(())
     }
 
     fn start(&self, service: Checked, known: &mut Known) {
-        let definition = service.definition.clone();
-        let key = definition.key();
-        let is_checked = definition.check != Check::None;
-        if is_checked {
+        let Some(offered) = known.offered.get_mut(&service.definition.key()) else { return };
+        // One request can add a service twice. The last one counts.
+        if !Arc::ptr_eq(&offered.definition, &service.definition) {
+            return;
+        }
+        if !service.checkers.is_empty() {
             // A port that was opened before this does not count as one with a new program.
             self.0.ports.get_or_init(Ports::watch).refresh();
         }
-        let added_at = Instant::now();
-        let mut offered = Offered::new(definition, service.state().clone(), added_at);
-        log_state(&offered);
+        offered.added_at = Instant::now();
+        log_state(offered);
         self.warn_if_ignored(&offered.definition);
-        if is_checked {
-            offered.task = Some(tokio::spawn(self.clone().check(service, added_at)).abort_handle());
-        }
-        let former = known.offered.insert(key, offered).and_then(|former| former.task);
-        if let Some(task) = former {
-            task.abort();
+        for checker in service.checkers {
+            offered.tasks.push(tokio::spawn(self.clone().check(checker)).abort_handle());
         }
     }
 
@@ -303,34 +422,57 @@ impl Services {
             let warning = format!(
                 "the service {} is ignored: --offered-by does not name this agent for it, or the \
                  agent has more than {} instances of it",
-                definition.title(),
+                printable(&definition.id()),
                 ServiceEntry::INSTANCES_MAX
             );
             log::write(Level::Warn, &warning);
         }
     }
 
-    async fn check(self, mut service: Checked, added_at: Instant) {
+    /// Runs one check until its service is removed or replaced.
+    async fn check(self, mut checker: Checker) {
         let ports = self.0.ports.get_or_init(Ports::watch).clone();
-        let watched = service.definition.ports();
+        let key = checker.definition.key();
+        let watched = checker.check().ports(checker.definition.port);
+        let Check { interval: ttl, remove_after, .. } = *checker.check();
         loop {
             let sockets = ports.sockets(&watched);
-            if service.check_again(&ports).await {
-                if matches!(service.state(), State::Fails(_)) && self.is_last(&service.definition) {
+            let is_changed = checker.check_again(&ports).await;
+            if is_changed {
+                if matches!(checker.state(), State::Fails(_)) && self.is_last(&checker.definition) {
                     sleep(HANDOVER_TIME).await;
                 }
-                self.publish(&service, &ports).await;
+                ports.refresh();
             }
-            if let Some(time_max) = service.definition.remove_after {
-                let is_unused = self.is_unused(&service).await;
-                if service.note_unused(is_unused, Instant::now()) >= time_max {
-                    // Not in this task, which ends with its service.
-                    tokio::spawn(self.remove(service.definition, added_at));
-                    return;
+            // A change of the services has this lock when it ends this task. So an entry that was
+            // removed does not return.
+            let mut known = self.0.known.lock().await;
+            let now = Instant::now();
+            let mut delay = checker.interval();
+            let mut fails = matches!(checker.state(), State::Fails(_));
+            let note = |finding: &mut Finding| {
+                finding.state = checker.state().clone();
+                if let Some(report) = &mut finding.report {
+                    report.look(now);
+                    delay = delay.min(report.next_look(ttl, now));
+                    fails |= report.has_kept_failing(now);
                 }
+            };
+            self.publish(&key, checker.number, note, &mut known).await;
+            let is_unused = match known.pauses.values().get(&key) {
+                // An operator who pauses a service wants to resume it.
+                Some(pause) => pause.successor.is_some(),
+                None => fails,
+            };
+            drop(known);
+            let unused_time = checker.note_unused(is_unused, now);
+            if remove_after.is_some_and(|time_max| unused_time >= time_max) {
+                // Not in this task, which ends with its service.
+                tokio::spawn(self.remove(checker.definition));
+                return;
             }
             tokio::select! {
-                () = sleep(service.interval()) => {}
+                () = sleep(delay) => {}
                 () = ports.changed(&watched, &sockets) => {}
             }
         }
@@ -348,46 +490,45 @@ impl Services {
         !own.is_empty() && (others.is_empty() || has_lonely_tag)
     }
 
-    async fn publish(&self, service: &Checked, ports: &Ports) {
-        // A change of the services has this lock when it ends this task. So an entry that was
-        // removed does not return.
-        let mut known = self.0.known.lock().await;
-        let key = service.definition.key();
-        let Some(offered) = known.offered.get_mut(&key) else { return };
-        ports.refresh();
-        offered.set_state(service.state().clone(), Instant::now());
-        log_state(offered);
-        let value = entry(&service.definition, service.state(), known.pauses.values());
-        if let Err(error) = self.0.swim.entries().set(&key, value).await {
+    /// Changes what is known of a check, and tells the other members if that changes the entry.
+    async fn publish(
+        &self,
+        key: &str,
+        number: usize,
+        change: impl FnOnce(&mut Finding),
+        known: &mut Known,
+    ) {
+        let pause = known.pauses.values().get(key);
+        let Some(offered) = known.offered.get_mut(key) else { return };
+        let (state, entry) = (offered.state(), offered.entry(pause));
+        change(&mut offered.findings[number]);
+        offered.note_findings(Instant::now());
+        if offered.state() != state {
+            log_state(offered);
+        }
+        let present = offered.entry(pause);
+        if present != entry
+            && let Err(error) = self.0.swim.entries().set(key, present.to_string()).await
+        {
             log::write(Level::Warn, &format!("{key} cannot be published: {error}"));
         }
     }
 
-    /// Whether the program of a service seems to be gone.
-    async fn is_unused(&self, service: &Checked) -> bool {
-        let known = self.0.known.lock().await;
-        match known.pauses.values().get(&service.definition.key()) {
-            // An operator who pauses a service wants to resume it.
-            Some(pause) => pause.successor.is_some(),
-            None => matches!(service.state(), State::Fails(_)),
-        }
-    }
-
-    async fn remove(self, definition: Definition, added_at: Instant) {
+    async fn remove(self, definition: Arc<Definition>) {
         let mut known = self.0.known.lock().await;
         let key = definition.key();
         // A command may have added it again.
-        if known.offered.get(&key).is_none_or(|service| service.added_at != added_at) {
+        if known.offered.get(&key).is_none_or(|it| !Arc::ptr_eq(&it.definition, &definition)) {
             return;
         }
-        let title = definition.title();
-        log::write(Level::Warn, &format!("the service {title} is removed after its remove-after="));
+        let id = printable(&definition.id());
+        log::write(Level::Warn, &format!("the service {id} is removed after its remove-after="));
         let removed = [key];
         if let Err(error) = self.apply(&removed, Vec::new(), &mut known).await {
-            log::write(Level::Warn, &format!("{title} cannot be removed: {error}"));
+            log::write(Level::Warn, &format!("{id} cannot be removed: {error}"));
             return;
         }
-        known.saved.apply(Change { delete: removed.into(), ..Change::default() });
+        known.saved.apply(Change { delete: removed.into(), set: BTreeMap::new() });
         known.saved.write_or_report().await;
     }
 }
@@ -401,12 +542,33 @@ mod tests {
         let swim = Swim::builder("a").bind("127.0.0.1:0").start().await.unwrap();
         let texts = ["web:1 tag=blue", "web:2", "web:3", "db:4"];
         let given = texts.map(|text| format!("{text} unchecked").parse::<Definition>().unwrap());
-        let (services, checked) = Services::read(&swim, None, &given).await;
-        let entries = services.entries(&checked).await;
+        let (services, _) = Services::read(&swim, None, &given).await;
+        let entries = services.entries().await;
         let entries = entries.into_iter().map(|(key, value)| (key, Some(value)));
         swim.entries().update(entries).await.unwrap();
         assert_eq!(given.each_ref().map(|it| services.is_last(it)), [true, false, false, true]);
         swim.entries().set("service/db/4", "4 failing=x").await.unwrap();
         assert!(!services.is_last(&given[3]));
+    }
+
+    #[tokio::test]
+    async fn a_service_whose_program_stops_to_report_fails_and_is_then_removed() {
+        let swim = Swim::builder("a").bind("127.0.0.1:0").start().await.unwrap();
+        let (services, _) = Services::read(&swim, None, &[]).await;
+        let check = Check {
+            kind: definition::Kind::Ttl(CheckStatus::Passing),
+            interval: Duration::from_millis(200),
+            remove_after: Some(Duration::from_millis(300)),
+            ..Check::default()
+        };
+        let job = Definition { name: "job".into(), checks: vec![check], ..Definition::default() };
+        let added = services.change(Selection::Named(&[]), vec![job.complete().unwrap()]).await;
+        assert!(added.is_ok());
+        let jobs = swim.service("job").with_failing();
+        let expired = jobs.wait_for(|jobs| jobs.iter().all(|it| it.failing.is_some())).await;
+        // On a busy machine, it can be gone already.
+        assert!(expired.unwrap().iter().all(|it| it.failing.as_deref() == Some("TTL expired")));
+        let removed = jobs.wait_for(|jobs| jobs.is_empty());
+        assert!(tokio::time::timeout(Duration::from_secs(60), removed).await.is_ok());
     }
 }

@@ -2,16 +2,22 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
+use swim_tokio::{CheckResult, CheckStatus, ServiceEntry};
 use tokio::task::AbortHandle;
 use tokio::time::Instant;
 
-use super::definition::{Check, Definition};
+use super::check::short;
+use super::definition::Definition;
 use super::health::State;
 use super::ports::Ports;
+use super::report::Report;
 
+/// The reason of a paused service begins with this word.
+pub const PAUSED: &str = "paused";
 /// Services that are added within this time before their program has started belong to the same
 /// program. A program that has returned for so long is the former one.
 const START_TIME: Duration = Duration::from_secs(10);
@@ -25,55 +31,106 @@ pub struct Pause {
     pub successor: Option<String>,
 }
 
-impl Pause {
-    pub fn state(&self) -> State {
-        State::Fails(if self.reason.is_empty() {
-            "paused".to_owned()
-        } else {
-            format!("paused: {}", self.reason)
-        })
-    }
-}
-
 /// A service of this agent.
 pub struct Offered {
-    pub definition: Definition,
+    pub definition: Arc<Definition>,
     pub added_at: Instant,
     /// A command has added it before the agent has started. Its program may have ended since.
     pub is_of_last_run: bool,
-    /// After its checks. Updated when it changes.
-    pub state: State,
+    /// In the order of its checks.
+    pub findings: Vec<Finding>,
     /// When it has worked for the first time.
-    pub first_worked_at: Option<Instant>,
+    first_worked_at: Option<Instant>,
     /// When it has begun to work without a failure since.
-    pub works_since: Option<Instant>,
-    /// The task that checks it. `None` if it is not checked.
-    pub task: Option<AbortHandle>,
+    works_since: Option<Instant>,
+    /// The tasks that check it. They end with it.
+    pub tasks: Vec<AbortHandle>,
+}
+
+/// What is known of one check.
+pub struct Finding {
+    /// What the agent has found. For a check with a time to live, only whether the port has closed.
+    pub state: State,
+    /// `None` without a time to live.
+    pub report: Option<Report>,
 }
 
 impl Offered {
-    pub fn new(definition: Definition, state: State, now: Instant) -> Self {
+    pub fn new(definition: Arc<Definition>, findings: Vec<Finding>, now: Instant) -> Self {
         let mut offered = Self {
             definition,
             added_at: now,
             is_of_last_run: false,
-            state: State::Fails(String::new()),
+            findings,
             first_worked_at: None,
             works_since: None,
-            task: None,
+            tasks: Vec::new(),
         };
-        offered.set_state(state, now);
+        offered.note_findings(now);
         offered
     }
 
-    pub fn set_state(&mut self, state: State, now: Instant) {
-        if let State::Fails(_) = state {
+    /// Call this after a change of the findings.
+    pub fn note_findings(&mut self, now: Instant) {
+        if let State::Fails(_) = self.state() {
             self.works_since = None;
         } else {
             self.works_since.get_or_insert(now);
             self.first_worked_at.get_or_insert(now);
         }
-        self.state = state;
+    }
+
+    /// That of its first check that fails, or else of one that is on probation.
+    pub fn state(&self) -> State {
+        let mut state = State::Works;
+        for (check, finding) in self.definition.checks.iter().zip(&self.findings) {
+            if let (CheckStatus::Critical, output) = finding.result(Report::told_output) {
+                let reason =
+                    if output.is_empty() { "no report says that it works" } else { output };
+                return State::Fails(match self.findings.len() {
+                    1 => reason.to_owned(),
+                    _ => short(&format!("{}: {reason}", check.id)),
+                });
+            }
+            if finding.state == State::Reserve {
+                state = State::Reserve;
+            }
+        }
+        state
+    }
+
+    /// What other members learn.
+    pub fn entry(&self, pause: Option<&Pause>) -> ServiceEntry {
+        let mut entry = self.definition.entry();
+        if !entry.checks.is_empty() {
+            entry.checks = self.results(Report::told_output);
+        }
+        match pause {
+            Some(Pause { reason, .. }) => {
+                entry.is_paused = true;
+                let separator = if reason.is_empty() { "" } else { ": " };
+                entry.failing = Some(format!("{PAUSED}{separator}{reason}"));
+            }
+            None => {
+                let state = self.state();
+                entry.failing = state.reason().map(str::to_owned);
+                entry.is_reserve = state == State::Reserve;
+            }
+        }
+        entry
+    }
+
+    /// The results of all its checks, with this output of each report.
+    pub fn results(&self, output_of: fn(&Report) -> &str) -> Vec<CheckResult> {
+        let mut results = Vec::new();
+        for (check, finding) in self.definition.checks.iter().zip(&self.findings) {
+            let (status, output) = finding.result(output_of);
+            let mut result = check.success();
+            result.status = status;
+            result.output = output.to_owned();
+            results.push(result);
+        }
+        results
     }
 
     /// Whether this service stays at its port if another one is added there.
@@ -81,7 +138,7 @@ impl Offered {
     /// A port can have several services of one program. But if the program of this service has
     /// ended, the next one that opens the port may be any other.
     fn keeps_port(&self, ports: Option<&Ports>, now: Instant) -> bool {
-        if self.definition.check == Check::None {
+        if self.definition.checks.is_empty() {
             return true;
         }
         let Some(works_since) = self.works_since else {
@@ -93,6 +150,22 @@ impl Offered {
         let returned_at = opened_at.map_or(works_since, |at| at.max(works_since));
         let has_returned = self.is_of_last_run || self.first_worked_at < Some(returned_at);
         !has_returned || now - returned_at >= START_TIME
+    }
+}
+
+impl Drop for Offered {
+    fn drop(&mut self) {
+        self.tasks.iter().for_each(AbortHandle::abort);
+    }
+}
+
+impl Finding {
+    fn result(&self, output_of: fn(&Report) -> &str) -> (CheckStatus, &str) {
+        match (&self.state, &self.report) {
+            (State::Fails(reason), _) => (CheckStatus::Critical, reason),
+            (_, Some(report)) => (report.status(), output_of(report)),
+            (_, None) => (CheckStatus::Passing, ""),
+        }
     }
 }
 
@@ -124,7 +197,7 @@ pub fn change_pauses(
             let is_same_port =
                 definition.port != 0 && service.definition.address(own) == definition.address(own);
             // `orders:80` and `orders:10.0.0.1:80` can be one service.
-            let is_same_name = service.definition.name == definition.name;
+            let is_same_name = service.definition.name.eq_ignore_ascii_case(&definition.name);
             if !is_same_port || is_same_name || pauses.contains_key(other) {
                 continue;
             }
@@ -138,7 +211,10 @@ pub fn change_pauses(
                 "{} has its port now; if both share it: swim service resume {former}",
                 definition.name
             );
-            pauses.insert(other.clone(), Pause { reason, successor: Some(key.clone()) });
+            pauses.insert(
+                other.clone(),
+                Pause { reason: short(&reason), successor: Some(key.clone()) },
+            );
         }
     }
 }
@@ -146,6 +222,38 @@ pub fn change_pauses(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn offered(text: &str, states: &[State], now: Instant) -> Offered {
+        let findings = states.iter().map(|state| Finding { state: state.clone(), report: None });
+        Offered::new(Arc::new(text.parse().unwrap()), findings.collect(), now)
+    }
+
+    fn set_state(service: &mut Offered, state: &State, now: Instant) {
+        service.findings[0].state = state.clone();
+        service.note_findings(now);
+    }
+
+    #[test]
+    fn the_entry_has_the_worst_result_and_each_named_one() {
+        let fails = State::Fails("no way".to_owned());
+        let two = "web:80 check=a check=b";
+        for (text, states, entry) in [
+            ("web:80", vec![fails.clone()], "80 failing=no way"),
+            ("web:80", vec![State::Reserve], "80 reserve failing=works again"),
+            (two, vec![State::Works, State::Reserve], "80 check=passing,a check=passing,b reserve"),
+            (
+                two,
+                vec![State::Reserve, fails],
+                "80 check=passing,a check=critical,b,,no%20way failing=b: no way",
+            ),
+        ] {
+            let written = offered(text, &states, Instant::now()).entry(None).to_string();
+            assert!(written.starts_with(entry), "{written}");
+        }
+        let pause = Pause { reason: "deploy".to_owned(), successor: None };
+        let paused = offered("web:80", &[State::Reserve], Instant::now()).entry(Some(&pause));
+        assert_eq!(paused.to_string(), "80 paused failing=paused: deploy");
+    }
 
     #[test]
     fn a_service_keeps_its_port_while_its_program_is_the_one_that_it_was_added_for() {
@@ -162,10 +270,9 @@ mod tests {
             (vec![(0, failing.clone())], false),
             (vec![(95, failing.clone())], true),
         ] {
-            let definition: Definition = "web:80".parse().unwrap();
-            let mut service = Offered::new(definition, states[0].1.clone(), at(states[0].0));
+            let mut service = offered("web:80", &[states[0].1.clone()], at(states[0].0));
             for (second, state) in &states[1..] {
-                service.set_state(state.clone(), at(*second));
+                set_state(&mut service, state, at(*second));
             }
             assert_eq!(service.keeps_port(None, at(100)), keeps_port, "{states:?}");
         }
@@ -178,7 +285,7 @@ mod tests {
         for (state, seconds, keeps_port) in
             [(State::Works, 1, false), (State::Works, 10, true), (failing, 1, false)]
         {
-            let mut service = Offered::new("web:80".parse().unwrap(), state, start);
+            let mut service = offered("web:80", &[state], start);
             let now = start + Duration::from_secs(seconds);
             assert!(service.keeps_port(None, now));
             service.is_of_last_run = true;
@@ -198,10 +305,9 @@ mod tests {
             ("billing:10.0.0.2:80", false),
             ("orders:10.0.0.1:80", false),
         ] {
-            let orders = parsed("orders:80");
-            let key = orders.key();
-            let mut service = Offered::new(orders, State::Works, Instant::now());
-            service.set_state(failing.clone(), Instant::now());
+            let mut service = offered("orders:80", &[State::Works], Instant::now());
+            let key = service.definition.key();
+            set_state(&mut service, &failing, Instant::now());
             let offered = BTreeMap::from([(key.clone(), service)]);
             let (other, mut pauses) = (parsed(other), BTreeMap::new());
             change_pauses(&mut pauses, &offered, &[], &[&other], None, own);

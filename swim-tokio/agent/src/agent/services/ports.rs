@@ -10,8 +10,9 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
+use crate::agent::sockets::Sockets;
 #[cfg(target_os = "linux")]
-use super::{sock_diag::SockDiag, tables};
+use crate::agent::sockets::{sock_diag::SockDiag, tables};
 
 /// Time between two looks.
 const INTERVAL: Duration = Duration::from_millis(200);
@@ -22,9 +23,6 @@ const RESTART_TIME: Duration = Duration::from_secs(30);
 /// The same if each look costs some milliseconds.
 #[cfg(target_os = "linux")]
 const TABLES_INTERVAL: Duration = Duration::from_secs(1);
-
-/// The sockets that listen on each port. Several can, at different addresses.
-pub type Sockets = BTreeMap<u16, BTreeSet<u64>>;
 
 /// The present sockets. Clones share one task.
 #[derive(Clone, Default)]

@@ -14,6 +14,7 @@ use std::time::{Duration, Instant};
 use swim_tokio::{Config, Encryption, Events, Network, NodeId, Options, Seed, Swim, TagsBuf};
 use tokio::sync::{mpsc, oneshot};
 
+use super::consul::ConsulArgs;
 use super::routes::router;
 use super::{key_and_value, runtime};
 use crate::agent::sources::keys::in_use;
@@ -49,6 +50,7 @@ Examples:
   swim agent --name db-1 --pause-tolerance 6s --data-dir /var/lib/swim
   swim agent --key-file swim.keys --on member-join,member-leave,member-failed=./update-lb.sh
   swim agent --join db-1 --dns 127.0.0.1:7353 --service 'web:8080 http=/health'
+  swim agent --join db-1 --consul 127.0.0.1:8500   for Traefik, Prometheus, Nomad, Vault
   swim agent --trace db-1.trace                then: swim replay db-1.trace --member db-2
 
 Exit status: 0 left the cluster, 1 a failure (the reason is on standard error), 2 wrong usage.")]
@@ -99,6 +101,9 @@ pub struct Args {
 
     #[command(flatten)]
     dns: DnsArgs,
+
+    #[command(flatten)]
+    consul: ConsulArgs,
 
     #[command(flatten)]
     settings: Settings,
@@ -157,7 +162,7 @@ pub const TRACE_LEN_MAX: u64 = 256 << 20;
 pub fn run(args: Args, line: CommandLine) -> Result<(), Failure> {
     let tags = tags(&args)?;
     args.handlers.check(&args.keys)?;
-    args.control.check()?;
+    args.control.check(args.consul.address())?;
     args.services.check()?;
     check_state(&args.state)?;
     if args.configuration.print_config {
@@ -191,6 +196,7 @@ async fn serve(args: Args, given: TagsBuf, line: CommandLine) -> Result<(), Fail
     let (reports, reported) = mpsc::channel(REPORTS_MAX);
     // Before the others see this member.
     let dns = args.dns.listen().await?;
+    let consul = args.consul.listen()?;
     let (agent, events) = start(&args, &given, leave, reports.clone()).await?;
     let (name, token) = (given.as_tags().name(), agent.token.clone());
     let answers = |http| router(Agent { http, ..agent.clone() });
@@ -217,11 +223,15 @@ async fn serve(args: Args, given: TagsBuf, line: CommandLine) -> Result<(), Fail
     if let Some(dns) = dns {
         tokio::spawn(dns.serve(agent.swim.clone(), agent.feed.clone()));
     }
+    let consul = consul.map(|listening| listening.serve(agent.clone()));
     if let Some(advertise @ Advertise::Name { .. }) = args.advertise {
         tokio::spawn(follow_name(agent.swim.clone(), advertise));
     }
     let end = print_events(sources, &printer, &mut stop).await;
     service::notify("STOPPING=1");
+    // Before the agent leaves: then its lists lack its own services, and a load balancer would keep
+    // such a list until the agent is back.
+    drop(consul);
     let outcome = match end {
         Ok(()) => leave_cluster(&agent.swim, &printer).await,
         failed => failed,
@@ -230,6 +240,7 @@ async fn serve(args: Args, given: TagsBuf, line: CommandLine) -> Result<(), Fail
     agent.handlers.close().await;
     control.close().await;
     agent.state.close().await;
+    agent.services.close().await;
     printer.close();
     outcome
 }
@@ -248,7 +259,7 @@ async fn start(
     let ring = options.encryption.keys().cloned();
     let (swim, events) = start_member(options).await?;
     let (services, checked) = Services::read(&swim, data_dir, &args.services.service).await;
-    let mut entries = services.entries(&checked).await;
+    let mut entries = services.entries().await;
     entries.extend(args.state.iter().cloned());
     let state = SavedState::start(&swim, data_dir, &entries, args.data_interval).await;
     let state = state.map_err(|error| Failure::Usage(format!("--state: {error}")))?;

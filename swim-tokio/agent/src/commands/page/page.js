@@ -50,7 +50,8 @@ function selectedInstances() {
   const tags = new Map(members.map(it => [it.name, tagsOf(it)]))
   return services.filter(it => {
     const state = isFailing(it) ? `failing ${it.failing}` : 'works'
-    const texts = [it.service, it.member, it.address, ...it.tags, state, tags.get(it.member)]
+    const own = [it.service, it.id, it.address, labelsOf(it), state]
+    const texts = [...own, it.member, tags.get(it.member)]
     return hasWords(texts.join(' '), words)
   })
 }
@@ -151,15 +152,25 @@ function drawDetail() {
   at('facts').className = failing.length > 0 ? 'bad' : 'quiet'
   const place = it => [link('member', it.member), ' ', make('small', {}, it.address)]
   const columns = [
-    ['state', it => it.failing ?? 'works', it => it && (isFailing(it) ? 'bad' : 'good')],
+    ['state', it => it.failing ?? warningOf(it) ?? 'works', it => it && (isFailing(it) ? 'bad' : 'good')],
     ['since', it => age(it.since_unix_ms), () => 'brief'],
     view.kind === 'member' ? ['address', it => it.address] : ['member', place],
-    ['tags', it => it.tags.join(' '), () => 'wide quiet'],
+    ['tags', labelsOf, () => 'wide quiet'],
   ]
   if (view.kind !== 'service') {
     columns.unshift(['service', it => link('service', it.service)])
   }
   drawTable('instances', columns, [...failing, ...works])
+}
+
+function labelsOf(instance) {
+  const meta = Object.entries(instance.meta).map(([key, value]) => `${key}=${value}`)
+  return [...instance.tags, ...meta].join(' ')
+}
+
+function warningOf(instance) {
+  const check = instance.checks.find(it => it.status === 'warning')
+  return check && `works, with a warning: ${check.output}`
 }
 
 function factsOf(member) {

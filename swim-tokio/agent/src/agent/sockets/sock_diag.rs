@@ -1,16 +1,19 @@
-//! Asks Linux for the TCP sockets that listen, as `ss -lt` does: `man 7 sock_diag`. It needs no
-//! privilege.
+//! Asks Linux for its TCP sockets, as `ss -t` does: `man 7 sock_diag`. It needs no privilege.
 
 use std::io::{self, Read, Write};
+use std::net::{IpAddr, SocketAddr};
 
 use socket2::{Socket, Type};
 
-use super::ports::Sockets;
+use super::{Connected, Sockets};
 
 // From the headers of Linux.
 const AF_NETLINK: i32 = 16;
 const NETLINK_SOCK_DIAG: i32 = 4;
 const TCPDIAG_GETSOCK: u16 = 18;
+const AF_INET: u8 = 2;
+const AF_INET6: u8 = 10;
+const REQUEST: u16 = 1;
 const REQUEST_AND_DUMP: u16 = 0x301;
 const NLMSG_ERROR: u16 = 2;
 const NLMSG_DONE: u16 = 3;
@@ -43,7 +46,9 @@ impl SockDiag {
         // After an error the socket is closed, because the rest of that answer may wait in it.
         let mut socket = self.socket.take().map_or_else(open, Ok)?;
         self.part.resize(PART_LEN_MAX, 0);
-        socket.write_all(&request())?;
+        // The newer `SOCK_DIAG_BY_FAMILY` needs one request for IPv4 and one for IPv6, and the
+        // kernel walks its whole table for each.
+        socket.write_all(&request(REQUEST_AND_DUMP, LISTENS))?;
         let mut sockets = Sockets::new();
         for _ in 0..PARTS_MAX {
             let len = socket.read(&mut self.part)?;
@@ -56,6 +61,38 @@ impl SockDiag {
     }
 }
 
+/// The socket at `local` that is connected to `remote`.
+///
+/// # Errors
+///
+/// There is none, or the kernel does not answer such questions: it says the same for both.
+pub fn connected(local: SocketAddr, remote: SocketAddr) -> io::Result<Connected> {
+    let mut request = request(REQUEST, u32::MAX);
+    request[16] = if local.is_ipv4() { AF_INET } else { AF_INET6 };
+    // An `inet_diag_sockid`: ports, addresses, any interface, and no cookie.
+    request[20..22].copy_from_slice(&local.port().to_be_bytes());
+    request[22..24].copy_from_slice(&remote.port().to_be_bytes());
+    for (start, address) in [(24, local), (40, remote)] {
+        match address.ip() {
+            IpAddr::V4(ip) => request[start..start + 4].copy_from_slice(&ip.octets()),
+            IpAddr::V6(ip) => request[start..start + 16].copy_from_slice(&ip.octets()),
+        }
+    }
+    request[60..68].fill(0xff);
+    let mut socket = open()?;
+    socket.write_all(&request)?;
+    let mut answer = [0; 1_024];
+    let len = socket.read(&mut answer)?;
+    // Without such a connection, Linux answers with a socket that listens at the port.
+    let is_connected = answer[4..6] == TCPDIAG_GETSOCK.to_ne_bytes()
+        && answer[HEADER_LEN + 6..HEADER_LEN + 8] == remote.port().to_be_bytes();
+    let body = answer.get(HEADER_LEN..len).unwrap_or_default();
+    match (number_at(body, 64), number_at(body, 68)) {
+        (Some(user), Some(inode)) if is_connected => Ok(Connected { user, inode: inode.into() }),
+        _ => Err(io::ErrorKind::NotFound.into()),
+    }
+}
+
 fn open() -> io::Result<Socket> {
     let socket = Socket::new(AF_NETLINK.into(), Type::DGRAM, Some(NETLINK_SOCK_DIAG.into()))?;
     // The answer is there when the request has been sent.
@@ -63,14 +100,13 @@ fn open() -> io::Result<Socket> {
     Ok(socket)
 }
 
-/// Asks for all sockets that listen. The newer `SOCK_DIAG_BY_FAMILY` needs one request for IPv4 and
-/// one for IPv6, and the kernel walks its whole table for each.
-fn request() -> [u8; REQUEST_LEN] {
+/// Asks for the sockets in this set of states.
+fn request(flags: u16, states: u32) -> [u8; REQUEST_LEN] {
     let mut request = [0; REQUEST_LEN];
     request[..4].copy_from_slice(&(REQUEST_LEN as u32).to_ne_bytes());
     request[4..6].copy_from_slice(&TCPDIAG_GETSOCK.to_ne_bytes());
-    request[6..8].copy_from_slice(&REQUEST_AND_DUMP.to_ne_bytes());
-    request[68..72].copy_from_slice(&LISTENS.to_ne_bytes());
+    request[6..8].copy_from_slice(&flags.to_ne_bytes());
+    request[68..72].copy_from_slice(&states.to_ne_bytes());
     request
 }
 
@@ -104,8 +140,12 @@ fn read_part(mut messages: &[u8], sockets: &mut Sockets) -> io::Result<bool> {
 /// The port and the number of a socket: `id.idiag_sport` and `idiag_inode` of an `inet_diag_msg`.
 fn socket(body: &[u8]) -> Option<(u16, u64)> {
     let port = u16::from_be_bytes(*body.get(4..)?.first_chunk()?);
-    let inode = u32::from_ne_bytes(*body.get(68..)?.first_chunk()?);
-    Some((port, inode.into()))
+    Some((port, number_at(body, 68)?.into()))
+}
+
+/// A field of an `inet_diag_msg`: `idiag_uid` is at 64, and `idiag_inode` at 68.
+fn number_at(body: &[u8], position: usize) -> Option<u32> {
+    Some(u32::from_ne_bytes(*body.get(position..)?.first_chunk()?))
 }
 
 #[cfg(test)]

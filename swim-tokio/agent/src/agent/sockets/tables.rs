@@ -4,8 +4,9 @@
 
 use std::fs::File;
 use std::io::{self, BufRead, BufReader};
+use std::net::{IpAddr, SocketAddr};
 
-use super::ports::Sockets;
+use super::{Connected, Sockets};
 
 /// The sockets of this network namespace, first those that listen.
 const TABLES: [&str; 2] = ["/proc/net/tcp", "/proc/net/tcp6"];
@@ -33,6 +34,37 @@ pub fn listening() -> io::Result<Sockets> {
         }
     }
     Ok(sockets)
+}
+
+/// The socket at `local` that is connected to `remote`.
+pub fn connected(local: SocketAddr, remote: SocketAddr) -> Option<Connected> {
+    // Java connects to IPv4 addresses with sockets for IPv6.
+    let ends = [in_table(local), in_table(remote)];
+    let mapped = [local, remote].map(|address| match address.ip() {
+        IpAddr::V4(ip) => in_table((ip.to_ipv6_mapped(), address.port()).into()),
+        IpAddr::V6(_) => in_table(address),
+    });
+    for table in TABLES.into_iter().flat_map(File::open) {
+        for line in BufReader::new(table).lines().map_while(Result::ok) {
+            let fields: Vec<_> = line.split_whitespace().collect();
+            let [_, local, remote, _, _, _, _, user, _, inode, ..] = fields[..] else { continue };
+            if ends == [local, remote] || mapped == [local, remote] {
+                return Some(Connected { user: user.parse().ok()?, inode: inode.parse().ok()? });
+            }
+        }
+    }
+    None
+}
+
+/// An address as Linux lists it: each four bytes as a number of this processor.
+fn in_table(address: SocketAddr) -> String {
+    let octets = match address.ip() {
+        IpAddr::V4(ip) => ip.octets().to_vec(),
+        IpAddr::V6(ip) => ip.octets().to_vec(),
+    };
+    let (words, _) = octets.as_chunks::<4>();
+    let words = words.iter().map(|word| format!("{:08X}", u32::from_ne_bytes(*word)));
+    format!("{}:{:04X}", words.collect::<String>(), address.port())
 }
 
 /// The port and the number of a socket. `None` if it does not listen.

@@ -1,0 +1,233 @@
+//! The nodes and services of all members as Consul's clients see them, with their indexes.
+//!
+//! It is the list of the library, which DNS and the page have too. But dead members stay with their
+//! services until they are forgotten. Prometheus must report a target that is down: for one that
+//! has vanished, no alert would come.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use axum::body::Bytes;
+use swim_tokio::{Instance, NodeId, ServiceEntry, ServiceWatch, Status, Swim};
+use tokio::sync::watch;
+
+use super::index::{Indexes, Topic};
+use super::shapes::{Node, Service, Times};
+
+/// Answers are kept until the next change, up to this length and number. Then all are dropped.
+const ANSWERS_LEN_MAX: usize = 16 << 20;
+const ANSWERS_MAX: usize = 4_096;
+
+/// The name of a service in lower case, a member, and the key of its entry.
+type InstanceKey = (Arc<str>, NodeId, Arc<str>);
+
+pub struct Catalog {
+    swim: Swim,
+    watch: ServiceWatch,
+    /// The list of the library that this was made of. It is another one after each change of an
+    /// instance or a member. `None` at first.
+    seen: Option<Arc<[Instance]>>,
+    nodes: BTreeMap<NodeId, Arc<Node>>,
+    instances: BTreeMap<InstanceKey, Arc<Listed>>,
+    indexes: Indexes,
+    changes: watch::Sender<()>,
+    /// By their questions. After a change, hundreds of clients can have the same one.
+    answers: BTreeMap<String, Bytes>,
+    answers_len: usize,
+}
+
+/// An instance, with its node.
+pub struct Listed {
+    pub node: Arc<Node>,
+    pub service: Service,
+    source: Source,
+}
+
+/// What the service of an instance is made of.
+#[derive(Clone, PartialEq)]
+struct Source {
+    value: Arc<[u8]>,
+    /// Unlike the entry, it knows whether a reserve is needed.
+    fails: bool,
+    is_avoided: bool,
+}
+
+impl Catalog {
+    pub fn new(swim: &Swim) -> Self {
+        Self {
+            swim: swim.clone(),
+            watch: swim.services().with_failing(),
+            seen: None,
+            nodes: BTreeMap::new(),
+            instances: BTreeMap::new(),
+            indexes: Indexes::new(swim.id()),
+            changes: watch::Sender::new(()),
+            answers: BTreeMap::new(),
+            answers_len: 0,
+        }
+    }
+
+    /// Takes over what has changed, and wakes the clients that wait.
+    pub fn refresh(&mut self) {
+        let list = self.watch.list();
+        if self.seen.as_ref().is_some_and(|seen| Arc::ptr_eq(seen, &list)) {
+            return;
+        }
+        let index = self.indexes.next();
+        // After the list: a member whose instances are gone from it is dead here, or has left.
+        let are_nodes_changed = self.refresh_nodes(index);
+        let changed_names = self.refresh_instances(&list, index);
+        self.seen = Some(list);
+        if !are_nodes_changed && changed_names.is_empty() {
+            return;
+        }
+        self.indexes.set(Topic::Everything, index);
+        if are_nodes_changed {
+            self.indexes.set(Topic::Nodes, index);
+        }
+        for name in changed_names {
+            self.indexes.set(Topic::Service(&name), index);
+        }
+        self.indexes.limit(self.instances.len());
+        self.forget_answers();
+        self.changes.send_replace(());
+    }
+
+    pub fn index(&self, topic: Topic<'_>) -> u64 {
+        self.indexes.of(topic)
+    }
+
+    /// Takes note of the index that a client has: [`Indexes::overtake`]. Returns notice of changes.
+    pub fn follow(&mut self, topic: Topic<'_>, known: u64) -> watch::Receiver<()> {
+        self.indexes.overtake(topic, known);
+        self.indexes.limit(self.instances.len());
+        self.changes.subscribe()
+    }
+
+    /// The answer to a question, which `write` makes if it is not there yet.
+    pub fn answer(&mut self, question: String, write: impl FnOnce(&Self) -> Bytes) -> Bytes {
+        if let Some(answer) = self.answers.get(&question) {
+            return answer.clone();
+        }
+        if self.answers_len > ANSWERS_LEN_MAX || self.answers.len() >= ANSWERS_MAX {
+            self.forget_answers();
+        }
+        let answer = write(self);
+        self.answers_len += question.len() + answer.len();
+        self.answers.insert(question, answer.clone());
+        answer
+    }
+
+    /// The members that have not left.
+    pub fn nodes(&self) -> impl Iterator<Item = &Node> {
+        self.nodes.values().map(|node| &**node)
+    }
+
+    /// In the order of the names of their services.
+    pub fn instances(&self) -> impl Iterator<Item = &Listed> {
+        self.instances.values().map(|listed| &**listed)
+    }
+
+    /// The instances of the service with this name in lower case.
+    pub fn named<'c>(&'c self, name: &'c str) -> impl Iterator<Item = &'c Listed> {
+        let from_first = self.instances.range((name.into(), NodeId::new(0), Arc::default())..);
+        from_first.take_while(move |((service, ..), _)| **service == *name).map(|(_, it)| &**it)
+    }
+
+    /// Returns whether they have changed.
+    fn refresh_nodes(&mut self, index: u64) -> bool {
+        let mut former = std::mem::take(&mut self.nodes);
+        let mut is_changed = false;
+        for member in self.swim.members().iter().filter(|it| it.status != Status::Left) {
+            let mut node = Node::new(&self.swim, member, Times::at(index));
+            if let Some(before) = former.remove(&member.id) {
+                node.times = before.times;
+                if node == *before {
+                    self.nodes.insert(member.id, before);
+                    continue;
+                }
+                node.times.modify_index = index;
+            }
+            self.nodes.insert(member.id, Arc::new(node));
+            is_changed = true;
+        }
+        is_changed || !former.is_empty()
+    }
+
+    /// Returns the names of the services that have changed.
+    fn refresh_instances(&mut self, list: &[Instance], index: u64) -> BTreeSet<Arc<str>> {
+        // 1. The instances of living members, and those that dead ones had.
+        let mut sources = BTreeMap::new();
+        for of_service in list.chunk_by(|one, next| one.service == next.service) {
+            for (instance, is_avoided) in of_service.iter().zip(avoided(of_service)) {
+                let Instance { service, member, key, value, failing, .. } = instance;
+                let source = Source { value: value.clone(), fails: failing.is_some(), is_avoided };
+                sources.insert((service.clone(), member.id, key.clone()), source);
+            }
+        }
+        let mut former = std::mem::take(&mut self.instances);
+        for (key @ (_, member, _), listed) in &former {
+            if self.nodes.get(member).is_some_and(|node| node.is_dead) {
+                sources.insert(key.clone(), Source { is_avoided: false, ..listed.source.clone() });
+            }
+        }
+
+        // 2. Only those that have changed get a new index: clients compare whole answers.
+        let mut changed_names = BTreeSet::new();
+        for (key, source) in sources {
+            let (name, member, entry_key) = &key;
+            let Some(node) = self.nodes.get(member) else { continue };
+            let mut times = Times::at(index);
+            if let Some(before) = former.remove(&key) {
+                if Arc::ptr_eq(&before.node, node) && before.source == source {
+                    self.instances.insert(key, before);
+                    continue;
+                }
+                times.create_index = before.service.times.create_index;
+            }
+            changed_names.insert(Arc::clone(name));
+            let Some(service) = source.service(entry_key, times) else { continue };
+            let listed = Listed { node: Arc::clone(node), service, source };
+            self.instances.insert(key, Arc::new(listed));
+        }
+
+        // 3. The rest is gone.
+        changed_names.extend(former.into_keys().map(|(name, ..)| name));
+        changed_names
+    }
+
+    fn forget_answers(&mut self) {
+        self.answers.clear();
+        self.answers_len = 0;
+    }
+}
+
+impl Source {
+    /// The library has read the same entry, so this does not fail.
+    fn service(&self, key: &str, times: Times) -> Option<Service> {
+        let mut entry: ServiceEntry = String::from_utf8_lossy(&self.value).parse().ok()?;
+        if !self.fails {
+            entry.failing = None;
+        }
+        let mut service = Service::new(ServiceEntry::service_of(key)?, entry, times);
+        if self.is_avoided {
+            service.avoid();
+        }
+        Some(service)
+    }
+}
+
+/// For each instance of one service, whether clients shall avoid it because its member is suspected
+/// or asleep. As in DNS, a false suspicion never takes the last one, of the service or of a tag.
+fn avoided(instances: &[Instance]) -> Vec<bool> {
+    let is_doubtful = |it: &Instance| it.failing.is_none() && !it.is_present();
+    if !instances.iter().any(is_doubtful) || !instances.iter().any(Instance::is_present) {
+        return vec![false; instances.len()];
+    }
+    let present = instances.iter().filter(|instance| instance.is_present());
+    let tags: BTreeSet<_> = present.flat_map(|instance| &instance.tags).collect();
+    instances
+        .iter()
+        .map(|it| is_doubtful(it) && it.tags.iter().all(|tag| tags.contains(tag)))
+        .collect()
+}

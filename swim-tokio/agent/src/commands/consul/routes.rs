@@ -1,0 +1,144 @@
+//! The paths of Consul's API, and the reasons for those that swim does not have.
+
+use axum::extract::{FromRequest, Request};
+use axum::http::{Method, StatusCode};
+use axum::response::Response;
+use percent_encoding::percent_decode_str;
+use swim_tokio::CheckStatus::{Critical, Passing, Warning};
+
+use super::lists::{self, List};
+use super::own::{self, Change, Reading};
+use super::request::{Parameters, Problem};
+use super::{Api, access};
+use crate::control::input::Content;
+
+/// What a path does.
+#[derive(Clone, Copy)]
+enum Route {
+    List(List),
+    Read(Reading),
+    Change(Change),
+}
+
+/// The parameters of all lists, and further ones of the lists of instances.
+const LIST: &[&str] = &["index", "wait", "near", "node-meta"];
+const INSTANCES: &[&str] = &["index", "wait", "near", "node-meta", "tag"];
+const HEALTH: &[&str] = &["index", "wait", "near", "node-meta", "tag", "passing"];
+
+/// Each path below `/v1/`, with its parameters. A name follows a path that ends with `/`.
+const ROUTES: &[(&str, Route, &[&str])] = &[
+    ("catalog/datacenters", Route::Read(Reading::Datacenters), &[]),
+    ("catalog/nodes", Route::List(List::Nodes), LIST),
+    ("catalog/node/", Route::List(List::Node), &["index", "wait"]),
+    ("catalog/node-services/", Route::List(List::NodeServices), &["index", "wait"]),
+    ("catalog/services", Route::List(List::Services), LIST),
+    ("catalog/service/", Route::List(List::Instances), INSTANCES),
+    ("health/service/", Route::List(List::Health), HEALTH),
+    ("health/checks/", Route::List(List::ChecksOfService), LIST),
+    ("health/node/", Route::List(List::ChecksOfNode), &["index", "wait"]),
+    ("health/state/", Route::List(List::ChecksWithStatus), LIST),
+    ("status/leader", Route::Read(Reading::Leader), &[]),
+    ("status/peers", Route::Read(Reading::Peers), &[]),
+    ("agent/self", Route::Read(Reading::Agent), &[]),
+    ("agent/members", Route::Read(Reading::Members), &[]),
+    ("agent/services", Route::Read(Reading::Services), &[]),
+    ("agent/service/", Route::Read(Reading::Service), &[]),
+    ("agent/checks", Route::Read(Reading::Checks), &[]),
+    ("agent/health/service/name/", Route::Read(Reading::HealthByName), &["format"]),
+    ("agent/health/service/id/", Route::Read(Reading::HealthById), &["format"]),
+    ("agent/service/register", Route::Change(Change::Register), &["replace-existing-checks"]),
+    ("agent/service/deregister/", Route::Change(Change::Deregister), &[]),
+    ("agent/service/maintenance/", Route::Change(Change::Maintain), &["enable", "reason"]),
+    ("agent/check/register", Route::Change(Change::AddCheck), &[]),
+    ("agent/check/deregister/", Route::Change(Change::RemoveCheck), &[]),
+    ("agent/check/update/", Route::Change(Change::Update), &[]),
+    ("agent/check/pass/", Route::Change(Change::Report(Passing)), &["note"]),
+    ("agent/check/warn/", Route::Change(Change::Report(Warning)), &["note"]),
+    ("agent/check/fail/", Route::Change(Change::Report(Critical)), &["note"]),
+];
+
+/// The beginnings of paths, and why swim does not have them.
+const MISSING: &[(&[&str], &str)] = &[
+    (&["txn"], "has no transactions: they need servers with a quorum"),
+    (&["session"], "has no sessions and no locks: they need servers with a quorum"),
+    (&["acl", "agent/token"], "has no access lists: see --http-token-file and --offered-by"),
+    (
+        &["connect", "agent/connect", "catalog/connect", "health/connect", "config", "peering"],
+        "has no service mesh",
+    ),
+    (&["query"], "has no prepared queries: ask /v1/health/service/NAME?near=_agent"),
+    (&["coordinate"], "has no coordinates: use `swim rtt`, or near=_agent"),
+    (&["operator", "snapshot"], "has no servers, and no log of Raft"),
+    (&["event"], "has events of its own: use `swim event`"),
+    (
+        &["catalog/register", "catalog/deregister"],
+        "has no services without an agent: use /v1/agent/service/register with an Address",
+    ),
+    (&["agent/maintenance"], "pauses services, not nodes: use /v1/agent/service/maintenance/ID"),
+    (
+        &["agent/join", "agent/leave", "agent/force-leave", "agent/monitor", "agent/reload"],
+        "has commands of its own: `swim join`, `leave`, `remove` and `monitor`, and SIGHUP",
+    ),
+];
+
+/// # Errors
+///
+/// The client has no access, swim does not have what it asks for, or its request is wrong.
+pub async fn answer(api: &Api, request: Request) -> Result<Response, Problem> {
+    let (head, body) = request.into_parts();
+    let parameters = Parameters::of(&head.uri)?;
+    access::check(api.agent.token.as_ref(), &head, &parameters).await?;
+    let path = percent_decode_str(head.uri.path()).decode_utf8();
+    let path = path.map_err(|_| Problem::invalid("the path is not UTF-8"))?.into_owned();
+    let (route, known, name) = find(&head.method, &path)?;
+    parameters.check(known, &api.datacenter)?;
+    match route {
+        Route::List(list) => lists::answer(api, list, name, &parameters).await,
+        Route::Read(reading) => own::read(api, reading, name, &parameters).await,
+        Route::Change(change) => {
+            let Content(body) = Content::from_request(Request::from_parts(head, body), &()).await?;
+            own::change(api, change, name, &parameters, &body).await?;
+            Ok(Response::default())
+        }
+    }
+}
+
+/// The route of a request, its parameters, and the name in its path.
+fn find<'p>(
+    method: &Method,
+    whole: &'p str,
+) -> Result<(Route, &'static [&'static str], &'p str), Problem> {
+    let path = whole.strip_prefix("/v1/").unwrap_or(whole);
+    // `agent/service/register` is no service with the id `register`.
+    let fitting = ROUTES
+        .iter()
+        .filter(|(start, ..)| path == *start || start.ends_with('/') && path.starts_with(start));
+    if let Some((start, route, parameters)) = fitting.max_by_key(|(start, ..)| start.len()) {
+        let needed = if let Route::Change(_) = route { Method::PUT } else { Method::GET };
+        if method != needed {
+            let reason = format!("method {method} not allowed: this path has {needed}");
+            return Err(Problem::new(StatusCode::METHOD_NOT_ALLOWED, reason));
+        }
+        if path == *start && start.ends_with('/') {
+            return Err(Problem::invalid(format!("Missing name or id after {whole}")));
+        }
+        return Ok((*route, parameters, &path[start.len()..]));
+    }
+    let mut missing = MISSING.iter();
+    let reason = missing.find(|(starts, _)| starts.iter().any(|start| path.starts_with(start)));
+    let reason = reason.map_or("does not have this part of Consul's API", |(_, reason)| reason);
+    Err(Problem::unsupported(format!("{whole}: this agent is swim, which {reason}")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_guide_has_all_paths() {
+        let guide = include_str!("../../../../../docs/from-consul.md");
+        for (path, ..) in ROUTES {
+            assert!(guide.contains(&format!("`{path}")), "{path}");
+        }
+    }
+}

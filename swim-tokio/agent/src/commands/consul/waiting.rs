@@ -1,0 +1,138 @@
+//! Room for clients that wait for a change.
+
+use std::collections::BTreeMap;
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use tokio::sync::oneshot;
+use tokio::time::sleep;
+
+use crate::agent::lock;
+
+/// Clients that got their answer early, because a further one needed their place.
+pub static DISPLACED: AtomicU64 = AtomicU64::new(0);
+
+/// Maximum number of clients that wait. Prometheus waits once for each service.
+const WAITING_MAX: usize = 4_096;
+/// The same if the system permits few open files.
+#[cfg(unix)]
+const WAITING_MIN: usize = 64;
+/// Open files for all else that the agent does.
+#[cfg(unix)]
+const OTHER_FILES: usize = 512;
+
+/// The clients that wait. If there are too many, the oldest one gets its answer early, which Consul
+/// permits. So a program that opens connections without end keeps no other one from its changes.
+pub struct Waiting {
+    max: usize,
+    clients: Mutex<Clients>,
+}
+
+#[derive(Default)]
+struct Clients {
+    /// By the order of their arrival. A client stops to wait when its sender is dropped.
+    places: BTreeMap<u64, oneshot::Sender<()>>,
+    arrivals: u64,
+    is_closed: bool,
+}
+
+/// Frees a place, also if its client hangs up.
+struct Place<'w>(&'w Waiting, u64);
+
+impl Waiting {
+    /// Each client needs an open file. This raises the limit for them if that is permitted.
+    pub fn within_limit_of_files() -> Self {
+        Self { max: room_for_files(), clients: Mutex::default() }
+    }
+
+    pub fn max(&self) -> usize {
+        self.max
+    }
+
+    /// Waits for `change`, at most for `time_max`, and while the client has a place.
+    pub async fn wait(&self, time_max: Duration, change: impl Future<Output = ()>) {
+        let (sender, displaced) = oneshot::channel();
+        let Some(_place) = self.enter(sender) else { return };
+        tokio::select! {
+            () = change => {}
+            () = sleep(time_max) => {}
+            _ = displaced => {}
+        }
+    }
+
+    /// Ends all waits, also later ones.
+    pub fn close(&self) {
+        let mut clients = lock(&self.clients);
+        clients.is_closed = true;
+        clients.places.clear();
+    }
+
+    pub fn is_closed(&self) -> bool {
+        lock(&self.clients).is_closed
+    }
+
+    fn enter(&self, sender: oneshot::Sender<()>) -> Option<Place<'_>> {
+        let mut clients = lock(&self.clients);
+        if clients.is_closed {
+            return None;
+        }
+        if clients.places.len() >= self.max {
+            clients.places.pop_first();
+            DISPLACED.fetch_add(1, Ordering::Relaxed);
+        }
+        clients.arrivals += 1;
+        let number = clients.arrivals;
+        clients.places.insert(number, sender);
+        Some(Place(self, number))
+    }
+}
+
+impl Drop for Place<'_> {
+    fn drop(&mut self) {
+        lock(&self.0.clients).places.remove(&self.1);
+    }
+}
+
+#[cfg(unix)]
+fn room_for_files() -> usize {
+    use nix::sys::resource::{Resource::RLIMIT_NOFILE, getrlimit, setrlimit};
+
+    let Ok((mut present, most)) = getrlimit(RLIMIT_NOFILE) else { return WAITING_MIN };
+    // Checks and handlers need files too, if there are many of them.
+    let wanted = most.min((2 * WAITING_MAX) as _);
+    if present < wanted && setrlimit(RLIMIT_NOFILE, wanted, most).is_ok() {
+        present = wanted;
+    }
+    let present = usize::try_from(present).unwrap_or(usize::MAX);
+    present.saturating_sub(OTHER_FILES).clamp(WAITING_MIN, WAITING_MAX)
+}
+
+#[cfg(not(unix))]
+fn room_for_files() -> usize {
+    WAITING_MAX
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::pending;
+
+    use tokio::time::{Instant, timeout};
+
+    use super::*;
+
+    const HOUR: Duration = Duration::from_secs(3_600);
+
+    #[tokio::test(start_paused = true)]
+    async fn the_oldest_client_makes_room_and_one_that_hangs_up_frees_its_place() {
+        let waiting = Waiting { max: 2, clients: Mutex::default() };
+        let start = Instant::now();
+        let client = async |arrival: u32, patience: u32| {
+            sleep(HOUR * arrival).await;
+            let _ = timeout(HOUR * patience, waiting.wait(HOUR * 9, pending())).await;
+            start.elapsed().as_secs() / HOUR.as_secs()
+        };
+        let ends = tokio::join!(client(0, 99), client(1, 1), client(3, 99), client(4, 99));
+        assert_eq!(ends, (4, 2, 12, 13));
+    }
+}

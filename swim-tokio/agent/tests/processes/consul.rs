@@ -1,0 +1,303 @@
+//! Consul's API. `.ci/consul` tries it with the programs that use it.
+
+use std::io::{Read, Write};
+use std::net::{SocketAddr, TcpListener, TcpStream, UdpSocket};
+use std::os::unix::process::CommandExt;
+use std::process::Command;
+use std::thread;
+use std::time::Instant;
+
+use rustix::process::{Pid, Signal, geteuid, kill_process};
+use serde_json::{Value, json};
+
+use crate::launch::{TIMEOUT, free_address, json_lines, text, wait};
+use crate::machine::Machine;
+
+/// The address of the API of an agent.
+#[derive(Clone, Copy)]
+struct Api(SocketAddr);
+
+struct Answer {
+    status: u16,
+    index: u64,
+    body: String,
+}
+
+impl Api {
+    /// Starts an agent. Returns its API and its address as a member.
+    fn start(machine: &mut Machine, name: &str, args: &[&str]) -> (Self, String) {
+        let api = free_address();
+        (Self(api), machine.start(name, &[&["--consul", &api.to_string()], args].concat()))
+    }
+
+    /// `request` is a method and a path below `/v1/`, and `more` are lines of the head.
+    fn send(self, request: &str, more: &str, body: &str) -> TcpStream {
+        let mut client = TcpStream::connect(self.0).unwrap();
+        client.set_read_timeout(Some(TIMEOUT)).unwrap();
+        let request = request.replacen(' ', " /v1/", 1);
+        let head = format!("{request} HTTP/1.1\r\n{more}content-length: {}\r\n", body.len());
+        client.write_all(format!("{head}\r\n{body}").as_bytes()).unwrap();
+        client
+    }
+
+    fn call(self, request: &str, body: &str) -> Answer {
+        Answer::of(self.send(request, "", body))
+    }
+
+    fn put(self, path: &str, body: &Value) {
+        let answer = self.call(&format!("PUT agent/{path}"), &body.to_string());
+        assert_eq!(answer.status, 200, "{path}: {}", answer.body);
+    }
+
+    /// Follows a list with blocking queries until `shown` makes this of it. Returns its index.
+    fn wait_for(self, path: &str, shown: impl Fn(&Value) -> Value, expected: &Value) -> u64 {
+        let deadline = Instant::now() + TIMEOUT;
+        let mut index = 0;
+        loop {
+            let answer = self.call(&format!("GET {path}?index={index}&wait=10m"), "");
+            if answer.status == 200 {
+                assert!(answer.index > index, "{} after {index}", answer.index);
+                index = answer.index;
+                if shown(&answer.json()) == *expected {
+                    return index;
+                }
+            }
+            assert!(Instant::now() < deadline, "{path}: {}", answer.body);
+        }
+    }
+
+    /// Waits until the instances of `web` have these checks, with these statuses.
+    fn wait_for_checks(self, expected: &[&str]) -> u64 {
+        self.wait_for("health/service/web", statuses, &json!(expected))
+    }
+}
+
+impl Answer {
+    fn of(mut client: TcpStream) -> Self {
+        let mut answer = String::new();
+        client.read_to_string(&mut answer).unwrap();
+        let (head, body) = answer.split_once("\r\n\r\n").unwrap();
+        let index = head.lines().find_map(|line| line.strip_prefix("x-consul-index: "));
+        let index = index.map_or(0, |index| index.parse().unwrap());
+        Self { status: head[9..12].parse().unwrap(), index, body: body.to_owned() }
+    }
+
+    fn json(&self) -> Value {
+        serde_json::from_str(&self.body).unwrap_or_else(|_| panic!("{}", self.body))
+    }
+}
+
+/// The checks of all instances as `ID STATUS`. Those of nodes only if they fail.
+fn statuses(instances: &Value) -> Value {
+    let checks =
+        instances.as_array().unwrap().iter().flat_map(|it| it["Checks"].as_array().unwrap());
+    let lines = checks.map(|it| [&it["CheckID"], &it["Status"]].map(|it| it.as_str().unwrap()));
+    lines.filter(|line| *line != ["serfHealth", "passing"]).map(|line| line.join(" ")).collect()
+}
+
+#[test]
+fn a_registered_service_has_its_checks_at_all_agents_and_in_all_lists() {
+    let mut machine = Machine::new("consul-register");
+    let (one, seed) = Api::start(&mut machine, "one", &[]);
+    let (two, _) = Api::start(&mut machine, "two", &["--join", &seed]);
+    let program = TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = program.local_addr().unwrap();
+    let web = json!({
+        "ID": "w 1", "Name": "web", "Port": address.port(), "Tags": ["a b"], "Meta": { "k": "v" },
+        "Check": { "CheckID": "port", "TCP": address, "Interval": "1s" },
+    });
+    one.put("service/register", &web);
+    one.put("check/register", &json!({ "Name": "job", "ServiceID": "w 1", "TTL": "1h" }));
+    two.wait_for_checks(&["job critical", "port passing"]);
+    one.put("check/warn/job?note=slow+disk", &Value::Null);
+    // Programs register again and again. That takes neither a check nor its result.
+    one.put("service/register", &web);
+    assert_eq!(one.call("GET agent/checks", "").json()["job"]["Output"], "slow disk");
+    two.wait_for_checks(&["job warning", "port passing"]);
+    assert_eq!(two.call("GET health/service/web?passing", "").json(), json!([]));
+    assert_eq!(two.call("GET catalog/services", "").json(), json!({ "web": ["a b"] }));
+    assert_eq!(two.call("GET catalog/service/web?tag=a+b", "").json()[0]["ServiceID"], "w 1");
+    assert_eq!(two.call("GET catalog/service/web?tag=a", "").json(), json!([]));
+    let listed = &json_lines(&machine.output(&["services", "--json", "--agent", "two"]))[0];
+    assert_eq!((&listed["id"], &listed["meta"]), (&web["ID"], &web["Meta"]));
+    assert_eq!(
+        (&listed["failing"], &listed["checks"][1]["output"]),
+        (&json!(null), &json!("slow disk"))
+    );
+
+    one.put("check/update/job", &json!({ "Status": "passing" }));
+    one.put("service/maintenance/w%201?enable=true&reason=x", &Value::Null);
+    two.wait_for_checks(&["_service_maintenance:w 1 critical", "job passing", "port passing"]);
+    machine.output(&["service", "resume", "w 1", "--agent", "one"]);
+    one.put("check/deregister/job", &Value::Null);
+    two.wait_for_checks(&["port passing"]);
+    drop(program);
+    two.wait_for_checks(&["port critical"]);
+
+    // An id stands for one instance, also if it is the name of others, or gets another name.
+    one.put("service/register", &json!({ "Name": "web" }));
+    one.put("service/deregister/web", &Value::Null);
+    assert_eq!(one.call("GET catalog/service/web", "").json()[0]["ServiceID"], "w 1");
+    one.put("service/register", &json!({ "ID": "w 1", "Name": "Other_1" }));
+    two.wait_for("catalog/services", Value::clone, &json!({ "Other_1": [] }));
+}
+
+#[test]
+fn checks_that_are_added_at_the_same_time_are_all_there() {
+    let mut machine = Machine::new("consul-checks");
+    let (api, _) = Api::start(&mut machine, "one", &[]);
+    api.put("service/register", &json!({ "Name": "web" }));
+    let checks =
+        (0..10).map(|it| json!({ "Name": it.to_string(), "ServiceID": "web", "TTL": "1h" }));
+    let requests = checks.map(|it| api.send("PUT agent/check/register", "", &it.to_string()));
+    for request in requests.collect::<Vec<_>>() {
+        assert_eq!(Answer::of(request).status, 200);
+    }
+    assert_eq!(api.call("GET agent/checks", "").json().as_object().unwrap().len(), 10);
+}
+
+#[test]
+fn services_of_a_dead_agent_stay_as_critical_and_return_with_their_reports() {
+    let mut machine = Machine::new("consul-restart");
+    let (one, seed) = Api::start(&mut machine, "one", &[]);
+    let data = machine.runtime.join("data");
+    let args = ["--join", &seed, "--data-dir", data.to_str().unwrap()];
+    let (two, _) = Api::start(&mut machine, "two", &args);
+    two.put("service/register", &json!({ "Name": "web", "Check": { "TTL": "1h" } }));
+    two.put("check/pass/service:web", &Value::Null);
+    one.wait_for_checks(&["service:web passing"]);
+    let before = two.wait_for_checks(&["service:web passing"]);
+
+    machine.agents[1].kill().unwrap();
+    one.wait_for_checks(&["serfHealth critical", "service:web passing"]);
+    assert_eq!(one.call("GET health/service/web?passing", "").json(), json!([]));
+    let (two, _) = Api::start(&mut machine, "two", &args);
+    one.wait_for_checks(&["service:web passing"]);
+    let index = two.wait_for_checks(&["service:web passing"]);
+    assert!(index > before);
+
+    // A load balancer must not get the list of an agent that has left, which lacks its services.
+    let waiting = two.send(&format!("GET health/service/web?index={index}"), "", "");
+    two.call("GET agent/self", "");
+    kill_process(Pid::from_child(&machine.agents[2]), Signal::TERM).unwrap();
+    let answer = Answer::of(waiting);
+    assert!(answer.status == 500 || answer.body.contains("service:web"), "{}", answer.body);
+    wait(&mut machine.agents[2]);
+    one.wait_for("catalog/services", Value::clone, &json!({}));
+}
+
+#[test]
+fn clients_that_wait_end_with_the_last_state_and_can_move_to_another_agent() {
+    let mut machine = Machine::new("consul-wait");
+    let (one, seed) = Api::start(&mut machine, "one", &[]);
+    let (two, _) = Api::start(&mut machine, "two", &["--join", &seed]);
+    let port = |list: &Value| list[0]["ServicePort"].clone();
+    let last = json!(30);
+    thread::scope(|scope| {
+        for _ in 0..8 {
+            scope.spawn(|| two.wait_for("catalog/service/web", port, &last));
+        }
+        for port in 1..=30 {
+            one.put("service/register", &json!({ "Name": "web", "Port": port }));
+        }
+    });
+    let mut index = two.wait_for("catalog/service/web", port, &last);
+    for api in [one, two, one] {
+        let moved = api.call(&format!("GET catalog/service/web?index={index}&wait=10m"), "");
+        assert!(moved.index > index && port(&moved.json()) == last);
+        index = moved.index;
+    }
+    // Another service is no change of this one.
+    one.put("service/register", &json!({ "Name": "db" }));
+    let same = one.call(&format!("GET catalog/service/web?index={index}&wait=50ms"), "");
+    assert_eq!(same.index, index);
+}
+
+#[test]
+fn an_instance_of_a_suspected_agent_is_avoided_unless_it_is_the_last_one() {
+    let mut machine = Machine::new("consul-suspect");
+    let patient = ["--pause-tolerance", "10m"];
+    let own = ["--service", "web:1 id=near unchecked"];
+    let (one, seed) = Api::start(&mut machine, "one", &[&own[..], &patient].concat());
+    let far = ["--service", "web:2 id=far unchecked", "--join", &seed];
+    machine.start("two", &[&far[..], &patient].concat());
+    one.wait_for("catalog/service/web", |list| json!(list[1]["ServiceID"]), &json!("far"));
+    kill_process(Pid::from_child(&machine.agents[1]), Signal::STOP).unwrap();
+    one.wait_for_checks(&["_service_suspected:far critical"]);
+    one.put("service/maintenance/near?enable=true", &Value::Null);
+    one.wait_for_checks(&["_service_maintenance:near critical"]);
+}
+
+#[test]
+fn what_the_agent_does_not_know_or_have_is_an_error_with_the_reason() {
+    let mut machine = Machine::new("consul-errors");
+    let silent = UdpSocket::bind("127.0.0.1:0").unwrap();
+    let seed = silent.local_addr().unwrap().to_string();
+    let (api, _) = Api::start(&mut machine, "late", &["--join", &seed, "--service", "db:1"]);
+    api.put("service/register", &json!({ "Name": "a", "Check": { "CheckID": "c", "TTL": "1h" } }));
+    let same_check = r#"{"Name": "b", "Check": {"CheckID": "c", "TTL": "1h"}}"#;
+    for (request, body, status, reason) in [
+        ("GET catalog/services", "", 500, "lacks the services of other members"),
+        ("GET health/service/a?index=1", "", 500, "lacks the services of other members"),
+        ("GET status/leader", "", 200, "\"\""),
+        ("PUT txn", "[]", 501, "no transactions"),
+        ("PUT session/create", "", 501, "no sessions"),
+        ("GET acl/tokens", "", 501, "no access lists"),
+        ("GET health/connect/a", "", 501, "no service mesh"),
+        ("GET query/a/execute", "", 501, "no prepared queries"),
+        ("GET new", "", 501, "does not have this part"),
+        ("GET agent/services?filter=Port==1", "", 400, "no parameter \"filter\""),
+        ("GET catalog/services?tags=a", "", 400, "no parameter \"tags\""),
+        ("GET catalog/services?dc=dc2", "", 500, "No path to datacenter"),
+        ("GET catalog/nodes?near=other", "", 400, "near=_agent"),
+        ("GET catalog/nodes?index=x", "", 400, "Invalid index"),
+        ("GET catalog/service/", "", 400, "Missing name"),
+        ("GET agent/service/deregister/a", "", 405, "this path has PUT"),
+        ("PUT agent/service/register", "{", 400, "Request decode failed"),
+        ("PUT agent/service/register", same_check, 400, "choose another id"),
+        ("PUT agent/service/deregister/db:1", "", 400, "in the settings"),
+        ("PUT agent/service/deregister/b", "", 404, "no service \"b\""),
+        ("PUT agent/check/pass/service:db:1", "", 400, "has no TTL"),
+    ] {
+        let answer = api.call(request, body);
+        assert!(answer.body.contains(reason), "{request}: {}", answer.body);
+        assert_eq!(answer.status, status, "{request}");
+    }
+    let public = ["agent", "--consul", "0.0.0.0:0"];
+    assert!(machine.failure(&public, 2).contains("needs --http-token-file"));
+}
+
+#[test]
+fn web_pages_get_nothing_and_other_users_register_nothing() {
+    let mut machine = Machine::new("consul-access");
+    let (api, _) = Api::start(&mut machine, "one", &[]);
+    for header in ["origin: null", "host: attacker.example:8500", "sec-fetch-site: cross-site"] {
+        for request in ["GET agent/services", "PUT agent/service/register"] {
+            let answer = Answer::of(api.send(request, &format!("{header}\r\n"), r#"{"Name":"x"}"#));
+            assert_eq!(answer.status, 403, "{request} {header}");
+        }
+    }
+    // Only root can start a program as another user.
+    if geteuid().is_root() {
+        let as_nobody = |request: &str, then: &str| {
+            let script = format!(
+                "exec 3<>/dev/tcp/{}; printf '{request} HTTP/1.1\\r\\n\
+                 content-length: 12\\r\\n\\r\\n{{\"Name\":\"x\"}}' >&3; {then}",
+                api.0.to_string().replace(':', "/")
+            );
+            let output = Command::new("bash").args(["-c", &script]).uid(65_534).output().unwrap();
+            text(&[output.stdout, output.stderr].concat())
+        };
+        let register = "PUT /v1/agent/service/register";
+        for (request, status) in [("GET /v1/agent/services", " 200 "), (register, " 403 ")] {
+            let answer = as_nobody(request, "cat <&3");
+            assert!(answer.contains(status), "{request}: {answer}");
+        }
+        // The agent finds this socket closed, and Linux then shows it as one of root.
+        kill_process(Pid::from_child(&machine.agents[0]), Signal::STOP).unwrap();
+        as_nobody(register, "");
+        kill_process(Pid::from_child(&machine.agents[0]), Signal::CONT).unwrap();
+    }
+    api.put("service/register", &json!({ "Name": "own" }));
+    api.wait_for("catalog/services", Value::clone, &json!({ "own": [] }));
+}
