@@ -184,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn a_failure_waits_neither_for_new_instances_nor_for_the_failures_of_busy_members() {
+    fn a_failure_waits_neither_for_new_instances_nor_for_busy_members() {
         let mut backlog = Backlog::default();
         backlog.push(REAL, "web".into(), Change::Added(value(0)));
         backlog.pop();

@@ -124,7 +124,7 @@ mod tests {
     const HOUR: Duration = Duration::from_secs(3_600);
 
     #[tokio::test(start_paused = true)]
-    async fn the_oldest_client_makes_room_and_one_that_hangs_up_frees_its_place() {
+    async fn the_oldest_client_makes_room_and_a_hang_up_frees_a_place() {
         let waiting = Waiting { max: 2, clients: Mutex::default() };
         let start = Instant::now();
         let client = async |arrival: u32, patience: u32| {
