@@ -113,8 +113,8 @@ impl Builder {
         self
     }
 
-    /// Keeps what this member has learned across restarts: see [`Options::data_dir`]. Entries are
-    /// not kept: a program sets its own again at each start.
+    /// Keeps what this member has learned across restarts: see [`Options::data_dir`]. Values of the
+    /// cluster are kept. Entries are not: a program sets its own again at each start.
     pub fn data_dir(mut self, directory: impl Into<PathBuf>) -> Self {
         self.options.data_dir = Some(directory.into());
         self

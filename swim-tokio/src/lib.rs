@@ -29,6 +29,7 @@
 //!   others detect a failure.
 //! - [`Swim::entries`] has keys and values that members publish, [`Swim::service`] the addresses of
 //!   a service.
+//! - [`Swim::values`] has configuration and flags that belong to no member.
 //! - [`Swim::diagnostics`] has counters and errors.
 //! - [`bind`] takes all [`Options`], and returns a [`Runner`] to spawn.
 //!
@@ -68,10 +69,11 @@
 //! [`Options::messages`] has the memory and the timing, and switches messages off. A member without
 //! subscribers still passes them on to others.
 //!
-//! # Entries
+//! # Entries and values
 //!
 //! Every member has entries that all others can read: [`Entries`]. [`Options::entries`] has the
-//! limits.
+//! limits. Entries end with their member. [`Values`] do not: any member changes them, and the latest
+//! change wins.
 //!
 //! # Encryption
 //!
@@ -121,6 +123,7 @@
 //! | unread messages of a subscriber | [`Options::updates_max`], 16 MiB | [`Message::Lagged`] | |
 //! | messages to one member, not confirmed | 1 024 | [`SendError::TooManyOpen`] | |
 //! | instances of a service at a member | 256 | later keys are ignored | |
+//! | values of the cluster | 1 MiB | [`ValueError::Update`] | [`ValueStats`] |
 //! | open queries | 1 024 | [`SendError::TooManyOpen`] | |
 //! | packets with messages in one round | 64 | the others wait for the next round | |
 //!
@@ -131,7 +134,7 @@
 //!
 //! - `crypto`: encrypted packets, and files of keys.
 //! - `messages`: broadcasts, events, requests and queries.
-//! - `state`: entries, and the services that they describe.
+//! - `state`: entries, the services that they describe, and values of the cluster.
 //!
 //! These are off by default:
 //!
@@ -213,8 +216,9 @@ pub use {
     handle::services::ServiceWatch,
     handle::services::entry::{ServiceEntry, ServiceEntryError},
     handle::services::instance::{Endpoint, Instance},
-    shared::EntryError,
-    swim_state::UpdateError,
+    handle::values::{Value, ValueWatch, Values},
+    shared::{EntryError, ValueError},
+    swim_state::{UpdateError, ValueStats, ValueUpdateError},
 };
 
 /// The programs in the guides compile.

@@ -65,7 +65,7 @@ pub struct Options {
     /// others know it. Default: on.
     pub messages: Option<MessageOptions>,
     /// The room for entries. `None` switches them off, as a build without the feature `state` does:
-    /// this member has no entries and gets none. Default: on.
+    /// this member has no entries and no values, and gets none. Default: on.
     pub entries: Option<EntryOptions>,
     /// Which members may offer a service (`Swim::service`). This member ignores the instances
     /// of others. Any member may offer a service without a rule. Default: no rules.
@@ -75,13 +75,14 @@ pub struct Options {
     pub members_max: usize,
     /// A directory for state that survives a restart: the incarnation, the
     /// [grace period](swim_protocol::Node::grace_period), and up to 100 000 known members. With it,
-    /// a restarted member finds its cluster without seeds, if one of them is still there.
+    /// a restarted member finds its cluster without seeds, if one of them is still there. A second
+    /// file has the values of the cluster, so they survive the stop of all members.
     ///
-    /// Members can share a directory: each id has a file of its own. A damaged file is moved aside,
+    /// Members can share a directory: each id has files of its own. A damaged file is moved aside,
     /// and reported by [`Diagnostics::data_error`](crate::Diagnostics::data_error). Needs a `name`
     /// or an `id`. Default: `None`, nothing is saved.
     pub data_dir: Option<PathBuf>,
-    /// The shortest time between two writes of that file. Each saved member adds 50 µs. Default:
+    /// The shortest time between two writes of these files. Each saved member adds 50 µs. Default:
     /// 5 s.
     pub data_interval: Duration,
     /// A new file that records all inputs of this member, for `swim replay`: see the module
@@ -183,11 +184,11 @@ pub struct EntryOptions {
     /// The entries of this member, in bytes: keys, values, and 8 bytes for each. Default: 1 MiB.
     ///
     /// Entries of another member that are longer than this, and than the default, are refused. So
-    /// raise it on all members.
+    /// raise it on all members. Values of the cluster have room of their own.
     pub own_len_max: usize,
     /// The memory for the entries of all others, in bytes: keys, values, and 136 bytes for each.
     /// Their logs can take as much again. If it is full, the member with the most is refused.
-    /// Default: 64 MiB.
+    /// Each value of the cluster counts as two entries. Default: 64 MiB.
     pub others_len_max: usize,
 }
 

@@ -1,7 +1,9 @@
 //! Copies of the entries of other members.
 
-use crate::entries::{Changed, Entries, entry_len};
-use crate::record::read;
+use alloc::sync::Arc;
+
+use crate::entries::{Changed, Entries, Lengths};
+use crate::record::{CARRIER_PREFIX, read};
 
 /// The entries of another member, as far as they have arrived.
 #[derive(Debug, Default)]
@@ -14,6 +16,9 @@ pub(crate) struct MemberEntries {
     /// After a restart of the member, or if records were skipped: what has come since. It replaces
     /// all entries when it is complete.
     staged: Option<Entries>,
+    /// Whether the log is read from its beginning, and its end has not come yet. Carriers do not
+    /// count meanwhile: an early record can have a value whose removal the cluster has forgotten.
+    is_loading: bool,
     /// Whether the entries are those of a former run.
     is_former_run: bool,
     /// Whether the table has had another run of the member for some time.
@@ -47,7 +52,7 @@ pub(crate) struct Record<'r> {
 
 impl MemberEntries {
     /// Takes over a record of the member, and notes what has changed. Refuses all entries if they
-    /// become longer than `len_max`.
+    /// become longer than `len_max`, or its carriers longer than their room.
     pub(crate) fn apply(
         &mut self,
         record: &Record<'_>,
@@ -70,15 +75,17 @@ impl MemberEntries {
             return;
         }
         // One record can remove all entries and set as many. A longer one must not take memory.
-        let lens = read(record.bytes).map(|it| entry_len(it.key, it.value.unwrap_or_default()));
-        let mut len = lens.fold(0, usize::saturating_add);
-        if len <= len_max.saturating_mul(2) {
-            self.store(record, is_new_run, &mut note);
-            len = self.staged.as_ref().unwrap_or(&self.entries).len();
+        let mut lengths = Lengths::default();
+        for entry in read(record.bytes) {
+            lengths.add(entry.key, entry.value.unwrap_or_default());
         }
-        if len > len_max {
+        if lengths.fit(len_max, 2) {
+            self.store(record, is_new_run, &mut note);
+            lengths = self.staged.as_ref().unwrap_or(&self.entries).lengths();
+        }
+        if !lengths.fit(len_max, 1) {
             self.log.0 = record.first;
-            self.refuse(Refusal { len, memory_needed: None }, note);
+            self.refuse(Refusal { len: lengths.total(), memory_needed: None }, note);
         }
     }
 
@@ -88,7 +95,23 @@ impl MemberEntries {
         if is_new_run || record.start != self.log.1 {
             self.log = (0, 0);
             self.staged = (!self.entries.is_empty()).then(Entries::default);
+            self.is_loading |= self.staged.is_none();
         }
+        let is_loading = self.is_loading;
+        self.take_over(record, |(key, value)| {
+            if !is_loading || !key.starts_with(CARRIER_PREFIX) {
+                note((key, value));
+            }
+        });
+        if is_loading && record.is_latest {
+            self.is_loading = false;
+            for (name, bytes) in self.entries.iter(CARRIER_PREFIX) {
+                note((Arc::clone(name), Some(Arc::clone(bytes))));
+            }
+        }
+    }
+
+    fn take_over(&mut self, record: &Record<'_>, mut note: impl FnMut(Changed)) {
         self.log.1 = record.end;
         if let Some(mut staged) = self.staged.take() {
             read(record.bytes).for_each(|entry| drop(staged.apply(&entry, record.end)));
@@ -157,6 +180,11 @@ impl MemberEntries {
             self.entries.forget_until(u64::MAX, note);
         }
         is_outdated || !self.is_dropped
+    }
+
+    /// The entries, unless their carriers do not count yet.
+    pub(crate) fn loaded_entries(&self) -> Option<&Entries> {
+        (!self.is_loading).then_some(&self.entries)
     }
 
     pub(crate) fn entries(&self) -> &Entries {

@@ -2,8 +2,9 @@
 
 use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
+use core::ops::Bound;
 
-use crate::record::Entry;
+use crate::record::{CARRIER_PREFIX, Entry};
 
 /// A key whose value has changed, and the new value. `None`: it was removed.
 pub(crate) type Changed = (Arc<str>, Option<Arc<[u8]>>);
@@ -12,13 +13,24 @@ pub(crate) type Changed = (Arc<str>, Option<Arc<[u8]>>);
 const RECORD_OVERHEAD: usize = 8;
 /// Bytes that an entry takes in memory besides that: two allocations, and its place in the map.
 const MEMORY_OVERHEAD: usize = 128;
+/// The first text behind all keys of carriers.
+const BEHIND_CARRIERS: &str = ">";
+/// The room of a member for carriers, beside that for its other entries, in bytes. One member can
+/// carry all values and removals that it holds.
+pub(crate) const CARRIERS_LEN_MAX: usize = 3 << 20;
 
 /// Values by key.
 #[derive(Debug, Default)]
 pub(crate) struct Entries {
     values: BTreeMap<Arc<str>, Value>,
-    /// The sum of [`entry_len`].
-    len: usize,
+    lengths: Lengths,
+}
+
+/// Sums of [`entry_len`]. Carriers and other entries each have their own room.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Lengths {
+    pub plain: usize,
+    pub carriers: usize,
 }
 
 #[derive(Debug)]
@@ -34,7 +46,7 @@ impl Entries {
     pub(crate) fn apply(&mut self, entry: &Entry<'_>, end: u64) -> Option<Changed> {
         let Some(bytes) = entry.value else {
             let (key, former) = self.values.remove_entry(entry.key)?;
-            self.len = self.len.saturating_sub(entry_len(&key, &former.bytes));
+            self.lengths.subtract(&key, &former.bytes);
             return Some((key, None));
         };
         if let Some(former) = self.values.get_mut(entry.key) {
@@ -42,9 +54,9 @@ impl Entries {
                 former.end = end;
                 return None;
             }
-            self.len = self.len.saturating_sub(entry_len(entry.key, &former.bytes));
+            self.lengths.subtract(entry.key, &former.bytes);
         }
-        self.len = self.len.saturating_add(entry_len(entry.key, bytes));
+        self.lengths.add(entry.key, bytes);
         let key: Arc<str> = entry.key.into();
         let bytes: Arc<[u8]> = bytes.into();
         self.values.insert(Arc::clone(&key), Value { bytes: Arc::clone(&bytes), end });
@@ -56,7 +68,7 @@ impl Entries {
         self.values.retain(|key, value| {
             let is_current = value.end > position;
             if !is_current {
-                self.len = self.len.saturating_sub(entry_len(key, &value.bytes));
+                self.lengths.subtract(key, &value.bytes);
                 note((Arc::clone(key), None));
             }
             is_current
@@ -81,7 +93,24 @@ impl Entries {
         &'e self,
         prefix: &'e str,
     ) -> impl Iterator<Item = (&'e Arc<str>, &'e Arc<[u8]>)> {
-        let range = (core::ops::Bound::Included(prefix), core::ops::Bound::Unbounded);
+        self.iter_from(prefix, prefix)
+    }
+
+    /// As [`iter`](Self::iter), without carriers. It skips them in one step: they can be many.
+    pub(crate) fn plain<'e>(
+        &'e self,
+        prefix: &'e str,
+    ) -> impl Iterator<Item = (&'e Arc<str>, &'e Arc<[u8]>)> {
+        let before = self.iter(prefix).take_while(|(key, _)| ***key < *CARRIER_PREFIX);
+        before.chain(self.iter_from(prefix.max(BEHIND_CARRIERS), prefix))
+    }
+
+    fn iter_from<'e>(
+        &'e self,
+        first: &'e str,
+        prefix: &'e str,
+    ) -> impl Iterator<Item = (&'e Arc<str>, &'e Arc<[u8]>)> {
+        let range = (Bound::Included(first), Bound::Unbounded);
         let entries = self.values.range::<str, _>(range).map(|(key, value)| (key, &value.bytes));
         entries.take_while(move |(key, _)| key.starts_with(prefix))
     }
@@ -92,12 +121,42 @@ impl Entries {
 
     /// The length of all entries in records, in bytes.
     pub(crate) const fn len(&self) -> usize {
-        self.len
+        self.lengths.total()
+    }
+
+    pub(crate) const fn lengths(&self) -> Lengths {
+        self.lengths
     }
 
     /// The memory that all entries take, in bytes.
     pub(crate) fn memory(&self) -> usize {
-        self.values.len().saturating_mul(MEMORY_OVERHEAD).saturating_add(self.len)
+        self.values.len().saturating_mul(MEMORY_OVERHEAD).saturating_add(self.len())
+    }
+}
+
+impl Lengths {
+    pub(crate) fn add(&mut self, key: &str, value: &[u8]) {
+        let sum = self.sum_for(key);
+        *sum = sum.saturating_add(entry_len(key, value));
+    }
+
+    pub(crate) fn subtract(&mut self, key: &str, value: &[u8]) {
+        let sum = self.sum_for(key);
+        *sum = sum.saturating_sub(entry_len(key, value));
+    }
+
+    pub(crate) const fn total(self) -> usize {
+        self.plain.saturating_add(self.carriers)
+    }
+
+    /// Whether the entries fit into so many times the room of a member.
+    pub(crate) const fn fit(self, plain_len_max: usize, factor: usize) -> bool {
+        self.plain <= plain_len_max.saturating_mul(factor)
+            && self.carriers <= CARRIERS_LEN_MAX.saturating_mul(factor)
+    }
+
+    fn sum_for(&mut self, key: &str) -> &mut usize {
+        if key.starts_with(CARRIER_PREFIX) { &mut self.carriers } else { &mut self.plain }
     }
 }
 

@@ -8,7 +8,7 @@ use core::time::Duration;
 use swim_messages::{Messages, Server};
 use swim_protocol::Instant;
 
-use crate::entries::{Changed, Entries, entry_len};
+use crate::entries::{CARRIERS_LEN_MAX, Changed, Entries, entry_len};
 use crate::record::{Entry, KEY_LEN_MAX, is_key, write};
 
 /// The shortest time between two records of a member. Changes in between are merged: the latest
@@ -34,6 +34,9 @@ pub enum UpdateError {
         /// Length of the key, in bytes.
         len: usize,
     },
+    /// A key begins with `=`.
+    #[error("the key of an entry cannot begin with '=': such entries carry values of the cluster")]
+    ReservedKey,
     /// The entries of this member would be too long.
     #[error("the state would have {len} bytes; the maximum is {len_max}")]
     TooLong {
@@ -90,16 +93,20 @@ impl Own {
             return Err(UpdateError::KeyLength { len: wrong.key.len() });
         }
         let changes: BTreeMap<_, _> = changes.iter().map(|it| (it.key, it.value)).collect();
-        let len_of =
-            |key: &str, value: Option<&[u8]>| value.map_or(0, |value| entry_len(key, value));
-        let (mut added, mut removed) = (0usize, 0usize);
+        let mut lengths = self.entries.lengths();
         for (key, value) in &changes {
-            added = added.saturating_add(len_of(key, *value));
-            removed = removed.saturating_add(len_of(key, self.get(key)));
+            if let Some(former) = self.get(key) {
+                lengths.subtract(key, former);
+            }
+            if let Some(value) = value {
+                lengths.add(key, value);
+            }
         }
-        let len = self.entries.len().saturating_add(added).saturating_sub(removed);
-        if len > self.len_max && added > removed {
-            return Err(UpdateError::TooLong { len, len_max: self.len_max });
+        if lengths.plain > self.len_max {
+            return Err(UpdateError::TooLong { len: lengths.plain, len_max: self.len_max });
+        }
+        if lengths.carriers > CARRIERS_LEN_MAX {
+            return Err(UpdateError::TooLong { len: lengths.carriers, len_max: CARRIERS_LEN_MAX });
         }
         self.publish_at = self.publish_at.max(now);
         let (mut changed, mut group) = (Vec::new(), Group::new());

@@ -4,11 +4,14 @@ use serde::{Deserialize, Serialize};
 
 /// The maximum length of a key, in bytes.
 pub const KEY_LEN_MAX: usize = 255;
+/// The beginning of the keys of *carriers*: entries that carry values of the cluster.
+#[cfg(feature = "alloc")]
+pub(crate) const CARRIER_PREFIX: &str = "=";
 
 /// A key with its value, or its removal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Entry<'r> {
-    /// The key: 1 to 255 bytes.
+    /// The key: 1 to 255 bytes. Entries whose keys begin with `=` carry values of the cluster.
     pub key: &'r str,
     /// Any bytes. `None` removes the entry.
     pub value: Option<&'r [u8]>,

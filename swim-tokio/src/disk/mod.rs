@@ -4,6 +4,8 @@
 pub mod key_file;
 pub mod private_file;
 pub(crate) mod saved;
+#[cfg(feature = "state")]
+pub(crate) mod saved_values;
 #[cfg(feature = "trace")]
 pub mod trace;
 #[cfg(not(feature = "trace"))]

@@ -81,18 +81,18 @@ pub fn create_directory(path: &Path) -> io::Result<()> {
     builder.create(path)
 }
 
-/// Replaces a file, or creates it. After a crash or a power failure, it has either the old text or
-/// the new one.
+/// Replaces a file, or creates it. After a crash or a power failure, it has either the old content
+/// or the new one.
 ///
 /// # Errors
 ///
 /// The file cannot be written. The old one is unchanged, unless only its directory cannot be
 /// synced.
-pub fn replace(path: &Path, text: &str) -> io::Result<()> {
+pub fn replace(path: &Path, content: impl AsRef<[u8]>) -> io::Result<()> {
     let mut fresh = path.as_os_str().to_owned();
     fresh.push(".new");
     let fresh = Path::new(&fresh);
-    let replaced = write_synced(fresh, text)
+    let replaced = write_synced(fresh, content.as_ref())
         .and_then(|()| fs::rename(fresh, path))
         .and_then(|()| sync_directory(path));
     if replaced.is_err() {
@@ -102,11 +102,11 @@ pub fn replace(path: &Path, text: &str) -> io::Result<()> {
     replaced
 }
 
-fn write_synced(path: &Path, text: &str) -> io::Result<()> {
+fn write_synced(path: &Path, content: &[u8]) -> io::Result<()> {
     // Left by a killed process, or a link to another file.
     let _ = fs::remove_file(path);
     let mut file = create(path)?;
-    file.write_all(text.as_bytes())?;
+    file.write_all(content)?;
     file.sync_all()
 }
 

@@ -24,8 +24,8 @@ const FORMAT: &str = "swim-data 1";
 /// More members are not saved: one that answers is enough to find the others.
 pub(crate) const MEMBERS_KEPT_MAX: usize = 100_000;
 /// Why a file cannot be used.
-const UNKNOWN_FORMAT: &str = "the format is unknown";
-const WRONG_CHECKSUM: &str = "the checksum is wrong";
+pub(super) const UNKNOWN_FORMAT: &str = "the format is unknown";
+pub(super) const WRONG_CHECKSUM: &str = "the checksum is wrong";
 /// A longer file is no state file.
 const LEN_MAX: u64 = 8 << 20;
 
@@ -158,14 +158,18 @@ fn member(text: &str, has_left: bool) -> Option<SavedMember> {
     Some(SavedMember { id, address, last_state })
 }
 
-/// Moves a damaged file aside, if the disk allows it.
 fn ignore(path: &Path, reason: String) -> DataError {
-    let damaged = path.with_extension("state.damaged");
-    let moved_to = match fs::rename(path, &damaged) {
+    let moved_to = move_aside(path, "state.damaged");
+    DataError::Ignored { path: path.to_owned(), moved_to, reason }
+}
+
+/// Gives a damaged file another extension, if the disk allows it. Returns its path then. Blocks.
+pub(crate) fn move_aside(path: &Path, extension: &str) -> PathBuf {
+    let damaged = path.with_extension(extension);
+    match fs::rename(path, &damaged) {
         Ok(()) => damaged,
         Err(_) => path.to_owned(),
-    };
-    DataError::Ignored { path: path.to_owned(), moved_to, reason }
+    }
 }
 
 /// An error of [`Options::data_dir`](crate::Options::data_dir). The member runs without saved
@@ -180,6 +184,21 @@ pub enum DataError {
         moved(path, moved_to)
     )]
     Ignored {
+        /// The file.
+        path: PathBuf,
+        /// Its new path, where it replaces an older one. Equal to `path` if it could not be moved.
+        moved_to: PathBuf,
+        /// The reason.
+        reason: String,
+    },
+    /// The file of the values was damaged, or belongs to another user: this member started without
+    /// values, and gets those of the others.
+    #[error(
+        "the saved values {} are ignored{}: {reason}; this member gets the values of the others",
+        path.display(),
+        moved(path, moved_to)
+    )]
+    ValuesIgnored {
         /// The file.
         path: PathBuf,
         /// Its new path, where it replaces an older one. Equal to `path` if it could not be moved.
@@ -254,7 +273,7 @@ mod tests {
         let elsewhere = directory.join("elsewhere");
         fs::write(&elsewhere, "untouched").unwrap();
         std::os::unix::fs::symlink(&elsewhere, path.with_extension("state.new")).unwrap();
-        crate::disk::private_file::replace(&path, &state().encode()).unwrap();
+        crate::disk::private_file::replace(&path, state().encode()).unwrap();
         assert_eq!(fs::read_to_string(&elsewhere).unwrap(), "untouched");
         assert_eq!(Saved::read(&path).unwrap().unwrap(), Ok(state()));
         let mode =

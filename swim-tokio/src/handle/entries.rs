@@ -56,8 +56,8 @@ impl Entries {
     ///
     /// # Errors
     ///
-    /// The key is empty or longer than 255 bytes, or the entries of this member exceed
-    /// [`own_len_max`](crate::EntryOptions::own_len_max). Nothing has changed.
+    /// The key is empty, longer than 255 bytes or begins with `=`, or the entries of this member
+    /// exceed [`own_len_max`](crate::EntryOptions::own_len_max). Nothing has changed.
     pub async fn set(&self, key: &str, value: impl AsRef<[u8]>) -> Result<(), EntryError> {
         self.update([(key, Some(value))]).await
     }
@@ -204,12 +204,16 @@ impl Entries {
         loop {
             match self.0.call(Command::Loading).await? {
                 Loading::Complete => return Ok(()),
-                Loading::NoOwner if without_owner >= WITHOUT_OWNER_MAX => return Ok(()),
+                Loading::NoOwner if without_owner >= WITHOUT_OWNER_MAX => break,
                 Loading::NoOwner => without_owner += 1,
                 Loading::Running => without_owner = 0,
             }
             time::sleep(LOADING_INTERVAL).await;
         }
+        if let Some(mut replica) = self.0.shared.view.replica() {
+            replica.has_no_owner = true;
+        }
+        Ok(())
     }
 
     /// The members whose entries are not here because they exceed the [room](crate::EntryOptions),

@@ -1,4 +1,4 @@
-//! Lists that are kept up to date: one rule for members, entries and instances of services.
+//! Lists that are kept up to date: one rule for members, entries, values and instances of services.
 
 use std::fmt;
 use std::sync::Arc;
@@ -19,7 +19,8 @@ const LOOK_DELAY_MAX: Duration = Duration::from_millis(500);
 
 /// A list of what works right now, and notice when it changes: members
 /// ([`Swim::watch`](crate::Swim::watch)), their entries (`Entries::watch`), or instances of
-/// services (`Swim::service`).
+/// services (`Swim::service`). Values of the cluster (`Values::watch`) belong to no member, and are
+/// always listed.
 ///
 /// - **What is listed:** members that answer, this one too until it leaves, and what belongs to
 ///   them. A member is left out as soon as it is suspected, one or two seconds after its process

@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use swim_protocol::{Instant, Lifecycle, NodeId, TagsBuf, TagsError};
 
-#[cfg(feature = "state")]
-use crate::shared::EntryError;
 use crate::shared::{Command, Reply};
+#[cfg(feature = "state")]
+use crate::shared::{EntryError, ValueError};
 
 use super::Runner;
 #[cfg(feature = "messages")]
@@ -77,6 +77,11 @@ impl Runner {
                 replica.update(&changes, ttl, now).map_err(EntryError::Update)
             }),
             #[cfg(feature = "state")]
+            Command::UpdateValues { changes, reply } => self.reply(reply, |it| {
+                let mut replica = it.shared.view.replica().ok_or(ValueError::SwitchedOff)?;
+                replica.update_values(&changes, now).map_err(ValueError::Update)
+            }),
+            #[cfg(feature = "state")]
             Command::Loading(reply) => self.reply(reply, |it| it.advance_loading()),
         }
         self.flush();
@@ -90,21 +95,23 @@ impl Runner {
         let _ = reply.send(result);
     }
 
-    /// Leaves when others have had time to get the latest messages: a member that is leaving sends
-    /// none. Returns the number of the leave to wait for.
+    /// Leaves when others have had time to get the latest messages and values: a member that is
+    /// leaving sends none. Returns the number of the leave to wait for.
     pub(crate) fn leave(&mut self) -> u64 {
         let now = self.clock.now();
         let count = self.leave_state.borrow().count;
         if self.has_left() {
             return count;
         }
-        #[cfg(feature = "messages")]
-        if let Some(settled_at) = self.messaging.as_ref().and_then(|it| it.settled_at())
-            && self.is_alive()
-        {
-            self.leave_at.get_or_insert(settled_at.max(now));
-        }
-        self.leave_at.get_or_insert(now);
+        let settled = [
+            Some(now),
+            #[cfg(feature = "messages")]
+            self.messaging.as_ref().and_then(|it| it.settled_at()),
+            #[cfg(feature = "state")]
+            self.shared.view.replica().and_then(|it| it.values_settled_at),
+        ];
+        let settled_at = settled.into_iter().flatten().max().filter(|_| self.is_alive());
+        self.leave_at.get_or_insert(settled_at.unwrap_or(now));
         self.leave_if_due(now);
         count + 1
     }

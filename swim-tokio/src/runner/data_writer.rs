@@ -16,6 +16,8 @@ use crate::disk::private_file;
 use crate::disk::saved::{DataError, MEMBERS_KEPT_MAX, Saved, SavedLocal};
 use crate::options::{BindError, Options};
 use crate::shared::{Node, Shared};
+#[cfg(feature = "state")]
+use {super::values_file::ValuesFile, crate::disk::saved_values};
 
 /// Added to the time between two writes for each saved member.
 const WRITE_INTERVAL_PER_MEMBER: Duration = Duration::from_micros(50);
@@ -62,6 +64,8 @@ pub(crate) struct DataWriter {
     path: PathBuf,
     interval: Duration,
     pub former: FormerMembers,
+    #[cfg(feature = "state")]
+    values: ValuesFile,
     /// The state of the member itself that was written last.
     local: SavedLocal,
     /// Whether the file lacks a change.
@@ -83,7 +87,8 @@ impl DataWriter {
     ///
     /// # Errors
     ///
-    /// There is no state file yet, and no permission to create it: the options are wrong.
+    /// There is no state file yet, and no permission to create it: the options are wrong. Or there
+    /// is no permission to read the saved values.
     pub(crate) async fn begin(
         SavedState { path, found }: SavedState,
         node: &Node,
@@ -99,10 +104,20 @@ impl DataWriter {
         };
         let own_address = own_address.filter(|address| *address != node.address());
         let former = FormerMembers::new(&members, own_address, now);
+        #[cfg(feature = "state")]
+        let (values, ignored) = match ValuesFile::restore(&path, &shared).await {
+            Ok((values, values_ignored)) => (values, ignored.or(values_ignored)),
+            Err(source) => {
+                let directory = options.data_dir.clone().unwrap_or_default();
+                return Err(BindError::Data { directory, source });
+            }
+        };
         let mut writer = Self {
             path,
             interval: options.data_interval,
             former,
+            #[cfg(feature = "state")]
+            values,
             local: local_state_of(node),
             has_changed: false,
             next_at: now,
@@ -147,7 +162,7 @@ impl DataWriter {
     /// Begins a write if one is due. Call this after every change of the node.
     pub(crate) fn update(&mut self, node: &mut Node, now: Instant) {
         self.has_changed |= self.former.contact(node, now);
-        self.has_changed |= local_state_of(node) != self.local;
+        self.has_changed |= self.is_outdated(node);
         if self.has_changed && self.next_at <= now && self.running.is_empty() {
             let members = u32::try_from(self.write(node)).unwrap_or(u32::MAX);
             let interval = self.interval + WRITE_INTERVAL_PER_MEMBER.saturating_mul(members);
@@ -165,12 +180,21 @@ impl DataWriter {
     pub(crate) async fn close(mut self, node: &Node) {
         let write_last = async {
             self.finish_write().await;
-            if self.has_changed || local_state_of(node) != self.local {
+            if self.has_changed || self.is_outdated(node) {
                 self.write(node);
                 self.finish_write().await;
             }
         };
         let _ = time::timeout(CLOSE_TIMEOUT, write_last).await;
+    }
+
+    /// Whether the files lack a change that no event reports.
+    fn is_outdated(&self, node: &Node) -> bool {
+        #[cfg(feature = "state")]
+        if self.values.is_outdated(&self.shared) {
+            return true;
+        }
+        local_state_of(node) != self.local
     }
 
     /// Begins to write the state of `node`. Returns the number of its members.
@@ -180,11 +204,21 @@ impl DataWriter {
         (self.local, self.has_changed) = (local_state_of(node), false);
         let state = Saved { local: self.local, members };
         let (path, has_written) = (self.path.clone(), self.has_written);
+        #[cfg(feature = "state")]
+        let values = self.values.next_write(&self.shared);
         self.running.spawn(blocking::run(move || {
             if !has_written {
                 path.parent().map_or(Ok(()), private_file::create_directory)?;
             }
-            private_file::replace(&path, &state.encode())
+            // Each file is tried: the shorter one may still fit a full disk.
+            let written = private_file::replace(&path, state.encode());
+            #[cfg(feature = "state")]
+            if let Some((path, values)) = values {
+                private_file::replace(&path, saved_values::encode(&values)).map_err(|error| {
+                    io::Error::new(error.kind(), format!("{}: {error}", path.display()))
+                })?;
+            }
+            written
         }));
         count
     }
@@ -214,6 +248,8 @@ impl DataWriter {
                 let doubled = self.delay.map_or(RETRY_DELAY_MIN, |delay| delay.saturating_mul(2));
                 let delay = doubled.min(RETRY_DELAY_MAX);
                 (self.delay, self.has_changed) = (Some(delay), true);
+                #[cfg(feature = "state")]
+                self.values.note_failure();
                 self.next_at = self.shared.clock.now().after(delay);
                 self.shared.counters.lock().data_errors += 1;
                 let (path, reason) = (self.path.clone(), error.to_string());

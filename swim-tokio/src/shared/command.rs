@@ -12,7 +12,7 @@ use crate::seeds::{JoinCall, Seed};
 
 use super::Closed;
 #[cfg(feature = "state")]
-use super::{EntryError, Loading};
+use super::{EntryError, Loading, ValueError};
 #[cfg(feature = "messages")]
 use {super::Query, super::SendError, swim_messages::Kind};
 
@@ -88,6 +88,12 @@ pub(crate) enum Command {
         changes: Vec<(String, Option<Vec<u8>>)>,
         ttl: Option<Duration>,
         reply: Reply<Result<(), EntryError>>,
+    },
+    /// Sets values of the cluster, and removes those without bytes.
+    #[cfg(feature = "state")]
+    UpdateValues {
+        changes: Vec<(String, Option<Vec<u8>>)>,
+        reply: Reply<Result<(), ValueError>>,
     },
     #[cfg(feature = "state")]
     Loading(Reply<Loading>),

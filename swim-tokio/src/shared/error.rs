@@ -74,7 +74,7 @@ impl SendError {
 #[non_exhaustive]
 #[cfg(feature = "state")]
 pub enum EntryError {
-    /// A key or the state is too long.
+    /// A key begins with `=`, or a key or the state is too long.
     #[error(transparent)]
     Update(swim_state::UpdateError),
     /// This member has [no entries](crate::Options::entries).
@@ -87,6 +87,29 @@ pub enum EntryError {
 
 #[cfg(feature = "state")]
 impl From<Closed> for EntryError {
+    fn from(Closed: Closed) -> Self {
+        Self::Closed
+    }
+}
+
+/// Values of the cluster were not changed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
+#[non_exhaustive]
+#[cfg(feature = "state")]
+pub enum ValueError {
+    /// A key is empty or too long, there is no room, or the clock of this machine is absurd.
+    #[error(transparent)]
+    Update(swim_state::ValueUpdateError),
+    /// This member has [no entries](crate::Options::entries), which carry the values.
+    #[error("entries are switched off for this member, and so are values")]
+    SwitchedOff,
+    /// This member has ended.
+    #[error("this member has ended")]
+    Closed,
+}
+
+#[cfg(feature = "state")]
+impl From<Closed> for ValueError {
     fn from(Closed: Closed) -> Self {
         Self::Closed
     }

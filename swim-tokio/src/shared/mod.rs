@@ -32,13 +32,13 @@ pub(crate) use clock::Clock;
 #[cfg(feature = "messages")]
 pub(crate) use command::Delivery;
 pub(crate) use command::{COMMANDS_MAX, Command, Reply, call};
-#[cfg(feature = "state")]
-pub use error::EntryError;
 #[cfg(feature = "crypto")]
 pub use error::KeyFailure;
 #[cfg(feature = "messages")]
 pub use error::SendError;
 pub use error::{CallError, Closed, LeaveError};
+#[cfg(feature = "state")]
+pub use error::{EntryError, ValueError};
 pub(crate) use feed::{Feed, Notices};
 pub use member_info::MemberInfo;
 #[cfg(feature = "messages")]

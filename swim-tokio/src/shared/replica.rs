@@ -1,16 +1,19 @@
-//! The copy of all entries, and what tells the watches that it has changed.
+//! The copy of all entries and values, and what tells the watches that it has changed.
 
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use swim_protocol::{Instant, NodeId, Received, Status};
-use swim_state::{Entry, Limits, UpdateError};
+use swim_state::{DamagedValues, Entry, Limits, UpdateError, ValueUpdateError, Values};
 
 use crate::random::random;
 
 use super::{Feed, Node, Notices, View};
+
+/// The time after which other members usually have the latest own change of a value.
+const SETTLE_TIME: Duration = Duration::from_millis(500);
 
 /// An entry that may have changed: its member and its key. Without a key, any entry of the member.
 pub(crate) type ChangedEntry = (NodeId, Option<Arc<str>>);
@@ -26,9 +29,16 @@ pub(crate) enum Loading {
     Running,
 }
 
-/// The copy of all entries, shared by the runner and the handles.
+/// The copy of all entries and values, shared by the runner and the handles.
 pub(crate) struct Replica {
     pub state: swim_state::State,
+    pub values: Values,
+    /// When other members usually have the latest own change of a value.
+    pub values_settled_at: Option<Instant>,
+    /// The revision of the values that the watches were told of.
+    reported_revision: u64,
+    /// Whether a call has found that no other member has entries to wait for.
+    pub has_no_owner: bool,
     /// Members that are back after their death, with their present run. The entries here are those
     /// of a former one, and do not count.
     returning: BTreeMap<NodeId, u16>,
@@ -43,17 +53,27 @@ impl Replica {
     pub(crate) fn new(limits: Limits, node: &Node, notices: Arc<Notices>, now: Instant) -> Self {
         let run = (node.id(), node.local().generation);
         let state = swim_state::State::new(limits, run, random(), now);
-        let (returning, ends) = (BTreeMap::new(), BTreeMap::new());
-        Self { state, returning, ends, changes: Feed::default(), notices }
+        Self {
+            state,
+            values: Values::new(now),
+            values_settled_at: None,
+            reported_revision: 0,
+            has_no_owner: false,
+            returning: BTreeMap::new(),
+            ends: BTreeMap::new(),
+            changes: Feed::default(),
+            notices,
+        }
     }
 
     pub(crate) fn handle(&mut self, node: &mut Node, received: &Received<'_>, now: Instant) {
         self.state.handle(node.for_layers(), received, now);
-        self.deliver();
+        self.deliver(now);
     }
 
     pub(crate) fn poll_timeout(&self) -> Option<Instant> {
-        self.ends.values().copied().chain(self.state.poll_timeout()).min()
+        let deadlines = self.state.poll_timeout().into_iter().chain(self.values.poll_timeout());
+        self.ends.values().copied().chain(deadlines).min()
     }
 
     /// The entries of a member stay here as long as the `view` has it.
@@ -62,13 +82,18 @@ impl Replica {
         if self.state.poll_timeout().is_some_and(|due| due <= now) {
             let is_listed = |id| view.status(id).is_some();
             self.state.handle_timeout_keeping(&**node, is_listed, now);
-            self.deliver();
+            self.deliver(now);
+        }
+        if self.values.poll_timeout().is_some_and(|due| due <= now) {
+            self.values.handle_timeout(&mut self.state, &**node, unix_time(), now);
+            self.report_values();
         }
     }
 
     /// The row of a member in the view has changed. `run` is the process that lives now, if there
     /// is one.
     pub(crate) fn note_member(&mut self, id: NodeId, was_live: bool, run: Option<u16>) {
+        self.values.handle_member(&mut self.state, id);
         match run {
             Some(run) if !was_live || self.returning.contains_key(&id) => {
                 self.returning.insert(id, run);
@@ -97,7 +122,7 @@ impl Replica {
     ) -> Result<(), UpdateError> {
         let entries = changes.iter().map(|(key, value)| Entry { key, value: value.as_deref() });
         self.state.update(&entries.collect::<Vec<_>>(), now)?;
-        self.deliver();
+        self.deliver(now);
         for (key, _) in changes {
             match ttl {
                 Some(ttl) => _ = self.ends.insert(key.clone(), now.after(ttl)),
@@ -105,6 +130,38 @@ impl Replica {
             }
         }
         Ok(())
+    }
+
+    /// Sets and removes values of the cluster.
+    pub(crate) fn update_values(
+        &mut self,
+        changes: &[(String, Option<Vec<u8>>)],
+        now: Instant,
+    ) -> Result<(), ValueUpdateError> {
+        let entries = changes.iter().map(|(key, value)| Entry { key, value: value.as_deref() });
+        self.values.update(&mut self.state, &entries.collect::<Vec<_>>(), unix_time(), now)?;
+        // A member that has published much must wait before it publishes more.
+        let published_at = self.state.publish_at().unwrap_or(now);
+        self.values_settled_at = Some(published_at.after(SETTLE_TIME));
+        self.report_values();
+        Ok(())
+    }
+
+    pub(crate) fn save_values(&self) -> Vec<u8> {
+        self.values.save(unix_time())
+    }
+
+    pub(crate) fn restore_values(
+        &mut self,
+        bytes: &[u8],
+        now: Instant,
+    ) -> Result<(), DamagedValues> {
+        self.values.restore(&mut self.state, bytes, unix_time(), now)
+    }
+
+    /// Whether this member has the entries and values that the others had when it joined.
+    pub(crate) fn is_complete(&self) -> bool {
+        self.state.is_complete() || self.has_no_owner
     }
 
     /// Removes the own entries whose time to live is over.
@@ -117,11 +174,21 @@ impl Replica {
         }
     }
 
-    fn deliver(&mut self) {
+    fn deliver(&mut self, now: Instant) {
         while let Some(change) = self.state.poll_change() {
-            self.report((change.member, Some(change.key)));
+            if !self.values.handle_change(&mut self.state, &change, unix_time(), now) {
+                self.report((change.member, Some(change.key)));
+            }
         }
         self.readmit();
+        self.report_values();
+    }
+
+    fn report_values(&mut self) {
+        if self.reported_revision != self.values.revision() {
+            self.reported_revision = self.values.revision();
+            self.notices.send();
+        }
     }
 
     /// The entries of members that are back count again, once they are those of the present run.
@@ -142,6 +209,11 @@ impl Replica {
         self.changes.send(change);
         self.notices.send();
     }
+}
+
+/// The time since 1970 by the clock of this machine. Zero if the clock shows an earlier time.
+fn unix_time() -> Duration {
+    SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default()
 }
 
 impl fmt::Debug for Replica {

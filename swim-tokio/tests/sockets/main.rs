@@ -28,4 +28,5 @@ mod shutdown;
 mod state;
 #[cfg(feature = "trace")]
 mod trace;
+mod values;
 mod watch;

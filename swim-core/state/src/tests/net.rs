@@ -8,12 +8,14 @@ use swim_protocol::internals::Rng;
 use swim_protocol::storage::Growable;
 use swim_protocol::{Config, Identity, Instant, Node, NodeId};
 
-use crate::{Change, Entry, Limits, State};
+use crate::{Change, Entry, Limits, State, Values};
 
 pub type Member = (Node<u16, Growable>, State);
 type Flight = (u16, u16, Vec<u8>);
 
 pub const ROWS: usize = 4_096;
+/// What the clocks show at first, in milliseconds since 1970.
+pub const UNIX_TIME: u64 = 1_800_000_000_000;
 
 pub fn id(address: u16) -> NodeId {
     NodeId::new(address.into())
@@ -37,7 +39,14 @@ pub struct Net {
     rng: Rng,
     /// Packets of the state.
     pub sent: usize,
+    /// Their bytes, by sender.
+    pub bytes_sent: BTreeMap<u16, usize>,
     pub changes: Vec<(u16, Change)>,
+    /// The values of the members that have them.
+    pub values: BTreeMap<u16, Values>,
+    /// The time since 1970 at [`Instant::ZERO`], and what each clock is ahead, in milliseconds.
+    pub epoch: u64,
+    pub ahead: BTreeMap<u16, i64>,
 }
 
 impl Net {
@@ -60,7 +69,11 @@ impl Net {
             jitter: 1,
             rng: Rng::new(1),
             sent: 0,
+            bytes_sent: BTreeMap::new(),
             changes: Vec::new(),
+            values: BTreeMap::new(),
+            epoch: UNIX_TIME,
+            ahead: BTreeMap::new(),
         };
         (1..=count).for_each(|address| net.start(address, Limits::default(), ROWS));
         net.pass(10_000);
@@ -70,6 +83,10 @@ impl Net {
 
     /// Starts a member with a table of so many rows, which joins the first one.
     pub fn start(&mut self, address: u16, limits: Limits, rows: usize) {
+        self.start_with_seeds(address, limits, rows, if address > 1 { &[1] } else { &[] });
+    }
+
+    pub fn start_with_seeds(&mut self, address: u16, limits: Limits, rows: usize, seeds: &[u16]) {
         self.starts += 1;
         let capabilities = Layer::State.capability();
         let identity = Identity { capabilities, ..Identity::new(id(address), address) };
@@ -78,16 +95,20 @@ impl Net {
         let mut node = Node::new(identity, self.config, storage, secret, self.now).unwrap();
         let run = (node.id(), node.local().generation);
         let state = State::new(limits, run, node.layer_secret(), self.now);
-        if address > 1 {
-            node.join(1, self.now).unwrap();
+        for seed in seeds {
+            node.join(*seed, self.now).unwrap();
         }
+        self.values.insert(address, Values::new(self.now));
         self.members.insert(address, (node, state));
         self.poll(address);
     }
 
     pub fn pass(&mut self, millis: u64) {
-        for _ in 0..millis {
-            self.now = self.now.after(Duration::from_millis(1));
+        let mut rest = millis;
+        while rest > 0 {
+            let step = self.idle_millis().clamp(1, rest);
+            rest -= step;
+            self.now = self.now.after(Duration::from_millis(step));
             let now = self.now;
             while let Some(flight) = self.flights.first_entry().filter(|it| it.key().0 <= now) {
                 let (from, to, mut bytes) = flight.remove();
@@ -98,9 +119,8 @@ impl Net {
                 self.poll(to);
             }
             for address in self.members.keys().copied().collect::<Vec<_>>() {
-                let (node, state) = self.members.get_mut(&address).unwrap();
-                let due = [node.poll_timeout(), state.poll_timeout()].into_iter().flatten().min();
-                if due.is_some_and(|at| at <= now) {
+                if self.deadline(address).is_some_and(|at| at <= now) {
+                    let (node, state) = self.members.get_mut(&address).unwrap();
                     node.handle_timeout(now);
                     state.handle_timeout(node, now);
                     self.poll(address);
@@ -109,17 +129,57 @@ impl Net {
         }
     }
 
-    fn poll(&mut self, address: u16) {
-        let (mut buffer, now) = ([0; 1_400], self.now);
-        loop {
-            let (node, state) = self.members.get_mut(&address).unwrap();
-            while node.poll_event().is_some() {}
-            while let Some(change) = state.poll_change() {
+    /// Whole milliseconds until the next packet arrives, or a timer is due.
+    fn idle_millis(&self) -> u64 {
+        let arrival = self.flights.first_key_value().map(|((at, _), _)| *at);
+        let timers = self.members.keys().filter_map(|address| self.deadline(*address));
+        timers.chain(arrival).min().map_or(u64::MAX, |at| at.since(self.now).as_millis() as u64)
+    }
+
+    fn deadline(&self, address: u16) -> Option<Instant> {
+        let (node, state) = &self.members[&address];
+        let values = self.values.get(&address).and_then(Values::poll_timeout);
+        [node.poll_timeout(), state.poll_timeout(), values].into_iter().flatten().min()
+    }
+
+    /// What the clock of a member shows.
+    pub fn unix_time(&self, at: u16) -> Duration {
+        let ahead = self.ahead.get(&at).copied().unwrap_or_default();
+        self.now.since(Instant::ZERO)
+            + Duration::from_millis(self.epoch.saturating_add_signed(ahead))
+    }
+
+    /// Gives events and changes to the values of a member.
+    fn poll_events(&mut self, address: u16) {
+        let (unix_time, now) = (self.unix_time(address), self.now);
+        let (node, state) = self.members.get_mut(&address).unwrap();
+        let mut values = self.values.get_mut(&address);
+        while let Some(event) = node.poll_event() {
+            if let (Some(values), Some(member)) = (&mut values, event.member()) {
+                values.handle_member(state, member);
+            }
+        }
+        while let Some(change) = state.poll_change() {
+            if !values.as_mut().is_some_and(|it| it.handle_change(state, &change, unix_time, now)) {
                 self.changes.push((address, change));
             }
+        }
+        if let Some(values) = values.filter(|it| it.poll_timeout().is_some_and(|at| at <= now)) {
+            values.handle_timeout(state, node, unix_time, now);
+        }
+    }
+
+    pub fn poll(&mut self, address: u16) {
+        let (mut buffer, now) = ([0; 1_400], self.now);
+        loop {
+            self.poll_events(address);
+            let (node, state) = self.members.get_mut(&address).unwrap();
             let sent = node.poll_transmit(now, &mut buffer).or_else(|| {
                 self.sent += 1;
-                state.poll_transmit(now, |to, fill| node.write_to(to, now, &mut buffer, fill))
+                let sent = state
+                    .poll_transmit(now, |to, fill| node.write_to(to, now, &mut buffer, fill))?;
+                *self.bytes_sent.entry(address).or_default() += sent.len;
+                Some(sent)
             });
             let Some(sent) = sent else { return self.sent -= 1 };
             let is_cut = self.cut.contains(&address) != self.cut.contains(&sent.to);

@@ -1,0 +1,213 @@
+//! Members with the key that lie about values, and damaged files.
+
+use swim_protocol::internals::Rng;
+
+use super::net::{Net, ROWS, UNIX_TIME, id};
+use super::values::HOUR;
+use crate::copies::{MemberEntries, Record};
+use crate::{Entry, Limits, VALUES_LEN_MAX, ValueUpdateError, write};
+
+/// A name and the bytes of a carrier.
+type Carrier = (String, Vec<u8>);
+
+const LIAR: u16 = 9;
+/// 1 000 years, in milliseconds.
+const AHEAD_MAX: u64 = 31_557_600_000_000;
+
+fn carrier(key: &str, time: u64, writer: u16, value: Option<&[u8]>) -> Carrier {
+    let kind = [u8::from(value.is_some())];
+    let writer = id(writer).number().to_le_bytes();
+    let bytes = [&time.to_le_bytes()[..], &writer, &kind, value.unwrap_or_default()].concat();
+    (format!("={key}"), bytes)
+}
+
+impl Net {
+    /// Starts a member that carries what it is told to, and nothing else.
+    fn start_liar(&mut self, at: u16) {
+        self.start(at, Limits::default(), ROWS);
+        self.values.remove(&at);
+        self.pass(2_000);
+    }
+
+    fn lie(&mut self, at: u16, carriers: &[Carrier]) {
+        let entries = carriers.iter().map(|(key, bytes)| Entry { key, value: Some(bytes) });
+        let state = &mut self.members.get_mut(&at).unwrap().1;
+        state.update_carriers(&entries.collect::<Vec<_>>(), self.now).unwrap();
+    }
+
+    /// All have the same versions, and nothing changes any more.
+    #[track_caller]
+    fn assert_settled(&mut self) {
+        let first = self.versions(1);
+        assert!(self.values.keys().all(|at| self.versions(*at) == first), "the members differ");
+        let revisions: Vec<_> = self.values.values().map(|it| it.revision()).collect();
+        self.bytes_sent.clear();
+        self.pass(30_000);
+        assert!(self.values.values().map(|it| it.revision()).eq(revisions), "values still change");
+        assert!(self.bytes_sent.values().all(|bytes| *bytes < 2_000), "{:?}", self.bytes_sent);
+    }
+}
+
+#[test]
+fn damaged_and_impossible_versions_are_refused_by_all() {
+    let mut net = Net::new(3);
+    net.start_liar(LIAR);
+    let keys = ["micros", "greatest", "short", "kind", "removal", "long"];
+    net.try_values(1, &keys.map(|key| (key, Some(&b"honest"[..])))).unwrap();
+    let later = UNIX_TIME + 2 * HOUR;
+    let mut lies = [
+        carrier("micros", UNIX_TIME * 1_000, LIAR, Some(b"lie")),
+        carrier("greatest", u64::MAX, LIAR, None),
+        carrier("short", later, LIAR, None),
+        carrier("kind", later, LIAR, None),
+        carrier("removal", later, LIAR, None),
+        carrier("long", later, LIAR, Some(&vec![1; VALUES_LEN_MAX])),
+        carrier("", later, LIAR, Some(b"a value without a key")),
+    ];
+    lies[2].1.pop();
+    lies[3].1[16] = 2;
+    lies[4].1.push(0);
+    net.lie(LIAR, &lies);
+    net.pass(30_000);
+    for key in keys {
+        net.assert_everywhere(key, Some(b"honest"));
+    }
+    assert!(net.values.values().all(|it| it.stats().refused == 7));
+    net.assert_settled();
+    net.set_value(2, "micros", b"changed");
+    net.pass(5_000);
+    net.assert_everywhere("micros", Some(b"changed"));
+}
+
+#[test]
+fn the_latest_time_that_is_accepted_does_not_block_a_key() {
+    let mut net = Net::new(3);
+    net.start_liar(LIAR);
+    // This member refuses the time at first.
+    net.ahead.insert(3, -60_000);
+    let time = net.unix_time(1).as_millis() as u64 + AHEAD_MAX;
+    net.lie(LIAR, &[carrier("flag", time, 2, Some(b"lie"))]);
+    net.pass(1_000);
+    assert_eq!([1, 3].map(|at| net.value(at, "flag")), [Some(&b"lie"[..]), None]);
+    net.set_value(1, "flag", b"honest");
+    net.pass(HOUR + 10_000);
+    net.assert_everywhere("flag", Some(b"honest"));
+}
+
+/// Each member gets the floods in another order, and one starts after them.
+#[test]
+fn floods_cost_their_writers_alone_and_all_members_keep_the_same() {
+    let mut net = Net::new(3);
+    let mut rng = Rng::new(3);
+    net.set_value(1, "honest", &[1; 400_000]);
+    net.remove_value(2, "removed");
+    net.update(2, &[("address", Some(b"1"))]);
+    for liar in [8, 9] {
+        net.start_liar(liar);
+    }
+    net.cut = [3, 8].into();
+    net.pass(20_000);
+    for liar in [8, 9] {
+        let mut flood = Vec::new();
+        for number in 0..60 {
+            // Earlier than the honest value, and in the name of a third member.
+            let time = UNIX_TIME - rng.below(1_000) as u64;
+            let value = vec![2; rng.below(70_000)];
+            flood.push(carrier(&format!("{}", number * liar), time, liar + 10, Some(&value)));
+        }
+        net.lie(liar, &flood);
+    }
+    net.pass(20_000);
+    net.cut.clear();
+    net.start(4, Limits::default(), ROWS);
+    net.pass(150_000);
+    net.assert_settled();
+    net.assert_everywhere("honest", Some(&[1; 400_000]));
+    let stats = net.values[&1].stats();
+    assert!((VALUES_LEN_MAX..=2 * VALUES_LEN_MAX).contains(&stats.len), "{stats:?}");
+    assert!(stats.dropped > 0 && stats.removals == 1, "{stats:?}");
+    // The members that carry the flood keep their entries at all others.
+    assert_eq!((net.members[&4].1.refused().count(), net.count(4, 2)), (0, 1));
+    // An operator repairs it.
+    for liar in [8, 9] {
+        net.kill(liar);
+    }
+    net.pass(30_000);
+    let flood = net.versions(1).into_keys().filter(|key| **key != *"honest").collect::<Vec<_>>();
+    net.try_values(1, &flood.iter().map(|key| (&**key, None)).collect::<Vec<_>>()).unwrap();
+    net.set_value(1, "new", &[1; 500_000]);
+    net.pass(60_000);
+    net.assert_settled();
+    assert_eq!(net.values[&4].stats().values, 2);
+}
+
+#[test]
+fn a_flood_of_removals_blocks_no_value_and_displaces_no_other_removal() {
+    let mut net = Net::new(2);
+    net.remove_value(2, "removed");
+    net.start_liar(LIAR);
+    // They would never be forgotten by their age.
+    let time = UNIX_TIME + AHEAD_MAX / 2;
+    let flood: Vec<_> =
+        (0..10_500).map(|it| carrier(&format!("{it:0>250}"), time, 7, None)).collect();
+    net.lie(LIAR, &flood);
+    net.pass(60_000);
+    net.set_value(1, "flag", &[1; 900_000]);
+    net.pass(60_000);
+    net.assert_everywhere("flag", Some(&[1; 900_000]));
+    net.assert_settled();
+    let stats = net.values[&1].stats();
+    assert!(stats.refused > 0 && stats.removals <= VALUES_LEN_MAX / 314 + 1, "{stats:?}");
+    assert!(net.values[&1].get("removed").is_some());
+}
+
+/// Also without other members, which would end the needless carriers.
+#[test]
+fn a_program_that_removes_keys_without_end_is_slowed_down_and_never_blocked() {
+    let mut net = Net::new(1);
+    for round in 0..3 {
+        let mut result = Ok(());
+        for batch in 0..12 {
+            let keys: Vec<_> = (0..1_000).map(|it| format!("{round}-{batch}-{it:0>240}")).collect();
+            result = net.try_values(1, &keys.iter().map(|key| (&**key, None)).collect::<Vec<_>>());
+            assert!(result.is_ok() || batch > 5, "{round}, {batch}");
+        }
+        assert_eq!(result, Err(ValueUpdateError::Busy));
+        net.pass(60_000);
+        net.set_value(1, "flag", &[round]);
+    }
+}
+
+#[test]
+fn a_member_with_more_carriers_than_their_room_is_refused() {
+    let value = vec![1; 1 << 20];
+    let mut buffer = vec![0; 2 << 20];
+    let mut copy = MemberEntries::default();
+    for (number, key) in (0..).zip(["=a", "=b", "=c"]) {
+        assert_eq!(copy.refused_len(), None);
+        let bytes = write([Entry { key, value: Some(&value) }], &mut buffer).unwrap();
+        let (start, end) = (number, number + 1);
+        let record = Record { generation: 1, first: 0, start, end, is_latest: true, bytes };
+        copy.apply(&record, usize::MAX, |_| {});
+    }
+    assert!(copy.refused_len().is_some() && copy.entries().is_empty());
+}
+
+#[test]
+fn saved_values_are_restored_whole_or_not_at_all() {
+    let mut net = Net::new(1);
+    net.try_values(1, &[("a", Some(b"1")), ("b", None)]).unwrap();
+    let versions = net.versions(1);
+    let saved = net.kill(1);
+    net.restart(1, Limits::default(), &[]);
+    let unix_time = net.unix_time(1);
+    let state = &mut net.members.get_mut(&1).unwrap().1;
+    let values = net.values.get_mut(&1).unwrap();
+    let ordinary_entry = [&saved[..], b"\x01k\x01\x01v"].concat();
+    for damaged in [&saved[..7], &saved[..saved.len() - 1], &ordinary_entry] {
+        assert!(values.restore(state, damaged, unix_time, net.now).is_err());
+        assert_eq!(values.revision(), 0);
+    }
+    values.restore(state, &saved, unix_time, net.now).unwrap();
+    assert_eq!(net.versions(1), versions);
+}

@@ -1,0 +1,433 @@
+//! Values of the cluster, when members end, restart and are cut off.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use super::net::{Net, ROWS, id};
+use crate::{Entry, Limits, UpdateError, VALUES_LEN_MAX, ValueUpdateError, Version};
+
+pub type Versions = BTreeMap<Arc<str>, Version>;
+
+pub const HOUR: u64 = 3_600_000;
+pub const DAY: u64 = 24 * HOUR;
+
+impl Net {
+    pub fn try_values(
+        &mut self,
+        at: u16,
+        changes: &[(&str, Option<&[u8]>)],
+    ) -> Result<(), ValueUpdateError> {
+        let changes: Vec<_> = changes.iter().map(|&(key, value)| Entry { key, value }).collect();
+        let unix_time = self.unix_time(at);
+        let state = &mut self.members.get_mut(&at).unwrap().1;
+        self.values.get_mut(&at).unwrap().update(state, &changes, unix_time, self.now)?;
+        self.poll(at);
+        Ok(())
+    }
+
+    pub fn set_value(&mut self, at: u16, key: &str, value: &[u8]) {
+        self.try_values(at, &[(key, Some(value))]).unwrap();
+    }
+
+    pub fn remove_value(&mut self, at: u16, key: &str) {
+        self.try_values(at, &[(key, None)]).unwrap();
+    }
+
+    pub fn value(&self, at: u16, key: &str) -> Option<&[u8]> {
+        self.values[&at].get(key)?.value.as_deref()
+    }
+
+    pub fn versions(&self, at: u16) -> Versions {
+        let mut versions = Versions::new();
+        versions.extend(self.values[&at].versions("").map(|(key, it)| (key.clone(), it.clone())));
+        versions
+    }
+
+    #[track_caller]
+    pub fn assert_everywhere(&self, key: &str, value: Option<&[u8]>) {
+        for at in self.values.keys() {
+            assert!(self.value(*at, key) == value, "member {at} has another {key}");
+        }
+    }
+
+    /// The members that carry a value.
+    pub fn holders(&self, key: &str) -> Vec<u16> {
+        let name = format!("={key}");
+        let members = self.members.iter();
+        let holders = members.filter(|(at, (_, state))| state.carrier(id(**at), &name).is_some());
+        holders.map(|(at, _)| *at).collect()
+    }
+
+    /// Ends a member without a leave, and returns its saved values.
+    pub fn kill(&mut self, at: u16) -> Vec<u8> {
+        self.members.remove(&at);
+        let unix_time = self.unix_time(at);
+        self.values.remove(&at).map(|values| values.save(unix_time)).unwrap_or_default()
+    }
+
+    /// Starts a member that joins those that run, with its saved values if there are any.
+    pub fn restart(&mut self, at: u16, limits: Limits, saved: &[u8]) {
+        let seeds: Vec<_> = self.members.keys().copied().take(4).collect();
+        self.start_with_seeds(at, limits, ROWS, &seeds);
+        let unix_time = self.unix_time(at);
+        let state = &mut self.members.get_mut(&at).unwrap().1;
+        if seeds.is_empty() {
+            state.begin_cluster();
+        }
+        if !saved.is_empty() {
+            self.values.get_mut(&at).unwrap().restore(state, saved, unix_time, self.now).unwrap();
+        }
+    }
+
+    /// Passes the time until a member is complete. False if it is not within `millis`.
+    pub fn complete(&mut self, at: u16, millis: u64) -> bool {
+        for _ in 0..millis {
+            if self.is_complete(at) {
+                return true;
+            }
+            self.pass(1);
+        }
+        false
+    }
+
+    /// The clocks go on by 31 days, and all members forget their old removals.
+    pub fn pass_month(&mut self) {
+        self.epoch += 31 * DAY;
+        self.pass(HOUR + 10_000);
+    }
+
+    fn bytes_in(&mut self, millis: u64) -> usize {
+        self.pass(millis);
+        std::mem::take(&mut self.bytes_sent).values().sum()
+    }
+}
+
+#[test]
+fn a_value_outlives_its_writer_and_all_members_that_had_it_first() {
+    let mut net = Net::new(5);
+    net.set_value(3, "flag", b"on");
+    net.pass(100);
+    net.assert_everywhere("flag", Some(b"on"));
+    for old in 1..=5 {
+        net.kill(old);
+        net.pass(15_000);
+        assert_eq!(net.holders("flag").len(), 2);
+        net.restart(old + 10, Limits::default(), &[]);
+        assert!(net.complete(old + 10, 5_000));
+        net.assert_everywhere("flag", Some(b"on"));
+    }
+    assert_eq!(net.values[&15].get("flag").unwrap().writer, id(3));
+    net.remove_value(12, "flag");
+    net.pass(3_000);
+    net.assert_everywhere("flag", None);
+    assert_eq!(net.holders("flag").len(), 2);
+}
+
+/// Whenever it starts: before the deaths are noticed, and before other members take over.
+#[test]
+fn a_newcomer_has_a_value_whose_holders_have_died_together() {
+    for delay in (0..9_000).step_by(150) {
+        let mut net = Net::new(6);
+        net.set_value(3, "flag", b"on");
+        net.pass(5_000);
+        for holder in net.holders("flag") {
+            net.kill(holder);
+        }
+        net.pass(delay);
+        net.restart(9, Limits::default(), &[]);
+        assert!(net.complete(9, 20_000), "after {delay} ms");
+        assert_eq!(net.value(9, "flag"), Some(&b"on"[..]), "after {delay} ms");
+    }
+}
+
+#[test]
+fn the_later_change_wins_after_a_partition_also_a_removal() {
+    let mut net = Net::new(6);
+    net.try_values(1, &["a", "b", "c"].map(|key| (key, Some(&b"0"[..])))).unwrap();
+    net.pass(2_000);
+    net.cut = [4, 5, 6].into();
+    net.pass(20_000);
+    net.set_value(2, "a", b"left");
+    net.set_value(5, "b", b"right");
+    net.set_value(2, "c", b"left");
+    net.set_value(2, "new", b"left");
+    net.pass(1_000);
+    net.set_value(5, "a", b"right");
+    net.set_value(2, "b", b"left");
+    net.remove_value(5, "c");
+    // This side has no such value.
+    net.remove_value(5, "new");
+    net.pass(5_000);
+    net.cut.clear();
+    net.pass(120_000);
+    net.assert_everywhere("a", Some(b"right"));
+    net.assert_everywhere("b", Some(b"left"));
+    net.assert_everywhere("c", None);
+    net.assert_everywhere("new", None);
+    for key in ["a", "b", "c", "new"] {
+        assert_eq!(net.holders(key).len(), 2, "{key}");
+    }
+}
+
+#[test]
+fn the_changes_of_one_update_arrive_together_and_win_together() {
+    let mut net = Net::new(4);
+    (net.jitter, net.loss_percent) = (5, 10);
+    // One key has a later time than the clocks show.
+    net.ahead.insert(4, HOUR as i64);
+    net.set_value(4, "a", &[0]);
+    net.pass(2_000);
+    for at in [1, 2] {
+        net.try_values(at, &[("a", Some(&[at as u8])), ("b", Some(&[at as u8; 9_000]))]).unwrap();
+        net.pass(1);
+    }
+    for _ in 0..3_000 {
+        net.pass(1);
+        for at in 1..=4 {
+            let [a, b] = ["a", "b"].map(|key| net.value(at, key).map_or(0, |value| value[0]));
+            assert_eq!(a, b, "member {at}");
+        }
+    }
+    net.assert_everywhere("a", Some(&[2]));
+}
+
+#[test]
+fn members_without_values_or_room_only_delay_a_copy() {
+    let mut net = Net::new(20);
+    net.values.retain(|at, _| *at > 17);
+    for at in 21..=30 {
+        net.start(at, Limits { others: 0, ..Limits::default() }, ROWS);
+    }
+    net.pass(5_000);
+    net.set_value(18, "flag", b"on");
+    for last in [18, 19] {
+        net.pass(20_000);
+        assert_eq!(net.holders("flag").len(), 2);
+        net.kill(last);
+    }
+    net.pass(20_000);
+    assert_eq!((net.holders("flag"), net.value(21, "flag")), (vec![20], None));
+    net.restart(31, Limits::default(), &[]);
+    net.pass(20_000);
+    assert_eq!(net.holders("flag"), [20, 31]);
+}
+
+#[test]
+fn values_and_entries_do_not_take_room_from_each_other() {
+    let mut net = Net::new(2);
+    let long = vec![1; 1_000_000];
+    net.update(1, &[("plan", Some(&long))]);
+    net.set_value(1, "plan", &long);
+    net.pass(20_000);
+    net.update(2, &[("plan", Some(&long)), ("<", Some(b"1")), (">", Some(b"2"))]);
+    net.pass(20_000);
+    net.assert_everywhere("plan", Some(&long));
+    assert_eq!((net.holders("plan").len(), net.count(2, 1), net.count(1, 2)), (2, 1, 3));
+    assert_eq!(net.get(2, 1, "=plan"), None);
+    let state = &mut net.members.get_mut(&1).unwrap().1;
+    assert_eq!(state.entries(id(2), "=").count(), 0);
+    let entry = Entry { key: "=flag", value: Some(b"on") };
+    assert_eq!(state.update(&[entry], net.now), Err(UpdateError::ReservedKey));
+}
+
+#[test]
+fn a_change_that_is_refused_changes_nothing() {
+    let mut net = Net::new(2);
+    let longest_key = "k".repeat(254);
+    net.set_value(1, &longest_key, &vec![1; VALUES_LEN_MAX - 254 - 64]);
+    net.pass(10_000);
+    let before = net.versions(2);
+    let too_long = ValueUpdateError::TooLong { len: VALUES_LEN_MAX + 65, len_max: VALUES_LEN_MAX };
+    assert_eq!(net.try_values(2, &[("other", None), ("a", Some(b""))]), Err(too_long));
+    for len in [0, 255] {
+        let changes = [(&*longest_key, None), (&*"k".repeat(len), None)];
+        assert_eq!(net.try_values(2, &changes), Err(ValueUpdateError::KeyLength { len }));
+    }
+    assert!(before.len() == 1 && net.versions(2) == before);
+    // The removal in the same change makes room.
+    net.try_values(2, &[("a", Some(b"")), (&longest_key, None)]).unwrap();
+}
+
+#[test]
+fn both_sides_of_a_partition_can_fill_the_room_and_lose_nothing() {
+    let mut net = Net::new(4);
+    net.cut = [3, 4].into();
+    net.pass(20_000);
+    let long = vec![1; VALUES_LEN_MAX - 65];
+    net.set_value(1, "a", &long);
+    net.set_value(3, "b", &long);
+    net.pass(10_000);
+    net.cut.clear();
+    net.pass(120_000);
+    net.assert_everywhere("a", Some(&long));
+    net.assert_everywhere("b", Some(&long));
+    let refused = net.try_values(2, &[("c", Some(b"1"))]);
+    assert!(matches!(refused, Err(ValueUpdateError::TooLong { .. })));
+    net.set_value(2, "a", &long[1..]);
+}
+
+#[test]
+fn a_value_of_a_clock_that_is_wrong_can_be_changed() {
+    let mut net = Net::new(3);
+    net.ahead = [(1, HOUR as i64), (3, -(net.epoch as i64))].into();
+    for at in [1, 2, 3, 1, 3] {
+        net.set_value(at, "flag", &[at as u8]);
+        net.pass(100);
+        net.assert_everywhere("flag", Some(&[at as u8]));
+    }
+    // Microseconds for milliseconds.
+    net.ahead.insert(1, net.epoch as i64 * 999);
+    let refused = net.try_values(1, &[("flag", None)]);
+    assert!(matches!(refused, Err(ValueUpdateError::Clock { .. })));
+}
+
+#[test]
+fn a_value_that_changes_all_the_time_has_few_holders() {
+    let mut net = Net::new(12);
+    net.latency = 30;
+    for turn in 0..200 {
+        net.set_value(3, "load", &[turn]);
+        net.pass(70);
+        assert!(net.holders("load").len() <= 6, "{:?}", net.holders("load"));
+    }
+}
+
+#[test]
+fn a_member_that_restarts_does_not_send_its_saved_values() {
+    let mut net = Net::new(8);
+    for key in 0..50 {
+        net.set_value(1, &format!("key-{key}"), &[1; 1_000]);
+    }
+    net.pass(10_000);
+    let saved = net.kill(5);
+    net.pass(20_000);
+    net.restart(5, Limits::default(), &saved);
+    for _ in 0..100 {
+        net.pass(100);
+        assert_eq!(net.members[&5].1.carriers(id(5)).count(), 0);
+    }
+}
+
+#[test]
+fn old_removals_are_forgotten_and_an_old_file_does_not_undo_them() {
+    let mut net = Net::new(3);
+    net.try_values(1, &[("stays", Some(b"1")), ("gone", Some(b"1"))]).unwrap();
+    net.pass(1_000);
+    let mut saved = net.kill(3);
+    net.remove_value(2, "gone");
+    net.pass(HOUR);
+    assert_eq!(net.values[&1].stats().removals, 1);
+    net.pass_month();
+    assert_eq!((net.values[&1].stats().removals, net.holders("gone").len()), (0, 0));
+    // A run without contact does not make the file new.
+    net.cut.insert(3);
+    net.restart(3, Limits::default(), &saved);
+    net.pass(60_000);
+    assert_eq!(net.value(3, "gone"), Some(&b"1"[..]));
+    saved = net.kill(3);
+    net.cut.clear();
+    net.restart(3, Limits::default(), &saved);
+    for _ in 0..100 {
+        net.pass(100);
+        assert_eq!(net.value(1, "gone"), None);
+    }
+    net.assert_everywhere("gone", None);
+    net.assert_everywhere("stays", Some(b"1"));
+}
+
+/// The log of the writer has a long entry, so it is not written again.
+#[test]
+fn a_newcomer_does_not_take_a_removed_value_from_an_early_record() {
+    let mut net = Net::new(1);
+    net.set_value(1, "gone", b"1");
+    net.pass(1_000);
+    net.update(1, &[("plan", Some(&[1; 50_000]))]);
+    net.pass(1_000);
+    // As if two other members had carried the removal, until it was forgotten.
+    net.values.remove(&1);
+    let state = &mut net.members.get_mut(&1).unwrap().1;
+    state.update_carriers(&[Entry { key: "=gone", value: None }], net.now).unwrap();
+    net.pass(1_000);
+    net.restart(2, Limits::default(), &[]);
+    net.pass(10_000);
+    assert_eq!((net.count(2, 1), net.value(2, "gone")), (1, None));
+}
+
+#[test]
+fn a_cluster_that_was_off_for_months_has_its_latest_values_in_any_order() {
+    for order in [[1, 2], [2, 1]] {
+        let mut net = Net::new(2);
+        net.try_values(1, &[("stays", Some(b"1")), ("gone", Some(b"1"))]).unwrap();
+        net.pass(1_000);
+        let older = net.kill(1);
+        net.try_values(2, &[("new", Some(b"1")), ("gone", None)]).unwrap();
+        let saved = [older, net.kill(2)];
+        net.epoch += 100 * DAY;
+        net.restart(order[0], Limits::default(), &saved[usize::from(order[0]) - 1]);
+        net.restart(4, Limits::default(), &[]);
+        // Meanwhile these two forget their removals.
+        net.pass(HOUR + 10_000);
+        net.restart(order[1], Limits::default(), &saved[usize::from(order[1]) - 1]);
+        net.restart(3, Limits::default(), &[]);
+        net.pass(20_000);
+        net.assert_everywhere("stays", Some(b"1"));
+        net.assert_everywhere("new", Some(b"1"));
+        net.assert_everywhere("gone", None);
+    }
+}
+
+#[test]
+fn one_clock_that_jumps_by_a_year_brings_no_value_back() {
+    let mut net = Net::new(4);
+    net.set_value(1, "gone", b"1");
+    net.pass(1_000);
+    let saved = net.kill(4);
+    net.remove_value(2, "gone");
+    net.ahead.insert(3, 365 * DAY as i64);
+    net.pass(HOUR + 10_000);
+    assert_eq!([1, 3].map(|at| net.values[&at].stats().removals), [1, 0]);
+    // Only the member that has forgotten the removal takes the value over.
+    let state = &mut net.members.get_mut(&3).unwrap().1;
+    let unix_time = core::time::Duration::from_millis(net.epoch);
+    net.values.get_mut(&3).unwrap().restore(state, &saved, unix_time, net.now).unwrap();
+    net.restart(4, Limits::default(), &saved);
+    net.pass(10_000);
+    net.assert_everywhere("gone", None);
+}
+
+#[test]
+fn a_removal_is_remembered_while_a_member_without_room_has_the_value() {
+    let mut net = Net::new(2);
+    net.start(3, Limits { others: 0, ..Limits::default() }, ROWS);
+    net.set_value(3, "gone", b"1");
+    net.pass(5_000);
+    net.remove_value(1, "gone");
+    net.pass_month();
+    net.restart(4, Limits::default(), &[]);
+    net.pass(40_000);
+    assert_eq!([1, 3, 4].map(|at| net.value(at, "gone")), [None, Some(&b"1"[..]), None]);
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_change_of_a_value_costs_each_of_a_hundred_members_at_most_2_kb() {
+    let mut with_values = Net::new(100);
+    let mut with_entries = Net::new(100);
+    for at in 1..=100 {
+        let key = format!("config/value-{at:05}");
+        with_values.set_value(at, &key, &[1; 50]);
+        with_entries.update(at, &[(&key, Some(&[1; 50]))]);
+    }
+    let mut nets = [with_values, with_entries];
+    let filled = nets.each_mut().map(|net| net.bytes_in(60_000) / 100);
+    let at_rest = nets.each_mut().map(|net| net.bytes_in(300_000) / 1_000);
+    nets[0].set_value(7, "config/value-00003", b"a new value");
+    nets[1].update(7, &[("config/value-00007", Some(b"a new value"))]);
+    let changed = nets.each_mut().map(|net| net.bytes_in(30_000) / 100);
+    nets[0].assert_everywhere("config/value-00003", Some(b"a new value"));
+    println!("bytes of a member, with values and with entries: to set 100: {filled:?}");
+    println!("in 30 s at rest: {at_rest:?}; in 30 s with a change: {changed:?}");
+    assert!(changed[0] <= 2_000);
+    // The members compare at random times.
+    assert!(at_rest[0] <= at_rest[1] + at_rest[1] / 10);
+}

@@ -1,0 +1,548 @@
+//! Values of the cluster: any member changes them, and the latest change wins.
+//!
+//! Every member holds all values (`table.rs`). The state only carries them: an entry `=KEY` of a
+//! member has the latest version of a value (`version.rs`), and two living members have such an
+//! entry (`carrying.rs`). This file takes versions over, and has the timers.
+
+mod carrying;
+mod saved;
+mod table;
+mod version;
+
+use alloc::collections::BTreeSet;
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+use core::time::Duration;
+
+use swim_messages::{Layer, Members};
+use swim_protocol::{Instant, NodeId};
+
+use crate::record::{CARRIER_PREFIX, Entry};
+use crate::state::{Change, State};
+
+use carrying::{Carrying, SETTLE_TIME, Surroundings, carry};
+pub use saved::DamagedValues;
+use saved::{OldValues, Saved};
+use table::{Candidates, Table};
+use version::{Borrowed, CLOCK_MAX, HORIZON, millis, time_max};
+pub use version::{VALUE_KEY_LEN_MAX, VALUES_LEN_MAX, Version};
+
+/// How long a removal is remembered. A member that runs, but is cut off for longer, can bring the
+/// value back.
+const REMOVAL_KEPT: Duration = Duration::from_secs(30 * 24 * 3_600);
+/// The time between two searches for removals to forget.
+const SWEEP_INTERVAL: Duration = Duration::from_secs(3_600);
+/// A member carries no value until it is complete, or has known another member for this time.
+/// Otherwise each restart would send all saved values to all members.
+const START_TIME: Duration = Duration::from_secs(1);
+/// A member decides on [`OldValues`] when it has known another member for this time. By then a
+/// member that starts with it carries its horizon.
+const OLD_VALUES_TIME: Duration = Duration::from_secs(5);
+/// The time from a lack of room to the selection. All members get the new versions meanwhile, so a
+/// removal takes effect even if it is not kept.
+const SELECTION_DELAY: Duration = Duration::from_secs(1);
+/// Added for each carrier that the last selection has read, so that a flood of carriers does not
+/// keep a member busy.
+const SELECTION_DELAY_PER_CARRIER: Duration = Duration::from_micros(20);
+
+/// The values of the cluster, beside the [`State`] that carries them.
+///
+/// Every member has all values, and changes any. The change with the latest time wins, at all
+/// members. `unix_time` in the calls is the time since 1970 by the clock of this machine.
+///
+/// These lines belong to [the loop](crate#the-loop), before its packets are sent:
+///
+/// ```
+/// # use core::time::Duration;
+/// # use swim_protocol::{Config, Identity, Instant, Node, NodeId, storage::Growable};
+/// use swim_state::{Entry, Limits, State, Values};
+///
+/// # let (now, unix_time) = (Instant::ZERO, Duration::from_secs(1_700_000_000));
+/// # let identity = Identity::new(NodeId::new(1), 1u16);
+/// # let mut node = Node::new(identity, Config::lan(), Growable::new(10, 64), 1, now)?;
+/// # let mut state = State::new(Limits::default(), (node.id(), 0), 2, now);
+/// # let mut values = Values::new(now);
+/// values.update(&mut state, &[Entry { key: "flags/beta", value: Some(b"on") }], unix_time, now)?;
+/// while let Some(event) = node.poll_event() {
+///     if let Some(member) = event.member() {
+///         values.handle_member(&mut state, member);
+///     }
+/// }
+/// while let Some(change) = state.poll_change() {
+///     if !values.handle_change(&mut state, &change, unix_time, now) {
+///         println!("{}: {} = {:?}", change.member, change.key, change.value);
+///     }
+/// }
+/// if values.poll_timeout().is_some_and(|due| due <= now) {
+///     values.handle_timeout(&mut state, &node, unix_time, now);
+/// }
+/// assert_eq!(values.get("flags/beta").and_then(|it| it.value.as_deref()), Some(&b"on"[..]));
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
+#[derive(Debug)]
+pub struct Values {
+    table: Table,
+    carrying: Carrying,
+    /// Members whose rows have changed since the last timeout. At most those of the table.
+    changed_members: BTreeSet<NodeId>,
+    /// Since when this member knows another one.
+    contact_at: Option<Instant>,
+    /// Whether the start is over: see [`START_TIME`].
+    may_carry: bool,
+    old_values: Option<OldValues>,
+    /// When to check again whether the start is over, and to decide on old values.
+    check_at: Option<Instant>,
+    /// Whether others carry versions that the table lacks. Then any change can alter which fit.
+    lacks_versions: bool,
+    select_at: Option<Instant>,
+    selection_delay: Duration,
+    sweep_at: Instant,
+    refused: u64,
+    dropped: u64,
+}
+
+/// What the values take of their room, and what was lost.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ValueStats {
+    /// The number of values.
+    pub values: usize,
+    /// Their length in bytes: keys, values, and 64 bytes for each. The room is 1 MiB.
+    pub len: usize,
+    /// The number of removals that are remembered.
+    pub removals: usize,
+    /// Versions of others that were refused: damaged, too long, with a time that no clock can have,
+    /// or without room here. It only grows.
+    pub refused: u64,
+    /// Values that were dropped, and removals that were forgotten early, for lack of room. It only
+    /// grows.
+    pub dropped: u64,
+}
+
+/// A change of values was not accepted. Nothing has changed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum ValueUpdateError {
+    /// A key is empty, or longer than 254 bytes.
+    #[error("a key has {len} bytes; it can have 1 to {VALUE_KEY_LEN_MAX}")]
+    KeyLength {
+        /// Length of the key, in bytes.
+        len: usize,
+    },
+    /// The values of the cluster would be too long.
+    #[error(
+        "the values of the cluster would have {len} bytes, with their keys and 64 bytes for each; \
+         the maximum is {len_max}"
+    )]
+    TooLong {
+        /// Length of all values, in bytes.
+        len: usize,
+        /// Maximum length, in bytes.
+        len_max: usize,
+    },
+    /// Too many changes in a short time: values and removals together take more than 3 MiB.
+    #[error(
+        "values and removals would take more than 3 MiB; change fewer at once, or try again in \
+         some seconds"
+    )]
+    Busy,
+    /// The change would get a time that other members refuse.
+    #[error(
+        "the change would have the time {time}, in milliseconds since 1970, which no clock can \
+         have; check the clock of this machine"
+    )]
+    Clock {
+        /// The time, in milliseconds since 1970.
+        time: u64,
+    },
+}
+
+impl Values {
+    /// Without values.
+    pub fn new(now: Instant) -> Self {
+        Self {
+            table: Table::default(),
+            carrying: Carrying::default(),
+            changed_members: BTreeSet::new(),
+            contact_at: None,
+            may_carry: false,
+            old_values: None,
+            check_at: None,
+            lacks_versions: false,
+            select_at: None,
+            selection_delay: SELECTION_DELAY,
+            sweep_at: now.after(SWEEP_INTERVAL),
+            refused: 0,
+            dropped: 0,
+        }
+    }
+
+    /// Sets and removes values; the last change of each key counts. All get the same time, and
+    /// running members get them together.
+    ///
+    /// An equal value is a change too, and so is the removal of a value that is not here: behind a
+    /// cut, the value may have changed before.
+    ///
+    /// # Errors
+    ///
+    /// A key is empty or too long, there is no room, or the clock is absurd. Nothing has changed.
+    pub fn update(
+        &mut self,
+        state: &mut State,
+        changes: &[Entry<'_>],
+        unix_time: Duration,
+        now: Instant,
+    ) -> Result<(), ValueUpdateError> {
+        let time = self.time_for(changes, millis(unix_time))?;
+        let mut versions = Candidates::new();
+        for Entry { key, value } in changes {
+            if !(1..=VALUE_KEY_LEN_MAX).contains(&key.len()) {
+                return Err(ValueUpdateError::KeyLength { len: key.len() });
+            }
+            versions.insert(*key, Borrowed { time, writer: state.id(), value: *value });
+        }
+        self.check_room(&versions)?;
+        let carriers: Vec<_> = versions.iter().map(|(key, it)| (*key, Some(*it))).collect();
+        carry(state, &carriers, now).map_err(|_| ValueUpdateError::Busy)?;
+        for (key, version) in versions {
+            self.set(key, Some(version.to_version()), now);
+        }
+        self.select_if_needed(state, now);
+        Ok(())
+    }
+
+    /// The latest version of a value, also if it is a removal that is still remembered.
+    pub fn get(&self, key: &str) -> Option<&Version> {
+        self.table.get(key).filter(|_| key != HORIZON)
+    }
+
+    /// The latest versions of the keys that begin with `prefix`, in the order of the keys. Removals
+    /// that are still remembered are included.
+    pub fn versions<'v>(
+        &'v self,
+        prefix: &'v str,
+    ) -> impl Iterator<Item = (&'v Arc<str>, &'v Version)> {
+        self.table.iter(prefix).filter(|(key, _)| ***key != *HORIZON)
+    }
+
+    /// A number that changes with each change of a version at this member. 0 before the first.
+    pub const fn revision(&self) -> u64 {
+        self.table.revision()
+    }
+
+    /// The use of the room, and the counters.
+    pub const fn stats(&self) -> ValueStats {
+        let usage = self.table.usage();
+        ValueStats {
+            values: usage.values,
+            len: usage.values_len,
+            removals: usage.removals,
+            refused: self.refused,
+            dropped: self.dropped,
+        }
+    }
+
+    /// Takes over a result of [`State::poll_change`]. Returns false if it is a change of an
+    /// ordinary entry, which the caller handles.
+    pub fn handle_change(
+        &mut self,
+        state: &mut State,
+        change: &Change,
+        unix_time: Duration,
+        now: Instant,
+    ) -> bool {
+        let Some(key) = change.key.strip_prefix(CARRIER_PREFIX) else { return false };
+        self.carrying.note_carrier(&change.key, change.member, change.value.is_some());
+        match change.value.as_deref().map(Borrowed::read) {
+            Some(Some(version)) => self.merge(key, version, millis(unix_time), now),
+            Some(None) => self.refused = self.refused.saturating_add(1),
+            None => {}
+        }
+        if self.table.get(key).is_some() {
+            self.carrying.touch(key, now);
+            state.set_holds_uncarried(true);
+        }
+        self.select_if_needed(state, now);
+        true
+    }
+
+    /// Call this when a member has joined, died, left, restarted or returned.
+    pub fn handle_member(&mut self, state: &mut State, member: NodeId) {
+        let awaits_contact = self.contact_at.is_none() && !self.table.is_empty();
+        if awaits_contact || state.carriers(member).next().is_some() {
+            self.changed_members.insert(member);
+            state.set_holds_uncarried(true);
+        }
+    }
+
+    /// When to call [`handle_timeout`](Self::handle_timeout). Ask again after every other call.
+    #[must_use]
+    pub fn poll_timeout(&self) -> Option<Instant> {
+        let deadlines = [
+            (!self.changed_members.is_empty()).then_some(Instant::ZERO),
+            self.carrying.deadline(),
+            self.check_at,
+            self.select_at,
+            (!self.table.is_empty() || self.lacks_versions).then_some(self.sweep_at),
+        ];
+        deadlines.into_iter().flatten().min()
+    }
+
+    /// Does what is due: carries values that too few living members carry, ends needless carriers,
+    /// and forgets old removals.
+    pub fn handle_timeout(
+        &mut self,
+        state: &mut State,
+        members: &dyn Members,
+        unix_time: Duration,
+        now: Instant,
+    ) {
+        let clock = millis(unix_time);
+        self.advance_start(state, members, now);
+        for member in core::mem::take(&mut self.changed_members) {
+            for (key, _) in state.carriers(member).filter(|(key, _)| self.table.get(key).is_some())
+            {
+                self.carrying.touch(key, now);
+            }
+            self.select_if_needed(state, now);
+        }
+        if self.sweep_at <= now {
+            self.sweep_at = now.after(SWEEP_INTERVAL);
+            self.forget_removals(state, members, clock, now);
+            // A time that was too far ahead may be possible now.
+            self.select_if_needed(state, now);
+        }
+        if self.select_at.take_if(|at| *at <= now).is_some() {
+            self.select(state, members, clock, now);
+        }
+        let around = Surroundings {
+            table: &self.table,
+            members,
+            may_carry: self.may_carry,
+            doubtful: self.old_values.as_ref().map(|old| &old.keys),
+            now,
+        };
+        for (key, removal) in self.carrying.look(state, &around) {
+            // Another one was counted when it arrived.
+            if removal.borrowed().is_possible(&key, clock) {
+                self.merge(&key, removal.borrowed(), clock, now);
+            }
+        }
+        // Not for longer: two members with old values would wait for each other.
+        let awaits_decision = self.old_values.is_some() && !self.knows_others(OLD_VALUES_TIME, now);
+        state.set_holds_uncarried(self.carrying.holds_uncarried() || awaits_decision);
+    }
+
+    /// All versions as bytes, for [`restore`](Self::restore) in the next run: at most 3 MiB. They
+    /// have no checksum.
+    pub fn save(&self, unix_time: Duration) -> Vec<u8> {
+        // Old values do not become new by a restart.
+        let saved_at = self.old_values.as_ref().map_or(millis(unix_time), |old| old.saved_at);
+        Saved::write(&self.table, saved_at)
+    }
+
+    /// Takes over what [`save`](Self::save) has returned. Call it once, before the first packet.
+    ///
+    /// If the bytes are older than 30 days, the cluster may have removed some of these values and
+    /// forgotten that. Then this member does not pass them on until 5 s after its first contact.
+    /// It drops each value that the others lack, if they have forgotten a later removal meanwhile.
+    ///
+    /// # Errors
+    ///
+    /// The bytes are damaged. Nothing has changed.
+    pub fn restore(
+        &mut self,
+        state: &mut State,
+        bytes: &[u8],
+        unix_time: Duration,
+        now: Instant,
+    ) -> Result<(), DamagedValues> {
+        let Saved { saved_at, versions } = Saved::read(bytes).ok_or(DamagedValues)?;
+        let clock = millis(unix_time);
+        // The horizon last: a removal before it stays while another member has the value.
+        for (key, version) in versions.into_iter().rev() {
+            self.merge(key, version, clock, now);
+        }
+        // A clock that is far behind the saved time cannot tell the age either.
+        if clock.abs_diff(saved_at) > millis(REMOVAL_KEPT) {
+            let values = self.table.iter("").filter(|(_, version)| version.value.is_some());
+            let mut keys = BTreeSet::new();
+            keys.extend(values.map(|(key, _)| Arc::clone(key)));
+            self.old_values = Some(OldValues { keys, saved_at, horizon: self.table.horizon() });
+        }
+        state.set_holds_uncarried(!self.table.is_empty());
+        self.select_if_needed(state, now);
+        Ok(())
+    }
+
+    /// The time of a change: that of the clock, but later than all versions that it replaces. So a
+    /// member can change a value whose writer has a clock that is ahead.
+    fn time_for(&self, changes: &[Entry<'_>], clock: u64) -> Result<u64, ValueUpdateError> {
+        let replaced = changes.iter().filter_map(|change| self.get(change.key));
+        let time = replaced.map(|version| version.time.saturating_add(1)).fold(clock, u64::max);
+        if clock > CLOCK_MAX || time > time_max(clock) {
+            return Err(ValueUpdateError::Clock { time });
+        }
+        Ok(time)
+    }
+
+    fn check_room(&self, versions: &Candidates<'_>) -> Result<(), ValueUpdateError> {
+        let usage = self.table.usage_with(versions.iter().map(|(key, it)| (*key, *it)));
+        // After a cut, the room can be more than full. Values can still be removed and replaced.
+        let grows = usage.values_len > self.table.usage().values_len;
+        let has_oversized = versions.iter().any(|(key, it)| it.len(key) > VALUES_LEN_MAX);
+        if usage.values_len > VALUES_LEN_MAX && (grows || has_oversized) {
+            let len = usage.values_len;
+            return Err(ValueUpdateError::TooLong { len, len_max: VALUES_LEN_MAX });
+        }
+        if !usage.can_be_held() {
+            return Err(ValueUpdateError::Busy);
+        }
+        Ok(())
+    }
+
+    /// Takes over a version if it is the latest one.
+    fn merge(&mut self, key: &str, version: Borrowed<'_>, clock: u64, now: Instant) {
+        if self.table.get(key).is_some_and(|known| known.borrowed() >= version) {
+            self.trust(key);
+            return;
+        }
+        if self.is_forgotten(key, version, clock) {
+            return;
+        }
+        if !version.is_possible(key, clock)
+            || !self.table.usage_with([(key, version)]).can_be_held()
+        {
+            self.refused = self.refused.saturating_add(1);
+            self.lacks_versions = true;
+            return;
+        }
+        self.set(key, Some(version.to_version()), now);
+    }
+
+    /// Whether the version is a removal that this member has forgotten. Members forget at different
+    /// times, and would give it to each other without end.
+    fn is_forgotten(&self, key: &str, version: Borrowed<'_>, clock: u64) -> bool {
+        // The own clock must agree: one member with a wrong clock can move the horizon.
+        let is_expired = version.time <= self.table.horizon() && has_expired(key, version, clock);
+        is_expired && self.table.get(key).is_none()
+    }
+
+    fn set(&mut self, key: &str, version: Option<Version>, now: Instant) {
+        self.table.set(key, version);
+        self.carrying.note_version(key, now);
+        self.trust(key);
+    }
+
+    /// The cluster has a version of this key, so it has not forgotten its removal.
+    fn trust(&mut self, key: &str) {
+        if let Some(old) = &mut self.old_values {
+            old.keys.remove(key);
+        }
+    }
+
+    /// Begins to carry values, and decides on old ones, when this member has those of the others.
+    fn advance_start(&mut self, state: &State, members: &dyn Members, now: Instant) {
+        if self.contact_at.is_none() {
+            let other = members.next_after(state.id(), Layer::State.capability());
+            self.contact_at = other.map(|_| now);
+        }
+        if self.contact_at.is_none() {
+            return;
+        }
+        if !self.may_carry && (state.is_complete() || self.knows_others(START_TIME, now)) {
+            self.may_carry = true;
+            for (key, _) in self.table.iter("") {
+                self.carrying.note_version(key, now);
+            }
+        }
+        let is_time = state.is_complete() && self.knows_others(OLD_VALUES_TIME, now);
+        if let Some(old) = self.old_values.take_if(|old| is_time || old.keys.is_empty()) {
+            for key in &old.keys {
+                let version = self.table.get(key).filter(|it| !old.may_be_removed(it, &self.table));
+                // Also a value that stays is set: it must be carried, and saved with a new time.
+                self.set(key, version.cloned(), now);
+            }
+        }
+        // The state does not report when it has become complete.
+        let is_starting = !self.may_carry || self.old_values.is_some();
+        self.check_at = is_starting.then(|| now.after(SETTLE_TIME));
+    }
+
+    fn knows_others(&self, time: Duration, now: Instant) -> bool {
+        self.contact_at.is_some_and(|at| now.since(at) >= time)
+    }
+
+    fn forget_removals(&mut self, state: &State, members: &dyn Members, clock: u64, now: Instant) {
+        // Only a horizon of other members says anything about old values.
+        if self.old_values.is_some() {
+            return;
+        }
+        let mut forgotten = Vec::new();
+        let mut time = 0;
+        for (key, version) in self.table.iter("") {
+            let version = version.borrowed();
+            // A member without room may never have seen the removal.
+            if has_expired(key, version, clock)
+                && !self.carrying.is_contested(key, version, state, members)
+            {
+                forgotten.push(Arc::clone(key));
+                time = time.max(version.time);
+            }
+        }
+        for key in forgotten {
+            self.set(&key, None, now);
+        }
+        if time > self.table.horizon() {
+            // Without a writer, so that all members make the same version.
+            let horizon = Version { time, writer: NodeId::new(0), value: None };
+            self.set(HORIZON, Some(horizon), now);
+        }
+    }
+
+    fn select_if_needed(&mut self, state: &State, now: Instant) {
+        if self.select_at.is_none() && (self.lacks_versions || self.table.usage().is_crowded()) {
+            // An own removal must be published before it can be dropped.
+            let published_at = state.publish_at().map_or(now, |at| at.max(now));
+            self.select_at = Some(published_at.after(self.selection_delay));
+        }
+    }
+
+    /// Makes the table of all versions that this member has and living members carry. So what stays
+    /// does not depend on the order in which they have arrived.
+    fn select(&mut self, state: &State, members: &dyn Members, clock: u64, now: Instant) {
+        let mut candidates = Candidates::new();
+        for (key, version) in self.table.iter("") {
+            candidates.insert(key, version.borrowed());
+        }
+        let mut carrier_count = 0u32;
+        let mut has_impossible = false;
+        // Members differ in the entries of dead members that they have.
+        let others = state.members().filter(|member| *member != state.id());
+        let living = others.filter(|member| members.peer(*member).is_some_and(|it| it.is_live));
+        for (key, bytes) in living.flat_map(|member| state.carriers(member)) {
+            carrier_count = carrier_count.saturating_add(1);
+            let Some(version) = Borrowed::read(bytes) else { continue };
+            if !version.is_possible(key, clock) {
+                has_impossible = true;
+            } else if !self.is_forgotten(key, version, clock) {
+                let latest = candidates.entry(key).or_insert(version);
+                *latest = version.max(*latest);
+            }
+        }
+        let has_left_out = table::select(&mut candidates);
+        self.lacks_versions = has_left_out || has_impossible;
+        let extra = SELECTION_DELAY_PER_CARRIER.saturating_mul(carrier_count);
+        self.selection_delay = SELECTION_DELAY.saturating_add(extra);
+        for (key, version) in self.table.differences(&candidates) {
+            self.dropped = self.dropped.saturating_add(version.is_none().into());
+            self.set(&key, version, now);
+        }
+    }
+}
+
+/// Whether the version is a removal that is older than [`REMOVAL_KEPT`].
+fn has_expired(key: &str, version: Borrowed<'_>, clock: u64) -> bool {
+    let is_removal = version.value.is_none() && key != HORIZON;
+    is_removal && clock.saturating_sub(version.time) > millis(REMOVAL_KEPT)
+}

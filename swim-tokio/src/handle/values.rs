@@ -1,0 +1,266 @@
+//! The values of the cluster: any member changes them, and they outlive it.
+
+use std::sync::Arc;
+
+use swim_protocol::NodeId;
+use swim_state::{ValueStats, Version};
+use tokio::sync::watch;
+
+use super::Swim;
+use super::changes::{Changes, Tracked};
+use super::watch::{Scope, SharedList, Source, Tracker, Watch};
+use crate::shared::{Command, EntryError, ValueError, View};
+
+/// The values of the cluster, for configuration and feature flags: [`Swim::values`].
+///
+/// Every member has all values, and changes any. They stay as long as one member that has them
+/// lives, and with [`Options::data_dir`](crate::Options::data_dir) also after all have stopped.
+///
+/// ```no_run
+/// # async fn run(swim: swim_tokio::Swim) -> Result<(), Box<dyn std::error::Error>> {
+/// let values = swim.values();
+/// values.complete().await?; // what the others had when this member joined
+/// values.set("flags/beta", "on").await?;
+/// let is_beta = values.get("flags/beta").is_some_and(|flag| *flag.value == *b"on");
+/// # Ok(())
+/// # }
+/// ```
+///
+/// **The latest change wins.** If two members change a value at the same time, or at both sides of
+/// a cut, one change replaces the other at all members, and no caller is told. So values are no
+/// locks and no counters: these need consensus.
+///
+/// Entries carry the values, so a member without [entries](crate::Options::entries) has none.
+#[derive(Clone, Debug)]
+pub struct Values(Swim);
+
+/// A value of the cluster.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Value {
+    /// The key.
+    pub key: Arc<str>,
+    /// The bytes.
+    pub value: Arc<[u8]>,
+    /// When it was set, in milliseconds since 1970: by the clock of the writer, but later than the
+    /// value that it has replaced. The same at all members.
+    pub time: u64,
+    /// The member that has set it. Any member can claim any writer.
+    pub writer: NodeId,
+}
+
+/// The values whose keys have a prefix: made by [`Values::watch`].
+///
+/// All changes of one [`update`](Values::update) come together. A value that is set again to the
+/// same bytes is reported as changed, because its time has changed.
+pub type ValueWatch = Watch<Value>;
+
+/// Which values are listed.
+#[derive(Clone)]
+struct Selection {
+    view: Arc<View>,
+    prefix: Arc<str>,
+}
+
+struct Selected {
+    selection: Selection,
+    list: SharedList<Value, ValueTracker>,
+}
+
+/// A copy of the selected values.
+struct ValueTracker {
+    selection: Selection,
+    values: Tracked<Arc<str>, Value>,
+    /// The revision of all values when they were copied.
+    revision: u64,
+}
+
+/// # Values
+impl Swim {
+    /// The values of the cluster: any member changes them, and they outlive it.
+    pub fn values(&self) -> Values {
+        Values(self.clone())
+    }
+}
+
+impl Values {
+    /// Sets a value. The others have it some milliseconds later; it is lost if this process is
+    /// killed before. [`Swim::leave`] waits for that.
+    ///
+    /// An equal value is a change too: it must win against an earlier change behind a cut.
+    ///
+    /// # Errors
+    ///
+    /// The key is empty or longer than 254 bytes, or the values of the cluster would exceed 1 MiB,
+    /// where each counts 64 bytes more than its key and its bytes. Nothing has changed.
+    pub async fn set(&self, key: &str, value: impl AsRef<[u8]>) -> Result<(), ValueError> {
+        self.update([(key, Some(value))]).await
+    }
+
+    /// Removes a value. It is no error if there is none. Members remember a removal for 30 days.
+    ///
+    /// # Errors
+    ///
+    /// The key is empty or longer than 254 bytes, or this member has ended.
+    pub async fn remove(&self, key: &str) -> Result<(), ValueError> {
+        self.update([(key, None::<&[u8]>)]).await
+    }
+
+    /// Sets and removes values, all with the same time. Running members get these changes together.
+    /// It is no transaction: each key wins or loses against other changes by itself.
+    ///
+    /// ```no_run
+    /// # async fn run(values: swim_tokio::Values) -> Result<(), swim_tokio::ValueError> {
+    /// values.update([("db/primary", Some("db-2")), ("db/maintenance", None)]).await?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// As [`set`](Self::set).
+    pub async fn update<K: AsRef<str>, V: AsRef<[u8]>>(
+        &self,
+        changes: impl IntoIterator<Item = (K, Option<V>)>,
+    ) -> Result<(), ValueError> {
+        let mut owned = Vec::new();
+        for (key, value) in changes {
+            owned.push((key.as_ref().to_owned(), value.map(|value| value.as_ref().to_vec())));
+        }
+        self.0.call(|reply| Command::UpdateValues { changes: owned, reply }).await?
+    }
+
+    /// A value, as this member knows it. Does not wait.
+    pub fn get(&self, key: &str) -> Option<Value> {
+        Value::of(&key.into(), self.0.shared.view.replica()?.values.get(key)?)
+    }
+
+    /// The values whose keys begin with `prefix`, in the order of the keys. Does not wait.
+    pub fn list(&self, prefix: &str) -> Vec<Value> {
+        let Some(replica) = self.0.shared.view.replica() else { return Vec::new() };
+        replica.values.versions(prefix).filter_map(|(key, it)| Value::of(key, it)).collect()
+    }
+
+    /// The values whose keys begin with `prefix`, and notice when they change.
+    ///
+    /// ```no_run
+    /// # async fn watch(swim: swim_tokio::Swim) -> Result<(), swim_tokio::Closed> {
+    /// let mut flags = swim.values().watch("flags/");
+    /// loop {
+    ///     let changes = flags.changed().await?; // at first, all that are there
+    ///     for flag in changes.added.iter().chain(&changes.changed) {
+    ///         println!("{} = {:?}, says {}", flag.key, flag.value, flag.writer);
+    ///     }
+    ///     for flag in &changes.removed {
+    ///         println!("{} is gone", flag.key);
+    ///     }
+    /// }
+    /// # }
+    /// ```
+    pub fn watch(&self, prefix: &str) -> ValueWatch {
+        let selection = Selection { view: Arc::clone(&self.0.shared.view), prefix: prefix.into() };
+        Watch::new(Selected { selection, list: SharedList::new() })
+    }
+
+    /// The latest [time](Value::time) of a change of a key that begins with `prefix`. Removals
+    /// count while they are remembered. `None` if there is no such change. Does not wait.
+    ///
+    /// It does not grow with every change: a change from behind a cut, or of a member whose clock
+    /// is behind, can have an earlier time than another key. A [watch](Self::watch) misses none.
+    pub fn changed_at(&self, prefix: &str) -> Option<u64> {
+        let replica = self.0.shared.view.replica()?;
+        replica.values.versions(prefix).map(|(_, version)| version.time).max()
+    }
+
+    /// Waits until this member has the values that the others had when it joined. It waits as long
+    /// as [`Entries::complete`](crate::Entries::complete): without end while no seed answers.
+    /// Meanwhile the values of the last run can be read. Cancel safe.
+    ///
+    /// # Errors
+    ///
+    /// Entries are switched off, or this member has ended.
+    pub async fn complete(&self) -> Result<(), ValueError> {
+        self.0.entries().complete().await.map_err(|error| match error {
+            EntryError::SwitchedOff => ValueError::SwitchedOff,
+            _ => ValueError::Closed,
+        })
+    }
+
+    /// Whether this member has the values that the others had when it joined. Does not wait. A
+    /// member without others is complete only after [`complete`](Self::complete) has returned.
+    pub fn is_complete(&self) -> bool {
+        self.0.shared.view.replica().is_some_and(|replica| replica.is_complete())
+    }
+
+    /// What the values take of their room, and how many were refused or dropped. Does not wait.
+    pub fn stats(&self) -> ValueStats {
+        self.0.shared.view.replica().map(|replica| replica.values.stats()).unwrap_or_default()
+    }
+}
+
+impl Value {
+    /// A value with these fields, for tests of code that reads values.
+    pub fn new(key: &str, value: impl AsRef<[u8]>, time: u64, writer: NodeId) -> Self {
+        Self { key: key.into(), value: value.as_ref().into(), time, writer }
+    }
+
+    /// `None` for a removal.
+    fn of(key: &Arc<str>, version: &Version) -> Option<Self> {
+        let value = version.value.clone()?;
+        Some(Self { key: Arc::clone(key), value, time: version.time, writer: version.writer })
+    }
+
+    /// As `==`, but does not compare shared bytes.
+    fn is_same(&self, other: &Self) -> bool {
+        let has_same_bytes = Arc::ptr_eq(&self.value, &other.value) || self.value == other.value;
+        self.time == other.time && self.writer == other.writer && has_same_bytes
+    }
+}
+
+impl Source<Value> for Selected {
+    fn list(&self) -> Arc<[Value]> {
+        self.list.get(|| ValueTracker::new(self.selection.clone()), ValueTracker::items)
+    }
+
+    fn tracker(&self) -> Box<dyn Tracker<Value>> {
+        Box::new(ValueTracker::new(self.selection.clone()))
+    }
+
+    fn notices(&self) -> watch::Receiver<()> {
+        self.selection.view.notices.subscribe()
+    }
+
+    /// Values belong to no member, so all scopes have the same.
+    fn with_scope(&self, _: Scope) -> Arc<dyn Source<Value>> {
+        Arc::new(Self { selection: self.selection.clone(), list: SharedList::new() })
+    }
+}
+
+impl ValueTracker {
+    fn new(selection: Selection) -> Self {
+        Self { selection, values: Tracked::new(Value::is_same), revision: 0 }
+    }
+
+    fn items(&self) -> Arc<[Value]> {
+        self.values.present.values().cloned().collect()
+    }
+}
+
+impl Tracker<Value> for ValueTracker {
+    /// Copies all selected values under one lock, so that an update is never seen in part.
+    fn catch_up(&mut self) {
+        let Some(replica) = self.selection.view.replica() else { return };
+        if replica.values.revision() == self.revision {
+            return;
+        }
+        self.revision = replica.values.revision();
+        let versions = replica.values.versions(&self.selection.prefix);
+        let values: Vec<_> = versions.filter_map(|(key, it)| Value::of(key, it)).collect();
+        drop(replica);
+        self.values.replace(.., values.into_iter().map(|value| (Arc::clone(&value.key), value)));
+    }
+
+    fn report(&mut self) -> Changes<Value> {
+        self.values.report(|_, value| value)
+    }
+}

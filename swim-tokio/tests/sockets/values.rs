@@ -1,0 +1,148 @@
+//! Values of the cluster, through the public API.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, SystemTime};
+
+use swim_tokio::{DataError, EntryError, Options, UpdateError, ValueError, ValueUpdateError};
+
+use crate::common::{Peer, cluster, ends, eventually, options};
+
+fn value(peer: &Peer, key: &str) -> Option<String> {
+    peer.swim.values().get(key).map(|it| String::from_utf8_lossy(&it.value).into_owned())
+}
+
+fn directory(test: &str) -> PathBuf {
+    std::env::temp_dir().join(format!("swim-values-{test}-{}", std::process::id()))
+}
+
+/// A member that writes its files only at its start and at its end.
+async fn saving(name: &str, directory: &Path) -> Peer {
+    let data_dir = Some(directory.to_owned());
+    Peer::start(Options { data_dir, data_interval: Duration::from_secs(3_600), ..options(name) })
+        .await
+}
+
+async fn stop(peer: Peer) {
+    peer.swim.shutdown().await;
+    ends("the runner", peer.task).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_value_outlives_its_writer_and_each_newcomer_has_it() {
+    let mut peers = cluster(3).await;
+    let writer = peers[0].id();
+    let before = SystemTime::UNIX_EPOCH.elapsed().unwrap().as_millis() as u64;
+    peers[0].swim.values().set("flag", "on").await.unwrap();
+    eventually("all have it", || peers.iter().all(|it| value(it, "flag").is_some())).await;
+    for number in 0..3 {
+        stop(peers.remove(0)).await;
+        let newcomer = Peer::named(&format!("newcomer-{number}")).await;
+        let values = newcomer.swim.values();
+        assert!(!values.is_complete());
+        newcomer.swim.keep_joining(&[peers[1].addr()]).await;
+        ends("complete", values.complete()).await.unwrap();
+        let flag = values.get("flag").expect("a complete member has the value");
+        assert_eq!((&*flag.value, flag.writer), (&b"on"[..], writer));
+        assert!(values.is_complete() && flag.time >= before);
+        peers.push(newcomer);
+    }
+    // The entries that carry the value are hidden.
+    assert!(peers[2].swim.entries().watch("").is_empty());
+}
+
+#[tokio::test]
+async fn a_watch_reports_each_update_whole_and_the_time_of_a_prefix_includes_removals() {
+    let peers = cluster(2).await;
+    let [writer, reader] = [0, 1].map(|at| peers[at].swim.values());
+    let mut flags = reader.watch("flags/");
+    assert!(flags.changed().await.unwrap().is_empty());
+    assert_eq!(reader.changed_at("flags/"), None);
+    writer.update(["flags/a", "flags/b", "other"].map(|key| (key, Some("1")))).await.unwrap();
+    let added = ends("the first update", flags.changed()).await.unwrap().added;
+    assert_eq!(added.iter().map(|it| &*it.key).collect::<Vec<_>>(), ["flags/a", "flags/b"]);
+    assert_eq!((&*flags.list(), &reader.list("flags/")), (&added[..], &added));
+    writer.update([("flags/a", Some("2")), ("flags/b", None)]).await.unwrap();
+    let changes = ends("the second update", flags.changed()).await.unwrap();
+    assert_eq!((&*changes.changed[0].value, &changes.removed[..]), (&b"2"[..], &added[1..]));
+    assert!(changes.changed[0].time > added[0].time);
+    assert_eq!(reader.changed_at("flags/b"), Some(changes.changed[0].time));
+    assert_eq!((reader.stats().values, reader.stats().removals), (2, 1));
+    peers[1].swim.shutdown().await;
+    assert!(ends("the watch", flags.changed()).await.is_err());
+}
+
+#[tokio::test]
+async fn a_member_that_leaves_at_once_has_passed_its_value_on() {
+    let peers = cluster(2).await;
+    peers[0].swim.values().set("flag", "on").await.unwrap();
+    // The second change waits for the interval between two records.
+    peers[0].swim.values().set("last", "1").await.unwrap();
+    peers[0].swim.leave().await.unwrap();
+    peers[0].swim.shutdown().await;
+    eventually("the other has it", || value(&peers[1], "last").is_some()).await;
+}
+
+#[tokio::test]
+async fn wrong_changes_are_refused_with_the_reason() {
+    let peer = Peer::named("a").await;
+    let error = peer.swim.values().set("plan", vec![0; 1 << 20]).await.unwrap_err();
+    assert!(matches!(error, ValueError::Update(ValueUpdateError::TooLong { .. })));
+    assert!(error.to_string().ends_with("the maximum is 1048576"), "{error}");
+    let reserved = Err(EntryError::Update(UpdateError::ReservedKey));
+    assert_eq!(peer.swim.entries().set("=flag", "on").await, reserved);
+    let values = Peer::start(Options { entries: None, ..options("b") }).await.swim.values();
+    assert_eq!(values.set("flag", "on").await, Err(ValueError::SwitchedOff));
+    assert_eq!(values.complete().await, Err(ValueError::SwitchedOff));
+    assert!(values.watch("").is_empty());
+}
+
+#[tokio::test]
+async fn values_survive_the_stop_of_all_and_a_removed_one_does_not_return() {
+    let directory = directory("stop");
+    let [a, b] = [saving("a", &directory).await, saving("b", &directory).await];
+    b.join(&a).await;
+    a.swim.values().update([("flag", Some("on")), ("old", Some("1"))]).await.unwrap();
+    eventually("b has them", || value(&b, "old").is_some()).await;
+    stop(b).await;
+    a.swim.values().remove("old").await.unwrap();
+    stop(a).await;
+    let b = saving("b", &directory).await;
+    assert_eq!(value(&b, "old").as_deref(), Some("1"));
+    let a = saving("a", &directory).await;
+    b.join(&a).await;
+    eventually("it is gone", || value(&b, "old").is_none()).await;
+    for peer in [a, b] {
+        assert_eq!([value(&peer, "flag"), value(&peer, "old")], [Some("on".to_owned()), None]);
+        stop(peer).await;
+    }
+    fs::remove_dir_all(directory).unwrap();
+}
+
+#[tokio::test]
+async fn a_damaged_file_of_values_is_moved_aside() {
+    let directory = directory("damaged");
+    let peer = saving("a", &directory).await;
+    let path = directory.join(format!("{}.values", peer.id()));
+    peer.swim.values().set("flag", "on").await.unwrap();
+    stop(peer).await;
+    let good = fs::read(&path).unwrap();
+    let mut without_versions = b"swim-values 1\n1234".to_vec();
+    without_versions.extend(crc32fast::hash(&without_versions).to_le_bytes());
+    for damaged in [&good[..good.len() - 1], b"", b"swim-values 2\n1234", &without_versions] {
+        fs::write(&path, damaged).unwrap();
+        let peer = saving("a", &directory).await;
+        let Some(DataError::ValuesIgnored { moved_to, .. }) = peer.swim.diagnostics().data_error()
+        else {
+            panic!("{damaged:?} is not reported");
+        };
+        assert_eq!((&fs::read(moved_to).unwrap()[..], value(&peer, "flag")), (damaged, None));
+        stop(peer).await;
+    }
+    // A member without entries leaves the file as it is.
+    fs::write(&path, &good).unwrap();
+    let data_dir = Some(directory.clone());
+    stop(Peer::start(Options { data_dir, entries: None, ..options("a") }).await).await;
+    assert_eq!(fs::read(&path).unwrap(), good);
+    fs::remove_dir_all(directory).unwrap();
+}
