@@ -239,6 +239,7 @@ fn what_the_agent_does_not_know_or_have_is_an_error_with_the_reason() {
     for (request, body, status, reason) in [
         ("GET catalog/services", "", 500, "lacks the services of other members"),
         ("GET health/service/a?index=1", "", 500, "lacks the services of other members"),
+        ("GET kv/a", "", 500, "lacks the services of other members"),
         ("GET status/leader", "", 200, "\"\""),
         ("PUT txn", "[]", 501, "no transactions"),
         ("PUT session/create", "", 501, "no sessions"),
@@ -300,4 +301,44 @@ fn web_pages_get_nothing_and_other_users_register_nothing() {
     }
     api.put("service/register", &json!({ "Name": "own" }));
     api.wait_for("catalog/services", Value::clone, &json!({ "own": [] }));
+}
+
+#[test]
+fn keys_are_the_values_of_the_cluster_without_locks() {
+    let mut machine = Machine::new("consul-keys");
+    let (one, seed) = Api::start(&mut machine, "one", &[]);
+    let (two, _) = Api::start(&mut machine, "two", &["--join", &seed]);
+    for (key, value) in [("a/b/1", "x"), ("a/b/2", ""), ("a/c%20d", "y"), ("ab", "z")] {
+        assert_eq!(one.call(&format!("PUT kv/{key}?flags=0"), value).body, "true");
+    }
+    let index = two.wait_for("kv/ab", |pairs| pairs[0]["Value"].clone(), &json!("eg=="));
+    assert_eq!(two.call("GET kv/ab", "").json()[0]["ModifyIndex"], index);
+    assert_eq!(two.call("GET kv/a/c%20d?raw", "").body, "y");
+    assert_eq!(two.call("GET kv/a/?keys&separator=/", "").json(), json!(["a/b/", "a/c d"]));
+    let below = two.call("GET kv/a/b?recurse", "");
+    assert_eq!(below.json()[1]["Value"], Value::Null);
+
+    // A removal wakes a client, and a change of another key does not.
+    let waiting = two.send(&format!("GET kv/a/b?recurse&index={}", below.index), "", "");
+    one.call("PUT kv/ab", "other");
+    one.call("DELETE kv/a/?recurse", "");
+    let removed = Answer::of(waiting);
+    assert!(removed.status == 404 && removed.index > below.index, "{}", removed.body);
+    assert_eq!(two.call("GET kv/?keys", "").json(), json!(["ab"]));
+
+    let long = "x".repeat(1 << 20);
+    for (request, body, status, reason) in [
+        ("PUT kv/ab?cas=0", "", 501, "no check-and-set"),
+        ("DELETE kv/ab?cas=1", "", 501, "no check-and-set"),
+        ("PUT kv/ab?acquire=s", "", 501, "no locks"),
+        ("PUT kv/ab?flags=42", "", 400, "no flags"),
+        ("PUT kv/ab?recurse", "", 400, "no parameter"),
+        ("DELETE kv/", "", 400, "Missing key"),
+        ("PUT kv/ab", &long, 413, "the maximum is"),
+    ] {
+        let answer = one.call(request, body);
+        assert!(answer.body.contains(reason), "{request}: {}", answer.body);
+        assert_eq!(answer.status, status, "{request}");
+    }
+    assert_eq!(one.call("GET kv/ab?raw", "").body, "other");
 }

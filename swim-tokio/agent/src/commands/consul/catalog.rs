@@ -9,9 +9,8 @@ use std::sync::Arc;
 
 use axum::body::Bytes;
 use swim_tokio::{Instance, NodeId, ServiceEntry, ServiceWatch, Status, Swim};
-use tokio::sync::watch;
 
-use super::index::{Indexes, Topic};
+use super::index::{Indexed, Indexes, Topic};
 use super::shapes::{Node, Service, Times};
 
 /// Answers are kept until the next change, up to this length and number. Then all are dropped.
@@ -30,7 +29,6 @@ pub struct Catalog {
     nodes: BTreeMap<NodeId, Arc<Node>>,
     instances: BTreeMap<InstanceKey, Arc<Listed>>,
     indexes: Indexes,
-    changes: watch::Sender<()>,
     /// By their questions. After a change, hundreds of clients can have the same one.
     answers: BTreeMap<String, Bytes>,
     answers_len: usize,
@@ -61,47 +59,9 @@ impl Catalog {
             nodes: BTreeMap::new(),
             instances: BTreeMap::new(),
             indexes: Indexes::new(swim.id()),
-            changes: watch::Sender::new(()),
             answers: BTreeMap::new(),
             answers_len: 0,
         }
-    }
-
-    /// Takes over what has changed, and wakes the clients that wait.
-    pub fn refresh(&mut self) {
-        let list = self.watch.list();
-        if self.seen.as_ref().is_some_and(|seen| Arc::ptr_eq(seen, &list)) {
-            return;
-        }
-        let index = self.indexes.next();
-        // After the list: a member whose instances are gone from it is dead here, or has left.
-        let are_nodes_changed = self.refresh_nodes(index);
-        let changed_names = self.refresh_instances(&list, index);
-        self.seen = Some(list);
-        if !are_nodes_changed && changed_names.is_empty() {
-            return;
-        }
-        self.indexes.set(Topic::Everything, index);
-        if are_nodes_changed {
-            self.indexes.set(Topic::Nodes, index);
-        }
-        for name in changed_names {
-            self.indexes.set(Topic::Service(&name), index);
-        }
-        self.indexes.limit(self.instances.len());
-        self.forget_answers();
-        self.changes.send_replace(());
-    }
-
-    pub fn index(&self, topic: Topic<'_>) -> u64 {
-        self.indexes.of(topic)
-    }
-
-    /// Takes note of the index that a client has: [`Indexes::overtake`]. Returns notice of changes.
-    pub fn follow(&mut self, topic: Topic<'_>, known: u64) -> watch::Receiver<()> {
-        self.indexes.overtake(topic, known);
-        self.indexes.limit(self.instances.len());
-        self.changes.subscribe()
     }
 
     /// The answer to a question, which `write` makes if it is not there yet.
@@ -199,6 +159,36 @@ impl Catalog {
     fn forget_answers(&mut self) {
         self.answers.clear();
         self.answers_len = 0;
+    }
+}
+
+impl Indexed for Catalog {
+    fn refresh(&mut self) {
+        let list = self.watch.list();
+        if self.seen.as_ref().is_some_and(|seen| Arc::ptr_eq(seen, &list)) {
+            return;
+        }
+        let index = self.indexes.next();
+        // After the list: a member whose instances are gone from it is dead here, or has left.
+        let are_nodes_changed = self.refresh_nodes(index);
+        let changed_names = self.refresh_instances(&list, index);
+        self.seen = Some(list);
+        if !are_nodes_changed && changed_names.is_empty() {
+            return;
+        }
+        self.indexes.set(Topic::Everything, index);
+        if are_nodes_changed {
+            self.indexes.set(Topic::Nodes, index);
+        }
+        for name in changed_names {
+            self.indexes.set(Topic::Name(&name), index);
+        }
+        self.forget_answers();
+        self.indexes.announce(self.instances.len());
+    }
+
+    fn indexes(&mut self) -> &mut Indexes {
+        &mut self.indexes
     }
 }
 

@@ -5,8 +5,10 @@
 //! made of the time. Then it also grows when the agent restarts.
 
 use std::collections::BTreeMap;
+use std::ops::Bound;
 
 use swim_tokio::NodeId;
+use tokio::sync::watch;
 
 use crate::clock::unix_ms;
 
@@ -16,7 +18,7 @@ use crate::clock::unix_ms;
 const AGENT_BITS: u32 = 10;
 /// An index that is further ahead of the clock was not made by an agent, in milliseconds.
 const AHEAD_MAX: u64 = 24 * 3_600 * 1_000;
-/// So many more names than services can have an index of their own. Then all get a new one.
+/// So many more names than items can have an index of their own. Then all get a new one.
 const SPARE_NAMES_MAX: usize = 10_000;
 
 /// What a client can wait for.
@@ -24,8 +26,17 @@ const SPARE_NAMES_MAX: usize = 10_000;
 pub enum Topic<'n> {
     Everything,
     Nodes,
-    /// The instances of a service, by its name in lower case.
-    Service(&'n str),
+    /// The instances of a service, by its name in lower case, or the value with this key.
+    Name(&'n str),
+    /// All names that begin with this.
+    Prefix(&'n str),
+}
+
+/// Lists that clients can wait for.
+pub trait Indexed: Send {
+    /// Takes over what has changed, and wakes the clients that wait.
+    fn refresh(&mut self);
+    fn indexes(&mut self) -> &mut Indexes;
 }
 
 /// The present index of each topic.
@@ -35,24 +46,40 @@ pub struct Indexes {
     last: u64,
     everything: u64,
     nodes: u64,
-    services: BTreeMap<String, u64>,
-    /// That of all services that are not in the map.
-    other_services: u64,
+    names: BTreeMap<String, u64>,
+    /// That of all names that are not in the map.
+    other_names: u64,
+    /// Maximum length of the map. It grows with the number of items.
+    names_max: usize,
+    changes: watch::Sender<()>,
 }
 
 impl Indexes {
     pub fn new(agent: NodeId) -> Self {
         let agent = agent.number() % (1 << AGENT_BITS);
         let last = unix_ms() << AGENT_BITS | agent;
-        let services = BTreeMap::new();
-        Self { agent, last, everything: last, nodes: last, services, other_services: last }
+        Self {
+            agent,
+            last,
+            everything: last,
+            nodes: last,
+            names: BTreeMap::new(),
+            other_names: last,
+            names_max: SPARE_NAMES_MAX,
+            changes: watch::Sender::new(()),
+        }
     }
 
     pub fn of(&self, topic: Topic<'_>) -> u64 {
         match topic {
             Topic::Everything => self.everything,
             Topic::Nodes => self.nodes,
-            Topic::Service(name) => self.services.get(name).copied().unwrap_or(self.other_services),
+            Topic::Name(name) => self.names.get(name).copied().unwrap_or(self.other_names),
+            Topic::Prefix(prefix) => {
+                let later = self.names.range::<str, _>((Bound::Included(prefix), Bound::Unbounded));
+                let below = later.take_while(|(name, _)| name.starts_with(prefix));
+                below.map(|(_, index)| *index).max().unwrap_or(self.other_names)
+            }
         }
     }
 
@@ -67,7 +94,9 @@ impl Indexes {
         match topic {
             Topic::Everything => self.everything = index,
             Topic::Nodes => self.nodes = index,
-            Topic::Service(name) => _ = self.services.insert(name.to_owned(), index),
+            Topic::Name(name) | Topic::Prefix(name) => {
+                self.names.insert(name.to_owned(), index);
+            }
         }
     }
 
@@ -78,14 +107,27 @@ impl Indexes {
         let is_possible = known >> AGENT_BITS <= unix_ms() + AHEAD_MAX;
         if known > self.of(topic) && is_possible {
             self.set(topic, self.after(known.max(self.last)));
+            self.limit();
         }
     }
 
-    /// Forgets names, if there are many more than `instance_count`.
-    pub fn limit(&mut self, instance_count: usize) {
-        if self.services.len() > instance_count + SPARE_NAMES_MAX {
-            self.services.clear();
-            self.other_services = self.last;
+    /// Wakes the clients that wait, after all topics of a change were set. The lists now have
+    /// `item_count` instances or values.
+    pub fn announce(&mut self, item_count: usize) {
+        self.names_max = item_count + SPARE_NAMES_MAX;
+        self.limit();
+        self.changes.send_replace(());
+    }
+
+    /// Notice of later changes.
+    pub fn subscribe(&self) -> watch::Receiver<()> {
+        self.changes.subscribe()
+    }
+
+    fn limit(&mut self) {
+        if self.names.len() > self.names_max {
+            self.names.clear();
+            self.other_names = self.last;
         }
     }
 
@@ -98,18 +140,20 @@ impl Indexes {
 mod tests {
     use super::*;
 
-    const WEB: Topic<'_> = Topic::Service("web");
+    const WEB: Topic<'_> = Topic::Name("web");
 
     #[test]
     fn an_index_grows_with_each_change_of_its_topic_only() {
         let mut indexes = Indexes::new(NodeId::new(7));
-        let of_db = indexes.of(Topic::Service("db"));
+        let of_db = indexes.of(Topic::Name("db"));
         for _ in 0..1_000 {
             let before = indexes.of(WEB);
             indexes.set(WEB, indexes.next());
             assert!(indexes.of(WEB) > before);
         }
-        assert_eq!(indexes.of(Topic::Service("db")), of_db);
+        assert_eq!(indexes.of(Topic::Name("db")), of_db);
+        assert_eq!(indexes.of(Topic::Prefix("we")), indexes.of(WEB));
+        assert_eq!(indexes.of(Topic::Prefix("d")), of_db);
         assert!(indexes.next() < 1 << 53);
     }
 
@@ -131,11 +175,11 @@ mod tests {
     fn no_index_goes_back_when_names_are_forgotten() {
         let mut indexes = Indexes::new(NodeId::new(7));
         for number in 0..=SPARE_NAMES_MAX {
-            indexes.set(Topic::Service(&number.to_string()), indexes.next());
+            indexes.set(Topic::Name(&number.to_string()), indexes.next());
         }
         indexes.set(WEB, indexes.next());
         let before = indexes.of(WEB);
-        indexes.limit(0);
-        assert!(indexes.services.is_empty() && indexes.of(WEB) >= before);
+        indexes.announce(0);
+        assert!(indexes.names.is_empty() && indexes.of(WEB) >= before);
     }
 }

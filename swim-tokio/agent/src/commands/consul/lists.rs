@@ -10,7 +10,7 @@ use swim_tokio::{CheckStatus, NodeId};
 
 use super::Api;
 use super::catalog::{Catalog, Listed};
-use super::index::Topic;
+use super::index::{Indexed, Topic};
 use super::request::{Parameters, Problem};
 use super::shapes::{CheckJson, Node, NodeJson, ServiceJson, json_response, to_json, with_index};
 use crate::agent::lock;
@@ -76,28 +76,12 @@ pub async fn answer(
 ) -> Result<Response, Problem> {
     let question = Question::new(api, list, name, parameters)?;
     let topic = question.topic();
-    let (known, time_max) = parameters.blocking()?;
-    api.ready().await?;
-    if known != 0 {
-        let mut changes = {
-            let mut catalog = lock(&api.catalog);
-            catalog.refresh();
-            catalog.follow(topic, known)
-        };
-        let changed = async {
-            while lock(&api.catalog).index(topic) == known && changes.changed().await.is_ok() {}
-        };
-        if lock(&api.catalog).index(topic) == known {
-            api.waiting.wait(time_max, changed).await;
-            // The process may have been stopped meanwhile, or be about to end.
-            api.ready().await?;
-        }
-    }
+    api.wait_for_change(&api.catalog, topic, parameters).await?;
     let mut catalog = lock(&api.catalog);
     // A client that has just registered a service finds it.
     catalog.refresh();
     let json = catalog.answer(format!("{question:?}"), |catalog| question.write(catalog, api));
-    Ok(with_index(json_response(json), catalog.index(topic)))
+    Ok(with_index(json_response(json), catalog.indexes().of(topic)))
 }
 
 impl Question {
@@ -132,7 +116,7 @@ impl Question {
     fn topic(&self) -> Topic<'_> {
         match self.list {
             List::Nodes => Topic::Nodes,
-            List::Instances | List::Health | List::ChecksOfService => Topic::Service(&self.name),
+            List::Instances | List::Health | List::ChecksOfService => Topic::Name(&self.name),
             List::Node
             | List::NodeServices
             | List::Services

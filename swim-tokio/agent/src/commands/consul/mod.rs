@@ -1,9 +1,10 @@
-//! The part of Consul's HTTP API that is about nodes, services and their health, for programs that
-//! find or register services there. What swim does not have is an error, never a wrong answer.
+//! The part of Consul's HTTP API that is about nodes, services, their health, and plain keys. What
+//! swim does not have is an error, never a wrong answer.
 //!
 //! `routes.rs` finds the answer to a request. `catalog.rs` has the services of all members with
 //! their indexes, and `lists.rs` answers with them. `own.rs` reads and changes the services of this
-//! agent. `docs/from-consul.md` lists the paths, and what differs from Consul.
+//! agent, and `kv.rs` the values of the cluster. `docs/from-consul.md` lists the paths, and what
+//! differs from Consul.
 
 mod access;
 mod catalog;
@@ -11,6 +12,7 @@ mod catalog;
 #[path = "tests/fuzzed.rs"]
 mod fuzzed;
 mod index;
+mod kv;
 mod lists;
 mod own;
 mod registration;
@@ -35,7 +37,9 @@ use crate::agent::{Agent, START_TIME, Wakeups, lock};
 use crate::control::{Listener, Places, serve};
 use crate::failure::Failure;
 use catalog::Catalog;
-use request::Problem;
+use index::{Indexed, Topic};
+use kv::Store;
+use request::{Parameters, Problem};
 pub use waiting::DISPLACED;
 use waiting::Waiting;
 
@@ -77,6 +81,7 @@ struct Api {
     agent: Agent,
     datacenter: String,
     catalog: Mutex<Catalog>,
+    store: Mutex<Store>,
     waiting: Waiting,
     wakeups: Wakeups,
     started_at: Instant,
@@ -109,6 +114,7 @@ impl Listening {
         let places = Places::with_waiting(waiting.max());
         let api = Arc::new(Api {
             catalog: Mutex::new(Catalog::new(&agent.swim)),
+            store: Mutex::new(Store::new(&agent.swim)),
             agent,
             datacenter: self.datacenter,
             waiting,
@@ -136,15 +142,50 @@ impl Drop for Server {
 }
 
 impl Api {
-    /// Keeps the catalog up to date, which wakes the clients that wait.
+    /// Keeps the catalog and the store up to date, which wakes the clients that wait.
     async fn follow(self: Arc<Self>) {
         let instances = self.agent.swim.services().with_failing();
-        let changes = instances.wait_for(|_| {
+        let instance_changes = instances.wait_for(|_| {
             lock(&self.catalog).refresh();
             false
         });
-        // An error when the agent has ended.
-        let _ = tokio::join!(changes, self.wakeups.watch());
+        let values = self.agent.swim.values().watch("");
+        let value_changes = values.wait_for(|_| {
+            lock(&self.store).refresh();
+            false
+        });
+        // Errors when the agent has ended.
+        let _ = tokio::join!(instance_changes, value_changes, self.wakeups.watch());
+    }
+
+    /// Returns when a topic has another index than the client, or after the time of its `wait`.
+    ///
+    /// # Errors
+    ///
+    /// These parameters are malformed, or as [`ready`](Self::ready).
+    async fn wait_for_change(
+        &self,
+        lists: &Mutex<impl Indexed>,
+        topic: Topic<'_>,
+        parameters: &Parameters,
+    ) -> Result<(), Problem> {
+        let (known, time_max) = parameters.blocking()?;
+        self.ready().await?;
+        let mut changes = {
+            let mut lists = lock(lists);
+            lists.refresh();
+            lists.indexes().overtake(topic, known);
+            if lists.indexes().of(topic) != known {
+                return Ok(());
+            }
+            lists.indexes().subscribe()
+        };
+        let changed = async {
+            while changes.changed().await.is_ok() && lock(lists).indexes().of(topic) == known {}
+        };
+        self.waiting.wait(time_max, changed).await;
+        // The process may have been stopped meanwhile, or be about to end.
+        self.ready().await
     }
 
     /// Returns when the agent knows what the others know: the same rule as for DNS.

@@ -9,7 +9,7 @@ use swim_tokio::CheckStatus::{Critical, Passing, Warning};
 use super::lists::{self, List};
 use super::own::{self, Change, Reading};
 use super::request::{Parameters, Problem};
-use super::{Api, access};
+use super::{Api, access, kv};
 use crate::control::input::Content;
 
 /// What a path does.
@@ -90,15 +90,47 @@ pub async fn answer(api: &Api, request: Request) -> Result<Response, Problem> {
     access::check(api.agent.token.as_ref(), &head, &parameters).await?;
     let path = percent_decode_str(head.uri.path()).decode_utf8();
     let path = path.map_err(|_| Problem::invalid("the path is not UTF-8"))?.into_owned();
-    let (route, known, name) = find(&head.method, &path)?;
+    let request = Request::from_parts(head, body);
+    if let Some(key) = path.strip_prefix("/v1/kv/") {
+        return answer_for_key(api, key, &parameters, request).await;
+    }
+    let (route, known, name) = find(request.method(), &path)?;
     parameters.check(known, &api.datacenter)?;
     match route {
         Route::List(list) => lists::answer(api, list, name, &parameters).await,
         Route::Read(reading) => own::read(api, reading, name, &parameters).await,
         Route::Change(change) => {
-            let Content(body) = Content::from_request(Request::from_parts(head, body), &()).await?;
+            let Content(body) = Content::from_request(request, &()).await?;
             own::change(api, change, name, &parameters, &body).await?;
             Ok(Response::default())
+        }
+    }
+}
+
+/// Unlike other paths, that of a key has three methods.
+async fn answer_for_key(
+    api: &Api,
+    key: &str,
+    parameters: &Parameters,
+    request: Request,
+) -> Result<Response, Problem> {
+    match *request.method() {
+        Method::GET => {
+            parameters.check(kv::READ, &api.datacenter)?;
+            kv::read(api, key, parameters).await
+        }
+        Method::PUT => {
+            parameters.check(kv::SET, &api.datacenter)?;
+            let Content(value) = Content::from_request(request, &()).await?;
+            kv::set(api, key, parameters, value).await
+        }
+        Method::DELETE => {
+            parameters.check(kv::DELETE, &api.datacenter)?;
+            kv::delete(api, key, parameters).await
+        }
+        _ => {
+            let reason = "method not allowed: a key has GET, PUT and DELETE";
+            Err(Problem::new(StatusCode::METHOD_NOT_ALLOWED, reason))
         }
     }
 }
