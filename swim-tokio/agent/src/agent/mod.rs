@@ -36,7 +36,7 @@ pub use saved_state::{SavedEntry, SavedState};
 pub use saved_tags::{SavedTags, TagChange, Tags};
 pub use service_times::ServiceTimes;
 pub use services::definition::{self, Definition};
-pub use services::{PAUSED, SERVICES, Selection, ServiceArgs, Services};
+pub use services::{Edit, PAUSED, SERVICES, Selection, ServiceArgs, Services};
 pub use sources::Sources;
 pub use swim_answers::shown::is_shown;
 pub use swim_answers::{

@@ -27,6 +27,8 @@ pub enum ChangeError {
     Unknown(String),
     /// Nothing has changed.
     Refused(String),
+    /// Nothing has changed, but it may work later.
+    Busy(String),
     /// It has changed until the agent ends.
     NotSaved(String),
 }

@@ -264,7 +264,8 @@ pub fn explain(swim: &Swim, name: &str) -> Option<Why> {
         _ if all == 0 => return None,
         true => (
             Conclusion::ServiceWorks,
-            "The checks of all instances succeed.".to_owned(),
+            "No check of an instance fails. An instance without a check always counts as working."
+                .to_owned(),
             "There is nothing to do.".to_owned(),
         ),
         false => (

@@ -115,6 +115,7 @@ impl From<ChangeError> for Refusal {
         match error {
             ChangeError::Unknown(reason) => Self::unknown(reason),
             ChangeError::Refused(reason) => Self::conflict(reason),
+            ChangeError::Busy(reason) => Self::new(StatusCode::TOO_MANY_REQUESTS, reason),
             ChangeError::NotSaved(reason) => Self::new(StatusCode::INTERNAL_SERVER_ERROR, reason),
         }
     }

@@ -105,7 +105,9 @@ impl Places {
     /// interface must let no more of them wait.
     pub fn with_waiting(waiting_max: usize) -> Self {
         let [all, quick] = [(); 2].map(|()| Arc::new(Semaphore::new(CLIENTS_MAX + waiting_max)));
-        Self { all, quick, ..Self::default() }
+        // A machine that starts registers all its services at once.
+        let lasting = Arc::new(Semaphore::new(LASTING_MAX.max(waiting_max / 4)));
+        Self { all, quick, lasting }
     }
 
     /// Returns when all clients have gone.

@@ -298,7 +298,11 @@ fn web_pages_get_nothing_and_other_users_register_nothing() {
         kill_process(Pid::from_child(&machine.agents[0]), Signal::STOP).unwrap();
         as_nobody(register, "");
         kill_process(Pid::from_child(&machine.agents[0]), Signal::CONT).unwrap();
+    } else {
+        eprintln!("SKIPPED: requests of another user, which need root");
     }
+    // The lists wait for two seconds after the start, so the agent has read that request by then.
+    api.wait_for("catalog/services", Value::clone, &json!({}));
     api.put("service/register", &json!({ "Name": "own" }));
     api.wait_for("catalog/services", Value::clone, &json!({ "own": [] }));
 }
@@ -341,4 +345,80 @@ fn keys_are_the_values_of_the_cluster_without_locks() {
         assert_eq!(answer.status, status, "{request}");
     }
     assert_eq!(one.call("GET kv/ab?raw", "").body, "other");
+}
+
+/// A check with a time to live that passes for an hour.
+fn reported(id: &str, name: &str, port: u16) -> Value {
+    json!({ "ID": id, "Name": name, "Port": port, "Check": { "TTL": "1h", "Status": "passing" } })
+}
+
+#[test]
+fn registering_again_hides_no_closed_port_and_ends_no_maintenance() {
+    let mut machine = Machine::new("consul-again");
+    let data = machine.runtime.join("data");
+    let args = ["--data-dir", data.to_str().unwrap()];
+    let (api, _) = Api::start(&mut machine, "one", &args);
+    let program = TcpListener::bind("127.0.0.1:0").unwrap();
+    let web = reported("w", "web", program.local_addr().unwrap().port());
+    api.put("service/register", &web);
+    api.wait_for_checks(&["service:w passing"]);
+    drop(program);
+    api.wait_for_checks(&["service:w critical"]);
+    api.put("service/register", &web);
+    assert_eq!(api.call("GET agent/health/service/id/w", "").status, 503);
+
+    api.put("service/maintenance/w?enable=true", &Value::Null);
+    api.put("service/register", &json!({ "ID": "w", "Name": "Web" }));
+    assert!(api.call("GET agent/checks", "").body.contains("_service_maintenance:w"));
+    api.put("service/deregister/w", &Value::Null);
+
+    // The same for a restart of the agent.
+    let program = TcpListener::bind("127.0.0.1:0").unwrap();
+    api.put("service/register", &reported("w", "web", program.local_addr().unwrap().port()));
+    api.wait_for_checks(&["service:w passing"]);
+    drop(program);
+    api.wait_for_checks(&["service:w critical"]);
+    // It waits for the lock that the agent has while it saves.
+    api.call("GET agent/checks", "");
+    machine.agents[0].kill().unwrap();
+    wait(&mut machine.agents[0]);
+    let (api, _) = Api::start(&mut machine, "one", &args);
+    assert_eq!(api.call("GET agent/health/service/id/w", "").status, 503);
+}
+
+#[test]
+fn a_service_loses_its_port_to_another_program_and_not_by_a_failed_check() {
+    let mut machine = Machine::new("consul-ports");
+    let (api, _) = Api::start(&mut machine, "one", &[]);
+    let is_paused = || api.call("GET agent/checks", "").body.contains("_service_maintenance:w");
+    let program = TcpListener::bind("127.0.0.1:0").unwrap();
+    let port = program.local_addr().unwrap().port();
+    api.put("service/register", &reported("w", "web", port));
+    api.put("check/fail/service:w", &Value::Null);
+    api.put("service/register", &reported("a", "admin", port));
+    assert!(!is_paused());
+
+    api.put("check/pass/service:w", &Value::Null);
+    api.put("service/register", &reported("b", "billing", 1));
+    api.wait_for_checks(&["service:w passing"]);
+    drop(program);
+    api.wait_for_checks(&["service:w critical"]);
+    api.put("service/register", &reported("b", "billing", port));
+    assert!(is_paused());
+    api.put("check/register", &json!({ "Name": "job", "ServiceID": "w", "TTL": "1h" }));
+    assert!(is_paused());
+}
+
+#[test]
+fn a_program_that_listens_elsewhere_works_again_after_its_restart() {
+    let mut machine = Machine::new("consul-elsewhere");
+    let address = free_address();
+    let program = TcpListener::bind(address).unwrap();
+    let web = format!("web:{} id=w check=a tcp={address} check=b script=true", address.port());
+    let (api, _) = Api::start(&mut machine, "one", &["--service", &web]);
+    api.wait_for_checks(&["a passing", "b passing"]);
+    drop(program);
+    api.wait_for_checks(&["a critical", "b critical"]);
+    let _program = TcpListener::bind(address).unwrap();
+    api.wait_for_checks(&["a passing", "b passing"]);
 }

@@ -82,8 +82,8 @@ impl Instance {
         })
     }
 
-    /// Whether its checks succeed, and its member answers. A watch lists only such instances, unless
-    /// it was asked for more.
+    /// Whether its checks succeed, and its member answers. A watch lists only such instances,
+    /// unless it was asked for more.
     pub fn is_present(&self) -> bool {
         self.failing.is_none() && self.is_answering
     }

@@ -85,7 +85,7 @@ impl Names {
     }
 
     fn find_service(&mut self, name: &str) -> Option<Arc<Found>> {
-        let Some((first, second)) = name.split_once('.') else {
+        let Some((first, second)) = name.rsplit_once('.') else {
             // Below `_tcp.service` there are names, so it exists.
             return if name.starts_with('_') {
                 Some(Arc::default())
@@ -93,7 +93,10 @@ impl Names {
                 self.named(name, None)
             };
         };
-        let Some(tag) = second.strip_prefix('_') else { return self.named(second, Some(first)) };
+        let Some(tag) = second.strip_prefix('_') else {
+            // A tag can have dots, such as `v1.2`, and so can the name of a registered service.
+            return self.named(second, Some(first)).or_else(|| self.named(name, None));
+        };
         // As in RFC 2782: `_web._tcp`. In the place of the protocol, Consul also takes a tag.
         let tag = Some(tag).filter(|tag| !matches!(*tag, "tcp" | "udp"));
         self.named(first.strip_prefix('_')?, tag)

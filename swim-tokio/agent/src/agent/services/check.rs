@@ -17,6 +17,8 @@ use super::heartbeat::Heartbeat;
 use crate::agent::handlers::process;
 use crate::print::printable;
 
+/// The reason of a service whose check succeeds, but not at its port.
+pub const PORT_CLOSED: &str = "its port is closed";
 /// What is read of an answer over HTTP, in bytes.
 const ANSWER_LEN_MAX: u64 = 1 << 20;
 /// The status of an answer after which the connection is not HTTP any more.
@@ -88,7 +90,7 @@ impl Check {
 pub async fn check_port(address: SocketAddr, time_max: Duration) -> Result<(), Problem> {
     match in_time(time_max, connect(address, &Place::Service)).await {
         Err(problem) if problem.is_certain => {
-            Err(Problem { reason: "its port is closed".to_owned(), ..problem })
+            Err(Problem { reason: PORT_CLOSED.to_owned(), ..problem })
         }
         _ => Ok(()),
     }

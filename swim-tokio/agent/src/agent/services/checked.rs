@@ -7,7 +7,7 @@ use std::time::Duration;
 use swim_tokio::Swim;
 use tokio::time::{Instant, timeout};
 
-use super::check::check_port;
+use super::check::{PORT_CLOSED, check_port};
 use super::definition::{Check, Definition};
 use super::health::{Health, State};
 use super::heartbeat::Heartbeat;
@@ -25,18 +25,23 @@ pub struct Checked {
     pub definition: Arc<Definition>,
     /// In the order of its checks.
     pub checkers: Vec<Checker>,
+    /// Its program says that it has the port. It does not with a change of only the checks.
+    pub claims_port: bool,
 }
 
 /// Runs one check of a service, again and again.
 pub struct Checker {
     swim: Swim,
+    /// As it was when the check was added. Only its key, address and this check stay the same.
     pub definition: Arc<Definition>,
-    /// Its position among the checks of the service.
-    pub number: usize,
+    /// The position of the check there.
+    number: usize,
     health: Health,
     heartbeat: Heartbeat,
     /// What has listened at the port of the service when it worked last.
     sockets: BTreeSet<u64>,
+    /// What has still listened there when one of these had closed. `None` while it works.
+    remaining: Option<BTreeSet<u64>>,
     /// Since when the checks succeed while no program of this machine listens at that port.
     unseen_since: Option<Instant>,
     /// Since when the program seems to be gone, for `remove-after`.
@@ -62,7 +67,7 @@ impl Checked {
                 checkers.extend(task.await);
             }
             if checkers.len() == definition.checks.len() {
-                checked.push(Self { definition, checkers });
+                checked.push(Self { definition, checkers, claims_port: true });
             }
         }
         checked
@@ -93,16 +98,20 @@ impl Checker {
             health: Health::new(state),
             heartbeat,
             sockets: BTreeSet::new(),
+            remaining: None,
             unseen_since: None,
             unused_since: None,
         }
     }
 
-    /// The same check has run before, with this result. It holds until there is another one: a
-    /// service with a slow check must not fail each time that it is added again.
-    pub fn continue_from(&mut self, former: &State) {
-        if self.state().reason() == Some(NO_ANSWER_YET) {
-            self.health = Health::new(former.clone());
+    /// Whether its first result is news for a service whose same check runs already, and has the
+    /// `former` state. The running one knows more: a slow check has not answered yet, and a port
+    /// that has closed was open before.
+    pub fn overrules(&self, former: &State) -> bool {
+        match (former, self.state()) {
+            (State::Fails(reason), State::Works) => reason != PORT_CLOSED,
+            (State::Works | State::Reserve, State::Fails(reason)) => reason != NO_ANSWER_YET,
+            _ => false,
         }
     }
 
@@ -122,9 +131,17 @@ impl Checker {
         let port = self.definition.port;
         let sockets = ports.sockets(&[port]);
         let has_closed = !self.sockets.is_subset(&sockets);
-        if result.is_ok() && has_closed && !check.is_at_port_of_service() {
+        // The program may listen on loopback only, where no connection to the address of the
+        // service finds it. So a socket that is opened after the failure counts as its return.
+        let has_returned = self.remaining.as_ref().is_some_and(|it| !sockets.is_subset(it));
+        if result.is_ok() && has_closed && !has_returned && !check.connects_to(port) {
             // The socket can be that of another program, which has listened at another address.
             result = check_port(address, check.timeout).await;
+        }
+        if result.is_ok() {
+            self.remaining = None;
+        } else if has_closed && self.remaining.is_none() {
+            self.remaining = Some(sockets.clone());
         }
         let now = Instant::now();
         let is_unseen = result.is_ok() && port != 0 && sockets.is_empty();

@@ -1,7 +1,7 @@
 //! A service of this machine as users describe it: in words, or field by field.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::str::FromStr;
 use std::time::Duration;
@@ -9,7 +9,7 @@ use std::time::Duration;
 use hyper::Uri;
 use percent_encoding::percent_decode_str;
 use serde::{Deserialize, Serialize};
-use swim_tokio::{CheckResult, CheckStatus, ServiceEntry};
+use swim_tokio::{CheckResult, CheckStatus, ServiceEntry, ServiceEntryError};
 
 use crate::duration::{up_to_a_day, up_to_a_month, up_to_an_hour};
 
@@ -131,25 +131,23 @@ impl Definition {
                 check.id = default_check_id(&id, (!is_only).then_some(number));
             }
         }
-        self.check_names()?;
-        let ip = self.ip.map(|ip| ip.to_canonical());
-        if let Some(ip) = ip
-            && (ip.is_unspecified() || ip.is_multicast() || ip == Ipv4Addr::BROADCAST)
-        {
-            return Err(format!("{id:?}: clients cannot connect to {ip}; leave it out"));
-        }
+        self.validate_names()?;
         let mut ids = BTreeSet::new();
         for check in &self.checks {
             if !ids.insert(&check.id) {
                 return Err(format!("{id:?} has two checks with the id {:?}", check.id));
             }
-            check.check_fields(&self)?;
+            check.validate(&self)?;
         }
         // An entry that grew too long by a failure would take the service out of all lists.
         let room = REASON_ROOM * (self.checks.len() + 1);
         let longest = format!("{}{}", self.entry(), " ".repeat(room));
         match longest.parse::<ServiceEntry>() {
             Ok(_) => Ok(self),
+            Err(ServiceEntryError::Place) => {
+                let ip = self.ip.map_or_else(String::new, |ip| ip.to_string());
+                Err(format!("{id:?}: clients cannot connect to {ip}; leave it out"))
+            }
             Err(error) => Err(format!(
                 "{id:?} is too large: {error}; {room} of these bytes are kept for reasons"
             )),
@@ -166,6 +164,12 @@ impl Definition {
             Some(own) => own == id,
             None => id.starts_with(&self.name) && self.id() == id,
         }
+    }
+
+    /// The id of a check that the other service has too.
+    pub fn common_check(&self, other: &Self) -> Option<&str> {
+        let mut ids = self.checks.iter().map(|check| &*check.id);
+        ids.find(|id| other.checks.iter().any(|check| check.id == *id))
     }
 
     /// Several instances of one agent have different ids or places.
@@ -212,7 +216,7 @@ impl Definition {
         entry
     }
 
-    fn check_names(&self) -> Result<(), String> {
+    fn validate_names(&self) -> Result<(), String> {
         let name = &self.name;
         // Programs that register with an id have their own names, such as `Billing_API`, and their
         // clients may not use DNS. In any other name, such a sign is a mistake.
@@ -299,17 +303,21 @@ impl Check {
 
     /// The ports of this machine that its result depends on, if its service has `port`.
     pub fn ports(&self, port: u16) -> Vec<u16> {
-        let checked = match self.place() {
-            Some(Place::Port(port)) => Some(*port),
-            Some(Place::Host(host)) => host.rsplit(':').next().and_then(|port| port.parse().ok()),
-            Some(Place::Service) | None => None,
-        };
-        [port].into_iter().chain(checked).filter(|port| *port != 0).collect()
+        [port].into_iter().chain(self.own_port()).filter(|port| *port != 0).collect()
     }
 
-    /// Whether it connects to the port of its service, as clients do.
-    pub fn is_at_port_of_service(&self) -> bool {
-        self.place() == Some(&Place::Service)
+    /// Whether it connects to `port`, that of its service.
+    pub fn connects_to(&self, port: u16) -> bool {
+        self.place() == Some(&Place::Service) || self.own_port() == Some(port)
+    }
+
+    /// The port that it names itself.
+    fn own_port(&self) -> Option<u16> {
+        match self.place()? {
+            Place::Port(port) => Some(*port),
+            Place::Host(host) => host.rsplit(':').next()?.parse().ok(),
+            Place::Service => None,
+        }
     }
 
     fn place(&self) -> Option<&Place> {
@@ -323,9 +331,9 @@ impl Check {
         self.name.is_empty() && self.notes.is_empty()
     }
 
-    fn check_fields(&self, service: &Definition) -> Result<(), String> {
+    fn validate(&self, service: &Definition) -> Result<(), String> {
         let Self { id, interval, timeout, remove_after, .. } = self;
-        if service.port == 0 && self.is_at_port_of_service() {
+        if service.port == 0 && self.connects_to(0) {
             let name = &service.name;
             return Err(format!("{name:?} has no port to check: use NAME:PORT, or add unchecked"));
         }

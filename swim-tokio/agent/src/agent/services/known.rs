@@ -5,10 +5,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
+use swim_tokio::ServiceEntry;
 use tokio::time::Instant;
 
 use super::checked::Checked;
-use super::definition::{Definition, Kind};
+use super::definition::{Check, Definition, Kind};
 use super::health::State;
 use super::offered::{Finding, Offered, Pause};
 use super::report::{Report, SavedReport};
@@ -28,6 +29,8 @@ pub struct Known {
     /// By the ids of their checks.
     pub reports: Saved<SavedReport>,
     pub reports_saved_at: Instant,
+    /// A program has reported since then.
+    pub has_unsaved_reports: bool,
     /// Those of the settings.
     pub given: BTreeSet<String>,
     /// All services.
@@ -70,7 +73,7 @@ impl Known {
         let names = match selection {
             Selection::Named(names) => names,
             Selection::Id(id) => {
-                let service = self.with_id(id).ok_or_else(|| unknown(id))?;
+                let service = self.with_id(id).ok_or_else(|| self.unknown_id(id))?;
                 return Ok(vec![service.definition.key()]);
             }
         };
@@ -94,12 +97,9 @@ impl Known {
         self.with_id(id).map(|service| Arc::clone(&service.definition))
     }
 
-    /// The service with this check, and the position of the check.
-    pub fn with_check(&self, id: &str) -> Option<(&Offered, usize)> {
-        self.offered.values().find_map(|service| {
-            let number = service.definition.checks.iter().position(|check| check.id == id)?;
-            Some((service, number))
-        })
+    /// The service that has this check.
+    pub fn with_check(&self, id: &str) -> Option<&Offered> {
+        self.offered.values().find(|service| service.check(id).is_some())
     }
 
     /// The keys of the services that these ones replace although they have other keys: an id has
@@ -113,11 +113,23 @@ impl Known {
         keys
     }
 
+    /// The keys of other services that have a check with the same id as one of these.
+    pub fn with_checks_of(&self, added: &[Checked]) -> Vec<String> {
+        let mut keys = Vec::new();
+        for (key, service) in &self.offered {
+            let mut others = added.iter().filter(|it| it.definition.key() != *key);
+            if others.any(|it| it.definition.common_check(&service.definition).is_some()) {
+                keys.push(key.clone());
+            }
+        }
+        keys
+    }
+
     /// # Errors
     ///
-    /// After this change, two services or two checks would have the same id. A program could not
-    /// tell the agent which one it means.
-    pub fn check_ids(&self, removed: &[String], added: &[Checked]) -> Result<(), ChangeError> {
+    /// After this change, two services or two checks would have the same id: a program could not
+    /// tell the agent which one it means. Or other members would ignore an instance.
+    pub fn validate(&self, removed: &[String], added: &[Checked]) -> Result<(), String> {
         let added: BTreeMap<_, _> =
             added.iter().map(|service| (service.definition.key(), &service.definition)).collect();
         let mut all: Vec<_> = added.iter().map(|(key, definition)| (key, *definition)).collect();
@@ -128,54 +140,103 @@ impl Known {
         }
         for (key, definition) in &added {
             let id = definition.id();
+            let mut instance_count = 1;
             for (_, other) in all.iter().filter(|(other, _)| *other != key) {
                 if other.has_id(&id) {
-                    return Err(ChangeError::Refused(format!("two services have the id {id:?}")));
+                    return Err(format!("two services have the id {id:?}"));
                 }
-                let mut check_ids = other.checks.iter().map(|check| &check.id);
-                let same = check_ids.find(|id| definition.checks.iter().any(|it| it.id == **id));
-                if let Some(same) = same {
+                if let Some(check) = other.common_check(definition) {
                     let other = other.id();
-                    return Err(ChangeError::Refused(format!(
-                        "the service {other:?} has a check with the id {same:?}: choose another id"
-                    )));
+                    return Err(format!(
+                        "the service {other:?} has a check with the id {check:?}: choose another id"
+                    ));
                 }
+                instance_count += usize::from(other.name.eq_ignore_ascii_case(&definition.name));
+            }
+            if instance_count > ServiceEntry::INSTANCES_MAX && !self.offered.contains_key(key) {
+                return Err(format!(
+                    "an agent can have {} instances of {:?}: remove one",
+                    ServiceEntry::INSTANCES_MAX,
+                    definition.name
+                ));
             }
         }
         Ok(())
     }
 
-    /// A service that is about to be added. What is known of its checks stays if it is there
-    /// already, and after a restart of the agent.
-    pub fn offer(&self, service: &mut Checked, now: Instant) -> Offered {
-        let former = self.with_id(&service.definition.id());
-        let mut findings = Vec::new();
-        for checker in &mut service.checkers {
-            let check = checker.check().clone();
-            let before = former.and_then(|former| {
-                let mut all = former.definition.checks.iter().zip(&former.findings);
-                all.find(|(before, _)| before.id == check.id)
-            });
-            if let Some((before, finding)) = before
-                && before.kind == check.kind
-            {
-                checker.continue_from(&finding.state);
+    /// The present pauses, and those that these services keep under another name.
+    pub fn pauses_after_renaming(&self, added: &[Checked]) -> BTreeMap<String, Pause> {
+        let mut pauses = self.pauses.values().clone();
+        for Checked { definition, .. } in added {
+            let Some(former) = self.with_id(&definition.id()) else { continue };
+            if let Some(pause) = self.pauses.values().get(&former.definition.key()) {
+                pauses.insert(definition.key(), pause.clone());
             }
-            let mut report = None;
-            if let Kind::Ttl(first_status) = check.kind {
-                let ttl = check.interval;
-                let running = before.and_then(|(_, finding)| finding.report.as_ref());
-                let mut first = match (running, self.reports.values().get(&check.id)) {
-                    (Some(running), _) => running.limited_to(ttl, now),
-                    (None, Some(saved)) => Report::restored(saved, ttl, now, unix_ms()),
-                    (None, None) => Report::new(first_status, ttl, now),
-                };
-                first.look(now);
-                report = Some(first);
-            }
-            findings.push(Finding { state: checker.state().clone(), report });
         }
-        Offered::new(Arc::clone(&service.definition), findings, now)
+        pauses
+    }
+
+    /// A service that is about to be added. Programs register again and again: a check that stays
+    /// the same runs on, and reports also last through a restart of the agent.
+    pub fn offer(&self, service: &Checked, now: Instant) -> Offered {
+        let Checked { definition, checkers, .. } = service;
+        let former = self.with_id(&definition.id());
+        let is_same_place = former.is_some_and(|Offered { definition: former, .. }| {
+            former.key() == definition.key()
+                && former.ip == definition.ip
+                && former.port == definition.port
+        });
+        let mut findings = Vec::new();
+        for checker in checkers {
+            let check = checker.check();
+            let before = former.and_then(|former| former.check(&check.id));
+            if let Some((same, running)) = before
+                && is_same_place
+                && same == check
+                && !checker.overrules(&running.state)
+            {
+                findings.push(running.clone());
+                continue;
+            }
+            let report = self.first_report(check, before, now);
+            findings.push(Finding { state: checker.state().clone(), report, task: None });
+        }
+        Offered::new(Arc::clone(definition), findings, now)
+    }
+
+    /// `None` without a time to live. `before` is the check with the same id until now.
+    fn first_report(
+        &self,
+        check: &Check,
+        before: Option<(&Check, &Finding)>,
+        now: Instant,
+    ) -> Option<Report> {
+        let Kind::Ttl(first_status) = check.kind else { return None };
+        let ttl = check.interval;
+        let mut report = match (before, self.reports.values().get(&check.id)) {
+            (Some((former, Finding { report: Some(running), .. })), _) => {
+                let mut report = running.clone();
+                if former.interval != ttl {
+                    report.restart(ttl, now);
+                }
+                report
+            }
+            (_, Some(saved)) => Report::restored(saved, ttl, now, unix_ms()),
+            (_, None) => Report::new(first_status, ttl, now),
+        };
+        report.update(now);
+        Some(report)
+    }
+
+    /// In Consul, a service of the settings has its name as its id. Here it has its place too.
+    fn unknown_id(&self, id: &str) -> ChangeError {
+        match self.offered.values().find(|service| service.definition.is_named(id)) {
+            Some(named) => ChangeError::Unknown(format!(
+                "the agent has no service with the id {id:?}; one with this name has the id {:?}",
+                named.definition.id()
+            )),
+            None => unknown(id),
+        }
     }
 
     /// The value of the entry of a service.
@@ -196,21 +257,25 @@ impl Known {
 
     /// Whether the saved reports may expire much earlier than the present ones.
     pub fn are_reports_due(&self, now: Instant) -> bool {
-        now - self.reports_saved_at >= REPORTS_INTERVAL
+        self.has_unsaved_reports && now - self.reports_saved_at >= REPORTS_INTERVAL
     }
 
     /// Writes the present reports, if there are or were any.
     pub async fn save_reports(&mut self) {
-        let (now, now_unix_ms) = (Instant::now(), unix_ms());
+        let now = Instant::now();
+        let now_unix_ms = unix_ms();
         let mut reports = BTreeMap::new();
         for service in self.offered.values() {
             for (check, finding) in service.definition.checks.iter().zip(&service.findings) {
                 if let Some(report) = &finding.report {
-                    reports.insert(check.id.clone(), report.saved(now, now_unix_ms));
+                    let failure =
+                        finding.state.reason().filter(|_| finding.state != State::Reserve);
+                    reports.insert(check.id.clone(), report.saved(failure, now, now_unix_ms));
                 }
             }
         }
         self.reports_saved_at = now;
+        self.has_unsaved_reports = false;
         if self.reports.replace(reports) {
             self.reports.write_or_report().await;
         }

@@ -1,9 +1,10 @@
 //! The services of this agent. It publishes them as entries of its state, and checks them. An entry
-//! changes only when its service fails or works again.
+//! changes with the status of a check, with a pause, and at a limited rate with an output.
 
 mod check;
 mod checked;
 pub mod definition;
+mod edit;
 mod health;
 mod heartbeat;
 mod known;
@@ -28,11 +29,12 @@ use check::short;
 pub use checked::Checked;
 use checked::Checker;
 use definition::{Check, Definition};
+pub use edit::Edit;
 use health::State;
 pub use known::Selection;
 use known::{Known, SavedService, log_state};
 pub use offered::PAUSED;
-use offered::{Finding, Pause, change_pauses};
+use offered::{Finding, Pause, Task, change_pauses};
 use ports::Ports;
 use report::Report;
 
@@ -121,8 +123,10 @@ impl Services {
                 return Err(format!("it describes {}", definition.key()));
             }
             let id = definition.id();
-            if given.iter().any(|given| given.has_id(&id) && *given != definition) {
-                return Err("--service has another one in its place".to_owned());
+            for given in given.iter().filter(|given| **given != definition) {
+                if given.has_id(&id) || given.common_check(&definition).is_some() {
+                    return Err("--service has another one with its id or that of a check".into());
+                }
             }
             all.insert(key.to_owned(), definition);
             Ok(())
@@ -140,17 +144,18 @@ impl Services {
         if pauses.replace(present) {
             pauses.write_or_report().await;
         }
-        let mut checked = Checked::all(swim, all.into_values()).await;
+        let checked = Checked::all(swim, all.into_values()).await;
         let now = Instant::now();
         let mut known = Known {
             saved,
             pauses,
             reports: Saved::read("reports", data_dir, swim.id()),
             reports_saved_at: now,
+            has_unsaved_reports: false,
             given: given.iter().map(Definition::key).collect(),
             offered: BTreeMap::new(),
         };
-        for service in &mut checked {
+        for service in &checked {
             let key = service.definition.key();
             let mut offered = known.offer(service, now);
             offered.is_of_last_run = !known.given.contains(&key);
@@ -181,8 +186,14 @@ impl Services {
         let mut list = Vec::new();
         for (key, service) in &known.offered {
             let mut entry = service.entry(known.pauses.values().get(key));
-            entry.id = Some(service.definition.id());
             entry.checks = service.results(Report::output);
+            // Only the list of all instances says whether a reserve is needed.
+            if entry.is_reserve {
+                let working = self.0.swim.service(&service.definition.name).list();
+                if working.iter().any(|it| it.member.id == self.0.swim.id() && *it.key == **key) {
+                    entry.failing = None;
+                }
+            }
             list.push((service.definition.name.clone(), entry));
         }
         list
@@ -191,7 +202,7 @@ impl Services {
     /// The id of the service that has this check.
     pub async fn id_with_check(&self, check_id: &str) -> Option<String> {
         let known = self.0.known.lock().await;
-        known.with_check(check_id).map(|(service, _)| service.definition.id())
+        known.with_check(check_id).map(|service| service.definition.id())
     }
 
     /// Removes services, and adds others. An added one replaces that with its id.
@@ -211,26 +222,26 @@ impl Services {
         self.change_and_save(removed, checked, &mut known).await
     }
 
-    /// Adds or replaces the service with this id. `edit` makes it of the present one. It is called
-    /// again if that changes while the first checks run.
+    /// Adds or replaces the service with this id. The edit is made again if that service changes
+    /// while the first checks run.
     ///
     /// # Errors
     ///
-    /// That of `edit`, and as [`change`](Self::change).
-    pub async fn edit(
-        &self,
-        id: &str,
-        edit: &(dyn Fn(Option<&Definition>) -> Result<Definition, ChangeError> + Sync),
-    ) -> Result<(), ChangeError> {
+    /// The edit does not fit the present service, and as [`change`](Self::change).
+    pub async fn edit(&self, id: &str, edit: &Edit) -> Result<(), ChangeError> {
         for _ in 0..ATTEMPTS_MAX {
             let former = self.0.known.lock().await.definition(id);
-            let checked = Checked::all(&self.0.swim, [edit(former.as_deref())?]).await;
+            let edited = edit.apply(id, former.as_deref()).map_err(ChangeError::Refused)?;
+            let mut checked = Checked::all(&self.0.swim, [edited]).await;
+            for service in &mut checked {
+                service.claims_port = matches!(edit, Edit::Replace(_) | Edit::Merge(_));
+            }
             let mut known = self.0.known.lock().await;
             if known.definition(id) == former {
                 return self.change_and_save(Vec::new(), checked, &mut known).await;
             }
         }
-        Err(ChangeError::Refused(format!("other requests change {id:?} all the time; try again")))
+        Err(ChangeError::Busy(format!("other requests change {id:?} all the time; try again")))
     }
 
     async fn change_and_save(
@@ -248,7 +259,7 @@ impl Services {
             let reason = format!("{key} is in the settings of the agent: change --service there");
             return Err(ChangeError::Refused(reason));
         }
-        known.check_ids(&delete, &added)?;
+        known.validate(&delete, &added).map_err(ChangeError::Refused)?;
         self.apply(&delete, added, known).await?;
         known.saved.apply(Change { delete, set });
         known.saved.save().await
@@ -266,23 +277,22 @@ impl Services {
         output: &str,
     ) -> Result<(), ChangeError> {
         let mut known = self.0.known.lock().await;
-        let Some((service, number)) = known.with_check(check_id) else {
+        let service = known.with_check(check_id);
+        let Some((service, (check, finding))) =
+            service.zip(service.and_then(|it| it.check(check_id)))
+        else {
             return Err(ChangeError::Unknown(format!("the agent has no check {check_id:?}")));
         };
-        if service.findings[number].report.is_none() {
+        let mut finding = finding.clone();
+        let Some(report) = &mut finding.report else {
             let reason = format!("the check {check_id:?} has no TTL: the agent runs it itself");
             return Err(ChangeError::Refused(reason));
-        }
-        let key = service.definition.key();
-        let ttl = service.definition.checks[number].interval;
-        let now = Instant::now();
-        let mut is_changed = false;
-        let note = |finding: &mut Finding| {
-            if let Some(report) = &mut finding.report {
-                is_changed = report.note(status, output, ttl, now);
-            }
         };
-        self.publish(&key, number, note, &mut known).await;
+        let now = Instant::now();
+        let is_changed = report.note(status, output, check.interval, now);
+        let key = service.definition.key();
+        self.publish(&key, check_id, finding, &mut known).await;
+        known.has_unsaved_reports = true;
         if is_changed || known.are_reports_due(now) {
             known.save_reports().await;
         }
@@ -348,6 +358,8 @@ impl Services {
         let mut known = self.0.known.lock().await;
         let mut removed: Vec<_> = known.given.difference(&given).cloned().collect();
         removed.extend(known.replaced_by(&checked));
+        // Those of the settings have different ids in the end, and win against added ones.
+        removed.extend(known.with_checks_of(&checked).into_iter().filter(|it| !given.contains(it)));
         self.apply(&removed, checked, &mut known).await?;
         removed.extend(given.iter().cloned());
         let replaced = Change { delete: removed, set: BTreeMap::new() };
@@ -362,7 +374,7 @@ impl Services {
     async fn apply(
         &self,
         removed: &[String],
-        mut added: Vec<Checked>,
+        added: Vec<Checked>,
         known: &mut Known,
     ) -> Result<(), EntryError> {
         let ports = self.0.ports.get();
@@ -370,14 +382,15 @@ impl Services {
             // A program may have opened its port just before it was added.
             ports.refresh();
         }
-        let mut pauses = known.pauses.values().clone();
-        let definitions: Vec<_> = added.iter().map(|service| &*service.definition).collect();
+        let mut pauses = known.pauses_after_renaming(&added);
+        let claiming = added.iter().filter(|service| service.claims_port);
+        let definitions: Vec<_> = claiming.map(|service| &*service.definition).collect();
         let own = self.0.swim.advertised().ip();
         change_pauses(&mut pauses, &known.offered, removed, &definitions, ports, own);
         let mut entries = BTreeMap::from_iter(known.changed_by(&pauses));
         entries.extend(removed.iter().map(|key| (key.clone(), None)));
         let mut offered = BTreeMap::new();
-        for service in &mut added {
+        for service in &added {
             let key = service.definition.key();
             let service = known.offer(service, Instant::now());
             entries.insert(key.clone(), Some(service.entry(pauses.get(&key)).to_string()));
@@ -409,8 +422,11 @@ impl Services {
         offered.added_at = Instant::now();
         log_state(offered);
         self.warn_if_ignored(&offered.definition);
-        for checker in service.checkers {
-            offered.tasks.push(tokio::spawn(self.clone().check(checker)).abort_handle());
+        for (checker, finding) in service.checkers.into_iter().zip(&mut offered.findings) {
+            if finding.task.is_none() {
+                let task = tokio::spawn(self.clone().check(checker));
+                finding.task = Some(Arc::new(Task(task.abort_handle())));
+            }
         }
     }
 
@@ -429,47 +445,60 @@ impl Services {
         }
     }
 
-    /// Runs one check until its service is removed or replaced.
+    /// Runs one check until no service has it any more.
     async fn check(self, mut checker: Checker) {
         let ports = self.0.ports.get_or_init(Ports::watch).clone();
         let key = checker.definition.key();
-        let watched = checker.check().ports(checker.definition.port);
-        let Check { interval: ttl, remove_after, .. } = *checker.check();
+        let check = checker.check().clone();
+        let watched = check.ports(checker.definition.port);
         loop {
+            // 1. Look at the service.
             let sockets = ports.sockets(&watched);
             let is_changed = checker.check_again(&ports).await;
+            let mut fails = matches!(checker.state(), State::Fails(_));
             if is_changed {
-                if matches!(checker.state(), State::Fails(_)) && self.is_last(&checker.definition) {
+                // Its tags may have changed since this task began.
+                let present = self.0.known.lock().await.definition(&checker.definition.id());
+                if fails && present.is_some_and(|definition| self.is_last(&definition)) {
                     sleep(HANDOVER_TIME).await;
                 }
                 ports.refresh();
             }
-            // A change of the services has this lock when it ends this task. So an entry that was
-            // removed does not return.
+
+            // 2. Tell the others. A change of the services has this lock when it ends this task, so
+            // an entry that was removed does not return.
             let mut known = self.0.known.lock().await;
+            let Some(service) = known.offered.get(&key) else { return };
+            let Some((_, finding)) = service.check(&check.id) else { return };
+            let added_at = service.added_at;
+            let mut finding = Finding { state: checker.state().clone(), ..finding.clone() };
             let now = Instant::now();
             let mut delay = checker.interval();
-            let mut fails = matches!(checker.state(), State::Fails(_));
-            let note = |finding: &mut Finding| {
-                finding.state = checker.state().clone();
-                if let Some(report) = &mut finding.report {
-                    report.look(now);
-                    delay = delay.min(report.next_look(ttl, now));
-                    fails |= report.has_kept_failing(now);
-                }
-            };
-            self.publish(&key, checker.number, note, &mut known).await;
+            let mut is_reported_alive = false;
+            if let Some(report) = &mut finding.report {
+                report.update(now);
+                delay = delay.min(report.next_update(check.interval, now));
+                is_reported_alive = !report.has_kept_failing(now);
+                fails |= !is_reported_alive;
+            }
+            let has_report = finding.report.is_some();
+            self.publish(&key, &check.id, finding, &mut known).await;
+            if has_report && (is_changed || known.are_reports_due(now)) {
+                known.save_reports().await;
+            }
+
+            // 3. Remove the service if its program seems to be gone.
             let is_unused = match known.pauses.values().get(&key) {
                 // An operator who pauses a service wants to resume it.
-                Some(pause) => pause.successor.is_some(),
+                Some(pause) => pause.successor.is_some() && !is_reported_alive,
                 None => fails,
             };
             drop(known);
-            let unused_time = checker.note_unused(is_unused, now);
-            if remove_after.is_some_and(|time_max| unused_time >= time_max) {
+            // A program that has added its service again may be about to start.
+            let unused_time = checker.note_unused(is_unused, now).min(now - added_at);
+            if check.remove_after.is_some_and(|time_max| unused_time >= time_max) {
                 // Not in this task, which ends with its service.
-                tokio::spawn(self.remove(checker.definition));
-                return;
+                tokio::spawn(self.clone().remove(key.clone(), added_at));
             }
             tokio::select! {
                 () = sleep(delay) => {}
@@ -490,37 +519,42 @@ impl Services {
         !own.is_empty() && (others.is_empty() || has_lonely_tag)
     }
 
-    /// Changes what is known of a check, and tells the other members if that changes the entry.
-    async fn publish(
-        &self,
-        key: &str,
-        number: usize,
-        change: impl FnOnce(&mut Finding),
-        known: &mut Known,
-    ) {
+    /// Takes over what is known of a check, and tells the other members if that changes the entry.
+    async fn publish(&self, key: &str, check_id: &str, finding: Finding, known: &mut Known) {
         let pause = known.pauses.values().get(key);
         let Some(offered) = known.offered.get_mut(key) else { return };
-        let (state, entry) = (offered.state(), offered.entry(pause));
-        change(&mut offered.findings[number]);
-        offered.note_findings(Instant::now());
-        if offered.state() != state {
+        let former_state = offered.state();
+        let former_entry = offered.entry(pause);
+        offered.set_finding(check_id, finding, Instant::now());
+        if offered.state() != former_state {
             log_state(offered);
         }
-        let present = offered.entry(pause);
-        if present != entry
-            && let Err(error) = self.0.swim.entries().set(key, present.to_string()).await
-        {
-            log::write(Level::Warn, &format!("{key} cannot be published: {error}"));
-        }
-    }
-
-    async fn remove(self, definition: Arc<Definition>) {
-        let mut known = self.0.known.lock().await;
-        let key = definition.key();
-        // A command may have added it again.
-        if known.offered.get(&key).is_none_or(|it| !Arc::ptr_eq(&it.definition, &definition)) {
+        let entry = offered.entry(pause);
+        if entry == former_entry && !offered.is_withdrawn {
             return;
         }
+        let entries = self.0.swim.entries();
+        let published = entries.set(key, entry.to_string()).await;
+        // A reason makes the entry longer. If the state is full, the former entry would go on to
+        // say that the service works. The next check tries again.
+        if let Err(error) = &published {
+            if !offered.is_withdrawn {
+                log::write(Level::Warn, &format!("{key} is left out of all lists: {error}"));
+            }
+            // An error if the agent has ended.
+            let _ = entries.remove(key).await;
+        }
+        offered.is_withdrawn = published.is_err();
+    }
+
+    async fn remove(self, key: String, added_at: Instant) {
+        let mut known = self.0.known.lock().await;
+        let Some(service) = known.offered.get(&key) else { return };
+        // A command may have added it again.
+        if service.added_at != added_at {
+            return;
+        }
+        let definition = &service.definition;
         let id = printable(&definition.id());
         log::write(Level::Warn, &format!("the service {id} is removed after its remove-after="));
         let removed = [key];
@@ -551,19 +585,55 @@ mod tests {
         assert!(!services.is_last(&given[3]));
     }
 
-    #[tokio::test]
-    async fn a_service_whose_program_stops_to_report_fails_and_is_then_removed() {
+    /// An agent with the service `job`, which has this check.
+    async fn with_job(check: Check) -> (Swim, Services) {
         let swim = Swim::builder("a").bind("127.0.0.1:0").start().await.unwrap();
         let (services, _) = Services::read(&swim, None, &[]).await;
-        let check = Check {
-            kind: definition::Kind::Ttl(CheckStatus::Passing),
-            interval: Duration::from_millis(200),
-            remove_after: Some(Duration::from_millis(300)),
-            ..Check::default()
-        };
         let job = Definition { name: "job".into(), checks: vec![check], ..Definition::default() };
         let added = services.change(Selection::Named(&[]), vec![job.complete().unwrap()]).await;
         assert!(added.is_ok());
+        (swim, services)
+    }
+
+    fn reported() -> Check {
+        let kind = definition::Kind::Ttl(CheckStatus::Passing);
+        Check { id: "c".into(), kind, interval: Duration::from_secs(3_600), ..Check::default() }
+    }
+
+    #[tokio::test]
+    async fn a_failure_that_has_no_room_takes_the_service_out_until_there_is_room() {
+        let (swim, services) = with_job(reported()).await;
+        for (number, len) in (0..20).rev().map(|power| 1 << power).enumerate() {
+            let _ = swim.entries().set(&number.to_string(), vec![0; len]).await;
+        }
+        let reason = "x".repeat(100);
+        assert!(services.report("c", CheckStatus::Critical, &reason).await.is_ok());
+        assert!(swim.service("job").with_failing().is_empty());
+        swim.entries().remove("0").await.unwrap();
+        assert!(services.report("c", CheckStatus::Critical, &reason).await.is_ok());
+        assert_eq!(swim.service("job").with_failing().list()[0].failing, Some(reason));
+    }
+
+    #[tokio::test]
+    async fn no_two_checks_have_one_id_and_no_instance_displaces_another() {
+        let (_swim, services) = with_job(reported()).await;
+        let given = ["db:1 check=c".parse().unwrap()];
+        services.follow(&[], &given).await.unwrap();
+        assert_eq!(services.list().await.len(), 1);
+
+        let ports = 1..=ServiceEntry::INSTANCES_MAX + 1;
+        let mut all: Vec<_> =
+            ports.map(|it| format!("w:{it} unchecked").parse().unwrap()).collect();
+        let further = all.split_off(ServiceEntry::INSTANCES_MAX);
+        assert!(services.change(Selection::Named(&[]), all).await.is_ok());
+        assert!(services.change(Selection::Named(&[]), further).await.is_err());
+    }
+
+    #[tokio::test]
+    async fn a_service_whose_program_stops_to_report_fails_and_is_then_removed() {
+        let interval = Duration::from_millis(200);
+        let remove_after = Some(Duration::from_millis(300));
+        let (swim, _services) = with_job(Check { interval, remove_after, ..reported() }).await;
         let jobs = swim.service("job").with_failing();
         let expired = jobs.wait_for(|jobs| jobs.iter().all(|it| it.failing.is_some())).await;
         // On a busy machine, it can be gone already.

@@ -11,7 +11,7 @@ use tokio::task::AbortHandle;
 use tokio::time::Instant;
 
 use super::check::short;
-use super::definition::Definition;
+use super::definition::{Check, Definition};
 use super::health::State;
 use super::ports::Ports;
 use super::report::Report;
@@ -43,17 +43,23 @@ pub struct Offered {
     first_worked_at: Option<Instant>,
     /// When it has begun to work without a failure since.
     works_since: Option<Instant>,
-    /// The tasks that check it. They end with it.
-    pub tasks: Vec<AbortHandle>,
+    /// Its entry had no room after a change, and was removed.
+    pub is_withdrawn: bool,
 }
 
 /// What is known of one check.
+#[derive(Clone)]
 pub struct Finding {
     /// What the agent has found. For a check with a time to live, only whether the port has closed.
     pub state: State,
     /// `None` without a time to live.
     pub report: Option<Report>,
+    /// `None` until it runs.
+    pub task: Option<Arc<Task>>,
 }
+
+/// The task that runs a check. It ends when no service has that check any more.
+pub struct Task(pub AbortHandle);
 
 impl Offered {
     pub fn new(definition: Arc<Definition>, findings: Vec<Finding>, now: Instant) -> Self {
@@ -64,14 +70,20 @@ impl Offered {
             findings,
             first_worked_at: None,
             works_since: None,
-            tasks: Vec::new(),
+            is_withdrawn: false,
         };
         offered.note_findings(now);
         offered
     }
 
-    /// Call this after a change of the findings.
-    pub fn note_findings(&mut self, now: Instant) {
+    pub fn set_finding(&mut self, check_id: &str, finding: Finding, now: Instant) {
+        if let Some(number) = self.definition.checks.iter().position(|it| it.id == check_id) {
+            self.findings[number] = finding;
+        }
+        self.note_findings(now);
+    }
+
+    fn note_findings(&mut self, now: Instant) {
         if let State::Fails(_) = self.state() {
             self.works_since = None;
         } else {
@@ -80,11 +92,16 @@ impl Offered {
         }
     }
 
+    /// The check with this id, and what is known of it.
+    pub fn check(&self, id: &str) -> Option<(&Check, &Finding)> {
+        self.definition.checks.iter().zip(&self.findings).find(|(check, _)| check.id == id)
+    }
+
     /// That of its first check that fails, or else of one that is on probation.
     pub fn state(&self) -> State {
         let mut state = State::Works;
         for (check, finding) in self.definition.checks.iter().zip(&self.findings) {
-            if let (CheckStatus::Critical, output) = finding.result(Report::told_output) {
+            if let (CheckStatus::Critical, output) = finding.result(Report::published_output) {
                 let reason =
                     if output.is_empty() { "no report says that it works" } else { output };
                 return State::Fails(match self.findings.len() {
@@ -103,7 +120,7 @@ impl Offered {
     pub fn entry(&self, pause: Option<&Pause>) -> ServiceEntry {
         let mut entry = self.definition.entry();
         if !entry.checks.is_empty() {
-            entry.checks = self.results(Report::told_output);
+            entry.checks = self.results(Report::published_output);
         }
         match pause {
             Some(Pause { reason, .. }) => {
@@ -141,21 +158,28 @@ impl Offered {
         if self.definition.checks.is_empty() {
             return true;
         }
+        let port = self.definition.port;
+        let opened_at = ports.and_then(|ports| ports.opened_at(port));
+        let is_open = ports.is_some_and(|ports| !ports.sockets(&[port]).is_empty());
+        // The socket at which it has worked is still there, whatever its checks have said since.
+        let has_same_socket = self.first_worked_at.is_some() && opened_at <= self.first_worked_at;
+        if is_open && has_same_socket && !self.is_of_last_run {
+            return true;
+        }
         let Some(works_since) = self.works_since else {
             // The command that starts a program adds several services before it works.
             let is_new = !self.is_of_last_run && self.first_worked_at.is_none();
             return is_new && now - self.added_at < START_TIME;
         };
-        let opened_at = ports.and_then(|ports| ports.opened_at(self.definition.port));
         let returned_at = opened_at.map_or(works_since, |at| at.max(works_since));
         let has_returned = self.is_of_last_run || self.first_worked_at < Some(returned_at);
         !has_returned || now - returned_at >= START_TIME
     }
 }
 
-impl Drop for Offered {
+impl Drop for Task {
     fn drop(&mut self) {
-        self.tasks.iter().for_each(AbortHandle::abort);
+        self.0.abort();
     }
 }
 
@@ -187,9 +211,11 @@ pub fn change_pauses(
     for definition in added {
         let key = definition.key();
         let has_lost_port = pauses.get(&key).is_some_and(|pause| pause.successor.is_some());
+        // One with an id keeps its key at another port.
+        let former_address = offered.get(&key).map(|former| former.definition.address(own));
         if has_lost_port {
             pauses.remove(&key);
-        } else if offered.contains_key(&key) {
+        } else if former_address == Some(definition.address(own)) {
             // Such as by the command that starts its program. It has the port already.
             continue;
         }
@@ -224,7 +250,8 @@ mod tests {
     use super::*;
 
     fn offered(text: &str, states: &[State], now: Instant) -> Offered {
-        let findings = states.iter().map(|state| Finding { state: state.clone(), report: None });
+        let findings =
+            states.iter().map(|state| Finding { state: state.clone(), report: None, task: None });
         Offered::new(Arc::new(text.parse().unwrap()), findings.collect(), now)
     }
 

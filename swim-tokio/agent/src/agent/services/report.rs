@@ -9,8 +9,8 @@ use tokio::time::Instant;
 use super::check::short;
 use crate::clock::millis;
 
-/// Time between two looks at a report, unless it expires earlier.
-pub const LOOK_INTERVAL: Duration = Duration::from_secs(5);
+/// Time between two updates of a report, unless it expires earlier.
+pub const UPDATE_INTERVAL: Duration = Duration::from_secs(5);
 /// Time between two changes of only the output that other members learn of. Some programs have the
 /// time of day in each report.
 const OUTPUT_INTERVAL: Duration = Duration::from_secs(60);
@@ -24,8 +24,8 @@ pub struct Report {
     output: String,
     expires_at: Instant,
     /// The output that other members have, and when only that has changed last.
-    told_output: String,
-    told_at: Option<Instant>,
+    published_output: String,
+    published_at: Option<Instant>,
     /// When a report has said last that the service works.
     worked_at: Option<Instant>,
 }
@@ -45,8 +45,8 @@ impl Report {
             status,
             output: String::new(),
             expires_at: now + ttl,
-            told_output: String::new(),
-            told_at: None,
+            published_output: String::new(),
+            published_at: None,
             worked_at: None,
         }
     }
@@ -57,17 +57,21 @@ impl Report {
         let rest =
             Duration::from_millis(saved.expires_unix_ms.saturating_sub(now_unix_ms)).min(ttl);
         let output = short(&saved.output);
-        Self { told_output: output.clone(), output, ..Self::new(saved.status, rest, now) }
+        Self { published_output: output.clone(), output, ..Self::new(saved.status, rest, now) }
     }
 
-    pub fn saved(&self, now: Instant, now_unix_ms: u64) -> SavedReport {
-        let expires_unix_ms = now_unix_ms + millis(self.expires_at - now);
-        SavedReport { status: self.status, output: self.output.clone(), expires_unix_ms }
+    /// `failure` is what the agent has found itself. Its next run could not find that again.
+    pub fn saved(&self, failure: Option<&str>, now: Instant, now_unix_ms: u64) -> SavedReport {
+        SavedReport {
+            status: failure.map_or(self.status, |_| CheckStatus::Critical),
+            output: failure.unwrap_or(&self.output).to_owned(),
+            expires_unix_ms: now_unix_ms + millis(self.expires_at - now),
+        }
     }
 
-    /// The check was registered again, maybe with a shorter time to live.
-    pub fn limited_to(&self, ttl: Duration, now: Instant) -> Self {
-        Self { expires_at: self.expires_at.min(now + ttl), ..self.clone() }
+    /// The check has got another time to live, which begins now.
+    pub fn restart(&mut self, ttl: Duration, now: Instant) {
+        self.expires_at = now + ttl;
     }
 
     /// Takes over a report of the program. Returns whether the status is another one.
@@ -77,27 +81,27 @@ impl Report {
             self.worked_at = Some(now);
         }
         let is_changed = self.set(status, short(output));
-        self.look(now);
+        self.update(now);
         is_changed
     }
 
     /// Lets it expire, and makes its output public, if it is time.
-    pub fn look(&mut self, now: Instant) {
+    pub fn update(&mut self, now: Instant) {
         if now >= self.expires_at {
             self.set(CheckStatus::Critical, EXPIRED.to_owned());
         }
-        let is_due = self.told_at.is_none_or(|at| now - at >= OUTPUT_INTERVAL);
-        if is_due && self.told_output != self.output {
-            self.told_output.clone_from(&self.output);
-            self.told_at = Some(now);
+        let is_due = self.published_at.is_none_or(|at| now - at >= OUTPUT_INTERVAL);
+        if is_due && self.published_output != self.output {
+            self.published_output.clone_from(&self.output);
+            self.published_at = Some(now);
         }
     }
 
-    /// Time until [`look`](Self::look) is due.
-    pub fn next_look(&self, ttl: Duration, now: Instant) -> Duration {
+    /// Time until [`update`](Self::update) is due.
+    pub fn next_update(&self, ttl: Duration, now: Instant) -> Duration {
         // After it has expired, the next report can come at any time, and lasts for `ttl`.
         let rest = if now < self.expires_at { self.expires_at - now } else { ttl };
-        rest.min(LOOK_INTERVAL)
+        rest.min(UPDATE_INTERVAL)
     }
 
     pub fn status(&self) -> CheckStatus {
@@ -109,13 +113,13 @@ impl Report {
     }
 
     /// The output for other members.
-    pub fn told_output(&self) -> &str {
-        &self.told_output
+    pub fn published_output(&self) -> &str {
+        &self.published_output
     }
 
-    /// Whether it has failed all the time since the last look.
+    /// Whether it has failed all the time since the last update.
     pub fn has_kept_failing(&self, now: Instant) -> bool {
-        let has_worked = self.worked_at.is_some_and(|at| now - at <= LOOK_INTERVAL);
+        let has_worked = self.worked_at.is_some_and(|at| now - at <= UPDATE_INTERVAL);
         self.status == CheckStatus::Critical && !has_worked
     }
 
@@ -123,7 +127,7 @@ impl Report {
     fn set(&mut self, status: CheckStatus, output: String) -> bool {
         let is_changed = self.status != status;
         if is_changed {
-            self.told_output.clone_from(&output);
+            self.published_output.clone_from(&output);
         }
         self.status = status;
         self.output = output;
@@ -145,11 +149,11 @@ mod tests {
         let start = Instant::now();
         let mut report = Report::new(Critical, TTL, start);
         assert!(report.note(Passing, "fine", TTL, start));
-        report.look(start + SECOND * 9);
+        report.update(start + SECOND * 9);
         assert_eq!(report.status(), Passing);
-        assert_eq!(report.next_look(TTL, start + SECOND * 9), SECOND);
-        report.look(start + TTL);
-        assert_eq!((report.status(), report.told_output()), (Critical, EXPIRED));
+        assert_eq!(report.next_update(TTL, start + SECOND * 9), SECOND);
+        report.update(start + TTL);
+        assert_eq!((report.status(), report.published_output()), (Critical, EXPIRED));
     }
 
     #[test]
@@ -162,8 +166,8 @@ mod tests {
             if second < 100 {
                 report.note(Passing, &second.to_string(), ttl, start + SECOND * second);
             }
-            report.look(start + SECOND * second);
-            told.push(report.told_output().to_owned());
+            report.update(start + SECOND * second);
+            told.push(report.published_output().to_owned());
         }
         told.dedup();
         assert_eq!(told, ["0", "1", "61", "99"]);
@@ -172,7 +176,7 @@ mod tests {
     #[test]
     fn a_saved_report_lasts_for_the_rest_of_its_time_and_never_longer() {
         let now = Instant::now();
-        let saved = Report::new(Passing, TTL, now).saved(now, 100_000);
+        let saved = Report::new(Passing, TTL, now).saved(None, now, 100_000);
         for (restart_unix_ms, seconds) in [(104_000, 6), (200_000, 0), (0, 10)] {
             let report = Report::restored(&saved, TTL, now, restart_unix_ms);
             assert_eq!(report.expires_at, now + SECOND * seconds);

@@ -5,7 +5,7 @@
 //! | with the token | yes | yes |
 //! | of this machine, as root or as the user of the agent | yes | on Linux |
 //! | of this machine, as another user | yes | no |
-//! | a web page, a client of another machine, or one with a wrong token | no | no |
+//! | a web page, a client of another machine, or one with another token than the agent | no | no |
 
 use axum::http::header::AUTHORIZATION;
 use axum::http::request::Parts;
@@ -57,9 +57,13 @@ pub async fn check(
     }
     match blocking::run(move || Ok(is_trusted(client, server))).await {
         Ok(true) => Ok(()),
+        _ if token.is_none() => Err(denied(
+            "the agent has no --http-token-file, so only programs of root and of its own user can \
+             change something, and only on Linux",
+        )),
         Ok(false) | Err(_) => Err(denied(
             "without a token, only programs of root and of the user of the agent can change \
-             something, and only on Linux; see --http-token-file and CONSUL_HTTP_TOKEN",
+             something, and only on Linux; see CONSUL_HTTP_TOKEN",
         )),
     }
 }

@@ -11,7 +11,7 @@ use axum::body::Bytes;
 use swim_tokio::{Instance, NodeId, ServiceEntry, ServiceWatch, Status, Swim};
 
 use super::index::{Indexed, Indexes, Topic};
-use super::shapes::{Node, Service, Times};
+use super::shapes::{ItemIndexes, Node, Service};
 
 /// Answers are kept until the next change, up to this length and number. Then all are dropped.
 const ANSWERS_LEN_MAX: usize = 16 << 20;
@@ -29,7 +29,7 @@ pub struct Catalog {
     nodes: BTreeMap<NodeId, Arc<Node>>,
     instances: BTreeMap<InstanceKey, Arc<Listed>>,
     indexes: Indexes,
-    /// By their questions. After a change, hundreds of clients can have the same one.
+    /// By their queries. After a change, hundreds of clients can have the same one.
     answers: BTreeMap<String, Bytes>,
     answers_len: usize,
 }
@@ -64,17 +64,17 @@ impl Catalog {
         }
     }
 
-    /// The answer to a question, which `write` makes if it is not there yet.
-    pub fn answer(&mut self, question: String, write: impl FnOnce(&Self) -> Bytes) -> Bytes {
-        if let Some(answer) = self.answers.get(&question) {
+    /// The answer to a query, which `write` makes if it is not there yet.
+    pub fn answer(&mut self, query: String, write: impl FnOnce(&Self) -> Bytes) -> Bytes {
+        if let Some(answer) = self.answers.get(&query) {
             return answer.clone();
         }
         if self.answers_len > ANSWERS_LEN_MAX || self.answers.len() >= ANSWERS_MAX {
             self.forget_answers();
         }
         let answer = write(self);
-        self.answers_len += question.len() + answer.len();
-        self.answers.insert(question, answer.clone());
+        self.answers_len += query.len() + answer.len();
+        self.answers.insert(query, answer.clone());
         answer
     }
 
@@ -99,14 +99,14 @@ impl Catalog {
         let mut former = std::mem::take(&mut self.nodes);
         let mut is_changed = false;
         for member in self.swim.members().iter().filter(|it| it.status != Status::Left) {
-            let mut node = Node::new(&self.swim, member, Times::at(index));
+            let mut node = Node::new(&self.swim, member, ItemIndexes::at(index));
             if let Some(before) = former.remove(&member.id) {
-                node.times = before.times;
+                node.indexes = before.indexes;
                 if node == *before {
                     self.nodes.insert(member.id, before);
                     continue;
                 }
-                node.times.modify_index = index;
+                node.indexes.modify_index = index;
             }
             self.nodes.insert(member.id, Arc::new(node));
             is_changed = true;
@@ -137,16 +137,16 @@ impl Catalog {
         for (key, source) in sources {
             let (name, member, entry_key) = &key;
             let Some(node) = self.nodes.get(member) else { continue };
-            let mut times = Times::at(index);
+            let mut indexes = ItemIndexes::at(index);
             if let Some(before) = former.remove(&key) {
                 if Arc::ptr_eq(&before.node, node) && before.source == source {
                     self.instances.insert(key, before);
                     continue;
                 }
-                times.create_index = before.service.times.create_index;
+                indexes.create_index = before.service.indexes.create_index;
             }
             changed_names.insert(Arc::clone(name));
-            let Some(service) = source.service(entry_key, times) else { continue };
+            let Some(service) = source.service(entry_key, indexes) else { continue };
             let listed = Listed { node: Arc::clone(node), service, source };
             self.instances.insert(key, Arc::new(listed));
         }
@@ -194,12 +194,12 @@ impl Indexed for Catalog {
 
 impl Source {
     /// The library has read the same entry, so this does not fail.
-    fn service(&self, key: &str, times: Times) -> Option<Service> {
+    fn service(&self, key: &str, indexes: ItemIndexes) -> Option<Service> {
         let mut entry: ServiceEntry = String::from_utf8_lossy(&self.value).parse().ok()?;
         if !self.fails {
             entry.failing = None;
         }
-        let mut service = Service::new(ServiceEntry::service_of(key)?, entry, times);
+        let mut service = Service::new(ServiceEntry::service_of(key)?, entry, indexes);
         if self.is_avoided {
             service.avoid();
         }
@@ -210,7 +210,6 @@ impl Source {
 /// For each instance of one service, whether clients shall avoid it because its member is suspected
 /// or asleep. As in DNS, a false suspicion never takes the last one, of the service or of a tag.
 fn avoided(instances: &[Instance]) -> Vec<bool> {
-    let is_doubtful = |it: &Instance| it.failing.is_none() && !it.is_present();
     if !instances.iter().any(is_doubtful) || !instances.iter().any(Instance::is_present) {
         return vec![false; instances.len()];
     }
@@ -220,4 +219,9 @@ fn avoided(instances: &[Instance]) -> Vec<bool> {
         .iter()
         .map(|it| is_doubtful(it) && it.tags.iter().all(|tag| tags.contains(tag)))
         .collect()
+}
+
+/// Whether its checks succeed, but its member does not answer.
+fn is_doubtful(instance: &Instance) -> bool {
+    instance.failing.is_none() && !instance.is_present()
 }

@@ -16,7 +16,7 @@ use super::shapes::{json_response, to_json, with_index};
 use crate::agent::lock;
 
 /// The parameters for reading, setting and deleting.
-pub const READ: &[&str] = &["index", "wait", "raw", "recurse", "keys", "separator"];
+pub const READ: &[&str] = &["raw", "recurse", "keys", "separator"];
 pub const SET: &[&str] = &["flags", "cas", "acquire", "release"];
 pub const DELETE: &[&str] = &["recurse", "cas"];
 
@@ -69,9 +69,9 @@ impl Indexed for Store {
 ///
 /// A parameter is wrong, or the agent lacks the values of the others.
 pub async fn read(api: &Api, key: &str, parameters: &Parameters) -> Result<Response, Problem> {
-    let [is_raw, has_keys, is_recursive] =
-        ["raw", "keys", "recurse"].map(|name| parameters.get(name).is_some());
-    let is_list = has_keys || is_recursive;
+    let is_raw = parameters.get("raw").is_some();
+    let has_keys = parameters.get("keys").is_some();
+    let is_list = has_keys || parameters.get("recurse").is_some();
     if key.is_empty() && !is_list {
         return Err(missing_key());
     }
@@ -93,7 +93,7 @@ pub async fn read(api: &Api, key: &str, parameters: &Parameters) -> Result<Respo
                 (X_CONTENT_TYPE_OPTIONS, "nosniff"),
                 (CONTENT_SECURITY_POLICY, "sandbox"),
             ];
-            (headers, only.value.to_vec()).into_response()
+            (headers, Bytes::from_owner(only.value.clone())).into_response()
         }
         _ => {
             let pairs = found.iter().map(|value| PairJson::new(value, &store.indexes));

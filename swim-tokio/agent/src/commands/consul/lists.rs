@@ -34,9 +34,9 @@ pub enum List {
     ChecksWithStatus,
 }
 
-/// What a client asks. Equal questions have the same answer.
+/// What a client asks. Equal queries have the same answer.
 #[derive(Debug)]
-struct Question {
+struct Query {
     list: List,
     /// What the path names, in lower case.
     name: String,
@@ -74,17 +74,22 @@ pub async fn answer(
     name: &str,
     parameters: &Parameters,
 ) -> Result<Response, Problem> {
-    let question = Question::new(api, list, name, parameters)?;
-    let topic = question.topic();
+    let query = Query::new(api, list, name, parameters)?;
+    let topic = query.topic();
     api.wait_for_change(&api.catalog, topic, parameters).await?;
     let mut catalog = lock(&api.catalog);
     // A client that has just registered a service finds it.
     catalog.refresh();
-    let json = catalog.answer(format!("{question:?}"), |catalog| question.write(catalog, api));
+    // Distances change without a change of the catalog, so their order is not kept.
+    let json = if query.is_nearest_first {
+        query.write(&catalog, api)
+    } else {
+        catalog.answer(format!("{query:?}"), |catalog| query.write(catalog, api))
+    };
     Ok(with_index(json_response(json), catalog.indexes().of(topic)))
 }
 
-impl Question {
+impl Query {
     fn new(api: &Api, list: List, name: &str, parameters: &Parameters) -> Result<Self, Problem> {
         if matches!(list, List::ChecksWithStatus)
             && !matches!(name, "any" | "unknown")

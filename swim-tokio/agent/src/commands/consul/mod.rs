@@ -14,6 +14,7 @@ mod fuzzed;
 mod index;
 mod kv;
 mod lists;
+mod memory;
 mod own;
 mod registration;
 mod request;
@@ -47,6 +48,8 @@ use waiting::Waiting;
 pub static ANSWERED: AtomicU64 = AtomicU64::new(0);
 pub static REFUSED: AtomicU64 = AtomicU64::new(0);
 
+/// Maximum length of the key of an entry, which has the name of a service or the key of a value.
+const NAME_LEN_MAX: usize = 255;
 /// Clients that wait until they are accepted. After a change, all that have waited ask again.
 const BACKLOG: u32 = 4_096;
 
@@ -170,6 +173,12 @@ impl Api {
         parameters: &Parameters,
     ) -> Result<(), Problem> {
         let (known, time_max) = parameters.blocking()?;
+        // The indexes keep the names that clients ask for.
+        if let Topic::Name(name) | Topic::Prefix(name) = topic
+            && name.len() > NAME_LEN_MAX
+        {
+            return Err(Problem::invalid(format!("no name or key has over {NAME_LEN_MAX} bytes")));
+        }
         self.ready().await?;
         let mut changes = {
             let mut lists = lock(lists);
@@ -192,8 +201,8 @@ impl Api {
     ///
     /// # Errors
     ///
-    /// It has just started, or is about to end. A client keeps its list after an error, but would
-    /// take a part of the list for all of it.
+    /// It has just started, or is about to end: a client keeps its list after an error, but would
+    /// take a part of the list for all of it. Or it has no memory for a further list.
     async fn ready(&self) -> Result<(), Problem> {
         let Agent { feed, swim, .. } = &self.agent;
         if timeout_at(self.started_at + START_TIME, feed.catalog_ready()).await.is_err() {
@@ -203,6 +212,10 @@ impl Api {
         if self.waiting.is_closed() {
             let reason = "the agent is about to end";
             return Err(Problem::new(StatusCode::INTERNAL_SERVER_ERROR, reason));
+        }
+        if memory::is_full() {
+            let reason = "too many clients do not read their answers; try again in 30 s";
+            return Err(Problem::new(StatusCode::TOO_MANY_REQUESTS, reason));
         }
         Ok(())
     }

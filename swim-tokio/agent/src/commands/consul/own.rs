@@ -12,9 +12,9 @@ use tokio::net::lookup_host;
 use tokio::time::timeout;
 
 use super::request::{Parameters, Problem};
-use super::shapes::{MAINTENANCE, Node, Service, Times, json_response, to_json};
+use super::shapes::{ItemIndexes, MAINTENANCE, Node, Service, json_response, to_json};
 use super::{Api, registration};
-use crate::agent::{ChangeError, Definition, Selection};
+use crate::agent::{ChangeError, Edit, Selection};
 use crate::control::input::Refusal;
 
 /// Programs compare the version to learn which functions Consul has. Nomad needs this one.
@@ -62,7 +62,7 @@ pub async fn read(
 ) -> Result<Response, Problem> {
     let swim = &api.agent.swim;
     let local = swim.member(swim.id()).ok_or_else(Refusal::ended)?;
-    let node = Node::new(swim, &local, Times::at(0));
+    let node = Node::new(swim, &local, ItemIndexes::at(0));
     let json = match reading {
         Reading::Datacenters => to_json(&json!([api.datacenter])),
         // Programs ask for a leader to learn whether lists work. Each agent answers for itself.
@@ -125,18 +125,12 @@ pub async fn change(
             if let Some(host) = host {
                 service.ip = resolve(&host, api.agent.swim.advertised().ip()).await?;
             }
-            let keeps_checks = !parameters.is_set("replace-existing-checks")?;
-            let edit = |former: Option<&Definition>| {
-                let mut service = service.clone();
-                // As in Consul: Nomad and Vault register their checks in requests of their own.
-                for check in former.iter().flat_map(|former| &former.checks) {
-                    if keeps_checks && service.checks.iter().all(|new| new.id != check.id) {
-                        service.checks.push(check.clone());
-                    }
-                }
-                service.complete().map_err(ChangeError::Refused)
-            };
-            services.edit(&service.id(), &edit).await
+            let id = service.id();
+            if parameters.is_set("replace-existing-checks")? {
+                services.edit(&id, &Edit::Replace(service)).await
+            } else {
+                services.edit(&id, &Edit::Merge(service)).await
+            }
         }
         Change::Deregister => services.change(Selection::Id(id), Vec::new()).await,
         Change::Maintain if parameters.get("enable").is_none_or(str::is_empty) => {
@@ -148,14 +142,7 @@ pub async fn change(
         Change::Maintain => services.resume(Selection::Id(id)).await,
         Change::AddCheck => {
             let (service_id, check) = registration::check(body).map_err(Problem::invalid)?;
-            let edit = |former: Option<&Definition>| {
-                let reason = format!("ServiceID {service_id:?} does not exist");
-                let mut service = former.ok_or(ChangeError::Refused(reason))?.clone();
-                service.checks.retain(|former| former.id != check.id);
-                service.checks.push(check.clone());
-                service.complete().map_err(ChangeError::Refused)
-            };
-            services.edit(&service_id, &edit).await
+            services.edit(&service_id, &Edit::AddCheck(check)).await
         }
         Change::RemoveCheck => remove_check(api, id).await,
         Change::Update => {
@@ -173,13 +160,13 @@ pub async fn change(
 async fn services(api: &Api) -> Vec<Service> {
     let mut services = Vec::new();
     for (name, entry) in api.agent.services.list().await {
-        services.push(Service::new(&name, entry, Times::at(0)));
+        services.push(Service::new(&name, entry, ItemIndexes::at(0)));
     }
     services
 }
 
 fn member_json(api: &Api, member: &MemberInfo) -> Value {
-    let node = Node::new(&api.agent.swim, member, Times::at(0));
+    let node = Node::new(&api.agent.swim, member, ItemIndexes::at(0));
     // The numbers of Serf.
     let status = match member.status {
         Status::Alive | Status::Suspect => 1,
@@ -241,16 +228,10 @@ async fn remove_check(api: &Api, id: &str) -> Result<(), ChangeError> {
     if let Some(service_id) = id.strip_prefix(MAINTENANCE) {
         return services.resume(Selection::Id(service_id)).await;
     }
-    let reason = format!("the agent has no check {id:?}");
     let Some(service_id) = services.id_with_check(id).await else {
-        return Err(ChangeError::Unknown(reason));
+        return Err(ChangeError::Unknown(format!("the agent has no check {id:?}")));
     };
-    let edit = |former: Option<&Definition>| {
-        let mut service = former.ok_or_else(|| ChangeError::Unknown(reason.clone()))?.clone();
-        service.checks.retain(|check| check.id != id);
-        Ok(service)
-    };
-    services.edit(&service_id, &edit).await
+    services.edit(&service_id, &Edit::RemoveCheck(id.to_owned())).await
 }
 
 /// Entries have addresses, and no names. `None` for the address of the agent, which is `own`.

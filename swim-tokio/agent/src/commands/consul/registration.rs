@@ -1,5 +1,6 @@
 //! Reads the services, checks and reports that programs send. Each field of their JSON becomes a
-//! field of a [`Definition`], never a part of a text: so no value can add a check or a command.
+//! field of a [`Definition`], and is never read as words of `--service`. So no value can add a
+//! check or a command.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -15,6 +16,17 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 const INTERVAL_MIN: Duration = Duration::from_secs(1);
 /// Consul removes no service earlier. Programs rely on it while they start.
 const REMOVE_AFTER_MIN: Duration = Duration::from_secs(60);
+
+/// These change nothing without TLS and redirects, with outputs of one line, and inside a service.
+const IGNORED_IN_CHECKS: [&str; 7] = [
+    "tlsskipverify",
+    "tlsservername",
+    "grpcusetls",
+    "h2pingusetls",
+    "disableredirects",
+    "outputmaxsize",
+    "serviceid",
+];
 
 /// The fields of an object that were not read yet. Consul accepts all forms of a name, such as
 /// `ServiceID` and `service_id`, so they are found by their letters in lower case.
@@ -114,7 +126,8 @@ fn check_of(mut fields: Fields) -> Result<Check, String> {
             return Err(format!("{reason}: use --service with script="));
         }
     }
-    let [id, other_id] = [fields.text("checkid")?, fields.text("id")?];
+    let id = fields.text("checkid")?;
+    let other_id = fields.text("id")?;
     let remove_after = fields.time("deregistercriticalserviceafter")?;
     let mut check = Check {
         id: if id.is_empty() { other_id } else { id },
@@ -129,10 +142,12 @@ fn check_of(mut fields: Fields) -> Result<Check, String> {
         "" => CheckStatus::Critical,
         status => status_of(status)?,
     };
-    let [http, tcp, touched] = [fields.text("http")?, fields.text("tcp")?, fields.text("touched")?];
+    let http = fields.text("http")?;
+    let tcp = fields.text("tcp")?;
+    let touched = fields.text("touched")?;
     let ttl = fields.time("ttl")?;
     let interval = fields.time("interval")?.map(|interval| interval.max(INTERVAL_MIN));
-    if !matches!(&*fields.text("method")?, "" | "GET") {
+    if !matches!(&*fields.text("method")?.to_ascii_uppercase(), "" | "GET") {
         return Err("swim checks with the Method GET only".to_owned());
     }
     // swim has these numbers: one success counts, and two failures do, or one that is certain.
@@ -143,8 +158,7 @@ fn check_of(mut fields: Fields) -> Result<Check, String> {
             return Err(format!("swim has no {name} above {max}"));
         }
     }
-    // Without `https`, and with outputs of one line, these change nothing.
-    for name in ["tlsskipverify", "tlsservername", "disableredirects", "outputmaxsize"] {
+    for name in IGNORED_IN_CHECKS {
         fields.take(name);
     }
     fields.finish()?;

@@ -12,9 +12,10 @@ use crate::control::input::Refusal;
 /// How long a blocking query waits if its client does not say it, and at most: as in Consul.
 const WAIT: Duration = Duration::from_secs(300);
 const WAIT_MAX: Duration = Duration::from_secs(600);
+/// Parameters of all paths. Clients in Go send `wait` with each request, also if it cannot block.
+const COMMON: [&str; 3] = ["index", "token", "wait"];
 /// Parameters that change no answer: each agent has one copy, and answers with it at once.
-const IGNORED: [&str; 6] =
-    ["cached", "consistent", "merge-central-config", "pretty", "stale", "token"];
+const IGNORED: [&str; 5] = ["cached", "consistent", "merge-central-config", "pretty", "stale"];
 /// Parameters of what swim does not have. Some clients always send them, without a value.
 const UNUSED_IF_EMPTY: [&str; 5] = ["filter", "hash", "near", "peer", "segment"];
 
@@ -43,6 +44,8 @@ impl Parameters {
         for (name, value) in &self.0 {
             match (&**name, &**value) {
                 (name, _) if known.contains(&name) || IGNORED.contains(&name) => {}
+                (name, _) if COMMON.contains(&name) => {}
+                ("connect", "false") => {}
                 (name, "") if UNUSED_IF_EMPTY.contains(&name) => {}
                 ("ns" | "partition", "" | "default") | ("segment", "_all") | ("dc", "") => {}
                 ("dc", value) if value == datacenter => {}
@@ -132,6 +135,7 @@ impl From<ChangeError> for Problem {
         match error {
             ChangeError::Unknown(reason) => Self::unknown(reason),
             ChangeError::Refused(reason) => Self::invalid(reason),
+            ChangeError::Busy(reason) => Self::new(StatusCode::TOO_MANY_REQUESTS, reason),
             ChangeError::NotSaved(reason) => Self::new(StatusCode::INTERNAL_SERVER_ERROR, reason),
         }
     }

@@ -21,21 +21,21 @@ enum Route {
 }
 
 /// The parameters of all lists, and further ones of the lists of instances.
-const LIST: &[&str] = &["index", "wait", "near", "node-meta"];
-const INSTANCES: &[&str] = &["index", "wait", "near", "node-meta", "tag"];
-const HEALTH: &[&str] = &["index", "wait", "near", "node-meta", "tag", "passing"];
+const LIST: &[&str] = &["near", "node-meta"];
+const INSTANCES: &[&str] = &["near", "node-meta", "tag"];
+const HEALTH: &[&str] = &["near", "node-meta", "tag", "passing"];
 
 /// Each path below `/v1/`, with its parameters. A name follows a path that ends with `/`.
 const ROUTES: &[(&str, Route, &[&str])] = &[
     ("catalog/datacenters", Route::Read(Reading::Datacenters), &[]),
     ("catalog/nodes", Route::List(List::Nodes), LIST),
-    ("catalog/node/", Route::List(List::Node), &["index", "wait"]),
-    ("catalog/node-services/", Route::List(List::NodeServices), &["index", "wait"]),
+    ("catalog/node/", Route::List(List::Node), &[]),
+    ("catalog/node-services/", Route::List(List::NodeServices), &[]),
     ("catalog/services", Route::List(List::Services), LIST),
     ("catalog/service/", Route::List(List::Instances), INSTANCES),
     ("health/service/", Route::List(List::Health), HEALTH),
     ("health/checks/", Route::List(List::ChecksOfService), LIST),
-    ("health/node/", Route::List(List::ChecksOfNode), &["index", "wait"]),
+    ("health/node/", Route::List(List::ChecksOfNode), &[]),
     ("health/state/", Route::List(List::ChecksWithStatus), LIST),
     ("status/leader", Route::Read(Reading::Leader), &[]),
     ("status/peers", Route::Read(Reading::Peers), &[]),
@@ -69,6 +69,7 @@ const MISSING: &[(&[&str], &str)] = &[
     (&["query"], "has no prepared queries: ask /v1/health/service/NAME?near=_agent"),
     (&["coordinate"], "has no coordinates: use `swim rtt`, or near=_agent"),
     (&["operator", "snapshot"], "has no servers, and no log of Raft"),
+    (&["/ui"], "has a page of its own: use `swim page`"),
     (&["event"], "has events of its own: use `swim event`"),
     (
         &["catalog/register", "catalog/deregister"],
@@ -90,8 +91,13 @@ pub async fn answer(api: &Api, request: Request) -> Result<Response, Problem> {
     access::check(api.agent.token.as_ref(), &head, &parameters).await?;
     let path = percent_decode_str(head.uri.path()).decode_utf8();
     let path = path.map_err(|_| Problem::invalid("the path is not UTF-8"))?.into_owned();
+    for name in ["x-consul-namespace", "x-consul-partition"] {
+        if head.headers.get(name).is_some_and(|value| !value.is_empty() && value != "default") {
+            return Err(Problem::invalid("swim has no namespaces and no partitions"));
+        }
+    }
     let request = Request::from_parts(head, body);
-    if let Some(key) = path.strip_prefix("/v1/kv/") {
+    if let Some(key) = path.strip_prefix("/v1/kv/").or((path == "/v1/kv").then_some("")) {
         return answer_for_key(api, key, &parameters, request).await;
     }
     let (route, known, name) = find(request.method(), &path)?;
@@ -170,7 +176,8 @@ mod tests {
     fn the_guide_has_all_paths() {
         let guide = include_str!("../../../../../docs/from-consul.md");
         for (path, ..) in ROUTES {
-            assert!(guide.contains(&format!("`{path}")), "{path}");
+            let mut ends = ["`", "NAME`", "ID`", "STATUS`"].iter();
+            assert!(ends.any(|end| guide.contains(&format!("`{path}{end}"))), "{path}");
         }
     }
 }

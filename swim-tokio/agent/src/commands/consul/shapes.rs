@@ -10,6 +10,7 @@ use axum::response::{IntoResponse, Response};
 use serde::Serialize;
 use swim_tokio::{CheckResult, CheckStatus, MemberInfo, NodeId, ServiceEntry, Status, Swim, Tags};
 
+use super::memory::counted;
 use crate::agent::PAUSED;
 use crate::agent::definition::default_check_id;
 use crate::agent::shown::ip_address_of;
@@ -32,7 +33,7 @@ pub struct Node {
     /// Its tags.
     pub meta: BTreeMap<String, String>,
     pub is_dead: bool,
-    pub times: Times,
+    pub indexes: ItemIndexes,
 }
 
 /// An instance of a service.
@@ -47,12 +48,12 @@ pub struct Service {
     meta: BTreeMap<String, String>,
     /// One is critical if the instance does not work, and only then.
     checks: Vec<CheckResult>,
-    pub times: Times,
+    pub indexes: ItemIndexes,
 }
 
 /// The indexes at which an item was added, and has changed last.
 #[derive(Clone, Copy, PartialEq)]
-pub struct Times {
+pub struct ItemIndexes {
     pub create_index: u64,
     pub modify_index: u64,
 }
@@ -149,7 +150,7 @@ struct Weights {
 }
 
 impl Node {
-    pub fn new(swim: &Swim, member: &MemberInfo, times: Times) -> Self {
+    pub fn new(swim: &Swim, member: &MemberInfo, indexes: ItemIndexes) -> Self {
         let id = member.id.number();
         let tags = member.tags().into_iter().flat_map(Tags::iter);
         Self {
@@ -159,7 +160,7 @@ impl Node {
             address: text_of(ip_address_of(swim, member)),
             meta: tags.map(|(key, value)| (key.to_owned(), value.to_owned())).collect(),
             is_dead: member.status == Status::Dead,
-            times,
+            indexes,
         }
     }
 
@@ -171,8 +172,8 @@ impl Node {
             datacenter,
             tagged_addresses: TaggedAddresses { lan: &self.address, wan: &self.address },
             meta: &self.meta,
-            create_index: self.times.create_index,
-            modify_index: self.times.modify_index,
+            create_index: self.indexes.create_index,
+            modify_index: self.indexes.modify_index,
         }
     }
 
@@ -194,15 +195,15 @@ impl Node {
             service_id: "",
             service_name: "",
             service_tags: &[],
-            create_index: self.times.create_index,
-            modify_index: self.times.modify_index,
+            create_index: self.indexes.create_index,
+            modify_index: self.indexes.modify_index,
         }
     }
 }
 
 impl Service {
     /// Clients of Consul look only at checks. So all that an entry says becomes one.
-    pub fn new(name: &str, entry: ServiceEntry, times: Times) -> Self {
+    pub fn new(name: &str, entry: ServiceEntry, indexes: ItemIndexes) -> Self {
         let id = entry.id_or_place(name);
         let mut checks = entry.checks;
         // The usual entry lists no check. That of a paused service does not say what it has found.
@@ -238,7 +239,7 @@ impl Service {
         }
         checks.sort_by(|one, other| one.id.cmp(&other.id));
         let ServiceEntry { ip, port, tags, meta, .. } = entry;
-        Self { id, name: name.to_owned(), address: text_of(ip), port, tags, meta, checks, times }
+        Self { id, name: name.to_owned(), address: text_of(ip), port, tags, meta, checks, indexes }
     }
 
     /// Lets it fail because its member does not answer.
@@ -263,8 +264,8 @@ impl Service {
             port: self.port,
             weights: WEIGHTS,
             enable_tag_override: false,
-            create_index: self.times.create_index,
-            modify_index: self.times.modify_index,
+            create_index: self.indexes.create_index,
+            modify_index: self.indexes.modify_index,
         }
     }
 
@@ -285,8 +286,8 @@ impl Service {
             service_meta: &self.meta,
             service_port: self.port,
             service_enable_tag_override: false,
-            create_index: self.times.create_index,
-            modify_index: self.times.modify_index,
+            create_index: self.indexes.create_index,
+            modify_index: self.indexes.modify_index,
         }
     }
 
@@ -302,13 +303,13 @@ impl Service {
             service_id: &self.id,
             service_name: &self.name,
             service_tags: &self.tags,
-            create_index: self.times.create_index,
-            modify_index: self.times.modify_index,
+            create_index: self.indexes.create_index,
+            modify_index: self.indexes.modify_index,
         })
     }
 }
 
-impl Times {
+impl ItemIndexes {
     /// Those of an item that is new at this index.
     pub fn at(index: u64) -> Self {
         Self { create_index: index, modify_index: index }
@@ -317,7 +318,7 @@ impl Times {
 
 pub fn to_json(value: &impl Serialize) -> Bytes {
     // All maps here have texts as keys, so this does not fail.
-    serde_json::to_vec(value).unwrap_or_default().into()
+    counted(serde_json::to_vec(value).unwrap_or_default())
 }
 
 pub fn json_response(json: Bytes) -> Response {
@@ -366,7 +367,7 @@ mod tests {
             ),
             ("80 check=critical,a", "a warning "),
         ] {
-            let service = Service::new("web", entry.parse().unwrap(), Times::at(1));
+            let service = Service::new("web", entry.parse().unwrap(), ItemIndexes::at(1));
             let checks =
                 service.checks.iter().map(|CheckResult { id, status, output, notes, .. }| {
                     format!("{id} {} {output}{notes}", status.as_str())

@@ -5,17 +5,21 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use tokio::sync::oneshot;
+use tokio::sync::{Semaphore, oneshot};
 use tokio::time::sleep;
 
 use crate::agent::lock;
 
-/// Clients that got their answer early, because a further one needed their place.
+/// Clients that got their answer early, because a further one needed their slot.
 pub static DISPLACED: AtomicU64 = AtomicU64::new(0);
 
 /// Maximum number of clients that wait. Prometheus waits once for each service.
 const WAITING_MAX: usize = 4_096;
-/// The same if the system permits few open files.
+/// A displaced client asks again at once, and displaces the next one. So it gets its answer after
+/// this time, unless so many others wait for that.
+const DISPLACED_DELAY: Duration = Duration::from_secs(1);
+const DELAYED_MAX: usize = 128;
+/// The number of clients that wait if the system permits few open files.
 #[cfg(unix)]
 const WAITING_MIN: usize = 64;
 /// Open files for all else that the agent does.
@@ -27,37 +31,51 @@ const OTHER_FILES: usize = 512;
 pub struct Waiting {
     max: usize,
     clients: Mutex<Clients>,
+    /// Room for clients that have lost their slot, and wait a little longer.
+    delayed: Semaphore,
 }
 
 #[derive(Default)]
 struct Clients {
     /// By the order of their arrival. A client stops to wait when its sender is dropped.
-    places: BTreeMap<u64, oneshot::Sender<()>>,
+    slots: BTreeMap<u64, oneshot::Sender<()>>,
     arrivals: u64,
     is_closed: bool,
 }
 
-/// Frees a place, also if its client hangs up.
-struct Place<'w>(&'w Waiting, u64);
+/// Frees a slot, also if its client hangs up.
+struct Slot<'w>(&'w Waiting, u64);
 
 impl Waiting {
     /// Each client needs an open file. This raises the limit for them if that is permitted.
     pub fn within_limit_of_files() -> Self {
-        Self { max: room_for_files(), clients: Mutex::default() }
+        Self::new(room_for_files())
+    }
+
+    fn new(max: usize) -> Self {
+        Self { max, clients: Mutex::default(), delayed: Semaphore::new(DELAYED_MAX) }
     }
 
     pub fn max(&self) -> usize {
         self.max
     }
 
-    /// Waits for `change`, at most for `time_max`, and while the client has a place.
+    /// Waits for `change`, at most for `time_max`, and while the client has a slot.
     pub async fn wait(&self, time_max: Duration, change: impl Future<Output = ()>) {
         let (sender, displaced) = oneshot::channel();
-        let Some(_place) = self.enter(sender) else { return };
+        let Some(_slot) = self.enter(sender) else { return };
+        let early_end = async {
+            let _ = displaced.await;
+            if !self.is_closed()
+                && let Ok(_delayed) = self.delayed.try_acquire()
+            {
+                sleep(DISPLACED_DELAY).await;
+            }
+        };
         tokio::select! {
             () = change => {}
             () = sleep(time_max) => {}
-            _ = displaced => {}
+            () = early_end => {}
         }
     }
 
@@ -65,32 +83,32 @@ impl Waiting {
     pub fn close(&self) {
         let mut clients = lock(&self.clients);
         clients.is_closed = true;
-        clients.places.clear();
+        clients.slots.clear();
     }
 
     pub fn is_closed(&self) -> bool {
         lock(&self.clients).is_closed
     }
 
-    fn enter(&self, sender: oneshot::Sender<()>) -> Option<Place<'_>> {
+    fn enter(&self, sender: oneshot::Sender<()>) -> Option<Slot<'_>> {
         let mut clients = lock(&self.clients);
         if clients.is_closed {
             return None;
         }
-        if clients.places.len() >= self.max {
-            clients.places.pop_first();
+        if clients.slots.len() >= self.max {
+            clients.slots.pop_first();
             DISPLACED.fetch_add(1, Ordering::Relaxed);
         }
         clients.arrivals += 1;
         let number = clients.arrivals;
-        clients.places.insert(number, sender);
-        Some(Place(self, number))
+        clients.slots.insert(number, sender);
+        Some(Slot(self, number))
     }
 }
 
-impl Drop for Place<'_> {
+impl Drop for Slot<'_> {
     fn drop(&mut self) {
-        lock(&self.0.clients).places.remove(&self.1);
+        lock(&self.0.clients).slots.remove(&self.1);
     }
 }
 
@@ -125,7 +143,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn the_oldest_client_makes_room_and_a_hang_up_frees_a_place() {
-        let waiting = Waiting { max: 2, clients: Mutex::default() };
+        let waiting = Waiting::new(2);
         let start = Instant::now();
         let client = async |arrival: u32, patience: u32| {
             sleep(HOUR * arrival).await;

@@ -17,8 +17,9 @@ pub fn check(body: &[u8]) {
         check_service(&service);
     }
     if let Ok((id, check)) = registration::check(body) {
-        let (name, id) = ("web".to_owned(), Some(id));
-        let service = Definition { name, id, checks: vec![check], ..Definition::default() };
+        let name = "web".to_owned();
+        let service =
+            Definition { name, id: Some(id), checks: vec![check], ..Definition::default() };
         service.complete().iter().for_each(check_service);
     }
 }
