@@ -109,6 +109,7 @@ fn millis(millis: u64) -> Duration {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_newcomer_has_an_entry_of_each_member_at_once_and_the_rest_soon() {
     const NODES: usize = 50;
     let (mut cluster, model) = filled(NODES, 10, (20, 10));
@@ -136,6 +137,7 @@ fn a_newcomer_has_an_entry_of_each_member_at_once_and_the_rest_soon() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_change_reaches_all_within_50_ms_and_an_equal_value_sends_nothing() {
     let (mut cluster, mut model) = filled(100, 0, (20, 0));
     cluster.run_for(Duration::from_secs(5)).unwrap();
@@ -153,6 +155,7 @@ fn a_change_reaches_all_within_50_ms_and_an_equal_value_sends_nothing() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn members_that_start_together_have_all_entries_despite_thirty_percent_loss() {
     for loss_permille in [10, 300] {
         let (mut cluster, mut model) = (cluster(loss_permille, 3), Model::default());

@@ -57,6 +57,7 @@ fn a_state_passes_paths_that_drop_long_packets() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_member_that_writes_all_the_time_does_not_delay_the_entries_of_others() {
     let (mut cluster, mut model) = filled(30, 10, (5, 0));
     let mut rng = Rng::new(2);

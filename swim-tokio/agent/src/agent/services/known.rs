@@ -113,18 +113,6 @@ impl Known {
         keys
     }
 
-    /// The keys of other services that have a check with the same id as one of these.
-    pub fn with_checks_of(&self, added: &[Checked]) -> Vec<String> {
-        let mut keys = Vec::new();
-        for (key, service) in &self.offered {
-            let mut others = added.iter().filter(|it| it.definition.key() != *key);
-            if others.any(|it| it.definition.common_check(&service.definition).is_some()) {
-                keys.push(key.clone());
-            }
-        }
-        keys
-    }
-
     /// # Errors
     ///
     /// After this change, two services or two checks would have the same id: a program could not

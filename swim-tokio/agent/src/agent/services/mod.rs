@@ -346,21 +346,17 @@ impl Services {
     ///
     /// # Errors
     ///
-    /// The state is too long, or the agent has ended. Nothing has changed.
-    pub async fn follow(
-        &self,
-        before: &[Definition],
-        now: &[Definition],
-    ) -> Result<(), EntryError> {
+    /// An added service has a check with the same id as a new one, the state is too long, or the
+    /// agent has ended. Nothing has changed.
+    pub async fn follow(&self, before: &[Definition], now: &[Definition]) -> Result<(), String> {
         let new = now.iter().filter(|it| !before.contains(it)).cloned();
         let checked = Checked::all(&self.0.swim, new).await;
         let given: BTreeSet<_> = now.iter().map(Definition::key).collect();
         let mut known = self.0.known.lock().await;
         let mut removed: Vec<_> = known.given.difference(&given).cloned().collect();
         removed.extend(known.replaced_by(&checked));
-        // Those of the settings have different ids in the end, and win against added ones.
-        removed.extend(known.with_checks_of(&checked).into_iter().filter(|it| !given.contains(it)));
-        self.apply(&removed, checked, &mut known).await?;
+        known.validate(&removed, &checked)?;
+        self.apply(&removed, checked, &mut known).await.map_err(|error| error.to_string())?;
         removed.extend(given.iter().cloned());
         let replaced = Change { delete: removed, set: BTreeMap::new() };
         known.given = given;
@@ -618,8 +614,8 @@ mod tests {
     async fn no_two_checks_have_one_id_and_no_instance_displaces_another() {
         let (_swim, services) = with_job(reported()).await;
         let given = ["db:1 check=c".parse().unwrap()];
-        services.follow(&[], &given).await.unwrap();
-        assert_eq!(services.list().await.len(), 1);
+        assert!(services.follow(&[], &given).await.unwrap_err().contains("choose another id"));
+        assert_eq!(services.list().await[0].0, "job");
 
         let ports = 1..=ServiceEntry::INSTANCES_MAX + 1;
         let mut all: Vec<_> =
