@@ -216,7 +216,7 @@ pub use {
     handle::services::ServiceWatch,
     handle::services::entry::{ServiceEntry, ServiceEntryError},
     handle::services::instance::{Endpoint, Instance},
-    handle::values::{Value, ValueWatch, Values},
+    handle::values::{Removal, Value, ValueWatch, Values},
     shared::{EntryError, ValueError},
     swim_state::{UpdateError, ValueStats, ValueUpdateError},
 };

@@ -49,6 +49,16 @@ pub struct Value {
     pub writer: NodeId,
 }
 
+/// The removal of a value: [`Values::removal`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Removal {
+    /// As [`Value::time`].
+    pub time: u64,
+    /// As [`Value::writer`].
+    pub writer: NodeId,
+}
+
 /// The values whose keys have a prefix: made by [`Values::watch`].
 ///
 /// All changes of one [`update`](Values::update) come together. A value that is set again to the
@@ -133,6 +143,14 @@ impl Values {
     /// A value, as this member knows it. Does not wait.
     pub fn get(&self, key: &str) -> Option<Value> {
         Value::of(&key.into(), self.0.shared.view.replica()?.values.get(key)?)
+    }
+
+    /// When a value was removed, and by which member. `None` if it is there, or if no removal is
+    /// remembered. Does not wait.
+    pub fn removal(&self, key: &str) -> Option<Removal> {
+        let replica = self.0.shared.view.replica()?;
+        let version = replica.values.get(key).filter(|version| version.value.is_none())?;
+        Some(Removal { time: version.time, writer: version.writer })
     }
 
     /// The values whose keys begin with `prefix`, in the order of the keys. Does not wait.

@@ -22,6 +22,7 @@ mod snapshot;
 mod solo;
 mod together;
 mod trace;
+mod values;
 
 pub use decode::decode;
 pub use encrypted::encrypted;
@@ -31,6 +32,7 @@ pub use snapshot::snapshot;
 pub use solo::node;
 pub use together::cluster;
 pub use trace::trace;
+pub use values::values;
 
 use bytes::Bytes;
 
@@ -57,4 +59,5 @@ pub const TARGETS: &[Target] = &[
     Target { name: "recordings", run: recordings },
     Target { name: "snapshot", run: snapshot },
     Target { name: "trace", run: trace },
+    Target { name: "values", run: values },
 ];

@@ -53,6 +53,7 @@ pub async fn show(State(agent): State<Agent>) -> Result<impl IntoResponse, Refus
     add_members(&mut metrics, &states(&agent).await?);
     add_agent(&mut metrics, &agent);
     add_state(&mut metrics, &agent.swim);
+    add_values(&mut metrics, &agent.swim);
     add_services(&mut metrics, &agent.swim);
     for Counter { name, value, doc } in counters(&agent.swim).await? {
         let name = format!("swim_{}_total", with_unit_last(&name));
@@ -106,6 +107,19 @@ fn add_state(metrics: &mut String, swim: &Swim) {
     add(metrics, "gauge", "swim_state_bytes", help, [("", len)]);
     let help = "Members whose entries this agent has no room for.";
     add(metrics, "gauge", "swim_state_refused_members", help, [("", state.refused().len())]);
+}
+
+fn add_values(metrics: &mut String, swim: &Swim) {
+    let stats = swim.values().stats();
+    add(metrics, "gauge", "swim_values", "Values of the cluster.", [("", stats.values)]);
+    let help = "What they take of their room of 1 MiB: keys, values, and 64 bytes for each.";
+    add(metrics, "gauge", "swim_values_bytes", help, [("", stats.len)]);
+    let help = "Removals of values that this agent remembers.";
+    add(metrics, "gauge", "swim_values_removals", help, [("", stats.removals)]);
+    let help = "Changes of values from other members that were damaged, impossible, or too many.";
+    add(metrics, "counter", "swim_values_refused_total", help, [("", stats.refused)]);
+    let help = "Values and removals that this agent has dropped for lack of room.";
+    add(metrics, "counter", "swim_values_dropped_total", help, [("", stats.dropped)]);
 }
 
 fn add_services(metrics: &mut String, swim: &Swim) {

@@ -26,6 +26,7 @@ pub mod serf;
 mod services;
 mod state;
 mod tags;
+mod values;
 mod why;
 
 use std::ffi::{OsStr, OsString};
@@ -66,6 +67,7 @@ pub enum Command {
     Remove(ForAgent<remove::Args>),
     Tags(ForAgent<tags::Args>),
     State(ForAgent<state::Args>),
+    Values(ForAgent<values::Args>),
     Services(ForAgent<services::Args>),
     Service(services::ChangeArgs),
     Page(ForAgent<page::Args>),
@@ -167,6 +169,7 @@ pub fn run(command: Command) -> Result<(), Failure> {
             Command::Remove(ForAgent { args, target }) => remove::run(args, &target).await,
             Command::Tags(ForAgent { args, target }) => tags::run(args, &target).await,
             Command::State(ForAgent { args, target }) => state::run(args, &target).await,
+            Command::Values(ForAgent { args, target }) => values::run(args, &target).await,
             Command::Services(ForAgent { args, target }) => services::run(args, &target).await,
             Command::Service(args) => services::change(args).await,
             Command::Page(ForAgent { target, .. }) => page::run(&target).await,

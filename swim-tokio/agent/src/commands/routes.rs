@@ -10,7 +10,7 @@ use serde::Serialize;
 
 use super::{
     event, info, join, keys, leave, members, metrics, monitor, page, probes, query, remove,
-    services, state, tags, why,
+    services, state, tags, values, why,
 };
 use crate::agent::Agent;
 use crate::control::input::Refusal;
@@ -46,6 +46,11 @@ const ROUTES: &[Route] = &[
     },
     Route { request: "GET /v1/state-find/{*key}", handler: || get(state::with_key) },
     Route { request: "GET /v1/state-changes?prefix=", handler: || get(state::changes) },
+    Route { request: "GET /v1/values?prefix=", handler: || get(values::list) },
+    Route { request: "POST /v1/values", handler: || post(values::change) },
+    Route { request: "GET /v1/value/{*key}", handler: || get(values::value) },
+    Route { request: "POST /v1/value/{*key}", handler: || post(values::set_value) },
+    Route { request: "GET /v1/value-changes?prefix=", handler: || get(values::changes) },
     Route { request: "GET /v1/services", handler: || get(services::list) },
     Route { request: "POST /v1/services", handler: || post(services::change_own) },
     Route { request: "GET /v1/page", handler: || get(page::address) },

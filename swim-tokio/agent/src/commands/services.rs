@@ -15,7 +15,7 @@ use super::conclusion::Conclusion;
 use super::members::table;
 use super::why::Why;
 use super::{Target, print};
-use crate::agent::{Agent, Definition, ServiceTimes};
+use crate::agent::{Agent, Definition, Feed, ServiceTimes};
 use crate::control::input::{Input, Refusal};
 use crate::failure::Failure;
 use crate::print::{name_of, printable};
@@ -184,16 +184,21 @@ pub struct ServiceChange {
 pub async fn list(
     State(Agent { swim, feed, service_times, .. }): State<Agent>,
 ) -> Result<Json<Vec<ServiceState>>, Refusal> {
-    if timeout(ANSWER_TIMEOUT, feed.catalog_ready()).await.is_err() {
-        let reason = feed.readiness.check(&swim).err();
-        let reason = reason.unwrap_or_else(|| "they are on their way".to_owned());
-        let error = format!(
-            "the agent has just started, and lacks the services of other members: {reason}; try \
-             again"
-        );
-        return Err(Refusal::new(StatusCode::SERVICE_UNAVAILABLE, error));
-    }
+    wait_for_others(&swim, &feed, "services").await?;
     Ok(Json(states(&swim, &service_times, |_| true)))
+}
+
+/// Waits a moment for an agent that has just started. `missing` names what it may lack.
+pub async fn wait_for_others(swim: &Swim, feed: &Feed, missing: &str) -> Result<(), Refusal> {
+    if timeout(ANSWER_TIMEOUT, feed.catalog_ready()).await.is_ok() {
+        return Ok(());
+    }
+    let reason = feed.readiness.check(swim).err();
+    let reason = reason.unwrap_or_else(|| "they are on their way".to_owned());
+    let error = format!(
+        "the agent has just started, and lacks the {missing} of other members: {reason}; try again"
+    );
+    Err(Refusal::new(StatusCode::SERVICE_UNAVAILABLE, error))
 }
 
 /// Returns the services of the agent after the change.

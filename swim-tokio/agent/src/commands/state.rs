@@ -24,7 +24,7 @@ use set::{DeleteArgs, SetArgs, delete, set};
 ///
 /// Without a command, prints all entries of a member. Every agent has a copy of them, so nothing is
 /// sent. An agent that starts again with --data-dir keeps the entries that commands have set. Those
-/// of a dead member can be read until it is forgotten.
+/// of a dead member can be read until it is forgotten. `swim values` has what belongs to no member.
 #[derive(clap::Args)]
 #[command(args_conflicts_with_subcommands = true)]
 #[command(after_help = "\
@@ -117,12 +117,15 @@ async fn get(GetArgs { key, member }: GetArgs, target: &Target) -> Result<(), Fa
     }
     let member = member.map(|name| format!("?member={}", encoded(&name))).unwrap_or_default();
     let path = format!("/v1/state-value/{}{member}", encoded(&key));
-    let value = target.client().await?.get_content(&path).await?;
-    // Other members choose the value. Programs get it as it is.
-    match io::stdout().is_terminal() {
-        true => print(&printable(&text_of(&value))),
-        false => io::stdout().write_all(&value).map_err(Failure::no_output),
+    print_value(&target.client().await?.get_content(&path).await?)
+}
+
+/// Other members choose the value. Only programs get it as it is.
+pub fn print_value(value: &[u8]) -> Result<(), Failure> {
+    if io::stdout().is_terminal() {
+        return print(&printable(&text_of(value)));
     }
+    io::stdout().write_all(value).map_err(Failure::no_output)
 }
 
 async fn entries(
@@ -175,18 +178,27 @@ enum Change {
 impl NamedEntry {
     /// `value` is `None` if the entry was removed.
     fn new(name: String, key: &str, value: Option<&[u8]>) -> Self {
-        let len = value.filter(|value| str::from_utf8(value).is_err()).map(<[u8]>::len);
+        let len = value.and_then(len_if_binary);
         Self { name, key: key.to_owned(), value: value.map(text_of), len }
     }
 }
 
-/// Long values would hide the others. `swim state get` and `--json` have them.
+/// The length of a value that is no UTF-8: its text has another one.
+pub fn len_if_binary(value: &[u8]) -> Option<usize> {
+    str::from_utf8(value).is_err().then_some(value.len())
+}
+
 fn in_words(NamedEntry { name, key, value, len }: &NamedEntry) -> String {
-    let (name, key) = (quoted(name), printable(key));
-    let Some(value) = value else { return format!("{name}  {key} removed") };
-    match len.unwrap_or(value.len()) {
-        len if len > SHOWN_LEN_MAX => format!("{name}  {key}: {len} bytes"),
-        _ => format!("{name}  {key} = {}", printable(value)),
+    format!("{}  {}", quoted(name), with_value(key, value.as_deref(), *len))
+}
+
+/// `load = 0.3`. Long values would hide the others; `get` and `--json` have them.
+pub fn with_value(key: &str, value: Option<&str>, binary_len: Option<usize>) -> String {
+    let key = printable(key);
+    let Some(value) = value else { return format!("{key} removed") };
+    match binary_len.unwrap_or(value.len()) {
+        len if len > SHOWN_LEN_MAX => format!("{key}: {len} bytes"),
+        _ => format!("{key} = {}", printable(value)),
     }
 }
 

@@ -9,7 +9,7 @@ use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use hyper::body::Body as _;
 use serde::de::DeserializeOwned;
-use swim_tokio::{Closed, SendError};
+use swim_tokio::{Closed, SendError, ValueError, ValueUpdateError};
 use tokio::time::timeout;
 
 use crate::agent::ChangeError;
@@ -91,6 +91,19 @@ impl From<SendError> for Refusal {
         let status = match error {
             SendError::TooLong { .. } => StatusCode::PAYLOAD_TOO_LARGE,
             SendError::Full | SendError::TooManyOpen => StatusCode::TOO_MANY_REQUESTS,
+            _ => StatusCode::SERVICE_UNAVAILABLE,
+        };
+        Self::new(status, error)
+    }
+}
+
+impl From<ValueError> for Refusal {
+    fn from(error: ValueError) -> Self {
+        let status = match error {
+            ValueError::Update(ValueUpdateError::KeyLength { .. }) => StatusCode::BAD_REQUEST,
+            ValueError::Update(ValueUpdateError::TooLong { .. }) => StatusCode::PAYLOAD_TOO_LARGE,
+            ValueError::Update(ValueUpdateError::Busy) => StatusCode::TOO_MANY_REQUESTS,
+            ValueError::Update(_) => StatusCode::CONFLICT,
             _ => StatusCode::SERVICE_UNAVAILABLE,
         };
         Self::new(status, error)

@@ -40,6 +40,8 @@ mod serf;
 mod service;
 mod settings;
 mod threads;
+#[cfg(unix)]
+mod values;
 #[cfg(target_os = "linux")]
 mod virtual_addresses;
 mod why;

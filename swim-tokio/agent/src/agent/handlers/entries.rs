@@ -38,7 +38,7 @@ type Value = (SocketAddr, Arc<[u8]>);
 impl Entries {
     /// `None` if the handler is not for entries.
     pub fn new(swim: &Swim, handler: &Handler, feed: Feed) -> Option<Self> {
-        let prefixes = handler.state_prefixes();
+        let prefixes = handler.prefixes(EventType::State);
         prefixes.first()?;
         let mut names = BTreeSet::new();
         let mut has_all_services = false;

@@ -19,6 +19,9 @@ pub enum HandlerEvent {
     Members { change: EventType, lines: String },
     /// An entry. One that was removed has no value.
     State { member: String, key: Arc<str>, value: Option<Arc<[u8]>> },
+    /// A value of the cluster. One that was removed has no bytes, and one that the agent has dropped
+    /// has no writer either.
+    Value { key: Arc<str>, value: Option<Arc<[u8]>>, writer: Option<String> },
     /// The handler has got everything that was there when it began.
     Complete,
     /// A user event or a query.
@@ -47,16 +50,17 @@ impl HandlerEvent {
         match self {
             Self::Members { change, .. } => *change,
             Self::State { .. } => EventType::State,
+            Self::Value { .. } => EventType::Value,
             Self::Complete => EventType::Complete,
             Self::Message(message) => message.event_type(),
         }
     }
 
-    /// The name of a user event or of a query, the key of an entry, or empty.
+    /// The name of a user event or of a query, the key of an entry or a value, or empty.
     pub fn name(&self) -> &str {
         match self {
             Self::Members { .. } | Self::Complete => "",
-            Self::State { key, .. } => key,
+            Self::State { key, .. } | Self::Value { key, .. } => key,
             Self::Message(message) => &message.name,
         }
     }
@@ -65,7 +69,9 @@ impl HandlerEvent {
     pub fn stdin(&self) -> Vec<u8> {
         let payload = match self {
             Self::Members { lines, .. } => lines.as_bytes(),
-            Self::State { value, .. } => value.as_deref().unwrap_or_default(),
+            Self::State { value, .. } | Self::Value { value, .. } => {
+                value.as_deref().unwrap_or_default()
+            }
             Self::Complete => &[],
             Self::Message(message) => &message.payload,
         };
@@ -90,6 +96,11 @@ impl HandlerEvent {
                 variable("SWIM_STATE_MEMBER", &one_word(member)),
                 variable("SWIM_STATE_KEY", key),
                 variable("SWIM_STATE_REMOVED", if value.is_none() { "1" } else { "" }),
+            ]),
+            Self::Value { key, value, writer } => variables.extend([
+                variable("SWIM_VALUE_WRITER", &one_word(writer.as_deref().unwrap_or_default())),
+                variable("SWIM_VALUE_KEY", key),
+                variable("SWIM_VALUE_REMOVED", if value.is_none() { "1" } else { "" }),
             ]),
             Self::Message(HandlerMessage { name, time, answer, .. }) => {
                 let [name_variable, time_variable] = match answer {

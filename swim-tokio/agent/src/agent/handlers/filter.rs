@@ -6,7 +6,8 @@ use clap::ValueEnum;
 
 use crate::agent::services::SERVICES;
 
-/// What a handler is run for. Members that are gone come before those that join.
+/// What a handler is run for. Members that are gone come before those that join, and the types of
+/// Serf before the others.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
 pub enum EventType {
     MemberLeave,
@@ -17,6 +18,7 @@ pub enum EventType {
     User,
     Query,
     State,
+    Value,
     Complete,
 }
 
@@ -24,6 +26,11 @@ impl EventType {
     /// The name in Serf.
     pub fn name(self) -> String {
         self.to_possible_value().map(|value| value.get_name().to_owned()).unwrap_or_default()
+    }
+
+    /// Whether a handler can select these events by their names or keys.
+    const fn has_names(self) -> bool {
+        matches!(self, Self::User | Self::Query | Self::State | Self::Value)
     }
 }
 
@@ -38,16 +45,16 @@ pub struct Handler {
 enum Filter {
     All,
     Type(EventType),
-    /// User events or queries with this name, or entries whose keys begin with it.
+    /// User events or queries with this name, or entries or values whose keys begin with it.
     Named(EventType, String),
 }
 
 impl Handler {
-    /// `name` is that of a user event or of a query, the key of an entry, or empty.
+    /// `name` is that of a user event or of a query, the key of an entry or a value, or empty.
     pub fn matches(&self, event: EventType, name: &str) -> bool {
         self.filters.iter().any(|filter| match filter {
             // Serf has no state, and entries can change often.
-            Filter::All => !matches!(event, EventType::State | EventType::Complete),
+            Filter::All => event < EventType::State,
             Filter::Type(wanted) => *wanted == event,
             Filter::Named(..) => filter.names(event, name),
         })
@@ -59,11 +66,11 @@ impl Handler {
             .any(|event| *event <= EventType::MemberUpdate && self.matches(*event, ""))
     }
 
-    /// The prefixes of the keys that the handler is for.
-    pub fn state_prefixes(&self) -> Vec<&str> {
+    /// The prefixes of the keys of entries, or of values, that the handler is for.
+    pub fn prefixes(&self, event: EventType) -> Vec<&str> {
         let prefixes = self.filters.iter().filter_map(|filter| match filter {
-            Filter::Type(EventType::State) => Some(""),
-            Filter::Named(EventType::State, prefix) => Some(prefix),
+            Filter::Type(wanted) if *wanted == event => Some(""),
+            Filter::Named(wanted, prefix) if *wanted == event => Some(prefix),
             _ => None,
         });
         prefixes.collect()
@@ -80,6 +87,9 @@ impl Filter {
         let Self::Named(wanted, wanted_name) = self else { return false };
         if *wanted != event {
             return false;
+        }
+        if event == EventType::Value {
+            return name.starts_with(wanted_name);
         }
         if event != EventType::State {
             return wanted_name == name;
@@ -114,8 +124,8 @@ impl FromStr for Filter {
             format!(
                 "{text:?} is no type of event; expected member-join, member-leave, member-failed, \
                  member-update, member-reap, user, user:NAME, query, query:NAME, state, \
-                 state:PREFIX, service:NAME, complete or *. A command that contains = needs a \
-                 type before it: *=COMMAND"
+                 state:PREFIX, service:NAME, value, value:PREFIX, complete or *. A command that \
+                 contains = needs a type before it: *=COMMAND"
             )
         };
         let (kind, name) = match text.split_once(':') {
@@ -128,9 +138,7 @@ impl FromStr for Filter {
                 Ok(Self::Named(EventType::State, format!("{SERVICES}{name}/")))
             }
             (Ok(event), None) => Ok(Self::Type(event)),
-            (Ok(event @ (EventType::User | EventType::Query | EventType::State)), Some(name))
-                if !name.is_empty() =>
-            {
+            (Ok(event), Some(name)) if event.has_names() && !name.is_empty() => {
                 Ok(Self::Named(event, name.to_owned()))
             }
             _ => Err(unknown()),
@@ -168,7 +176,7 @@ mod tests {
         assert!(handler.matches(EventType::State, "service/web/8080"));
         assert!(handler.matches(EventType::State, "service/WEB/8080"));
         assert!(!handler.matches(EventType::State, "service/web-2/8080"));
-        assert_eq!(handler.state_prefixes(), ["service/web/"]);
+        assert_eq!(handler.prefixes(EventType::State), ["service/web/"]);
     }
 
     #[test]
@@ -179,6 +187,7 @@ mod tests {
             let of_serf =
                 EventType::value_variants().iter().filter(|event| **event < EventType::State);
             let all = of_serf.into_iter().all(|event| handler.matches(*event, "x"));
+            assert!(!handler.matches(EventType::Value, "x"), "{text}");
             assert!(all && !handler.names_query("x"), "{text}");
         }
     }

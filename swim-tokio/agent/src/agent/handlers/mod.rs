@@ -1,8 +1,8 @@
 //! Handlers: commands that an agent runs for events of its cluster, in the way of Serf.
 //!
 //! Each handler has a task, which runs one command at a time. So a handler gets its events in
-//! order, and does not delay others. Messages wait in a queue, changes of members and entries in a
-//! watch.
+//! order, and does not delay others. Messages wait in a queue, changes of members, entries and values
+//! in a watch.
 
 mod answer;
 mod backlog;
@@ -12,6 +12,7 @@ mod filter;
 mod guard;
 mod members;
 pub mod process;
+mod values;
 mod worker;
 
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -38,6 +39,7 @@ pub use event::VARIABLE_LEN_MAX;
 use filter::Handler;
 use members::Members;
 pub use process::{kill_all, reap_orphans};
+use values::Values;
 use worker::Worker;
 
 /// Maximum number of handlers, which can all run at the same time.
@@ -52,10 +54,10 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 pub struct HandlerArgs {
     /// Run a command when something happens, as Serf does. Repeatable. TYPES is a list with commas:
     /// member-join, member-leave, member-failed, member-update, member-reap, user, user:NAME,
-    /// query, query:NAME, state, state:PREFIX, service:NAME, complete. Without types, the command
-    /// is run for all events of Serf: not for the last four. It gets the members, the payload or
-    /// the value on standard input, and SERF_EVENT and others in its environment. What it prints is
-    /// the answer to a query.
+    /// query, query:NAME, state, state:PREFIX, service:NAME, value, value:PREFIX, complete. Without
+    /// types, the command is run for all events of Serf: not for the last six. It gets the members,
+    /// the payload or the value on standard input, and SERF_EVENT and others in its environment.
+    /// What it prints is the answer to a query.
     #[arg(long, value_name = "[TYPES=]COMMAND", value_parser = str::parse::<Handler>)]
     on: Vec<Handler>,
 
@@ -129,7 +131,7 @@ impl Handlers {
     }
 
     /// Handlers that are not in `args` end after the events that wait for them. New ones begin with
-    /// the members and entries that are there. Must be called inside a runtime.
+    /// the members, entries and values that are there. Must be called inside a runtime.
     pub fn replace(&self, args: &HandlerArgs) {
         *lock(&self.time_max) = args.handler_timeout;
         let mut running = lock(&self.running);
@@ -157,6 +159,7 @@ impl Handlers {
             messages,
             members: handler.is_for_members().then(|| Members::new(self.swim.clone())),
             entries: Entries::new(&self.swim, handler, self.feed.clone()),
+            values: Values::new(&self.swim, handler, self.feed.clone()),
             swim: self.swim.clone(),
             feed: self.feed.clone(),
             problems: self.problems.clone(),

@@ -9,11 +9,13 @@ use swim_tokio::{MemberInfo, Swim};
 use tokio::sync::{self, mpsc};
 use tokio::time::timeout;
 
+use super::backlog::Backlog;
 use super::entries::Entries;
 use super::event::{HandlerEvent, HandlerMessage};
 use super::filter::{EventType, Handler};
 use super::members::Members;
 use super::process;
+use super::values::Values;
 use crate::agent::{Feed, lock};
 use crate::log::{self, Level};
 use crate::print::in_words;
@@ -38,6 +40,8 @@ pub struct Worker {
     pub members: Option<Members>,
     /// `None` if the handler is not for entries.
     pub entries: Option<Entries>,
+    /// `None` if the handler is not for values.
+    pub values: Option<Values>,
     pub swim: Swim,
     pub feed: Feed,
     pub problems: mpsc::Sender<AgentEvent>,
@@ -48,10 +52,10 @@ impl Worker {
     pub async fn run(mut self, turn: Arc<sync::Mutex<()>>) {
         let _turn = turn.lock().await;
         let mut is_complete = !self.handler.matches(EventType::Complete, "");
-        // The entries that the handler must get before it is told that it has everything.
+        // The entries and values that the handler must get before it is told that it has all.
         let mut before_complete = None;
         loop {
-            if before_complete.take_if(|mark| self.is_through(*mark)).is_some() {
+            if before_complete.take_if(|marks| self.is_through(*marks)).is_some() {
                 self.handle(vec![HandlerEvent::Complete]).await;
             }
             // Members change rarely. Entries can change all the time, and would delay the others.
@@ -70,11 +74,11 @@ impl Worker {
                 () = self.feed.complete(), if !is_complete => {
                     is_complete = true;
                     let members = self.catch_up().await;
-                    let entries = self.entries.as_ref();
-                    before_complete = Some(entries.map_or(0, |it| it.backlog().mark()));
+                    before_complete = Some(self.backlogs().map(|it| it.map_or(0, Backlog::mark)));
                     members
                 }
                 Some(event) = next_entry(&mut self.entries) => vec![event],
+                Some(event) = next_value(&mut self.values) => vec![event],
             };
             self.handle(events).await;
             // Events that never end must not keep the failure of a service from the handler.
@@ -83,12 +87,19 @@ impl Worker {
                 Some(event) = next_entry(&mut self.entries) => self.handle(vec![event]).await,
                 () = ready(()) => {}
             }
+            // Nor the change of a value.
+            tokio::select! {
+                biased;
+                Some(event) = next_value(&mut self.values) => self.handle(vec![event]).await,
+                () = ready(()) => {}
+            }
         }
         // Such as that the agent itself has left. The next worker with this command begins with
         // what is there then, so it reports nothing as removed that goes before.
         for _ in 0..LAST_ROUNDS_MAX {
             let mut events = self.catch_up().await;
             events.extend(std::iter::from_fn(|| self.entries.as_mut()?.take()));
+            events.extend(std::iter::from_fn(|| self.values.as_mut()?.take()));
             events.extend(before_complete.take().map(|_| HandlerEvent::Complete));
             if events.is_empty() {
                 return;
@@ -97,16 +108,25 @@ impl Worker {
         }
     }
 
-    fn is_through(&self, mark: u64) -> bool {
-        self.entries.as_ref().is_none_or(|entries| entries.backlog().is_through(mark))
+    /// The changes that wait: of entries, and of values.
+    fn backlogs(&self) -> [Option<&Backlog>; 2] {
+        [self.entries.as_ref().map(Entries::backlog), self.values.as_ref().map(Values::backlog)]
+    }
+
+    fn is_through(&self, marks: [u64; 2]) -> bool {
+        let mut backlogs = self.backlogs().into_iter().zip(marks);
+        backlogs.all(|(backlog, mark)| backlog.is_none_or(|it| it.is_through(mark)))
     }
 
     /// Takes over everything that has changed until now. Returns the events of members; those of
-    /// entries wait.
+    /// entries and values wait.
     async fn catch_up(&mut self) -> Vec<HandlerEvent> {
         let members = timeout(WATCH_TIMEOUT, next_members(&mut self.members)).await;
         if let Some(entries) = &mut self.entries {
             entries.catch_up();
+        }
+        if let Some(values) = &mut self.values {
+            values.catch_up();
         }
         members.ok().flatten().unwrap_or_default()
     }
@@ -161,4 +181,9 @@ async fn next_members(members: &mut Option<Members>) -> Option<Vec<HandlerEvent>
 /// `None` if there will be none. Cancel safe.
 async fn next_entry(entries: &mut Option<Entries>) -> Option<HandlerEvent> {
     entries.as_mut()?.next().await
+}
+
+/// `None` if there will be none. Cancel safe.
+async fn next_value(values: &mut Option<Values>) -> Option<HandlerEvent> {
+    values.as_mut()?.next().await
 }

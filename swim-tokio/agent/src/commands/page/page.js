@@ -19,6 +19,7 @@ const STATUS_ORDER = ['dead', 'suspect', 'alive', 'left']
 
 let members = []
 let services = []
+let values = []
 /** Why the page has no new data. */
 let failure = ''
 let view = { kind: 'all', name: '' }
@@ -64,6 +65,11 @@ function selectedMembers() {
   return selected.sort((one, other) => place(one) - place(other))
 }
 
+function selectedValues() {
+  const words = view.kind === 'search' ? wordsOf(view.name) : []
+  return values.filter(it => hasWords([it.key, shortened(it), it.writer].join(' '), words))
+}
+
 // The parts of the page
 
 function draw() {
@@ -81,6 +87,7 @@ function draw() {
   drawServices()
   drawMap(members, services, view.kind === 'member' ? view.name : '')
   drawMembers()
+  drawValues()
 }
 
 function drawProblems() {
@@ -194,6 +201,24 @@ function drawMembers() {
     ['address', it => it.address ?? '?', () => 'wide brief'],
     ['tags', tagsOf, () => 'wide quiet'],
   ], selectedMembers())
+}
+
+function drawValues() {
+  at('values-section').hidden = values.length === 0
+  drawTable('values', [
+    ['key', it => it.key],
+    ['value', shortened],
+    ['since', it => age(it.unix_ms), () => 'brief'],
+    ['set by', it => link('member', it.writer), () => 'wide'],
+  ], selectedValues())
+}
+
+/** A value can have a megabyte, and any bytes. Only one that is no text has `len`. */
+function shortened({ value, len }) {
+  if (len !== undefined) {
+    return `${len} bytes`
+  }
+  return value.length > DETAIL_LEN_MAX ? `${value.slice(0, DETAIL_LEN_MAX)}...` : value
 }
 
 /** What the agent has recorded about a member. */
@@ -310,7 +335,10 @@ function refresh() {
 
 async function load() {
   // An agent that has just started has members before it has their services.
-  const answers = await Promise.allSettled([getJson('v1/members'), getJson('v1/services')])
+  const requests = ['v1/members', 'v1/services', 'v1/values'].map(getJson)
+  const answers = await Promise.allSettled(requests)
+  // An agent without a token shows no values here. That is no failure.
+  values = answers.pop().value ?? values
   members = answers[0].value ?? members
   services = answers[1].value ?? services
   const error = answers.find(it => it.status === 'rejected')?.reason

@@ -57,8 +57,7 @@ pub async fn set(args: SetArgs, target: &Target) -> Result<(), Failure> {
     let [key] = &entries[..] else {
         return Err(Failure::Usage("--file sets one entry: expected one KEY".to_owned()));
     };
-    let unreadable = |error| Failure::Runtime(format!("cannot read {}: {error}", file.display()));
-    let content = read(&file).map_err(unreadable)?;
+    let content = read_file(&file)?;
     let path = format!("/v1/state-value/{}?until_reboot={until_reboot}", encoded(key));
     let written: Written = target.client().await?.post_content(&path, content).await?;
     target.print(&written, |Written { name, key, len }| {
@@ -75,8 +74,12 @@ async fn send(target: &Target, change: StateChange) -> Result<(), Failure> {
     entries.iter().try_for_each(|entry| target.print(entry, in_words))
 }
 
-/// The content of a file, or of standard input. An agent may refuse what is too long before the
-/// reason can be read, so nothing is sent then.
+/// The content of a file, or of standard input.
+pub fn read_file(file: &path::Path) -> Result<Vec<u8>, Failure> {
+    read(file).map_err(|error| Failure::Runtime(format!("cannot read {}: {error}", file.display())))
+}
+
+/// An agent may refuse what is too long before the reason can be read, so nothing is sent then.
 fn read(file: &path::Path) -> io::Result<Vec<u8>> {
     let (mut content, len_max) = (Vec::new(), BODY_LEN_MAX as u64 + 1);
     match file == path::Path::new("-") {

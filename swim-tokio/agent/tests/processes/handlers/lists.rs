@@ -47,6 +47,34 @@ fn a_handler_learns_when_it_has_everything_that_was_there() {
 }
 
 #[test]
+fn a_handler_gets_the_values_that_are_there_and_each_change_of_their_bytes() {
+    let mut machine = Machine::new("value-handler");
+    let seed = machine.start("a", &[]);
+    machine.start("b", &["--join", &seed]);
+    let set = ["values", "set", "flags/a=1", "other=1", "--agent", "a"];
+    let deadline = Instant::now() + TIMEOUT;
+    // An agent that has just started refuses.
+    while !machine.swim(&set).status.success() {
+        assert!(Instant::now() < deadline);
+    }
+    machine.wait_for_output(&["values", "get", "other", "--agent", "b"], "1");
+    let print =
+        "echo $SERF_EVENT $SWIM_VALUE_KEY $SWIM_VALUE_WRITER $SWIM_VALUE_REMOVED $(cat) >>log";
+    machine.start_with("c", &["--join", &seed], &[("value:flags/,complete", print)]);
+    let mut log = "value flags/a a 1\ncomplete\n".to_owned();
+    machine.wait_for_file("log", &log);
+    for (change, line) in [
+        (["set", "flags/a=1", "flags/b=2"], "value flags/b b 2\n"),
+        (["set", "flags/a=3", "other=3"], "value flags/a b 3\n"),
+        (["delete", "flags/b", "flags/none"], "value flags/b b 1\n"),
+    ] {
+        machine.output(&[&["values"], &change[..], &["--agent", "b"]].concat());
+        log += line;
+        machine.wait_for_file("log", &log);
+    }
+}
+
+#[test]
 fn a_reload_with_another_time_limit_tells_a_handler_nothing_again() {
     let mut machine = Machine::new("new-limit");
     let command = format!("{WAIT}; {LOG}");

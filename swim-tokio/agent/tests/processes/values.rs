@@ -1,0 +1,170 @@
+//! Values of the cluster: the command, and agents that are killed and cut off.
+
+#[cfg(target_os = "linux")]
+mod cuts;
+
+use std::fs;
+use std::io::BufReader;
+use std::time::{Duration, Instant};
+
+use serde_json::{Value, json};
+
+use crate::launch::{TIMEOUT, json_lines, lines_of, text};
+use crate::machine::Machine;
+
+impl Machine {
+    /// The first answer of an agent that has the values of the others, as `a=1 b=2`.
+    fn values(&self, agent: &str) -> String {
+        let deadline = Instant::now() + TIMEOUT;
+        loop {
+            let output = self.swim(&["values", "--json", "--agent", agent]);
+            if output.status.success() {
+                let values = json_lines(&text(&output.stdout));
+                let words = values.iter().map(|it| format!("{}={}", it["key"], it["value"]));
+                return words.collect::<Vec<_>>().join(" ").replace('"', "");
+            }
+            assert!(Instant::now() < deadline, "{agent}: {}", text(&output.stderr));
+            std::thread::sleep(Duration::from_millis(20));
+        }
+    }
+
+    fn wait_for_values(&self, agent: &str, expected: &str) {
+        let deadline = Instant::now() + TIMEOUT;
+        while self.values(agent) != expected {
+            assert!(Instant::now() < deadline, "{agent}: {}, not {expected}", self.values(agent));
+            std::thread::sleep(Duration::from_millis(20));
+        }
+    }
+
+    /// Like `kill -9`. `place` is that of the agent in the order of the starts.
+    fn kill(&mut self, place: usize) {
+        self.agents[place].kill().unwrap();
+        self.agents[place].wait().unwrap();
+    }
+}
+
+/// A line of `swim values` without its time.
+fn without_time(line: &str) -> &str {
+    let (time, rest) = line.split_once("  ").unwrap();
+    assert!(humantime::parse_rfc3339(time).is_ok(), "{line}");
+    rest
+}
+
+#[test]
+fn values_are_set_read_and_watched_at_any_agent() {
+    let machine = Machine::pair("values");
+    for agent in ["a", "b"] {
+        assert_eq!(machine.values(agent), "");
+    }
+    let set = machine.output(&["values", "set", "flags/beta=on", "other=a\nb", "--agent", "a"]);
+    let lines: Vec<_> = set.lines().map(without_time).collect();
+    assert_eq!(lines, ["a  flags/beta = on", "a  other = a\\nb"]);
+    machine.wait_for_output(&["values", "--agent", "b"], &set);
+    assert_eq!(machine.output(&["values", "flags/", "--agent", "b"]).lines().count(), 1);
+    assert_eq!(machine.output(&["values", "get", "other", "--agent", "b"]), "a\nb");
+    assert_eq!(machine.output(&["state", "a", "--agent", "b"]), "", "carriers are hidden");
+
+    let watch = ["values", "watch", "flags/", "--json", "--agent", "a"];
+    let mut watch = machine.command(&watch).spawn().unwrap();
+    let lines = lines_of(BufReader::new(watch.stdout.take().unwrap()));
+    let changes = [None, None, Some(["values", "delete", "flags/beta", "--agent", "b"])];
+    let [first, complete, removal]: [Value; 3] = changes.map(|change| {
+        change.map(|change| machine.output(&change));
+        json_lines(&lines.recv_timeout(TIMEOUT).unwrap()).remove(0)
+    });
+    watch.kill().unwrap();
+    watch.wait().unwrap();
+    let [set_at, removed_at] = [&first, &removal].map(|it| it["unix_ms"].as_u64().unwrap());
+    assert!(set_at < removed_at);
+    let key = "flags/beta";
+    assert_eq!(first, json!({ "key": key, "value": "on", "unix_ms": set_at, "writer": "a" }));
+    assert_eq!(complete, json!({ "complete": true }));
+    assert_eq!(removal, json!({ "key": key, "value": null, "unix_ms": removed_at, "writer": "b" }));
+    let missing = machine.failure(&["values", "get", key, "--agent", "a"], 1);
+    assert!(missing.contains("no value \"flags/beta\": b has deleted it at 2"), "{missing}");
+
+    let plan: Vec<u8> = (0..600_000u32).map(|number| (number >> 3) as u8).collect();
+    let file = machine.runtime.join("plan");
+    fs::write(&file, &plan).unwrap();
+    let from_file = ["values", "set", "--agent", "a", "--file", file.to_str().unwrap()];
+    assert_eq!(machine.output(&[&from_file[..], &["plan"]].concat()), "plan: 600000 bytes\n");
+    assert!(machine.swim(&["values", "get", "plan", "--agent", "a"]).stdout == plan);
+    let full = machine.failure(&[&from_file[..], &["copy"]].concat(), 1);
+    assert!(full.contains("the maximum is 1048576"), "{full}");
+    let long = format!("{}=1", "k".repeat(255));
+    assert!(machine.failure(&["values", "set", &long, "--agent", "a"], 1).contains("1 to 254"));
+    let carrier = ["state", "set", "=plan", "--agent", "a", "--file", "-"];
+    assert!(machine.failure(&carrier, 1).contains("cannot begin with '='"));
+    let metrics =
+        machine.request("a", "GET /metrics HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n");
+    for line in [" 2", "_bytes 600140", "_removals 1", "_refused_total 0", "_dropped_total 0"] {
+        assert!(metrics.contains(&format!("\nswim_values{line}\n")), "{line}: {metrics}");
+    }
+}
+
+#[test]
+#[ignore = "slow"]
+fn each_newcomer_has_the_values_while_all_writers_are_killed() {
+    let mut machine = Machine::new("values-killed");
+    let mut addresses = Vec::new();
+    let mut expected = Vec::new();
+    for place in 0..12usize {
+        // The six that are started last, also the one that is killed now.
+        let seeds = addresses.iter().skip(place.saturating_sub(6));
+        let seeds: Vec<_> = seeds.flat_map(|seed: &String| ["--join", seed]).collect();
+        if place >= 6 {
+            machine.kill(place - 6);
+        }
+        let name = format!("m{place}");
+        let address = machine.start(&name, &seeds);
+        addresses.push(address);
+        assert_eq!(machine.values(&name), expected.join(" "), "{name}");
+        if place < 6 {
+            expected.push(format!("of-{name}=1"));
+            machine.output(&["values", "set", &expected[place], "--agent", &name]);
+            for other in 0..place {
+                machine.wait_for_values(&format!("m{other}"), &expected.join(" "));
+            }
+        }
+    }
+}
+
+#[test]
+#[ignore = "slow"]
+fn values_survive_the_kill_of_all_agents_also_if_an_old_file_returns_first() {
+    let mut machine = Machine::new("values-saved");
+    let directory = machine.runtime.join("data");
+    let saving = ["--data-dir", directory.to_str().unwrap(), "--data-interval", "10ms"];
+    let seed = machine.start("a", &saving);
+    machine.start("b", &[&saving[..], &["--join", &seed]].concat());
+    machine.wait_for_values("a", "");
+    machine.output(&["values", "set", "changed=first", "gone=1", "--agent", "a"]);
+    wait_for_files(&directory, "first", 2);
+    machine.kill(0);
+    machine.output(&["values", "set", "changed=second", "--delete", "gone", "--agent", "b"]);
+    wait_for_files(&directory, "second", 1);
+    machine.kill(1);
+
+    let seed = machine.start("a", &saving);
+    assert_eq!(machine.values("a"), "changed=first gone=1");
+    machine.start("b", &[&saving[..], &["--join", &seed]].concat());
+    assert_eq!(machine.values("b"), "changed=second");
+    machine.wait_for_values("a", "changed=second");
+    machine.start("c", &["--join", &seed]);
+    assert_eq!(machine.values("c"), "changed=second");
+}
+
+/// Waits until so many files of values contain a text.
+fn wait_for_files(directory: &std::path::Path, text: &str, count: usize) {
+    let deadline = Instant::now() + TIMEOUT;
+    loop {
+        let paths = fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path());
+        let paths = paths.filter(|path| path.extension().is_some_and(|it| it == "values"));
+        let files = paths.map(|path| fs::read(path).unwrap());
+        if files.filter(|file| String::from_utf8_lossy(file).contains(text)).count() == count {
+            return;
+        }
+        assert!(Instant::now() < deadline, "{text} is not saved");
+        std::thread::sleep(Duration::from_millis(20));
+    }
+}
