@@ -308,6 +308,22 @@ fn a_member_that_restarts_does_not_send_its_saved_values() {
     }
 }
 
+/// An agent checks its services for up to a second before it publishes them.
+#[test]
+fn a_carrier_of_a_new_process_leaves_no_gap_in_its_entries() {
+    let mut net = Net::new(2);
+    net.set_value(1, "flag", b"on");
+    net.update(2, &[("service", Some(b"1"))]);
+    net.pass(10_000);
+    net.kill(2);
+    net.restart(2, Limits::default(), &[]);
+    net.pass(1_500);
+    net.update(2, &[("service", Some(b"1"))]);
+    net.pass(10_000);
+    assert!(net.changes.iter().all(|(_, change)| change.value.is_some()));
+    assert_eq!(net.holders("flag"), [1, 2]);
+}
+
 #[test]
 fn old_removals_are_forgotten_and_an_old_file_does_not_undo_them() {
     let mut net = Net::new(3);

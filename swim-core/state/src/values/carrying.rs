@@ -61,6 +61,8 @@ pub(super) struct Surroundings<'s> {
     pub members: &'s dyn Members,
     /// False while this member may still lack carriers of the others.
     pub may_carry: bool,
+    /// Before this time, it begins to carry only values that no other member carries.
+    pub entries_set_at: Instant,
     /// Keys that this member does not carry yet: see [`OldValues`](super::saved::OldValues).
     pub doubtful: Option<&'s BTreeSet<Arc<str>>>,
     pub now: Instant,
@@ -174,7 +176,11 @@ impl Carrying {
                 continue;
             }
             let candidates = candidates.get_or_insert_with(|| living(state.id(), around.members));
-            let step = next_step(&key, state.id(), carries, &census, candidates, since, now);
+            let mut step = next_step(&key, state.id(), carries, &census, candidates, since, now);
+            let is_second_copy = step.carries && !carries && !census.holders.is_empty();
+            if is_second_copy && now < around.entries_set_at {
+                step = Step { carries: false, next_look: Some(around.entries_set_at) };
+            }
             if step.carries && !carries {
                 begun.push((Arc::clone(&key), Some(version)));
             } else if !step.carries && own.is_some() {

@@ -6,17 +6,18 @@ use std::path::PathBuf;
 
 use axum::Json;
 use axum::extract::{Path, Query, State};
+use axum::http::StatusCode;
 use axum::response::Response;
 use clap::Subcommand;
 use humantime::format_rfc3339_seconds;
 use serde::{Deserialize, Serialize};
 use swim_tokio::{NodeId, Value};
+use tokio::time::timeout;
 
-use super::services::wait_for_others;
 use super::state::set::read_file;
 use super::state::{len_if_binary, print_value, with_value};
 use super::{ForAgent, Target, encoded, key_and_value, while_read};
-use crate::agent::Agent;
+use crate::agent::{Agent, START_TIME};
 use crate::clock::at_unix_ms;
 use crate::control::input::{Content, Input, Refusal};
 use crate::control::stream::stream;
@@ -251,12 +252,25 @@ fn writer_name(agent: &Agent, writer: NodeId) -> String {
     agent.feed.name_of(writer).unwrap_or_else(|| unnamed(writer))
 }
 
+/// An agent that has just started would answer that there are no values, or with old ones.
+async fn wait_for_others(Agent { swim, feed, .. }: &Agent) -> Result<(), Refusal> {
+    if timeout(START_TIME, feed.catalog_ready()).await.is_ok() {
+        return Ok(());
+    }
+    let reason = feed.readiness.check(swim).err();
+    let reason = reason.unwrap_or_else(|| "they are on their way".to_owned());
+    let error = format!(
+        "the agent has just started, and lacks the values of other members: {reason}; try again"
+    );
+    Err(Refusal::new(StatusCode::SERVICE_UNAVAILABLE, error))
+}
+
 /// Returns the values whose keys begin with a prefix.
 pub async fn list(
     State(agent): State<Agent>,
     Query(Parameters { prefix }): Query<Parameters>,
 ) -> Result<Json<Vec<NamedValue>>, Refusal> {
-    wait_for_others(&agent.swim, &agent.feed, "values").await?;
+    wait_for_others(&agent).await?;
     let values = agent.swim.values().list(&prefix);
     Ok(Json(values.iter().map(|value| NamedValue::new(&agent, value)).collect()))
 }
@@ -266,7 +280,7 @@ pub async fn value(
     State(agent): State<Agent>,
     Path(key): Path<String>,
 ) -> Result<Vec<u8>, Refusal> {
-    wait_for_others(&agent.swim, &agent.feed, "values").await?;
+    wait_for_others(&agent).await?;
     if let Some(value) = agent.swim.values().get(&key) {
         return Ok(value.value.to_vec());
     }
@@ -285,7 +299,7 @@ pub async fn set_value(
     Path(key): Path<String>,
     Content(value): Content,
 ) -> Result<Json<Written>, Refusal> {
-    wait_for_others(&agent.swim, &agent.feed, "values").await?;
+    wait_for_others(&agent).await?;
     agent.swim.values().set(&key, &value).await?;
     Ok(Json(Written { key, len: value.len() }))
 }
@@ -296,7 +310,7 @@ pub async fn change(
     Input(ValueChange { delete, set }): Input<ValueChange>,
 ) -> Result<Json<Vec<NamedValue>>, Refusal> {
     // A change must know the value that it replaces, whose time may be ahead of the clock here.
-    wait_for_others(&agent.swim, &agent.feed, "values").await?;
+    wait_for_others(&agent).await?;
     let values = agent.swim.values();
     let deleted = delete.iter().map(|key| (key, None));
     values.update(deleted.chain(set.iter().map(|(key, value)| (key, Some(value))))).await?;
