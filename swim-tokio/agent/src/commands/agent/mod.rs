@@ -109,9 +109,9 @@ pub struct Args {
     settings: Settings,
 
     /// Keep data in this directory, so that a restarted agent finds its cluster without --join,
-    /// and keeps its incarnation, the stalls it has measured, and what `swim tags`, `swim state`
-    /// and `swim service` have set. Its files are written at most every five seconds, those of the
-    /// tags and the services at once.
+    /// and keeps its incarnation, the stalls it has measured, the values of the cluster, and what
+    /// `swim tags`, `swim state` and `swim service` have set. Its files are written at most every
+    /// five seconds, those of the tags and the services at once.
     #[arg(long, value_name = "DIR")]
     data_dir: Option<PathBuf>,
 
