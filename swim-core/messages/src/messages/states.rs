@@ -38,6 +38,9 @@ const START_TIME: Duration = Duration::from_secs(1);
 /// The others must have been the same for this time: members that start together learn of each
 /// other one by one.
 const SETTLE_TIME: Duration = Duration::from_millis(100);
+/// A member with a smaller store, in bytes, can lack states that a member that starts has room for.
+/// If a larger store is too small, those of all members may be: then one of them must answer.
+const SMALL_STORE: usize = 16 << 20;
 
 /// Whether this member has had the states of all others since its start.
 pub(super) struct Loading<M: Memory> {
@@ -46,6 +49,8 @@ pub(super) struct Loading<M: Memory> {
     is_first: bool,
     /// Whether this member has a state of which it has published nothing yet.
     is_unpublished: bool,
+    /// Whether its store is small, and it has done without a state.
+    lacks_room: bool,
     /// Since when this member knows others.
     since: Instant,
     /// The members whose whole states are here, by their own words. Emptied when the others change.
@@ -61,6 +66,7 @@ impl<M: Memory> Loading<M> {
             is_over,
             is_first: false,
             is_unpublished: false,
+            lacks_room: false,
             since: now,
             confirmed: Default::default(),
             others: 0,
@@ -200,8 +206,8 @@ impl<M: Memory> Messages<M> {
         self.loading.is_first = true;
     }
 
-    /// Tells a member that it has all states. One that has just started itself knows only of its
-    /// own state whether it is there.
+    /// Tells a member that it has all states. One that has just started itself, or lacks room,
+    /// knows only of its own state whether it is there.
     pub(super) fn confirm_equality(&mut self, member: NodeId, part: Part) {
         if self.settings.layer != Layer::State || part != Part::ALL || self.loading.is_unpublished {
             return;
@@ -211,7 +217,8 @@ impl<M: Memory> Messages<M> {
         let knows_all =
             (self.loading.is_over && !is_new) || self.loading.time(self.now) > FIRST_STATE_MAX;
         let own = Content::Confirm(self.own_log(Lane::State));
-        self.send(member, if knows_all { Content::Complete } else { own });
+        let can_tell = knows_all && !self.loading.lacks_room;
+        self.send(member, if can_tell { Content::Complete } else { own });
     }
 
     /// A member has no state that this one does not know of.
@@ -274,6 +281,7 @@ impl<M: Memory> Messages<M> {
     /// Forgets a state that is too long for this member, and reports this once.
     pub(super) fn drop_oversized(&mut self, id: LogId, len: u64) {
         self.end_fetch(id);
+        self.loading.lacks_room |= self.logs.memory.store_max() < SMALL_STORE;
         if self.logs.change(id, Log::mark_oversized) == Some(true) {
             self.report(Event::Missed { from: id.owner, bytes: Some(len) });
         }

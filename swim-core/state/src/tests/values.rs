@@ -123,20 +123,42 @@ fn a_value_outlives_its_writer_and_all_members_that_had_it_first() {
     assert_eq!(net.holders("flag").len(), 2);
 }
 
-/// Whenever it starts: before the deaths are noticed, and before other members take over.
+/// Whenever it starts: before the others know, and before one of them takes over.
 #[test]
-fn a_newcomer_has_a_value_whose_holders_have_died_together() {
-    for delay in (0..9_000).step_by(150) {
+fn a_newcomer_has_a_value_whose_holders_have_left_together() {
+    for delay in (0..400).step_by(20) {
         let mut net = Net::new(6);
         net.set_value(3, "flag", b"on");
         net.pass(5_000);
-        for holder in net.holders("flag") {
+        let holders = net.holders("flag");
+        for holder in &holders {
+            net.members.get_mut(holder).unwrap().0.leave(net.now);
+            net.poll(*holder);
+        }
+        for holder in holders {
             net.kill(holder);
         }
         net.pass(delay);
         net.restart(9, Limits::default(), &[]);
         assert!(net.complete(9, 20_000), "after {delay} ms");
         assert_eq!(net.value(9, "flag"), Some(&b"on"[..]), "after {delay} ms");
+    }
+}
+
+#[test]
+fn a_member_without_room_does_not_make_a_newcomer_complete() {
+    let mut net = Net::new(3);
+    for at in 21..=23 {
+        net.start(at, Limits { others: 0, ..Limits::default() }, ROWS);
+    }
+    net.set_value(1, "flag", b"on");
+    net.pass(40_000);
+    for at in 30..40 {
+        net.restart(at, Limits::default(), &[]);
+        assert!(net.complete(at, 5_000));
+        assert_eq!(net.value(at, "flag"), Some(&b"on"[..]), "member {at}");
+        net.kill(at);
+        net.pass(15_000);
     }
 }
 
@@ -381,6 +403,7 @@ fn a_cluster_that_was_off_for_months_has_its_latest_values_in_any_order() {
         net.epoch += 100 * DAY;
         net.restart(order[0], Limits::default(), &saved[usize::from(order[0]) - 1]);
         net.restart(4, Limits::default(), &[]);
+        assert!(net.complete(4, 20_000) && net.value(4, "stays").is_some());
         // Meanwhile these two forget their removals.
         net.pass(HOUR + 10_000);
         net.restart(order[1], Limits::default(), &saved[usize::from(order[1]) - 1]);
