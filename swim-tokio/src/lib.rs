@@ -72,8 +72,8 @@
 //! # Entries and values
 //!
 //! Every member has entries that all others can read: [`Entries`]. [`Options::entries`] has the
-//! limits. Entries end with their member. [`Values`] do not: any member changes them, and the latest
-//! change wins.
+//! limits. Entries end with their member. [`Values`] do not: any member changes them, and the
+//! latest change wins.
 //!
 //! # Encryption
 //!

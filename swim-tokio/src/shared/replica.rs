@@ -93,7 +93,6 @@ impl Replica {
     /// The row of a member in the view has changed. `run` is the process that lives now, if there
     /// is one.
     pub(crate) fn note_member(&mut self, id: NodeId, was_live: bool, run: Option<u16>) {
-        self.values.handle_member(&mut self.state, id);
         match run {
             Some(run) if !was_live || self.returning.contains_key(&id) => {
                 self.returning.insert(id, run);
@@ -105,6 +104,11 @@ impl Replica {
             }
             _ => {}
         }
+    }
+
+    /// A member has joined, died, left, restarted or returned.
+    pub(crate) fn note_run(&mut self, id: NodeId) {
+        self.values.handle_member(&mut self.state, id);
     }
 
     /// Whether the entries of a member count: it lives, and they are not those of a former run that

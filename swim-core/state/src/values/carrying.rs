@@ -109,6 +109,10 @@ impl Carrying {
 
     /// Looks at a key in the next call of [`look`](Self::look).
     pub(super) fn touch(&mut self, key: &str, now: Instant) {
+        // A member with thousands of carriers can restart faster than they are looked at.
+        if self.open.get(key).is_some_and(|open| open.due <= now) && self.uncarried.contains(key) {
+            return;
+        }
         let since = self.close(key).map_or(now, |open| open.since);
         let key: Arc<str> = key.into();
         self.uncarried.insert(Arc::clone(&key));

@@ -35,8 +35,8 @@ const SWEEP_INTERVAL: Duration = Duration::from_secs(3_600);
 /// A member carries no value until it is complete, or has known another member for this time.
 /// Otherwise each restart would send all saved values to all members.
 const START_TIME: Duration = Duration::from_secs(1);
-/// The time that a program has to set its entries after its start. Its first record ends the entries
-/// of its former process at all others, so a carrier before them would leave a gap.
+/// The time that a program has to set its entries after its start. Its first record ends the
+/// entries of its former process at all others, so a carrier before them would leave a gap.
 const ENTRIES_TIME: Duration = Duration::from_secs(2);
 /// A member decides on [`OldValues`] when it has known another member for this time. By then a
 /// member that starts with it carries its horizon.

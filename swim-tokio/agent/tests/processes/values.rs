@@ -137,7 +137,9 @@ fn values_survive_the_kill_of_all_agents_also_if_an_old_file_returns_first() {
     let saving = ["--data-dir", directory.to_str().unwrap(), "--data-interval", "10ms"];
     let seed = machine.start("a", &saving);
     machine.start("b", &[&saving[..], &["--join", &seed]].concat());
-    machine.wait_for_values("a", "");
+    for agent in ["a", "b"] {
+        machine.wait_for_values(agent, "");
+    }
     machine.output(&["values", "set", "changed=first", "gone=1", "--agent", "a"]);
     wait_for_files(&directory, "first", 2);
     machine.kill(0);

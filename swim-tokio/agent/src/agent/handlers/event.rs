@@ -19,8 +19,8 @@ pub enum HandlerEvent {
     Members { change: EventType, lines: String },
     /// An entry. One that was removed has no value.
     State { member: String, key: Arc<str>, value: Option<Arc<[u8]>> },
-    /// A value of the cluster. One that was removed has no bytes, and one that the agent has dropped
-    /// has no writer either.
+    /// A value of the cluster. One that was removed has no bytes, and one that the agent has
+    /// dropped has no writer either.
     Value { key: Arc<str>, value: Option<Arc<[u8]>>, writer: Option<String> },
     /// The handler has got everything that was there when it began.
     Complete,

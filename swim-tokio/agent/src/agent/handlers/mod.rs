@@ -1,8 +1,8 @@
 //! Handlers: commands that an agent runs for events of its cluster, in the way of Serf.
 //!
 //! Each handler has a task, which runs one command at a time. So a handler gets its events in
-//! order, and does not delay others. Messages wait in a queue, changes of members, entries and values
-//! in a watch.
+//! order, and does not delay others. Messages wait in a queue, changes of members, entries and
+//! values in a watch.
 
 mod answer;
 mod backlog;
