@@ -35,6 +35,9 @@ const SWEEP_INTERVAL: Duration = Duration::from_secs(3_600);
 /// A member carries no value until it is complete, or has known another member for this time.
 /// Otherwise each restart would send all saved values to all members.
 const START_TIME: Duration = Duration::from_secs(1);
+/// The time that a program has to set its entries after its start. Its first record ends the
+/// entries of its former process at all others, so a carrier before them would leave a gap.
+const ENTRIES_TIME: Duration = Duration::from_secs(2);
 /// A member decides on [`OldValues`] when it has known another member for this time. By then a
 /// member that starts with it carries its horizon.
 const OLD_VALUES_TIME: Duration = Duration::from_secs(5);
@@ -85,6 +88,7 @@ pub struct Values {
     carrying: Carrying,
     /// Members whose rows have changed since the last timeout. At most those of the table.
     changed_members: BTreeSet<NodeId>,
+    started_at: Instant,
     /// Since when this member knows another one.
     contact_at: Option<Instant>,
     /// Whether the start is over: see [`START_TIME`].
@@ -164,6 +168,7 @@ impl Values {
             table: Table::default(),
             carrying: Carrying::default(),
             changed_members: BTreeSet::new(),
+            started_at: now,
             contact_at: None,
             may_carry: false,
             old_values: None,
@@ -319,6 +324,7 @@ impl Values {
             table: &self.table,
             members,
             may_carry: self.may_carry,
+            entries_set_at: self.started_at.after(ENTRIES_TIME),
             doubtful: self.old_values.as_ref().map(|old| &old.keys),
             now,
         };
