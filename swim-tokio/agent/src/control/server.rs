@@ -239,6 +239,7 @@ fn is_lasting(request: &Request<Incoming>) -> bool {
         || path.starts_with("/v1/events")
         || path == "/v1/keys"
         || path == "/v1/state-changes"
+        || path == "/v1/value-changes"
 }
 
 /// A connection whose writes fail if the client does not read.

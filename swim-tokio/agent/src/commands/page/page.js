@@ -171,12 +171,12 @@ function drawDetail() {
 }
 
 function labelsOf(instance) {
-  const meta = Object.entries(instance.meta).map(([key, value]) => `${key}=${value}`)
+  const meta = Object.entries(instance.meta ?? {}).map(([key, value]) => `${key}=${value}`)
   return [...instance.tags, ...meta].join(' ')
 }
 
 function warningOf(instance) {
-  const check = instance.checks.find(it => it.status === 'warning')
+  const check = instance.checks?.find(it => it.status === 'warning')
   return check && `works, with a warning: ${check.output}`
 }
 
