@@ -29,7 +29,7 @@ pub struct Counter {
     doc: &'static str,
 }
 
-/// All counters of the protocol, the sockets and the messages.
+/// All counters of the protocol, the sockets, the messages and the values.
 ///
 /// # Errors
 ///
@@ -46,7 +46,22 @@ pub async fn counters(swim: &Swim) -> Result<Vec<Counter>, Refusal> {
     let sockets = swim.diagnostics().socket_stats().into_iter().zip(SocketStats::DOCS).map(counter);
     let messages = messages.iter().zip(MessageStats::DOCS.iter().copied()).map(counter);
     let messages = messages.map(|it| Counter { name: format!("messages_{}", it.name), ..it });
-    Ok(protocol.chain(sockets).chain(messages).collect())
+    let values = swim.values().stats();
+    let others = [
+        (
+            ("values_refused", values.refused),
+            "Changes of values from other members that were damaged, impossible, or too many.",
+        ),
+        (
+            ("values_dropped", values.dropped),
+            "Values and removals that this agent has dropped for lack of room.",
+        ),
+        (
+            ("consul_queries_displaced", consul::DISPLACED.load(Ordering::Relaxed)),
+            "Blocking queries that were answered early, because too many were waiting.",
+        ),
+    ];
+    Ok(protocol.chain(sockets).chain(messages).chain(others.map(counter)).collect())
 }
 
 /// Writes all metrics.
@@ -118,10 +133,6 @@ fn add_values(metrics: &mut String, swim: &Swim) {
     add(metrics, "gauge", "swim_values_bytes", help, [("", stats.len)]);
     let help = "Removals of values that this agent remembers.";
     add(metrics, "gauge", "swim_values_removals", help, [("", stats.removals)]);
-    let help = "Changes of values from other members that were damaged, impossible, or too many.";
-    add(metrics, "counter", "swim_values_refused_total", help, [("", stats.refused)]);
-    let help = "Values and removals that this agent has dropped for lack of room.";
-    add(metrics, "counter", "swim_values_dropped_total", help, [("", stats.dropped)]);
 }
 
 fn add_services(metrics: &mut String, swim: &Swim) {
@@ -148,9 +159,6 @@ fn add_services(metrics: &mut String, swim: &Swim) {
         results.map(|(it, count)| (format!("{{result=\"{it}\"}}"), count.load(Ordering::Relaxed)));
     let help = "Requests to Consul's API.";
     add(metrics, "counter", "swim_consul_requests_total", help, values);
-    let help = "Blocking queries that were answered early, because too many were waiting.";
-    let displaced = consul::DISPLACED.load(Ordering::Relaxed);
-    add(metrics, "counter", "swim_consul_queries_displaced_total", help, [("", displaced)]);
     let results = [("answered", &ANSWERED), ("ignored", &IGNORED)];
     let values =
         results.map(|(it, count)| (format!("{{result=\"{it}\"}}"), count.load(Ordering::Relaxed)));
