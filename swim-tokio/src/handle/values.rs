@@ -95,14 +95,16 @@ impl Swim {
 
 impl Values {
     /// Sets a value. The others have it some milliseconds later; it is lost if this process is
-    /// killed before. [`Swim::leave`] waits for that.
+    /// killed before. [`Swim::leave`] waits until 0.5 s after the last change was published.
     ///
     /// An equal value is a change too: it must win against an earlier change behind a cut.
     ///
     /// # Errors
     ///
     /// The key is empty or longer than 254 bytes, or the values of the cluster would exceed 1 MiB,
-    /// where each counts 64 bytes more than its key and its bytes. Nothing has changed.
+    /// where each counts 64 bytes more than its key and its bytes. After a flood of changes, the
+    /// error is [`Busy`](crate::ValueUpdateError::Busy): try again in some seconds. Or the clock is
+    /// absurd, entries are switched off, or this member has ended. Nothing has changed.
     pub async fn set(&self, key: &str, value: impl AsRef<[u8]>) -> Result<(), ValueError> {
         self.update([(key, Some(value))]).await
     }
@@ -111,7 +113,7 @@ impl Values {
     ///
     /// # Errors
     ///
-    /// The key is empty or longer than 254 bytes, or this member has ended.
+    /// As [`set`](Self::set), but a removal needs no room among the values.
     pub async fn remove(&self, key: &str) -> Result<(), ValueError> {
         self.update([(key, None::<&[u8]>)]).await
     }

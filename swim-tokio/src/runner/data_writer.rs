@@ -106,7 +106,8 @@ impl DataWriter {
         let former = FormerMembers::new(&members, own_address, now);
         #[cfg(feature = "state")]
         let (values, ignored) = match ValuesFile::restore(&path, &shared).await {
-            Ok((values, values_ignored)) => (values, ignored.or(values_ignored)),
+            // Only one error is kept. Lost values cost more than lost addresses.
+            Ok((values, values_ignored)) => (values, values_ignored.or(ignored)),
             Err(source) => {
                 let directory = options.data_dir.clone().unwrap_or_default();
                 return Err(BindError::Data { directory, source });

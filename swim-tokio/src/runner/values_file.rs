@@ -2,11 +2,18 @@
 
 use std::io;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use swim_protocol::Instant;
 
 use crate::blocking;
 use crate::disk::saved::{DataError, move_aside};
 use crate::disk::saved_values;
 use crate::shared::Shared;
+
+/// The file says when it was saved, and one of a month ago is not trusted at once. So it is written
+/// again after this time, also without a change.
+const REFRESH_INTERVAL: Duration = Duration::from_secs(24 * 3_600);
 
 /// The file `ID.values`. A member that has never had a value has none.
 #[derive(Debug)]
@@ -14,6 +21,8 @@ pub(super) struct ValuesFile {
     path: PathBuf,
     /// The revision of the values that the file has. `None` after a failed write.
     revision: Option<u64>,
+    /// `None` if this run has not written it.
+    written_at: Option<Instant>,
 }
 
 impl ValuesFile {
@@ -27,7 +36,8 @@ impl ValuesFile {
         state_path: &Path,
         shared: &Shared,
     ) -> io::Result<(Self, Option<DataError>)> {
-        let mut file = Self { path: state_path.with_extension("values"), revision: Some(0) };
+        let mut file =
+            Self { path: state_path.with_extension("values"), revision: Some(0), written_at: None };
         // The file stays as it is, for a later run with entries.
         if shared.view.replica().is_none() {
             return Ok((file, None));
@@ -48,8 +58,13 @@ impl ValuesFile {
     }
 
     pub(super) fn is_outdated(&self, shared: &Shared) -> bool {
-        let revision = shared.view.replica().map(|replica| replica.values.revision());
-        revision.is_some_and(|revision| self.revision != Some(revision) && revision != 0)
+        let Some(replica) = shared.view.replica() else { return false };
+        let revision = replica.values.revision();
+        // A member without contact may have missed removals. Its file must grow old.
+        let is_current = replica.is_complete() && shared.view.live_count() > 1;
+        let is_old =
+            self.written_at.is_none_or(|at| shared.clock.now().since(at) >= REFRESH_INTERVAL);
+        revision != 0 && (self.revision != Some(revision) || is_current && is_old)
     }
 
     /// The path and the saved values, if the file lacks a change. It counts as written.
@@ -59,6 +74,7 @@ impl ValuesFile {
         }
         let replica = shared.view.replica()?;
         self.revision = Some(replica.values.revision());
+        self.written_at = Some(shared.clock.now());
         Some((self.path.clone(), replica.save_values()))
     }
 

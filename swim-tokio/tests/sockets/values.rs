@@ -146,3 +146,25 @@ async fn a_damaged_file_of_values_is_moved_aside() {
     assert_eq!(fs::read(&path).unwrap(), good);
     fs::remove_dir_all(directory).unwrap();
 }
+
+/// Otherwise a cluster whose values never change would distrust its files after each restart.
+#[tokio::test]
+async fn a_file_of_values_that_the_others_confirm_gets_a_new_time() {
+    let directory = directory("refreshed");
+    let peer = saving("a", &directory).await;
+    let path = directory.join(format!("{}.values", peer.id()));
+    peer.swim.values().set("flag", "on").await.unwrap();
+    stop(peer).await;
+    let first = fs::read(&path).unwrap();
+    stop(saving("a", &directory).await).await;
+    assert_eq!(fs::read(&path).unwrap(), first, "it had no contact");
+
+    let peer = saving("a", &directory).await;
+    let other = Peer::start(options("b")).await;
+    other.swim.join([peer.swim.advertised()]).await.unwrap();
+    other.swim.values().watch("").wait_for(|values| values.len() == 1).await.unwrap();
+    peer.swim.values().complete().await.unwrap();
+    stop(peer).await;
+    assert_ne!(fs::read(&path).unwrap(), first);
+    fs::remove_dir_all(directory).unwrap();
+}

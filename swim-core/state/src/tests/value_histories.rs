@@ -58,6 +58,8 @@ fn run(seeds: Range<u64>) {
         history.settle();
         newcomers += history.newcomers;
     }
+    // Behind a cut, a newcomer is not complete. A history has several that are.
+    assert!(newcomers >= (seeds.end - seeds.start) as usize / 2, "{newcomers} newcomers");
     println!("seeds {seeds:?}: {newcomers} newcomers had all values when they were complete");
 }
 
@@ -155,8 +157,8 @@ impl History {
             return self.net.pass(40_000);
         }
         let mut common = self.latest();
-        for other in self.net.members.keys() {
-            let values = self.net.values.get(other);
+        for other in self.capable() {
+            let values = self.net.values.get(&other);
             common.retain(|key, version| values.is_some_and(|it| it.get(key) == Some(version)));
         }
         self.start(at, has_file);

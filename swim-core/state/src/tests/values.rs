@@ -194,7 +194,8 @@ fn the_later_change_wins_after_a_partition_also_a_removal() {
 #[test]
 fn the_changes_of_one_update_arrive_together_and_win_together() {
     let mut net = Net::new(4);
-    (net.jitter, net.loss_percent) = (5, 10);
+    net.jitter = 5;
+    net.loss_percent = 10;
     // One key has a later time than the clocks show.
     net.ahead.insert(4, HOUR as i64);
     net.set_value(4, "a", &[0]);

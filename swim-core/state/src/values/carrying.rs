@@ -25,7 +25,7 @@ const COPIES: usize = 2;
 /// A member waits so long after a change before it acts: further changes may be on their way.
 pub(super) const SETTLE_TIME: Duration = Duration::from_millis(100);
 /// If the best member does not carry a value after this time, the next two do, then four, and so
-/// on. Boards, and members without room, never carry one.
+/// on. Boards, and members without room, take over none.
 const TURN: Duration = Duration::from_secs(1);
 /// Keys that one call looks at, so that it does not delay the node. The others stay due.
 const LOOKS_MAX: usize = 512;
@@ -64,7 +64,7 @@ pub(super) struct Surroundings<'s> {
     /// Before this time, it begins to carry only values that no other member carries.
     pub entries_set_at: Instant,
     /// Keys that this member does not carry yet: see [`OldValues`](super::saved::OldValues).
-    pub doubtful: Option<&'s BTreeSet<Arc<str>>>,
+    pub old_keys: Option<&'s BTreeSet<Arc<str>>>,
     pub now: Instant,
 }
 
@@ -72,7 +72,7 @@ pub(super) struct Surroundings<'s> {
 #[derive(Debug, Default)]
 struct Census {
     /// The members that carry the version of this member.
-    holders: Vec<NodeId>,
+    carrying_members: Vec<NodeId>,
     /// Whether a member has a carrier of its former process, which does not count.
     has_former: bool,
     /// Whether a member carries an older version.
@@ -155,10 +155,12 @@ impl Carrying {
             let Some((key, since)) = self.take_due(now) else { break };
             let name = carrier_name(&key);
             let own = state.carrier(state.id(), &name);
-            let is_doubtful = around.doubtful.is_some_and(|keys| keys.contains(&key));
-            let Some(version) = around.table.get(&key).filter(|_| !is_doubtful) else {
+            let is_old = around.old_keys.is_some_and(|keys| keys.contains(&key));
+            let Some(version) = around.table.get(&key).filter(|_| !is_old) else {
                 self.uncarried.remove(&key);
-                ended.extend(own.map(|_| (key, None)));
+                if own.is_some() {
+                    ended.push((key, None));
+                }
                 continue;
             };
             let version = version.borrowed();
@@ -167,7 +169,7 @@ impl Carrying {
                 removals.push((Arc::clone(&key), removal));
             }
             let carries = own.and_then(Borrowed::read) == Some(version);
-            if carries || !census.holders.is_empty() {
+            if carries || !census.carrying_members.is_empty() {
                 self.uncarried.remove(&key);
             }
             // All keys are touched when this member may carry them.
@@ -181,7 +183,7 @@ impl Carrying {
             }
             let candidates = candidates.get_or_insert_with(|| living(state.id(), around.members));
             let mut step = next_step(&key, state.id(), carries, &census, candidates, since, now);
-            let is_second_copy = step.carries && !carries && !census.holders.is_empty();
+            let is_second_copy = step.carries && !carries && !census.carrying_members.is_empty();
             if is_second_copy && now < around.entries_set_at {
                 step = Step { carries: false, next_look: Some(around.entries_set_at) };
             }
@@ -247,7 +249,7 @@ impl Carrying {
                 continue;
             };
             if carried == version {
-                census.holders.push(*member);
+                census.carrying_members.push(*member);
             } else if carried < version {
                 census.has_older = true;
             } else if carried.value.is_none() {
@@ -283,16 +285,17 @@ fn next_step(
     now: Instant,
 ) -> Step {
     let key = NodeId::from_name(key).number();
-    let better_holders = count_better(key, own, &census.holders);
+    let better_carrying = count_better(key, own, &census.carrying_members);
     // No change is reported if the new process of a member has the same carrier as the former one.
     let recheck_at = census.has_former.then(|| now.after(TURN));
-    let missing = COPIES.saturating_sub(census.holders.len());
+    let missing = COPIES.saturating_sub(census.carrying_members.len());
     if carries || missing == 0 {
-        // The best holders never end, so the others cannot all end at once.
-        let carries = carries && better_holders < COPIES;
+        // The best of them never end, so the others cannot all end at once.
+        let carries = carries && better_carrying < COPIES;
         return Step { carries, next_look: recheck_at };
     }
-    let better_idle = count_better(key, own, candidates).saturating_sub(better_holders);
+    // The best `missing` members begin at once. Each further turn doubles their number.
+    let better_idle = count_better(key, own, candidates).saturating_sub(better_carrying);
     let place = better_idle.saturating_sub(missing.saturating_sub(1));
     let turn_at = since.after(TURN.saturating_mul(place.saturating_add(1).ilog2()));
     if now < turn_at {

@@ -118,8 +118,8 @@ pub struct ValueStats {
     /// Versions of others that were refused: damaged, too long, with a time that no clock can have,
     /// or without room here. It only grows.
     pub refused: u64,
-    /// Values that were dropped, and removals that were forgotten early, for lack of room. It only
-    /// grows.
+    /// Values that were dropped, and removals that were forgotten early, for lack of room. Also
+    /// values of an old file that the cluster may have removed. It only grows.
     pub dropped: u64,
 }
 
@@ -218,7 +218,7 @@ impl Values {
 
     /// The latest version of a value, also if it is a removal that is still remembered.
     pub fn get(&self, key: &str) -> Option<&Version> {
-        self.table.get(key).filter(|_| key != HORIZON)
+        if key == HORIZON { None } else { self.table.get(key) }
     }
 
     /// The latest versions of the keys that begin with `prefix`, in the order of the keys. Removals
@@ -325,11 +325,11 @@ impl Values {
             members,
             may_carry: self.may_carry,
             entries_set_at: self.started_at.after(ENTRIES_TIME),
-            doubtful: self.old_values.as_ref().map(|old| &old.keys),
+            old_keys: self.old_values.as_ref().map(|old| &old.keys),
             now,
         };
         for (key, removal) in self.carrying.look(state, &around) {
-            // Another one was counted when it arrived.
+            // An impossible version was already counted as refused when it arrived.
             if removal.borrowed().is_possible(&key, clock) {
                 self.merge(&key, removal.borrowed(), clock, now);
             }
@@ -365,7 +365,8 @@ impl Values {
     ) -> Result<(), DamagedValues> {
         let Saved { saved_at, versions } = Saved::read(bytes).ok_or(DamagedValues)?;
         let clock = millis(unix_time);
-        // The horizon last: a removal before it stays while another member has the value.
+        // Reversed, so that the horizon comes last. Otherwise `merge` would discard the saved
+        // removals before it, which stay while another member has their value.
         for (key, version) in versions.into_iter().rev() {
             self.merge(key, version, clock, now);
         }
@@ -410,7 +411,7 @@ impl Values {
     /// Takes over a version if it is the latest one.
     fn merge(&mut self, key: &str, version: Borrowed<'_>, clock: u64, now: Instant) {
         if self.table.get(key).is_some_and(|known| known.borrowed() >= version) {
-            self.trust(key);
+            self.confirm_old_key(key);
             return;
         }
         if self.is_forgotten(key, version, clock) {
@@ -437,11 +438,11 @@ impl Values {
     fn set(&mut self, key: &str, version: Option<Version>, now: Instant) {
         self.table.set(key, version);
         self.carrying.note_version(key, now);
-        self.trust(key);
+        self.confirm_old_key(key);
     }
 
     /// The cluster has a version of this key, so it has not forgotten its removal.
-    fn trust(&mut self, key: &str) {
+    fn confirm_old_key(&mut self, key: &str) {
         if let Some(old) = &mut self.old_values {
             old.keys.remove(key);
         }
@@ -465,9 +466,14 @@ impl Values {
         let is_time = state.is_complete() && self.knows_others(OLD_VALUES_TIME, now);
         if let Some(old) = self.old_values.take_if(|old| is_time || old.keys.is_empty()) {
             for key in &old.keys {
-                let version = self.table.get(key).filter(|it| !old.may_be_removed(it, &self.table));
-                // Also a value that stays is set: it must be carried, and saved with a new time.
-                self.set(key, version.cloned(), now);
+                let Some(version) = self.table.get(key).cloned() else { continue };
+                if old.may_be_removed(&version, &self.table) {
+                    self.dropped = self.dropped.saturating_add(1);
+                    self.set(key, None, now);
+                } else {
+                    // It is set again: it must be carried, and saved with a new time.
+                    self.set(key, Some(version), now);
+                }
             }
         }
         // The state does not report when it has become complete.

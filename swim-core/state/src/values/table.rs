@@ -140,15 +140,17 @@ pub(super) fn select(candidates: &mut Candidates<'_>) -> bool {
     let mut values = Vec::new();
     let mut removals = Vec::new();
     for (key, version) in candidates.iter().filter(|(key, _)| **key != HORIZON) {
-        let (writer, len) = (version.writer.number(), version.len(key));
+        let writer = version.writer.number();
+        let len = version.len(key);
         match version.value {
-            Some(_) => values.push(Place { major: writer, minor: version.time, key, len }),
-            None => removals.push(Place { major: writer, minor: !version.time, key, len }),
+            Some(_) => values.push(Ranked { writer, order: version.time, key, len }),
+            // Inverted: a writer keeps its latest removals.
+            None => removals.push(Ranked { writer, order: !version.time, key, len }),
         }
     }
-    for (places, len_max) in [(values, VALUES_KEPT_MAX), (removals, REMOVALS_KEPT_MAX)] {
+    for (versions, len_max) in [(values, VALUES_KEPT_MAX), (removals, REMOVALS_KEPT_MAX)] {
         let mut total = 0usize;
-        for Place { key, len, .. } in by_share(places) {
+        for Share { key, len, .. } in by_share(versions) {
             total = total.saturating_add(len);
             if total > len_max {
                 candidates.remove(key);
@@ -158,27 +160,34 @@ pub(super) fn select(candidates: &mut Candidates<'_>) -> bool {
     candidates.len() < count
 }
 
-/// The place of a version in an order.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-struct Place<'c> {
-    major: u64,
-    minor: u64,
+/// A version among those of its writer, which loses the greatest `order` first.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Ranked<'c> {
+    writer: u64,
+    order: u64,
     key: &'c str,
     len: usize,
 }
 
-/// Orders versions by the room that their writer takes if it keeps them. In `places`, `major` is
-/// the writer, and a writer loses the greatest `minor` first.
-fn by_share(mut places: Vec<Place<'_>>) -> Vec<Place<'_>> {
-    places.sort_unstable();
-    for of_writer in places.chunk_by_mut(|one, next| one.major == next.major) {
-        let mut share = 0u64;
-        for place in of_writer {
-            share = share.saturating_add(place.len as u64);
-            place.major = share;
-            place.minor = 0;
+/// A version, and the room that its writer takes if it keeps this one.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Share<'c> {
+    share: usize,
+    key: &'c str,
+    len: usize,
+}
+
+/// The smallest shares first.
+fn by_share(mut versions: Vec<Ranked<'_>>) -> Vec<Share<'_>> {
+    versions.sort_unstable();
+    let mut shares = Vec::new();
+    for of_writer in versions.chunk_by(|one, next| one.writer == next.writer) {
+        let mut share = 0usize;
+        for &Ranked { key, len, .. } in of_writer {
+            share = share.saturating_add(len);
+            shares.push(Share { share, key, len });
         }
     }
-    places.sort_unstable();
-    places
+    shares.sort_unstable();
+    shares
 }

@@ -212,7 +212,10 @@ pub async fn list(
     State(Agent { swim, feed, service_times, .. }): State<Agent>,
 ) -> Result<Json<Vec<ServiceState>>, Refusal> {
     if timeout(START_TIME, feed.catalog_ready()).await.is_err() {
-        return Err(Refusal::new(StatusCode::SERVICE_UNAVAILABLE, feed.not_ready(&swim)));
+        return Err(Refusal::new(
+            StatusCode::SERVICE_UNAVAILABLE,
+            feed.not_ready(&swim, "services"),
+        ));
     }
     Ok(Json(states(&swim, &service_times, |_| true)))
 }

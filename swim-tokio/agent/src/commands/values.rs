@@ -21,6 +21,7 @@ use crate::agent::{Agent, START_TIME};
 use crate::clock::at_unix_ms;
 use crate::control::input::{Content, Input, Refusal};
 use crate::control::stream::stream;
+use crate::diagnostics;
 use crate::failure::Failure;
 use crate::print::{printable, quoted, text_of, unnamed};
 
@@ -103,16 +104,36 @@ struct WatchArgs {
 /// The agent does not answer, has no such value, or refuses a change.
 pub async fn run(Args { prefix, action }: Args, target: &Target) -> Result<(), Failure> {
     match action {
-        None => print_all(target, &values(target, &prefix).await?),
+        None => list_in_words(&prefix, target).await,
         Some(Action::Set(ForAgent { args, target })) => set(args, &target).await,
         Some(Action::Delete(ForAgent { args: DeleteArgs { keys }, target })) => {
-            send(&target, ValueChange { delete: keys, set: BTreeMap::new() }).await
+            delete(keys, &target).await
         }
         Some(Action::Get(ForAgent { args: GetArgs { key }, target })) => get(&key, &target).await,
         Some(Action::Watch(ForAgent { args: WatchArgs { prefix }, target })) => {
             while_read(watch(&prefix, &target)).await
         }
     }
+}
+
+async fn list_in_words(prefix: &str, target: &Target) -> Result<(), Failure> {
+    let values = values(target, prefix).await?;
+    // Such as after `swim values list`, or `swim values a=b` without `set`.
+    if values.is_empty() && !prefix.is_empty() && !target.json {
+        let commands = "the commands are set, get, delete and watch";
+        diagnostics::say(&format!("no key begins with {prefix:?}; {commands}"));
+    }
+    print_all(target, &values)
+}
+
+async fn delete(keys: Vec<String>, target: &Target) -> Result<(), Failure> {
+    send(target, ValueChange { delete: keys.clone(), set: BTreeMap::new() }).await?;
+    for folder in keys.iter().filter(|key| key.ends_with('/')) {
+        if values(target, folder).await.is_ok_and(|below| !below.is_empty()) {
+            diagnostics::say(&format!("the values below {folder:?} stay: name each of their keys"));
+        }
+    }
+    Ok(())
 }
 
 async fn values(target: &Target, prefix: &str) -> Result<Vec<NamedValue>, Failure> {
@@ -142,9 +163,10 @@ async fn send(target: &Target, change: ValueChange) -> Result<(), Failure> {
 async fn get(key: &str, target: &Target) -> Result<(), Failure> {
     if target.json {
         let values = values(target, key).await?;
-        let value = values.iter().find(|value| value.key == key);
-        let missing = || Failure::Runtime(format!("there is no value {key:?}"));
-        return target.print(value.ok_or_else(missing)?, in_words);
+        let Some(value) = values.iter().find(|value| value.key == key) else {
+            return Err(Failure::Runtime(format!("there is no value {key:?}")));
+        };
+        return target.print(value, in_words);
     }
     print_value(&target.client().await?.get_content(&format!("/v1/value/{}", encoded(key))).await?)
 }
@@ -257,12 +279,7 @@ async fn wait_for_others(Agent { swim, feed, .. }: &Agent) -> Result<(), Refusal
     if timeout(START_TIME, feed.catalog_ready()).await.is_ok() {
         return Ok(());
     }
-    let reason = feed.readiness.check(swim).err();
-    let reason = reason.unwrap_or_else(|| "they are on their way".to_owned());
-    let error = format!(
-        "the agent has just started, and lacks the values of other members: {reason}; try again"
-    );
-    Err(Refusal::new(StatusCode::SERVICE_UNAVAILABLE, error))
+    Err(Refusal::new(StatusCode::SERVICE_UNAVAILABLE, feed.not_ready(swim, "values")))
 }
 
 /// Returns the values whose keys begin with a prefix.

@@ -177,13 +177,13 @@ impl Feed {
         self.completeness.catalog_ready.initialized()
     }
 
-    /// The error for a request that needs the services of all members before that.
-    pub fn not_ready(&self, swim: &Swim) -> String {
+    /// The error for a request that needs the services or the values of all members before that.
+    pub fn not_ready(&self, swim: &Swim, lacked: &str) -> String {
         let reason = self.readiness.check(swim).err();
         let reason = reason.unwrap_or_else(|| "they are on their way".to_owned());
         format!(
-            "the agent has just started, and lacks the services of other members: {reason}; try \
-             again"
+            "the agent has just started, and lacks the {lacked} of other members: {reason}; try \
+             again (if it finds no other member for 20 s, it answers with what it has)"
         )
     }
 

@@ -28,6 +28,10 @@ impl EventType {
         self.to_possible_value().map(|value| value.get_name().to_owned()).unwrap_or_default()
     }
 
+    const fn is_of_serf(self) -> bool {
+        !matches!(self, Self::State | Self::Value | Self::Complete)
+    }
+
     /// Whether a handler can select these events by their names or keys.
     const fn has_names(self) -> bool {
         matches!(self, Self::User | Self::Query | Self::State | Self::Value)
@@ -54,7 +58,7 @@ impl Handler {
     pub fn matches(&self, event: EventType, name: &str) -> bool {
         self.filters.iter().any(|filter| match filter {
             // Serf has no state, and entries can change often.
-            Filter::All => event < EventType::State,
+            Filter::All => event.is_of_serf(),
             Filter::Type(wanted) => *wanted == event,
             Filter::Named(..) => filter.names(event, name),
         })

@@ -87,7 +87,7 @@ impl Worker {
                 Some(event) = next_entry(&mut self.entries) => self.handle(vec![event]).await,
                 () = ready(()) => {}
             }
-            // Nor the change of a value.
+            // They must not delay the change of a value either.
             tokio::select! {
                 biased;
                 Some(event) = next_value(&mut self.values) => self.handle(vec![event]).await,

@@ -206,7 +206,10 @@ impl Api {
     async fn ready(&self) -> Result<(), Problem> {
         let Agent { feed, swim, .. } = &self.agent;
         if timeout_at(self.started_at + START_TIME, feed.catalog_ready()).await.is_err() {
-            return Err(Problem::new(StatusCode::INTERNAL_SERVER_ERROR, feed.not_ready(swim)));
+            return Err(Problem::new(
+                StatusCode::INTERNAL_SERVER_ERROR,
+                feed.not_ready(swim, "services"),
+            ));
         }
         self.wakeups.caught_up().await;
         if self.waiting.is_closed() {
