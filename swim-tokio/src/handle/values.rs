@@ -95,7 +95,7 @@ impl Swim {
 
 impl Values {
     /// Sets a value. The others have it some milliseconds later; it is lost if this process is
-    /// killed before. [`Swim::leave`] waits until 0.5 s after the last change was published.
+    /// killed before. [`Swim::leave`] waits until another member has it, at most for 8 s.
     ///
     /// An equal value is a change too: it must win against an earlier change behind a cut.
     ///
@@ -104,7 +104,8 @@ impl Values {
     /// The key is empty or longer than 254 bytes, or the values of the cluster would exceed 1 MiB,
     /// where each counts 64 bytes more than its key and its bytes. After a flood of changes, the
     /// error is [`Busy`](crate::ValueUpdateError::Busy): try again in some seconds. Or the clock is
-    /// absurd, entries are switched off, or this member has ended. Nothing has changed.
+    /// absurd, entries are switched off, or this member is leaving or has ended. Nothing has
+    /// changed.
     pub async fn set(&self, key: &str, value: impl AsRef<[u8]>) -> Result<(), ValueError> {
         self.update([(key, Some(value))]).await
     }
@@ -210,6 +211,12 @@ impl Values {
     /// member without others is complete only after [`complete`](Self::complete) has returned.
     pub fn is_complete(&self) -> bool {
         self.0.shared.view.replica().is_some_and(|replica| replica.is_complete())
+    }
+
+    /// After [`Swim::leave`]: how many changes of this member no other one had confirmed in time.
+    /// They can be lost. Does not wait.
+    pub fn unconfirmed_at_leave(&self) -> usize {
+        self.0.shared.view.replica().map_or(0, |replica| replica.unconfirmed_at_leave)
     }
 
     /// What the values take of their room, and how many were refused or dropped. Does not wait.

@@ -14,6 +14,12 @@ use {crate::shared::SendError, swim_messages::Server};
 
 /// The shortest time between two checks of a member.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// How long a leave waits until another member carries the own changes of values. Docker kills a
+/// process 10 s after SIGTERM.
+#[cfg(feature = "state")]
+const CONFIRMATION_TIME_MAX: Duration = Duration::from_secs(8);
+#[cfg(feature = "state")]
+const CONFIRMATION_INTERVAL: Duration = Duration::from_millis(50);
 
 impl Runner {
     pub(super) fn handle_command(&mut self, command: Command) {
@@ -79,6 +85,10 @@ impl Runner {
             #[cfg(feature = "state")]
             Command::UpdateValues { changes, reply } => self.reply(reply, |it| {
                 let mut replica = it.shared.view.replica().ok_or(ValueError::SwitchedOff)?;
+                // No other member would get it.
+                if it.leave_at.is_some() || !it.is_alive() {
+                    return Err(ValueError::Leaving);
+                }
                 replica.update_values(&changes, now).map_err(ValueError::Update)
             }),
             #[cfg(feature = "state")]
@@ -103,12 +113,14 @@ impl Runner {
         if self.has_left() {
             return count;
         }
+        #[cfg(feature = "state")]
+        if self.leave_at.is_none() {
+            self.leave_asked_at = now;
+        }
         let settled = [
             Some(now),
             #[cfg(feature = "messages")]
             self.messaging.as_ref().and_then(|it| it.settled_at()),
-            #[cfg(feature = "state")]
-            self.shared.view.replica().and_then(|it| it.values_settled_at),
         ];
         let settled_at = settled.into_iter().flatten().max().filter(|_| self.is_alive());
         self.leave_at.get_or_insert(settled_at.unwrap_or(now));
@@ -117,9 +129,22 @@ impl Runner {
     }
 
     pub(super) fn leave_if_due(&mut self, now: Instant) {
-        if self.leave_at.take_if(|at| *at <= now).is_some() {
-            self.node.leave(now);
+        if self.leave_at.take_if(|at| *at <= now).is_none() {
+            return;
         }
+        #[cfg(feature = "state")]
+        if let Some(mut replica) = self.shared.view.replica()
+            && replica.has_written_values
+            && self.is_alive()
+        {
+            replica.unconfirmed_at_leave = replica.values.unconfirmed(&replica.state, &*self.node);
+            let has_time = now.since(self.leave_asked_at) < CONFIRMATION_TIME_MAX;
+            if replica.unconfirmed_at_leave > 0 && has_time {
+                self.leave_at = Some(now.after(CONFIRMATION_INTERVAL));
+                return;
+            }
+        }
+        self.node.leave(now);
     }
 
     /// Returns to the cluster. A leave that has not ended yet ends now.

@@ -33,6 +33,9 @@ impl Runner {
     pub(crate) fn advance_loading(&mut self) -> Loading {
         let awaits_others = self.awaits_others();
         let Some(mut replica) = self.shared.view.replica() else { return Loading::Complete };
+        if replica.values.is_deciding() {
+            return Loading::Running;
+        }
         if replica.state.is_complete() {
             return Loading::Complete;
         }

@@ -103,6 +103,9 @@ pub enum ValueError {
     /// This member has [no entries](crate::Options::entries), which carry the values.
     #[error("entries are switched off for this member, and so are values")]
     SwitchedOff,
+    /// This member is leaving or has left, so no other one would get the change.
+    #[error("this member is leaving or has left; change the value at another one")]
+    Leaving,
     /// This member has ended.
     #[error("this member has ended")]
     Closed,

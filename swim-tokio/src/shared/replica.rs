@@ -12,9 +12,6 @@ use crate::random::random;
 
 use super::{Feed, Node, Notices, View};
 
-/// The time after which other members usually have the latest own change of a value.
-const SETTLE_TIME: Duration = Duration::from_millis(500);
-
 /// An entry that may have changed: its member and its key. Without a key, any entry of the member.
 pub(crate) type ChangedEntry = (NodeId, Option<Arc<str>>);
 
@@ -33,8 +30,10 @@ pub(crate) enum Loading {
 pub(crate) struct Replica {
     pub state: swim_state::State,
     pub values: Values,
-    /// When other members usually have the latest own change of a value.
-    pub values_settled_at: Option<Instant>,
+    /// Whether this run has changed a value.
+    pub has_written_values: bool,
+    /// The own changes of values that no other member had confirmed when this one began to leave.
+    pub unconfirmed_at_leave: usize,
     /// The revision of the values that the watches were told of.
     reported_revision: u64,
     /// Whether a call has found that no other member has entries to wait for.
@@ -56,7 +55,8 @@ impl Replica {
         Self {
             state,
             values: Values::new(now),
-            values_settled_at: None,
+            has_written_values: false,
+            unconfirmed_at_leave: 0,
             reported_revision: 0,
             has_no_owner: false,
             returning: BTreeMap::new(),
@@ -144,9 +144,7 @@ impl Replica {
     ) -> Result<(), ValueUpdateError> {
         let entries = changes.iter().map(|(key, value)| Entry { key, value: value.as_deref() });
         self.values.update(&mut self.state, &entries.collect::<Vec<_>>(), unix_time(), now)?;
-        // A member that has published much must wait before it publishes more.
-        let published_at = self.state.publish_at().unwrap_or(now);
-        self.values_settled_at = Some(published_at.after(SETTLE_TIME));
+        self.has_written_values = true;
         self.report_values();
         Ok(())
     }
@@ -165,7 +163,7 @@ impl Replica {
 
     /// Whether this member has the entries and values that the others had when it joined.
     pub(crate) fn is_complete(&self) -> bool {
-        self.state.is_complete() || self.has_no_owner
+        (self.state.is_complete() || self.has_no_owner) && !self.values.is_deciding()
     }
 
     /// Removes the own entries whose time to live is over.

@@ -161,10 +161,20 @@ async fn a_file_of_values_that_the_others_confirm_gets_a_new_time() {
 
     let peer = saving("a", &directory).await;
     let other = Peer::start(options("b")).await;
-    other.swim.join([peer.swim.advertised()]).await.unwrap();
+    other.swim.join([peer.swim.advertised()]).await;
     other.swim.values().watch("").wait_for(|values| values.len() == 1).await.unwrap();
     peer.swim.values().complete().await.unwrap();
     stop(peer).await;
     assert_ne!(fs::read(&path).unwrap(), first);
     fs::remove_dir_all(directory).unwrap();
+}
+
+#[tokio::test]
+async fn a_member_that_leaves_passes_its_changes_on_and_accepts_no_more() {
+    let peers = cluster(2).await;
+    let values = peers[0].swim.values();
+    values.set("long", vec![1; 300_000]).await.unwrap();
+    peers[0].swim.leave().await.unwrap();
+    assert!(peers[1].swim.values().get("long").is_some() || values.unconfirmed_at_leave() > 0);
+    assert_eq!(values.set("late", "1").await, Err(swim_tokio::ValueError::Leaving));
 }

@@ -161,6 +161,25 @@ fn a_flood_of_removals_blocks_no_value_and_displaces_no_other_removal() {
     assert!(net.values[&1].get("removed").is_some());
 }
 
+#[test]
+fn members_agree_when_one_returns_with_values_whose_removals_were_forgotten_early() {
+    let keys: Vec<_> = (0..12).map(|it| it.to_string()).collect();
+    let mut net = Net::new(3);
+    keys.iter().for_each(|key| net.set_value(3, key, b"1"));
+    net.pass(3_000);
+    let saved = net.kill(3);
+    keys.iter().for_each(|key| net.remove_value(1, key));
+    net.pass(20_000);
+    let flood: Vec<_> = (0..4_000).map(|it| format!("{it:0>250}")).collect();
+    net.try_values(1, &flood.iter().map(|key| (&**key, None)).collect::<Vec<_>>()).unwrap();
+    net.pass(20_000);
+    net.restart(3, Limits::default(), &saved);
+    net.pass(30_000);
+    for key in &keys {
+        net.assert_everywhere(key, net.value(3, key));
+    }
+}
+
 /// Also without other members, which would end the needless carriers.
 #[test]
 fn a_program_that_removes_keys_without_end_is_slowed_down_and_never_blocked() {

@@ -366,9 +366,10 @@ fn old_removals_are_forgotten_and_an_old_file_does_not_undo_them() {
     saved = net.kill(3);
     net.cut.clear();
     net.restart(3, Limits::default(), &saved);
-    for _ in 0..100 {
+    for _ in 0..120 {
         net.pass(100);
         assert_eq!(net.value(1, "gone"), None);
+        assert_eq!(net.values[&3].is_deciding(), net.value(3, "gone").is_some());
     }
     net.assert_everywhere("gone", None);
     net.assert_everywhere("stays", Some(b"1"));
@@ -470,4 +471,42 @@ fn a_change_of_a_value_costs_each_of_a_hundred_members_at_most_2_kb() {
     assert!(changed[0] <= 2_000);
     // The members compare at random times.
     assert!(at_rest[0] <= at_rest[1] + at_rest[1] / 10);
+}
+
+#[test]
+fn a_change_is_unconfirmed_until_another_member_carries_it() {
+    let unconfirmed =
+        |net: &Net| net.values[&1].unconfirmed(&net.members[&1].1, &net.members[&1].0);
+    let mut net = Net::new(3);
+    net.pass(3_000);
+    net.cut.insert(1);
+    net.try_values(1, &[("a", Some(b"1")), ("b", None)]).unwrap();
+    net.pass(700);
+    assert_eq!(unconfirmed(&net), 2);
+    net.cut.clear();
+    net.pass(5_000);
+    assert_eq!(unconfirmed(&net), 0);
+}
+
+#[test]
+fn a_value_in_two_old_files_with_other_horizons_is_never_missing() {
+    for first_ends_early in [false, true] {
+        let mut net = Net::new(2);
+        net.set_value(1, "stays", b"1");
+        net.pass(3_000);
+        let older = net.kill(2);
+        net.remove_value(1, "other");
+        net.pass_month();
+        let newer = net.kill(1);
+        net.epoch += 100 * DAY;
+        net.restart(2, Limits::default(), &older);
+        net.restart(1, Limits::default(), &newer);
+        for step in 0..600 {
+            if first_ends_early && step == 40 {
+                net.kill(1);
+            }
+            net.pass(50);
+            assert_eq!(net.value(2, "stays"), Some(&b"1"[..]), "{first_ends_early} {step}");
+        }
+    }
 }

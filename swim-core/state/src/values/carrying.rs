@@ -128,6 +128,17 @@ impl Carrying {
         !self.uncarried.is_empty()
     }
 
+    /// Whether another living member carries this version of the value.
+    pub(super) fn is_carried(
+        &self,
+        key: &str,
+        version: Borrowed<'_>,
+        state: &State,
+        members: &dyn Members,
+    ) -> bool {
+        !self.census(&carrier_name(key), version, state, members).carrying_members.is_empty()
+    }
+
     /// Whether another living member carries an older version of the value.
     pub(super) fn is_contested(
         &self,

@@ -38,9 +38,11 @@ const START_TIME: Duration = Duration::from_secs(1);
 /// The time that a program has to set its entries after its start. Its first record ends the
 /// entries of its former process at all others, so a carrier before them would leave a gap.
 const ENTRIES_TIME: Duration = Duration::from_secs(2);
-/// A member decides on [`OldValues`] when it has known another member for this time. By then a
-/// member that starts with it carries its horizon.
+/// A member keeps those [`OldValues`] that cannot have been removed when it has known another
+/// member for this time. By then a member that starts with it carries its horizon.
 const OLD_VALUES_TIME: Duration = Duration::from_secs(5);
+/// It drops the others after this time. By then that member carries its own old values too.
+const OLD_VALUES_DROP_TIME: Duration = Duration::from_secs(10);
 /// The time from a lack of room to the selection. All members get the new versions meanwhile, so a
 /// removal takes effect even if it is not kept.
 const SELECTION_DELAY: Duration = Duration::from_secs(1);
@@ -94,6 +96,8 @@ pub struct Values {
     /// Whether the start is over: see [`START_TIME`].
     may_carry: bool,
     old_values: Option<OldValues>,
+    /// Whether another living member with state was known at the last timeout.
+    has_company: bool,
     /// When to check again whether the start is over, and to decide on old values.
     check_at: Option<Instant>,
     /// Whether others carry versions that the table lacks. Then any change can alter which fit.
@@ -172,6 +176,7 @@ impl Values {
             contact_at: None,
             may_carry: false,
             old_values: None,
+            has_company: false,
             check_at: None,
             lacks_versions: false,
             select_at: None,
@@ -247,6 +252,31 @@ impl Values {
         }
     }
 
+    /// Whether [restored](Self::restore) values may still be dropped, because they are old. Then
+    /// this member is not complete yet. It takes at most 10 s after the first contact.
+    pub const fn is_deciding(&self) -> bool {
+        self.old_values.is_some() && self.has_company
+    }
+
+    /// The number of values and removals that this member has written, and that no other living
+    /// member carries yet. They can be lost if it ends now. 0 if there is no other one to take
+    /// them.
+    pub fn unconfirmed(&self, state: &State, members: &dyn Members) -> usize {
+        if members.next_after(state.id(), Layer::State.capability()).is_none() {
+            return 0;
+        }
+        let mut count = 0usize;
+        for (key, _) in state.carriers(state.id()) {
+            let Some(version) = self.get(key).map(Version::borrowed) else { continue };
+            if version.writer == state.id()
+                && !self.carrying.is_carried(key, version, state, members)
+            {
+                count = count.saturating_add(1);
+            }
+        }
+        count
+    }
+
     /// Takes over a result of [`State::poll_change`]. Returns false if it is a change of an
     /// ordinary entry, which the caller handles.
     pub fn handle_change(
@@ -305,9 +335,14 @@ impl Values {
         let clock = millis(unix_time);
         self.advance_start(state, members, now);
         for member in core::mem::take(&mut self.changed_members) {
-            for (key, _) in state.carriers(member).filter(|(key, _)| self.table.get(key).is_some())
-            {
-                self.carrying.touch(key, now);
+            for (key, _) in state.carriers(member) {
+                if self.table.get(key).is_some() {
+                    self.carrying.touch(key, now);
+                } else {
+                    // A member that returns with the same carriers as before causes no change. This
+                    // member may have forgotten their removal early, and would stay without them.
+                    self.lacks_versions = true;
+                }
             }
             self.select_if_needed(state, now);
         }
@@ -342,16 +377,19 @@ impl Values {
     /// All versions as bytes, for [`restore`](Self::restore) in the next run: at most 3 MiB. They
     /// have no checksum.
     pub fn save(&self, unix_time: Duration) -> Vec<u8> {
-        // Old values do not become new by a restart.
-        let saved_at = self.old_values.as_ref().map_or(millis(unix_time), |old| old.saved_at);
-        Saved::write(&self.table, saved_at)
+        match &self.old_values {
+            // After a restart, the member must decide on old values in the same way.
+            Some(old) => Saved::write(&self.table, old.saved_at, old.horizon),
+            None => Saved::write(&self.table, millis(unix_time), self.table.horizon()),
+        }
     }
 
     /// Takes over what [`save`](Self::save) has returned. Call it once, before the first packet.
     ///
     /// If the bytes are older than 30 days, the cluster may have removed some of these values and
     /// forgotten that. Then this member does not pass them on until 5 s after its first contact.
-    /// It drops each value that the others lack, if they have forgotten a later removal meanwhile.
+    /// After 10 s it drops each value that the others lack, if they have forgotten a later removal
+    /// meanwhile.
     ///
     /// # Errors
     ///
@@ -450,9 +488,9 @@ impl Values {
 
     /// Begins to carry values, and decides on old ones, when this member has those of the others.
     fn advance_start(&mut self, state: &State, members: &dyn Members, now: Instant) {
-        if self.contact_at.is_none() {
-            let other = members.next_after(state.id(), Layer::State.capability());
-            self.contact_at = other.map(|_| now);
+        self.has_company = members.next_after(state.id(), Layer::State.capability()).is_some();
+        if self.has_company {
+            self.contact_at.get_or_insert(now);
         }
         if self.contact_at.is_none() {
             return;
@@ -463,22 +501,37 @@ impl Values {
                 self.carrying.note_version(key, now);
             }
         }
-        let is_time = state.is_complete() && self.knows_others(OLD_VALUES_TIME, now);
-        if let Some(old) = self.old_values.take_if(|old| is_time || old.keys.is_empty()) {
-            for key in &old.keys {
-                let Some(version) = self.table.get(key).cloned() else { continue };
-                if old.may_be_removed(&version, &self.table) {
-                    self.dropped = self.dropped.saturating_add(1);
-                    self.set(key, None, now);
-                } else {
-                    // It is set again: it must be carried, and saved with a new time.
-                    self.set(key, Some(version), now);
-                }
-            }
+        if state.is_complete() && self.knows_others(OLD_VALUES_TIME, now) {
+            self.decide_on_old_values(now);
+        }
+        if self.old_values.take_if(|old| old.keys.is_empty()).is_some() {
+            // They are saved with a new time.
+            self.table.note_change();
         }
         // The state does not report when it has become complete.
         let is_starting = !self.may_carry || self.old_values.is_some();
         self.check_at = is_starting.then(|| now.after(SETTLE_TIME));
+    }
+
+    fn decide_on_old_values(&mut self, now: Instant) {
+        let Some(old) = &self.old_values else { return };
+        // A member that has ended too early to show its values may have been the only one with
+        // them.
+        let may_drop = self.has_company && self.knows_others(OLD_VALUES_DROP_TIME, now);
+        let mut decided = Vec::new();
+        for key in &old.keys {
+            let Some(version) = self.table.get(key) else { continue };
+            if !old.may_be_removed(version, &self.table) {
+                // It is set again, so that it is carried.
+                decided.push((Arc::clone(key), Some(version.clone())));
+            } else if may_drop {
+                decided.push((Arc::clone(key), None));
+            }
+        }
+        for (key, version) in decided {
+            self.dropped = self.dropped.saturating_add(version.is_none().into());
+            self.set(&key, version, now);
+        }
     }
 
     fn knows_others(&self, time: Duration, now: Instant) -> bool {

@@ -8,7 +8,7 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use super::table::Table;
-use super::version::{Borrowed, Version, carrier_name};
+use super::version::{Borrowed, HORIZON, Version, carrier_name};
 use crate::entries::entry_len;
 use crate::record::{CARRIER_PREFIX, Entry, is_key, write};
 
@@ -50,12 +50,16 @@ impl<'s> Saved<'s> {
         Some(Self { saved_at: u64::from_le_bytes(*saved_at), versions })
     }
 
-    pub(super) fn write(table: &Table, saved_at: u64) -> Vec<u8> {
+    pub(super) fn write(table: &Table, saved_at: u64, horizon: u64) -> Vec<u8> {
         let mut bytes = saved_at.to_le_bytes().to_vec();
         let mut buffer = Vec::new();
         for (key, version) in table.iter("") {
             let name = carrier_name(key);
-            let carrier = version.borrowed().write();
+            let mut version = version.borrowed();
+            if **key == *HORIZON {
+                version.time = horizon;
+            }
+            let carrier = version.write();
             buffer.resize(entry_len(&name, &carrier), 0);
             let entry = Entry { key: &name, value: Some(&carrier) };
             bytes.extend_from_slice(write([entry], &mut buffer).unwrap_or_default());

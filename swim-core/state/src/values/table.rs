@@ -89,6 +89,10 @@ impl Table {
             self.usage.count(key, version.borrowed(), usize::saturating_add);
             self.versions.insert(key.into(), version);
         }
+        self.note_change();
+    }
+
+    pub(super) const fn note_change(&mut self) {
         self.revision = self.revision.wrapping_add(1);
     }
 

@@ -240,6 +240,7 @@ fn what_the_agent_does_not_know_or_have_is_an_error_with_the_reason() {
         ("GET catalog/services", "", 500, "lacks the services of other members"),
         ("GET health/service/a?index=1", "", 500, "lacks the services of other members"),
         ("GET kv/a", "", 500, "lacks the services of other members"),
+        ("PUT kv/a", "", 500, "lacks the services of other members"),
         ("GET status/leader", "", 200, "\"\""),
         ("PUT txn", "[]", 501, "no transactions"),
         ("PUT session/create", "", 501, "no sessions"),

@@ -353,6 +353,14 @@ fn name_taken(event: &AgentEvent) -> Result<(), Failure> {
 async fn leave_cluster(swim: &Swim, printer: &Printer) -> Result<(), Failure> {
     printer.print(AgentEvent::Leaving);
     let left = swim.leave().await;
+    let unconfirmed = swim.values().unconfirmed_at_leave();
+    if unconfirmed > 0 {
+        let warning = format!(
+            "no other member has confirmed {unconfirmed} changes of values, which can be lost: \
+             compare `swim values` at another agent"
+        );
+        log::write(Level::Warn, &warning);
+    }
     printer.print(AgentEvent::Left);
     left.map_err(|error| Failure::Runtime(error.to_string()))
 }

@@ -105,7 +105,8 @@ pub async fn read(api: &Api, key: &str, parameters: &Parameters) -> Result<Respo
 
 /// # Errors
 ///
-/// The client asks for what needs consensus, or there is no room for the value.
+/// The client asks for what needs consensus, there is no room for the value, or the agent lacks
+/// the values of the others.
 pub async fn set(
     api: &Api,
     key: &str,
@@ -119,18 +120,20 @@ pub async fn set(
     if parameters.get("flags").is_some_and(|flags| flags != "0") {
         return Err(Problem::invalid("swim has no flags of keys: put the number into the value"));
     }
+    // A change must be later than the value that it replaces, which the agent has to know for that.
+    api.ready().await?;
     api.agent.swim.values().set(key, value).await?;
     Ok(json_response(to_json(&true)))
 }
 
 /// # Errors
 ///
-/// The client asks for what needs consensus, or the agent lacks the keys below the prefix.
+/// The client asks for what needs consensus, or the agent lacks the values of the others.
 pub async fn delete(api: &Api, key: &str, parameters: &Parameters) -> Result<Response, Problem> {
     refuse_conditions(parameters)?;
     let values = api.agent.swim.values();
+    api.ready().await?;
     if parameters.get("recurse").is_some() {
-        api.ready().await?;
         let removals = values.list(key).into_iter().map(|value| (value.key, None::<&[u8]>));
         values.update(removals).await?;
     } else if key.is_empty() {
