@@ -161,6 +161,11 @@ impl History {
             let values = self.net.values.get(&other);
             common.retain(|key, version| values.is_some_and(|it| it.get(key) == Some(version)));
         }
+        // If a cut leaves it with only weak members, no member that it reaches has the values.
+        let side = self.net.cut.contains(&at);
+        if self.capable().iter().all(|other| self.net.cut.contains(other) != side) {
+            common.clear();
+        }
         self.start(at, has_file);
         if self.net.complete(at, 5_000) && !self.is_weak(at) {
             self.newcomers += 1;
