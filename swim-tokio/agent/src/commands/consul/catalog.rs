@@ -17,6 +17,10 @@ use super::shapes::{ItemIndexes, Node, Service};
 const ANSWERS_LEN_MAX: usize = 16 << 20;
 const ANSWERS_MAX: usize = 4_096;
 
+/// Maximum length of the entries of dead members. Further instances are gone, as in DNS. The limits
+/// of the state do not count them, and a faulty member can invent members that die.
+const DEAD_LEN_MAX: usize = 4 << 20;
+
 /// The name of a service in lower case, a member, and the key of its entry.
 type InstanceKey = (Arc<str>, NodeId, Arc<str>);
 
@@ -126,8 +130,13 @@ impl Catalog {
             }
         }
         let mut former = std::mem::take(&mut self.instances);
-        for (key @ (_, member, _), listed) in &former {
-            if self.nodes.get(member).is_some_and(|node| node.is_dead) {
+        let mut dead_len = 0;
+        for (key @ (_, member, entry_key), listed) in &former {
+            if !self.nodes.get(member).is_some_and(|node| node.is_dead) {
+                continue;
+            }
+            dead_len += entry_key.len() + listed.source.value.len();
+            if dead_len <= DEAD_LEN_MAX {
                 sources.insert(key.clone(), Source { is_avoided: false, ..listed.source.clone() });
             }
         }
