@@ -16,7 +16,7 @@ use swim_tokio::NodeId;
 use swim_tokio::swim_protocol::wire::{Header, PacketWriter, Update};
 use swim_tokio::swim_protocol::{Incarnation, Label, MemberState, Status};
 
-use crate::launch::wait;
+use crate::launch::{TIMEOUT, wait};
 
 const KILLS: usize = 40;
 /// Members from an earlier run that never answer, and stay in the file.
@@ -41,6 +41,11 @@ fn a_killed_agent_leaves_a_complete_state_file() {
         let started_at = incarnation_in(&file);
         assert!(started_at > incarnation, "kill {kill}: each run starts with a higher incarnation");
         suspect(address, started_at, Duration::from_millis(5 + kill as u64 * 7 % 50));
+        // On a busy disk, no write ends in that time. The first run gets as long as it needs.
+        let deadline = Instant::now() + TIMEOUT;
+        while kill == 0 && incarnation_in(&file) == started_at && Instant::now() < deadline {
+            suspect(address, started_at, Duration::from_millis(20));
+        }
         agent.kill().unwrap();
         wait(&mut agent);
         incarnation = incarnation_in(&file);

@@ -60,7 +60,10 @@ impl Drop for DelayedLink {
 fn start_end(network: &Network, interface: &str, socket: &Path) -> Child {
     let mut command = network.switch.command("vde_switch");
     let mut end = start(command.args(["--tap", interface, "--sock"]).arg(socket));
-    while !socket.join("ctl").exists() {
+    // It makes the socket first, and then the interface.
+    let mut show = network.switch.command("ip");
+    show.args(["link", "show", interface]);
+    while !socket.join("ctl").exists() || !show.output().expect("nsenter").status.success() {
         assert_eq!(end.try_wait().expect("it is a child"), None, "vde_switch has ended");
         std::thread::sleep(POLL_INTERVAL);
     }
