@@ -273,6 +273,8 @@ pub enum KeyFileError {
 
 #[cfg(test)]
 mod tests {
+    use swim_protocol::KeyError;
+
     use super::*;
 
     fn ids(ring: &KeyRing) -> Vec<KeyId> {
@@ -312,7 +314,10 @@ mod tests {
             (0..=swim_protocol::KEYS_MAX).map(|_| (*generate().unwrap().1).clone()).collect();
         let error = parse(&text).unwrap_err();
         assert!(
-            matches!(error, KeyFileError::Text(KeyTextError::Rejected { line: 5, .. })),
+            matches!(
+                error,
+                KeyFileError::Text(KeyTextError::Rejected { line: 5, reason: KeyError::Full })
+            ),
             "{error}"
         );
         assert_eq!(error.to_string(), "line 5: the key ring is full (4 keys); remove a key first");

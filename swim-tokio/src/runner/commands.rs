@@ -117,13 +117,13 @@ impl Runner {
         if self.leave_at.is_none() {
             self.leave_asked_at = now;
         }
-        let settled = [
-            Some(now),
-            #[cfg(feature = "messages")]
-            self.messaging.as_ref().and_then(|it| it.settled_at()),
-        ];
-        let settled_at = settled.into_iter().flatten().max().filter(|_| self.is_alive());
-        self.leave_at.get_or_insert(settled_at.unwrap_or(now));
+        #[cfg(feature = "messages")]
+        if let Some(settled_at) = self.messaging.as_ref().and_then(|it| it.settled_at())
+            && self.is_alive()
+        {
+            self.leave_at.get_or_insert(settled_at.max(now));
+        }
+        self.leave_at.get_or_insert(now);
         self.leave_if_due(now);
         count + 1
     }

@@ -60,11 +60,17 @@ impl ValuesFile {
     pub(super) fn is_outdated(&self, shared: &Shared) -> bool {
         let Some(replica) = shared.view.replica() else { return false };
         let revision = replica.values.revision();
+        // The runner asks after each packet, and most members have never had a value.
+        if revision == 0 {
+            return false;
+        }
+        if self.revision != Some(revision) {
+            return true;
+        }
         // A member without contact may have missed removals. Its file must grow old.
         let is_current = replica.is_complete() && shared.view.live_count() > 1;
-        let is_old =
-            self.written_at.is_none_or(|at| shared.clock.now().since(at) >= REFRESH_INTERVAL);
-        revision != 0 && (self.revision != Some(revision) || is_current && is_old)
+        is_current
+            && self.written_at.is_none_or(|at| shared.clock.now().since(at) >= REFRESH_INTERVAL)
     }
 
     /// The path and the saved values, if the file lacks a change. It counts as written.

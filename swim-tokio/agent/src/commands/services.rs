@@ -206,18 +206,22 @@ pub struct ServiceChange {
     resume: Vec<String>,
 }
 
-/// Returns the services of living members, in the order of their names. An error while the agent
-/// lacks those of others: a client would take a part of the list for all of it.
-pub async fn list(
-    State(Agent { swim, feed, service_times, .. }): State<Agent>,
-) -> Result<Json<Vec<ServiceState>>, Refusal> {
+/// Returns the services of living members, in the order of their names.
+pub async fn list(State(agent): State<Agent>) -> Result<Json<Vec<ServiceState>>, Refusal> {
+    wait_for_others(&agent, "services").await?;
+    Ok(Json(states(&agent.swim, &agent.service_times, |_| true)))
+}
+
+/// An error while the agent lacks the services or values of others: a client would take a part of
+/// the list, or that of the last run, for all of it.
+pub async fn wait_for_others(
+    Agent { swim, feed, .. }: &Agent,
+    lacked: &str,
+) -> Result<(), Refusal> {
     if timeout(START_TIME, feed.catalog_ready()).await.is_err() {
-        return Err(Refusal::new(
-            StatusCode::SERVICE_UNAVAILABLE,
-            feed.not_ready(&swim, "services"),
-        ));
+        return Err(Refusal::new(StatusCode::SERVICE_UNAVAILABLE, feed.not_ready(swim, lacked)));
     }
-    Ok(Json(states(&swim, &service_times, |_| true)))
+    Ok(())
 }
 
 /// Returns the services of the agent after the change.

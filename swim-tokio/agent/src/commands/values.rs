@@ -6,24 +6,23 @@ use std::path::PathBuf;
 
 use axum::Json;
 use axum::extract::{Path, Query, State};
-use axum::http::StatusCode;
 use axum::response::Response;
 use clap::Subcommand;
 use humantime::format_rfc3339_seconds;
 use serde::{Deserialize, Serialize};
-use swim_tokio::{NodeId, Value};
-use tokio::time::timeout;
+use swim_tokio::Value;
 
+use super::services::wait_for_others;
 use super::state::set::read_file;
 use super::state::{len_if_binary, print_value, with_value};
 use super::{ForAgent, Target, encoded, key_and_value, while_read};
-use crate::agent::{Agent, START_TIME};
+use crate::agent::Agent;
 use crate::clock::at_unix_ms;
 use crate::control::input::{Content, Input, Refusal};
 use crate::control::stream::stream;
 use crate::diagnostics;
 use crate::failure::Failure;
-use crate::print::{printable, quoted, text_of, unnamed};
+use crate::print::{printable, quoted, text_of};
 
 /// Show or change values of the cluster, such as configuration and feature flags.
 ///
@@ -253,7 +252,7 @@ impl NamedValue {
             value: Some(text_of(&value.value)),
             len: len_if_binary(&value.value),
             unix_ms: Some(value.time),
-            writer: Some(writer_name(agent, value.writer)),
+            writer: Some(agent.feed.name_or_id(value.writer)),
         }
     }
 
@@ -264,22 +263,9 @@ impl NamedValue {
             value: None,
             len: None,
             unix_ms: removal.map(|removal| removal.time),
-            writer: removal.map(|removal| writer_name(agent, removal.writer)),
+            writer: removal.map(|removal| agent.feed.name_or_id(removal.writer)),
         }
     }
-}
-
-/// A value can outlive all knowledge of its writer, which is then called by its id.
-fn writer_name(agent: &Agent, writer: NodeId) -> String {
-    agent.feed.name_of(writer).unwrap_or_else(|| unnamed(writer))
-}
-
-/// An agent that has just started would answer that there are no values, or with old ones.
-async fn wait_for_others(Agent { swim, feed, .. }: &Agent) -> Result<(), Refusal> {
-    if timeout(START_TIME, feed.catalog_ready()).await.is_ok() {
-        return Ok(());
-    }
-    Err(Refusal::new(StatusCode::SERVICE_UNAVAILABLE, feed.not_ready(swim, "values")))
 }
 
 /// Returns the values whose keys begin with a prefix.
@@ -287,7 +273,7 @@ pub async fn list(
     State(agent): State<Agent>,
     Query(Parameters { prefix }): Query<Parameters>,
 ) -> Result<Json<Vec<NamedValue>>, Refusal> {
-    wait_for_others(&agent).await?;
+    wait_for_others(&agent, "values").await?;
     let values = agent.swim.values().list(&prefix);
     Ok(Json(values.iter().map(|value| NamedValue::new(&agent, value)).collect()))
 }
@@ -297,13 +283,13 @@ pub async fn value(
     State(agent): State<Agent>,
     Path(key): Path<String>,
 ) -> Result<Vec<u8>, Refusal> {
-    wait_for_others(&agent).await?;
+    wait_for_others(&agent, "values").await?;
     if let Some(value) = agent.swim.values().get(&key) {
         return Ok(value.value.to_vec());
     }
     let mut reason = format!("there is no value {key:?}");
     if let Some(removal) = agent.swim.values().removal(&key) {
-        let writer = writer_name(&agent, removal.writer);
+        let writer = agent.feed.name_or_id(removal.writer);
         let time = format_rfc3339_seconds(at_unix_ms(removal.time));
         reason += &format!(": {} has deleted it at {time}", quoted(&writer));
     }
@@ -316,7 +302,7 @@ pub async fn set_value(
     Path(key): Path<String>,
     Content(value): Content,
 ) -> Result<Json<Written>, Refusal> {
-    wait_for_others(&agent).await?;
+    wait_for_others(&agent, "values").await?;
     agent.swim.values().set(&key, &value).await?;
     Ok(Json(Written { key, len: value.len() }))
 }
@@ -327,7 +313,7 @@ pub async fn change(
     Input(ValueChange { delete, set }): Input<ValueChange>,
 ) -> Result<Json<Vec<NamedValue>>, Refusal> {
     // A change must know the value that it replaces, whose time may be ahead of the clock here.
-    wait_for_others(&agent).await?;
+    wait_for_others(&agent, "values").await?;
     let values = agent.swim.values();
     let deleted = delete.iter().map(|key| (key, None));
     values.update(deleted.chain(set.iter().map(|(key, value)| (key, Some(value))))).await?;

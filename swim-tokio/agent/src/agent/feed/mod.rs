@@ -150,9 +150,7 @@ impl Feed {
     ) -> impl Iterator<Item = (String, Arc<str>, Option<Arc<[u8]>>)> {
         let removed = removed.into_iter().map(|it| (it.member, it.key, None));
         let set = added.into_iter().chain(changed).map(|it| (it.member, it.key, Some(it.value)));
-        removed.chain(set).map(|(member, key, value)| {
-            (self.name_of(member).unwrap_or_else(|| unnamed(member)), key, value)
-        })
+        removed.chain(set).map(|(member, key, value)| (self.name_or_id(member), key, value))
     }
 
     /// Ends the waits in [`complete`](Self::complete) and [`catalog_ready`](Self::catalog_ready)
@@ -185,6 +183,12 @@ impl Feed {
             "the agent has just started, and lacks the {lacked} of other members: {reason}; try \
              again (if it finds no other member for 20 s, it answers with what it has)"
         )
+    }
+
+    /// As [`name_of`](Self::name_of). A member that the agent has forgotten is called by its id:
+    /// a value can outlive all knowledge of its writer.
+    pub fn name_or_id(&self, id: NodeId) -> String {
+        self.name_of(id).unwrap_or_else(|| unnamed(id))
     }
 
     /// What a member is called, as by [`name_of`], also if it is no longer in the table. `None` if

@@ -12,7 +12,6 @@ use super::backlog::{Backlog, Change};
 use super::event::HandlerEvent;
 use super::filter::{EventType, Handler};
 use crate::agent::Feed;
-use crate::print::unnamed;
 use crate::terminal::is_hidden;
 
 /// The entries that a handler is for. Of those below `service/`, only instances count: scripts
@@ -161,7 +160,7 @@ impl Entries {
         if self.backlog.knows(member) {
             let feed = &self.feed;
             let name = self.names.entry(member);
-            name.or_insert_with(|| feed.name_of(member).unwrap_or_else(|| unnamed(member)));
+            name.or_insert_with(|| feed.name_or_id(member));
         } else {
             self.names.remove(&member);
         }

@@ -9,7 +9,6 @@ use super::backlog::{Backlog, Change};
 use super::event::HandlerEvent;
 use super::filter::{EventType, Handler};
 use crate::agent::Feed;
-use crate::print::unnamed;
 
 /// Values belong to no member, so all wait in one queue of the backlog.
 const QUEUE: NodeId = NodeId::new(0);
@@ -73,7 +72,7 @@ impl Values {
             Some(value) => Some(value.writer),
             None => self.swim.values().removal(&key).map(|removal| removal.writer),
         };
-        let writer = writer.map(|id| self.feed.name_of(id).unwrap_or_else(|| unnamed(id)));
+        let writer = writer.map(|id| self.feed.name_or_id(id));
         Some(HandlerEvent::Value { key, value: change.into_value(), writer })
     }
 

@@ -97,9 +97,12 @@ impl Known {
         self.with_id(id).map(|service| Arc::clone(&service.definition))
     }
 
-    /// The service that has this check.
-    pub fn with_check(&self, id: &str) -> Option<&Offered> {
-        self.offered.values().find(|service| service.check(id).is_some())
+    /// The check with this id, its service, and what is known of it.
+    pub fn with_check(&self, id: &str) -> Option<(&Offered, &Check, &Finding)> {
+        self.offered.values().find_map(|service| {
+            let (check, finding) = service.check(id)?;
+            Some((service, check, finding))
+        })
     }
 
     /// The keys of the services that these ones replace although they have other keys: an id has

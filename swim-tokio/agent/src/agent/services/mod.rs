@@ -202,7 +202,7 @@ impl Services {
     /// The id of the service that has this check.
     pub async fn id_with_check(&self, check_id: &str) -> Option<String> {
         let known = self.0.known.lock().await;
-        known.with_check(check_id).map(|service| service.definition.id())
+        known.with_check(check_id).map(|(service, ..)| service.definition.id())
     }
 
     /// Removes services, and adds others. An added one replaces that with its id.
@@ -277,10 +277,7 @@ impl Services {
         output: &str,
     ) -> Result<(), ChangeError> {
         let mut known = self.0.known.lock().await;
-        let service = known.with_check(check_id);
-        let Some((service, (check, finding))) =
-            service.zip(service.and_then(|it| it.check(check_id)))
-        else {
+        let Some((service, check, finding)) = known.with_check(check_id) else {
             return Err(ChangeError::Unknown(format!("the agent has no check {check_id:?}")));
         };
         let mut finding = finding.clone();
