@@ -183,16 +183,6 @@ impl Values {
         Watch::new(Selected { selection, list: SharedList::new() })
     }
 
-    /// The latest [time](Value::time) of a change of a key that begins with `prefix`. Removals
-    /// count while they are remembered. `None` if there is no such change. Does not wait.
-    ///
-    /// It does not grow with every change: a change from behind a cut, or of a member whose clock
-    /// is behind, can have an earlier time than another key. A [watch](Self::watch) misses none.
-    pub fn changed_at(&self, prefix: &str) -> Option<u64> {
-        let replica = self.0.shared.view.replica()?;
-        replica.values.versions(prefix).map(|(_, version)| version.time).max()
-    }
-
     /// Waits until this member has the values that the others had when it joined. It waits as long
     /// as [`Entries::complete`](crate::Entries::complete): without end while no seed answers.
     /// Meanwhile the values of the last run can be read. Cancel safe.

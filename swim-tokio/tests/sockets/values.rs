@@ -52,12 +52,11 @@ async fn a_value_outlives_its_writer_and_each_newcomer_has_it() {
 }
 
 #[tokio::test]
-async fn a_watch_reports_each_update_whole_and_the_time_of_a_prefix_includes_removals() {
+async fn a_watch_reports_each_update_whole() {
     let peers = cluster(2).await;
     let [writer, reader] = [0, 1].map(|at| peers[at].swim.values());
     let mut flags = reader.watch("flags/");
     assert!(flags.changed().await.unwrap().is_empty());
-    assert_eq!(reader.changed_at("flags/"), None);
     writer.update(["flags/a", "flags/b", "other"].map(|key| (key, Some("1")))).await.unwrap();
     let added = ends("the first update", flags.changed()).await.unwrap().added;
     assert_eq!(added.iter().map(|it| &*it.key).collect::<Vec<_>>(), ["flags/a", "flags/b"]);
@@ -66,7 +65,6 @@ async fn a_watch_reports_each_update_whole_and_the_time_of_a_prefix_includes_rem
     let changes = ends("the second update", flags.changed()).await.unwrap();
     assert_eq!((&*changes.changed[0].value, &changes.removed[..]), (&b"2"[..], &added[1..]));
     assert!(changes.changed[0].time > added[0].time);
-    assert_eq!(reader.changed_at("flags/b"), Some(changes.changed[0].time));
     assert_eq!((reader.stats().values, reader.stats().removals), (2, 1));
     peers[1].swim.shutdown().await;
     assert!(ends("the watch", flags.changed()).await.is_err());

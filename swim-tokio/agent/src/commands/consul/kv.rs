@@ -7,13 +7,14 @@ use axum::http::header::{CONTENT_SECURITY_POLICY, CONTENT_TYPE, X_CONTENT_TYPE_O
 use axum::response::{IntoResponse, Response};
 use base64ct::{Base64, Encoding};
 use serde::Serialize;
-use swim_tokio::{Swim, Value, ValueError, ValueUpdateError, ValueWatch};
+use swim_tokio::{Swim, Value, ValueError, ValueWatch};
 
 use super::Api;
 use super::index::{Indexed, Indexes, Topic};
 use super::request::{Parameters, Problem};
 use super::shapes::{json_response, to_json, with_index};
 use crate::agent::lock;
+use crate::control::input::Refusal;
 
 /// The parameters for reading, setting and deleting.
 pub const READ: &[&str] = &["raw", "recurse", "keys", "separator"];
@@ -155,13 +156,7 @@ impl<'a> PairJson<'a> {
 
 impl From<ValueError> for Problem {
     fn from(error: ValueError) -> Self {
-        let status = match error {
-            ValueError::Update(ValueUpdateError::KeyLength { .. }) => StatusCode::BAD_REQUEST,
-            ValueError::Update(ValueUpdateError::TooLong { .. }) => StatusCode::PAYLOAD_TOO_LARGE,
-            ValueError::Update(ValueUpdateError::Busy) => StatusCode::TOO_MANY_REQUESTS,
-            _ => StatusCode::INTERNAL_SERVER_ERROR,
-        };
-        Self::new(status, error.to_string())
+        Refusal::from(error).into()
     }
 }
 
