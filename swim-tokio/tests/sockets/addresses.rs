@@ -7,8 +7,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, UdpSocket};
 use swim_tokio::swim_protocol::NewError;
 use swim_tokio::{BindError, Config, Options, Status};
 
-use crate::common::{Peer, ends, eventually, options};
-use crate::free_address::free_address;
+use crate::common::{Peer, ends, eventually, free_address, options};
 
 #[tokio::test]
 async fn a_member_occupies_one_udp_port_and_no_tcp_port() {

@@ -2,10 +2,10 @@
 
 use swim_tokio::{BindError, CallError, Options, Swim, TagsError};
 
-use crate::common::{Peer, ends, eventually, fast, options};
+use crate::common::{Peer, ends, eventually, fast, member_address, options};
 
 fn builder(name: &str) -> swim_tokio::Builder {
-    Swim::builder(name).bind("127.0.0.1:0").config(fast())
+    Swim::builder(name).bind(member_address()).config(fast())
 }
 
 #[tokio::test]

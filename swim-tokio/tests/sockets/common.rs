@@ -10,6 +10,11 @@ use swim_tokio::{Config, Event, Events, Label, MemberInfo, NodeId, Options, Stat
 use tokio::task::JoinHandle;
 use tokio::time;
 
+pub use free_address::*;
+
+#[path = "free_address.rs"]
+mod free_address;
+
 /// What must happen, happens by then; nothing is said about how fast.
 pub const DEADLINE: Duration = Duration::from_secs(30);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -31,7 +36,7 @@ pub fn fast() -> Config {
 
 /// The defaults of a test: loopback, any port, fast.
 pub fn options(name: &str) -> Options {
-    let bind = SocketAddr::from(([127, 0, 0, 1], 0));
+    let bind = member_address();
     Options { name: Some(name.into()), config: fast(), ..Options::new(bind) }
 }
 

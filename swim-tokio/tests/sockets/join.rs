@@ -6,8 +6,7 @@ use swim_tokio::{Config, Event, JoinFailure, Label, Options, RejectReason, Seed,
 use tokio::net::UdpSocket;
 use tokio::time;
 
-use crate::common::{Peer, ends, event, eventually, fast, options};
-use crate::free_address::free_address;
+use crate::common::{Peer, ends, event, eventually, fast, free_address, options};
 
 fn with_short_deadline(name: &str) -> Options {
     Options { join_deadline: Duration::from_millis(600), ..options(name) }

@@ -1,7 +1,6 @@
 //! Members on sockets of the loopback interface, and what they keep in files.
 
 mod common;
-mod free_address;
 
 mod addresses;
 mod allow;

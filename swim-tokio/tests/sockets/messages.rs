@@ -18,7 +18,7 @@ use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 use tokio::time;
 
-use crate::common::{Peer, cluster, ends, eventually, options};
+use crate::common::{Peer, cluster, ends, eventually, member_address, options};
 
 const LONG: usize = 1 << 20;
 /// No test waits for it.
@@ -187,7 +187,7 @@ async fn a_request_can_wait_longer_or_shorter_than_others() {
 async fn no_job_is_lost_when_workers_die() {
     let queue = Peer::named("queue").await;
     let worker = async |name| {
-        let builder = swim_tokio::Swim::builder(name).bind("127.0.0.1:0").tag("role", "worker");
+        let builder = swim_tokio::Swim::builder(name).bind(member_address()).tag("role", "worker");
         builder.config(crate::common::fast()).join(queue.addr()).start().await.expect("it starts")
     };
     let workers = [worker("one").await, worker("two").await, worker("three").await];
@@ -256,7 +256,7 @@ async fn a_query_ends_when_the_last_member_has_answered_or_died() {
 async fn a_query_names_the_members_that_have_not_answered() {
     let asker = Peer::start(with_timeout(Duration::from_secs(2), options("asker"))).await;
     let builder = |name| {
-        let builder = swim_tokio::Swim::builder(name).bind("127.0.0.1:0").tag("role", "cache");
+        let builder = swim_tokio::Swim::builder(name).bind(member_address()).tag("role", "cache");
         builder.config(crate::common::fast()).join(asker.addr())
     };
     let other = builder("other").start().await.expect("it starts");

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use swim_tokio::{BindError, DataError, Options};
 use tokio::time;
 
-use crate::common::{Peer, ends, eventually, options};
+use crate::common::{Peer, ends, eventually, member_address, options};
 
 /// An empty directory that no other test uses.
 fn directory(test: &str) -> PathBuf {
@@ -313,7 +313,7 @@ async fn stop_and_start_again(kept_address: usize) {
     for (number, name) in names.into_iter().enumerate() {
         let bind = match number == kept_address {
             true => address,
-            false => SocketAddr::from(([127, 0, 0, 1], 0)),
+            false => member_address(),
         };
         again.push(back(name, bind, &directory.join(name)).await);
     }

@@ -15,7 +15,7 @@ use swim_tokio::{
 
 use tokio::time;
 
-use crate::common::{Peer, cluster, ends, eventually, fast, options};
+use crate::common::{Peer, cluster, ends, eventually, fast, member_address, options};
 
 /// What has changed: members, keys, and values, or `None` for removed entries.
 async fn next(watch: &mut EntryWatch) -> Vec<(NodeId, String, Option<Vec<u8>>)> {
@@ -106,7 +106,7 @@ async fn the_entries_of_a_restarted_member_replace_the_former_ones_without_a_gap
     let config = Config { probe_interval: Duration::from_secs(60), ..fast() };
     let seed = Peer::start(Options { config, ..options("seed") }).await;
     let start = async |entries: &[(&str, &str)]| {
-        let builder = Swim::builder("db-1").bind("127.0.0.1:0").join(seed.addr()).config(fast());
+        let builder = Swim::builder("db-1").bind(member_address()).join(seed.addr()).config(fast());
         let add =
             |builder: swim_tokio::Builder, (key, value): &(&str, &str)| builder.entry(key, value);
         entries.iter().fold(builder, add).start().await.unwrap()
@@ -137,7 +137,7 @@ async fn a_member_is_complete_when_it_has_what_the_others_had() {
         peers.iter().all(has)
     };
     eventually("the others are complete", everywhere).await;
-    let newcomer = Swim::builder("new").bind("127.0.0.1:0").join(peers[1].addr()).config(fast());
+    let newcomer = Swim::builder("new").bind(member_address()).join(peers[1].addr()).config(fast());
     let newcomer = newcomer.start().await.unwrap();
     ends("complete", newcomer.entries().complete()).await.unwrap();
     assert!(peers.iter().all(|peer| value(&newcomer, peer.id(), "long").is_some()));
@@ -149,7 +149,7 @@ async fn a_newcomer_whose_seed_is_leaving_is_not_complete() {
     let seed = Peer::named("seed").await;
     seed.swim.entries().set("grpc", "10.0.0.7:5000").await.unwrap();
     seed.swim.leave().await.unwrap();
-    let newcomer = Swim::builder("new").bind("127.0.0.1:0").join(seed.addr()).config(fast());
+    let newcomer = Swim::builder("new").bind(member_address()).join(seed.addr()).config(fast());
     let newcomer = newcomer.start().await.unwrap();
     let state = newcomer.entries();
     let early = tokio::time::timeout(Duration::from_secs(2), state.complete()).await;
@@ -227,7 +227,7 @@ async fn a_client_always_has_a_healthy_service() {
     let config = Config { label: Label::default(), ..fast() };
     let seed = Peer::start(Options { config, ..options("client") }).await;
     let start = async |name: &str| {
-        let (bind, seed) = ("127.0.0.1:0".parse().unwrap(), seed.addr());
+        let (bind, seed) = (member_address(), seed.addr());
         services::register(name, bind, seed.into(), "10.0.0.7:5000").await.unwrap()
     };
     let (first, second) = (start("api-1").await, start("api-2").await);
@@ -286,7 +286,7 @@ async fn starts_complete(count: usize) {
         peer.swim.entries().set("grpc", "10.0.0.7:5000").await.unwrap();
     }
     for start in 0..count {
-        let newcomer = Swim::builder(&format!("new-{start}")).bind("127.0.0.1:0").config(fast());
+        let newcomer = Swim::builder(&format!("new-{start}")).bind(member_address()).config(fast());
         let newcomer = newcomer.join(peers[start % 3].addr()).start().await.unwrap();
         ends("complete", newcomer.entries().complete()).await.unwrap();
         assert_eq!(newcomer.entries().members_with("grpc").len(), 3, "start {start}");
@@ -320,7 +320,8 @@ impl Server {
                 (self.running, self.value) = (Some(swim), Some(value));
             }
             None => {
-                let swim = Swim::builder(self.name).bind("127.0.0.1:0").join(seed).config(fast());
+                let swim =
+                    Swim::builder(self.name).bind(member_address()).join(seed).config(fast());
                 let swim = swim.entry("grpc", "as before").start().await.unwrap();
                 (self.running, self.value) = (Some(swim), Some("as before".to_owned()));
             }

@@ -12,11 +12,11 @@ use std::task::Poll;
 use cache_router::Cache;
 use swim_tokio::{Closed, MemberWatch, NodeId, Swim};
 
-use crate::common::{ends, eventually, fast};
+use crate::common::{ends, eventually, fast, member_address};
 
 async fn member(name: &str, role: &str, seed: Option<&Swim>) -> Swim {
     let seed = seed.map(Swim::advertised);
-    let builder = Swim::builder(name).bind("127.0.0.1:0").config(fast()).tag("role", role);
+    let builder = Swim::builder(name).bind(member_address()).config(fast()).tag("role", role);
     builder.join_all(seed).start().await.expect("it starts")
 }
 

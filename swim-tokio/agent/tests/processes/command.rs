@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::Value;
 
-use crate::launch::{TIMEOUT, free_address, lines_of, swim, text, wait};
+use crate::launch::{TIMEOUT, free_address, lines_of, member_address, swim, text, wait};
 
 #[test]
 fn the_demo_prints_how_long_it_takes_until_all_know_of_a_change() {
@@ -313,7 +313,7 @@ struct Agent {
 
 impl Agent {
     fn start(name: &str, args: &[&str]) -> Self {
-        Self::start_on("127.0.0.1:0".parse().unwrap(), name, args)
+        Self::start_on(member_address(), name, args)
     }
 
     fn start_on(bind: SocketAddr, name: &str, args: &[&str]) -> Self {

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use swim_tokio::Swim;
 
-use crate::launch::{TIMEOUT, wait};
+use crate::launch::{TIMEOUT, member_address, wait};
 use crate::machine::{Machine, next};
 
 /// A script for `member-join,member-leave,member-failed`: the web servers of a load balancer.
@@ -119,7 +119,7 @@ fn a_handler_runs_for_an_event_with_a_very_long_name() {
     let print = r#"echo "${#SERF_USER_EVENT} $(cat)" >>events"#;
     let seed = machine.start_with("a", &[], &[("user", print)]);
     let runtime = tokio::runtime::Runtime::new().unwrap();
-    let program = Swim::builder("b").bind("127.0.0.1:0").join(&*seed).start();
+    let program = Swim::builder("b").bind(member_address()).join(&*seed).start();
     let program = runtime.block_on(program).unwrap();
     machine.wait_for_members("a", 2);
     for len in [200 << 10, 3 << 20, 1_024] {

@@ -13,7 +13,7 @@ use std::time::Instant;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
-use crate::launch::{TIMEOUT, lines_of, swim, text, wait};
+use crate::launch::{TIMEOUT, lines_of, member_address, swim, text, wait};
 
 /// A new empty directory for this test.
 fn directory(test: &str) -> PathBuf {
@@ -52,15 +52,8 @@ impl Agent {
 
     fn start_with_input(args: &[&str], input: &str) -> Self {
         let mut process = Command::new(env!("CARGO_BIN_EXE_swim"))
-            .args([
-                "agent",
-                "--bind",
-                "127.0.0.1:0",
-                "--profile",
-                "local",
-                "--json",
-                "--no-control",
-            ])
+            .args(["agent", "--profile", "local", "--json", "--no-control"])
+            .args(["--bind", &member_address().to_string()])
             .args(args)
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())

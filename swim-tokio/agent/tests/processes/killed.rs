@@ -16,7 +16,7 @@ use swim_tokio::NodeId;
 use swim_tokio::swim_protocol::wire::{Header, PacketWriter, Update};
 use swim_tokio::swim_protocol::{Incarnation, Label, MemberState, Status};
 
-use crate::launch::{TIMEOUT, wait};
+use crate::launch::{TIMEOUT, member_address, wait};
 
 const KILLS: usize = 40;
 /// Members from an earlier run that never answer, and stay in the file.
@@ -89,7 +89,8 @@ fn start(directory: &Path) -> (Child, SocketAddr) {
             "--name",
             NAME,
         ])
-        .args(["--bind", "127.0.0.1:0", "--data-interval", "0s", "--data-dir"])
+        .args(["--bind", &member_address().to_string()])
+        .args(["--data-interval", "0s", "--data-dir"])
         .arg(directory)
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())

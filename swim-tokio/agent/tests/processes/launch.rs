@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::Value;
 
-pub use free_address::free_address;
+pub use free_address::{free_address, member_address};
 
 #[path = "../../../tests/sockets/free_address.rs"]
 mod free_address;
@@ -66,7 +66,8 @@ pub struct Agent {
 impl Agent {
     pub fn start(name: &str, seeds: &[String]) -> Self {
         let mut process = Command::new(env!("CARGO_BIN_EXE_swim"))
-            .args(["agent", "--json", "--no-control", "--bind", "127.0.0.1:0", "--name", name])
+            .args(["agent", "--json", "--no-control", "--name", name])
+            .args(["--bind", &member_address().to_string()])
             .args(seeds.iter().flat_map(|seed| ["--join", seed]))
             .stdin(Stdio::null())
             .stdout(Stdio::piped())

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::Value;
 
-use crate::launch::{TIMEOUT, lines_of, text};
+use crate::launch::{TIMEOUT, lines_of, member_address, text};
 
 /// The agents of one test, and the directory of their sockets.
 pub struct Machine {
@@ -59,7 +59,8 @@ impl Machine {
 
     /// Starts an agent, and returns its address and its further events.
     pub fn start_and_read(&mut self, name: &str, args: &[&str]) -> (String, Receiver<String>) {
-        let agent = ["agent", "--json", "--profile", "local", "--bind", "127.0.0.1:0", "--name"];
+        let bind = member_address().to_string();
+        let agent = ["agent", "--json", "--profile", "local", "--bind", &bind, "--name"];
         let mut process = self.command(&agent).arg(name).args(args).spawn().unwrap();
         let lines = lines_of(BufReader::new(process.stdout.take().unwrap()));
         self.agents.push(process);

@@ -11,7 +11,7 @@ use swim_tokio::{NodeId, Swim, TagsBuf};
 use tokio::runtime::Runtime;
 
 use crate::discovery::ask;
-use crate::launch::{TIMEOUT, free_address, json_lines, lines_of};
+use crate::launch::{TIMEOUT, free_address, json_lines, lines_of, member_address};
 use crate::machine::{Machine, next};
 
 /// The agents `a` and `db`. The first one answers DNS and runs handlers. The name of the second one
@@ -48,7 +48,7 @@ impl Cluster {
 
     /// Starts a member with any name and any id.
     fn join(&self, name: &str, id: NodeId) -> Swim {
-        let builder = Swim::builder(name).bind("127.0.0.1:0").join(&*self.seed);
+        let builder = Swim::builder(name).bind(member_address()).join(&*self.seed);
         let builder = builder.options(|options| options.id = Some(id));
         self.runtime.block_on(builder.start()).unwrap()
     }

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use serde_json::Value;
 use swim_tokio::Swim;
 
-use crate::launch::{TIMEOUT, free_address, json_lines, lines_of, text};
+use crate::launch::{TIMEOUT, free_address, json_lines, lines_of, member_address, text};
 use crate::machine::{Machine, next};
 
 impl Machine {
@@ -164,7 +164,7 @@ fn monitors_that_do_not_read_share_a_limit_of_memory() {
     let seed = machine.start("a", &[]);
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let programs = ["b", "c", "d"].map(|name| {
-        let program = Swim::builder(name).bind("127.0.0.1:0").join(&*seed).start();
+        let program = Swim::builder(name).bind(member_address()).join(&*seed).start();
         runtime.block_on(program).unwrap()
     });
     machine.wait_for_members("a", 4);

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::Value;
 
-use crate::launch::{TIMEOUT, lines_of};
+use crate::launch::{TIMEOUT, lines_of, member_address};
 
 struct Agent {
     process: Child,
@@ -23,16 +23,8 @@ impl Agent {
     fn start(name: &str, args: &[&str]) -> Self {
         let log = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("reasons-{name}.log"));
         let mut process = Command::new(env!("CARGO_BIN_EXE_swim"))
-            .args([
-                "agent",
-                "--profile",
-                "local",
-                "--json",
-                "-vv",
-                "--bind",
-                "127.0.0.1:0",
-                "--no-control",
-            ])
+            .args(["agent", "--profile", "local", "--json", "-vv", "--no-control"])
+            .args(["--bind", &member_address().to_string()])
             .args(["--name", name])
             .args(args)
             .stdin(Stdio::null())

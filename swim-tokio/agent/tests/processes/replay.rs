@@ -11,7 +11,7 @@ use serde_json::Value;
 use swim_sim::{Cluster, Link, Scenario, storage};
 use swim_trace::{AddressKind, Trace};
 
-use crate::launch::{TIMEOUT, json_lines, lines_of, swim, text, wait};
+use crate::launch::{TIMEOUT, json_lines, lines_of, member_address, swim, text, wait};
 
 /// A new empty directory.
 fn directory(name: &str) -> PathBuf {
@@ -109,17 +109,8 @@ struct Agent {
 impl Agent {
     fn start(directory: &Path, name: &str, args: &[&str]) -> Self {
         let mut process = Command::new(env!("CARGO_BIN_EXE_swim"))
-            .args([
-                "agent",
-                "--no-control",
-                "--bind",
-                "127.0.0.1:0",
-                "--profile",
-                "local",
-                "--json",
-                "--name",
-                name,
-            ])
+            .args(["agent", "--no-control", "--profile", "local", "--json", "--name", name])
+            .args(["--bind", &member_address().to_string()])
             .args(["--leave-on-stdin-close", "--trace", &path(directory, name)])
             .args(args)
             .stdin(Stdio::piped())

@@ -13,14 +13,20 @@ use crate::machine::Machine;
 impl Machine {
     /// Waits until agent a comes to this conclusion about a member.
     fn wait_for_conclusion(&self, member: &str, conclusion: &str) -> Value {
+        self.wait_for_history(member, conclusion, "")
+    }
+
+    /// Also waits until the last entry of the history has this text. A change of status is known a
+    /// moment before its reason is in the history.
+    fn wait_for_history(&self, member: &str, conclusion: &str, text: &str) -> Value {
         let deadline = Instant::now() + TIMEOUT;
         loop {
             let why = self.output(&["why", member, "--agent", "a", "--json"]);
             let why = json_lines(&why).remove(0);
-            if why["conclusion"] == conclusion {
+            if why["conclusion"] == conclusion && last(&why).contains(text) {
                 return why;
             }
-            assert!(Instant::now() < deadline, "not {conclusion}: {why:#}");
+            assert!(Instant::now() < deadline, "not {conclusion}, {text:?}: {why:#}");
             std::thread::sleep(Duration::from_millis(20));
         }
     }
@@ -31,9 +37,9 @@ impl Machine {
     }
 }
 
-/// The last entry of a history.
+/// The last entry of a history, or an empty text.
 fn last(why: &Value) -> &str {
-    why["history"].as_array().unwrap().last().unwrap()["text"].as_str().unwrap()
+    why["history"].as_array().unwrap().last().map_or("", |entry| entry["text"].as_str().unwrap())
 }
 
 #[test]
@@ -41,9 +47,8 @@ fn killed_restarted_and_departed_members_are_told_apart() {
     let mut machine = Machine::pair("why-killed");
     machine.wait_for_conclusion("b", "no_problem");
     machine.signal(1, "KILL");
-    let killed = machine.wait_for_conclusion("b", "process_ended");
+    let killed = machine.wait_for_history("b", "process_ended", "port unreachable");
     assert_eq!(killed["status"], "dead");
-    assert!(last(&killed).contains("port unreachable"), "{killed:#}");
     let text = machine.output(&["why", "b", "--agent", "a"]);
     assert!(text.starts_with("b at 127.0.0.1:") && text.contains(": dead since "), "{text}");
     assert!(text.contains("Its process has ended") && text.contains("start it again"), "{text}");
@@ -52,15 +57,14 @@ fn killed_restarted_and_departed_members_are_told_apart() {
     machine.start("b", &["--join", info["address"].as_str().unwrap()]);
     machine.wait_for_conclusion("b", "restarted");
     machine.output(&["leave", "--agent", "b"]);
-    assert!(last(&machine.wait_for_conclusion("b", "left")).starts_with("left, reported by b"));
+    machine.wait_for_history("b", "left", "left, reported by b");
 }
 
 #[test]
 fn a_stopped_process_does_not_answer_and_returns_as_the_same_process() {
     let machine = Machine::pair("why-stopped");
     machine.signal(1, "STOP");
-    let stopped = machine.wait_for_conclusion("b", "process_hangs");
-    assert!(last(&stopped).contains("did not refute"), "{stopped:#}");
+    machine.wait_for_history("b", "process_hangs", "did not refute");
     machine.signal(1, "CONT");
     machine.wait_for_conclusion("b", "returned");
     let own = machine.output(&["why", "b", "--agent", "b"]);
