@@ -271,6 +271,31 @@ impl Cluster {
             })
     }
 
+    /// The number of running nodes whose table is wrong. A correct table has exactly the running
+    /// nodes as live members, with the incarnation and the generation of their current processes.
+    /// That of a leaf has some of them, and no others.
+    pub fn wrong_tables(&self) -> usize {
+        let nodes = || self.live_nodes().filter_map(|node| Some((node, self.node(node)?)));
+        let mut current: Vec<(NodeId, u32, u16)> = nodes()
+            .map(|(_, node)| node.local())
+            .map(|member| (member.id, member.incarnation.number(), member.generation))
+            .collect();
+        current.sort_unstable();
+        let is_wrong = |(index, node): &(usize, &Node<_, _>)| {
+            let mut live = node.members().filter(|member| member.status.is_live());
+            let has_all = match self.has_room_for(*index, current.len()) {
+                true => node.live_count() == current.len(),
+                false => self.is_nearly_full(*index),
+            };
+            !has_all
+                || !live.all(|member| {
+                    let held = (member.id, member.incarnation.number(), member.generation);
+                    current.binary_search(&held).is_ok()
+                })
+        };
+        nodes().filter(is_wrong).count()
+    }
+
     /// Whether all member tables are complete, and their rows of live members are identical.
     pub fn views_agree(&self) -> bool {
         let count = self.live_nodes().count();

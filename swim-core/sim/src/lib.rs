@@ -71,8 +71,6 @@ mod cluster;
 mod commands;
 mod deliveries;
 pub mod drive;
-#[cfg(feature = "experiments")]
-pub mod experiment;
 mod fill_tables;
 mod history;
 mod key_holder;
@@ -100,7 +98,7 @@ pub use burst::Burst;
 pub use cluster::{Cluster, MemberView};
 pub use deliveries::{Delivered, Deliveries};
 pub use history::{Ending, History, SETTLING_TIME};
-pub use lines::Line;
+pub use lines::{HEADERS_LEN, Line};
 pub use link::Link;
 pub use messaging::{Mail, MailContent, Messaging};
 pub use network::Network;

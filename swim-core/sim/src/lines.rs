@@ -7,7 +7,7 @@ use swim_protocol::Instant;
 use super::network::entry;
 
 /// Bytes of IP and UDP headers in a packet.
-pub(super) const HEADERS_LEN: usize = 28;
+pub const HEADERS_LEN: usize = 28;
 
 /// The line and the receive queue of every node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,3 +1,5 @@
+use core::net::{Ipv4Addr, SocketAddrV4};
+
 use super::*;
 use crate::merge::MemberState;
 use crate::node::outbox::Transmit;
@@ -5,13 +7,18 @@ use crate::storage::Fixed;
 use crate::wire::{Header, Packet, PacketWriter, Pull, Update};
 use crate::{Event, Label};
 
-type Small = Node<u16, Fixed<16, 128>>;
+/// The tests of other modules use this type too: each further type is compiled separately.
+pub(super) type Small = Node<SocketAddrV4, Fixed<32, 128>>;
 
 const OTHER: NodeId = NodeId::new(2);
 
+fn address(host: u8) -> SocketAddrV4 {
+    SocketAddrV4::new(Ipv4Addr::new(10, 0, 0, host), 7_946)
+}
+
 /// A node that admits members without a ping: those of these tests do not exist.
 fn node(config: Config) -> Small {
-    let identity = Identity::new(NodeId::new(1), 1);
+    let identity = Identity::new(NodeId::new(1), address(1));
     let mut node = Node::new(identity, config, Fixed::new(), 7, Instant::ZERO).unwrap();
     node.trust_hearsay(true);
     node
@@ -21,15 +28,15 @@ fn without_reconnect() -> Config {
     Config { reconnect_interval: core::time::Duration::ZERO, ..Config::lan() }
 }
 
-fn alive(id: NodeId, metadata: &[u8]) -> Update<'_, u16> {
-    let (incarnation, address) = (Incarnation::new(0), id.number() as u16);
+fn alive(id: NodeId, metadata: &[u8]) -> Update<'_, SocketAddrV4> {
+    let (incarnation, address) = (Incarnation::new(0), address(id.number() as u8));
     Update::alive(id, NodeInfo { metadata, ..NodeInfo::new(incarnation, 0, address) })
 }
 
 #[test]
 fn request_numbers_depend_on_every_bit_of_the_secret() {
     let numbers = |secret: u128| {
-        let identity = Identity::new(NodeId::new(1), 1);
+        let identity = Identity::new(NodeId::new(1), address(1));
         let node = Small::new(identity, without_reconnect(), Fixed::new(), secret, Instant::ZERO);
         let mut node = node.unwrap();
         [node.draw_number(), node.number_about(OTHER, Instant::ZERO)]
@@ -43,7 +50,7 @@ fn request_numbers_depend_on_every_bit_of_the_secret() {
 }
 
 /// A packet from `OTHER`.
-fn packet(message: Option<Message<u16>>, updates: &[Update<'_, u16>]) -> Vec<u8> {
+fn packet(message: Option<Message<SocketAddrV4>>, updates: &[Update<'_, SocketAddrV4>]) -> Vec<u8> {
     let mut buffer = vec![0; 1_400];
     let header = Header {
         label: Label::default(),
@@ -77,12 +84,13 @@ fn sent_until(node: &mut Small, end: Instant) -> Vec<Vec<u8>> {
 fn an_update_too_long_for_any_datagram_does_not_block_others() {
     let mut node = node(Config { datagram_len_max: 150, ..without_reconnect() });
     let long = [2, 3, 4, 5].map(|id| alive(NodeId::new(id), &[0; 128]));
-    node.handle_datagram(2, &mut packet(None, &long), Instant::ZERO).unwrap();
+    node.handle_datagram(address(2), &mut packet(None, &long), Instant::ZERO).unwrap();
     let short = NodeId::new(6);
-    node.handle_datagram(2, &mut packet(None, &[alive(short, b"")]), Instant::ZERO).unwrap();
+    node.handle_datagram(address(2), &mut packet(None, &[alive(short, b"")]), Instant::ZERO)
+        .unwrap();
     let packets = sent_until(&mut node, Instant::from_millis(990));
     let telling = packets.iter().filter(|packet| {
-        Packet::<u16>::parse(packet).unwrap().updates().any(|update| update.id == short)
+        Packet::<SocketAddrV4>::parse(packet).unwrap().updates().any(|update| update.id == short)
     });
     let transmits_max = node.config.transmits_max(node.table.live_count());
     assert_eq!(telling.count(), transmits_max.into());
@@ -99,7 +107,7 @@ fn a_refuted_suspect_is_stable_again_after_its_gossip() {
     let history =
         [alive(OTHER, b""), Update::state(OTHER, suspicion), Update::alive(OTHER, refutation)];
     for update in history {
-        node.handle_datagram(2, &mut packet(None, &[update]), Instant::ZERO).unwrap();
+        node.handle_datagram(address(2), &mut packet(None, &[update]), Instant::ZERO).unwrap();
     }
     assert!(!node.table.is_stable(node.table.find(OTHER).unwrap()));
     sent_until(&mut node, Instant::from_secs(2));
@@ -110,9 +118,9 @@ fn a_refuted_suspect_is_stable_again_after_its_gossip() {
 #[test]
 fn a_leaf_becomes_a_normal_node_after_100_probe_intervals() {
     let mut node = node(without_reconnect());
-    let too_many = (2..=17).map(|id| alive(NodeId::new(id), b""));
+    let too_many = (2..=33).map(|id| alive(NodeId::new(id), b""));
     let packet = &mut packet(None, &too_many.collect::<Vec<_>>());
-    node.handle_datagram(2, packet, Instant::ZERO).unwrap();
+    node.handle_datagram(address(2), packet, Instant::ZERO).unwrap();
     node.handle_timeout(Instant::from_secs(99));
     assert!(node.is_leaf());
     node.handle_timeout(Instant::from_secs(100));
@@ -120,12 +128,12 @@ fn a_leaf_becomes_a_normal_node_after_100_probe_intervals() {
 }
 
 /// A pull by `OTHER`, with a cookie of the node.
-fn pull(node: &Small, from: u64) -> Message<u16> {
-    let cookie = node.crypto.secret.cookie(2u16, Instant::ZERO);
+fn pull(node: &Small, from: u64) -> Message<SocketAddrV4> {
+    let cookie = node.crypto.secret.cookie(address(2), Instant::ZERO);
     Message::Pull(Pull { number: 9, cookie, from, last: u64::MAX, len_max: 1_400 })
 }
 
-fn sent(node: &mut Small, now: Instant) -> Vec<(Transmit<u16>, Vec<u8>)> {
+fn sent(node: &mut Small, now: Instant) -> Vec<(Transmit<SocketAddrV4>, Vec<u8>)> {
     let mut buffer = [0; 1_400];
     core::iter::from_fn(|| {
         let transmit = node.poll_transmit(now, &mut buffer)?;
@@ -134,17 +142,18 @@ fn sent(node: &mut Small, now: Instant) -> Vec<(Transmit<u16>, Vec<u8>)> {
     .collect()
 }
 
-fn events(node: &mut Small) -> Vec<Event<u16>> {
+fn events(node: &mut Small) -> Vec<Event<SocketAddrV4>> {
     core::iter::from_fn(|| node.poll_event()).collect()
 }
 
 #[test]
 fn a_tombstone_is_kept_until_its_event_is_polled() {
     let mut node = node(without_reconnect());
-    node.handle_datagram(2, &mut packet(None, &[alive(OTHER, b"")]), Instant::ZERO).unwrap();
+    node.handle_datagram(address(2), &mut packet(None, &[alive(OTHER, b"")]), Instant::ZERO)
+        .unwrap();
     events(&mut node);
     let left = Update::state(OTHER, crate::MemberState::new(Incarnation::new(0), Status::Left));
-    node.handle_datagram(2, &mut packet(None, &[left]), Instant::ZERO).unwrap();
+    node.handle_datagram(address(2), &mut packet(None, &[left]), Instant::ZERO).unwrap();
     let reaped = Instant::ZERO.after(node.config().tombstone_time);
     node.handle_timeout(reaped);
     assert!(node.member(OTHER).is_some());
@@ -156,16 +165,16 @@ fn a_tombstone_is_kept_until_its_event_is_polled() {
 #[test]
 fn a_member_is_checked_at_once_unless_it_sleeps_or_is_gone() {
     let state = |status| Update::state(OTHER, MemberState::new(Incarnation::new(0), status));
-    let is_checked = |update: Update<'_, u16>| {
+    let is_checked = |update: Update<'_, SocketAddrV4>| {
         let mut node = node(without_reconnect());
         for update in [alive(OTHER, b""), update] {
-            node.handle_datagram(2, &mut packet(None, &[update]), Instant::ZERO).unwrap();
+            node.handle_datagram(address(2), &mut packet(None, &[update]), Instant::ZERO).unwrap();
         }
         sent(&mut node, Instant::ZERO);
         let is_checked = node.check(OTHER, Instant::ZERO);
         assert!(!node.check(OTHER, Instant::ZERO), "the first probe still runs");
         let pings = sent(&mut node, Instant::ZERO).into_iter().filter(|(_, bytes)| {
-            matches!(Packet::<u16>::parse(bytes).unwrap().message, Some(Message::Ping(_)))
+            matches!(Packet::<SocketAddrV4>::parse(bytes).unwrap().message, Some(Message::Ping(_)))
         });
         assert_eq!(pings.count(), usize::from(is_checked));
         is_checked
@@ -201,14 +210,14 @@ fn a_row_too_long_for_any_page_is_skipped() {
     let long = [7; 120];
     let rows: Vec<_> =
         (2..9).map(|id| alive(NodeId::new(id), if id == 5 { &long } else { b"" })).collect();
-    node.handle_datagram(2, &mut packet(None, &rows), Instant::ZERO).unwrap();
+    node.handle_datagram(address(2), &mut packet(None, &rows), Instant::ZERO).unwrap();
     let (mut from, mut received) = (0, Vec::new());
     for _ in 0..20 {
         let pull = pull(&node, from);
-        node.handle_datagram(2, &mut packet(Some(pull), &[]), Instant::ZERO).unwrap();
+        node.handle_datagram(address(2), &mut packet(Some(pull), &[]), Instant::ZERO).unwrap();
         let (transmit, bytes) = sent(&mut node, Instant::ZERO).pop().unwrap();
         assert!(transmit.len <= 127);
-        let page = Packet::<u16>::parse(&bytes).unwrap();
+        let page = Packet::<SocketAddrV4>::parse(&bytes).unwrap();
         received.extend(page.updates().map(|update| update.id.number()));
         let Some(Message::Page(mark)) = page.message else { panic!("no page") };
         from = mark.next;
@@ -226,13 +235,13 @@ fn a_page_has_no_dead_members() {
     let [suspect, dead] = [Status::Suspect, Status::Dead]
         .map(|status| Update::state(OTHER, crate::MemberState::new(Incarnation::new(0), status)));
     let mut accused = packet(None, &[alive(OTHER, b""), suspect]);
-    node.handle_datagram(2, &mut accused, Instant::ZERO).unwrap();
+    node.handle_datagram(address(2), &mut accused, Instant::ZERO).unwrap();
     let later = Instant::ZERO.after(node.config().pause_tolerance);
-    node.handle_datagram(2, &mut packet(None, &[dead]), later).unwrap();
+    node.handle_datagram(address(2), &mut packet(None, &[dead]), later).unwrap();
     let mut pull = packet(Some(pull(&node, 0)), &[]);
-    node.handle_datagram(2, &mut pull, Instant::ZERO).unwrap();
+    node.handle_datagram(address(2), &mut pull, Instant::ZERO).unwrap();
     let (_, bytes) = sent(&mut node, Instant::ZERO).pop().unwrap();
-    let page = Packet::<u16>::parse(&bytes).unwrap();
+    let page = Packet::<SocketAddrV4>::parse(&bytes).unwrap();
     assert!(matches!(page.message, Some(Message::Page(_))));
     assert!(page.updates().all(|update| update.id != OTHER));
 }
@@ -241,7 +250,7 @@ fn a_page_has_no_dead_members() {
 fn sent_and_received_bytes_are_counted() {
     let mut node = node(without_reconnect());
     let mut introduction = packet(None, &[alive(OTHER, b"")]);
-    node.handle_datagram(2, &mut introduction, Instant::ZERO).unwrap();
+    node.handle_datagram(address(2), &mut introduction, Instant::ZERO).unwrap();
     let (mut packets, mut bytes, mut now) = (0, 0, Instant::ZERO);
     while now < Instant::from_secs(30) {
         node.handle_timeout(now);
@@ -259,13 +268,11 @@ fn sent_and_received_bytes_are_counted() {
 /// Behind one broken switch several relays would all report the target as unreachable.
 #[test]
 fn relays_in_other_subnets_are_preferred() {
-    use core::net::{Ipv4Addr, SocketAddrV4};
-
     let address =
         |subnet: u8, host: u8| SocketAddrV4::new(Ipv4Addr::new(10, 0, subnet, host), 7_946);
     let identity = Identity::new(NodeId::new(1), address(0, 1));
-    let mut node: Node<_, Fixed<32, 0>> =
-        Node::new(identity, without_reconnect(), Fixed::new(), 7, Instant::ZERO).unwrap();
+    let mut node =
+        Small::new(identity, without_reconnect(), Fixed::new(), 7, Instant::ZERO).unwrap();
     node.trust_hearsay(true);
     let mut buffer = vec![0; 1_400];
     for host in 2..=13u8 {

@@ -8,8 +8,9 @@ use swim_protocol::{
     Config, EncryptionMode, Event, Identity, Instant, KEY_LEN, Key, KeyId, KeyRing, Node, NodeId,
     Nonces,
 };
+use swim_test_node::TestNode;
 
-type Member = Node<u16, Growable>;
+type Member = TestNode;
 
 fn member(number: u16, key: u8, now: Instant) -> Member {
     let identity = Identity::new(NodeId::new(number.into()), number);

@@ -9,11 +9,12 @@ use swim_protocol::{
     Config, EncryptionMode, Event, Identity, Instant, Key, KeyRing, Node, NodeId, Nonces, Rejected,
     Stats,
 };
+use swim_test_node::TestNode;
 
 /// The latency of the only slow path.
 const FAR: Duration = Duration::from_millis(20);
 
-pub type EncryptingNode = Node<u16, Growable>;
+pub type EncryptingNode = TestNode;
 
 /// A captured packet.
 #[derive(Clone, Debug)]

@@ -14,6 +14,7 @@ use swim_protocol::{
     MetadataTooLong, NewError, Node, NodeId, NodeInfo, OUTBOX_LEN_MAX, Rejected, RemoveError,
     SleepError, SnapshotRecord, Stats, Status, Transmit,
 };
+use swim_test_node::TestNode;
 
 pub use crate::packets::*;
 
@@ -55,7 +56,7 @@ type Packed = (Transmit<u16>, Vec<u8>);
 /// One node with both storages.
 pub struct Twin<const MEMBERS: usize, const METADATA: usize> {
     fixed: Node<u16, WithBounds<Fixed<MEMBERS, METADATA>, Server>>,
-    growable: Node<u16, Growable>,
+    growable: TestNode,
 }
 
 impl<const MEMBERS: usize, const METADATA: usize> Twin<MEMBERS, METADATA> {

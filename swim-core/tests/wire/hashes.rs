@@ -5,6 +5,7 @@ use swim_protocol::wire::{
     Ack, Binding, Digest, DigestResult, Header, IdRange, KnownState, Message, Packet, Ping,
 };
 use swim_protocol::{Config, Identity, Incarnation, Instant, Label, Node, NodeId, Status};
+use swim_test_node::TestNode;
 
 use super::cut::HEADER_FIXED_LEN;
 use super::draft::{Draft, Fact, alive, radio_header, state};
@@ -141,7 +142,7 @@ fn check_digests(known: &[Fact<u16>], sum: u64) {
 struct Asker {
     id: NodeId,
     target: NodeId,
-    node: Node<u16, Growable>,
+    node: TestNode,
 }
 
 impl Asker {

@@ -4,10 +4,11 @@ use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use swim_messages::{Board, CAPABILITY, Event, Kind, Memory, Messages, Receipt, Server, Settings};
+use swim_protocol::storage::Growable;
 use swim_protocol::{Config, Identity, Instant, Node, NodeId};
+use swim_test_node::TestNode;
 
 use super::bytes::Bytes;
-use crate::storage::{self, SimStorage};
 
 const MEMBERS: usize = 4;
 /// A datagram that is delayed for longer is lost.
@@ -51,7 +52,7 @@ struct Flight {
 }
 
 struct Member<M: Memory> {
-    node: Node<u16, SimStorage>,
+    node: TestNode,
     messages: Messages<M>,
     /// Bytes appended to the log for all.
     sent: u64,
@@ -94,7 +95,7 @@ impl<M: Memory> Room<M> {
             let id = NodeId::new(address.into());
             let identity = Identity { capabilities: CAPABILITY, ..Identity::new(id, address) };
             let secret = u128::from(address);
-            let node = Node::new(identity, Config::lan(), storage::server(8, 0), secret, now);
+            let node = Node::new(identity, Config::lan(), Growable::new(8, 0), secret, now);
             let node = node.expect("the settings are valid");
             let run = (id, node.local().generation);
             let messages = Messages::new(settings, memory, run, secret as u64, now);

@@ -134,13 +134,14 @@ fn snapshot_is_readable<S: Storage>(node: &Node<u16, S>) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::storage::{self, SimStorage};
+    use swim_protocol::storage::Growable;
     use swim_protocol::wire::{Header, PacketWriter};
     use swim_protocol::{Config, Identity, Incarnation, Instant, Label};
+    use swim_test_node::TestNode;
 
-    fn node(number: u16) -> Node<u16, SimStorage> {
+    fn node(number: u16) -> TestNode {
         let identity = Identity::new(NodeId::new(number.into()), number);
-        Node::new(identity, Config::lan(), storage::server(4, 0), 1, Instant::ZERO).unwrap()
+        Node::new(identity, Config::lan(), Growable::new(4, 0), 1, Instant::ZERO).unwrap()
     }
 
     fn empty_packet(sender: u64) -> Vec<u8> {

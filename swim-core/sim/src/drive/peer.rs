@@ -2,17 +2,18 @@
 
 use std::collections::VecDeque;
 
+use swim_protocol::storage::Growable;
 use swim_protocol::{Config, DATAGRAM_LEN_MAX, EncryptionMode, Identity, Instant, Node, NodeId};
+use swim_test_node::TestNode;
 
 use super::envelope::equip;
-use crate::storage::{self, SimStorage};
 
 /// Maximum number of packets in flight from the peer. Further ones are dropped.
 const PACKETS_MAX: usize = 32;
 
 /// A correct node. Its address and its id have the same number.
 pub(super) struct Peer {
-    node: Node<u16, SimStorage>,
+    node: TestNode,
     packets: VecDeque<Vec<u8>>,
     buffer: Vec<u8>,
 }
@@ -24,7 +25,7 @@ impl Peer {
     /// A peer with the same encryption as the node.
     pub fn new(config: Config, encryption_mode: Option<EncryptionMode>, now: Instant) -> Self {
         let identity = Identity::new(NodeId::new(Self::NUMBER.into()), Self::NUMBER);
-        let node = Node::new(identity, config, storage::server(32, 16), 1, now);
+        let node = Node::new(identity, config, Growable::new(32, 16), 1, now);
         let mut node = node.expect("settings of a program are valid");
         if let Some(encryption_mode) = encryption_mode {
             equip(&mut node, encryption_mode, now);

@@ -6,12 +6,13 @@ use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use swim_messages::{CAPABILITY, Event, Kind, Messages, Server, Settings};
+use swim_protocol::storage::Growable;
 use swim_protocol::{
     Config, EncryptionMode, Identity, Instant, Key, KeyRing, Node, NodeId, Nonces, Transmit,
 };
+use swim_test_node::TestNode;
 
 use super::bytes::Bytes;
-use crate::storage::{self, SimStorage};
 
 const MEMBERS: usize = 4;
 const STEPS_MAX: usize = 300;
@@ -49,7 +50,7 @@ pub fn recordings(bytes: &[u8]) {
 }
 
 struct Member {
-    node: Node<u16, SimStorage>,
+    node: TestNode,
     messages: Messages<Server>,
     started_at: Instant,
     delivered: BTreeSet<u32>,
@@ -105,7 +106,7 @@ impl Room {
             capabilities: CAPABILITY,
             ..Identity::new(NodeId::new(address.into()), address)
         };
-        let (storage, secret) = (storage::server(16, 0), u128::from(self.starts) << 64 | 1);
+        let (storage, secret) = (Growable::new(16, 0), u128::from(self.starts) << 64 | 1);
         let node = Node::new(identity, Config::lan(), storage, secret, now);
         let mut node = node.expect("the settings are valid");
         let seconds = 1_000_000 + now.since(Instant::ZERO).as_secs() as u32;

@@ -4,7 +4,7 @@ use core::net::SocketAddr;
 use std::collections::BTreeSet;
 
 use crate::snapshot::records;
-use crate::storage;
+use swim_protocol::storage::Growable;
 use swim_protocol::{
     Address, Config, Identity, Instant, LOST_PEERS_MAX, Node, NodeId, SNAPSHOT_RECORD_LEN_MAX,
     SavedPeers, SnapshotRecord,
@@ -37,7 +37,7 @@ fn restart_from<A: Address>(bytes: &[u8], address: A) {
             SnapshotRecord::Member { id, address } => members.push((id, address)),
         }
     }
-    let node = Node::new(identity, Config::lan(), storage::server(16, 0), 1, now);
+    let node = Node::new(identity, Config::lan(), Growable::new(16, 0), 1, now);
     let mut node = node.expect("a node starts with any snapshot");
     let known: BTreeSet<_> = members.iter().map(|(id, _)| *id).collect();
     let mut saved_peers = SavedPeers::new(members, 1, now);

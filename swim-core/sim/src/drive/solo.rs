@@ -39,6 +39,8 @@ const ME: u16 = 1;
 /// # Panics
 ///
 /// An invariant is violated.
+// So the caller compiles the two further kinds of nodes: a test needs them without optimisation.
+#[inline]
 pub fn node(bytes: &[u8]) {
     let mut bytes = Bytes::new(bytes);
     match bytes.below(3) {

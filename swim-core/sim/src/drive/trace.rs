@@ -2,7 +2,7 @@
 
 use std::io::Read;
 
-use crate::storage::{self, SimStorage};
+use swim_protocol::storage::Growable;
 use swim_protocol::{AddressPredicate, KEY_LEN, Key};
 use swim_trace::{AddressKind, Reader, Replay, ReplayOptions, beginning};
 
@@ -15,8 +15,8 @@ use swim_trace::{AddressKind, Reader, Replay, ReplayOptions, beginning};
 pub fn trace(bytes: &[u8]) {
     let beginning = beginning(AddressKind::Other);
     let mut reader = Reader::new(beginning.as_slice().chain(bytes)).expect("a valid header");
-    let mut replay = Replay::<u16, SimStorage>::new(ReplayOptions {
-        storage: |members, metadata| storage::server(members.min(64), metadata.min(64)),
+    let mut replay = Replay::<u16, Growable>::new(ReplayOptions {
+        storage: |members, metadata| Growable::new(members.min(64), metadata.min(64)),
         keys: vec![Key::new([1; KEY_LEN])],
         allow: |name| (name == "even").then(|| AddressPredicate::function(is_even)),
     });

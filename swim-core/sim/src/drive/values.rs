@@ -4,11 +4,12 @@
 use core::time::Duration;
 
 use swim_messages::{Layer, Messages, Server, Settings};
+use swim_protocol::storage::Growable;
 use swim_protocol::{Config, Identity, Instant, Node, NodeId};
 use swim_state::{Entry, Limits, State, Values, Version, write};
+use swim_test_node::TestNode;
 
 use super::bytes::Bytes;
-use crate::storage::{self, SimStorage};
 
 const STEPS_MAX: usize = 100;
 /// The address of the member that lies. The others are below it.
@@ -59,7 +60,7 @@ pub fn values(bytes: &[u8]) {
 
 struct Cluster {
     now: Instant,
-    nodes: [Node<u16, SimStorage>; 3],
+    nodes: [TestNode; 3],
     honest: [(State, Values); 2],
     liar: Messages<Server>,
 }
@@ -70,8 +71,7 @@ impl Cluster {
         let nodes = [0, 1, 2].map(|address: u16| {
             let identity = Identity::new(NodeId::new(address.into()), address);
             let identity = Identity { capabilities: Layer::State.capability(), ..identity };
-            let node =
-                Node::new(identity, Config::lan(), storage::server(8, 0), address.into(), now);
+            let node = Node::new(identity, Config::lan(), Growable::new(8, 0), address.into(), now);
             let mut node = node.expect("valid settings");
             if address > 0 {
                 node.join(0, now).expect("a seed");
@@ -172,7 +172,7 @@ impl Cluster {
     }
 }
 
-fn member(node: &Node<u16, SimStorage>, now: Instant) -> (State, Values) {
+fn member(node: &TestNode, now: Instant) -> (State, Values) {
     let run = (node.id(), node.local().generation);
     (State::new(Limits::default(), run, node.layer_secret(), now), Values::new(now))
 }

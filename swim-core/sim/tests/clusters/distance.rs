@@ -4,8 +4,8 @@
 use std::ops::Range;
 use std::time::Duration;
 
+use swim_experiments::{Column, measure};
 use swim_protocol::Config;
-use swim_sim::experiment::{Column, measure};
 use swim_sim::{Burst, Checks, Cluster, Failure, Link, Scenario, Wan, seeds, storage};
 
 use super::faults::for_each_seed;

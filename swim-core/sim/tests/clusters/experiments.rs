@@ -4,7 +4,7 @@ use std::ffi::OsString;
 use std::fs;
 use std::path::PathBuf;
 
-use swim_sim::experiment::{Column, Error, command, measure};
+use swim_experiments::{Column, Error, command, measure};
 
 /// Every experiment with little to do.
 const SHORT: [&str; 17] = [

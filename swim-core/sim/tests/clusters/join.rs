@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
+use swim_experiments::{Column, measure};
 use swim_protocol::{Config, Node};
-use swim_sim::experiment::{Column, measure};
 use swim_sim::{Checks, Cluster, Failure, Scenario, seeds, storage};
 
 type Outcome = Result<(), Failure>;

@@ -1,6 +1,7 @@
 //! The state of members: every member has exactly the entries of each living one, whatever happens
 //! to the cluster.
 
+mod board;
 mod hard_conditions;
 mod hoarders;
 mod lies;

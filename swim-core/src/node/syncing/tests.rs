@@ -8,6 +8,7 @@ use core::time::Duration;
 use crate::config::{Config, Label};
 use crate::member::{Incarnation, NodeId};
 use crate::merge::NodeInfo;
+use crate::node::tests::Small;
 use crate::node::{Identity, Node};
 use crate::rng::Rng;
 use crate::storage::{Fixed, Growable, Storage};
@@ -131,7 +132,7 @@ fn a_whole_table_in_small_datagrams_costs_twice_its_rows() {
 #[test]
 fn a_board_reads_a_whole_table_and_answers_a_reconciliation_with_members() {
     let mut rng = Rng::new(1);
-    let mut board = node(1, &mut rng, 127, Fixed::<32, 0>::new());
+    let mut board: Small = node(1, &mut rng, 127, Fixed::new());
     let mut server = server(2, &mut rng, 127);
     fill(&mut server, 0..20, &mut rng);
     board.reconcile_with(peer(2));

@@ -7,10 +7,11 @@ use swim_messages::Layer;
 use swim_protocol::internals::Rng;
 use swim_protocol::storage::Growable;
 use swim_protocol::{Config, Identity, Instant, Node, NodeId};
+use swim_test_node::TestNode;
 
 use crate::{Change, Entry, Limits, State, Values};
 
-pub type Member = (Node<u16, Growable>, State);
+pub type Member = (TestNode, State);
 type Flight = (u16, u16, Vec<u8>);
 
 pub const ROWS: usize = 4_096;

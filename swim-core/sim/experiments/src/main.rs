@@ -5,10 +5,10 @@
 use std::io::{self, Write};
 use std::process::ExitCode;
 
-use swim_sim::experiment::{self, Error};
+use swim_experiments::{Error, command};
 
 fn main() -> ExitCode {
-    match experiment::command(std::env::args_os().skip(1)) {
+    match command(std::env::args_os().skip(1)) {
         Ok(text) => match io::stdout().lock().write_all(text.as_bytes()) {
             Err(error) if error.kind() != io::ErrorKind::BrokenPipe => {
                 eprintln!("swim-sim: cannot write to standard output: {error}");

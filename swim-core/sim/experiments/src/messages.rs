@@ -5,16 +5,12 @@ use core::time::Duration;
 use swim_messages::{Server, Settings, Stats};
 use swim_protocol::Instant;
 use swim_protocol::internals::Rng;
+use swim_sim::{Delivered, Deliveries, Failure, HEADERS_LEN, Line, Link, Load, Scenario};
 
-use super::options::Defaults;
-use super::reading::Reading;
-use super::stage::Stage;
-use super::{Experiment, Trial};
-use crate::deliveries::{Delivered, Deliveries};
-use crate::lines::{HEADERS_LEN, Line};
-use crate::link::Link;
-use crate::report::{Failure, Load};
-use crate::scenario::Scenario;
+use crate::options::Defaults;
+use crate::reading::Reading;
+use crate::stage::Stage;
+use crate::{Experiment, Trial};
 
 /// Separates the random origins of messages from the random numbers of the cluster.
 const STREAM: u64 = 0xe0e0_0002;

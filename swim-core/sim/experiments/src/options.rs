@@ -113,7 +113,7 @@ impl Options {
 }
 
 /// A duration of the command line, such as `250ms`, `1.5s`, `2m` or `1h`.
-pub(super) fn duration(text: &str) -> Result<Duration, String> {
+pub(crate) fn duration(text: &str) -> Result<Duration, String> {
     let expected = "expected a duration such as 250ms, 1.5s, 2m or 1h";
     humantime::parse_duration(text).map_err(|error| format!("{expected}: {error}"))
 }

@@ -3,14 +3,13 @@
 use core::time::Duration;
 
 use swim_protocol::Instant;
+use swim_sim::{Failure, Link};
 
-use super::options::{Defaults, duration};
-use super::reading::Reading;
-use super::stage::Stage;
-use super::tables::{run_until_correct, wrong_tables};
-use super::{Experiment, Trial};
-use crate::link::Link;
-use crate::report::Failure;
+use crate::options::{Defaults, duration};
+use crate::reading::Reading;
+use crate::stage::Stage;
+use crate::tables::run_until_correct;
+use crate::{Experiment, Trial};
 
 /// How often the member tables are checked.
 const LOOK_INTERVAL: Duration = Duration::from_millis(100);
@@ -160,7 +159,7 @@ impl Experiment for Views {
         let correct = run_until_correct(&mut stage, began, LOOK_INTERVAL, self.limit)?;
         let mut readings = vec![
             Reading::time("all views correct", correct.map(|at| at.since(ended))),
-            Reading::mean("views wrong at the end", wrong_tables(&stage) as f64),
+            Reading::mean("views wrong at the end", stage.cluster.wrong_tables() as f64),
             Reading::mean("bytes per node", stage.bytes_per_node()),
         ];
         let affected = stage.cluster.len() - stage.healthy().count();

@@ -9,10 +9,10 @@ use std::{fs, thread};
 use clap::Parser;
 use clap::error::ErrorKind;
 
-use super::options::Options;
-use super::reading::{Figure, Reading, figures};
-use super::trace::recorded;
-use super::{Arguments, Error, Experiment, Trial};
+use crate::options::Options;
+use crate::reading::{Figure, Reading, figures};
+use crate::trace::recorded;
+use crate::{Arguments, Error, Experiment, Trial};
 
 /// The memory of a cluster. Measured: 78 bytes for each row of 4 000 member tables at rest, and
 /// 147 KB for each of 1 000 nodes while they join.
@@ -43,7 +43,7 @@ impl Column {
 }
 
 /// A column that has not been measured.
-pub(super) struct Planned {
+pub(crate) struct Planned {
     pub arguments: Arguments,
     words: Vec<String>,
     settings: Vec<(String, String)>,
@@ -59,7 +59,7 @@ pub fn measure(line: &str) -> Result<Vec<Column>, Error> {
 }
 
 /// A column for each combination of values, at least one.
-pub(super) fn columns(words: &[String]) -> Result<Vec<Planned>, Error> {
+pub(crate) fn columns(words: &[String]) -> Result<Vec<Planned>, Error> {
     let mut lines = vec![(Vec::new(), Vec::new())];
     for (place, word) in words.iter().enumerate() {
         let option = place.checked_sub(1).and_then(|before| words[before].strip_prefix("--"));
@@ -104,7 +104,7 @@ fn wrong_value(reason: String) -> Error {
     usage(clap::Error::raw(ErrorKind::ValueValidation, reason + "\n"))
 }
 
-pub(super) fn run_all(columns: Vec<Planned>) -> Result<Vec<Column>, Error> {
+pub(crate) fn run_all(columns: Vec<Planned>) -> Result<Vec<Column>, Error> {
     let count = columns.len();
     columns.into_iter().enumerate().map(|column| run_column(column, count)).collect()
 }

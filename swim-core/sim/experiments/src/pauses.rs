@@ -3,13 +3,12 @@
 use core::time::Duration;
 
 use swim_protocol::Instant;
+use swim_sim::{Failure, Link};
 
-use super::options::duration;
-use super::reading::Reading;
-use super::stage::{Failures, Stage};
-use super::{Experiment, Trial};
-use crate::link::Link;
-use crate::report::Failure;
+use crate::options::duration;
+use crate::reading::Reading;
+use crate::stage::{Failures, Stage};
+use crate::{Experiment, Trial};
 
 /// Maximum wait for reports of a death after a single pause.
 const AFTERMATH: Duration = Duration::from_secs(30);

@@ -3,9 +3,9 @@
 use std::fs;
 use std::path::PathBuf;
 
-use super::Error;
-use super::run::{Column, measure};
-use super::table::rounded;
+use crate::Error;
+use crate::run::{Column, measure};
+use crate::table::rounded;
 
 const HEADER: &str = "command,figure,value";
 
@@ -39,7 +39,7 @@ impl Check {
     /// # Errors
     ///
     /// The file cannot be read or written, a line names something unknown, or a figure differs.
-    pub(super) fn run(&self) -> Result<String, Error> {
+    pub(crate) fn run(&self) -> Result<String, Error> {
         let path = self.file.display();
         let failed = |reason: String| Error::Failed(format!("{path}: {reason}"));
         let text = fs::read_to_string(&self.file).map_err(|error| failed(error.to_string()))?;

@@ -2,7 +2,7 @@
 
 use core::time::Duration;
 
-use super::statistics::{Estimate, mean, quantile, share};
+use crate::statistics::{Estimate, mean, quantile, share};
 
 /// A result of one run.
 #[derive(Clone, Debug, PartialEq)]
@@ -78,7 +78,7 @@ pub struct Figure {
 }
 
 /// The figures over the readings of many runs.
-pub(super) fn figures(runs: &[Vec<Reading>]) -> Vec<Figure> {
+pub(crate) fn figures(runs: &[Vec<Reading>]) -> Vec<Figure> {
     // Some runs have one more reading, see `Stage::finish`.
     let longest = runs.iter().max_by_key(|readings| readings.len());
     let names = longest.into_iter().flatten().map(|reading| reading.name);

@@ -2,13 +2,13 @@
 
 use core::time::Duration;
 
-use super::options::{Defaults, Profile, duration};
-use super::reading::{Reading, Value};
-use super::stage::{Failures, Stage};
-use super::tables::run_until_correct;
-use super::{Experiment, Trial};
-use crate::link::Link;
-use crate::report::Failure;
+use swim_sim::{Failure, Link};
+
+use crate::options::{Defaults, Profile, duration};
+use crate::reading::{Reading, Value};
+use crate::stage::{Failures, Stage};
+use crate::tables::run_until_correct;
+use crate::{Experiment, Trial};
 
 /// How often the member tables are checked.
 const LOOK_INTERVAL: Duration = Duration::from_millis(100);

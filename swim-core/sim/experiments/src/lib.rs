@@ -6,12 +6,12 @@
 //! every combination is a [`Column`] of the result.
 //!
 //! ```
-//! use swim_sim::experiment::measure;
+//! use swim_experiments::measure;
 //!
 //! let columns = measure("crash --nodes 8,16 --seeds 3")?;
 //! assert_eq!(columns.len(), 2);
 //! assert!(columns[0].get("first_detection_p50_s") < columns[0].get("full_dissemination_max_s"));
-//! # Ok::<(), swim_sim::experiment::Error>(())
+//! # Ok::<(), swim_experiments::Error>(())
 //! ```
 //!
 //! # Figures
@@ -49,9 +49,9 @@ use std::fmt;
 
 use clap::Parser;
 use swim_protocol::Config;
+use swim_sim::Failure;
 use swim_trace::Trace;
 
-use crate::report::Failure;
 use check::Check;
 use options::{Defaults, Options};
 

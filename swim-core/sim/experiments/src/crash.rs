@@ -2,13 +2,11 @@
 
 use core::time::Duration;
 
-use super::reading::Reading;
-use super::stage::{Failures, Stage};
-use super::{Experiment, Trial};
-use crate::burst::Burst;
-use crate::link::Link;
-use crate::report::Failure;
-use crate::wan::Wan;
+use swim_sim::{Burst, Failure, Link, Wan};
+
+use crate::reading::Reading;
+use crate::stage::{Failures, Stage};
+use crate::{Experiment, Trial};
 
 /// The time after the crash in which traffic is measured.
 const WINDOW: Duration = Duration::from_secs(30);

@@ -5,14 +5,10 @@ use std::collections::{BTreeSet, HashMap};
 
 use swim_protocol::internals::Rng;
 use swim_protocol::{Event, Instant, NodeId};
+use swim_sim::{Checks, Cluster, Failure, Link, NodeEvent, Scenario, storage};
 
-use super::Trial;
-use super::reading::Reading;
-use crate::cluster::Cluster;
-use crate::link::Link;
-use crate::report::{Failure, NodeEvent};
-use crate::scenario::{Checks, Scenario};
-use crate::storage;
+use crate::Trial;
+use crate::reading::Reading;
 
 /// Minimum running time before the experiment, until round trips are known.
 const WARM_UP: Duration = Duration::from_secs(60);
@@ -34,14 +30,14 @@ const STREAM: u64 = 0xe0e0_0001;
 
 /// A reported death.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Death {
+pub(crate) struct Death {
     pub at: Instant,
     pub viewer: usize,
     pub about: usize,
 }
 
 /// A cluster, the members that the experiment disturbs, and what was reported about all of them.
-pub(super) struct Stage {
+pub(crate) struct Stage {
     pub cluster: Cluster,
     pub rng: Rng,
     ids: HashMap<NodeId, usize>,
@@ -263,7 +259,7 @@ impl Stage {
 
 impl Trial {
     /// The cluster of this run, on a network with the loss of this run.
-    pub(super) fn scenario(&self, link: Link) -> Scenario {
+    pub(crate) fn scenario(&self, link: Link) -> Scenario {
         let storage = storage::server(MEMBERS_MAX, METADATA_LEN_MAX);
         Scenario {
             config: self.config,
@@ -277,7 +273,7 @@ impl Trial {
 }
 
 /// Members that fail at the same time, and when the others know.
-pub(super) struct Failures {
+pub(crate) struct Failures {
     since: Instant,
     victims: Vec<usize>,
     /// When the last healthy node stopped to list each of them as live.

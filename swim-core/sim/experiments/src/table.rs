@@ -2,9 +2,9 @@
 
 use serde_json::Value;
 
-use super::reading::{Figure, Unit};
-use super::run::Column;
-use super::statistics::Estimate;
+use crate::reading::{Figure, Unit};
+use crate::run::Column;
+use crate::statistics::Estimate;
 
 /// The width of a terminal. Columns that do not fit follow below, with the labels again.
 const WIDTH_MAX: usize = 100;
@@ -14,7 +14,7 @@ const LEGEND: &str = "\
 [a, b], ±: 95 % confidence interval; 0 (< b): did not happen, less than b with 95 % confidence";
 
 /// A line for each figure, and a column for each combination of values.
-pub(super) fn text(columns: &[Column]) -> String {
+pub(crate) fn text(columns: &[Column]) -> String {
     let labels = labels(columns);
     let label_width = labels.iter().map(|label| label.chars().count()).max().unwrap_or(0);
     let columns: Vec<_> = columns.iter().map(|column| cells(column, &labels)).collect();
@@ -111,7 +111,7 @@ fn significant(number: f64) -> String {
 }
 
 /// One object a line, with the ends of each confidence interval.
-pub(super) fn json(columns: &[Column]) -> String {
+pub(crate) fn json(columns: &[Column]) -> String {
     let mut text = String::new();
     for column in columns {
         let mut fields = vec![
@@ -154,7 +154,7 @@ fn number(number: f64) -> Value {
     Value::from(rounded(number))
 }
 
-pub(super) fn rounded(number: f64) -> f64 {
+pub(crate) fn rounded(number: f64) -> f64 {
     (number * 1e6).round() / 1e6
 }
 

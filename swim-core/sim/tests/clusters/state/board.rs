@@ -5,10 +5,10 @@ use core::time::Duration;
 use swim_messages::{Board, Event, Layer, Messages, Settings};
 use swim_protocol::storage::{Fixed, Growable};
 use swim_protocol::{Config, Identity, Instant, Node, NodeId};
+use swim_state::{Entry, Limits, Published, State, read};
+use swim_test_node::TestNode;
 
-use crate::{Entry, Limits, Published, State, read};
-
-type Server = (Node<u16, Growable>, State);
+type Server = (TestNode, State);
 /// Room for the logs of 4 members with 200 bytes each, and 200 bytes of its own.
 type Small = (Node<u16, Fixed<8, 16>>, Messages<Board<4, 200, 200>>);
 

@@ -2,12 +2,12 @@
 
 use core::time::Duration;
 
-use super::options::{Defaults, duration};
-use super::reading::Reading;
-use super::stage::Stage;
-use super::{Experiment, Trial};
-use crate::link::Link;
-use crate::report::Failure;
+use swim_sim::{Failure, Link};
+
+use crate::options::{Defaults, duration};
+use crate::reading::Reading;
+use crate::stage::Stage;
+use crate::{Experiment, Trial};
 
 /// False deaths and traffic with high packet loss on every link.
 ///

@@ -3,16 +3,13 @@
 use core::time::Duration;
 
 use swim_protocol::Instant;
+use swim_sim::{Failure, Link, Scenario, Wan};
 
-use super::options::{Defaults, Profile, duration};
-use super::reading::Reading;
-use super::stage::Stage;
-use super::tables::run_until_correct;
-use super::{Experiment, Trial};
-use crate::link::Link;
-use crate::report::Failure;
-use crate::scenario::Scenario;
-use crate::wan::Wan;
+use crate::options::{Defaults, Profile, duration};
+use crate::reading::Reading;
+use crate::stage::Stage;
+use crate::tables::run_until_correct;
+use crate::{Experiment, Trial};
 
 /// How often the member tables are checked.
 const LOOK_INTERVAL: Duration = Duration::from_millis(50);

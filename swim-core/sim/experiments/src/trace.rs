@@ -14,7 +14,7 @@ const TRACE_LEN_MAX: u64 = 256 << 20;
 /// # Errors
 ///
 /// The file exists already, or cannot be written.
-pub(super) fn recorded<R>(path: &Path, run: impl FnOnce(Trace) -> R) -> Result<R, String> {
+pub(crate) fn recorded<R>(path: &Path, run: impl FnOnce(Trace) -> R) -> Result<R, String> {
     let cannot = |error: io::Error| format!("cannot record into {}: {error}", path.display());
     let file = BufWriter::new(File::create_new(path).map_err(cannot)?);
     let trace = Trace::new(file, AddressKind::SocketV4, TRACE_LEN_MAX).map_err(cannot)?;
