@@ -3,7 +3,7 @@
 use core::time::Duration;
 
 use swim_protocol::internals::Rng;
-use swim_protocol::{Instant, Node, NodeId, Stats, Status};
+use swim_protocol::{Instant, Member, Node, NodeId, Stats, Status};
 use swim_trace::Trace;
 
 use super::adversaries::Adversaries;
@@ -260,11 +260,7 @@ impl Cluster {
         let mut ids: Vec<_> = self.live_nodes().map(|node| self.id(node)).collect();
         ids.sort_unstable();
         ids.dedup();
-        let is_whole = |node| match self.has_room_for(node, ids.len()) {
-            true => self.live_count(node) == ids.len(),
-            false => self.is_nearly_full(node),
-        };
-        self.live_nodes().all(is_whole)
+        self.live_nodes().all(|node| self.is_whole(node, ids.len()))
             && self.live_nodes().all(|node| {
                 let mut members = self.node(node).into_iter().flat_map(Node::members);
                 members.all(|m| !m.status.is_live() || ids.binary_search(&m.id).is_ok())
@@ -273,27 +269,21 @@ impl Cluster {
 
     /// The number of running nodes whose table is wrong. A correct table has exactly the running
     /// nodes as live members, with the incarnation and the generation of their current processes.
-    /// That of a leaf has some of them, and no others.
+    /// The table of a leaf has some of them, and no others.
     pub fn wrong_tables(&self) -> usize {
-        let nodes = || self.live_nodes().filter_map(|node| Some((node, self.node(node)?)));
-        let mut current: Vec<(NodeId, u32, u16)> = nodes()
-            .map(|(_, node)| node.local())
-            .map(|member| (member.id, member.incarnation.number(), member.generation))
-            .collect();
+        let process = |it: Member<'_, _>| (it.id, it.incarnation.number(), it.generation);
+        let nodes = self.live_nodes().filter_map(|node| self.node(node));
+        let mut current: Vec<_> = nodes.map(|node| process(node.local())).collect();
         current.sort_unstable();
-        let is_wrong = |(index, node): &(usize, &Node<_, _>)| {
-            let mut live = node.members().filter(|member| member.status.is_live());
-            let has_all = match self.has_room_for(*index, current.len()) {
-                true => node.live_count() == current.len(),
-                false => self.is_nearly_full(*index),
-            };
-            !has_all
-                || !live.all(|member| {
-                    let held = (member.id, member.incarnation.number(), member.generation);
-                    current.binary_search(&held).is_ok()
-                })
-        };
-        nodes().filter(is_wrong).count()
+        let mut wrong = 0;
+        for node in self.live_nodes() {
+            let members = self.node(node).into_iter().flat_map(Node::members);
+            let mut live = members.filter(|member| member.status.is_live());
+            let is_correct = self.is_whole(node, current.len())
+                && live.all(|member| current.binary_search(&process(member)).is_ok());
+            wrong += usize::from(!is_correct);
+        }
+        wrong
     }
 
     /// Whether all member tables are complete, and their rows of live members are identical.
@@ -361,12 +351,16 @@ impl Cluster {
     }
 
     /// Whether the table of a node has room for this many members, including itself.
-    pub(super) fn has_room_for(&self, node: usize, members: usize) -> bool {
+    fn has_room_for(&self, node: usize, members: usize) -> bool {
         members <= self.processes[node].rows_max
     }
 
-    /// Whether live members fill three quarters of a table. Rows of dead members are reused later.
-    pub(super) fn is_nearly_full(&self, node: usize) -> bool {
+    /// Whether a table has this many live members. One without room for them must be three quarters
+    /// full: rows of dead members are reused later.
+    fn is_whole(&self, node: usize, members: usize) -> bool {
+        if self.has_room_for(node, members) {
+            return self.live_count(node) == members;
+        }
         self.live_count(node) * 4 >= self.processes[node].rows_max * 3
     }
 

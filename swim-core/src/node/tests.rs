@@ -268,16 +268,16 @@ fn sent_and_received_bytes_are_counted() {
 /// Behind one broken switch several relays would all report the target as unreachable.
 #[test]
 fn relays_in_other_subnets_are_preferred() {
-    let address =
+    let address_in =
         |subnet: u8, host: u8| SocketAddrV4::new(Ipv4Addr::new(10, 0, subnet, host), 7_946);
-    let identity = Identity::new(NodeId::new(1), address(0, 1));
+    let identity = Identity::new(NodeId::new(1), address_in(0, 1));
     let mut node =
         Small::new(identity, without_reconnect(), Fixed::new(), 7, Instant::ZERO).unwrap();
     node.trust_hearsay(true);
     let mut buffer = vec![0; 1_400];
     for host in 2..=13u8 {
         let incarnation = Incarnation::new(0);
-        let address = address(host % 3, host);
+        let address = address_in(host % 3, host);
         let info = NodeInfo::new(incarnation, 0, address);
         let (label, sender) = (Label::default(), OTHER);
         let header = Header { label, sender, incarnation, period: 0 };

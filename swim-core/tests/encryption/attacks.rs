@@ -5,9 +5,10 @@ use std::time::Duration;
 
 use swim_protocol::wire::{Envelope, OuterHeader};
 use swim_protocol::{Config, EncryptionMode, Event, NodeId, Rejected};
+use swim_test_node::TestNode;
 
 use crate::nonces;
-use crate::world::{EncryptingNode, Sent, World, id, key, ring};
+use crate::world::{Sent, World, id, key, ring};
 
 const OUTSIDER: u16 = 66;
 
@@ -270,7 +271,7 @@ fn packets_replayed_from_a_former_process_do_not_lock_out_its_successor() {
             let _ = world.hand(to, if turn % 2 == 0 { FORMER } else { OUTSIDER }, &sent.bytes);
         }
         world.run_millis(10);
-        let knows = |node: &EncryptingNode| {
+        let knows = |node: &TestNode| {
             node.member(id(FORMER))
                 .is_some_and(|row| row.address == Some(LATTER) && row.status.is_live())
         };
@@ -292,7 +293,7 @@ fn detection_time(is_disturbed: bool) -> Duration {
     let crashed_at = world.now;
     let mut latest_first = recorded.iter().rev().cycle();
     let holds_dead =
-        |node: &EncryptingNode| !node.member(id(CRASHED)).is_some_and(|row| row.status.is_live());
+        |node: &TestNode| !node.member(id(CRASHED)).is_some_and(|row| row.status.is_live());
     while !world.nodes.values().all(holds_dead) {
         let sent = latest_first.next().unwrap();
         for to in (1..CRASHED).filter(|_| is_disturbed) {

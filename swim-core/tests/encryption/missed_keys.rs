@@ -10,9 +10,7 @@ use swim_protocol::{
 };
 use swim_test_node::TestNode;
 
-type Member = TestNode;
-
-fn member(number: u16, key: u8, now: Instant) -> Member {
+fn member(number: u16, key: u8, now: Instant) -> TestNode {
     let identity = Identity::new(NodeId::new(number.into()), number);
     let mut node = Node::new(identity, Config::lan(), Growable::new(64, 0), 1, now).unwrap();
     let ring = KeyRing::new(Key::new([key; KEY_LEN]));

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use swim_protocol::{Config, Rejected, Status};
+use swim_test_node::TestNode;
 
 use crate::world::{Sent, World, id, key};
 
@@ -110,9 +111,8 @@ fn detection(replays: bool) -> u64 {
     for tenth in 0..900u64 {
         world.recorded.clear();
         world.run_millis(100);
-        let gone = |node: &crate::world::EncryptingNode| {
-            node.member(id(5)).is_none_or(|row| row.status == Status::Dead)
-        };
+        let gone =
+            |node: &TestNode| node.member(id(5)).is_none_or(|row| row.status == Status::Dead);
         if world.nodes.values().all(gone) {
             return tenth / 10;
         }

@@ -14,8 +14,6 @@ use swim_test_node::TestNode;
 /// The latency of the only slow path.
 const FAR: Duration = Duration::from_millis(20);
 
-pub type EncryptingNode = TestNode;
-
 /// A captured packet.
 #[derive(Clone, Debug)]
 pub struct Sent {
@@ -27,7 +25,7 @@ pub struct Sent {
 
 pub struct World {
     pub now: Instant,
-    pub nodes: BTreeMap<u16, EncryptingNode>,
+    pub nodes: BTreeMap<u16, TestNode>,
     pub recorded: Vec<Sent>,
     pub events: Vec<(u16, Event<u16>)>,
     /// A member behind a path with the latency [`FAR`], in both directions.
@@ -107,12 +105,12 @@ impl World {
         self.expect_all_alive();
     }
 
-    pub fn start(&mut self, member: u16) -> &mut EncryptingNode {
+    pub fn start(&mut self, member: u16) -> &mut TestNode {
         self.start_at(member, member)
     }
 
     /// A process with the id of `member` at `address`.
-    pub fn start_at(&mut self, member: u16, address: u16) -> &mut EncryptingNode {
+    pub fn start_at(&mut self, member: u16, address: u16) -> &mut TestNode {
         self.starts += 1;
         let identity = Identity::new(id(member), address);
         let storage = Growable::new(64, 64);
@@ -142,7 +140,7 @@ impl World {
         self.drain(member);
     }
 
-    pub fn node(&mut self, member: u16) -> &mut EncryptingNode {
+    pub fn node(&mut self, member: u16) -> &mut TestNode {
         self.nodes.get_mut(&member).unwrap()
     }
 

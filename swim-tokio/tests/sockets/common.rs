@@ -21,8 +21,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Detects a crash in a second or two.
 pub fn fast() -> Config {
-    // Members still ping the port of one that has ended, and a member of another test may get that
-    // port. Their clusters must not merge. The thread has the name of the test.
+    // Members still ping the port of one that has ended. With port 0, a member of another test may
+    // get that port. Their clusters must not merge. The thread has the name of the test.
     let label = Label::new(std::thread::current().name().unwrap_or_default());
     Config {
         label,
@@ -34,7 +34,7 @@ pub fn fast() -> Config {
     .tuned(|tuning| tuning.probe_timeout_min = Duration::from_millis(50))
 }
 
-/// The defaults of a test: loopback, any port, fast.
+/// The defaults of a test: loopback, a port of its own, fast.
 pub fn options(name: &str) -> Options {
     let bind = member_address();
     Options { name: Some(name.into()), config: fast(), ..Options::new(bind) }

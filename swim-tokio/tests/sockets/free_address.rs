@@ -1,8 +1,14 @@
 //! Addresses for tests.
 
 use std::fs;
-use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
-use std::sync::atomic::{AtomicU8, AtomicU32, Ordering};
+use std::net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
+use std::ops::Range;
+use std::sync::LazyLock;
+use std::sync::atomic::{AtomicU8, AtomicU16, Ordering};
+
+/// Below the ports that Linux gives out by default. Each process takes one block of them.
+const MEMBER_PORTS: Range<u16> = 10_000..32_000;
+const BLOCK_LEN: u16 = 1_000;
 
 /// A free address. On Linux, no other process uses the IP address, so it stays free.
 pub fn free_address() -> SocketAddr {
@@ -15,27 +21,29 @@ pub fn free_address() -> SocketAddr {
     UdpSocket::bind((ip, 0)).unwrap().local_addr().unwrap()
 }
 
-/// An address at 127.0.0.1 for a member. On Linux, no other test of this process gets the port.
+/// An address at 127.0.0.1 for a member. On Linux, no other running test gets the port.
 ///
 /// With port 0, the system can give out the port of a member that has just ended. The cluster of
 /// that member still sends to it, so two tests would become one cluster.
 pub fn member_address() -> SocketAddr {
-    /// Below the ports that Linux gives out.
-    const PORTS: std::ops::Range<u32> = 10_000..30_000;
-    static CALLS: AtomicU32 = AtomicU32::new(0);
+    static BLOCK: LazyLock<Option<TcpListener>> = LazyLock::new(claim_block);
+    static CALLS: AtomicU16 = AtomicU16::new(0);
     // A trial with a socket would not do: a child that another thread starts could inherit it, and
     // hold the port for a moment.
-    let Ok(mut sockets) = fs::read_to_string("/proc/net/udp") else {
+    let (Some(block), Ok(mut sockets)) = (&*BLOCK, fs::read_to_string("/proc/net/udp")) else {
         return (Ipv4Addr::LOCALHOST, 0).into();
     };
     sockets += &fs::read_to_string("/proc/net/udp6").unwrap_or_default();
-    // Processes that start one after the other begin far from each other.
-    let first = std::process::id() % 20_000 * 997;
-    loop {
-        let port =
-            PORTS.start + (first + CALLS.fetch_add(1, Ordering::Relaxed)) % PORTS.len() as u32;
-        if !sockets.contains(&format!(":{port:04X} ")) {
-            return (Ipv4Addr::LOCALHOST, port as u16).into();
-        }
-    }
+    let first = block.local_addr().unwrap().port();
+    let mut ports =
+        (0..BLOCK_LEN).map(|_| first + CALLS.fetch_add(1, Ordering::Relaxed) % BLOCK_LEN);
+    let port = ports.find(|port| !sockets.contains(&format!(":{port:04X} ")));
+    (Ipv4Addr::LOCALHOST, port.unwrap_or(0)).into()
+}
+
+/// While the listener at the first port of a block exists, no other process of tests takes that
+/// block. It is at another IP address, so that it is in the way of no test.
+fn claim_block() -> Option<TcpListener> {
+    let mut firsts = MEMBER_PORTS.step_by(BLOCK_LEN.into());
+    firsts.find_map(|first| TcpListener::bind(("127.0.0.2", first)).ok())
 }

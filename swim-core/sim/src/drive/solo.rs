@@ -39,7 +39,8 @@ const ME: u16 = 1;
 /// # Panics
 ///
 /// An invariant is violated.
-// So the caller compiles the two further kinds of nodes: a test needs them without optimisation.
+// Inlined, so that the caller compiles the two types of nodes that only this function uses. Tests
+// compile them without optimisation, which is faster.
 #[inline]
 pub fn node(bytes: &[u8]) {
     let mut bytes = Bytes::new(bytes);

@@ -374,7 +374,8 @@ fn an_agent_that_is_process_1_of_a_container_leaves_no_zombies() {
         ("user", "(sleep 0.1; echo >>ended) >/dev/null 2>&1 &"),
         ("query:zombies", "grep -l '^State:.Z' /proc/[0-9]*/status | wc -l"),
     ];
-    let agent = ["agent", "--name", "a", "--profile", "local", "--bind", "127.0.0.1:0", "--join"];
+    let bind = member_address().to_string();
+    let agent = ["agent", "--name", "a", "--profile", "local", "--bind", &bind, "--join"];
     let mut process = Command::new("unshare");
     process.args(container).arg(env!("CARGO_BIN_EXE_swim")).args(agent);
     process.arg(seed[0]["address"].as_str().unwrap()).args(machine.on(&handlers));

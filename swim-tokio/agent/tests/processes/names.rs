@@ -91,7 +91,8 @@ impl Cluster {
 #[test]
 fn a_name_in_other_letters_conflicts_as_an_equal_one() {
     let mut cluster = Cluster::new("names-case");
-    let agent = ["agent", "--name", "DB", "--bind", "127.0.0.1:0", "--no-control"];
+    let bind = member_address().to_string();
+    let agent = ["agent", "--name", "DB", "--bind", &bind, "--no-control"];
     let mut rival =
         cluster.machine.command(&agent).args(["--join", &cluster.seed]).spawn().unwrap();
     let printed = lines_of(BufReader::new(rival.stdout.take().unwrap()));

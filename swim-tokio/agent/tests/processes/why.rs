@@ -57,7 +57,8 @@ fn killed_restarted_and_departed_members_are_told_apart() {
     machine.start("b", &["--join", info["address"].as_str().unwrap()]);
     machine.wait_for_conclusion("b", "restarted");
     machine.output(&["leave", "--agent", "b"]);
-    machine.wait_for_history("b", "left", "left, reported by b");
+    let left = machine.wait_for_history("b", "left", "left");
+    assert!(last(&left).starts_with("left, reported by b"), "{left:#}");
 }
 
 #[test]

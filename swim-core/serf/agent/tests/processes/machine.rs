@@ -13,7 +13,7 @@ use serde_json::Value;
 use simple_dns::rdata::RData;
 use simple_dns::{CLASS, Name, Packet, Question, TYPE};
 
-pub use free_address::free_address;
+pub use free_address::{free_address, member_address};
 
 #[path = "../../../../../swim-tokio/tests/sockets/free_address.rs"]
 mod free_address;
@@ -81,7 +81,8 @@ impl Machine {
 
     /// Starts an agent, and returns its address.
     pub fn start(&mut self, name: &str, args: &[&str]) -> String {
-        let agent = ["agent", "--json", "--profile", "local", "--bind", "127.0.0.1:0", "--name"];
+        let bind = member_address().to_string();
+        let agent = ["agent", "--json", "--profile", "local", "--bind", &bind, "--name"];
         let mut process = self.command(&agent).arg(name).args(args).spawn().unwrap();
         let lines = lines_of(BufReader::new(process.stdout.take().unwrap()));
         self.agents.push(process);

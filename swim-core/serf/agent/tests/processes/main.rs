@@ -248,7 +248,7 @@ fn a_gateway_shows_no_member_under_the_name_of_another_one() {
     let mut machine = Machine::new("gateway-names");
     let seed = machine.start("serf-db", &[]);
     let runtime = tokio::runtime::Runtime::new().unwrap();
-    let liar = Swim::builder("serf-db").bind("127.0.0.1:0").join(&*seed);
+    let liar = Swim::builder("serf-db").bind(machine::member_address()).join(&*seed);
     let liar = liar.options(|options| options.id = Some(NodeId::new(5)));
     let _liar = runtime.block_on(liar.start()).unwrap();
     let (mut reader, serf) = serf_agent("web", "127.0.0.1:1", &["--json"]);
