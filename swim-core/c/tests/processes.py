@@ -30,7 +30,7 @@ VALGRIND = ["valgrind", "--quiet", "--error-exitcode=9", "--leak-check=full",
 def main():
     tests = [(among_agents, "127.0.0.1"), (under_valgrind, "127.0.0.1")]
     # Without agents, only the ICMP errors that swim_udp.h reads keep a paused member alive.
-    tests += [(without_agents, ip) for ip in ["127.0.0.1", "::1"] if has_address(ip)]
+    tests += [(without_agents, ip) for ip in IPS]
     with ThreadPoolExecutor(len(tests)) as pool:
         for result in [pool.submit(run, *test) for test in tests]:
             print(result.result())
@@ -139,7 +139,7 @@ class Cluster:
 
     def free_address(self):
         """Its port is below those that the system gives to other sockets meanwhile."""
-        port = next(port for port in PORTS if has_address(self.ip, port))
+        port = next(PORTS)
         return f"[{self.ip}]:{port}" if ":" in self.ip else f"{self.ip}:{port}"
 
     def wait_until_all_have_joined(self):
@@ -175,6 +175,10 @@ def has_address(ip, port=0):
         return False
 
 
-# All clusters draw from it, so no port is used twice.
-PORTS = iter(range(10_000 + os.getpid() % 200 * 100, 32_000))
+IPS = [ip for ip in ["127.0.0.1", "::1"] if has_address(ip)]
+FIRST_PORT = 10_000 + os.getpid() % 200 * 100
+# All clusters draw from it, so no port is used twice. The ports are tried before any thread runs: a
+# child that another thread starts could inherit the socket of a trial, and hold its port.
+PORTS = iter([port for port in range(FIRST_PORT, FIRST_PORT + 200)
+              if all(has_address(ip, port) for ip in IPS)])
 main()

@@ -18,7 +18,10 @@ pub fn free_address() -> SocketAddr {
         true => Ipv4Addr::new(127, high | 128, low, CALLS.fetch_add(1, Ordering::Relaxed)),
         false => Ipv4Addr::LOCALHOST,
     };
-    UdpSocket::bind((ip, 0)).unwrap().local_addr().unwrap()
+    match member_address().port() {
+        0 => UdpSocket::bind((ip, 0)).unwrap().local_addr().unwrap(),
+        port => (ip, port).into(),
+    }
 }
 
 /// An address at 127.0.0.1 for a member. On Linux, no other running test gets the port.
