@@ -2,9 +2,9 @@
 //! compiles the files.
 #![no_main]
 
-#[path = "../../swim-tokio/agent/src/agent/dns/answer.rs"]
+#[path = "../../extras/agent/src/agent/dns/answer.rs"]
 mod answer;
-#[path = "../../swim-tokio/agent/src/agent/dns/tests/fuzzed.rs"]
+#[path = "../../extras/agent/src/agent/dns/tests/fuzzed.rs"]
 mod fuzzed;
 
 libfuzzer_sys::fuzz_target!(|bytes: &[u8]| fuzzed::check(bytes));

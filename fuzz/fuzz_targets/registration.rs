@@ -3,13 +3,13 @@
 #![no_main]
 #![allow(dead_code, reason = "the agent uses the rest of these files")]
 
-#[path = "../../swim-tokio/agent/src/agent/services/definition.rs"]
+#[path = "../../extras/agent/src/agent/services/definition.rs"]
 pub mod definition;
-#[path = "../../swim-tokio/agent/src/duration.rs"]
+#[path = "../../extras/agent/src/duration.rs"]
 mod duration;
-#[path = "../../swim-tokio/agent/src/commands/consul/tests/fuzzed.rs"]
+#[path = "../../extras/agent/src/commands/consul/tests/fuzzed.rs"]
 mod fuzzed;
-#[path = "../../swim-tokio/agent/src/commands/consul/registration.rs"]
+#[path = "../../extras/agent/src/commands/consul/registration.rs"]
 mod registration;
 
 /// Where these files have the definition in the agent.

@@ -53,7 +53,7 @@ fn the_program_beside_swim_comes_before_that_on_the_path_and_a_missing_one_is_ex
     let folders = Folders::new("serf-search");
     let missing = folders.swim(&["serf", "agent"]).output().unwrap();
     assert_eq!(missing.status.code(), Some(1));
-    assert!(text(&missing.stderr).contains("cargo install --path swim-core/serf/agent"));
+    assert!(text(&missing.stderr).contains("cargo install --path extras/serf/agent"));
     for (folder, word) in [(&folders.path, "path"), (&folders.own, "beside")] {
         install(folder, &format!("echo {word}"));
         assert_eq!(text(&folders.swim(&["serf"]).output().unwrap().stdout).trim(), word);

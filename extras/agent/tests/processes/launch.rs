@@ -10,7 +10,7 @@ use serde_json::Value;
 
 pub use free_address::{free_address, member_address};
 
-#[path = "../../../tests/sockets/free_address.rs"]
+#[path = "../../../../swim-tokio/tests/sockets/free_address.rs"]
 mod free_address;
 
 /// Far longer than any step of a test takes, so that only a hang reaches it.

@@ -1,5 +1,5 @@
 # An image with the `swim` command. Build it in the top folder of the repository:
-#   docker build --file swim-tokio/agent/service/Dockerfile --tag swim .
+#   docker build --file extras/agent/service/Dockerfile --tag swim .
 #   docker run --network host swim agent --join db-1
 
 FROM rust:1-alpine AS build
