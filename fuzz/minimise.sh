@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Makes the corpus of every target, or of those named, as few files as cover all that the corpus
 # and what was found (fuzz/found, or FUZZ_KEEP) cover together. The vectors for `decode` stay. The
-# traces are recorded: cargo run --manifest-path fuzz/Cargo.toml --example trace_corpus
+# traces are recorded: cargo run -p swim-fuzz -F corpus --example trace_corpus
 set -euo pipefail
 cd "$(dirname "$0")"
 . ./cargo_fuzz.sh

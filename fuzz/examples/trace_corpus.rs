@@ -1,6 +1,6 @@
 //! Records the corpus of the fuzz target `trace` again, for a new format of traces:
 //!
-//!     cargo run --manifest-path fuzz/Cargo.toml --example trace_corpus
+//!     cargo run -p swim-fuzz -F corpus --example trace_corpus
 
 use std::error::Error;
 use std::fs;

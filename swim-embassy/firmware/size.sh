@@ -81,7 +81,7 @@ stack() {
     # From the parent directory, because this one is configured for the board as target.
     (
         cd ..
-        export SWIM_BOARDS=required SWIM_FIRMWARE=$1
+        export SWIM_FIRMWARE=$1
         cargo test --test boards -- --ignored --nocapture
     ) >"$log" 2>&1 || { cat "$log"; exit 1; }
     echo "Stack, bytes, the most of any board in a cluster of nine, with 5 % loss"

@@ -3,6 +3,8 @@
 
 #[path = "sockets/common.rs"]
 mod common;
+#[path = "sockets/skip.rs"]
+mod skip;
 
 use std::net::{SocketAddr, UdpSocket};
 use std::time::{Duration, Instant};
@@ -45,7 +47,7 @@ async fn junk_at_one_member_for_long_kills_no_member() {
     for key in [None, Some(Key::new([7; KEY_LEN]))] {
         let rate = withstand(key, Duration::from_secs(10)).await;
         if rate < PACKETS_PER_SECOND_MIN {
-            println!("skipped: {rate:.0} packets a second are no flood of the size meant");
+            skip::skip(&format!("{PACKETS_PER_SECOND_MIN} packets a second, and got {rate:.0}"));
         }
     }
 }

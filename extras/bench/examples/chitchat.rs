@@ -1,4 +1,4 @@
-//! A member of a cluster of chitchat, for `.ci/peers`: `chitchat ADDRESS SEED...`
+//! A member of a cluster of chitchat, for `extras/bench/peers.py`: `chitchat ADDRESS SEED...`
 //!
 //! It prints a line when a member is up or down.
 

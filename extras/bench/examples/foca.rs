@@ -1,4 +1,4 @@
-//! A member of a cluster of foca, for `.ci/peers`: `foca MEMBERS ADDRESS SEED...`
+//! A member of a cluster of foca, for `extras/bench/peers.py`: `foca MEMBERS ADDRESS SEED...`
 //!
 //! It prints a line when a member is up or down. It does without a runtime, as foca itself does.
 

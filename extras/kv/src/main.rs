@@ -4,7 +4,7 @@
 //! ```sh
 //! N='127.0.0.1:7001 127.0.0.1:7002 127.0.0.1:7003'   # the first nodes, the same for all
 //! cargo build
-//! for n in $N; do target/debug/kv $n /tmp/kv-${n#*:} $N & done
+//! for n in $N; do ../../target/debug/kv $n /tmp/kv-${n#*:} $N & done
 //! echo set color blue | nc -N 127.0.0.1 7001
 //! echo get color | nc -N 127.0.0.1 7003
 //! ```

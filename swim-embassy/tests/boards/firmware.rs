@@ -1,7 +1,6 @@
 //! What the boards run, and whether boards can run here.
 
 use std::env;
-use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
@@ -16,24 +15,18 @@ const TOOLS: [(&str, &str); 4] = [
     ("/usr/bin/ld.lld", "lld"),
 ];
 /// The second number of the oldest version that builds it, as the workspace says.
-const RUSTC_MINOR_MIN: u32 = 88;
+const RUSTC_MINOR_MIN: u32 = 91;
 /// The netdev that speaks over Unix sockets came with QEMU 7.2.
 const NETDEV: &str = "dgram";
 
-/// The image of the firmware: the one that `SWIM_FIRMWARE` names, else it is built. Where that
-/// cannot be done, the test is skipped, and says so past the harness, which keeps to itself what
-/// tests say that pass. With `SWIM_BOARDS=required` to skip is to fail.
-pub fn image() -> Option<PathBuf> {
-    match missing() {
-        None => Some(env::var_os("SWIM_FIRMWARE").map_or_else(build, PathBuf::from)),
-        Some(missing) if env::var("SWIM_BOARDS").is_ok_and(|boards| boards == "required") => {
-            panic!("SWIM_BOARDS=required, and {missing}");
-        }
-        Some(missing) => {
-            let _ = writeln!(std::io::stderr(), "SKIPPED: the test with boards, since {missing}");
-            None
-        }
+/// The image of the firmware: the file that `SWIM_FIRMWARE` names, or else a new build.
+///
+/// Panics if a tool is missing: the test runs only on request, so it must not pass without boards.
+pub fn image() -> PathBuf {
+    if let Some(missing) = missing() {
+        panic!("cannot run emulated boards: {missing}");
     }
+    env::var_os("SWIM_FIRMWARE").map_or_else(build, PathBuf::from)
 }
 
 fn missing() -> Option<String> {

@@ -49,7 +49,7 @@ const WAKING: Duration = Duration::from_secs(1);
 #[test]
 #[ignore = "boards run for a minute: .ci/run boards"]
 fn boards_and_servers_are_one_cluster() {
-    let Some(image) = firmware::image() else { return };
+    let image = firmware::image();
     let _watchdog = Watchdog::start();
     let mut cluster = Cluster::start(&image, SEED);
     cluster.wait_until_agreed();

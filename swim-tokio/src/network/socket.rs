@@ -269,10 +269,7 @@ mod tests {
     async fn the_system_reports_the_address_whose_port_is_unreachable() {
         let counters = Lock::<SocketStats>::default();
         for bind in ["127.0.0.1:0", "0.0.0.0:0", "[::]:0"] {
-            let Ok(datagrams) = Datagrams::open(address(bind)) else {
-                eprintln!("skipped: this machine has no {bind}");
-                continue;
-            };
+            let datagrams = Datagrams::open(address(bind)).expect("this test needs IPv6");
             let v4 = send_to_closed_port(&datagrams, Ipv4Addr::LOCALHOST.into(), &counters);
             assert_eq!(wait_for_errors(&datagrams, 1).await, [unreachable(v4)], "{bind}");
             if datagrams.local_addr.is_ipv6() {

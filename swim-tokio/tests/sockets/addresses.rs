@@ -1,7 +1,6 @@
 //! Where members listen and how they are reached: one port, IPv4, IPv6, both.
 
 use std::error::Error;
-use std::io::Write;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, UdpSocket};
 
 use swim_tokio::swim_protocol::NewError;
@@ -132,8 +131,7 @@ async fn a_dual_stack_member_joins_both_families() {
 fn lacks_ipv6() -> bool {
     let lacks = UdpSocket::bind((IpAddr::from(Ipv6Addr::LOCALHOST), 0)).is_err();
     if lacks {
-        // Not `eprintln`: the test harness would keep that to itself.
-        let _ = writeln!(std::io::stderr(), "SKIPPED: this machine has no IPv6 loopback");
+        crate::skip::skip("IPv6 on the loopback interface");
     }
     lacks
 }

@@ -1,6 +1,7 @@
 //! Members on sockets of the loopback interface, and what they keep in files.
 
 mod common;
+mod skip;
 
 mod addresses;
 mod allow;

@@ -60,7 +60,7 @@ async fn a_dual_stack_member_learns_it_too() {
     let advertise = "127.0.0.1:0".parse().ok();
     let Ok((swim, runner)) = swim_tokio::bind(Options { bind, advertise, ..options("both") }).await
     else {
-        return eprintln!("skipped: this machine has no IPv6");
+        return crate::skip::skip("IPv6");
     };
     let both = Peer { swim, task: tokio::spawn(runner.run()) };
     let victim = Peer::named("victim").await;

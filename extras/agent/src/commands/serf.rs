@@ -10,7 +10,7 @@ use crate::failure::Failure;
 
 const NOT_INSTALLED: &str = "`swim serf` runs the program swim-serf, which is neither beside swim \
     nor on the PATH. Install the Debian package swim-serf, or run `cargo install --path \
-    extras/serf/agent` in a clone of the repository; `extras/serf/build` there builds both";
+    extras/serf/agent` in a clone of the repository; `extras/serf/build.sh` there builds both";
 
 /// Take part in a cluster of HashiCorp Serf or Consul: runs the program swim-serf.
 ///

@@ -1,4 +1,4 @@
-//! Consul's API. `.ci/consul` tries it with the programs that use it.
+//! Consul's API. `extras/agent/tests/consul.py` tries it with the programs that use it.
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream, UdpSocket};
@@ -300,7 +300,7 @@ fn web_pages_get_nothing_and_other_users_register_nothing() {
         as_nobody(register, "");
         kill_process(Pid::from_child(&machine.agents[0]), Signal::CONT).unwrap();
     } else {
-        eprintln!("SKIPPED: requests of another user, which need root");
+        crate::skip::skip("root to send requests as another user");
     }
     // The lists wait for two seconds after the start, so the agent has read that request by then.
     api.wait_for("catalog/services", Value::clone, &json!({}));

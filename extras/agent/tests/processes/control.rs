@@ -306,6 +306,9 @@ fn requests_that_take_long_delay_none_that_is_answered_at_once() {
 fn a_command_asks_no_agent_of_another_user() {
     const OWNER: u32 = 60_001;
     const OTHER: u32 = 60_002;
+    if !rustix::process::geteuid().is_root() {
+        return crate::skip::skip("root to run programs as other users");
+    }
     let mut machine = Machine::new("owner");
     fs::set_permissions(&machine.runtime, fs::Permissions::from_mode(0o777)).unwrap();
     let path = machine.runtime.join("a.sock");
@@ -313,10 +316,8 @@ fn a_command_asks_no_agent_of_another_user() {
     let command = |machine: &Machine, user: u32, args: &[&str]| {
         machine.command(&[args, &control].concat()).uid(user).spawn()
     };
-    // Only root can run programs as other users, and only those that all can read.
     let agent = command(&machine, OWNER, &["agent", "--bind", "127.0.0.1:0"]);
-    let Ok(agent) = agent else { return };
-    machine.agents.push(agent);
+    machine.agents.push(agent.expect("all users can run the program"));
     let deadline = Instant::now() + TIMEOUT;
     while !machine.swim(&[&["members"], &control[..]].concat()).status.success() {
         assert!(Instant::now() < deadline, "root may ask the agents of all users");

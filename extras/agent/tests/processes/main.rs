@@ -5,6 +5,9 @@ mod launch;
 mod machine;
 #[cfg(target_os = "linux")]
 mod network;
+#[cfg(unix)]
+#[path = "../../../../swim-tokio/tests/sockets/skip.rs"]
+mod skip;
 
 mod command;
 #[cfg(target_os = "linux")]

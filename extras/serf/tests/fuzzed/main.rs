@@ -19,7 +19,7 @@ const TARGETS: [(&str, Driver); 2] = [("serf", serf::serf), ("serf_tcp", serf_tc
 #[test]
 fn the_fuzz_corpus_passes_for_every_target() {
     for (name, run) in TARGETS {
-        let corpus = Path::new(env!("CARGO_MANIFEST_DIR")).join("fuzz/corpus").join(name);
+        let corpus = Path::new(env!("CARGO_MANIFEST_DIR")).join("../fuzz/corpus").join(name);
         let mut files = 0;
         let mut bytes = 0;
         for entry in fs::read_dir(corpus).unwrap() {

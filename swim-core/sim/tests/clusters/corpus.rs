@@ -53,9 +53,7 @@ fn random_programs_break_no_rule() {
 fn every_fuzz_target_has_a_driver() {
     let manifest = fs::read_to_string(fuzz().join("Cargo.toml")).expect("fuzz/Cargo.toml");
     let listed = manifest.lines().filter_map(|line| line.strip_prefix("path = \"fuzz_targets/"));
-    let listed = listed.filter_map(|rest| rest.strip_suffix(".rs\""));
-    // The drivers of these are in the agent.
-    let listed: BTreeSet<_> = listed.filter(|it| !["dns", "registration"].contains(it)).collect();
+    let listed: BTreeSet<_> = listed.filter_map(|rest| rest.strip_suffix(".rs\"")).collect();
     assert_eq!(listed, TARGETS.iter().map(|target| target.name).collect());
 }
 

@@ -48,10 +48,9 @@ mod tests {
         for (bind, host) in
             [("127.0.0.1:0", "127.0.0.1"), ("127.0.0.1:0", "::ffff:127.0.0.1"), ("[::1]:0", "::1")]
         {
-            // Some machines have no IPv6.
-            let Ok(listener) = TcpListener::bind(bind) else { continue };
+            let listener = TcpListener::bind(bind).expect("this test needs IPv6");
             let server = listener.local_addr().unwrap();
-            let Ok(stream) = TcpStream::connect((host, server.port())) else { continue };
+            let stream = TcpStream::connect((host, server.port())).unwrap();
             let (_accepted, client) = listener.accept().unwrap();
             assert!(is_trusted(client, server), "{host}");
             let listed = tables::connected(client, server).unwrap();

@@ -375,7 +375,7 @@ mod tests {
 
     #[test]
     fn the_corpus_of_the_fuzzer_passes() {
-        let corpus = concat!(env!("CARGO_MANIFEST_DIR"), "/../../fuzz/corpus/registration");
+        let corpus = concat!(env!("CARGO_MANIFEST_DIR"), "/../fuzz/corpus/registration");
         for file in std::fs::read_dir(corpus).unwrap() {
             fuzzed::check(&std::fs::read(file.unwrap().path()).unwrap());
         }

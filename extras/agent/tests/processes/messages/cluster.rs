@@ -122,7 +122,7 @@ impl Process {
         let address = |number| format!("127.0.0.1:{}", FIRST_PORT + number);
         let (name, seed) = (address(number), address(usize::from(number == 0)));
         let mut command = machine.command(env::current_exe().expect("a path"));
-        command.args(["--exact", PROGRAM, "--nocapture"]);
+        command.args(["--exact", PROGRAM, "--ignored", "--nocapture"]);
         command.env(ADDRESSES, format!("{name} {seed}"));
         let mut child =
             command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("nsenter starts");

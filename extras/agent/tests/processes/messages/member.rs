@@ -19,8 +19,9 @@ const MEMORY: usize = 16 << 20;
 const FULL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Reads commands from standard input: `send COUNT LEN INTERVAL`, with an interval in microseconds,
-/// and `counters`. Prints what happens. In the usual run of the tests it does nothing.
+/// and `counters`. Prints what happens.
 #[test]
+#[ignore = "not a test: other tests run it as a process"]
 fn program() {
     let Ok(addresses) = env::var(ADDRESSES) else { return };
     let (own, seed) = addresses.split_once(' ').expect("two addresses");

@@ -8,7 +8,8 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-use super::{Network, POLL_INTERVAL, report_skipped};
+use super::{Network, POLL_INTERVAL};
+use crate::skip::skip;
 
 /// A link between the switches of two networks, which form one network with it.
 pub struct DelayedLink {
@@ -18,13 +19,13 @@ pub struct DelayedLink {
 }
 
 impl DelayedLink {
-    /// Whether this system can delay packets. Prints to standard error if not.
+    /// Whether this system can delay packets. If not, the test is reported as skipped.
     pub fn is_available() -> bool {
         let needed = "command -v vde_switch && command -v wirefilter && test -c /dev/net/tun";
         let found = Command::new("sh").args(["-c", needed]).output();
         let available = found.is_ok_and(|output| output.status.success());
         if !available {
-            report_skipped("needs vde_switch, wirefilter and /dev/net/tun to delay packets");
+            skip("vde_switch, wirefilter and /dev/net/tun to delay packets");
         }
         available
     }

@@ -7,7 +7,7 @@ pub mod delayed_link;
 
 use std::ffi::OsStr;
 use std::fs::{self, File};
-use std::io::{BufRead, BufReader, Write};
+use std::io::{BufRead, BufReader};
 use std::os::fd::AsFd;
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::{Arc, Mutex};
@@ -15,6 +15,8 @@ use std::time::{Duration, Instant};
 
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 use serde_json::Value;
+
+use crate::skip::skip;
 
 /// Maximum lifetime of a machine in seconds. Longer than any test.
 const LIFE_SECS: &str = "600";
@@ -26,11 +28,11 @@ pub struct Network {
 }
 
 impl Network {
-    /// `None` if the system refuses namespaces. Prints the reason to standard error.
+    /// `None` if the system refuses namespaces. The test is then reported as skipped.
     pub fn new() -> Option<Self> {
         let allowed = Command::new("unshare").args(["--net", "nft", "list", "ruleset"]).output();
         if !allowed.is_ok_and(|output| output.status.success()) {
-            report_skipped("needs root, unshare, ip and nft to make network namespaces");
+            skip("root, unshare, ip and nft to make network namespaces");
             return None;
         }
         let switch = Namespace::new();
@@ -62,11 +64,6 @@ impl Network {
     pub fn reconnect(&self, machine: &Machine) {
         self.switch.run(&format!("ip link set {} master switch", machine.port("eth0")));
     }
-}
-
-/// Not with `eprintln`, because the test harness hides its output.
-pub fn report_skipped(why: &str) {
-    let _ = std::io::stderr().write_all(format!("SKIPPED: {why}\n").as_bytes());
 }
 
 /// A machine, or a container on one.

@@ -1,12 +1,13 @@
 //! Starts nodes of the store as processes, breaks them, and checks what clients see.
 //!
 //! ```sh
-//! cargo build && target/debug/check history 600   # seconds: all answers must be linearizable
-//! target/debug/check members 2                    # newcomers vote, the dead do not for long
-//! target/debug/check replacements 3               # one node after the other; writes go on
-//! target/debug/check lines 100                    # MiB: a line that is too long is an error
-//! target/debug/check kills 10                     # how long there are no writes after a crash
-//! FOLLOW=0 target/debug/check pauses 10           # the same without swim, for a stopped leader
+//! cargo build && PATH=../../target/debug:$PATH
+//! check history 600          # seconds: all answers must be linearizable
+//! check members 2            # newcomers vote, the dead do not for long
+//! check replacements 3       # one node after the other; writes go on
+//! check lines 100            # MiB: a line that is too long is an error
+//! check kills 10             # how long there are no writes after a crash
+//! FOLLOW=0 check pauses 10   # the same without swim, for a stopped leader
 //! ```
 
 mod cluster;

@@ -1,0 +1,765 @@
+#!/usr/bin/env python3
+"""Runs programs that know Consul against agents, with the lines of docs/from-consul.md.
+
+extras/agent/tests/consul.py --swim PATH [--figures] [NAME...]
+
+Each one must be right before and after `kill -9` of a service, of another agent, and of the agent
+that it talks to. A scenario fails if its program is not on the PATH. All runs on loopback.
+
+--figures runs what is measured instead, one after the other: give it a release build.
+"""
+import argparse
+import asyncio
+import concurrent.futures
+import http.client
+import importlib.util
+import itertools
+import json
+import os
+import random
+import re
+import shutil
+import signal
+import statistics
+import subprocess
+import sys
+import tempfile
+import threading
+import time
+import traceback
+from pathlib import Path
+
+WAIT_SECONDS = 90
+GUIDE = (Path(__file__).resolve().parents[3] / 'docs/from-consul.md').read_text()
+# Below the ports that Linux and Nomad give out.
+PORTS = itertools.count(18100)
+# Answers each request with its port, as a metric.
+BACKEND = '''
+import http.server, sys
+class Answer(http.server.BaseHTTPRequestHandler):
+    def do_GET(self):
+        body = f'port {sys.argv[1]}\\n'.encode()
+        self.send_response(200)
+        self.send_header('Content-Type', 'text/plain; version=0.0.4')
+        self.send_header('Content-Length', str(len(body)))
+        self.end_headers()
+        self.wfile.write(body)
+    def log_message(self, *_):
+        pass
+http.server.ThreadingHTTPServer(('127.0.0.1', int(sys.argv[1])), Answer).serve_forever()
+'''
+ROUTE = ['traefik.enable=true', 'traefik.http.routers.web.rule=Method(`GET`) && PathPrefix(`/`)']
+# What py-consul returns differs in these fields: "What differs in the answers" of the guide.
+DIFFERENT_FIELDS = {
+    'Type', 'Definition', 'TaggedAddresses', 'ServiceTaggedAddresses', 'Proxy', 'ServiceProxy',
+    'Connect', 'ServiceConnect', 'ContentHash', 'CreateIndex', 'ModifyIndex', 'NodeMeta',
+}
+
+
+class Scene:
+    """The processes and the files of one scenario."""
+
+    def __init__(self, swim, directory):
+        self.swim = swim
+        self.directory = directory
+        self.processes = []
+
+    def start(self, *command):
+        with open(self.directory / f'{Path(command[0]).name}.log', 'a') as log:
+            process = subprocess.Popen(
+                [str(word) for word in command], stdin=subprocess.DEVNULL, stdout=log, stderr=log,
+                cwd=self.directory, start_new_session=True)
+        self.processes.append(process)
+        return process
+
+    def write(self, name, text):
+        (self.directory / name).write_text(text)
+        return self.directory / name
+
+    def agents(self, *names):
+        """A cluster whose agents have each other as seeds."""
+        ports = [next(PORTS) for _ in names]
+        agents = [Agent(self, name, port, ports) for name, port in zip(names, ports)]
+        for agent in agents:
+            agent.wait_until_ready()
+        return agents
+
+    def consul(self):
+        """A real Consul whose node is `one`."""
+        api = Api(next(PORTS))
+        self.start(
+            'consul', 'agent', '-dev', '-node=one', f'-http-port={api.port}', '-dns-port=-1',
+            '-grpc-port=-1', f'-server-port={next(PORTS)}', f'-serf-lan-port={next(PORTS)}',
+            '-serf-wan-port=-1')
+        wait_for('Consul has a leader', lambda: bool(api.get('health/node/one')))
+        return api
+
+    def backend(self, port):
+        process = self.start(sys.executable, '-S', '-c', BACKEND, port)
+        wait_for('a backend listens', lambda: call(port, 'GET', '/')[0], 200)
+        return process
+
+    def end(self):
+        for process in self.processes:
+            if process.poll() is None:
+                os.killpg(process.pid, signal.SIGKILL)
+                process.wait()
+
+
+class Api:
+    """Consul's API at a port."""
+
+    def __init__(self, port):
+        self.port = port
+        self.address = f'127.0.0.1:{port}'
+
+    def get(self, path):
+        status, body = call(self.port, 'GET', f'/v1/{path}')
+        return json.loads(body) if status == 200 else None
+
+    def put(self, path, value=None):
+        status, body = call(self.port, 'PUT', f'/v1/agent/{path}', json.dumps(value))
+        assert status == 200, (path, status, body)
+
+    def register(self, port, tags=()):
+        self.put('service/register', {
+            'ID': f'web-{port}', 'Name': 'web', 'Address': '127.0.0.1', 'Port': port,
+            'Tags': ['metrics', *tags], 'Meta': {'version': '1.2'},
+            'Check': {'HTTP': f'http://127.0.0.1:{port}/', 'Interval': '10s'}})
+
+    def health(self, name):
+        """For each instance, whether all its checks pass."""
+        instances = self.get(f'health/service/{name}')
+        if instances is None:
+            return None
+        return sorted(all(it['Status'] == 'passing' for it in each['Checks']) for each in instances)
+
+
+class Agent(Api):
+    def __init__(self, scene, name, port, seeds):
+        super().__init__(next(PORTS))
+        self.scene = scene
+        self.command = [
+            scene.swim, 'agent', '--name', name, '--bind', f'127.0.0.1:{port}', '--no-control',
+            '--consul', self.address, '--data-dir', name, '--tag', f'role={name}',
+            *(f'--join=127.0.0.1:{seed}' for seed in seeds if seed != port)]
+        self.start()
+
+    def start(self):
+        self.process = self.scene.start(*self.command)
+
+    def wait_until_ready(self):
+        wait_for('an agent is ready', lambda: bool(self.get('status/leader')))
+
+    def restart(self, how=signal.SIGKILL):
+        self.process.send_signal(how)
+        self.process.wait()
+        self.start()
+        self.wait_until_ready()
+
+
+def call(port, method, path, body=None):
+    """The status and the body of the answer. The status is 0 without one."""
+    connection = http.client.HTTPConnection('127.0.0.1', port, timeout=30)
+    try:
+        connection.request(method, path, body)
+        answer = connection.getresponse()
+        return answer.status, answer.read().decode()
+    except (OSError, http.client.HTTPException) as error:
+        return 0, repr(error)
+    finally:
+        connection.close()
+
+
+def wait_for(what, look, expected=True):
+    end = time.monotonic() + WAIT_SECONDS
+    while (seen := look()) != expected:
+        assert time.monotonic() < end, f'never: {what}; expected {expected}, seen {seen}'
+        time.sleep(0.1)
+
+
+def run(*command, input=None, **variables):
+    """The exit status of a command, and all that it prints."""
+    done = subprocess.run(
+        [str(word) for word in command], input=input, env={**os.environ, **variables}, text=True,
+        stdout=subprocess.PIPE, stderr=subprocess.STDOUT, timeout=2 * WAIT_SECONDS)
+    return done.returncode, done.stdout
+
+
+def lines_of_guide(heading, api):
+    """The first block of code below a heading, for the agent at `api`."""
+    block = re.search(rf'\n### {heading}\n.*?```\w+\n(.*?)```', GUIDE, re.S).group(1)
+    return block.replace('127.0.0.1:8500', api.address)
+
+
+def start_traefik(scene, api):
+    port = next(PORTS)
+    entry = f'entryPoints: {{web: {{address: "127.0.0.1:{port}"}}}}\n'
+    quiet = 'global: {checkNewVersion: false}\n'
+    settings = scene.write(f'traefik-{port}.yml', lines_of_guide('Traefik', api) + entry + quiet)
+    scene.start('traefik', f'--configFile={settings}')
+    return port
+
+
+def wait_for_routes(front, ports):
+    def answers():
+        return {call(front, 'GET', '/') for _ in range(9)}
+    wait_for('Traefik has the routes', answers, {(200, f'port {port}\n') for port in ports})
+
+
+def failures_during(front, action):
+    """Sends 30 requests a second. Returns their number, and when those ended that have failed."""
+    results = []
+    is_over = threading.Event()
+
+    def send():
+        while not is_over.wait(1 / 30):
+            results.append((call(front, 'GET', '/')[0], time.monotonic()))
+    sender = threading.Thread(target=send)
+    sender.start()
+    try:
+        action()
+    finally:
+        is_over.set()
+        sender.join()
+    return len(results), [at for status, at in results if status != 200]
+
+
+def three_instances(scene, apis, tags=()):
+    """Starts a backend for each of these. Returns them by their ports."""
+    backends = {}
+    for api in apis:
+        port = next(PORTS)
+        backends[port] = scene.backend(port)
+        api.register(port, tags)
+    return backends
+
+
+def traefik(scene):
+    one, _, three = agents = scene.agents('one', 'two', 'three')
+    backends = three_instances(scene, agents, ROUTE)
+    first, second, third = backends
+    front = start_traefik(scene, one)
+    wait_for_routes(front, [first, second, third])
+    backends[second].kill()
+    wait_for_routes(front, [first, third])
+    scene.backend(second)
+    wait_for_routes(front, [first, second, third])
+    three.process.kill()
+    wait_for_routes(front, [first, second])
+
+    def restart_and_change():
+        one.restart()
+        three.start()
+        wait_for_routes(front, [first, second, third])
+    _, failures = failures_during(front, restart_and_change)
+    assert not failures, f'{len(failures)} requests failed at the restart'
+
+
+def scraper(scene, start):
+    """`start` gets the settings and a port, and starts Prometheus or VictoriaMetrics."""
+    one, two, three = agents = scene.agents('one', 'two', 'three')
+    backends = three_instances(scene, agents)
+    _, second, third = backends
+    port = next(PORTS)
+    lines = lines_of_guide('Prometheus and VictoriaMetrics', one)
+    start('global: {scrape_interval: 1s}\n' + lines, port)
+
+    def targets():
+        status, body = call(port, 'GET', '/api/v1/targets?state=active')
+        active = json.loads(body)['data']['activeTargets'] if status == 200 else []
+        return {it['labels']['node']: (it['labels']['version'], it['health']) for it in active}
+
+    def wait_for_targets(**health):
+        wait_for('the targets', targets, {node: ('1.2', it) for node, it in health.items()})
+    wait_for_targets(one='up', two='up', three='up')
+    backends[second].kill()
+    # A machine dies. Its target must not vanish, or no alert would come.
+    three.process.kill()
+    backends[third].kill()
+    wait_for('the agent is dead', lambda: one.get('health/node/three')[0]['Status'], 'critical')
+    two.put(f'service/deregister/web-{second}')
+    wait_for_targets(one='up', three='down')
+    one.restart()
+    scene.backend(second)
+    two.register(second)
+    wait_for('the target after the restart', lambda: targets().get('two'), ('1.2', 'up'))
+    assert targets()['one'] == ('1.2', 'up')
+
+
+def prometheus(scene):
+    def start(settings, port):
+        scene.start(
+            'prometheus', f'--config.file={scene.write("prometheus.yml", settings)}',
+            f'--web.listen-address=127.0.0.1:{port}')
+    scraper(scene, start)
+
+
+def victoria_metrics(scene):
+    def start(settings, port):
+        settings = scene.write('scrape.yml', re.sub(r'.*refresh_interval.*\n', '', settings))
+        scene.start(
+            'victoria-metrics', f'-promscrape.config={settings}',
+            '-promscrape.consulSDCheckInterval=1s', f'-httpListenAddr=127.0.0.1:{port}')
+    scraper(scene, start)
+
+
+def nomad(scene):
+    one, two, three = scene.agents('one', 'two', 'three')
+    port = next(PORTS)
+    settings = scene.write('nomad.hcl', lines_of_guide('Nomad', one) + f'''
+        data_dir = "{scene.directory}/nomad"
+        bind_addr = "127.0.0.1"
+        disable_update_check = true
+        ports {{ http = {port}, rpc = {next(PORTS)}, serf = {next(PORTS)} }}
+        advertise {{ http = "127.0.0.1", rpc = "127.0.0.1", serf = "127.0.0.1" }}
+        server {{ enabled = true, bootstrap_expect = 1 }}
+        client {{
+          enabled = true
+          network_interface = "lo"
+          cpu_total_compute = 1000
+          options {{
+            "driver.allowlist" = "raw_exec"
+            "fingerprint.denylist" = "env_aws,env_gce,env_azure,env_digitalocean"
+          }}
+        }}
+        plugin "raw_exec" {{ config {{ enabled = true }} }}''')
+    job = scene.write('web.nomad', f'''
+        job "web" {{
+          group "web" {{
+            count = 2
+            network {{
+              port "http" {{}}
+            }}
+            service {{
+              name = "web"
+              port = "http"
+              meta {{ version = "1.2" }}
+              check {{
+                type = "http"
+                path = "/"
+                interval = "1s"
+                timeout = "5s"
+              }}
+            }}
+            restart {{ delay = "2s" }}
+            update {{
+              health_check = "checks"
+              min_healthy_time = "1s"
+              max_parallel = 2
+            }}
+            task "web" {{
+              driver = "raw_exec"
+              config {{
+                command = "{sys.executable}"
+                args = ["{scene.write('backend.py', BACKEND)}", "${{NOMAD_PORT_http}}"]
+              }}
+              resources {{
+                cpu = 50
+                memory = 50
+              }}
+            }}
+          }}
+        }}''')
+    scene.start('nomad', 'agent', '-config', settings)
+
+    def command(*words):
+        status, output = run('nomad', *words, NOMAD_ADDR=f'http://127.0.0.1:{port}')
+        assert status == 0, output
+        return output
+
+    def ids():
+        return {it['ServiceID'] for it in two.get('catalog/service/web')}
+    wait_for('Nomad has registered itself', lambda: two.health('nomad-client'), [True])
+    wait_for('its node is ready', lambda: '"ready"' in call(port, 'GET', '/v1/nodes')[1])
+    try:
+        # It returns when the checks of both instances pass.
+        assert 'successful' in command('job', 'run', job)
+        wait_for('both instances work', lambda: two.health('web'), [True, True])
+        killed = two.get('catalog/service/web')[0]['ServicePort']
+        run('pkill', '-KILL', '-f', f'{scene.directory}/backend.py {killed}')
+        wait_for('one instance fails', lambda: two.health('web').count(True), 1)
+        wait_for('Nomad has started it again', lambda: two.health('web'), [True, True])
+        three.process.kill()
+        one.restart()
+        wait_for('both are back with their agent', lambda: two.health('web'), [True, True])
+        former = ids()
+        job.write_text(job.read_text().replace('memory = 50', 'memory = 51'))
+        assert 'successful' in command('job', 'run', job)
+        wait_for('both are replaced', lambda: (len(ids()), ids() & former), (2, set()))
+    finally:
+        # Its tasks would outlive it.
+        command('job', 'stop', '-purge', '-detach', 'web')
+        wait_for('both are removed', lambda: two.health('web'), [])
+
+
+def vault(scene):
+    one, two, three = scene.agents('one', 'two', 'three')
+    port, cluster_port = next(PORTS), next(PORTS)
+    settings = scene.write('vault.hcl', lines_of_guide('Vault', one) + f'''
+        storage "raft" {{ path = "{scene.directory}" }}
+        listener "tcp" {{
+          address = "127.0.0.1:{port}"
+          cluster_address = "127.0.0.1:{cluster_port}"
+          tls_disable = 1
+        }}
+        api_addr = "http://127.0.0.1:{port}"
+        cluster_addr = "http://127.0.0.1:{cluster_port}"
+        disable_mlock = true''')
+    server = scene.start('vault', 'server', '-config', settings)
+
+    def results():
+        return [(it['Status'], it['Output']) for it in two.get('health/checks/vault')]
+
+    def unseal():
+        assert call(port, 'PUT', '/v1/sys/unseal', json.dumps({'key': key}))[0] == 200
+        wait_for('it is unsealed', results, [('passing', 'Vault Unsealed')])
+    wait_for('it is sealed', results, [('critical', 'Vault Sealed')])
+    shares = json.dumps({'secret_shares': 1, 'secret_threshold': 1})
+    key = json.loads(call(port, 'PUT', '/v1/sys/init', shares)[1])['keys'][0]
+    unseal()
+    three.process.kill()
+    one.restart()
+    # Longer than its time to live: its reports arrive again.
+    time.sleep(6)
+    wait_for('it works after the restart', lambda: two.health('vault'), [True])
+    server.kill()
+    wait_for('it fails', lambda: two.health('vault'), [False])
+    server = scene.start('vault', 'server', '-config', settings)
+    wait_for('it is sealed again', results, [('critical', 'Vault Sealed')])
+    server.send_signal(signal.SIGINT)
+    wait_for('it has removed itself', results, [])
+
+
+def consul_command(scene):
+    one, two, three = scene.agents('one', 'two', 'three')
+
+    def command(agent, line, status=0, input=None):
+        seen, output = run('consul', *line.split(), input=input, CONSUL_HTTP_ADDR=agent.address)
+        assert seen == status, f'consul {line}: {output}'
+        return output
+
+    def watch(line):
+        """Returns a function for the last answer of `consul watch`."""
+        file = scene.write(f'watch-{next(PORTS)}', 'null')
+        handler = f'cat >{file}.new && mv {file}.new {file}'
+        scene.start('consul', 'watch', f'-http-addr={one.address}', *line.split(), handler)
+        return lambda: json.loads(file.read_text())
+    passing = watch('-type=service -service=web -passingonly=true')
+
+    def wait_for_watch(*ports):
+        def seen():
+            return sorted(it['Service']['Port'] for it in passing() or [])
+        wait_for('consul watch', seen, list(ports))
+    settings = watch('-type=keyprefix -prefix=config/')
+
+    def wait_for_keys(*keys):
+        wait_for('the keys', lambda: [it['Key'] for it in settings() or []], list(keys))
+    command(three, 'kv put config/db/host 10.0.0.7')
+    command(three, 'kv put config/web -', input='a b\n')
+    wait_for_keys('config/db/host', 'config/web')
+    assert command(one, 'kv get config/db/host') == '10.0.0.7\n'
+    assert command(one, 'kv get -keys config/').split() == ['config/db/', 'config/web']
+    assert 'No key exists' in command(one, 'kv get none', status=1)
+    exported = command(one, 'kv export config/')
+    command(one, 'kv delete -recurse config/')
+    wait_for_keys()
+    command(three, 'kv import -', input=exported)
+    wait_for_keys('config/db/host', 'config/web')
+    assert 'no check-and-set' in command(one, 'kv put -cas -modify-index=1 x 1', status=1)
+
+    backends = three_instances(scene, [one, two, three])
+    first, second, third = backends
+    wait_for_watch(first, second, third)
+    assert len(re.findall(r' alive ', command(one, 'members'))) == 3
+    assert command(one, 'catalog datacenters') == 'dc1\n'
+    assert 'role=two' in command(one, 'catalog nodes -detailed -service=web')
+    command(two, 'services register -name=api -port=1 -tag=v1 -meta=a=b')
+    wait_for('the catalog', lambda: command(one, 'catalog services -tags').split(),
+             ['api', 'v1', 'web', 'metrics'])
+    command(two, 'services deregister -id=api')
+    command(two, f'maint -enable -service=web-{second} -reason=deploy')
+    assert 'deploy' in command(two, 'maint')
+    wait_for_watch(first, third)
+    command(two, f'maint -disable -service=web-{second}')
+    wait_for_watch(first, second, third)
+    backends[second].kill()
+    wait_for_watch(first, third)
+    three.process.kill()
+    wait_for_watch(first)
+    wait_for('the agent is dead', lambda: ' failed ' in command(one, 'members'))
+    one.restart()
+    scene.backend(second)
+    wait_for_watch(first, second)
+    # Their writer is dead.
+    assert command(one, 'kv export config/') == exported
+    command(two, 'kv delete config/web')
+    wait_for_keys('config/db/host')
+    for line, reason in [
+        ('lock x true', 'no sessions'),
+        ('acl token list', 'no access lists'),
+        ('intention check a b', 'no service mesh'),
+        ('operator raft list-peers', 'no servers'),
+    ]:
+        _, output = run('consul', *line.split(), CONSUL_HTTP_ADDR=one.address)
+        assert reason in output, f'consul {line}: {output}'
+
+
+def py_consul(scene):
+    """The same calls at Consul and at an agent."""
+    import consul
+    port = next(PORTS)
+    scene.backend(port)
+    apis = [scene.consul(), scene.agents('one')[0]]
+    clients = [consul.Consul(port=api.port) for api in apis]
+
+    def comparable(value):
+        if isinstance(value, (list, tuple)):
+            return sorted(map(comparable, value), key=repr)
+        if not isinstance(value, dict):
+            return value
+        left_out = set(DIFFERENT_FIELDS)
+        if 'Datacenter' in value and 'Node' in value:
+            left_out |= {'ID', 'Meta'}
+        if value.get('CheckID') in ['http', 'tcp'] and value['Status'] == 'passing':
+            left_out.add('Output')
+        empty = {'Meta': {}, 'ServiceMeta': {}}
+        kept = [key for key in sorted(value) if key not in left_out and key != 'consul']
+        return {key: comparable(value[key] or empty.get(key, value[key])) for key in kept}
+
+    def both(change):
+        assert change(clients[0]) == change(clients[1])
+        for number, read in enumerate([
+            lambda it: it.agent.services(),
+            lambda it: it.agent.checks(),
+            lambda it: it.catalog.datacenters(),
+            lambda it: it.catalog.nodes()[1],
+            lambda it: it.catalog.services()[1],
+            lambda it: it.catalog.service('web')[1],
+            lambda it: it.catalog.node('one')[1],
+            lambda it: it.catalog.node('none')[1],
+            lambda it: it.health.service('web')[1],
+            lambda it: it.health.service('web', passing=True)[1],
+            lambda it: it.health.service('web', tag='a b')[1],
+            lambda it: it.health.service('none')[1],
+            lambda it: it.health.checks('web')[1],
+            lambda it: it.health.node('one')[1],
+            lambda it: it.health.state('any')[1],
+            lambda it: it.health.state('critical')[1],
+            lambda it: it.kv.get('a/b')[1],
+            lambda it: it.kv.get('', recurse=True)[1],
+            lambda it: it.kv.get('', keys=True, separator='/')[1],
+            lambda it: it.kv.get('a/', keys=True)[1],
+        ]):
+            def difference():
+                real, own = [comparable(read(client)) for client in clients]
+                return None if real == own else f'\nConsul: {real}\nswim:   {own}'
+            wait_for(f'the call {number} returns the same', difference, None)
+    ttl = consul.Check.ttl('1h')
+    url = consul.Check.http(f'http://127.0.0.1:{port}/', '1s')
+    tcp = consul.Check.tcp('127.0.0.1', port, '1s')
+    both(lambda it: it.agent.service.register('db'))
+    both(lambda it: it.agent.service.register(
+        'web', 'w 1', '127.0.0.1', port, ['a b', 'c'], check=ttl, meta={'version': '1.2'}))
+    both(lambda it: it.agent.service.register('web', 'w2', port=1, check=ttl, extra_checks=[ttl]))
+    both(lambda it: it.agent.check.ttl_pass('service:w 1', 'fine'))
+    both(lambda it: it.agent.check.ttl_warn('service:w2:1', 'slow'))
+    both(lambda it: it.agent.check.ttl_pass('service:w2:2'))
+    both(lambda it: it.agent.check.register('http', url, notes='n', service_id='w 1'))
+    both(lambda it: it.agent.check.register('Port', tcp, check_id='tcp', service_id='w 1'))
+    both(lambda it: it.agent.service.maintenance('w 1', 'true', 'deploy'))
+    both(lambda it: it.agent.service.maintenance('w 1', 'false'))
+    both(lambda it: it.agent.check.ttl_fail('service:w 1', 'broken'))
+    both(lambda it: it.agent.check.deregister('service:w 1'))
+    both(lambda it: it.agent.service.register('web', 'w2', port=2, check=ttl))
+    both(lambda it: it.agent.service.deregister('w 1'))
+    both(lambda it: it.kv.put('a/b', b'\0x'))
+    both(lambda it: it.kv.put('a/empty', ''))
+    both(lambda it: it.kv.delete('a', recurse=True))
+
+
+def blocking_queries(scene):
+    """300 changes, alone and in bursts, for one client and for 500."""
+    one, two = scene.agents('one', 'two')
+
+    async def follow(last, seen_at):
+        index = 0
+        while not seen_at or max(seen_at) < last:
+            reader, writer = await asyncio.open_connection('127.0.0.1', two.port)
+            writer.write(f'GET /v1/health/service/turn?index={index} HTTP/1.1\r\n\r\n'.encode())
+            head, body = (await reader.read()).decode().split('\r\n\r\n')
+            writer.close()
+            following = int(re.search(r'x-consul-index: (\d+)', head).group(1))
+            assert following > index, 'the index has gone back'
+            index = following
+            for instance in json.loads(body):
+                seen_at[instance['Service']['Port']] = time.monotonic()
+
+    def change(ports):
+        changed_at = {}
+        pauses = random.Random(7)
+        for port in ports:
+            changed_at[port] = time.monotonic()
+            one.put('service/register', {'Name': 'turn', 'Port': port})
+            time.sleep(pauses.choice([0, 0, pauses.random() * 0.05]))
+        return changed_at
+
+    async def delays(count, ports):
+        """For each client, how long each change has taken."""
+        clients = [{} for _ in range(count)]
+        followers = asyncio.gather(*(follow(ports[-1], seen_at) for seen_at in clients))
+        await asyncio.sleep(1)
+        changed_at = await asyncio.to_thread(change, ports)
+        await asyncio.wait_for(followers, WAIT_SECONDS)
+        return [
+            [min(at for seen, at in client.items() if seen >= port) - changed_at[port]
+             for port in ports]
+            for client in clients]
+    [alone] = asyncio.run(delays(1, range(1, 301)))
+    many = asyncio.run(delays(500, range(301, 601)))
+    return (f'one client has a change after {statistics.median(alone) * 1000:.0f} ms (median; at '
+            f'most {max(alone) * 1000:.0f}), 500 have the last one after '
+            f'{max(client[-1] for client in many):.2f} s')
+
+
+def cost_of_lists(scene):
+    """Processor time of the agent for a list of 1 000 services, which it must write anew."""
+    one, two = scene.agents('one', 'two')
+    for number in range(1000):
+        one.put('service/register', {
+            'Name': f'service-{number}', 'Port': 1 + number, 'Tags': ['a', 'b'],
+            'Meta': {'version': '1.2'}, 'Check': {'TTL': '1h', 'Status': 'passing'}})
+    wait_for('all services are there', lambda: len(two.get('catalog/services')), 1000)
+
+    def processor_ms():
+        tasks = Path(f'/proc/{two.process.pid}/task').glob('*/schedstat')
+        return sum(int(task.read_text().split()[0]) for task in tasks) / 1e6
+
+    def cost(path, is_changed):
+        start = processor_ms()
+        for number in range(200):
+            if is_changed:
+                one.put(f'check/{["warn", "pass"][number % 2]}/service:service-1')
+                time.sleep(0.03)
+            if path:
+                assert call(two.port, 'GET', f'/v1/{path}')[0] == 200
+        return (processor_ms() - start) / 200
+    change = cost(None, True)
+    costs = [f'a change {change:.2f} ms']
+    for path in ['catalog/services', 'health/state/any', 'health/service/service-1']:
+        first = cost(path, True) - change
+        costs.append(f'{path} {cost(path, False):.2f} ms, the first one after it {first:.2f} ms')
+    return '; '.join(costs)
+
+
+def traefik_after_kills(scene):
+    """How long requests fail after `kill -9` of one of three instances, beside Consul."""
+    results = []
+    for name, apis in [('swim', scene.agents('one', 'two', 'three')),
+                       ('Consul', [scene.consul()] * 3)]:
+        backends = three_instances(scene, apis, ROUTE)
+        front = start_traefik(scene, apis[0])
+        times = []
+        for port in itertools.islice(itertools.cycle(backends), 10):
+            wait_for_routes(front, backends)
+            # Not always at the same time after a check.
+            time.sleep(1 + 4 * random.random())
+            killed_at = time.monotonic()
+
+            def kill():
+                backends[port].kill()
+                wait_for_routes(front, set(backends) - {port})
+                time.sleep(0.5)
+            _, failures = failures_during(front, kill)
+            times.append(max(failures, default=killed_at) - killed_at)
+            backends[port] = scene.backend(port)
+        results.append(f'{name} {statistics.median(times):.2f} s (at most {max(times):.2f})')
+    return ', '.join(results)
+
+
+def traefik_during_restarts(scene):
+    agents = scene.agents('one', 'two', 'three')
+    backends = three_instances(scene, agents, ROUTE)
+    front = start_traefik(scene, agents[0])
+    wait_for_routes(front, backends)
+
+    def restart():
+        for number in range(16):
+            agents[0].restart([signal.SIGKILL, signal.SIGTERM][number % 2])
+            # Traefik asks again five seconds after an error.
+            time.sleep(6)
+    count, failures = failures_during(front, restart)
+    assert not failures, f'{len(failures)} of {count} requests have failed'
+    return f'none of {count} requests has failed during 16 restarts'
+
+
+# Each with the programs that it needs.
+SCENARIOS = {
+    nomad: ['nomad', 'pkill'],
+    consul_command: ['consul'],
+    vault: ['vault'],
+    prometheus: ['prometheus'],
+    victoria_metrics: ['victoria-metrics'],
+    traefik: ['traefik'],
+    py_consul: ['consul', 'py-consul'],
+    blocking_queries: [],
+}
+FIGURES = {
+    blocking_queries: [],
+    cost_of_lists: [],
+    traefik_after_kills: ['traefik', 'consul'],
+    traefik_during_restarts: ['traefik'],
+}
+
+
+def is_installed(program):
+    if program == 'py-consul':
+        return importlib.util.find_spec('consul') is not None
+    return shutil.which(program) is not None
+
+
+def play(scenario, programs, swim):
+    """Prints the result. Returns whether the scenario has passed."""
+    name = scenario.__name__
+    missing = [program for program in programs if not is_installed(program)]
+    if missing:
+        print(f'{name} FAILED: it needs {" and ".join(missing)}', flush=True)
+        return False
+    start = time.monotonic()
+    with tempfile.TemporaryDirectory(ignore_cleanup_errors=True) as directory:
+        scene = Scene(swim, Path(directory))
+        try:
+            result = scenario(scene) or 'ok'
+        except Exception:
+            files = scene.directory.glob('*.log')
+            logs = [f'{file.name}:\n{file.read_text()[-3000:]}' for file in files]
+            print(*logs, f'{name} FAILED: {traceback.format_exc()}', sep='\n', flush=True)
+            return False
+        finally:
+            scene.end()
+    print(f'{name} ({time.monotonic() - start:.0f} s): {result}', flush=True)
+    return True
+
+
+def main():
+    parser = argparse.ArgumentParser(usage=__doc__)
+    parser.add_argument('--swim', required=True, type=os.path.abspath)
+    parser.add_argument('--figures', action='store_true')
+    parser.add_argument('names', nargs='*')
+    args = parser.parse_args()
+    # Clients would prefer these to the addresses of the scenarios.
+    for variable in [name for name in os.environ if name.startswith('CONSUL_')]:
+        del os.environ[variable]
+    scenarios = FIGURES if args.figures else SCENARIOS
+    unknown = set(args.names) - {scenario.__name__ for scenario in scenarios}
+    if unknown:
+        parser.error(f'there is no scenario {unknown.pop()}')
+    selected = [it for it in scenarios if not args.names or it.__name__ in args.names]
+    # Most of the time, the programs wait.
+    with concurrent.futures.ThreadPoolExecutor(1 if args.figures else 4) as pool:
+        results = list(pool.map(lambda it: play(it, scenarios[it], args.swim), selected))
+    sys.exit(0 if all(results) else 1)
+
+
+if __name__ == '__main__':
+    main()

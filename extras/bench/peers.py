@@ -1,0 +1,269 @@
+#!/usr/bin/env python3
+"""Compares swim with Consul, Serf, foca and chitchat: `extras/bench/peers.py [--rounds 10] [--members 8]`.
+
+A cluster of each runs on this machine, with default settings and without encryption. Each member
+has a network namespace of its own, at the bridge of its cluster. In each round, the same member of
+all clusters has the same fault at the same moment. The result is a table in Markdown.
+
+Needs root, `ip`, `unshare`, target/release/swim, `consul`, and `serf` (the package of Debian).
+"""
+import argparse
+import itertools
+import os
+import random
+import re
+import signal
+import statistics
+import subprocess
+import sys
+import threading
+import time
+
+BENCH = os.path.dirname(os.path.abspath(__file__))
+ROOT = os.path.dirname(os.path.dirname(BENCH))
+SERVERS = 3
+# In seconds.
+SETTLE, REST, LEARN, LIMIT = 30, 60, 100, 90
+
+
+def swim(member):
+    return [arguments.swim, 'agent', '--json', f'--name={member.name}', f'--bind={member.address}',
+            f'--control=/run/{member.name}.sock', *(f'--join={seed}' for seed in member.seeds)]
+
+
+def consul(member):
+    server = ['-server', f'-bootstrap-expect={SERVERS}'] if member.role == 'server' else []
+    return [arguments.consul, 'agent', f'-node={member.name}', f'-bind={member.address}', *server,
+            f'-data-dir=/run/{member.name}', '-hcl=disable_update_check = true',
+            '-retry-interval=1s', *(f'-retry-join={seed}' for seed in member.seeds)]
+
+
+def serf(member):
+    return [arguments.serf, 'agent', f'-node={member.name}', f'-bind={member.address}',
+            '-retry-interval=1s', *(f'-retry-join={seed}' for seed in member.seeds)]
+
+
+def foca(member):
+    return [f'{ROOT}/target/release/examples/foca', str(arguments.members), *member.sockets()]
+
+
+def chitchat(member):
+    return [f'{ROOT}/target/release/examples/chitchat', *member.sockets()]
+
+
+# What a member prints when another one is up or down, before its address. Servers of Consul also
+# have a list of the servers in other datacenters, with slower detection.
+LINES = {
+    swim: ('"event":"member_joined".*"address":"', '"event":"member_dead".*"address":"'),
+    consul: (r'lan: serf: EventMemberJoin: \S+ ', r'lan: serf: EventMemberFailed: \S+ '),
+    serf: (r'serf: EventMemberJoin: \S+ ', r'serf: EventMemberFailed: \S+ '),
+    foca: ('^up ', '^down '),
+    chitchat: ('^up ', '^down '),
+}
+SETTINGS = {
+    swim: 'agent, defaults',
+    consul: f'agent, defaults, {SERVERS} servers',
+    serf: 'agent, defaults',
+    foca: 'small program, `Config::new_lan`',
+    chitchat: 'small program, defaults, gossip each second',
+}
+
+
+class Member:
+    """A process on a machine of its own, and what it says about the others."""
+
+    def __init__(self, kind, bridge, number):
+        self.kind, self.name, self.address = kind, f'{bridge}-{number}', f'10.0.0.{number}'
+        self.seeds = [f'10.0.0.{seed}' for seed in range(1, SERVERS + 1) if seed != number]
+        self.role = ''
+        if kind is consul:
+            self.role = 'server' if number <= SERVERS else 'client'
+        ip(f'netns add {self.name}')
+        ip(f'link add {self.name} type veth peer name eth0 netns {self.name}')
+        ip(f'link set {self.name} master {bridge} up')
+        for line in f'address add {self.address}/24 dev eth0', 'link set eth0 up', 'link set lo up':
+            ip(f'-n {self.name} {line}')
+        self.start()
+
+    def sockets(self):
+        return [f'{address}:7946' for address in (self.address, *self.seeds)]
+
+    def start(self):
+        # By address: whether that member is up, and since when.
+        self.known = {}
+        self.process = subprocess.Popen(
+            ['ip', 'netns', 'exec', self.name, *self.kind(self)], stdin=subprocess.DEVNULL,
+            stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
+        output = self.process.stdout, self.known
+        threading.Thread(target=self.read, args=output, daemon=True).start()
+
+    def read(self, output, known):
+        up, down = (re.compile(f'{line}([0-9.]+)') for line in LINES[self.kind])
+        for line in output:
+            if found := up.search(line) or down.search(line):
+                known[found[1]] = found.re is up, time.monotonic()
+
+    def kill(self):
+        self.process.kill()
+
+    def hang(self):
+        self.process.send_signal(signal.SIGSTOP)
+
+    def cut(self):
+        ip(f'link set {self.name} down')
+
+    def restart(self):
+        self.process.kill()
+        self.process.wait()
+        ip(f'link set {self.name} up')
+        self.start()
+
+    def sent(self):
+        """Bytes, with all headers."""
+        with open(f'/proc/{self.process.pid}/net/dev') as devices:
+            return int(re.search(r'eth0:(.*)', devices.read())[1].split()[8])
+
+    def memory(self, kind):
+        """In MiB."""
+        with open(f'/proc/{self.process.pid}/smaps_rollup') as memory:
+            return int(re.search(rf'^{kind}: *(\d+)', memory.read(), re.M)[1]) / 1024
+
+
+def ip(line):
+    subprocess.check_call(['ip', *line.split()])
+
+
+def wait(members, others, is_up):
+    """Until all members have said that others are up, or down. Returns when the last one did."""
+    end = time.monotonic() + LIMIT
+    while True:
+        said = [member.known.get(other.address, (None, 0))
+                for member in members for other in others if member is not other]
+        if all(it[0] == is_up for it in said):
+            return max(it[1] for it in said)
+        assert time.monotonic() < end, f'{members[0].name} and others, {is_up=}: {said}'
+        time.sleep(0.01)
+
+
+def lose(clusters, number, fault):
+    """The seconds until all others know of a fault, for each cluster."""
+    begin, times = {}, {}
+    for kind, members in clusters.items():
+        begin[kind] = time.monotonic()
+        fault(members[number])
+    for kind, members in clusters.items():
+        others = members[:number] + members[number + 1:]
+        times[kind] = wait(others, [members[number]], False) - begin[kind]
+    for members in clusters.values():
+        members[number].restart()
+    return times
+
+
+FAULTS = {
+    'process killed: all others know after, s': Member.kill,
+    'machine dead: all others know after, s': Member.cut,
+    'process hangs: all others know after, s': Member.hang,
+}
+
+
+def start(kind, number):
+    """A cluster with a network of its own."""
+    bridge = f'{kind.__name__}-{number}'
+    ip(f'link add {bridge} type bridge')
+    ip(f'link set {bridge} up')
+    return [Member(kind, bridge, member) for member in range(1, arguments.members + 1)]
+
+
+def at_rest(clusters):
+    """Rows of the table, with a cell for each cluster."""
+    before = {member: member.sent() for member in itertools.chain(*clusters.values())}
+    time.sleep(REST)
+    measures = {
+        'at rest: bytes sent per second': lambda it: (it.sent() - before[it]) / REST,
+        'at rest: RSS, MiB': lambda it: it.memory('Rss'),
+        'at rest: PSS, MiB': lambda it: it.memory('Pss'),
+    }
+    rows = {name: [] for name in measures}
+    for name, measure in measures.items():
+        for members in clusters.values():
+            roles = {}
+            for member in members:
+                roles.setdefault(member.role, []).append(measure(member))
+            rows[name].append('; '.join(f'{role} {text(found)}'.strip()
+                                        for role, found in roles.items()))
+    return rows
+
+
+def text(values):
+    """Median and range."""
+    digits = 0 if max(values) >= 100 else 1
+    low, middle, high = (f'{it:.{digits}f}' for it in
+                         (min(values), statistics.median(values), max(values)))
+    return f'{middle} ({low} to {high})'
+
+
+def version(kind):
+    if kind in (foca, chitchat):
+        with open(f'{ROOT}/extras/Cargo.lock') as lock:
+            return re.search(rf'name = "{kind.__name__}"\nversion = "(.*)"', lock.read())[1]
+    # `serf version` says 0.8.2 in all later releases.
+    command = {swim: [arguments.swim, '--version'], consul: [arguments.consul, 'version'],
+               serf: ['dpkg-query', '--show', 'serf']}[kind]
+    return re.search(r'\d+\.\d+\.\d+', subprocess.check_output(command, text=True))[0]
+
+
+def compare():
+    clusters = {kind: start(kind, 0) for kind in LINES}
+    for members in clusters.values():
+        wait(members, members, True)
+    time.sleep(SETTLE)
+    rows = at_rest(clusters)
+
+    # A member of chitchat learns how often the others send. After a restart, it needs minutes for
+    # that, and detection takes twice as long. So several clusters of chitchat take turns.
+    turns = itertools.cycle([start(chitchat, number) for number in range(1, 11)])
+    time.sleep(LEARN)
+    loads, numbers = [], itertools.cycle(range(arguments.members))
+    for name, fault in FAULTS.items():
+        found = {kind: [] for kind in clusters}
+        for _ in range(arguments.rounds):
+            clusters[chitchat] = next(turns)
+            for members in clusters.values():
+                wait(members, members, True)
+            # Faults happen at any moment between two probes.
+            time.sleep(3 + 2 * random.random())
+            loads.append(os.getloadavg()[0])
+            for kind, value in lose(clusters, next(numbers), fault).items():
+                found[kind].append(value)
+                print(f'{name}: {kind.__name__} {value:.2f}', file=sys.stderr)
+        rows[name] = [text(values) for values in found.values()]
+    print(f'{arguments.members} members, {arguments.rounds} rounds, median (range). '
+          f'Load of {os.cpu_count()} processors: {text(loads)}.\n')
+    print_row('', [f'{kind.__name__} {version(kind)}' for kind in clusters])
+    print_row('---', ['---'] * len(clusters))
+    print_row('settings', [SETTINGS[kind] for kind in clusters])
+    for name, cells in rows.items():
+        print_row(name, cells)
+
+
+def print_row(name, cells):
+    print(f'| {" | ".join([name, *cells])} |')
+
+
+parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
+parser.add_argument('--members', type=int, default=8)
+parser.add_argument('--rounds', type=int, default=10)
+parser.add_argument('--swim', default=f'{ROOT}/target/release/swim')
+parser.add_argument('--consul', default='consul')
+parser.add_argument('--serf', default='serf')
+arguments = parser.parse_args()
+if os.getpid() != 1:
+    subprocess.check_call(['cargo', 'build', '--release', '--examples', '--features', 'chitchat',
+                           '--package', 'swim-bench'], cwd=BENCH)
+    # All networks, processes and files vanish with the first process in these namespaces.
+    os.execvp('unshare', ['unshare', '--net', '--pid', '--mount-proc', '--kill-child',
+                          sys.executable, *sys.argv])
+# By default, the first process ignores it.
+signal.signal(signal.SIGTERM, signal.default_int_handler)
+subprocess.check_call('mount -t tmpfs none /run'.split())
+compare()

@@ -1,0 +1,1 @@
+../../fuzz/cargo_fuzz.sh

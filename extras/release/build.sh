@@ -1,0 +1,136 @@
+#!/usr/bin/env bash
+# Makes the files of a release, in target/archives. The argument `agent` or `c` selects one part.
+#
+#   agent  `swim` and `swim-serf` for x86-64 Linux as static binaries in one archive, and a Debian
+#          package of each. Then installs, starts, upgrades and removes the packages in a clean
+#          Debian system. That needs root and debootstrap, and is skipped without them.
+#   c      the headers, the examples, and libswim.a for servers and boards. Then links an example.
+#
+# Needs Rust with rustup, binutils, and a C compiler. Adds missing targets, and cargo-deb.
+set -euo pipefail
+cd "$(dirname "$0")/../.."
+
+readonly TARGET=x86_64-unknown-linux-musl PROFILE=dist
+readonly SIZE_MAX=8000000 # bytes
+readonly SERVICE=extras/agent/service
+# Each folder of `lib` in the archive for C, and its target. The libraries for Linux serve musl too.
+readonly -A C_TARGETS=(
+    [x86_64-linux]=x86_64-unknown-linux-gnu
+    [aarch64-linux]=aarch64-unknown-linux-gnu
+    [thumbv6m]=thumbv6m-none-eabi
+    [thumbv7m]=thumbv7m-none-eabi
+    [thumbv7em-eabihf]=thumbv7em-none-eabihf
+)
+target=$(realpath -m "${CARGO_TARGET_DIR:-target}")
+readonly target build=$target/$TARGET/$PROFILE archives=$target/archives
+scratch=$(mktemp -d)
+trap 'rm -rf "$scratch"' EXIT
+
+main() {
+    [ $# -gt 0 ] || set -- agent c
+    for part in "$@"; do
+        [[ $part =~ ^(agent|c)$ ]] || fail "usage: extras/release/build.sh [agent] [c]"
+    done
+    rm -rf "$archives"
+    mkdir -p "$archives"
+    for part in "$@"; do
+        "make_$part"
+    done
+    (cd "$archives" && sha256sum -- * | tee "$scratch/sums" && mv "$scratch/sums" SHA256SUMS)
+}
+
+make_agent() {
+    install_tools
+    extras/serf/build.sh --locked --profile "$PROFILE" --target "$TARGET"
+    check_binary swim
+    check_binary swim-serf
+    rm -rf "$build/share"
+    mkdir -p "$build/share/man"
+    "$build/swim" man "$build/share/man"
+    "$build/swim" completions bash >"$build/share/swim.bash"
+    "$build/swim" completions fish >"$build/share/swim.fish"
+    "$build/swim" completions zsh >"$build/share/_swim"
+    make_archive
+    make_package 1 "$archives"
+    CARGO_TARGET_DIR=$target cargo deb --no-build --manifest-path extras/serf/agent/Cargo.toml \
+        --profile "$PROFILE" --target "$TARGET" --deb-revision 1 --output "$archives/"
+    try_package
+}
+
+make_c() {
+    local name root folder triple library
+    name=libswim-$(sed -n 's/^version = "\(.*\)"$/\1/p' Cargo.toml)
+    root=$scratch/$name
+    for folder in "${!C_TARGETS[@]}"; do
+        triple=${C_TARGETS[$folder]}
+        add_target "$triple"
+        library=$(swim-core/c/build.sh "$triple")
+        install -D -m 644 "$library" "$root/lib/$folder/libswim.a"
+    done
+    cp -r LICENSE-* swim-core/c/{include,examples} "$root"
+    # Links lead to the files of the archive. Those to other pages become plain text.
+    sed -E 's/\[([^]]+)\]\([^)]*(\.md|tests\/)[^)]*\)/\1/g; s|\.\./swim-core/c/||g' docs/c.md \
+        >"$root/README.md"
+    tar --create --gzip --owner 0 --group 0 --directory "$scratch" --file "$archives/$name.tar.gz" \
+        "$name"
+    cc -I"$root/include" "$root/examples/member.c" "$root/lib/$(uname -m)-linux/libswim.a" \
+        -o "$scratch/member"
+}
+
+# At once, because the build takes minutes.
+install_tools() {
+    command -v readelf >/dev/null || fail "readelf is missing: apt-get install binutils"
+    add_target "$TARGET"
+    cargo deb --version >/dev/null 2>&1 || cargo install cargo-deb --locked
+}
+
+add_target() {
+    [ -d "$(rustc --print target-libdir --target "$1")" ] || rustup target add "$1"
+}
+
+check_binary() {
+    local size
+    size=$(stat -c %s "$build/$1")
+    echo "$1: $size bytes"
+    [ "$size" -le "$SIZE_MAX" ] || fail "$1 has more than $SIZE_MAX bytes"
+    ! readelf --program-headers "$build/$1" | grep INTERP || fail "$1 is not static"
+}
+
+make_archive() {
+    local name
+    name=$("$build/swim" --version | tr ' ' -)-x86_64-linux
+    mkdir "$scratch/$name"
+    cp -r LICENSE-* "$build"/{swim,swim-serf,share} "$SERVICE"/swim.{service,toml} "$scratch/$name"
+    tar --create --gzip --owner 0 --group 0 --directory "$scratch" --file "$archives/$name.tar.gz" \
+        "$name"
+}
+
+# With a revision, into a folder.
+make_package() {
+    cargo deb --no-build --package swim-agent --profile "$PROFILE" --target "$TARGET" \
+        --deb-revision "$1" --output "$2/"
+}
+
+try_package() {
+    if [ "$(id -u)" != 0 ] || ! command -v debootstrap >/dev/null; then
+        echo "SKIPPED: the package was not installed, which needs root and debootstrap"
+        return
+    fi
+    local root=$scratch/debian
+    debootstrap --variant=minbase stable "$root" >"$scratch/log" || fail "$(tail "$scratch/log")"
+    mkdir "$root/try"
+    make_package 2 "$root/try"
+    cp "$archives"/*.deb extras/release/try-debian-package.sh "$root/try"
+    # Its processes end with the namespace, and its port is free.
+    unshare --mount --net --pid --fork --kill-child sh -euc '
+        ip link set lo up
+        mount -t proc proc "$1/proc"
+        exec chroot "$1" /try/try-debian-package.sh' sh "$root"
+}
+
+fail() {
+    echo "$*" >&2
+    exit 1
+}
+
+main "$@"

@@ -1,0 +1,79 @@
+#!/bin/sh
+# Installs, starts, upgrades and removes the packages in /try, in a clean Debian system without a
+# network: see extras/release/build.sh. systemd does not run there, so this script starts what the unit starts.
+set -eu
+export DEBIAN_FRONTEND=noninteractive
+
+main() {
+    # A person with the name of the package.
+    useradd --create-home swim
+    account=$(getent passwd swim)
+    files >/try/before
+    install 1
+    start
+    [ "$(swim members --status alive --json | wc -l)" = 1 ]
+    [ "$(swim members --json | grep -c '"address":"127.0.0.1:7946"')" = 1 ]
+    man=$(find /usr/share/man -name 'swim*' | wc -l)
+    [ "$man" -gt 10 ]
+
+    echo 'tag = ["role=db"]' >>/etc/swim.toml
+    install 2
+    stop
+    start
+    swim tags | grep -x role=db
+    stop
+
+    swim serf --version 2>&1 | grep 'Debian package swim-serf'
+    apt install /try/swim-serf_*_amd64.deb
+    swim serf --version | grep '^swim-serf '
+    apt purge swim-serf
+
+    apt remove swim
+    [ ! -e /usr/bin/swim ]
+    grep -q role=db /etc/swim.toml
+    apt purge swim
+    files >/try/after
+    diff /try/before /try/after
+    # The account of the package stays, so that its number is not used again.
+    getent passwd _swim
+    [ "$(getent passwd swim)" = "$account" ]
+    echo "the package was installed, started, upgraded and removed"
+}
+
+install() {
+    apt install /try/swim_*-"$1"_amd64.deb
+    dpkg --status swim | grep "^Version: .*-$1\$"
+}
+
+apt() {
+    apt-get --yes --option Dpkg::Use-Pty=0 "$@"
+}
+
+# As systemd does for the unit: with its folders, as its user.
+start() {
+    command=$(sed -n 's/^ExecStart=//p' /usr/lib/systemd/system/swim.service)
+    mkdir -p /run/swim /var/lib/swim
+    chown _swim: /run/swim /var/lib/swim
+    # shellcheck disable=SC2086
+    setpriv --reuid _swim --regid _swim --clear-groups $command >/try/log 2>&1 &
+    for _ in $(seq 100); do
+        ! swim info >/dev/null 2>&1 || return 0
+        sleep 0.1
+    done
+    cat /try/log
+    exit 1
+}
+
+stop() {
+    swim leave
+    wait
+    rm -r /run/swim
+}
+
+# But for logs, caches and what dpkg and passwd keep of every package and user.
+files() {
+    find / -xdev \( -path /proc -o -path /try -o -path /var/cache -o -path /var/log \
+        -o -path /var/lib/dpkg -o -path /var/lib/apt -o -path '/etc/*-' \) -prune -o -print | sort
+}
+
+main

@@ -1,1 +1,0 @@
-../../../fuzz/cargo_fuzz.sh

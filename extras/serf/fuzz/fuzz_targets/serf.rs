@@ -1,7 +1,0 @@
-//! Any bytes as packets, requests and answers for members of a Serf cluster.
-#![no_main]
-
-#[path = "../../tests/fuzzed/serf.rs"]
-mod driver;
-
-libfuzzer_sys::fuzz_target!(|bytes: &[u8]| driver::serf(bytes));
