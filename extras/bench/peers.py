@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Compares swim with Consul, Serf, foca and chitchat: `extras/bench/peers.py [--rounds 10] [--members 8]`.
+"""Compares swim with Consul, Serf, foca and chitchat: `peers.py [--rounds 10] [--members 8]`.
 
 A cluster of each runs on this machine, with default settings and without encryption. Each member
 has a network namespace of its own, at the bridge of its cluster. In each round, the same member of

@@ -36,7 +36,7 @@ package_serf() {
         patches+=(--config "patch.crates-io.$name.path='$(echo "$archives/$name"-*/)'")
     done
     cargo package --manifest-path extras/Cargo.toml --target-dir "$target" \
-        "${patches[@]}" "$@"
+        --package swim-serf --package swim-serf-agent "${patches[@]}" "$@"
 }
 
 # Compares the API with that of the latest release, as soon as there is one.
@@ -47,7 +47,7 @@ check_versions() {
     fi
     cargo semver-checks --version || cargo install cargo-semver-checks --locked
     cargo semver-checks "${LIBRARIES[@]/#/--package=}"
-    cargo semver-checks --manifest-path extras/serf/Cargo.toml --package swim-serf
+    cargo semver-checks --manifest-path extras/Cargo.toml --package swim-serf
 }
 
 # The archives replace what is in the registry.

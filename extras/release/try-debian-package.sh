@@ -1,6 +1,6 @@
 #!/bin/sh
 # Installs, starts, upgrades and removes the packages in /try, in a clean Debian system without a
-# network: see extras/release/build.sh. systemd does not run there, so this script starts what the unit starts.
+# network: see build.sh. systemd does not run there, so this script starts what the unit starts.
 set -eu
 export DEBIAN_FRONTEND=noninteractive
 

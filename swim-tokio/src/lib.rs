@@ -226,8 +226,6 @@ pub use {
 mod guides {
     #[doc = include_str!("../README.md")]
     struct Package;
-    #[doc = include_str!("../../README.md")]
-    struct Readme;
     #[doc = include_str!("../../docs/consensus.md")]
     struct Consensus;
     #[doc = include_str!("../../docs/state.md")]
