@@ -9,8 +9,8 @@ use thiserror::Error;
 #[non_exhaustive]
 pub enum NewError {
     /// The node rejected the settings.
-    #[error("{0}")]
-    Node(#[source] swim_protocol::NewError),
+    #[error(transparent)]
+    Node(swim_protocol::NewError),
     /// The member's own address is not usable: see [`Endpoint::is_usable`].
     ///
     /// [`Endpoint::is_usable`]: crate::Endpoint::is_usable
@@ -47,8 +47,8 @@ pub enum JoinError {
     #[error("the seed needs a unicast IPv4 address and a port")]
     Endpoint,
     /// The node rejected the seed.
-    #[error("{0}")]
-    Node(#[source] swim_protocol::JoinError),
+    #[error(transparent)]
+    Node(swim_protocol::JoinError),
 }
 
 /// There are [`SUBSCRIBERS_MAX`](crate::SUBSCRIBERS_MAX) subscribers already.

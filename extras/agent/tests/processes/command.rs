@@ -80,6 +80,15 @@ fn an_address_of_another_machine_is_reported_in_one_line_with_exit_status_1() {
 }
 
 #[test]
+fn the_cause_of_an_error_is_printed_once() {
+    let tag = format!("a={}", "x".repeat(200));
+    let args = ["agent", "--no-control", "--bind", "127.0.0.1:0", "--packet-size", "127"];
+    let output = swim(&[&args[..], &["--tag", &tag]].concat());
+    let stderr = text(&output.stderr);
+    assert_eq!(stderr.matches("the metadata has").count(), 1, "{stderr}");
+}
+
+#[test]
 fn completions_and_manual_pages_are_those_of_the_command_line() {
     for shell in ["bash", "zsh", "fish", "powershell"] {
         let script = text(&swim(&["completions", shell]).stdout);
