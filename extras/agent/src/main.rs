@@ -28,12 +28,11 @@ mod terminal;
 
 use std::process::ExitCode;
 
-use clap::{ArgAction, CommandFactory, FromArgMatches, Parser, Subcommand, ValueEnum};
+use clap::{ArgAction, CommandFactory, FromArgMatches, Parser, Subcommand};
 
 use commands::{demo, generated, keygen, replay, serf};
 use configuration::CommandLine;
 use failure::Failure;
-use log::Level;
 
 /// Cluster membership and failure detection with SWIM.
 #[derive(Parser)]
@@ -56,7 +55,7 @@ struct Cli {
     command: Command,
 
     /// Log more to standard error: -v progress, -vv decisions and their reasons. RUST_LOG overrides
-    /// this option: warn, info or debug.
+    /// this option, for all targets or for some: `debug`, `info,swim_tokio=debug`.
     #[arg(short, long, global = true, display_order = 100, action = ArgAction::Count)]
     verbose: u8,
 }
@@ -95,13 +94,10 @@ fn run(line: CommandLine) -> Result<(), Failure> {
     if !matches!(cli.command, Command::Agent(_)) {
         signals::accept_hangups();
     }
-    let from_environment =
-        std::env::var("RUST_LOG").ok().and_then(|text| Level::from_str(&text, true).ok());
-    log::set_level(from_environment.unwrap_or(match cli.verbose {
-        0 => Level::Warn,
-        1 => Level::Info,
-        _ => Level::Debug,
-    }));
+    // `swim-serf` reads RUST_LOG itself, so an invalid value would be reported twice.
+    if !matches!(cli.command, Command::Serf(_)) {
+        log::init(cli.verbose);
+    }
     match cli.command {
         Command::Agent(args) => commands::agent::run(*args, line),
         Command::Demo(demo::Args) => demo::run(),

@@ -28,7 +28,6 @@ use tokio_io_timeout::TimeoutWriter;
 
 use super::input::Refusal;
 use crate::client::place::Connection;
-use crate::log::{self, Level};
 
 /// Requests that are answered at the same time with what the agent knows. Further ones wait, which
 /// takes milliseconds.
@@ -140,10 +139,7 @@ pub async fn serve(listener: Listener, router: Router, places: Places) {
             }
             Err(error) => {
                 if reported_at.is_none_or(|at| at.elapsed() >= REPORT_INTERVAL) {
-                    log::write(
-                        Level::Warn,
-                        &format!("cannot accept clients of the control interface: {error}"),
-                    );
+                    tracing::warn!("cannot accept clients of the control interface: {error}");
                     reported_at = Some(Instant::now());
                 }
                 sleep(RETRY_DELAY).await;
@@ -195,10 +191,7 @@ impl Client {
             .keep_alive(false)
             .serve_connection(connection, service_fn(|request| self.clone().answer(request)));
         if let Err(error) = served.await {
-            log::write(
-                Level::Debug,
-                &format!("a client of the control interface has gone: {error}"),
-            );
+            tracing::debug!("a client of the control interface has gone: {error}");
         }
     }
 

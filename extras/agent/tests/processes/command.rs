@@ -4,7 +4,7 @@ use std::fs;
 use std::io::{BufRead, BufReader, Read};
 use std::net::{SocketAddr, UdpSocket};
 use std::path::{Path, PathBuf};
-use std::process::{Child, ChildStderr, ChildStdout, Command, ExitStatus, Stdio};
+use std::process::{Child, ChildStderr, ChildStdout, Command, ExitStatus, Output, Stdio};
 use std::sync::mpsc::Receiver;
 use std::time::{Duration, Instant};
 
@@ -308,6 +308,36 @@ fn diagnostics_in_a_pipe_have_no_colours() {
     agent.close_stdin();
     agent.wait_for("left");
     assert_eq!(agent.end().code(), Some(0));
+}
+
+#[test]
+fn rust_log_selects_targets_and_log_lines_stay_off_standard_output() {
+    let output = run_with_rust_log("swim::agent::sources=info,swim_tokio=info");
+    let stderr = text(&output.stderr);
+    assert!(stderr.contains(" INFO swim::agent::sources::polled: joining 127.0.0.1:9"), "{stderr}");
+    assert!(stderr.contains(" INFO swim_tokio::"), "{stderr}");
+    assert!(!text(&output.stdout).contains("INFO"));
+}
+
+#[test]
+fn an_invalid_rust_log_is_reported_and_ignored() {
+    let stderr = text(&run_with_rust_log("info,swim=loud").stderr);
+    let report = r#"swim: ignoring RUST_LOG: invalid directive "swim=loud""#;
+    assert!(stderr.starts_with(report), "{stderr}");
+    assert!(!stderr.contains("INFO"), "{stderr}");
+}
+
+/// Runs an agent that leaves at once, because its standard input is closed.
+fn run_with_rust_log(directives: &str) -> Output {
+    let output = Command::new(env!("CARGO_BIN_EXE_swim"))
+        .args(["agent", "--no-control", "--bind", "127.0.0.1:0", "--join", "127.0.0.1:9"])
+        .arg("--leave-on-stdin-close")
+        .env("RUST_LOG", directives)
+        .stdin(Stdio::null())
+        .output()
+        .unwrap();
+    assert_eq!(output.status.code(), Some(0), "{}", text(&output.stderr));
+    output
 }
 
 /// An agent on a free loopback port that leaves when its standard input is closed.

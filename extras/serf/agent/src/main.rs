@@ -8,6 +8,7 @@ mod diagnostics;
 mod failure;
 mod gateway;
 mod input;
+mod log;
 mod member;
 mod output;
 mod print;
@@ -31,7 +32,8 @@ struct Cli {
     #[command(subcommand)]
     command: Command,
 
-    /// Log more to standard error: the answers that a gateway could not deliver.
+    /// Log more to standard error: the answers that a gateway could not deliver. RUST_LOG
+    /// overrides this option, for all targets or for some: `info`, `info,swim_tokio=debug`.
     #[arg(short, long, global = true, display_order = 100, action = ArgAction::Count)]
     verbose: u8,
 }
@@ -45,7 +47,7 @@ enum Command {
 
 fn main() -> ExitCode {
     let cli = Cli::parse();
-    diagnostics::set_verbose(cli.verbose > 0);
+    log::init(cli.verbose);
     match run(cli.command) {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {

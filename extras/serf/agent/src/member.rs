@@ -311,7 +311,7 @@ async fn advertised(
         if let Some(ip) = source_of_packets(bind.ip(), seed) {
             return (SocketAddr::new(ip, bind.port()), Some(seed));
         }
-        diagnostics::warn(&format!("there is no route to {seed}; --advertise may help"));
+        tracing::warn!("there is no route to {seed}; --advertise may help");
     }
     (bind, None)
 }
@@ -346,7 +346,7 @@ async fn look_up(seeds: Vec<Seed>, found: mpsc::Sender<SocketAddr>) {
                     }
                 }
                 Err(error) => {
-                    diagnostics::warn(&format!("--join {seed}: {error}; trying again"));
+                    tracing::warn!("--join {seed}: {error}; trying again");
                     pause = retry_pause;
                 }
             }

@@ -6,7 +6,6 @@ use swim_tokio::{DisplayName, MemberInfo, Tags};
 
 use super::answer::PendingAnswer;
 use super::filter::EventType;
-use crate::log::{self, Level};
 use crate::print::{name_of, own_name};
 
 /// Maximum length of an environment variable, in bytes. Agents send no longer names. Programs can,
@@ -123,10 +122,7 @@ fn variable(name: &str, value: &str) -> (String, String) {
     }
     if len < value.len() {
         let all = value.len();
-        log::write(
-            Level::Warn,
-            &format!("handlers get only the first {len} of {all} bytes of {name}"),
-        );
+        tracing::warn!("handlers get only the first {len} of {all} bytes of {name}");
     }
     (name.to_owned(), value[..len].replace('\0', ""))
 }

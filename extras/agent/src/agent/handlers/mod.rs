@@ -29,7 +29,6 @@ use super::{Feed, KeySource, UNKNOWN, lock};
 use crate::clock::unix_ms;
 use crate::duration::up_to_an_hour;
 use crate::failure::Failure;
-use crate::log::{self, Level};
 use crate::print::quoted;
 use crate::report::AgentEvent;
 use answer::PendingAnswer;
@@ -177,7 +176,7 @@ impl Handlers {
         let mut workers = std::mem::take(&mut *lock(&self.workers));
         let all_ended = async { while workers.join_next().await.is_some() {} };
         if timeout(CLOSE_TIMEOUT, all_ended).await.is_err() {
-            log::write(Level::Warn, "some handlers did not end in time, and are killed");
+            tracing::warn!("some handlers did not end in time, and are killed");
         }
         workers.shutdown().await;
     }

@@ -12,7 +12,6 @@ use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 
 use super::{guard, lock};
-use crate::log::{self, Level};
 use crate::print::{printable, quoted};
 
 /// The output of a command that is kept. The rest is discarded.
@@ -270,7 +269,7 @@ async fn log_lines(stderr: Option<impl AsyncRead + Unpin>, command: &str) {
     let mut lines = BufReader::new((&mut stderr).take(LOGGED_MAX)).split(b'\n');
     while let Ok(Some(line)) = lines.next_segment().await {
         let line = String::from_utf8_lossy(&line);
-        log::write(Level::Warn, &format!("handler {}: {}", quoted(command), printable(&line)));
+        tracing::warn!("handler {}: {}", quoted(command), printable(&line));
     }
     discard(stderr).await;
 }

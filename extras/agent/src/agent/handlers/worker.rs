@@ -17,7 +17,6 @@ use super::members::Members;
 use super::process;
 use super::values::Values;
 use crate::agent::{Feed, lock};
-use crate::log::{self, Level};
 use crate::print::in_words;
 use crate::report::AgentEvent;
 
@@ -168,7 +167,7 @@ impl Worker {
     /// Does not wait for the printer. Without one, the agent is ending.
     fn report(&self, problem: AgentEvent) {
         if let Err(error) = self.problems.try_send(problem) {
-            log::write(Level::Warn, &in_words(&error.into_inner()));
+            tracing::warn!("{}", in_words(&error.into_inner()));
         }
     }
 }

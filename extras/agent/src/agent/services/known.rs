@@ -15,7 +15,6 @@ use super::offered::{Finding, Offered, Pause};
 use super::report::{Report, SavedReport};
 use crate::agent::saved::{ChangeError, Saved};
 use crate::clock::unix_ms;
-use crate::log::{self, Level};
 use crate::print::printable;
 
 /// Time between two writes of reports that only say the same again.
@@ -277,10 +276,8 @@ pub fn log_state(service: &Offered) {
     // A program has chosen the id.
     let id = printable(&service.definition.id());
     match service.state() {
-        State::Fails(reason) => {
-            log::write(Level::Warn, &format!("the service {id} does not work: {reason}"));
-        }
-        _ => log::write(Level::Info, &format!("the service {id} works")),
+        State::Fails(reason) => tracing::warn!("the service {id} does not work: {reason}"),
+        _ => tracing::info!("the service {id} works"),
     }
 }
 

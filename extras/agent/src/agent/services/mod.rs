@@ -23,7 +23,6 @@ use tokio::time::{Instant, sleep};
 
 use super::saved::{Change, ChangeError, Saved};
 use crate::failure::Failure;
-use crate::log::{self, Level};
 use crate::print::printable;
 use check::short;
 pub use checked::Checked;
@@ -434,7 +433,7 @@ impl Services {
                 printable(&definition.id()),
                 ServiceEntry::INSTANCES_MAX
             );
-            log::write(Level::Warn, &warning);
+            tracing::warn!("{warning}");
         }
     }
 
@@ -532,7 +531,7 @@ impl Services {
         // say that the service works. The next check tries again.
         if let Err(error) = &published {
             if !offered.is_withdrawn {
-                log::write(Level::Warn, &format!("{key} is left out of all lists: {error}"));
+                tracing::warn!("{key} is left out of all lists: {error}");
             }
             // An error if the agent has ended.
             let _ = entries.remove(key).await;
@@ -549,10 +548,10 @@ impl Services {
         }
         let definition = &service.definition;
         let id = printable(&definition.id());
-        log::write(Level::Warn, &format!("the service {id} is removed after its remove-after="));
+        tracing::warn!("the service {id} is removed after its remove-after=");
         let removed = [key];
         if let Err(error) = self.apply(&removed, Vec::new(), &mut known).await {
-            log::write(Level::Warn, &format!("{id} cannot be removed: {error}"));
+            tracing::warn!("{id} cannot be removed: {error}");
             return;
         }
         known.saved.apply(Change { delete: removed.into(), set: BTreeMap::new() });

@@ -9,7 +9,6 @@ use tokio::time::{Instant, sleep_until};
 
 use crate::agent::{Agent, Feed};
 use crate::clock::millis;
-use crate::log::{self, Level};
 use crate::print::{Reasons, subject};
 use crate::report::AgentEvent;
 
@@ -65,7 +64,7 @@ impl DecisionLog {
     }
 
     fn log(&mut self, decision: Decision<SocketAddr>) {
-        log::write(Level::Debug, &self.explain(&decision));
+        tracing::debug!("{}", self.explain(&decision));
         if let Some(member) = subject(&decision, self.reasons.0.id()) {
             self.feed.note_decision(member, decision);
         }

@@ -7,7 +7,6 @@ use swim_tokio::{Message, Messages, NodeId, Question};
 use tokio::sync::Semaphore;
 
 use crate::agent::{Agent, Answers, Handlers, KEYS};
-use crate::log::{self, Level};
 use crate::print::text_of;
 use crate::report::AgentEvent;
 
@@ -87,8 +86,7 @@ pub fn reply(question: Question, answer: impl Future<Output = Vec<u8>> + Send + 
     let Ok(permit) = REPLIES.try_acquire() else { return };
     tokio::spawn(async move {
         if let Err(error) = question.reply(answer.await).await {
-            let text = format!("an answer to {} was not delivered: {error}", question.from);
-            log::write(Level::Info, &text);
+            tracing::info!("an answer to {} was not delivered: {error}", question.from);
         }
         drop(permit);
     });

@@ -10,7 +10,6 @@ use tokio::time::Interval;
 
 use super::polls;
 use crate::agent::handlers::reap_orphans;
-use crate::log::{self, Level};
 use crate::report::AgentEvent;
 
 /// What was reported last.
@@ -30,7 +29,9 @@ impl Polled {
     /// Joins through every seed for as long as it takes.
     pub async fn join(swim: Swim, seeds: Vec<Seed>) -> Self {
         let advertised = swim.advertised();
-        seeds.iter().for_each(|seed| log::write(Level::Info, &format!("joining {seed}")));
+        for seed in &seeds {
+            tracing::info!("joining {seed}");
+        }
         let skipped = swim.keep_joining(seeds).await;
         let pending = skipped.into_iter().filter_map(|(seed, why)| event_of(&seed, &why)).collect();
         let (polls, seed_errors) = (polls(), BTreeMap::new());

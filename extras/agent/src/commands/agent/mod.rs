@@ -27,7 +27,6 @@ use crate::configuration::{CommandLine, ConfigurationArgs, Derived};
 use crate::control::{Control, ControlArgs};
 use crate::diagnostics;
 use crate::failure::{Failure, with_causes};
-use crate::log::{self, Level};
 use crate::print::listening;
 use crate::report::AgentEvent;
 use crate::signals::{Hangups, accept_hangups};
@@ -266,9 +265,7 @@ async fn start(
     services.run(checked).await;
     let key_file = args.keys.key_file.clone();
     let keys = KeyStore::new(swim.clone(), key_file, args.keys.encryption(), ring);
-    tokio::spawn(fetch_after_returns(swim.clone(), keys.clone(), |text| {
-        log::write(Level::Warn, text)
-    }));
+    tokio::spawn(fetch_after_returns(swim.clone(), keys.clone(), |text| tracing::warn!("{text}")));
     let feed = Feed::new(swim.clone(), started);
     let handlers = Handlers::start(&args.handlers, &swim, feed.clone(), reports);
     let service_times = ServiceTimes::default();
@@ -359,7 +356,7 @@ async fn leave_cluster(swim: &Swim, printer: &Printer) -> Result<(), Failure> {
             "no other member has confirmed {unconfirmed} changes of values, which can be lost: \
              compare `swim values` at another agent"
         );
-        log::write(Level::Warn, &warning);
+        tracing::warn!("{warning}");
     }
     printer.print(AgentEvent::Left);
     left.map_err(|error| Failure::Runtime(error.to_string()))

@@ -2,15 +2,12 @@
 
 use swim_tokio::Swim;
 
-#[cfg(target_os = "linux")]
-use crate::log::{self, Level};
-
 /// The state is `READY=1`, `STOPPING=1` or `WATCHDOG=1`.
 #[cfg_attr(not(target_os = "linux"), expect(unused_variables, reason = "no systemd"))]
 pub fn notify(state: &str) {
     #[cfg(target_os = "linux")]
     if let Err(error) = sd_notify::notify(&[sd_notify::NotifyState::Custom(state)]) {
-        log::write(Level::Warn, &format!("cannot tell systemd the state of the agent: {error}"));
+        tracing::warn!("cannot tell systemd the state of the agent: {error}");
     }
 }
 

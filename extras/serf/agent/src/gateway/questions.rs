@@ -21,7 +21,9 @@ impl Questions {
     /// `ring` has the keys that were read from the file.
     pub fn new(swim: &Swim, file: Option<PathBuf>, ring: Option<KeyRing>) -> Self {
         let keys = KeyStore::new(swim.clone(), file, EncryptionMode::Require, ring);
-        tokio::spawn(fetch_after_returns(swim.clone(), keys.clone(), diagnostics::warn));
+        tokio::spawn(fetch_after_returns(swim.clone(), keys.clone(), |text| {
+            tracing::warn!("{text}");
+        }));
         let answers = Answers::new(swim.clone(), keys.clone());
         Self { keys, answers }
     }
@@ -68,7 +70,7 @@ fn reply(question: Question, answer: String) {
     tokio::spawn(async move {
         if let Err(error) = question.reply(answer.into_bytes()).await {
             let to = &question.from;
-            diagnostics::inform(&format!("an answer to {to} was not delivered: {error}"));
+            tracing::info!("an answer to {to} was not delivered: {error}");
         }
         drop(permit);
     });

@@ -1,25 +1,22 @@
-//! The log: lines on standard error. The latest ones are kept for `swim monitor`.
+//! A `tracing` layer that keeps the latest log lines in a ring buffer for `swim monitor`.
 
 use std::collections::VecDeque;
 use std::fmt;
-use std::sync::atomic::{AtomicU8, Ordering};
 use std::sync::{Arc, LazyLock, Mutex, PoisonError};
 
 use clap::ValueEnum;
-use humantime::format_rfc3339_millis;
 use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::broadcast::{Receiver, Sender, channel};
+use tracing::{Event, Subscriber};
+use tracing_subscriber::fmt::format::{DefaultFields, FormatFields, Writer};
+use tracing_subscriber::layer::{Context, Layer};
 
-use crate::clock::{at_unix_ms, unix_ms};
-use crate::diagnostics;
+use crate::clock::unix_ms;
 
 /// Lines that the next reader gets first.
 const KEPT_MAX: usize = 512;
 /// Lines that wait for a slow reader. Further ones replace the oldest.
 const WAITING_MAX: usize = 1_024;
-
-/// The [`Level`] up to which lines are written to standard error.
-static PRINTED: AtomicU8 = AtomicU8::new(Level::Warn as u8);
 
 /// The log of this process.
 static LOG: LazyLock<Log> = LazyLock::new(Log::new);
@@ -62,19 +59,21 @@ impl fmt::Display for Level {
     }
 }
 
-/// From now on, lines with this level or a more important one are written to standard error.
-pub fn set_level(level: Level) {
-    PRINTED.store(level as u8, Ordering::Relaxed);
-}
+/// Stores each event as a line for [`read`].
+pub struct BufferLayer;
 
-/// Adds a line.
-pub fn write(level: Level, text: &str) {
-    let line = LogLine { unix_ms: unix_ms(), level, text: text.to_owned() };
-    if level as u8 <= PRINTED.load(Ordering::Relaxed) {
-        let time = format_rfc3339_millis(at_unix_ms(line.unix_ms));
-        diagnostics::write(&format!("{time} {level}: {text}"));
+impl<S: Subscriber> Layer<S> for BufferLayer {
+    fn on_event(&self, event: &Event<'_>, _: Context<'_, S>) {
+        let level = match *event.metadata().level() {
+            tracing::Level::ERROR | tracing::Level::WARN => Level::Warn,
+            tracing::Level::INFO => Level::Info,
+            _ => Level::Debug,
+        };
+        let mut text = String::new();
+        // Writing to a string fails only if a field's formatter does. Keep what was written.
+        let _ = DefaultFields::new().format_fields(Writer::new(&mut text), event);
+        LOG.write(LogLine { unix_ms: unix_ms(), level, text });
     }
-    LOG.write(line);
 }
 
 /// All lines with this level or a more important one.

@@ -1,0 +1,120 @@
+//! Logging with `tracing`: to standard error, filtered by `-v` and `RUST_LOG`, and to a buffer that
+//! `swim monitor` reads.
+
+mod buffer;
+
+use std::{env, io};
+
+use tracing_subscriber::filter::{LevelFilter, Targets};
+use tracing_subscriber::fmt;
+use tracing_subscriber::prelude::*;
+
+use crate::diagnostics;
+use buffer::BufferLayer;
+
+pub use buffer::{Level, LogLine, Missed, Reader, read};
+
+/// Installs the global subscriber. `verbosity` is the number of `-v` options.
+pub fn init(verbosity: u8) {
+    let level = match verbosity {
+        0 => LevelFilter::WARN,
+        1 => LevelFilter::INFO,
+        _ => LevelFilter::DEBUG,
+    };
+    let directives = env::var_os("RUST_LOG").unwrap_or_default();
+    let filter = parse_filter(level, &directives.to_string_lossy()).unwrap_or_else(|directive| {
+        diagnostics::say(&format!(
+            "ignoring RUST_LOG: invalid directive {directive:?}; expected LEVEL or TARGET=LEVEL, \
+             as in RUST_LOG=info,swim_tokio=debug"
+        ));
+        default_filter(level)
+    });
+    let stderr = fmt::layer().with_ansi(false).with_writer(|| Stderr).with_filter(filter);
+    // `swim monitor` can ask for debug lines at any time, whatever standard error shows.
+    let buffer = BufferLayer.with_filter(default_filter(LevelFilter::DEBUG));
+    tracing_subscriber::registry().with(stderr).with(buffer).init();
+}
+
+fn default_filter(level: LevelFilter) -> Targets {
+    // The library logs membership events, which the agent already prints to standard output.
+    Targets::new().with_default(level).with_target("swim_tokio", LevelFilter::OFF)
+}
+
+/// Applies comma-separated directives on top of the default filter, so that a directive for one
+/// target does not silence the warnings of the others. The error is the first invalid directive.
+fn parse_filter(level: LevelFilter, directives: &str) -> Result<Targets, &str> {
+    let mut filter = default_filter(level);
+    for directive in directives.split(',').map(str::trim) {
+        // `Targets` would read an empty directive as `error`.
+        if directive.is_empty() {
+            continue;
+        }
+        let parsed: Targets = directive.parse().map_err(|_| directive)?;
+        // `Targets` accepts any word as a target, even a misspelled level.
+        let is_target = directive.contains('=') || directive.starts_with("swim");
+        match parsed.default_level() {
+            Some(level) => filter = filter.with_default(level),
+            None if is_target && !directive.ends_with('=') => filter = filter.with_targets(parsed),
+            None => return Err(directive),
+        }
+    }
+    Ok(filter)
+}
+
+/// Passes each log line to [`diagnostics::write`], which escapes control characters and, in an
+/// agent, never blocks.
+struct Stderr;
+
+impl io::Write for Stderr {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        // The formatter writes each event with a single call.
+        let line = String::from_utf8_lossy(bytes);
+        diagnostics::write(line.strip_suffix('\n').unwrap_or(&line));
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tracing::Level;
+
+    use super::*;
+
+    fn is_enabled(directives: &str, target: &str, level: Level) -> bool {
+        parse_filter(LevelFilter::WARN, directives).unwrap().would_enable(target, &level)
+    }
+
+    #[test]
+    fn directives_override_the_default_level_for_their_targets_only() {
+        assert!(is_enabled("debug", "swim::agent", Level::DEBUG));
+        assert!(!is_enabled("off", "swim::agent", Level::WARN));
+        assert!(is_enabled("swim::control=debug, info", "swim::control::server", Level::DEBUG));
+        assert!(!is_enabled("swim::control=debug, info", "swim::agent", Level::DEBUG));
+        for directives in ["", ",", "other=debug", "swim_tokio=info,"] {
+            assert!(is_enabled(directives, "swim::agent", Level::WARN), "{directives}");
+            assert!(!is_enabled(directives, "swim::agent", Level::INFO), "{directives}");
+        }
+    }
+
+    #[test]
+    fn library_events_are_logged_only_when_their_target_is_named() {
+        for directives in ["", "trace", "swim=debug"] {
+            assert!(!is_enabled(directives, "swim_tokio::runner", Level::WARN), "{directives}");
+        }
+        for directives in ["swim_tokio", "swim_tokio=debug,info"] {
+            assert!(is_enabled(directives, "swim_tokio::runner", Level::INFO), "{directives}");
+        }
+    }
+
+    #[test]
+    fn invalid_directives_are_rejected() {
+        for directive in ["inof", "swim=loud", "swim=", "a=b=c"] {
+            let directives = format!("info,{directive}");
+            assert_eq!(parse_filter(LevelFilter::WARN, &directives), Err(directive));
+        }
+    }
+}
