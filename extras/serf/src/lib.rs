@@ -2,10 +2,9 @@
 //!
 //! The agents of the cluster need no change: they see a member like any other.
 //!
-//! - [`Beacon`] is the smallest member. It needs UDP and no heap, so it runs on microcontrollers.
-//! - `Serf` (feature `std`) is a complete one: it detects failures, passes on what it learns, and
-//!   sends and receives events and queries. As a watchdog, it lets all members learn of crashed
-//!   processes within a second. As a gateway, it shows members of another cluster.
+//! - [`Serf`] is the member: it detects failures, gossips what it learns, and sends and receives
+//!   events and queries. As a watchdog, it lets all members learn of crashed processes within a
+//!   second. As a gateway, it shows members of another cluster.
 //! - `socket` (feature `tokio`) runs it on sockets.
 //!
 //! The protocol was tried with the releases 0.9.4 and of 2026. Network coordinates are neither sent
@@ -21,7 +20,7 @@
 //! | Lamport time | 2^62; later ones at most 2^32 after the known one | the message is ignored |
 //! | a table, compressed or not | 8 MiB, 2^20 values | the connection is closed |
 //! | another request or answer over TCP | 4 KiB | the connection is closed |
-//! | a decompressed packet | 4 KiB; on a `Beacon` 1 400 bytes | it is ignored |
+//! | a decompressed packet | 4 KiB | it is ignored |
 //! | an event, a query, an answer | 1 400 bytes | it is ignored |
 //! | filters of a query | 16 | it is ignored |
 //! | pings and relayed answers in a packet | 1 of each | the others are ignored |
@@ -35,9 +34,7 @@
 //!
 //! # Cargo features
 //!
-//! - `std`: `Serf`.
 //! - `tokio`: `socket`.
-#![cfg_attr(not(any(test, feature = "std")), no_std)]
 #![forbid(unsafe_code)]
 #![cfg_attr(not(test), warn(unreachable_pub))]
 #![deny(
@@ -58,19 +55,14 @@
     )
 )]
 
-mod beacon;
 mod clock;
 mod error;
-#[cfg(feature = "std")]
 mod serf;
 #[cfg(feature = "tokio")]
 pub mod socket;
-#[cfg_attr(not(feature = "std"), allow(dead_code, reason = "a beacon needs few messages"))]
 mod wire;
 
-pub use beacon::{Beacon, BeaconSettings};
 pub use error::SettingsError;
-#[cfg(feature = "std")]
 pub use serf::{
     Connect, ConnectError, ConnectionId, Event, JoinError, Member, MemberChange, NameTaken,
     PACKET_LEN_MAX, Query, QueryFilter, QueryId, RespondError, Serf, Settings, Status,
@@ -79,7 +71,6 @@ pub use serf::{
 pub use wire::envelope::Rejected;
 pub use wire::key::{Key, KeyError};
 pub use wire::memberlist::META_LEN_MAX;
-#[cfg(feature = "std")]
 pub use wire::stream::Received;
 
 /// The programs in the README compile.

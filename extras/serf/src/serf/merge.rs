@@ -10,16 +10,23 @@ use super::event::{Event, MemberChange};
 use super::members::{Members, Row};
 use super::suspicion::Suspicion;
 use super::{Serf, encode};
-use crate::beacon::can_follow;
 use crate::wire::memberlist::{Accusation, Message, Node, VERSIONS};
 use crate::wire::stream::State;
 
 /// The highest incarnation with which an unknown member is accepted.
 const FIRST_INCARNATION_MAX: u32 = 1 << 30;
+/// Maximum difference between the incarnation that a member has and a later one that is reported.
+const INCARNATION_JUMP_MAX: u32 = 1 << 20;
 
 /// Whether an unknown member can have this incarnation.
 pub(super) fn is_first(incarnation: u32) -> bool {
     (1..=FIRST_INCARNATION_MAX).contains(&incarnation)
+}
+
+/// Whether a member with the known incarnation can have this one now. Otherwise the report is
+/// forged: a member could never refute the highest incarnation.
+const fn can_follow(known: u32, incarnation: u32) -> bool {
+    incarnation <= known.saturating_add(INCARNATION_JUMP_MAX)
 }
 
 impl Serf {

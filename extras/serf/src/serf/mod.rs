@@ -32,7 +32,6 @@ use std::time::Duration;
 use fastrand::Rng;
 use swim_protocol::{Instant, Transmit};
 
-use crate::beacon::check;
 use crate::error::SettingsError;
 use crate::wire::envelope::{COMPOUND_LEN, Envelope, Rejected, Unpacked};
 use crate::wire::key::{Key, Nonces};
@@ -48,6 +47,7 @@ use members::{Members, Row};
 use proof::Proofs;
 use queries::Queries;
 use seeds::Seeds;
+use settings::check;
 use streams::Streams;
 use user_events::UserEvents;
 use watchdog::Watchdog;

@@ -3,7 +3,10 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
+use crate::error::SettingsError;
+use crate::wire::envelope::LABEL_LEN_MAX;
 use crate::wire::key::Key;
+use crate::wire::memberlist::NAME_LEN_MAX;
 
 /// What a [`Serf`](super::Serf) is, and how its cluster is protected.
 #[derive(Clone, Debug)]
@@ -40,4 +43,15 @@ impl Settings {
             members_max: 10_000,
         }
     }
+}
+
+/// Checks the lengths of a member's name and of the cluster label.
+pub(super) fn check(name: &str, label: &str) -> Result<(), SettingsError> {
+    if !(1..=NAME_LEN_MAX).contains(&name.len()) {
+        return Err(SettingsError::Name);
+    }
+    if label.len() > LABEL_LEN_MAX {
+        return Err(SettingsError::Label);
+    }
+    Ok(())
 }

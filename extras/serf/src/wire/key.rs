@@ -1,11 +1,10 @@
 //! The keys of an encrypted cluster: AES-GCM with 128, 192 or 256 bits.
 
-use core::fmt;
+use std::fmt;
 
 use aes_gcm::aead::consts::{U12, U16};
 use aes_gcm::aes::Aes192;
 use aes_gcm::{AeadInOut, Aes128Gcm, Aes256Gcm, AesGcm, KeyInit};
-#[cfg(feature = "std")]
 use base64ct::{Base64, Encoding};
 use zeroize::Zeroize;
 
@@ -33,8 +32,7 @@ pub enum KeyError {
 }
 
 /// The text of a key is Base64, as `serf keygen` prints it.
-#[cfg(feature = "std")]
-impl core::str::FromStr for Key {
+impl std::str::FromStr for Key {
     type Err = KeyError;
 
     fn from_str(text: &str) -> Result<Self, KeyError> {
@@ -66,7 +64,6 @@ impl Key {
     }
 
     /// Its text.
-    #[cfg(feature = "std")]
     pub fn to_base64(&self) -> String {
         Base64::encode_string(self.as_bytes())
     }

@@ -1,8 +1,7 @@
 //! LZW as memberlist writes it: least significant bit first, codes of 9 to 12 bits.
 //!
 //! The string of a code is the output of an earlier code and one byte more. So the table has only
-//! the positions at which the output of each code begins, and needs no copies of strings. The crate
-//! `weezl` needs a heap, which a beacon does not have.
+//! the positions at which the output of each code begins, and needs no copies of strings.
 
 use super::msgpack::ReadError;
 

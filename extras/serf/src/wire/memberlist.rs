@@ -1,6 +1,6 @@
 //! The messages of memberlist. Each is a type byte and a map of named fields.
 
-use core::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, SocketAddr};
 
 use super::msgpack::{Items, ReadError, Reader, Value, Writer};
 

@@ -6,9 +6,7 @@ pub(crate) mod lzw;
 pub(crate) mod memberlist;
 pub(crate) mod msgpack;
 pub(crate) mod serf;
-#[cfg(feature = "std")]
 pub(crate) mod stream;
-#[cfg(feature = "std")]
 pub(crate) mod table;
 pub(crate) mod tags;
 #[cfg(test)]

@@ -4,7 +4,7 @@
 //! written in the old raw format, which all releases read, and which libraries do not write any
 //! more.
 
-use core::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, SocketAddr};
 
 use super::memberlist::NAME_LEN_MAX;
 
@@ -164,7 +164,7 @@ impl<'a> Items<'a> {
 
     /// The keys and values of a map.
     pub(crate) fn pairs(mut self) -> impl Iterator<Item = (Value<'a>, Value<'a>)> {
-        core::iter::from_fn(move || Some((self.next()?, self.next()?)))
+        std::iter::from_fn(move || Some((self.next()?, self.next()?)))
     }
 
     /// The value of a key in a map; `Nil` if there is none.
@@ -203,7 +203,7 @@ impl<'a> Value<'a> {
     }
 
     pub(crate) fn text(self) -> Result<&'a str, ReadError> {
-        core::str::from_utf8(self.bytes()?).map_err(|_| ReadError::Invalid)
+        std::str::from_utf8(self.bytes()?).map_err(|_| ReadError::Invalid)
     }
 
     /// The name of a member.
@@ -236,7 +236,6 @@ pub(crate) trait Output {
     fn put(&mut self, bytes: &[u8]);
 }
 
-#[cfg(feature = "std")]
 impl Output for Vec<u8> {
     fn put(&mut self, bytes: &[u8]) {
         self.extend_from_slice(bytes);

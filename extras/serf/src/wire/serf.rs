@@ -1,7 +1,7 @@
 //! The messages of Serf, which memberlist carries as bytes.
 
-use core::net::SocketAddr;
-use core::time::Duration;
+use std::net::SocketAddr;
+use std::time::Duration;
 
 use super::msgpack::{Items, ReadError, Reader, Value, Writer};
 
@@ -12,7 +12,6 @@ const FILTERS_MAX: usize = 16;
 
 const LEAVE: u8 = 0;
 const JOIN: u8 = 1;
-#[cfg(feature = "std")]
 pub(crate) const PUSH_PULL: u8 = 2;
 const USER_EVENT: u8 = 3;
 const QUERY: u8 = 4;

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use swim_protocol::Instant;
-use swim_serf::{Beacon, BeaconSettings, Event, PACKET_LEN_MAX, Serf, Settings};
+use swim_serf::{Event, PACKET_LEN_MAX, Serf, Settings};
 
 /// Each packet has a byte for its kind and two for its length before it.
 ///
@@ -17,16 +17,6 @@ pub fn serf(input: &[u8]) {
     let settings = Settings { is_watchdog: true, ..Settings::new("s0", address(9)) };
     let mut serf = Serf::new(settings, 1, now).expect("the settings are valid");
     serf.join(address(1), now);
-    let seeds = [address(1)];
-    let settings = BeaconSettings {
-        name: "rustnode",
-        address: address(9),
-        tags: &[],
-        seeds: &seeds,
-        label: "",
-        keys: &[],
-    };
-    let mut beacon = Beacon::new(settings, 1, 0, now).expect("the settings are valid");
     let (mut rest, mut buffer) = (input, [0; PACKET_LEN_MAX]);
     while let [kind, high, low, more @ ..] = rest {
         let len = usize::from(u16::from_be_bytes([*high, *low])).min(more.len());
@@ -34,10 +24,7 @@ pub fn serf(input: &[u8]) {
         rest = more;
         now = now.after(Duration::from_millis(100));
         match kind % 3 {
-            0 => {
-                let _ = serf.handle_datagram(address(1), &mut bytes.to_vec(), now);
-                let _ = beacon.handle_datagram(address(1), &mut bytes.to_vec(), now);
-            }
+            0 => _ = serf.handle_datagram(address(1), &mut bytes.to_vec(), now),
             1 => drop(serf.handle_request(&mut bytes.to_vec().into(), now)),
             _ => {
                 if let Some(connect) = serf.poll_connect() {
@@ -46,9 +33,7 @@ pub fn serf(input: &[u8]) {
             }
         }
         serf.handle_timeout(now);
-        beacon.handle_timeout(now);
         while serf.poll_transmit(&mut buffer).is_some() {}
-        while beacon.poll_transmit(&mut buffer).is_some() {}
         while let Some(event) = serf.poll_event() {
             if let Event::Query(query) = event {
                 let _ = serf.respond(query.id, b"yes", now);

@@ -1,6 +1,6 @@
 //! What crashes or misleads the original must not harm this member, and it must not pass it on.
 
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use swim_protocol::Instant;
@@ -14,7 +14,7 @@ use crate::wire::msgpack::Writer;
 use crate::wire::serf::{self, Intent};
 use crate::wire::stream::{Received, STREAM_LEN_MAX, write_push_pull};
 use crate::wire::table::Table;
-use crate::{Beacon, BeaconSettings, Key, Rejected};
+use crate::{Key, Rejected};
 
 const NOW: Instant = Instant::from_secs(1);
 
@@ -30,20 +30,6 @@ fn member() -> Serf {
     drain(&mut serf);
     serf.events.clear();
     serf
-}
-
-fn beacon() -> Beacon<'static> {
-    const SEEDS: [SocketAddr; 1] =
-        [SocketAddr::new(IpAddr::V4(Ipv4Addr::new(127, 0, 0, 1)), 7_946)];
-    let settings = BeaconSettings {
-        name: "s1",
-        address: address(1),
-        tags: &[],
-        seeds: &SEEDS,
-        label: "",
-        keys: &[],
-    };
-    Beacon::new(settings, 1, 0, NOW).unwrap()
 }
 
 fn alive(name: &str, incarnation: u32) -> Vec<u8> {
@@ -362,49 +348,20 @@ fn a_packet_with_many_pings_gets_one_answer() {
 }
 
 #[test]
-fn a_beacon_answers_the_sender_of_a_ping() {
-    let mut beacon = beacon();
-    let ping = Ping { sequence: 7, node: "s1", source: Some(("x", address(99))) };
-    let mut packet = encode(&Message::Ping(ping));
-    beacon.handle_datagram(address(0), &mut packet, NOW).unwrap();
-    let transmit = beacon.poll_transmit(&mut [0; PACKET_LEN_MAX]).unwrap();
-    assert_eq!(transmit.to, address(0));
-}
-
-#[test]
-fn a_beacon_confirms_one_query_of_a_packet() {
-    let mut beacon = beacon();
-    let query = serf::Query {
-        time: 1,
-        id: 1,
-        name: "load",
-        payload: &[],
-        source: "x",
-        address: address(99),
-        filters: Default::default(),
-        wants_ack: true,
-        is_broadcast: true,
-        relay_factor: 0,
-        timeout: Duration::from_secs(3),
+fn a_member_with_protocol_version_2_gets_no_tcp_pings_or_indirect_probes() {
+    let node = Node {
+        name: "s1",
+        address: address(1),
+        is_mapped: false,
+        incarnation: 1,
+        meta: &[],
+        versions: [1, 2, 2, 2, 5, 5],
     };
-    let query = encode_serf(&serf::Message::Query(query));
-    let lens = (query.len() as u16).to_be_bytes().repeat(5);
-    let mut packet = [&[7, 5], &lens[..], &query.repeat(5)].concat();
-    beacon.handle_datagram(address(0), &mut packet, NOW).unwrap();
-    let sent = std::iter::from_fn(|| beacon.poll_transmit(&mut [0; PACKET_LEN_MAX]));
-    assert_eq!(sent.count(), 1);
-}
-
-#[test]
-fn a_beacon_is_not_asked_for_what_it_cannot_do() {
-    let (mut beacon, mut buffer) = (beacon(), [0; PACKET_LEN_MAX]);
-    beacon.handle_timeout(NOW);
-    let len = beacon.poll_transmit(&mut buffer).unwrap().len;
     let settings = Settings { is_watchdog: true, ..Settings::new("s0", address(0)) };
     let mut serf = Serf::new(settings, 1, NOW).unwrap();
-    receive(&mut serf, &buffer[..len]);
+    receive(&mut serf, &encode(&Message::Alive(node)));
     assert_eq!(serf.members().count(), 2);
-    // It is silent. A refused connection would be no evidence, because it has no TCP port.
+    // It is silent. A refused connection would be no evidence, because it may have no TCP port.
     drain(&mut serf);
     assert_eq!(serf.poll_connect(), None);
     assert_eq!(serf.send_indirect_pings(1, "another"), 0, "it says nothing of other members");

@@ -1,1 +1,0 @@
-../../../swim-embassy/firmware/memory.x
