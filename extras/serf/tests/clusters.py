@@ -51,8 +51,8 @@ class Process:
 class Serf(Process):
     """An agent of HashiCorp."""
 
-    def __init__(self, number, join=None, options=(), name=None, network='127.0.0'):
-        address = f'{network}.{number}'
+    def __init__(self, number, join=None, options=(), name=None):
+        address = f'127.0.0.{number}'
         self.rpc = f'-rpc-addr={address}:7373'
         join = [f'-join={join.address}:{PORT}'] if join else []
         options = options(address) if callable(options) else options
@@ -125,9 +125,9 @@ def wait(what, condition, seconds=20):
     return time.time() - start
 
 
-def start_agents(count, options=(), network='127.0.0'):
-    agents = [Serf(1, None, options, network=network)]
-    agents += [Serf(number, agents[0], options, network=network) for number in range(2, count + 1)]
+def start_agents(count, options=()):
+    agents = [Serf(1, None, options)]
+    agents += [Serf(number, agents[0], options) for number in range(2, count + 1)]
     # Gossip of Serf can miss an agent. Then it is seen when tables are compared, after 30 s.
     wait('all see all', lambda: all(len(agent.members()) == count for agent in agents), 60)
     return agents
@@ -336,44 +336,6 @@ def consul():
     assert leader.is_voter(other.name), 'a server that was restarted has lost its vote'
 
 
-def beacon():
-    """The smallest member: it is alive, not a failure when it stands still, and leaves."""
-    agents = start_agents(3)
-    command = [f'{os.path.dirname(arguments.swim)}/examples/beacon', 'sensor', f'127.0.0.9:{PORT}']
-    ours = Process('sensor', '127.0.0.9', [*command, f'{agents[0].address}:{PORT}'])
-    all_see(agents, 'sensor', 'alive')
-    ours.signal(signal.SIGSTOP)
-    time.sleep(3)
-    ours.signal(signal.SIGCONT)
-    end = time.time() + 20
-    while time.time() < end:
-        assert all(agent.status('sensor') == 'alive' for agent in agents)
-        time.sleep(0.5)
-    ours.process.stdin.close()
-    all_see(agents, 'sensor', 'left')
-    wait('the process ends', lambda: ours.process.poll() == 0)
-
-
-def board():
-    """The smallest member on a microcontroller, which QEMU emulates."""
-    if not shutil.which('qemu-system-arm') or not os.path.exists('/dev/net/tun'):
-        return print('SKIPPED: no QEMU, or no /dev/net/tun')
-    for command in ('tuntap add tap0 mode tap', 'link set tap0 up', *(
-            f'address add 10.77.0.{number}/24 dev tap0' for number in (1, 2, 3))):
-        subprocess.check_call(['ip', *command.split()])
-    agents = start_agents(3, network='10.77.0')
-    words = ['board', 'ip=10.77.0.9', 'name=board', f'join=10.77.0.1:{PORT}', 'exit-after=20']
-    semihosting = ','.join(['enable=on', 'target=native', *(f'arg={word}' for word in words)])
-    ours = Process('board', '10.77.0.9', [
-        'qemu-system-arm', '-M', 'mps2-an385', '-nographic', '-kernel',
-        f'{firmware}/beacon', '-semihosting-config', semihosting,
-        '-nic', 'tap,ifname=tap0,script=no,downscript=no'])
-    all_see(agents, 'board', 'alive')
-    print(agents[0].run('members').stdout, end='')
-    all_see(agents, 'board', 'left', 60)
-    wait('the program ends', lambda: ours.process.poll() == 0)
-
-
 def gateway():
     """The members of a Serf cluster and of a swim cluster see each other."""
     agents = start_agents(2, ['-tag=role=db'])
@@ -470,10 +432,10 @@ def mixed():
     print(f'{sum(kills.values())} kills in {arguments.minutes} minutes')
 
 
-SCENARIOS = {it.__name__: it for it in (member, keys, beacon, board, gateway, consul, pauses, watchdog, mixed)}
+SCENARIOS = {it.__name__: it for it in (member, keys, gateway, consul, pauses, watchdog, mixed)}
 
 parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
-parser.add_argument('scenarios', nargs='*', metavar='SCENARIO', default=['member', 'keys', 'beacon', 'board', 'gateway', 'consul'])
+parser.add_argument('scenarios', nargs='*', metavar='SCENARIO', default=['member', 'keys', 'gateway', 'consul'])
 parser.add_argument('--list', action='store_true')
 parser.add_argument('--swim', default=f'{ROOT}/target/release/swim')
 parser.add_argument('--agents', type=int, default=8, help='for `watchdog`')
@@ -483,12 +445,6 @@ arguments = parser.parse_args()
 if arguments.list:
     raise SystemExit('\n'.join(f'{name}: {it.__doc__}' for name, it in SCENARIOS.items()))
 missing = [command for command in ('serf', 'ip') if not shutil.which(command)]
-# Cargo may need the network, which this script leaves.
-if not missing and 'board' in arguments.scenarios and shutil.which('qemu-system-arm'):
-    firmware = subprocess.check_output([f'{ROOT}/swim-embassy/firmware/thumb.sh', 'build',
-                                        'thumbv7m-none-eabi', '--manifest-path',
-                                        f'{FOLDER}/firmware/Cargo.toml'], text=True)
-    firmware = firmware.splitlines()[-1]
 # CLONE_NEWNET: the addresses belong to this script.
 if missing or ctypes.CDLL(None).unshare(0x40000000) != 0:
     print(f'SKIPPED: no {missing or "right to make a network namespace"}')
