@@ -3,7 +3,7 @@
 
 `--list` names the scenarios. `./build.sh --release` makes the programs.
 Needs the command `serf` (the package of Debian), `ip`, and the right to make a network namespace.
-Where one is missing, it says so and does nothing.
+It fails if one is missing.
 """
 import argparse
 import base64
@@ -299,7 +299,7 @@ def watchdog():
 def consul():
     """Among agents of Consul: a crashed client, a server that restarts, and the catalogue."""
     if not shutil.which('consul'):
-        return print('SKIPPED: no Consul')
+        raise SystemExit('this scenario needs the command consul')
     servers = [Consul(number, '-server', '-bootstrap-expect=3') for number in (1, 2, 3)]
     elected = 'cluster leadership acquired'
     wait('there is a leader', lambda: any(elected in it.log() for it in servers), 60)
@@ -447,8 +447,7 @@ if arguments.list:
 missing = [command for command in ('serf', 'ip') if not shutil.which(command)]
 # CLONE_NEWNET: the addresses belong to this script.
 if missing or ctypes.CDLL(None).unshare(0x40000000) != 0:
-    print(f'SKIPPED: no {missing or "right to make a network namespace"}')
-    raise SystemExit(0)
+    raise SystemExit(f'missing: {", ".join(missing) or "the right to make a network namespace"}')
 subprocess.check_call(['ip', 'link', 'set', 'lo', 'up'])
 arguments.swim = os.path.abspath(arguments.swim)
 for name in arguments.scenarios:
