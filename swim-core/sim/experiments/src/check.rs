@@ -1,36 +1,79 @@
-//! Headline figures in one committed file, compared with new runs from the same seeds.
+//! `swim-sim check`: compares the committed results with new runs from the same seeds.
 
+use std::collections::HashMap;
 use std::fs;
 use std::path::PathBuf;
 
-use crate::Error;
+use crate::reading::Figure;
 use crate::run::{Column, measure};
 use crate::table::rounded;
+use crate::{Error, markdown};
 
 const HEADER: &str = "command,figure,value";
 
-/// Run the experiments behind the headline figures again and report every figure that differs.
+/// Rerun the experiments behind the published results and report every figure that differs.
 ///
-/// Runs depend on their seeds only, so a difference means that a change altered the behaviour of
-/// nodes. Each line of FILE has a command, a figure as `--json` names it, and its value. To add a
+/// Runs depend only on their seeds, so a difference means that a change altered the behaviour of
+/// nodes.
+///
+/// Each line of a CSV file has a command, a figure as `--json` names it, and its value. To add a
 /// figure, add a line without a value and use --write.
+///
+/// In a Markdown file, a table is checked if it follows the comment `<!-- figures: NAME NAME -->`.
+/// Each row ends with one cell for each of these figures and a cell with the command in backticks.
+/// A † after the command marks a slow row. To add a row, leave its figures empty and use --write.
 #[derive(clap::Args)]
 pub struct Check {
-    /// The committed figures.
-    #[arg(value_name = "FILE", default_value = "swim-core/sim/headline.csv")]
-    file: PathBuf,
+    /// The committed results.
+    #[arg(value_name = "FILE",
+        default_values = ["swim-core/sim/headline.csv", "swim-core/sim/RESULTS.md"])]
+    files: Vec<PathBuf>,
 
-    /// Write the new values into FILE: for a change that is meant to alter behaviour.
+    /// Also run the slow rows, which takes minutes and about 9 GB of memory.
+    #[arg(long)]
+    all: bool,
+
+    /// Write the new values into the files, after a change that is meant to alter behaviour.
     #[arg(long)]
     write: bool,
 }
 
-/// One line of the file.
-struct Headline<'a> {
-    command: &'a str,
-    figure: &'a str,
-    /// Empty: not measured yet, or the event did not happen.
-    value: &'a str,
+/// The text of a file with newly measured values.
+#[derive(Default)]
+pub(crate) struct Regenerated {
+    pub text: String,
+    /// The number of figures that were measured.
+    count: usize,
+    differences: Vec<String>,
+}
+
+impl Regenerated {
+    /// Counts a figure, and records it if its value has changed.
+    pub fn compare(&mut self, command: &str, figure: &str, old: &str, new: &str) {
+        self.count += 1;
+        if old != new {
+            self.differences.push(format!("swim-sim {command}: {figure} {old} -> {new}"));
+        }
+    }
+}
+
+/// Results by command, so that a command runs only once however often the files use it.
+#[derive(Default)]
+pub(crate) struct Runs(HashMap<String, Column>);
+
+impl Runs {
+    /// Returns the figure that `--json` calls `key`, and runs `command` if it has not run yet.
+    pub fn figure(&mut self, command: &str, key: &str) -> Result<&Figure, String> {
+        if !self.0.contains_key(command) {
+            let columns = measure(command).map_err(|error| format!("`{command}`: {error}"))?;
+            let Ok([column]) = <[Column; 1]>::try_from(columns) else {
+                return Err(format!("`{command}` must have only one value for each option"));
+            };
+            self.0.insert(command.to_owned(), column);
+        }
+        let figure = self.0[command].figures.iter().find(|figure| figure.key() == key);
+        figure.ok_or_else(|| format!("`{command}` has no figure {key}; `--json` lists the figures"))
+    }
 }
 
 impl Check {
@@ -38,63 +81,57 @@ impl Check {
     ///
     /// # Errors
     ///
-    /// The file cannot be read or written, a line names something unknown, or a figure differs.
+    /// A file cannot be read or written, a line names something unknown, or a figure differs.
     pub(crate) fn run(&self) -> Result<String, Error> {
-        let path = self.file.display();
-        let failed = |reason: String| Error::Failed(format!("{path}: {reason}"));
-        let text = fs::read_to_string(&self.file).map_err(|error| failed(error.to_string()))?;
-        let headlines = parse(&text).map_err(failed)?;
-        let measured = measured(&headlines).map_err(failed)?;
-        let mut differences = Vec::new();
-        let mut written = format!("{HEADER}\n");
-        for (Headline { command, figure, value }, new) in headlines.iter().zip(&measured) {
-            written += &format!("{command},{figure},{new}\n");
-            if new != value {
-                differences.push(format!("swim-sim {command}: {figure} {value} -> {new}"));
+        let mut runs = Runs::default();
+        let mut report = String::new();
+        let mut has_failed = false;
+        for file in &self.files {
+            let path = file.display();
+            let failed = |reason: String| Error::Failed(format!("{path}: {reason}"));
+            let old = fs::read_to_string(file).map_err(|error| failed(error.to_string()))?;
+            let regenerated = if file.extension().is_some_and(|extension| extension == "md") {
+                markdown::regenerate(&old, self.all, &mut runs)
+            } else {
+                regenerate_csv(&old, &mut runs)
+            };
+            let Regenerated { text, count, differences } = regenerated.map_err(failed)?;
+            if self.write {
+                fs::write(file, text).map_err(|error| failed(error.to_string()))?;
+            }
+            let list = differences.join("\n");
+            let changed = differences.len();
+            if changed == 0 {
+                report += &format!("{path}: all {count} figures are the same\n");
+            } else if self.write {
+                report += &format!("{list}\n{path}: {changed} of {count} changed\n");
+            } else {
+                report += &format!("{list}\n{changed} of {count} figures differ from {path}\n");
+                has_failed = true;
             }
         }
-        if self.write {
-            fs::write(&self.file, written).map_err(|error| failed(error.to_string()))?;
+        if has_failed {
+            return Err(Error::Failed(format!(
+                "{report}if the change is meant to alter behaviour, run \
+                 `swim-sim check --all --write`"
+            )));
         }
-        let (list, count) = (differences.join("\n"), measured.len());
-        match differences.len() {
-            0 => Ok(format!("{path}: all {count} figures are the same\n")),
-            changed if self.write => Ok(format!("{list}\n{path}: {changed} of {count} changed\n")),
-            changed => Err(Error::Failed(format!(
-                "{list}\n{changed} of {count} figures differ from {path}; if the change is meant \
-                 to alter behaviour, run `swim-sim check --write`"
-            ))),
-        }
+        Ok(report)
     }
 }
 
-fn parse(text: &str) -> Result<Vec<Headline<'_>>, String> {
-    let lines = text.lines().filter(|line| *line != HEADER);
-    let headline = |line| {
-        let fields: Vec<&str> = str::split(line, ',').collect();
-        match fields[..] {
-            [command, figure, value] => Ok(Headline { command, figure, value }),
-            _ => Err(format!("expected `{HEADER}`, found `{line}`")),
-        }
-    };
-    lines.map(headline).collect()
-}
-
-/// The new values. Lines with equal commands share their runs.
-fn measured(headlines: &[Headline<'_>]) -> Result<Vec<String>, String> {
-    let mut columns: Vec<Column> = Vec::new();
-    let mut values = Vec::new();
-    for Headline { command, figure, .. } in headlines {
-        if !columns.iter().any(|column| column.command == *command) {
-            columns.extend(measure(command).map_err(|error| format!("`{command}`: {error}"))?);
-        }
-        let column = columns.iter().find(|column| column.command == *command);
-        let known = column.and_then(|column| column.figures.iter().find(|it| it.key() == *figure));
-        let value = known.ok_or_else(|| {
-            format!("`{command}` has no figure {figure}; `--json` lists the figures")
-        })?;
-        let value = rounded(value.estimate.value);
-        values.push(if value.is_finite() { value.to_string() } else { String::new() });
+fn regenerate_csv(old: &str, runs: &mut Runs) -> Result<Regenerated, String> {
+    let mut regenerated = Regenerated { text: format!("{HEADER}\n"), ..Regenerated::default() };
+    for line in old.lines().filter(|line| *line != HEADER) {
+        let fields: Vec<&str> = line.split(',').collect();
+        let [command, figure, old_value] = fields[..] else {
+            return Err(format!("expected `{HEADER}`, found `{line}`"));
+        };
+        let value = rounded(runs.figure(command, figure)?.estimate.value);
+        // An empty value means that the event did not happen.
+        let new_value = if value.is_finite() { value.to_string() } else { String::new() };
+        regenerated.compare(command, figure, old_value, &new_value);
+        regenerated.text += &format!("{command},{figure},{new_value}\n");
     }
-    Ok(values)
+    Ok(regenerated)
 }

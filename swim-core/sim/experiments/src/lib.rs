@@ -28,6 +28,7 @@
 
 mod check;
 mod crash;
+mod markdown;
 mod messages;
 mod options;
 mod pauses;

@@ -65,7 +65,9 @@ impl Experiment for Idle {
         }
         stage.open_window();
         self.change_for(&mut stage, self.duration)?;
-        Ok(stage.finish(Vec::new()))
+        stage.close_window();
+        let packets = stage.packets_per_node_and_second() * trial.nodes as f64;
+        Ok(stage.finish(vec![Reading::mean("packets per second, all nodes", packets)]))
     }
 }
 

@@ -221,6 +221,11 @@ impl Stage {
             .len() as u64
     }
 
+    /// The mean rate at which a node sent packets. Zero until the window is closed.
+    pub fn packets_per_node_and_second(&self) -> f64 {
+        self.window.rates.map_or(0.0, |(packets, _)| packets)
+    }
+
     /// What was measured, with the figures of all experiments. Traffic is that of the window, which
     /// ends now if it is still open.
     pub fn finish(mut self, mut readings: Vec<Reading>) -> Vec<Reading> {

@@ -101,7 +101,7 @@ fn seconds(time: f64) -> String {
 }
 
 /// Three significant digits, or all digits before the point.
-fn significant(number: f64) -> String {
+pub(crate) fn significant(number: f64) -> String {
     match number {
         _ if number >= 100.0 => format!("{number:.0}"),
         _ if number >= 10.0 => format!("{number:.1}"),
