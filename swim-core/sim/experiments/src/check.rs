@@ -29,7 +29,7 @@ pub struct Check {
         default_values = ["swim-core/sim/headline.csv", "swim-core/sim/RESULTS.md"])]
     files: Vec<PathBuf>,
 
-    /// Also run the slow rows, which takes minutes and about 9 GB of memory.
+    /// Also run the slow rows, which takes minutes and several GB of memory.
     #[arg(long)]
     all: bool,
 
