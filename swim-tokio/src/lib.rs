@@ -218,7 +218,7 @@ pub use {
     handle::services::instance::{Endpoint, Instance},
     handle::values::{Removal, Value, ValueWatch, Values},
     shared::{EntryError, ValueError},
-    swim_state::{UpdateError, ValueStats, ValueUpdateError},
+    swim_state::{DamagedValues, UpdateError, ValueStats, ValueUpdateError},
 };
 
 /// The programs in the guides compile.

@@ -78,9 +78,11 @@ pub struct Options {
     /// a restarted member finds its cluster without seeds, if one of them is still there. A second
     /// file has the values of the cluster, so they survive the stop of all members.
     ///
-    /// Members can share a directory: each id has files of its own. A damaged file is moved aside,
-    /// and reported by [`Diagnostics::data_error`](crate::Diagnostics::data_error). Needs a `name`
-    /// or an `id`. Default: `None`, nothing is saved.
+    /// Members can share a directory: each id has files of its own. The values belong to the
+    /// cluster, so a member also reads a newer file of another id with the same label and key. A
+    /// damaged file, or one of another cluster, is moved aside and reported by
+    /// [`Diagnostics::data_error`](crate::Diagnostics::data_error). Needs a `name` or an `id`.
+    /// Default: `None`, nothing is saved.
     pub data_dir: Option<PathBuf>,
     /// The shortest time between two writes of these files. Each saved member adds 50 µs. Default:
     /// 5 s.
@@ -190,11 +192,19 @@ pub struct EntryOptions {
     /// Their logs can take as much again. If it is full, the member with the most is refused.
     /// Each value of the cluster counts as two entries. Default: 64 MiB.
     pub others_len_max: usize,
+    /// How long a member without seeds waits before it bootstraps a new cluster: see
+    /// [`Entries::complete`](crate::Entries::complete). It may be the restarted seed of a running
+    /// cluster, whose members retry it every 2 s. Set it to zero only in tests. Default: 3 s.
+    pub bootstrap_delay: Duration,
 }
 
 impl Default for EntryOptions {
     fn default() -> Self {
-        Self { own_len_max: 1 << 20, others_len_max: 64 << 20 }
+        Self {
+            own_len_max: 1 << 20,
+            others_len_max: 64 << 20,
+            bootstrap_delay: Duration::from_secs(3),
+        }
     }
 }
 

@@ -30,7 +30,7 @@ pub(crate) enum Content {
     /// The answer to a request without the right cookie.
     Retry(Number),
     /// The answer to a comparison that shows no missing state.
-    Complete,
+    Complete(Part),
     /// Bytes of a log.
     Data { log: LogId, from: u64, until: u64, number: Number },
     /// The sum of all logs.

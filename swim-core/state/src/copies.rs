@@ -164,6 +164,13 @@ impl MemberEntries {
         self.entries.is_empty() || (self.generation == Some(generation) && !self.is_former_run)
     }
 
+    /// Whether the entries include all records of this run up to the position `end`.
+    pub(crate) fn has_applied(&self, generation: u16, end: u64) -> bool {
+        let is_loaded = !self.is_loading && self.staged.is_none();
+        let is_kept = self.refusal.is_none() && !self.is_dropped;
+        self.generation == Some(generation) && self.log.1 >= end && is_loaded && is_kept
+    }
+
     /// The next record replaces all entries.
     pub(crate) fn begin_again(&mut self) {
         self.generation = None;

@@ -17,7 +17,7 @@ const MEMORY_OVERHEAD: usize = 128;
 const BEHIND_CARRIERS: &str = ">";
 /// The room of a member for carriers, beside that for its other entries, in bytes. One member can
 /// carry all values and removals that it holds.
-pub(crate) const CARRIERS_LEN_MAX: usize = 3 << 20;
+pub(crate) const CARRIERS_LEN_MAX: usize = 16 << 20;
 
 /// Values by key.
 #[derive(Debug, Default)]

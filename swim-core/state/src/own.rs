@@ -3,6 +3,7 @@
 use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
+use core::ops::Range;
 use core::time::Duration;
 
 use swim_messages::{Messages, Server};
@@ -166,6 +167,26 @@ impl Own {
         if self.deadline().is_none_or(|at| at > now) {
             return;
         }
+        let len = self.write_pending(messages, now);
+        self.spend(len, now);
+        self.publish_at = self.publish_at.max(now.after(PUBLISH_INTERVAL));
+    }
+
+    /// Publishes what has changed at once, and returns the new part of the log. The rate limit does
+    /// not apply, because the caller waits for an acknowledgement, which paces it.
+    pub(crate) fn flush(&mut self, messages: &mut Messages<Server>, now: Instant) -> Range<u64> {
+        let start = self.log.1;
+        self.write_pending(messages, now);
+        start..self.log.1
+    }
+
+    /// The end of the log.
+    pub(crate) const fn end(&self) -> u64 {
+        self.log.1
+    }
+
+    /// Returns the number of bytes by which the log has grown.
+    fn write_pending(&mut self, messages: &mut Messages<Server>, now: Instant) -> u64 {
         let start = self.log.1;
         for group in core::mem::take(&mut self.pending) {
             let changes = group.iter().map(|(key, has)| (Entry { key, value: self.get(key) }, has));
@@ -182,8 +203,7 @@ impl Own {
         if self.log.1.saturating_sub(self.log.0) > limit {
             self.rewrite(messages, now);
         }
-        self.spend(self.log.1.saturating_sub(start), now);
-        self.publish_at = self.publish_at.max(now.after(PUBLISH_INTERVAL));
+        self.log.1.saturating_sub(start)
     }
 
     /// Writes all entries again, because most of the log is outdated: short ones first and

@@ -206,6 +206,33 @@ pub enum DataError {
         /// The reason.
         reason: String,
     },
+    /// The saved values have another label than this member's cluster, or no key in common with it.
+    /// They were not merged into the cluster.
+    #[error(
+        "the saved values {} belong to another cluster (another label, or no key in common), so \
+         they are ignored and moved to {}; if this cluster should have them, import that file",
+        path.display(),
+        moved_to.display()
+    )]
+    ForeignValues {
+        /// The file.
+        path: PathBuf,
+        /// Its new path, where it replaces an older one.
+        moved_to: PathBuf,
+    },
+    /// The cluster has deleted some of the saved values while this member was stopped. That is
+    /// normal, unless the file was a backup that should have restored them.
+    #[error(
+        "the cluster has deleted {deleted} of the saved values, and they stay deleted; to restore \
+         them, import the copy of the file, {}",
+        copy.display()
+    )]
+    ValuesSuperseded {
+        /// The number of deleted values.
+        deleted: usize,
+        /// The file as it was when this member started. It replaces an older copy.
+        copy: PathBuf,
+    },
     /// The latest state could not be written. This is tried again.
     #[error("cannot write the state to {}: {reason}", path.display())]
     NotWritten {

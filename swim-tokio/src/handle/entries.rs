@@ -6,7 +6,7 @@ use std::time::Duration;
 use swim_protocol::NodeId;
 use tokio::time;
 
-use crate::shared::{Command, EntryError, Loading, MemberInfo};
+use crate::shared::{Command, EntryError, MemberInfo};
 
 use super::Swim;
 use super::entry_watch::{EntryWatch, Selection};
@@ -14,9 +14,6 @@ use super::watch::Scope;
 
 /// The time between two looks whether everything is here.
 const LOADING_INTERVAL: Duration = Duration::from_millis(10);
-/// So many looks in a row without a member that has state mean that there is none. The member list
-/// arrives some milliseconds after the answer of a seed.
-const WITHOUT_OWNER_MAX: u32 = 100;
 
 /// The entries of all members, also called their state: [`Swim::entries`].
 ///
@@ -175,12 +172,20 @@ impl Entries {
         Selection { view, prefix: prefix.into(), scope: Scope::Working }.watch()
     }
 
-    /// Waits until this member has all entries that the others had when it joined. Returns at once
-    /// if it has none to ask: it knows no other member, has no seed but itself, and no members of
-    /// its last run in [`Options::data_dir`](crate::Options::data_dir). Cancel safe.
+    /// Waits until this member is synchronised: it has all entries and values of a member that is
+    /// synchronised itself. Cancel safe.
     ///
-    /// Waits while no seed admits this member, also if a seed is leaving its cluster. Members of
-    /// the last run have 30 s to answer, or 4 s if none of them was alive at its end. To begin
+    /// A new cluster has no such member, so one of them *bootstraps* it. This member does so when
+    /// all live members have responded as unsynchronised, and one of these holds:
+    ///
+    /// - All its seeds are among them.
+    /// - A majority of its seeds has been among them for 20 s.
+    /// - It has no other seed than itself, and has run for
+    ///   [3 s](crate::EntryOptions::bootstrap_delay). Members of its last run in
+    ///   [`Options::data_dir`](crate::Options::data_dir) have 30 s to respond, or 4 s if none of
+    ///   them was alive at its end.
+    ///
+    /// Otherwise it waits for as long as it takes, or until [`Swim::bootstrap`] is called. To go on
     /// without the others after some time, use a time limit:
     ///
     /// ```no_run
@@ -200,20 +205,17 @@ impl Entries {
         if self.0.shared.view.replica().is_none() {
             return Err(EntryError::SwitchedOff);
         }
-        let mut without_owner = 0;
-        loop {
-            match self.0.call(Command::Loading).await? {
-                Loading::Complete => return Ok(()),
-                Loading::NoOwner if without_owner >= WITHOUT_OWNER_MAX => break,
-                Loading::NoOwner => without_owner += 1,
-                Loading::Running => without_owner = 0,
-            }
+        while !self.0.call(Command::AwaitSynchronisation).await? {
             time::sleep(LOADING_INTERVAL).await;
         }
-        if let Some(mut replica) = self.0.shared.view.replica() {
-            replica.has_no_owner = true;
-        }
         Ok(())
+    }
+
+    /// Whether this member is not synchronised, and no live member can change that: it is alone, or
+    /// all others wait too. It has their entries then. Does not wait.
+    pub fn awaits_bootstrap(&self) -> bool {
+        let replica = self.0.shared.view.replica();
+        replica.is_some_and(|replica| replica.awaits_bootstrap && !replica.state.is_complete())
     }
 
     /// The members whose entries are not here because they exceed the [room](crate::EntryOptions),

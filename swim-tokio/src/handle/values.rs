@@ -1,15 +1,23 @@
 //! The values of the cluster: any member changes them, and they outlive it.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use swim_protocol::NodeId;
-use swim_state::{ValueStats, Version};
+use swim_state::{DamagedValues, ValueStats, Version};
 use tokio::sync::watch;
+use tokio::time::timeout;
 
 use super::Swim;
 use super::changes::{Changes, Tracked};
 use super::watch::{Scope, SharedList, Source, Tracker, Watch};
+use crate::disk::saved_values::SavedValues;
 use crate::shared::{Command, EntryError, ValueError, View};
+
+/// How long a write waits until this member is synchronised: longer than the bootstrap delay.
+const SYNCHRONISATION_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a write waits for another member or for the disk.
+const ACK_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The values of the cluster, for configuration and feature flags: [`Swim::values`].
 ///
@@ -91,21 +99,39 @@ impl Swim {
     pub fn values(&self) -> Values {
         Values(self.clone())
     }
-}
 
-impl Values {
-    /// Sets a value. The others have it some milliseconds later; it is lost if this process is
-    /// killed before. [`Swim::leave`] waits until another member has it, at most for 8 s.
+    /// Declares that the live members are the whole cluster. This member becomes
+    /// [synchronised](crate::Entries::complete) with what it has, and its writes no longer wait for
+    /// members that are dead now.
     ///
-    /// An equal value is a change too: it must win against an earlier change behind a cut.
+    /// Call it only on an operator's command. If other members do run, the values merge when they
+    /// meet, and writes that were made here in the meantime replace theirs.
     ///
     /// # Errors
     ///
-    /// The key is empty or longer than 254 bytes, or the values of the cluster would exceed 1 MiB,
-    /// where each counts 64 bytes more than its key and its bytes. After a flood of changes, the
-    /// error is [`Busy`](crate::ValueUpdateError::Busy): try again in some seconds. Or the clock is
-    /// absurd, entries are switched off, or this member is leaving or has ended. Nothing has
-    /// changed.
+    /// Entries are disabled, or this member has ended.
+    pub async fn bootstrap(&self) -> Result<(), ValueError> {
+        self.call(Command::Bootstrap).await?
+    }
+}
+
+impl Values {
+    /// Sets a value, and returns when the write would survive this process: another member that
+    /// stores values has it, or it is in [`Options::data_dir`](crate::Options::data_dir). That
+    /// usually takes one round trip. A member without a data directory returns at once if it knows
+    /// no other member with values, live or dead.
+    ///
+    /// An equal value is a change too: it must win against an earlier change behind a partition.
+    ///
+    /// # Errors
+    ///
+    /// [`ValueError::NotAcknowledged`] after 2 s: the write has taken effect on this member only.
+    ///
+    /// After any other error, nothing has changed. The key is empty or longer than 254 bytes, or
+    /// the values of the cluster would exceed 1 MiB, where each counts 64 bytes more than its key
+    /// and its bytes. Or too many keys were deleted within the last hour, the clock is absurd,
+    /// entries are disabled, or this member is leaving or has ended. A member without saved values
+    /// first waits up to 5 s until it is [synchronised](Self::complete).
     pub async fn set(&self, key: &str, value: impl AsRef<[u8]>) -> Result<(), ValueError> {
         self.update([(key, Some(value))]).await
     }
@@ -136,11 +162,34 @@ impl Values {
         &self,
         changes: impl IntoIterator<Item = (K, Option<V>)>,
     ) -> Result<(), ValueError> {
-        let mut owned = Vec::new();
-        for (key, value) in changes {
-            owned.push((key.as_ref().to_owned(), value.map(|value| value.as_ref().to_vec())));
+        let changes = owned(changes);
+        if !self.is_complete() && !self.has_saved_values() {
+            let complete = timeout(SYNCHRONISATION_TIMEOUT, self.complete()).await;
+            complete.map_err(|_| ValueError::NotSynchronised)??;
         }
-        self.0.call(|reply| Command::UpdateValues { changes: owned, reply }).await?
+        let write = self.0.call(|reply| Command::UpdateValuesDurably { changes, reply }).await??;
+        let replica = self.0.shared.view.replica().map(|replica| replica.durable_writes());
+        let mut durable = replica.ok_or(ValueError::SwitchedOff)?;
+        match timeout(ACK_TIMEOUT, durable.wait_for(|durable| *durable >= write)).await {
+            Ok(Ok(_)) => Ok(()),
+            _ => Err(ValueError::NotAcknowledged),
+        }
+    }
+
+    /// As [`update`](Self::update), but waits neither for synchronisation nor for an
+    /// acknowledgement. Changes are batched, and are lost if this process is killed within about
+    /// 50 ms, or while it cannot reach another member. [`Swim::leave`] waits until another member
+    /// has them, for at most 8 s.
+    ///
+    /// # Errors
+    ///
+    /// As [`set`](Self::set). Nothing has changed.
+    pub async fn update_unacknowledged<K: AsRef<str>, V: AsRef<[u8]>>(
+        &self,
+        changes: impl IntoIterator<Item = (K, Option<V>)>,
+    ) -> Result<(), ValueError> {
+        let changes = owned(changes);
+        self.0.call(|reply| Command::UpdateValues { changes, reply }).await?
     }
 
     /// A value, as this member knows it. Does not wait.
@@ -198,9 +247,15 @@ impl Values {
     }
 
     /// Whether this member has the values that the others had when it joined. Does not wait. A
-    /// member without others is complete only after [`complete`](Self::complete) has returned.
+    /// member that is alone bootstraps only after a call of [`complete`](Self::complete).
     pub fn is_complete(&self) -> bool {
         self.0.shared.view.replica().is_some_and(|replica| replica.is_complete())
+    }
+
+    /// Whether this member has restored values from its data directory. They may be outdated until
+    /// it [is complete](Self::is_complete). Does not wait.
+    pub fn has_saved_values(&self) -> bool {
+        self.0.shared.view.replica().is_some_and(|replica| replica.has_saved_values)
     }
 
     /// After [`Swim::leave`]: how many changes of this member no other one had confirmed in time.
@@ -219,6 +274,19 @@ impl Value {
     /// A value with these fields, for tests of code that reads values.
     pub fn new(key: &str, value: impl AsRef<[u8]>, time: u64, writer: NodeId) -> Self {
         Self { key: key.into(), value: value.as_ref().into(), time, writer }
+    }
+
+    /// The values in the contents of a file `ID.values` from a data directory, in the order of
+    /// their keys. To restore a backup, pass them to [`Values::update`]: only a new write wins
+    /// against the deletion that it should undo.
+    ///
+    /// # Errors
+    ///
+    /// The bytes are not such a file, or are damaged.
+    pub fn read_saved(file: &[u8]) -> Result<Vec<Self>, DamagedValues> {
+        let saved = SavedValues::decode(file).map_err(|_| DamagedValues)?;
+        let versions = swim_state::read_saved_values(&saved.bytes)?;
+        Ok(versions.iter().filter_map(|(key, it)| Self::of(&Arc::from(*key), it)).collect())
     }
 
     /// `None` for a removal.
@@ -280,4 +348,14 @@ impl Tracker<Value> for ValueTracker {
     fn report(&mut self) -> Changes<Value> {
         self.values.report(|_, value| value)
     }
+}
+
+fn owned<K: AsRef<str>, V: AsRef<[u8]>>(
+    changes: impl IntoIterator<Item = (K, Option<V>)>,
+) -> Vec<(String, Option<Vec<u8>>)> {
+    let mut owned = Vec::new();
+    for (key, value) in changes {
+        owned.push((key.as_ref().to_owned(), value.map(|value| value.as_ref().to_vec())));
+    }
+    owned
 }

@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use swim_protocol::{Instant, Lifecycle, NodeId, TagsBuf, TagsError};
 
-use crate::shared::{Command, Reply};
 #[cfg(feature = "state")]
-use crate::shared::{EntryError, ValueError};
+use crate::shared::EntryError;
+use crate::shared::{Command, Reply};
 
 use super::Runner;
 #[cfg(feature = "messages")]
@@ -14,12 +14,6 @@ use {crate::shared::SendError, swim_messages::Server};
 
 /// The shortest time between two checks of a member.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// How long a leave waits until another member carries the own changes of values. Docker kills a
-/// process 10 s after SIGTERM.
-#[cfg(feature = "state")]
-const CONFIRMATION_TIME_MAX: Duration = Duration::from_secs(8);
-#[cfg(feature = "state")]
-const CONFIRMATION_INTERVAL: Duration = Duration::from_millis(50);
 
 impl Runner {
     pub(super) fn handle_command(&mut self, command: Command) {
@@ -83,16 +77,18 @@ impl Runner {
                 replica.update(&changes, ttl, now).map_err(EntryError::Update)
             }),
             #[cfg(feature = "state")]
-            Command::UpdateValues { changes, reply } => self.reply(reply, |it| {
-                let mut replica = it.shared.view.replica().ok_or(ValueError::SwitchedOff)?;
-                // No other member would get it.
-                if it.leave_at.is_some() || !it.is_alive() {
-                    return Err(ValueError::Leaving);
-                }
-                replica.update_values(&changes, now).map_err(ValueError::Update)
+            Command::UpdateValues { changes, reply } => {
+                self.reply(reply, |it| it.update_values(&changes));
+            }
+            #[cfg(feature = "state")]
+            Command::UpdateValuesDurably { changes, reply } => self.reply(reply, |it| {
+                it.update_values(&changes)?;
+                it.make_durable()
             }),
             #[cfg(feature = "state")]
-            Command::Loading(reply) => self.reply(reply, |it| it.advance_loading()),
+            Command::AwaitSynchronisation(reply) => self.reply(reply, Self::await_synchronisation),
+            #[cfg(feature = "state")]
+            Command::Bootstrap(reply) => self.reply(reply, Self::bootstrap),
         }
         self.flush();
     }
@@ -115,7 +111,7 @@ impl Runner {
         }
         #[cfg(feature = "state")]
         if self.leave_at.is_none() {
-            self.leave_asked_at = now;
+            self.values.leave_asked_at = now;
         }
         #[cfg(feature = "messages")]
         if let Some(settled_at) = self.messaging.as_ref().and_then(|it| it.settled_at())
@@ -133,16 +129,9 @@ impl Runner {
             return;
         }
         #[cfg(feature = "state")]
-        if let Some(mut replica) = self.shared.view.replica()
-            && replica.has_written_values
-            && self.is_alive()
-        {
-            replica.unconfirmed_at_leave = replica.values.unconfirmed(&replica.state, &*self.node);
-            let has_time = now.since(self.leave_asked_at) < CONFIRMATION_TIME_MAX;
-            if replica.unconfirmed_at_leave > 0 && has_time {
-                self.leave_at = Some(now.after(CONFIRMATION_INTERVAL));
-                return;
-            }
+        if let Some(later) = self.postpone_leave(now) {
+            self.leave_at = Some(later);
+            return;
         }
         self.node.leave(now);
     }

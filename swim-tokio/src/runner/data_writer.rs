@@ -11,13 +11,13 @@ use tokio::task::JoinSet;
 use tokio::time;
 
 use super::former_members::FormerMembers;
+#[cfg(feature = "state")]
+use super::values_file::{Save, ValuesFile};
 use crate::blocking;
 use crate::disk::private_file;
 use crate::disk::saved::{DataError, MEMBERS_KEPT_MAX, Saved, SavedLocal};
 use crate::options::{BindError, Options};
 use crate::shared::{Node, Shared};
-#[cfg(feature = "state")]
-use {super::values_file::ValuesFile, crate::disk::saved_values};
 
 /// Added to the time between two writes for each saved member.
 const WRITE_INTERVAL_PER_MEMBER: Duration = Duration::from_micros(50);
@@ -66,6 +66,8 @@ pub(crate) struct DataWriter {
     pub former: FormerMembers,
     #[cfg(feature = "state")]
     values: ValuesFile,
+    /// When to save the values ahead of the interval, because a caller waits for that.
+    save_values_at: Option<Instant>,
     /// The state of the member itself that was written last.
     local: SavedLocal,
     /// Whether the file lacks a change.
@@ -105,7 +107,7 @@ impl DataWriter {
         let own_address = own_address.filter(|address| *address != node.address());
         let former = FormerMembers::new(&members, own_address, now);
         #[cfg(feature = "state")]
-        let (values, ignored) = match ValuesFile::restore(&path, &shared).await {
+        let (values, ignored) = match ValuesFile::restore(&path, node, &shared).await {
             // Only one error is kept. Lost values cost more than lost addresses.
             Ok((values, values_ignored)) => (values, values_ignored.or(ignored)),
             Err(source) => {
@@ -119,6 +121,7 @@ impl DataWriter {
             former,
             #[cfg(feature = "state")]
             values,
+            save_values_at: None,
             local: local_state_of(node),
             has_changed: false,
             next_at: now,
@@ -134,7 +137,11 @@ impl DataWriter {
                 return Err(BindError::Data { directory, source });
             }
             Some(Err(error)) => writer.note_result(Err(error)),
-            _ => writer.has_written = true,
+            _ => {
+                writer.has_written = true;
+                #[cfg(feature = "state")]
+                writer.values.note_result(true, &writer.shared);
+            }
         }
         // The error of the old file is reported first. A retry reports errors of the new one.
         if ignored.is_some() {
@@ -163,6 +170,8 @@ impl DataWriter {
     /// Begins a write if one is due. Call this after every change of the node.
     pub(crate) fn update(&mut self, node: &mut Node, now: Instant) {
         self.has_changed |= self.former.contact(node, now);
+        #[cfg(feature = "state")]
+        self.update_values(node, now);
         self.has_changed |= self.is_outdated(node);
         if self.has_changed && self.next_at <= now && self.running.is_empty() {
             let members = u32::try_from(self.write(node)).unwrap_or(u32::MAX);
@@ -171,10 +180,34 @@ impl DataWriter {
         }
     }
 
+    /// Saves the values at this time, unless another member has acknowledged all writes by then.
+    #[cfg(feature = "state")]
+    pub(crate) fn save_values_by(&mut self, at: Instant) {
+        self.save_values_at.get_or_insert(at);
+    }
+
+    #[cfg(feature = "state")]
+    fn update_values(&mut self, node: &Node, now: Instant) {
+        self.values.decide(&self.shared);
+        let Some(save_at) = self.save_values_at else { return };
+        if self.shared.view.replica().is_none_or(|replica| replica.is_latest_write_durable()) {
+            self.save_values_at = None;
+        } else if save_at <= now && self.running.is_empty() {
+            self.save_values_at = None;
+            if !self.has_written {
+                // The directory may be missing.
+                self.write(node);
+            } else if let Some(save) = self.values.next_save(node, &self.shared) {
+                self.running.spawn(blocking::run(move || save.run()));
+            }
+        }
+    }
+
     /// When to call [`update`](Self::update).
     pub(crate) fn deadline(&self) -> Option<Instant> {
-        let is_due = self.has_changed && self.running.is_empty();
-        is_due.then_some(self.next_at).into_iter().chain(self.former.left_at).min()
+        let write_at = self.has_changed.then_some(self.next_at).into_iter();
+        let write_at = write_at.chain(self.save_values_at).filter(|_| self.running.is_empty());
+        write_at.chain(self.former.left_at).min()
     }
 
     /// Writes the last state, and waits for it up to [`CLOSE_TIMEOUT`].
@@ -192,7 +225,7 @@ impl DataWriter {
     /// Whether the files lack a change that no event reports.
     fn is_outdated(&self, node: &Node) -> bool {
         #[cfg(feature = "state")]
-        if self.values.is_outdated(&self.shared) {
+        if self.values.is_outdated(node, &self.shared) {
             return true;
         }
         local_state_of(node) != self.local
@@ -206,7 +239,7 @@ impl DataWriter {
         let state = Saved { local: self.local, members };
         let (path, has_written) = (self.path.clone(), self.has_written);
         #[cfg(feature = "state")]
-        let values = self.values.next_write(&self.shared);
+        let values = self.values.next_save(node, &self.shared);
         self.running.spawn(blocking::run(move || {
             if !has_written {
                 path.parent().map_or(Ok(()), private_file::create_directory)?;
@@ -214,11 +247,7 @@ impl DataWriter {
             // Each file is tried: the shorter one may still fit a full disk.
             let written = private_file::replace(&path, state.encode());
             #[cfg(feature = "state")]
-            if let Some((path, values)) = values {
-                private_file::replace(&path, saved_values::encode(&values)).map_err(|error| {
-                    io::Error::new(error.kind(), format!("{}: {error}", path.display()))
-                })?;
-            }
+            values.map_or(Ok(()), Save::run)?;
             written
         }));
         count
@@ -237,6 +266,8 @@ impl DataWriter {
     }
 
     fn note_result(&mut self, written: io::Result<()>) {
+        #[cfg(feature = "state")]
+        self.values.note_result(written.is_ok(), &self.shared);
         match written {
             Ok(()) => {
                 self.has_written = true;
@@ -249,8 +280,6 @@ impl DataWriter {
                 let doubled = self.delay.map_or(RETRY_DELAY_MIN, |delay| delay.saturating_mul(2));
                 let delay = doubled.min(RETRY_DELAY_MAX);
                 (self.delay, self.has_changed) = (Some(delay), true);
-                #[cfg(feature = "state")]
-                self.values.note_failure();
                 self.next_at = self.shared.clock.now().after(delay);
                 self.shared.counters.lock().data_errors += 1;
                 let (path, reason) = (self.path.clone(), error.to_string());

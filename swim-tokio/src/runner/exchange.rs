@@ -47,6 +47,10 @@ impl Runner {
         #[cfg(feature = "state")]
         if let Some(mut replica) = self.shared.view.replica() {
             replica.handle_timeout(&self.node, &self.shared.view, now);
+            // A member that is about to stop would take the writes with it.
+            if self.leave_at.is_none() && self.is_alive() {
+                replica.send_acks(now);
+            }
         }
         self.backlog = self.send_messages();
     }

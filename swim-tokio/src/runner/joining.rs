@@ -2,12 +2,7 @@
 
 use std::sync::atomic::Ordering;
 
-#[cfg(feature = "state")]
-use swim_messages::{Layer, Members};
-
 use crate::seeds::{Change, Found, JoinCall, JoinFailure, Seed, SeedStatus};
-#[cfg(feature = "state")]
-use crate::shared::Loading;
 use crate::shared::Update;
 
 use super::Runner;
@@ -25,40 +20,6 @@ impl Runner {
             (seed, kept)
         };
         JoinCall(seeds.into_iter().map(add).collect())
-    }
-
-    /// Returns how far this member has the entries that the others had when it joined. If there are
-    /// no others to wait for, it begins the cluster: members that join it then lack nothing either.
-    #[cfg(feature = "state")]
-    pub(crate) fn advance_loading(&mut self) -> Loading {
-        let awaits_others = self.awaits_others();
-        let Some(mut replica) = self.shared.view.replica() else { return Loading::Complete };
-        if replica.values.is_deciding() {
-            return Loading::Running;
-        }
-        if replica.state.is_complete() {
-            return Loading::Complete;
-        }
-        if self.node.is_alone() {
-            if awaits_others {
-                return Loading::Running;
-            }
-            replica.state.begin_cluster();
-            return Loading::Complete;
-        }
-        let capability = Layer::State.capability();
-        let knows_owner = Members::next_after(&*self.node, self.node.id(), capability).is_some();
-        if knows_owner { Loading::Running } else { Loading::NoOwner }
-    }
-
-    /// Whether this member, which is alone, may find others: through a seed that does not lead back
-    /// to it, or those of its last run.
-    #[cfg(feature = "state")]
-    fn awaits_others(&self) -> bool {
-        let is_own = |error| matches!(error, JoinFailure::OwnAddress | JoinFailure::NotAllowed);
-        let mut seeds = self.seeds.status().into_iter();
-        seeds.any(|seed| !seed.last_error.is_some_and(is_own))
-            || self.data_writer.as_ref().is_some_and(|it| it.former.are_awaited(self.clock.now()))
     }
 
     /// Handles the result of a lookup.

@@ -1,15 +1,17 @@
-//! Restores the values of the cluster at the start, and tells when their file lacks a change.
+//! Restores the values of the cluster at the start, and decides when their file is written.
 
 use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use swim_protocol::Instant;
+use swim_state::{WriteId, read_saved_values};
 
 use crate::blocking;
+use crate::disk::private_file;
 use crate::disk::saved::{DataError, move_aside};
-use crate::disk::saved_values;
-use crate::shared::Shared;
+use crate::disk::saved_values::{Origin, SavedValues};
+use crate::shared::{Node, Replica, Shared};
 
 /// The file says when it was saved, and one of a month ago is not trusted at once. So it is written
 /// again after this time, also without a change.
@@ -19,36 +21,63 @@ const REFRESH_INTERVAL: Duration = Duration::from_secs(24 * 3_600);
 #[derive(Debug)]
 pub(super) struct ValuesFile {
     path: PathBuf,
-    /// The revision of the values that the file has. `None` after a failed write.
+    /// The revision of the values that the file has. `None` if it must be written anyway.
     revision: Option<u64>,
+    /// The cluster that the file names.
+    origin: Origin,
     /// `None` if this run has not written it.
     written_at: Option<Instant>,
+    /// The file as it was at the start, until this member is synchronised.
+    found: Option<SavedValues>,
+    /// A copy of that file, which must be on disk before the file is replaced.
+    copy: Option<(PathBuf, Vec<u8>)>,
+    /// The latest write of this member that the running save includes.
+    saving: Option<WriteId>,
+}
+
+/// What one save does to the disk.
+pub(super) struct Save {
+    copy: Option<(PathBuf, Vec<u8>)>,
+    path: PathBuf,
+    values: SavedValues,
 }
 
 impl ValuesFile {
-    /// Gives the saved values to the member. A damaged file is moved aside, and reported in the
-    /// second result. `state_path` is the file of the saved state.
+    /// Gives the saved values to the member, if they belong to its cluster. A damaged file is moved
+    /// aside, and reported in the second result. `state_path` is the file of the saved state.
     ///
     /// # Errors
     ///
     /// The file cannot be opened: no permission.
     pub(super) async fn restore(
         state_path: &Path,
+        node: &Node,
         shared: &Shared,
     ) -> io::Result<(Self, Option<DataError>)> {
-        let mut file =
-            Self { path: state_path.with_extension("values"), revision: Some(0), written_at: None };
+        let mut file = Self {
+            path: state_path.with_extension("values"),
+            revision: Some(0),
+            origin: origin_of(node),
+            written_at: None,
+            found: None,
+            copy: None,
+            saving: None,
+        };
         // The file stays as it is, for a later run with entries.
         if shared.view.replica().is_none() {
             return Ok((file, None));
         }
-        let path = file.path.clone();
-        let reason = match blocking::run(move || saved_values::read(&path)).await? {
-            None => None,
-            Some(Ok(bytes)) => file.take_over(&bytes, shared).err(),
-            Some(Err(reason)) => Some(reason),
-        };
-        let Some(reason) = reason else { return Ok((file, None)) };
+        let (path, origin) = (file.path.clone(), file.origin.clone());
+        let read = move || Ok((SavedValues::read(&path)?, SavedValues::read_newer(&path, &origin)));
+        let (own, newer) = blocking::run(read).await?;
+        let damage = own.and_then(|own| own.and_then(|own| file.take_over(own, shared)).err());
+        if let Some(newer) = newer
+            && let Some(mut replica) = shared.view.replica()
+        {
+            // A damaged file of another member is for that member to report.
+            let _ = replica.restore_values(&newer.bytes, shared.clock.now());
+        }
+        let Some(reason) = damage else { return Ok((file, None)) };
         let path = file.path.clone();
         let error = blocking::run(move || {
             let moved_to = move_aside(&path, "values.damaged");
@@ -57,41 +86,151 @@ impl ValuesFile {
         Ok((file, Some(error.await?)))
     }
 
-    pub(super) fn is_outdated(&self, shared: &Shared) -> bool {
+    /// Once this member is synchronised, decides what becomes of the file that it has found.
+    pub(super) fn decide(&mut self, shared: &Shared) {
+        if self.found.is_none() {
+            return;
+        }
+        let Some(mut replica) = shared.view.replica() else { return };
+        let Some(found) = self.found.take_if(|_| replica.state.is_complete()) else { return };
+        let report = if std::mem::take(&mut replica.has_foreign_file) {
+            self.decide_on_foreign(&found, &mut replica, shared.clock.now())
+        } else {
+            self.keep_if_superseded(&found, &replica)
+        };
+        if report.is_some() {
+            *shared.data_error.lock() = report;
+        }
+    }
+
+    pub(super) fn is_outdated(&self, node: &Node, shared: &Shared) -> bool {
         let Some(replica) = shared.view.replica() else { return false };
+        if replica.has_foreign_file {
+            return false;
+        }
         let revision = replica.values.revision();
+        if self.revision != Some(revision) {
+            return true;
+        }
         // The runner asks after each packet, and most members have never had a value.
         if revision == 0 {
             return false;
         }
-        if self.revision != Some(revision) {
-            return true;
-        }
         // A member without contact may have missed removals. Its file must grow old.
         let is_current = replica.is_complete() && shared.view.live_count() > 1;
-        is_current
-            && self.written_at.is_none_or(|at| shared.clock.now().since(at) >= REFRESH_INTERVAL)
+        let is_stale =
+            self.written_at.is_none_or(|at| shared.clock.now().since(at) >= REFRESH_INTERVAL);
+        (is_current && is_stale) || self.origin != origin_of(node)
     }
 
-    /// The path and the saved values, if the file lacks a change. It counts as written.
-    pub(super) fn next_write(&mut self, shared: &Shared) -> Option<(PathBuf, Vec<u8>)> {
-        if !self.is_outdated(shared) {
+    /// What to write, if the file lacks a change. Call [`note_result`](Self::note_result) then.
+    pub(super) fn next_save(&mut self, node: &Node, shared: &Shared) -> Option<Save> {
+        if !self.is_outdated(node, shared) {
             return None;
         }
         let replica = shared.view.replica()?;
         self.revision = Some(replica.values.revision());
+        self.origin = origin_of(node);
         self.written_at = Some(shared.clock.now());
-        Some((self.path.clone(), replica.save_values()))
+        self.saving = Some(replica.latest_write);
+        let values = SavedValues { origin: self.origin.clone(), bytes: replica.save_values() };
+        Some(Save { copy: self.copy.clone(), path: self.path.clone(), values })
     }
 
-    pub(super) fn note_failure(&mut self) {
-        self.revision = None;
+    pub(super) fn note_result(&mut self, is_saved: bool, shared: &Shared) {
+        let Some(write) = self.saving.take() else { return };
+        if !is_saved {
+            self.revision = None;
+            return;
+        }
+        // A copy that was decided on during the save is still to be written.
+        if self.revision.is_some() {
+            self.copy = None;
+        }
+        if let Some(replica) = shared.view.replica() {
+            replica.note_durable(write);
+        }
     }
 
-    fn take_over(&mut self, bytes: &[u8], shared: &Shared) -> Result<(), String> {
+    fn take_over(&mut self, saved: SavedValues, shared: &Shared) -> Result<(), String> {
         let Some(mut replica) = shared.view.replica() else { return Ok(()) };
-        replica.restore_values(bytes, shared.clock.now()).map_err(|error| error.to_string())?;
-        self.revision = Some(replica.values.revision());
+        if saved.origin.is_same_cluster(&self.origin) {
+            let restored = replica.restore_values(&saved.bytes, shared.clock.now());
+            restored.map_err(|error| error.to_string())?;
+            self.revision = Some(replica.values.revision());
+            self.origin = saved.origin.clone();
+        } else {
+            replica.has_foreign_file = true;
+        }
+        self.found = Some(saved);
         Ok(())
     }
+
+    /// The file has another label or other keys. Either the machine was moved to another cluster,
+    /// or the whole cluster was stopped and has got a new key. Only in the second case is the
+    /// cluster bootstrapped again, by members with such files.
+    fn decide_on_foreign(
+        &mut self,
+        found: &SavedValues,
+        replica: &mut Replica,
+        now: Instant,
+    ) -> Option<DataError> {
+        self.revision = None;
+        let markers = found.origin.markers();
+        let is_continued = markers.iter().any(|marker| replica.values.get(marker).is_some());
+        let belongs_here = is_continued || replica.state.has_seen_bootstrap();
+        if belongs_here && replica.restore_values(&found.bytes, now).is_ok() {
+            if !is_continued {
+                let tombstones: Vec<_> = markers.into_iter().map(|key| (key, None)).collect();
+                // Without the marker, members that start later only move their files aside.
+                let _ = replica.update_values(&tombstones, now);
+            }
+            return None;
+        }
+        let moved_to = self.keep_copy(found, "values.foreign");
+        Some(DataError::ForeignValues { path: self.path.clone(), moved_to })
+    }
+
+    /// An operator who has put a backup in place of the file expects its deleted keys to return.
+    /// They do not, and the file is about to be replaced.
+    fn keep_if_superseded(&mut self, found: &SavedValues, replica: &Replica) -> Option<DataError> {
+        let is_deleted = |key| replica.values.get(key).is_some_and(|it| it.value.is_none());
+        let saved = read_saved_values(&found.bytes).ok()?;
+        let deleted = saved.iter().filter(|(key, _)| is_deleted(key)).count();
+        if deleted == 0 {
+            return None;
+        }
+        self.revision = None;
+        let copy = self.keep_copy(found, "values.superseded");
+        Some(DataError::ValuesSuperseded { deleted, copy })
+    }
+
+    fn keep_copy(&mut self, found: &SavedValues, extension: &str) -> PathBuf {
+        let path = self.path.with_extension(extension);
+        self.copy = Some((path.clone(), found.encode()));
+        path
+    }
+}
+
+impl Save {
+    /// Blocks.
+    pub(super) fn run(self) -> io::Result<()> {
+        if let Some((path, bytes)) = self.copy {
+            replace(&path, &bytes)?;
+        }
+        replace(&self.path, &self.values.encode())
+    }
+}
+
+fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
+    private_file::replace(path, bytes)
+        .map_err(|error| io::Error::new(error.kind(), format!("{}: {error}", path.display())))
+}
+
+fn origin_of(node: &Node) -> Origin {
+    #[cfg(feature = "crypto")]
+    let keys = node.keys().map(|keys| keys.ids().collect()).unwrap_or_default();
+    #[cfg(not(feature = "crypto"))]
+    let keys = Vec::new();
+    Origin { label: node.config().label, keys }
 }

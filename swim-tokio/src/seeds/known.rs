@@ -14,6 +14,8 @@ pub(super) struct KnownSeed {
     pub kept: Kept,
     pub addresses: Vec<SocketAddr>,
     pub stage: Stage,
+    /// Whether a member at this seed has admitted this one, and has died or left since.
+    pub is_lost: bool,
     pub contacted_since: Instant,
     pub last_error: Option<JoinFailure>,
 }

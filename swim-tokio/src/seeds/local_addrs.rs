@@ -32,6 +32,11 @@ impl LocalAddrs {
         Ok(addresses.into_iter().collect())
     }
 
+    /// Whether the address of a seed is that of this member.
+    pub(crate) fn is_own(&self, address: SocketAddr) -> bool {
+        self.is_at(self.link.announced(normalized(address)))
+    }
+
     /// Whether the socket can send there. `[::]` can send to both IP versions.
     fn can_send_to(&self, address: SocketAddr) -> bool {
         let takes_both = self.local_addr.is_ipv6() && self.local_addr.ip().is_unspecified();

@@ -42,6 +42,14 @@ const VISIT_TIME: Duration = Duration::from_secs(2);
 /// `docs/decisions/040-stale-flows.md`.
 const QUIET_AFTER: Duration = Duration::from_secs(300);
 const QUIET_TIME: Duration = Duration::from_secs(200);
+/// The longest delay between two visits of a lost seed, before jitter. With it, the seed gets a
+/// join at least every 2 s. A seed without seeds of its own bootstraps an empty cluster if no member
+/// contacts it within 3 s of its restart.
+const LOST_DELAY_MAX: Duration = Duration::from_millis(800);
+/// In a cluster up to this size, a member visits so many addresses at once while a seed is lost. In
+/// a larger one, enough other members are visiting it.
+const SMALL_CLUSTER: usize = 8;
+const LOST_VISITS_MAX: usize = 3;
 /// A new member gets its seeds within this time.
 const START_TIME: Duration = Duration::from_secs(1);
 
@@ -112,6 +120,8 @@ pub(crate) struct Seeds {
     rng: Rng,
     /// The last result of [`take_expected`](Self::take_expected).
     are_expected: bool,
+    /// Whether a seed has turned out to be this member.
+    includes_self: bool,
 }
 
 impl Seeds {
@@ -129,6 +139,7 @@ impl Seeds {
             backoff,
             rng: Rng::with_seed(seed),
             are_expected: false,
+            includes_self: false,
         }
     }
 
@@ -150,7 +161,7 @@ impl Seeds {
     pub(crate) fn add(&mut self, seed: &Seed, now: Instant) -> Result<Kept, JoinFailure> {
         let place = seed.place().map_err(JoinFailure::Malformed)?;
         let addresses = match place {
-            Place::Address(address) => self.local.others(vec![address])?,
+            Place::Address(address) => self.others(vec![address])?,
             Place::Name { .. } => Vec::new(),
         };
         let former = self.known.iter().position(|other| other.seed == *seed);
@@ -162,6 +173,7 @@ impl Seeds {
             kept: Arc::clone(&kept),
             addresses,
             stage: Stage::Ready,
+            is_lost: false,
             contacted_since: now,
             last_error: None,
         };
@@ -192,6 +204,9 @@ impl Seeds {
         if self.next > now || !self.known.iter().any(KnownSeed::is_open) {
             return Vec::new();
         }
+        if self.lost_since().is_some() {
+            self.delay = self.delay.min(LOST_DELAY_MAX.max(self.backoff.min));
+        }
         // With jitter, because members that have lost the same seed begin at the same time.
         let delay = self.delay.max(visit_delay(live)).mul_f64(0.5 + self.rng.f64());
         self.next = now.after(delay);
@@ -204,6 +219,10 @@ impl Seeds {
             Phase::Alone => {
                 // The requests run without an end, so the protocol makes the quiet times.
                 self.visited_since = now;
+                // The protocol backs off, so the requests to a lost seed begin anew for a while.
+                if self.lost_since().is_some_and(|since| now.since(since) < QUIET_AFTER) {
+                    self.contact(BTreeSet::new());
+                }
                 self.begin_attempt(live, now)
             }
         }
@@ -211,11 +230,11 @@ impl Seeds {
 
     /// Handles the result of a lookup. If it failed, the former addresses stay in use.
     pub(crate) fn found(&mut self, Found { seed, addresses }: Found, live: usize, now: Instant) {
+        let found = addresses.map_err(JoinFailure::Unresolved).and_then(|found| self.others(found));
         let is_it = |known: &&mut KnownSeed| known.seed == seed && known.is_open();
         let Some(known) = self.known.iter_mut().find(is_it) else { return };
         known.stage = Stage::Ready;
-        let found = addresses.map_err(JoinFailure::Unresolved);
-        match found.and_then(|found| self.local.others(found)) {
+        match found {
             Ok(mut addresses) => {
                 use JoinFailure::{NotAllowed, OwnAddress, Unresolved};
                 // Of a name with too many addresses, each lookup keeps another sample.
@@ -322,6 +341,52 @@ impl Seeds {
         self.changes.take()
     }
 
+    /// How many seed addresses are live members, which `is_member` tells.
+    #[cfg(feature = "state")]
+    pub(crate) fn count(&self, is_member: impl Fn(SocketAddr) -> bool) -> swim_state::SeedCount {
+        let mut count =
+            swim_state::SeedCount { joined: 0, missing: 0, includes_self: self.includes_self };
+        for known in &self.known {
+            if matches!(known.last_error, Some(JoinFailure::OwnAddress | JoinFailure::NotAllowed)) {
+                continue;
+            }
+            // A member can announce another address than the one at which it was reached.
+            let (joined, others): (Vec<SocketAddr>, Vec<_>) =
+                known.addresses.iter().partition(|it| {
+                    matches!(known.stage, Stage::Admitted { address, .. } if address == **it)
+                        || is_member(**it)
+                });
+            count.joined += joined.len();
+            count.missing += match joined.first() {
+                // A name can have an address of each IP version for the same member.
+                Some(first) => others.iter().filter(|it| it.is_ipv4() == first.is_ipv4()).count(),
+                None => 1,
+            };
+        }
+        count
+    }
+
+    /// The addresses in `found` that this member can contact. Notes if its own is among them.
+    fn others(&mut self, found: Vec<SocketAddr>) -> Result<Vec<SocketAddr>, JoinFailure> {
+        self.includes_self |= found.iter().any(|address| self.local.is_own(*address));
+        self.local.others(found)
+    }
+
+    /// When the latest seed was lost, of those that have not admitted this member again.
+    fn lost_since(&self) -> Option<Instant> {
+        let lost = self.known.iter().filter(|known| known.is_lost && known.is_open());
+        lost.map(|known| known.contacted_since).max()
+    }
+
+    /// How many addresses are contacted at once. A member with a cluster can usually wait.
+    fn room(&self, live: usize) -> usize {
+        match live {
+            0 | 1 => SEEDS_MAX,
+            2..=SMALL_CLUSTER if self.lost_since().is_some() => LOST_VISITS_MAX,
+            _ => 1,
+        }
+    }
+
     fn phase(&self, live: usize) -> Phase {
         if live <= 1 {
             Phase::Alone
@@ -336,7 +401,7 @@ impl Seeds {
     fn begin_attempt(&mut self, live: usize, now: Instant) -> Vec<Lookup> {
         self.delay = self.delay.saturating_mul(2).min(self.backoff.max);
         // If there are more addresses than room, they take turns.
-        self.first = self.first.wrapping_add(room(live));
+        self.first = self.first.wrapping_add(self.room(live));
         let lookups = self.known.iter_mut().filter_map(KnownSeed::look_up).collect();
         self.select(live, now);
         lookups
@@ -367,6 +432,7 @@ impl Seeds {
         known.contacted_since = now;
         if let Stage::Admitted { address, .. } = known.stage {
             known.stage = Stage::Ready;
+            known.is_lost = true;
             self.contacted.remove(&address);
             // The protocol has kept the address, but the name may stand for another one by now.
             self.note_change().push(Change::Cancel(address));
@@ -392,7 +458,7 @@ impl Seeds {
         };
         let ready: BTreeSet<_> = addresses.filter(is_ready).map(|(address, _)| *address).collect();
         let first = self.first.checked_rem(ready.len()).unwrap_or_default();
-        let selected = ready.iter().cycle().skip(first).take(room(live).min(ready.len()));
+        let selected = ready.iter().cycle().skip(first).take(self.room(live).min(ready.len()));
         self.contact(selected.copied().collect());
         if self.phase(live) == Phase::Visiting {
             self.next = now.after(VISIT_TIME);
@@ -418,11 +484,6 @@ impl Seeds {
             });
         }
     }
-}
-
-/// How many addresses are contacted at once. A member with a cluster can wait.
-fn room(live: usize) -> usize {
-    if live > 1 { 1 } else { SEEDS_MAX }
 }
 
 /// The shortest delay before this member contacts a seed again. Zero for a member that is alone: no
@@ -567,6 +628,29 @@ mod tests {
         let is_quiet: Vec<bool> = is_quiet.collect();
         let longest = is_quiet.split(|is_quiet| !is_quiet).map(<[bool]>::len).max();
         assert!(longest >= Some(18) && is_quiet.iter().filter(|is_quiet| !**is_quiet).count() > 50);
+    }
+
+    #[test]
+    fn a_lost_seed_is_contacted_again_at_least_every_two_seconds() {
+        for live in [1, 2, 5] {
+            let mut world = World { live, ..World::new() };
+            let seed = address(9);
+            world.add(&[&seed.to_string()]);
+            world.pass(SECOND, &[]);
+            world.seeds.admitted(seed, NodeId::new(9));
+            world.contacted.clear();
+            world.seeds.lost(NodeId::new(9), live, world.now);
+            // The protocol has kept the address, and is told to cancel it.
+            world.contacted.insert(seed);
+            world.pass(60 * SECOND, &[]);
+            // A visit lasts 2 s, and has joins up to 1.2 s after its start.
+            let period = if live == 1 { 2 * SECOND } else { SECOND * 33 / 10 };
+            for _ in 0..50 {
+                let joins = world.joins;
+                world.pass(period, &[]);
+                assert!(world.joins > joins, "{live} members");
+            }
+        }
     }
 
     #[test]

@@ -12,7 +12,7 @@ use crate::seeds::{JoinCall, Seed};
 
 use super::Closed;
 #[cfg(feature = "state")]
-use super::{EntryError, Loading, ValueError};
+use super::{EntryError, ValueError};
 #[cfg(feature = "messages")]
 use {super::Query, super::SendError, swim_messages::Kind};
 
@@ -96,7 +96,15 @@ pub(crate) enum Command {
         reply: Reply<Result<(), ValueError>>,
     },
     #[cfg(feature = "state")]
-    Loading(Reply<Loading>),
+    UpdateValuesDurably {
+        changes: Vec<(String, Option<Vec<u8>>)>,
+        reply: Reply<Result<swim_state::WriteId, ValueError>>,
+    },
+    /// Returns whether the member is synchronised.
+    #[cfg(feature = "state")]
+    AwaitSynchronisation(Reply<bool>),
+    #[cfg(feature = "state")]
+    Bootstrap(Reply<Result<(), ValueError>>),
 }
 
 /// Has the runner carry out a command, and returns the result.

@@ -106,6 +106,20 @@ pub enum ValueError {
     /// This member is leaving or has left, so no other one would get the change.
     #[error("this member is leaving or has left; change the value at another one")]
     Leaving,
+    /// This member has neither the values of the cluster nor saved ones, so a write could replace a
+    /// value that it has never seen. Nothing has changed.
+    #[error(
+        "this member does not have the values of the cluster yet; check that its seeds are \
+         reachable, or bootstrap a new cluster"
+    )]
+    NotSynchronised,
+    /// The write has taken effect here, but would not survive this process. It still spreads to
+    /// other members as soon as they can be reached.
+    #[error(
+        "the write was applied on this node only: within 2 s, no other member has acknowledged \
+         it, and it was not saved to disk; it is lost if this node stops now, so try again"
+    )]
+    NotAcknowledged,
     /// This member has ended.
     #[error("this member has ended")]
     Closed,

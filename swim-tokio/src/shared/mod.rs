@@ -48,7 +48,7 @@ pub use message::{Message, Question};
 #[cfg(feature = "messages")]
 pub use query::{Answer, Query};
 #[cfg(feature = "state")]
-pub(crate) use replica::{ChangedEntry, Loading, Replica};
+pub(crate) use replica::{ChangedEntry, Replica};
 pub use update::Update;
 pub(crate) use view::{PAGE_LEN, View};
 

@@ -6,7 +6,8 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use swim_protocol::{Instant, NodeId, Received, Status};
-use swim_state::{DamagedValues, Entry, Limits, UpdateError, ValueUpdateError, Values};
+use swim_state::{DamagedValues, Entry, Limits, UpdateError, ValueUpdateError, Values, WriteId};
+use tokio::sync::watch;
 
 use crate::random::random;
 
@@ -15,29 +16,27 @@ use super::{Feed, Node, Notices, View};
 /// An entry that may have changed: its member and its key. Without a key, any entry of the member.
 pub(crate) type ChangedEntry = (NodeId, Option<Arc<str>>);
 
-/// How far a member has the entries of the others.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Loading {
-    /// The member has all entries, or there is no other one to ask.
-    Complete,
-    /// The node is a member, but knows no other one with state.
-    NoOwner,
-    /// The entries are on their way, or no other member has answered yet.
-    Running,
-}
-
 /// The copy of all entries and values, shared by the runner and the handles.
 pub(crate) struct Replica {
     pub state: swim_state::State,
     pub values: Values,
-    /// Whether this run has changed a value.
-    pub has_written_values: bool,
+    /// The latest write for which an acknowledgement was requested.
+    pub latest_write: WriteId,
+    /// Whether a value was changed after that.
+    has_later_writes: bool,
+    /// The writes up to this one survive this process.
+    durable: watch::Sender<WriteId>,
+    /// Whether values were restored from disk.
+    pub has_saved_values: bool,
+    /// Whether the data directory has values that may belong to another cluster. That is decided
+    /// when the state is synchronised.
+    pub has_foreign_file: bool,
+    /// Whether there is no live member that could make this one synchronised.
+    pub awaits_bootstrap: bool,
     /// The own changes of values that no other member had confirmed when this one began to leave.
     pub unconfirmed_at_leave: usize,
     /// The revision of the values that the watches were told of.
     reported_revision: u64,
-    /// Whether a call has found that no other member has entries to wait for.
-    pub has_no_owner: bool,
     /// Members that are back after their death, with their present run. The entries here are those
     /// of a former one, and do not count.
     returning: BTreeMap<NodeId, u16>,
@@ -55,10 +54,14 @@ impl Replica {
         Self {
             state,
             values: Values::new(now),
-            has_written_values: false,
+            latest_write: WriteId::default(),
+            has_later_writes: false,
+            durable: watch::Sender::default(),
+            has_saved_values: false,
+            has_foreign_file: false,
+            awaits_bootstrap: false,
             unconfirmed_at_leave: 0,
             reported_revision: 0,
-            has_no_owner: false,
             returning: BTreeMap::new(),
             ends: BTreeMap::new(),
             changes: Feed::default(),
@@ -69,6 +72,7 @@ impl Replica {
     pub(crate) fn handle(&mut self, node: &mut Node, received: &Received<'_>, now: Instant) {
         self.state.handle(node.for_layers(), received, now);
         self.deliver(now);
+        self.note_durable(self.state.acknowledged());
     }
 
     pub(crate) fn poll_timeout(&self) -> Option<Instant> {
@@ -144,9 +148,42 @@ impl Replica {
     ) -> Result<(), ValueUpdateError> {
         let entries = changes.iter().map(|(key, value)| Entry { key, value: value.as_deref() });
         self.values.update(&mut self.state, &entries.collect::<Vec<_>>(), unix_time(), now)?;
-        self.has_written_values = true;
+        self.has_later_writes = true;
         self.report_values();
         Ok(())
+    }
+
+    /// Asks other members to acknowledge the writes so far.
+    pub(crate) fn request_ack(&mut self, node: &Node, now: Instant) -> WriteId {
+        self.latest_write = self.values.request_ack(&mut self.state, &**node, now);
+        self.has_later_writes = false;
+        self.latest_write
+    }
+
+    /// Whether another member has all writes of this one.
+    pub(crate) fn are_writes_acknowledged(&self) -> bool {
+        !self.has_later_writes && self.state.acknowledged() >= self.latest_write
+    }
+
+    /// Acknowledges the writes of other members that have arrived.
+    pub(crate) fn send_acks(&mut self, now: Instant) {
+        self.values.send_acks(&mut self.state, now);
+    }
+
+    pub(crate) fn note_durable(&self, write: WriteId) {
+        self.durable.send_if_modified(|durable| {
+            let is_later = write > *durable;
+            *durable = write.max(*durable);
+            is_later
+        });
+    }
+
+    pub(crate) fn is_latest_write_durable(&self) -> bool {
+        *self.durable.borrow() >= self.latest_write
+    }
+
+    pub(crate) fn durable_writes(&self) -> watch::Receiver<WriteId> {
+        self.durable.subscribe()
     }
 
     pub(crate) fn save_values(&self) -> Vec<u8> {
@@ -158,12 +195,15 @@ impl Replica {
         bytes: &[u8],
         now: Instant,
     ) -> Result<(), DamagedValues> {
-        self.values.restore(&mut self.state, bytes, unix_time(), now)
+        self.values.restore(&mut self.state, bytes, unix_time(), now)?;
+        self.has_saved_values = true;
+        self.report_values();
+        Ok(())
     }
 
     /// Whether this member has the entries and values that the others had when it joined.
     pub(crate) fn is_complete(&self) -> bool {
-        (self.state.is_complete() || self.has_no_owner) && !self.values.is_deciding()
+        self.state.is_complete() && !self.values.is_deciding() && !self.has_foreign_file
     }
 
     /// Removes the own entries whose time to live is over.

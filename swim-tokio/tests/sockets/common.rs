@@ -37,7 +37,14 @@ pub fn fast() -> Config {
 /// The defaults of a test: loopback, a port of its own, fast.
 pub fn options(name: &str) -> Options {
     let bind = member_address();
-    Options { name: Some(name.into()), config: fast(), ..Options::new(bind) }
+    let entries =
+        swim_tokio::EntryOptions { bootstrap_delay: Duration::ZERO, ..Default::default() };
+    Options {
+        name: Some(name.into()),
+        config: fast(),
+        entries: Some(entries),
+        ..Options::new(bind)
+    }
 }
 
 /// A running member. Dropped, it runs on until the test ends.

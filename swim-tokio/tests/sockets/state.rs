@@ -196,7 +196,8 @@ async fn a_watch_that_is_read_late_has_missed_nothing() {
 
 #[tokio::test]
 async fn what_does_not_fit_is_an_error_and_changes_nothing() {
-    let limits = EntryOptions { own_len_max: 1_000, others_len_max: 2_000 };
+    let limits =
+        EntryOptions { own_len_max: 1_000, others_len_max: 2_000, ..EntryOptions::default() };
     let peer = Peer::start(Options { entries: Some(limits), ..options("small") }).await;
     let state = peer.swim.entries();
     state.set("a", "1").await.unwrap();

@@ -4,7 +4,10 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
-use swim_tokio::{DataError, EntryError, Options, UpdateError, ValueError, ValueUpdateError};
+use swim_tokio::{
+    Config, DataError, EntryError, Label, Options, Status, UpdateError, Value, ValueError,
+    ValueUpdateError,
+};
 
 use crate::common::{Peer, cluster, ends, eventually, options};
 
@@ -74,8 +77,8 @@ async fn a_watch_reports_each_update_whole() {
 async fn a_member_that_leaves_at_once_has_passed_its_value_on() {
     let peers = cluster(2).await;
     peers[0].swim.values().set("flag", "on").await.unwrap();
-    // The second change waits for the interval between two records.
-    peers[0].swim.values().set("last", "1").await.unwrap();
+    // This change waits for the interval between two records.
+    peers[0].swim.values().update_unacknowledged([("last", Some("1"))]).await.unwrap();
     peers[0].swim.leave().await.unwrap();
     peers[0].swim.shutdown().await;
     eventually("the other has it", || value(&peers[1], "last").is_some()).await;
@@ -98,16 +101,16 @@ async fn wrong_changes_are_refused_with_the_reason() {
 #[tokio::test]
 async fn values_survive_the_stop_of_all_and_a_removed_one_does_not_return() {
     let directory = directory("stop");
-    let [a, b] = [saving("a", &directory).await, saving("b", &directory).await];
+    let [a, b] = [saving("a", &directory.join("a")).await, saving("b", &directory.join("b")).await];
     b.join(&a).await;
     a.swim.values().update([("flag", Some("on")), ("old", Some("1"))]).await.unwrap();
     eventually("b has them", || value(&b, "old").is_some()).await;
     stop(b).await;
     a.swim.values().remove("old").await.unwrap();
     stop(a).await;
-    let b = saving("b", &directory).await;
+    let b = saving("b", &directory.join("b")).await;
     assert_eq!(value(&b, "old").as_deref(), Some("1"));
-    let a = saving("a", &directory).await;
+    let a = saving("a", &directory.join("a")).await;
     b.join(&a).await;
     eventually("it is gone", || value(&b, "old").is_none()).await;
     for peer in [a, b] {
@@ -175,4 +178,121 @@ async fn a_member_that_leaves_passes_its_changes_on_and_accepts_no_more() {
     peers[0].swim.leave().await.unwrap();
     assert!(peers[1].swim.values().get("long").is_some() || values.unconfirmed_at_leave() > 0);
     assert_eq!(values.set("late", "1").await, Err(swim_tokio::ValueError::Leaving));
+}
+
+/// A member that saves its values, in a cluster with this label.
+async fn saving_in(cluster: &str, name: &str, directory: &Path) -> Peer {
+    let options = options(name);
+    let label = Label(options.config.label.0 ^ Label::new(cluster).0);
+    let config = Config { label, ..options.config };
+    Peer::start(Options { data_dir: Some(directory.join(name)), config, ..options }).await
+}
+
+#[tokio::test]
+async fn an_acknowledged_write_is_at_another_member() {
+    let peers = cluster(2).await;
+    for number in 0..100 {
+        let key = format!("key/{number}");
+        peers[0].swim.values().set(&key, "x").await.unwrap();
+        assert!(value(&peers[1], &key).is_some(), "{key}");
+    }
+}
+
+#[tokio::test]
+async fn a_write_is_not_acknowledged_while_the_other_replica_is_dead() {
+    let [a, b] = [Peer::named("a").await, Peer::named("b").await];
+    b.join(&a).await;
+    let (values, other) = (a.swim.values(), b.id());
+    values.set("flag", "old").await.unwrap();
+    stop(b).await;
+    eventually("it is dead", || a.sees(other, Status::Dead)).await;
+    assert_eq!(values.set("flag", "new").await, Err(ValueError::NotAcknowledged));
+    assert_eq!(value(&a, "flag").as_deref(), Some("new"));
+    a.swim.remove(other).await.unwrap();
+    values.set("flag", "newer").await.unwrap();
+}
+
+#[tokio::test]
+async fn a_write_of_a_member_that_is_alone_is_on_disk_or_fails() {
+    let directory = directory("alone");
+    let a = saving("a", &directory).await;
+    a.swim.values().set("flag", "on").await.unwrap();
+    let file = fs::read(directory.join(format!("{}.values", a.id()))).unwrap();
+    assert_eq!(Value::read_saved(&file).unwrap(), a.swim.values().list(""));
+    fs::remove_dir_all(&directory).unwrap();
+    assert_eq!(a.swim.values().set("flag", "off").await, Err(ValueError::NotAcknowledged));
+}
+
+#[tokio::test]
+async fn members_that_miss_a_seed_do_not_make_each_other_synchronised() {
+    let silent = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
+    let [a, b] = [Peer::named("a").await, Peer::named("b").await];
+    for (peer, other) in [(&a, &b), (&b, &a)] {
+        peer.swim.keep_joining(&[silent.local_addr().unwrap(), other.addr()]).await;
+    }
+    assert_eq!(a.swim.values().set("flag", "on").await, Err(ValueError::NotSynchronised));
+    assert!(a.sees(b.id(), Status::Alive) && !b.swim.values().is_complete());
+    assert_eq!(value(&a, "flag"), None);
+    a.swim.bootstrap().await.unwrap();
+    ends("the other one", b.swim.values().complete()).await.unwrap();
+}
+
+#[tokio::test]
+async fn saved_values_of_another_cluster_are_moved_aside() {
+    let directory = directory("foreign");
+    let mover = saving_in("staging", "mover", &directory).await;
+    mover.swim.values().update([("db", Some("staging")), ("debug", Some("on"))]).await.unwrap();
+    stop(mover).await;
+    let old = saving_in("production", "old", &directory).await;
+    old.swim.values().complete().await.unwrap();
+    // For its first second, a member that has bootstrapped alone lets others start with it.
+    tokio::time::sleep(Duration::from_millis(1_100)).await;
+    let mover = saving_in("production", "mover", &directory).await;
+    mover.join(&old).await;
+    ends("complete", mover.swim.values().complete()).await.unwrap();
+    assert_eq!([value(&old, "db"), value(&mover, "db")], [None, None]);
+    let Some(DataError::ForeignValues { moved_to, .. }) = mover.swim.diagnostics().data_error()
+    else {
+        panic!("the file is not reported");
+    };
+    stop(mover).await;
+    assert_eq!(Value::read_saved(&fs::read(moved_to).unwrap()).unwrap().len(), 2);
+    stop(old).await;
+    fs::remove_dir_all(directory).unwrap();
+}
+
+#[tokio::test]
+async fn a_cluster_that_was_renamed_while_stopped_keeps_the_values_of_a_late_member() {
+    let directory = directory("renamed");
+    let [a, b] = [saving_in("old", "a", &directory).await, saving_in("old", "b", &directory).await];
+    b.join(&a).await;
+    a.swim.values().set("early", "1").await.unwrap();
+    stop(a).await;
+    b.swim.values().set("late", "2").await.unwrap();
+    stop(b).await;
+    let a = saving_in("new", "a", &directory).await;
+    a.swim.bootstrap().await.unwrap();
+    assert_eq!(value(&a, "early").as_deref(), Some("1"));
+    tokio::time::sleep(Duration::from_millis(1_100)).await;
+    let b = saving_in("new", "b", &directory).await;
+    b.join(&a).await;
+    eventually("it has arrived", || value(&a, "late").is_some()).await;
+    assert_eq!(a.swim.values().list("").len(), 2);
+    stop(a).await;
+    stop(b).await;
+    fs::remove_dir_all(directory).unwrap();
+}
+
+#[tokio::test]
+async fn a_volume_keeps_its_values_under_a_new_name() {
+    let directory = directory("volume");
+    for (name, former, new) in [("a", None, "1"), ("b", Some("1"), "2"), ("a", Some("2"), "3")] {
+        let peer = saving(name, &directory).await;
+        assert_eq!(value(&peer, "db").as_deref(), former);
+        peer.swim.values().set("db", new).await.unwrap();
+        stop(peer).await;
+        // File times have a granularity of some milliseconds.
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+    fs::remove_dir_all(directory).unwrap();
 }

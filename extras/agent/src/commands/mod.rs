@@ -2,6 +2,8 @@
 //! and has the answer of the agent in the same file. `routes` has the paths of these answers.
 
 pub mod agent;
+mod backup;
+mod bootstrap;
 mod conclusion;
 mod consul;
 pub mod demo;
@@ -66,6 +68,7 @@ pub enum Command {
     Leave(ForAgent<leave::Args>),
     #[command(alias = "force-leave")]
     Remove(ForAgent<remove::Args>),
+    Bootstrap(ForAgent<bootstrap::Args>),
     Tags(ForAgent<tags::Args>),
     State(ForAgent<state::Args>),
     Values(ForAgent<values::Args>),
@@ -167,6 +170,7 @@ pub fn run(command: Command) -> Result<(), Failure> {
             }
             Command::Join(ForAgent { args, target }) => join::run(args, &target).await,
             Command::Leave(ForAgent { target, .. }) => leave::run(&target).await,
+            Command::Bootstrap(ForAgent { target, .. }) => bootstrap::run(&target).await,
             Command::Remove(ForAgent { args, target }) => remove::run(args, &target).await,
             Command::Tags(ForAgent { args, target }) => tags::run(args, &target).await,
             Command::State(ForAgent { args, target }) => state::run(args, &target).await,

@@ -31,10 +31,12 @@ pub async fn readiness(
     State(Agent { swim, feed, .. }): State<Agent>,
 ) -> Result<&'static str, Refusal> {
     let complete = timeout(ANSWER_TIMEOUT, feed.complete()).await;
-    // An agent that has just started has no seeds before.
+    if complete.is_err() {
+        let reason = feed.why_incomplete();
+        return Err(unavailable(&format!("the entries of other members are missing: {reason}")));
+    }
     feed.readiness.check(&swim).map_err(|reason| unavailable(&reason))?;
-    let missing = "the entries of other members have not arrived yet";
-    complete.map(|()| "ok\n").map_err(|_| unavailable(missing))
+    Ok("ok\n")
 }
 
 fn unavailable(reason: &str) -> Refusal {

@@ -9,8 +9,8 @@ use axum::{Json, Router};
 use serde::Serialize;
 
 use super::{
-    event, info, join, keys, leave, members, metrics, monitor, page, probes, query, remove,
-    services, state, tags, values, why,
+    backup, bootstrap, event, info, join, keys, leave, members, metrics, monitor, page, probes,
+    query, remove, services, state, tags, values, why,
 };
 use crate::agent::Agent;
 use crate::control::input::Refusal;
@@ -35,6 +35,7 @@ const ROUTES: &[Route] = &[
     Route { request: "POST /v1/query", handler: || post(query::serve) },
     Route { request: "POST /v1/join", handler: || post(join::join) },
     Route { request: "POST /v1/remove", handler: || post(remove::remove) },
+    Route { request: "POST /v1/bootstrap", handler: || post(bootstrap::bootstrap) },
     Route { request: "POST /v1/tags", handler: || post(tags::change) },
     Route { request: "GET /v1/state?prefix=", handler: || get(state::list) },
     Route { request: "GET /v1/state/{name}?prefix=", handler: || get(state::list) },
@@ -51,6 +52,8 @@ const ROUTES: &[Route] = &[
     Route { request: "GET /v1/value/{*key}", handler: || get(values::value) },
     Route { request: "POST /v1/value/{*key}", handler: || post(values::set_value) },
     Route { request: "GET /v1/value-changes?prefix=", handler: || get(values::changes) },
+    Route { request: "GET /v1/values-export?prefix=", handler: || get(backup::serve_export) },
+    Route { request: "POST /v1/values-import", handler: || post(backup::serve_import) },
     Route { request: "GET /v1/services", handler: || get(services::list) },
     Route { request: "POST /v1/services", handler: || post(services::change_own) },
     Route { request: "GET /v1/page", handler: || get(page::address) },

@@ -6,13 +6,14 @@ use std::path::PathBuf;
 
 use axum::Json;
 use axum::extract::{Path, Query, State};
+use axum::http::StatusCode;
 use axum::response::Response;
 use clap::Subcommand;
 use humantime::format_rfc3339_seconds;
 use serde::{Deserialize, Serialize};
 use swim_tokio::Value;
 
-use super::services::wait_for_others;
+use super::backup;
 use super::state::set::read_file;
 use super::state::{len_if_binary, print_value, with_value};
 use super::{ForAgent, Target, encoded, key_and_value, while_read};
@@ -40,7 +41,9 @@ Examples:
   swim values delete flags/beta
   swim values set plan --file plan.bin
   swim values get plan > plan.bin
-  swim values watch flags/ --json")]
+  swim values watch flags/ --json
+  swim values export > backup.json
+  swim values import backup.json")]
 pub struct Args {
     /// Only keys that begin with this text. [default: all]
     #[arg(default_value = "", hide_default_value = true)]
@@ -56,9 +59,14 @@ enum Action {
     Delete(ForAgent<DeleteArgs>),
     Get(ForAgent<GetArgs>),
     Watch(ForAgent<WatchArgs>),
+    Export(ForAgent<backup::ExportArgs>),
+    Import(ForAgent<backup::ImportArgs>),
 }
 
 /// Set and delete values. Other members get all of these changes together.
+///
+/// Succeeds when another agent has the changes, or when they are in --data-dir. Otherwise it fails
+/// after 2 s, and the changes have taken effect on this agent only.
 ///
 /// All values of the cluster have room for 1 MiB, where each counts 64 bytes more than its key and
 /// its content.
@@ -112,6 +120,8 @@ pub async fn run(Args { prefix, action }: Args, target: &Target) -> Result<(), F
         Some(Action::Watch(ForAgent { args: WatchArgs { prefix }, target })) => {
             while_read(watch(&prefix, &target)).await
         }
+        Some(Action::Export(ForAgent { args, target })) => backup::export(args, &target).await,
+        Some(Action::Import(ForAgent { args, target })) => backup::import(args, &target).await,
     }
 }
 
@@ -119,7 +129,7 @@ async fn list_in_words(prefix: &str, target: &Target) -> Result<(), Failure> {
     let values = values(target, prefix).await?;
     // Such as after `swim values list`, or `swim values a=b` without `set`.
     if values.is_empty() && !prefix.is_empty() && !target.json {
-        let commands = "the commands are set, get, delete and watch";
+        let commands = "the commands are set, get, delete, watch, export and import";
         diagnostics::say(&format!("no key begins with {prefix:?}; {commands}"));
     }
     print_all(target, &values)
@@ -242,7 +252,7 @@ pub struct Written {
 #[derive(Deserialize)]
 pub struct Parameters {
     #[serde(default)]
-    prefix: String,
+    pub prefix: String,
 }
 
 impl NamedValue {
@@ -268,12 +278,18 @@ impl NamedValue {
     }
 }
 
+/// An error while the agent lacks the values of the cluster: a client would take them for missing.
+pub async fn wait_for_values(agent: &Agent) -> Result<(), Refusal> {
+    let checked = agent.feed.check_values().await;
+    checked.map_err(|reason| Refusal::new(StatusCode::SERVICE_UNAVAILABLE, reason))
+}
+
 /// Returns the values whose keys begin with a prefix.
 pub async fn list(
     State(agent): State<Agent>,
     Query(Parameters { prefix }): Query<Parameters>,
 ) -> Result<Json<Vec<NamedValue>>, Refusal> {
-    wait_for_others(&agent, "values").await?;
+    wait_for_values(&agent).await?;
     let values = agent.swim.values().list(&prefix);
     Ok(Json(values.iter().map(|value| NamedValue::new(&agent, value)).collect()))
 }
@@ -283,7 +299,7 @@ pub async fn value(
     State(agent): State<Agent>,
     Path(key): Path<String>,
 ) -> Result<Vec<u8>, Refusal> {
-    wait_for_others(&agent, "values").await?;
+    wait_for_values(&agent).await?;
     if let Some(value) = agent.swim.values().get(&key) {
         return Ok(value.value.to_vec());
     }
@@ -302,7 +318,7 @@ pub async fn set_value(
     Path(key): Path<String>,
     Content(value): Content,
 ) -> Result<Json<Written>, Refusal> {
-    wait_for_others(&agent, "values").await?;
+    wait_for_values(&agent).await?;
     agent.swim.values().set(&key, &value).await?;
     Ok(Json(Written { key, len: value.len() }))
 }
@@ -313,7 +329,7 @@ pub async fn change(
     Input(ValueChange { delete, set }): Input<ValueChange>,
 ) -> Result<Json<Vec<NamedValue>>, Refusal> {
     // A change must know the value that it replaces, whose time may be ahead of the clock here.
-    wait_for_others(&agent, "values").await?;
+    wait_for_values(&agent).await?;
     let values = agent.swim.values();
     let deleted = delete.iter().map(|key| (key, None));
     values.update(deleted.chain(set.iter().map(|(key, value)| (key, Some(value))))).await?;

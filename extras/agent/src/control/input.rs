@@ -109,8 +109,14 @@ impl From<ValueError> for Refusal {
         let status = match error {
             ValueError::Update(ValueUpdateError::KeyLength { .. }) => StatusCode::BAD_REQUEST,
             ValueError::Update(ValueUpdateError::TooLong { .. }) => StatusCode::PAYLOAD_TOO_LARGE,
-            ValueError::Update(ValueUpdateError::Busy) => StatusCode::TOO_MANY_REQUESTS,
+            ValueError::Update(ValueUpdateError::Busy | ValueUpdateError::TooManyTombstones) => {
+                StatusCode::TOO_MANY_REQUESTS
+            }
             ValueError::Update(_) => StatusCode::CONFLICT,
+            ValueError::NotAcknowledged => {
+                let advice = "If the other agents are gone for good, run `swim bootstrap`";
+                return Self::new(StatusCode::SERVICE_UNAVAILABLE, format!("{error}. {advice}"));
+            }
             _ => StatusCode::SERVICE_UNAVAILABLE,
         };
         Self::new(status, error)

@@ -170,3 +170,36 @@ fn wait_for_files(directory: &std::path::Path, text: &str, count: usize) {
         std::thread::sleep(Duration::from_millis(20));
     }
 }
+
+#[test]
+fn an_export_and_a_saved_file_restore_deleted_values() {
+    let mut machine = Machine::new("backup");
+    let data = machine.runtime.join("data");
+    machine.start("a", &["--data-dir", data.to_str().unwrap()]);
+    assert_eq!(machine.values("a"), "");
+    machine.output(&["values", "set", "db=db-7", "flag=on"]);
+    let (export, saved) = (machine.runtime.join("export.json"), machine.runtime.join("saved"));
+    fs::write(&export, machine.output(&["values", "export"])).unwrap();
+    let mut files = fs::read_dir(&data).unwrap().map(|entry| entry.unwrap().path());
+    let file = files.find(|path| path.extension().is_some_and(|end| end == "values")).unwrap();
+    fs::copy(file, &saved).unwrap();
+    for backup in [export, saved] {
+        machine.output(&["values", "delete", "db", "flag"]);
+        let imported = machine.output(&["values", "import", backup.to_str().unwrap()]);
+        assert_eq!(imported, "imported 2 values\n");
+        assert_eq!(machine.values("a"), "db=db-7 flag=on");
+    }
+}
+
+#[test]
+fn an_agent_without_its_seeds_has_no_values_until_it_is_bootstrapped() {
+    let mut machine = Machine::new("bootstrap");
+    let silent = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
+    machine.start("a", &["--join", &silent.local_addr().unwrap().to_string()]);
+    for command in [&["values", "get", "db"][..], &["values", "set", "db=default"]] {
+        let error = machine.failure(command, 1);
+        assert!(error.contains("run `swim bootstrap`"), "{error}");
+    }
+    assert_eq!(machine.output(&["bootstrap"]), "bootstrapped; live members: 1, values: 0\n");
+    machine.output(&["values", "set", "db=default"]);
+}

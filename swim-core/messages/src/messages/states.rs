@@ -8,7 +8,7 @@ use swim_protocol::{Instant, Members, NodeId};
 
 use crate::buffer::Buffer;
 use crate::event::{Event, SendError};
-use crate::frame::{Complete, Part, Reply};
+use crate::frame::{Complete, Flags, Part, Reply};
 use crate::layer::Layer;
 use crate::log::Log;
 use crate::log_id::{Lane, LogId, mix};
@@ -23,13 +23,21 @@ const POSITION_LEN_MAX: usize = 10;
 /// States that a member fetches at the same time when it has just started. Others wait, so that the
 /// answers fit the buffers on the way.
 pub(super) const STATES_AT_ONCE: usize = 8;
-/// A member that knows others for longer, and fetches nothing, has all states.
+/// A member that lacks capacity, or whose cluster writes without pause, never finds its logs equal
+/// to those of another. It counts as synchronised after this time, once synchronised members have
+/// responded to [`IDLE_COMPARISONS_MIN`] comparisons that left it nothing to fetch.
 const LOADING_MAX: Duration = Duration::from_secs(30);
+const IDLE_COMPARISONS_MIN: u8 = 20;
+/// After loading for this time, a member also asks whether the others are synchronised.
+const SLOW_LOADING_TIME: Duration = Duration::from_secs(1);
+/// A member does not bootstrap for this time after a synchronised member has responded.
+const SYNCHRONISED_PEER_TIME: Duration = Duration::from_secs(20);
 /// Members that it compares with each time.
 const LOADING_FANOUT: usize = 4;
-/// If more than [`OWNERS_MAX`] members start together, each has the states of the others after this
-/// time.
-const FIRST_STATE_MAX: Duration = Duration::from_secs(2);
+/// If more than [`OWNERS_MAX`] members start together, each asks a sample of the others for this
+/// time, and needs responses of [`SAMPLE_MIN`].
+const SAMPLE_TIME: Duration = Duration::from_secs(2);
+const SAMPLE_MIN: usize = 4;
 /// If at most so many members start together, each asks all others whether it has their states.
 const OWNERS_MAX: usize = 64;
 const BOARD_OWNERS_MAX: usize = 4;
@@ -42,22 +50,38 @@ const SETTLE_TIME: Duration = Duration::from_millis(100);
 /// If a larger store is too small, those of all members may be: then one of them must answer.
 const SMALL_STORE: usize = 16 << 20;
 
-/// Whether this member has had the states of all others since its start.
+/// Whether this member is synchronised: it has bootstrapped its cluster, or has had all states of a
+/// synchronised member.
 pub(super) struct Loading<M: Memory> {
     pub is_over: bool,
-    /// Whether there were no others when it started.
+    /// Whether it has bootstrapped before it knew any other member.
     is_first: bool,
+    /// What the other members are, or were when it became synchronised.
+    peers: Peers,
+    /// When a synchronised member has responded last.
+    synchronised_peer_at: Option<Instant>,
+    idle_comparisons: u8,
     /// Whether this member has a state of which it has published nothing yet.
     is_unpublished: bool,
     /// Whether its store is small, and it has done without a state.
     lacks_room: bool,
     /// Since when this member knows others.
     since: Instant,
-    /// The members whose whole states are here, by their own words. Emptied when the others change.
+    /// The members that have responded as unsynchronised, and whose whole states are here. Emptied
+    /// when the others change.
     confirmed: M::List<NodeId, BOARD_OWNERS_MAX, OWNERS_MAX>,
     /// The hash of all other members, and since when they have been the same.
     others: u64,
     same_since: Instant,
+}
+
+/// The other live members that have state.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Peers {
+    None,
+    /// At least one may be synchronised.
+    Unknown,
+    Unsynchronised,
 }
 
 impl<M: Memory> Loading<M> {
@@ -65,6 +89,9 @@ impl<M: Memory> Loading<M> {
         Self {
             is_over,
             is_first: false,
+            peers: Peers::None,
+            synchronised_peer_at: None,
+            idle_comparisons: 0,
             is_unpublished: false,
             lacks_room: false,
             since: now,
@@ -74,29 +101,23 @@ impl<M: Memory> Loading<M> {
         }
     }
 
-    /// Looks at the other members. `has_all`: nothing is being fetched.
-    pub(super) fn check(
-        &mut self,
-        members: &dyn Members,
-        own: NodeId,
-        has_all: bool,
-        now: Instant,
-    ) {
-        let first = members.next_after(own, Layer::State.capability());
-        if first.is_none() {
-            self.since = now;
+    /// Looks at the other members.
+    pub(super) fn check(&mut self, members: &dyn Members, own: NodeId, now: Instant) {
+        if self.is_over {
+            return;
         }
-        // It may lack a state for which it has no room, so no comparison shows equality.
-        self.is_over |= has_all && self.time(now) > LOADING_MAX;
-        if !self.is_over
-            && let Some(first) = first
-        {
-            self.is_over = self.check_confirmations(members, first, now) && has_all;
-        }
+        self.peers = match members.next_after(own, Layer::State.capability()) {
+            Some(first) if self.check_confirmations(members, first, now) => Peers::Unsynchronised,
+            Some(_) => Peers::Unknown,
+            None => {
+                self.since = now;
+                Peers::None
+            }
+        };
     }
 
-    /// Notes whether the others are still the same. Returns whether each of them has said that its
-    /// state is here. False if there are too many.
+    /// Notes whether the others are still the same. Returns whether each of them has responded as
+    /// unsynchronised, or a sample if there are too many.
     fn check_confirmations(&mut self, members: &dyn Members, first: NodeId, now: Instant) -> bool {
         let (mut others, mut is_confirmed, mut next) = (0, true, first);
         for _ in 0..self.confirmed.len_max() {
@@ -118,7 +139,11 @@ impl<M: Memory> Loading<M> {
             self.confirmed.reset();
             return false;
         }
-        is_confirmed && next == first && now.since(self.same_since) >= SETTLE_TIME
+        if next == first {
+            is_confirmed
+        } else {
+            self.confirmed.as_slice().len() >= SAMPLE_MIN && self.time(now) > SAMPLE_TIME
+        }
     }
 
     pub(super) fn has_confirmed(&self, member: NodeId) -> bool {
@@ -176,6 +201,12 @@ impl<M: Memory> Messages<M> {
         Ok(end)
     }
 
+    /// Announces the state of this member from the position `since` on to one member, at once.
+    pub fn announce_state_to(&mut self, member: NodeId, since: u64) {
+        let log = self.own_log(Lane::State);
+        self.send(member, Content::Announcement { log, since, flags: Flags::default() });
+    }
+
     /// Number of bytes that can still be published, with up to 8 bytes more for each record.
     pub fn state_room(&self) -> usize {
         let held = self.logs.held_len(self.own_log(Lane::State));
@@ -189,8 +220,8 @@ impl<M: Memory> Messages<M> {
         }
     }
 
-    /// In the layer for state: whether this member has had the whole state of all others since its
-    /// start.
+    /// In the layer for state: whether this member is synchronised. It has had all states of a
+    /// member that was synchronised itself, or it has [bootstrapped](Self::bootstrap) the cluster.
     pub fn is_complete(&self) -> bool {
         self.loading.is_over
     }
@@ -200,32 +231,72 @@ impl<M: Memory> Messages<M> {
         !self.loading.is_over && self.fetches.requested() >= STATES_AT_ONCE
     }
 
-    /// This member is the first one of its cluster: there are no other states.
-    pub fn begin_cluster(&mut self) {
-        self.loading.is_over = true;
-        self.loading.is_first = true;
+    /// Whether there is no synchronised member to wait for among the live ones: there are none with
+    /// state, or all have responded as unsynchronised and their states are here.
+    pub fn are_peers_unsynchronised(&mut self, members: &dyn Members, now: Instant) -> bool {
+        // Members may have appeared since the last comparison, as when a partition heals.
+        self.loading.check(members, self.id, now);
+        let Loading { peers, same_since, synchronised_peer_at, .. } = self.loading;
+        if synchronised_peer_at.is_some_and(|at| now.since(at) < SYNCHRONISED_PEER_TIME) {
+            return false;
+        }
+        let is_settled = now.since(same_since) >= SETTLE_TIME && self.fetches.is_empty();
+        peers == Peers::None || (peers == Peers::Unsynchronised && is_settled)
     }
 
-    /// Tells a member that it has all states. One that has just started itself, or lacks room,
+    /// Declares this member synchronised, because there is no synchronised member to wait for.
+    /// Other members then become synchronised through it.
+    pub fn bootstrap(&mut self) {
+        if !self.loading.is_over {
+            self.loading.is_over = true;
+            self.loading.is_first = self.loading.peers == Peers::None;
+            self.loading.peers = Peers::Unsynchronised;
+        }
+    }
+
+    /// Whether this member is synchronised, and was present when its cluster was bootstrapped: by
+    /// itself, or by a member that had just responded as unsynchronised like all others.
+    pub fn has_seen_bootstrap(&self) -> bool {
+        self.loading.is_over && self.loading.peers == Peers::Unsynchronised
+    }
+
+    /// Tells a member that it has all states. One that is not synchronised itself, or lacks room,
     /// knows only of its own state whether it is there.
     pub(super) fn confirm_equality(&mut self, member: NodeId, part: Part) {
-        if self.settings.layer != Layer::State || part != Part::ALL || self.loading.is_unpublished {
+        if self.settings.layer != Layer::State {
             return;
         }
         // The others may have started together with the first one.
         let is_new = self.loading.is_first && self.now.since(self.started_at) < START_TIME;
-        let knows_all =
-            (self.loading.is_over && !is_new) || self.loading.time(self.now) > FIRST_STATE_MAX;
-        let own = Content::Confirm(self.own_log(Lane::State));
-        let can_tell = knows_all && !self.loading.lacks_room;
-        self.send(member, if can_tell { Content::Complete } else { own });
+        let can_tell = self.loading.is_over && !is_new && !self.loading.lacks_room;
+        match part {
+            Part::NONE if can_tell => self.send(member, Content::Complete(part)),
+            Part::ALL if self.loading.is_unpublished => {}
+            Part::ALL if can_tell => self.send(member, Content::Complete(part)),
+            Part::ALL => self.send(member, Content::Confirm(self.own_log(Lane::State))),
+            _ => {}
+        }
     }
 
-    /// A member has no state that this one does not know of.
-    pub(super) fn handle_complete(&mut self, from: NodeId, complete: Complete) {
-        self.note_reply(from, Reply { cookie: complete.cookie, ..Reply::default() });
+    /// A synchronised member has no state in a part that this one does not know of.
+    pub(super) fn handle_complete(
+        &mut self,
+        members: &dyn Members,
+        from: NodeId,
+        Complete { cookie, part }: Complete,
+    ) {
+        self.note_reply(from, Reply { cookie, ..Reply::default() });
+        let loading = &mut self.loading;
+        loading.check(members, self.id, self.now);
+        loading.synchronised_peer_at = Some(self.now);
         // Another member may have announced bytes that the sender lacks too.
-        self.loading.is_over |= self.fetches.is_empty();
+        if !self.fetches.is_empty() {
+            return;
+        }
+        loading.idle_comparisons = loading.idle_comparisons.saturating_add(1);
+        let is_overdue = loading.time(self.now) > LOADING_MAX
+            && loading.idle_comparisons >= IDLE_COMPARISONS_MIN;
+        loading.is_over |= part == Part::ALL || is_overdue;
     }
 
     /// Whether this member has a state of which it has published nothing yet. Meanwhile no other
@@ -234,7 +305,7 @@ impl<M: Memory> Messages<M> {
         self.loading.is_unpublished = is_unpublished;
     }
 
-    /// The owner of a log says where it ends.
+    /// The owner of a log says where it ends, which it does only if it is not synchronised.
     pub(super) fn note_own_end(&mut self, from: NodeId, id: LogId, end: u64) {
         let is_whole = id.lane == Lane::State && id.owner == from && end <= self.logs.end(id);
         if is_whole {
@@ -245,9 +316,12 @@ impl<M: Memory> Messages<M> {
     /// The members that a member that has just started asks next: random ones, of which one may
     /// know of all states, and as many that have yet to confirm that their own state is here.
     pub(super) fn compare_all(&mut self, members: &dyn Members) {
-        for _ in 0..LOADING_FANOUT / 2 {
+        for round in 0..LOADING_FANOUT / 2 {
             let Some(random) = self.random_member(members, None) else { return };
             self.send(random, Content::Digest);
+            if round == 0 && self.loading.time(self.now) > SLOW_LOADING_TIME {
+                self.send(random, Content::Part(Part::NONE));
+            }
             if let Some(other) = self.loading.next_unconfirmed(members, random) {
                 self.send(other, Content::Digest);
             }

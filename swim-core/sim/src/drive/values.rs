@@ -174,7 +174,9 @@ impl Cluster {
 
 fn member(node: &TestNode, now: Instant) -> (State, Values) {
     let run = (node.id(), node.local().generation);
-    (State::new(Limits::default(), run, node.layer_secret(), now), Values::new(now))
+    let mut state = State::new(Limits::default(), run, node.layer_secret(), now);
+    state.bootstrap();
+    (state, Values::new(now))
 }
 
 fn unix_time(now: Instant) -> Duration {

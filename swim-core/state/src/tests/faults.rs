@@ -187,7 +187,7 @@ fn a_cluster_that_starts_at_once_is_complete_within_half_a_second_and_not_too_ea
             net.update(member, &[("load", Some(b"1"))]);
         }
         if has_first {
-            net.members.get_mut(&1).unwrap().1.begin_cluster();
+            net.members.get_mut(&1).unwrap().1.bootstrap();
         }
         let mut complete_at = std::collections::BTreeMap::new();
         for millis in 1..=500 {

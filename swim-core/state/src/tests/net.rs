@@ -9,7 +9,7 @@ use swim_protocol::storage::Growable;
 use swim_protocol::{Config, Identity, Instant, Node, NodeId};
 use swim_test_node::TestNode;
 
-use crate::{Change, Entry, Limits, State, Values};
+use crate::{Change, Entry, Limits, SeedCount, State, VALUES_CAPABILITY, Values};
 
 pub type Member = (TestNode, State);
 type Flight = (u16, u16, Vec<u8>);
@@ -48,6 +48,7 @@ pub struct Net {
     /// The time since 1970 at [`Instant::ZERO`], and what each clock is ahead, in milliseconds.
     pub epoch: u64,
     pub ahead: BTreeMap<u16, i64>,
+    seeds: BTreeMap<u16, Vec<u16>>,
 }
 
 impl Net {
@@ -75,6 +76,7 @@ impl Net {
             values: BTreeMap::new(),
             epoch: UNIX_TIME,
             ahead: BTreeMap::new(),
+            seeds: BTreeMap::new(),
         };
         (1..=count).for_each(|address| net.start(address, Limits::default(), ROWS));
         net.pass(10_000);
@@ -89,7 +91,7 @@ impl Net {
 
     pub fn start_with_seeds(&mut self, address: u16, limits: Limits, rows: usize, seeds: &[u16]) {
         self.starts += 1;
-        let capabilities = Layer::State.capability();
+        let capabilities = Layer::State.capability() | VALUES_CAPABILITY;
         let identity = Identity { capabilities, ..Identity::new(id(address), address) };
         let secret = u128::from(self.starts) << 64 | 5;
         let storage = Growable::new(rows, 64);
@@ -99,6 +101,7 @@ impl Net {
         for seed in seeds {
             node.join(*seed, self.now).unwrap();
         }
+        self.seeds.insert(address, seeds.to_vec());
         self.values.insert(address, Values::new(self.now));
         self.members.insert(address, (node, state));
         self.poll(address);
@@ -154,6 +157,14 @@ impl Net {
     fn poll_events(&mut self, address: u16) {
         let (unix_time, now) = (self.unix_time(address), self.now);
         let (node, state) = self.members.get_mut(&address).unwrap();
+        if !state.is_complete() {
+            let seeds = &self.seeds[&address];
+            let is_live =
+                |seed: &&u16| node.member(id(**seed)).is_some_and(|it| it.status.is_live());
+            let joined = seeds.iter().filter(is_live).count();
+            let seeds = SeedCount { joined, missing: seeds.len() - joined, includes_self: false };
+            state.try_bootstrap(node, seeds, crate::BOOTSTRAP_DELAY, now);
+        }
         let mut values = self.values.get_mut(&address);
         while let Some(event) = node.poll_event() {
             if let (Some(values), Some(member)) = (&mut values, event.member()) {
@@ -164,6 +175,9 @@ impl Net {
             if !values.as_mut().is_some_and(|it| it.handle_change(state, &change, unix_time, now)) {
                 self.changes.push((address, change));
             }
+        }
+        if let Some(values) = &mut values {
+            values.send_acks(state, now);
         }
         if let Some(values) = values.filter(|it| it.poll_timeout().is_some_and(|at| at <= now)) {
             values.handle_timeout(state, node, unix_time, now);

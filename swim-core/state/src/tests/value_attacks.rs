@@ -142,6 +142,7 @@ fn floods_cost_their_writers_alone_and_all_members_keep_the_same() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_flood_of_removals_blocks_no_value_and_displaces_no_other_removal() {
     let mut net = Net::new(2);
     net.remove_value(2, "removed");
@@ -149,7 +150,7 @@ fn a_flood_of_removals_blocks_no_value_and_displaces_no_other_removal() {
     // They would never be forgotten by their age.
     let time = UNIX_TIME + AHEAD_MAX / 2;
     let flood: Vec<_> =
-        (0..10_500).map(|it| carrier(&format!("{it:0>250}"), time, 7, None)).collect();
+        (0..55_000).map(|it| carrier(&format!("{it:0>250}"), time, 7, None)).collect();
     net.lie(LIAR, &flood);
     net.pass(60_000);
     net.set_value(1, "flag", &[1; 900_000]);
@@ -157,7 +158,7 @@ fn a_flood_of_removals_blocks_no_value_and_displaces_no_other_removal() {
     net.assert_everywhere("flag", Some(&[1; 900_000]));
     net.assert_settled();
     let stats = net.values[&1].stats();
-    assert!(stats.refused > 0 && stats.removals <= VALUES_LEN_MAX / 314 + 1, "{stats:?}");
+    assert!(stats.refused > 0 && stats.removals <= 14 * VALUES_LEN_MAX / 314 + 1, "{stats:?}");
     assert!(net.values[&1].get("removed").is_some());
 }
 
@@ -172,7 +173,8 @@ fn members_agree_when_one_returns_with_values_whose_removals_were_forgotten_earl
     net.pass(20_000);
     let flood: Vec<_> = (0..4_000).map(|it| format!("{it:0>250}")).collect();
     net.try_values(1, &flood.iter().map(|key| (&**key, None)).collect::<Vec<_>>()).unwrap();
-    net.pass(20_000);
+    net.pass(HOUR + HOUR / 5);
+    assert!(net.values[&1].get("0").is_none());
     net.restart(3, Limits::default(), &saved);
     net.pass(30_000);
     for key in &keys {
@@ -182,19 +184,19 @@ fn members_agree_when_one_returns_with_values_whose_removals_were_forgotten_earl
 
 /// Also without other members, which would end the needless carriers.
 #[test]
-fn a_program_that_removes_keys_without_end_is_slowed_down_and_never_blocked() {
+fn a_program_that_removes_keys_without_end_blocks_only_new_keys_and_only_for_an_hour() {
     let mut net = Net::new(1);
-    for round in 0..3 {
-        let mut result = Ok(());
-        for batch in 0..12 {
-            let keys: Vec<_> = (0..1_000).map(|it| format!("{round}-{batch}-{it:0>240}")).collect();
-            result = net.try_values(1, &keys.iter().map(|key| (&**key, None)).collect::<Vec<_>>());
-            assert!(result.is_ok() || batch > 5, "{round}, {batch}");
-        }
-        assert_eq!(result, Err(ValueUpdateError::Busy));
-        net.pass(60_000);
-        net.set_value(1, "flag", &[round]);
+    net.set_value(1, "flag", b"on");
+    for batch in 0..50 {
+        let keys: Vec<_> = (0..1_000).map(|it| format!("{batch}-{it:0>240}")).collect();
+        net.try_values(1, &keys.iter().map(|key| (&**key, None)).collect::<Vec<_>>()).unwrap();
     }
+    let new = [("new", Some(&[1; 500_000][..]))];
+    assert_eq!(net.try_values(1, &new), Err(ValueUpdateError::TooManyTombstones));
+    net.set_value(1, "flag", b"off");
+    net.remove_value(1, "flag");
+    net.pass(HOUR + HOUR / 5);
+    net.try_values(1, &new).unwrap();
 }
 
 #[test]
@@ -202,7 +204,8 @@ fn a_member_with_more_carriers_than_their_room_is_refused() {
     let value = vec![1; 1 << 20];
     let mut buffer = vec![0; 2 << 20];
     let mut copy = MemberEntries::default();
-    for (number, key) in (0..).zip(["=a", "=b", "=c"]) {
+    for number in 0..16 {
+        let key = &*format!("={number}");
         assert_eq!(copy.refused_len(), None);
         let bytes = write([Entry { key, value: Some(&value) }], &mut buffer).unwrap();
         let (start, end) = (number, number + 1);

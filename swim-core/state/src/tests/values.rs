@@ -72,7 +72,7 @@ impl Net {
         let unix_time = self.unix_time(at);
         let state = &mut self.members.get_mut(&at).unwrap().1;
         if seeds.is_empty() {
-            state.begin_cluster();
+            state.bootstrap();
         }
         if !saved.is_empty() {
             self.values.get_mut(&at).unwrap().restore(state, saved, unix_time, self.now).unwrap();

@@ -15,13 +15,14 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use swim_messages::{Layer, Members};
-use swim_protocol::{Instant, NodeId};
+use swim_protocol::{Instant, NodeId, Quota};
 
+use crate::acks::WriteId;
 use crate::record::{CARRIER_PREFIX, Entry};
 use crate::state::{Change, State};
 
 use carrying::{Carrying, SETTLE_TIME, Surroundings, carry};
-pub use saved::DamagedValues;
+pub use saved::{DamagedValues, read_saved_values};
 use saved::{OldValues, Saved};
 use table::{Candidates, Table};
 use version::{Borrowed, CLOCK_MAX, HORIZON, millis, time_max};
@@ -30,8 +31,19 @@ pub use version::{VALUE_KEY_LEN_MAX, VALUES_LEN_MAX, Version};
 /// How long a removal is remembered. A member that runs, but is cut off for longer, can bring the
 /// value back.
 const REMOVAL_KEPT: Duration = Duration::from_secs(30 * 24 * 3_600);
+/// How long a tombstone is kept at least, however many there are.
+const REMOVAL_KEPT_MIN: Duration = Duration::from_secs(3_600);
+/// The capacity for tombstones that are older than [`REMOVAL_KEPT_MIN`], in bytes.
+const OLD_REMOVALS_LEN_MAX: usize = 1 << 20;
+/// A writer accepts new keys while values and tombstones take at most so many bytes. Values count
+/// because each can become a tombstone, and a deletion is never refused. It is enough for the old
+/// tombstones, all values, and ten replacements of all keys.
+const VERSIONS_LEN_MAX: usize = OLD_REMOVALS_LEN_MAX + 11 * VALUES_LEN_MAX;
 /// The time between two searches for removals to forget.
-const SWEEP_INTERVAL: Duration = Duration::from_secs(3_600);
+const SWEEP_INTERVAL: Duration = Duration::from_secs(600);
+/// How often in a second a member that lacks versions compares all writes of another one with its
+/// table, in order to acknowledge them.
+const ACK_SEARCHES_PER_SECOND: u16 = 20;
 /// A member carries no value until it is complete, or has known another member for this time.
 /// Otherwise each restart would send all saved values to all members.
 const START_TIME: Duration = Duration::from_secs(1);
@@ -55,7 +67,8 @@ const SELECTION_DELAY_PER_CARRIER: Duration = Duration::from_micros(20);
 /// Every member has all values, and changes any. The change with the latest time wins, at all
 /// members. `unix_time` in the calls is the time since 1970 by the clock of this machine.
 ///
-/// These lines belong to [the loop](crate#the-loop), before its packets are sent:
+/// The node must announce [`VALUES_CAPABILITY`](crate::VALUES_CAPABILITY) beside the capability of
+/// the state. These lines belong to [the loop](crate#the-loop), before its packets are sent:
 ///
 /// ```
 /// # use core::time::Duration;
@@ -78,6 +91,7 @@ const SELECTION_DELAY_PER_CARRIER: Duration = Duration::from_micros(20);
 ///         println!("{}: {} = {:?}", change.member, change.key, change.value);
 ///     }
 /// }
+/// values.send_acks(&mut state, now);
 /// if values.poll_timeout().is_some_and(|due| due <= now) {
 ///     values.handle_timeout(&mut state, &node, unix_time, now);
 /// }
@@ -105,6 +119,7 @@ pub struct Values {
     select_at: Option<Instant>,
     selection_delay: Duration,
     sweep_at: Instant,
+    ack_searches: Quota,
     refused: u64,
     dropped: u64,
 }
@@ -148,11 +163,14 @@ pub enum ValueUpdateError {
         /// Maximum length, in bytes.
         len_max: usize,
     },
-    /// Too many changes in a short time: values and removals together take more than 3 MiB.
+    /// So many keys were deleted within the last hour that there is no capacity for a new key.
     #[error(
-        "values and removals would take more than 3 MiB; change fewer at once, or try again in \
-         some seconds"
+        "too many keys were deleted within the last hour, and their tombstones fill the store \
+         (12 MiB); existing keys can be changed and deleted, new ones must wait up to an hour"
     )]
+    TooManyTombstones,
+    /// Too many concurrent changes: values and tombstones together take more than 16 MiB.
+    #[error("values and tombstones would take more than 16 MiB; try again in some seconds")]
     Busy,
     /// The change would get a time that other members refuse.
     #[error(
@@ -182,6 +200,7 @@ impl Values {
             select_at: None,
             selection_delay: SELECTION_DELAY,
             sweep_at: now.after(SWEEP_INTERVAL),
+            ack_searches: Quota::new(ACK_SEARCHES_PER_SECOND, ACK_SEARCHES_PER_SECOND),
             refused: 0,
             dropped: 0,
         }
@@ -191,7 +210,11 @@ impl Values {
     /// running members get them together.
     ///
     /// An equal value is a change too, and so is the removal of a value that is not here: behind a
-    /// cut, the value may have changed before.
+    /// cut, the value may have changed before. Only when the store is full of tombstones, removing
+    /// a value that is not here does nothing.
+    ///
+    /// The change is lost if this member crashes before another one has it: see
+    /// [`request_ack`](Self::request_ack).
     ///
     /// # Errors
     ///
@@ -211,6 +234,7 @@ impl Values {
             }
             versions.insert(*key, Borrowed { time, writer: state.id(), value: *value });
         }
+        self.check_tombstones(&mut versions, millis(unix_time))?;
         self.check_room(&versions)?;
         let carriers: Vec<_> = versions.iter().map(|(key, it)| (*key, Some(*it))).collect();
         carry(state, &carriers, now).map_err(|_| ValueUpdateError::Busy)?;
@@ -219,6 +243,28 @@ impl Values {
         }
         self.select_if_needed(state, now);
         Ok(())
+    }
+
+    /// Publishes the changes of this member at once, instead of batching them, and asks other
+    /// members to acknowledge them, for up to 10 s. When [`State::acknowledged`] has reached the
+    /// result, another member that stores values has all changes so far, or later versions.
+    pub fn request_ack(
+        &mut self,
+        state: &mut State,
+        members: &dyn Members,
+        now: Instant,
+    ) -> WriteId {
+        state.request_ack(members, now)
+    }
+
+    /// Acknowledges the writes of other members that are here now. Call it after
+    /// [`handle_change`](Self::handle_change) has had all changes, unless this member is about to
+    /// stop.
+    pub fn send_acks(&mut self, state: &mut State, now: Instant) {
+        state.send_acks(|state, writer| {
+            // A full table may have refused one of the versions.
+            !self.lacks_versions || (self.ack_searches.take(now) && self.has_writes(state, writer))
+        });
     }
 
     /// The latest version of a value, also if it is a removal that is still remembered.
@@ -259,12 +305,8 @@ impl Values {
     }
 
     /// The number of values and removals that this member has written, and that no other living
-    /// member carries yet. They can be lost if it ends now. 0 if there is no other one to take
-    /// them.
+    /// member carries yet. They can be lost if it ends now.
     pub fn unconfirmed(&self, state: &State, members: &dyn Members) -> usize {
-        if members.next_after(state.id(), Layer::State.capability()).is_none() {
-            return 0;
-        }
         let mut count = 0usize;
         for (key, _) in state.carriers(state.id()) {
             let Some(version) = self.get(key).map(Version::borrowed) else { continue };
@@ -374,7 +416,7 @@ impl Values {
         state.set_holds_uncarried(self.carrying.holds_uncarried() || awaits_decision);
     }
 
-    /// All versions as bytes, for [`restore`](Self::restore) in the next run: at most 3 MiB. They
+    /// All versions as bytes, for [`restore`](Self::restore) in the next run: at most 16 MiB. They
     /// have no checksum.
     pub fn save(&self, unix_time: Duration) -> Vec<u8> {
         match &self.old_values {
@@ -384,7 +426,8 @@ impl Values {
         }
     }
 
-    /// Takes over what [`save`](Self::save) has returned. Call it once, before the first packet.
+    /// Takes over what [`save`](Self::save) has returned. Call it before the first packet.
+    /// Later calls, and calls with the bytes of other members, merge the versions in the same way.
     ///
     /// If the bytes are older than 30 days, the cluster may have removed some of these values and
     /// forgotten that. Then this member does not pass them on until 5 s after its first contact.
@@ -431,6 +474,44 @@ impl Values {
         Ok(time)
     }
 
+    /// Whether the table has every version that `writer` has written and carries, or a later one.
+    fn has_writes(&self, state: &State, writer: NodeId) -> bool {
+        state.carriers(writer).all(|(key, bytes)| {
+            let Some(version) = Borrowed::read(bytes) else { return false };
+            let is_here = self.table.get(key).is_some_and(|known| known.borrowed() >= version);
+            is_here || version.writer != writer
+        })
+    }
+
+    /// If the changes leave no capacity for tombstones, refuses new keys, and drops deletions of
+    /// keys that the table does not have.
+    fn check_tombstones(
+        &self,
+        versions: &mut Candidates<'_>,
+        clock: u64,
+    ) -> Result<(), ValueUpdateError> {
+        let usage = self.table.usage_with(versions.iter().map(|(key, it)| (*key, *it)));
+        // Values that exceed their own limit get the error for that.
+        let len = usage.values_len.min(VALUES_LEN_MAX).saturating_add(usage.removals_len);
+        let is_present = |key: &&str| self.table.get(key).is_some();
+        if len <= VERSIONS_LEN_MAX || versions.keys().all(is_present) {
+            return Ok(());
+        }
+        // Tombstones from the future do not expire, so they would block new keys for good.
+        let future = clock.saturating_add(millis(REMOVAL_KEPT_MIN));
+        let tombstones =
+            self.table.iter("").filter(|(_, it)| it.value.is_none() && it.time > future);
+        let future_lens = tombstones.map(|(key, version)| version.borrowed().len(key));
+        if future_lens.fold(len, usize::saturating_sub) <= VERSIONS_LEN_MAX {
+            return Ok(());
+        }
+        if versions.iter().any(|(key, it)| it.value.is_some() && !is_present(key)) {
+            return Err(ValueUpdateError::TooManyTombstones);
+        }
+        versions.retain(|key, _| is_present(key));
+        Ok(())
+    }
+
     fn check_room(&self, versions: &Candidates<'_>) -> Result<(), ValueUpdateError> {
         let usage = self.table.usage_with(versions.iter().map(|(key, it)| (*key, *it)));
         // After a cut, the room can be more than full. Values can still be removed and replaced.
@@ -469,8 +550,9 @@ impl Values {
     /// times, and would give it to each other without end.
     fn is_forgotten(&self, key: &str, version: Borrowed<'_>, clock: u64) -> bool {
         // The own clock must agree: one member with a wrong clock can move the horizon.
-        let is_expired = version.time <= self.table.horizon() && has_expired(key, version, clock);
-        is_expired && self.table.get(key).is_none()
+        let removals_len = self.table.usage().removals_len.saturating_add(version.len(key));
+        let is_expired = has_expired(key, version, clock, removals_len);
+        is_expired && version.time <= self.table.horizon() && self.table.get(key).is_none()
     }
 
     fn set(&mut self, key: &str, version: Option<Version>, now: Instant) {
@@ -543,14 +625,20 @@ impl Values {
         if self.old_values.is_some() {
             return;
         }
+        let mut removals = Vec::new();
+        for (key, version) in self.table.iter("").filter(|(_, it)| it.value.is_none()) {
+            removals.push((version.borrowed(), key));
+        }
+        removals.sort_unstable();
+        let mut removals_len = self.table.usage().removals_len;
         let mut forgotten = Vec::new();
         let mut time = 0;
-        for (key, version) in self.table.iter("") {
-            let version = version.borrowed();
+        for (version, key) in removals {
             // A member without room may never have seen the removal.
-            if has_expired(key, version, clock)
+            if has_expired(key, version, clock, removals_len)
                 && !self.carrying.is_contested(key, version, state, members)
             {
+                removals_len = removals_len.saturating_sub(version.len(key));
                 forgotten.push(Arc::clone(key));
                 time = time.max(version.time);
             }
@@ -606,8 +694,10 @@ impl Values {
     }
 }
 
-/// Whether the version is a removal that is older than [`REMOVAL_KEPT`].
-fn has_expired(key: &str, version: Borrowed<'_>, clock: u64) -> bool {
+/// Whether the version is a tombstone that is old enough to be forgotten, in a table whose
+/// tombstones take `removals_len` bytes.
+fn has_expired(key: &str, version: Borrowed<'_>, clock: u64, removals_len: usize) -> bool {
+    let kept = if removals_len > OLD_REMOVALS_LEN_MAX { REMOVAL_KEPT_MIN } else { REMOVAL_KEPT };
     let is_removal = version.value.is_none() && key != HORIZON;
-    is_removal && clock.saturating_sub(version.time) > millis(REMOVAL_KEPT)
+    is_removal && clock.saturating_sub(version.time) > millis(kept)
 }

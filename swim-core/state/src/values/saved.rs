@@ -15,8 +15,19 @@ use crate::record::{CARRIER_PREFIX, Entry, is_key, write};
 /// Saved values cannot be read. None of them was restored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the values are damaged")]
-#[non_exhaustive]
 pub struct DamagedValues;
+
+/// The keys and versions in the result of [`Values::save`](super::Values::save), without
+/// tombstones, in the order of the keys.
+///
+/// # Errors
+///
+/// The bytes are damaged.
+pub fn read_saved_values(bytes: &[u8]) -> Result<Vec<(&str, Version)>, DamagedValues> {
+    let versions = Saved::read(bytes).ok_or(DamagedValues)?.versions.into_iter();
+    let values = versions.filter(|(key, version)| *key != HORIZON && version.value.is_some());
+    Ok(values.map(|(key, version)| (key, version.to_version())).collect())
+}
 
 /// What saved bytes have.
 pub(super) struct Saved<'s> {

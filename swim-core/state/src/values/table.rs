@@ -11,8 +11,8 @@ use crate::entries::CARRIERS_LEN_MAX;
 /// The values that a member keeps, in bytes. Twice what a writer accepts: both sides of a cut can
 /// fill the room, and neither loses a value.
 const VALUES_KEPT_MAX: usize = 2 * VALUES_LEN_MAX;
-/// The removals that a member keeps, in bytes. They have room of their own: no call frees it, so
-/// they would block all new values for 30 days.
+/// The tombstones that a member keeps, in bytes. More than a writer accepts, so only writers that
+/// do not see each other's tombstones can exceed it.
 const REMOVALS_KEPT_MAX: usize = CARRIERS_LEN_MAX - VALUES_KEPT_MAX;
 
 /// Versions by key, of which not all may fit.

@@ -7,26 +7,20 @@ use std::time::Duration;
 
 use swim_tokio::{JoinFailure, Swim};
 use tokio::sync::SetOnce;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::sleep;
 
 /// Requests for lists wait so long for an agent that has just started: it usually has the entries
 /// of the others by then, or is the first one of its cluster. Then they get an error.
-pub const START_TIME: Duration = Duration::from_millis(2_500);
-/// An agent without seeds may be the first one of its cluster. But the agent that is the seed of
-/// all others has none either: after its restart, it is alone until one of them notices it, up to
-/// 1.7 s later. Meanwhile it must not seem to have everything.
-const NOTICE_TIME: Duration = Duration::from_secs(2);
-/// The time between two looks whether that has happened.
-const NOTICE_INTERVAL: Duration = Duration::from_millis(10);
-/// An agent that has found no other member for this time counts as the only one. The others may
-/// have failed, and its own services still work.
+pub const START_TIME: Duration = Duration::from_millis(3_500);
+/// An agent that has found no synchronised member for this time lists the services that it has. The
+/// others may have failed, and its own services are still healthy.
 const SEARCH_TIME: Duration = Duration::from_secs(20);
 /// The time between two looks for other members.
 const SEARCH_INTERVAL: Duration = Duration::from_secs(1);
 
 #[derive(Default)]
 pub struct Completeness {
-    /// The agent has what the others had when it joined.
+    /// The agent is synchronised: it has what the others had when it joined.
     pub complete: SetOnce<()>,
     /// Lists of what all members offer are right: the same, or there seem to be no others.
     pub catalog_ready: SetOnce<()>,
@@ -42,13 +36,6 @@ impl Completeness {
     }
 
     async fn load(&self, swim: &Swim) {
-        let noticed = async {
-            while swim.live_count() <= 1 {
-                sleep(NOTICE_INTERVAL).await;
-            }
-        };
-        // An error if there is no other member, or none that has answered yet.
-        let _ = timeout(NOTICE_TIME, noticed).await;
         if swim.entries().complete().await.is_ok() {
             // Errors if they are set already.
             let _ = self.complete.set(());
@@ -58,11 +45,13 @@ impl Completeness {
 
     /// Does not return.
     async fn search(&self, swim: &Swim) {
-        let mut alone_since = Instant::now();
-        while alone_since.elapsed() < SEARCH_TIME {
+        let mut searched = Duration::ZERO;
+        while searched < SEARCH_TIME {
             sleep(SEARCH_INTERVAL).await;
-            if swim.live_count() > 1 || is_refused(swim) {
-                alone_since = Instant::now();
+            if is_refused(swim) {
+                searched = Duration::ZERO;
+            } else if swim.entries().awaits_bootstrap() {
+                searched += SEARCH_INTERVAL;
             }
         }
         let _ = self.catalog_ready.set(());

@@ -18,6 +18,9 @@ use crate::print::{events_of, name_of, unnamed};
 use crate::report::{AgentEvent, Report, json_len};
 use completeness::Completeness;
 pub use completeness::START_TIME;
+
+/// How long a request for values waits after the start, in case the agent is just catching up.
+const CATCH_UP_TIME: std::time::Duration = std::time::Duration::from_millis(200);
 use history::{History, HistoryEntry, Step};
 use readiness::Readiness;
 
@@ -175,7 +178,49 @@ impl Feed {
         self.completeness.catalog_ready.initialized()
     }
 
-    /// The error for a request that needs the services or the values of all members before that.
+    /// Waits until the agent may read and write values: it is synchronised, or has saved values and
+    /// has searched for the others long enough. Cancel safe.
+    pub async fn values_ready(&self) {
+        if self.swim.values().has_saved_values() {
+            self.catalog_ready().await;
+        } else {
+            self.complete().await;
+        }
+    }
+
+    /// Whether [`values_ready`](Self::values_ready) returns at once.
+    pub fn are_values_ready(&self) -> bool {
+        self.completeness.complete.initialized()
+            || (self.is_catalog_ready() && self.swim.values().has_saved_values())
+    }
+
+    /// Waits for [`values_ready`](Self::values_ready) while the agent is starting.
+    ///
+    /// # Errors
+    ///
+    /// The reason why the agent must not say that a key is missing, or accept a write.
+    pub async fn check_values(&self) -> Result<(), String> {
+        let patience = START_TIME.saturating_sub(self.started.elapsed()).max(CATCH_UP_TIME);
+        let ready = tokio::time::timeout(patience, self.values_ready()).await;
+        ready.map_err(|_| {
+            format!("the agent lacks the values of the cluster: {}", self.why_incomplete())
+        })
+    }
+
+    /// Why the agent is not synchronised, and what to do.
+    pub fn why_incomplete(&self) -> String {
+        if !self.swim.entries().awaits_bootstrap() {
+            return "it is still loading them from other members; try again".to_owned();
+        }
+        let reason = self.readiness.check(&self.swim).err();
+        let reason = reason.unwrap_or_else(|| "it has found no synchronised member".to_owned());
+        format!(
+            "{reason}; it waits for its seeds. If this is a new cluster, or the other agents are \
+             gone for good, run `swim bootstrap`"
+        )
+    }
+
+    /// The error for a request that needs the services of all members before they are here.
     pub fn not_ready(&self, swim: &Swim, lacked: &str) -> String {
         let reason = self.readiness.check(swim).err();
         let reason = reason.unwrap_or_else(|| "they are on their way".to_owned());

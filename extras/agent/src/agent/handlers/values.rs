@@ -45,7 +45,7 @@ impl Values {
     /// The next event. `None` if there will be none. Cancel safe.
     pub async fn next(&mut self) -> Option<HandlerEvent> {
         // Until then the values are those of the last run, and `swim values` refuses to list them.
-        self.feed.catalog_ready().await;
+        self.feed.values_ready().await;
         // The handler gets the latest value of a key that waits.
         if !self.backlog.is_empty() {
             self.catch_up();
@@ -59,7 +59,7 @@ impl Values {
 
     /// Takes over everything that has changed until now.
     pub fn catch_up(&mut self) {
-        if self.feed.is_catalog_ready() {
+        if self.feed.are_values_ready() {
             let changes = self.watch.take_changes();
             self.push(changes);
         }
