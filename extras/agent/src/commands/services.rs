@@ -84,8 +84,7 @@ enum ChangeCommand {
         #[command(flatten)]
         target: Target,
     },
-    /// End a pause: the checks decide again. Also for a service whose port was taken over by
-    /// another one, if both belong to one program.
+    /// End a pause: the checks decide again.
     Resume {
         #[arg(value_name = "NAME[:PORT]")]
         service: String,

@@ -388,29 +388,6 @@ fn registering_again_hides_no_closed_port_and_ends_no_maintenance() {
 }
 
 #[test]
-fn a_service_loses_its_port_to_another_program_and_not_by_a_failed_check() {
-    let mut machine = Machine::new("consul-ports");
-    let (api, _) = Api::start(&mut machine, "one", &[]);
-    let is_paused = || api.call("GET agent/checks", "").body.contains("_service_maintenance:w");
-    let program = TcpListener::bind("127.0.0.1:0").unwrap();
-    let port = program.local_addr().unwrap().port();
-    api.put("service/register", &reported("w", "web", port));
-    api.put("check/fail/service:w", &Value::Null);
-    api.put("service/register", &reported("a", "admin", port));
-    assert!(!is_paused());
-
-    api.put("check/pass/service:w", &Value::Null);
-    api.put("service/register", &reported("b", "billing", 1));
-    api.wait_for_checks(&["service:w passing"]);
-    drop(program);
-    api.wait_for_checks(&["service:w critical"]);
-    api.put("service/register", &reported("b", "billing", port));
-    assert!(is_paused());
-    api.put("check/register", &json!({ "Name": "job", "ServiceID": "w", "TTL": "1h" }));
-    assert!(is_paused());
-}
-
-#[test]
 fn a_program_that_listens_elsewhere_works_again_after_its_restart() {
     let mut machine = Machine::new("consul-elsewhere");
     let address = free_address();

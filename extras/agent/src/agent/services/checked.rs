@@ -25,8 +25,6 @@ pub struct Checked {
     pub definition: Arc<Definition>,
     /// In the order of its checks.
     pub checkers: Vec<Checker>,
-    /// Its program says that it has the port. It does not with a change of only the checks.
-    pub claims_port: bool,
 }
 
 /// Runs one check of a service, again and again.
@@ -67,7 +65,7 @@ impl Checked {
                 checkers.extend(task.await);
             }
             if checkers.len() == definition.checks.len() {
-                checked.push(Self { definition, checkers, claims_port: true });
+                checked.push(Self { definition, checkers });
             }
         }
         checked

@@ -1,6 +1,7 @@
 //! The services that an agent knows, by the keys of their entries.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -164,6 +165,21 @@ impl Known {
             }
         }
         pauses
+    }
+
+    /// A failing service under another name whose address `added` is about to take. If its program
+    /// has exited, its check may now pass against the new program. `own` is the agent's address.
+    pub fn failing_at_address_of(&self, added: &Definition, own: IpAddr) -> Option<&Offered> {
+        let address = added.address(own);
+        let former = self.with_id(&added.id());
+        if added.port == 0 || former.is_some_and(|it| it.definition.address(own) == address) {
+            return None;
+        }
+        self.offered.values().find(|other| {
+            other.definition.address(own) == address
+                && !other.definition.name.eq_ignore_ascii_case(&added.name)
+                && matches!(other.state(), State::Fails(_))
+        })
     }
 
     /// A service that is about to be added. Programs register again and again: a check that stays

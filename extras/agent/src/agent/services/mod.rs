@@ -33,7 +33,7 @@ use health::State;
 pub use known::Selection;
 use known::{Known, SavedService, log_state};
 pub use offered::PAUSED;
-use offered::{Finding, Pause, Task, change_pauses};
+use offered::{Finding, Pause, Task};
 use ports::Ports;
 use report::Report;
 
@@ -136,10 +136,7 @@ impl Services {
         }
         let mut pauses = Saved::<Pause>::read("pauses", data_dir, swim.id());
         let mut present = pauses.values().clone();
-        present.retain(|key, pause| {
-            let successor = pause.successor.as_ref().unwrap_or(key);
-            all.contains_key(key) && all.contains_key(successor)
-        });
+        present.retain(|key, _| all.contains_key(key));
         if pauses.replace(present) {
             pauses.write_or_report().await;
         }
@@ -156,8 +153,7 @@ impl Services {
         };
         for service in &checked {
             let key = service.definition.key();
-            let mut offered = known.offer(service, now);
-            offered.is_of_last_run = !known.given.contains(&key);
+            let offered = known.offer(service, now);
             known.offered.insert(key, offered);
         }
         let known = Mutex::new(known);
@@ -231,10 +227,7 @@ impl Services {
         for _ in 0..ATTEMPTS_MAX {
             let former = self.0.known.lock().await.definition(id);
             let edited = edit.apply(id, former.as_deref()).map_err(ChangeError::Refused)?;
-            let mut checked = Checked::all(&self.0.swim, [edited]).await;
-            for service in &mut checked {
-                service.claims_port = matches!(edit, Edit::Replace(_) | Edit::Merge(_));
-            }
+            let checked = Checked::all(&self.0.swim, [edited]).await;
             let mut known = self.0.known.lock().await;
             if known.definition(id) == former {
                 return self.change_and_save(Vec::new(), checked, &mut known).await;
@@ -308,7 +301,7 @@ impl Services {
     pub async fn pause(&self, services: Selection<'_>, reason: &str) -> Result<(), ChangeError> {
         let mut known = self.0.known.lock().await;
         let mut pauses = known.pauses.values().clone();
-        let pause = Pause { reason: short(reason), successor: None };
+        let pause = Pause { reason: short(reason) };
         pauses.extend(known.select(services)?.into_iter().map(|key| (key, pause.clone())));
         self.replace_pauses(pauses, &mut known).await
     }
@@ -369,16 +362,8 @@ impl Services {
         added: Vec<Checked>,
         known: &mut Known,
     ) -> Result<(), EntryError> {
-        let ports = self.0.ports.get();
-        if let Some(ports) = ports {
-            // A program may have opened its port just before it was added.
-            ports.refresh();
-        }
         let mut pauses = known.pauses_after_renaming(&added);
-        let claiming = added.iter().filter(|service| service.claims_port);
-        let definitions: Vec<_> = claiming.map(|service| &*service.definition).collect();
-        let own = self.0.swim.advertised().ip();
-        change_pauses(&mut pauses, &known.offered, removed, &definitions, ports, own);
+        pauses.retain(|key, _| !removed.contains(key));
         let mut entries = BTreeMap::from_iter(known.changed_by(&pauses));
         entries.extend(removed.iter().map(|key| (key.clone(), None)));
         let mut offered = BTreeMap::new();
@@ -391,6 +376,9 @@ impl Services {
         self.0.swim.entries().update(entries).await?;
         for key in removed {
             known.offered.remove(key);
+        }
+        for service in &added {
+            self.warn_if_port_is_reused(&service.definition, known);
         }
         known.offered.extend(offered);
         added.into_iter().for_each(|service| self.start(service, known));
@@ -408,7 +396,7 @@ impl Services {
             return;
         }
         if !service.checkers.is_empty() {
-            // A port that was opened before this does not count as one with a new program.
+            // The program may have opened its port just before the service was added.
             self.0.ports.get_or_init(Ports::watch).refresh();
         }
         offered.added_at = Instant::now();
@@ -420,6 +408,16 @@ impl Services {
                 finding.task = Some(Arc::new(Task(task.abort_handle())));
             }
         }
+    }
+
+    fn warn_if_port_is_reused(&self, added: &Definition, known: &Known) {
+        let own = self.0.swim.advertised().ip();
+        let Some(failing) = known.failing_at_address_of(added, own) else { return };
+        let [new, old] = [added, &*failing.definition].map(|it| printable(&it.id()));
+        tracing::warn!(
+            "the service {new} uses the port of the failing service {old}, whose check may now \
+             pass against the wrong program; remove {old} if its program is gone"
+        );
     }
 
     fn warn_if_ignored(&self, definition: &Definition) {
@@ -466,12 +464,10 @@ impl Services {
             let mut finding = Finding { state: checker.state().clone(), ..finding.clone() };
             let now = Instant::now();
             let mut delay = checker.interval();
-            let mut is_reported_alive = false;
             if let Some(report) = &mut finding.report {
                 report.update(now);
                 delay = delay.min(report.next_update(check.interval, now));
-                is_reported_alive = !report.has_kept_failing(now);
-                fails |= !is_reported_alive;
+                fails |= report.has_kept_failing(now);
             }
             let has_report = finding.report.is_some();
             self.publish(&key, &check.id, finding, &mut known).await;
@@ -480,11 +476,8 @@ impl Services {
             }
 
             // 3. Remove the service if its program seems to be gone.
-            let is_unused = match known.pauses.values().get(&key) {
-                // An operator who pauses a service wants to resume it.
-                Some(pause) => pause.successor.is_some() && !is_reported_alive,
-                None => fails,
-            };
+            // An operator who pauses a service wants to resume it.
+            let is_unused = fails && !known.pauses.values().contains_key(&key);
             drop(known);
             // A program that has added its service again may be about to start.
             let unused_time = checker.note_unused(is_unused, now).min(now - added_at);
@@ -517,7 +510,7 @@ impl Services {
         let Some(offered) = known.offered.get_mut(key) else { return };
         let former_state = offered.state();
         let former_entry = offered.entry(pause);
-        offered.set_finding(check_id, finding, Instant::now());
+        offered.set_finding(check_id, finding);
         if offered.state() != former_state {
             log_state(offered);
         }

@@ -1,7 +1,7 @@
 //! The ports on which programs of this machine listen. A service whose port closes has ended. So
 //! the agent sees a crash at once, without a connection to the service.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::future::pending;
 use std::io;
 use std::sync::Arc;
@@ -35,8 +35,6 @@ pub struct Ports {
 #[derive(Default)]
 struct Listening {
     sockets: Sockets,
-    /// When a program has opened a port that no program, or another one, had before.
-    opened_at: BTreeMap<u16, Instant>,
     /// When a port was closed last.
     closed_at: Option<Instant>,
 }
@@ -46,8 +44,6 @@ impl Ports {
     pub fn watch() -> Self {
         let ports = Self::default();
         let mut interval = ports.refresh();
-        // It is unknown since when these ports are open.
-        ports.listening.send_modify(|listening| listening.opened_at.clear());
         let watched = ports.clone();
         tokio::spawn(async move {
             while let Some(time) = interval {
@@ -81,12 +77,6 @@ impl Ports {
         self.listening.borrow().at(ports)
     }
 
-    /// When the program that listens on a port has opened it. `None` if none listens, or if that
-    /// was before the first look.
-    pub fn opened_at(&self, port: u16) -> Option<Instant> {
-        self.listening.borrow().opened_at.get(&port).copied()
-    }
-
     /// Returns when other sockets than those `before` listen on these ports.
     pub async fn changed(&self, ports: &[u16], before: &BTreeSet<u64>) {
         let mut changes = self.listening.subscribe();
@@ -118,15 +108,6 @@ impl Listening {
         }
         if self.sockets.keys().any(|port| !sockets.contains_key(port)) {
             self.closed_at = Some(now);
-        }
-        self.opened_at.retain(|port, _| sockets.contains_key(port));
-        for (port, present) in &sockets {
-            // A program that is replaced without a gap hands over its socket, or opens a second
-            // one before the first one is closed.
-            let former = self.sockets.get(port);
-            if former.is_none_or(|former| former.is_disjoint(present)) {
-                self.opened_at.insert(*port, now);
-            }
         }
         self.sockets = sockets;
         true
@@ -166,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn a_port_is_new_if_none_of_its_sockets_was_there_before() {
+    fn a_handover_of_a_port_does_not_count_as_closing_it() {
         let mut listening = Listening::default();
         let start = Instant::now();
         let at = |seconds| start + Duration::from_secs(seconds);
@@ -176,12 +157,8 @@ mod tests {
         // The next program takes over without a gap.
         assert!(listening.replace(sockets(&[1, 2]), at(2)));
         assert!(listening.replace(sockets(&[2]), at(3)));
-        assert_eq!(listening.opened_at[&80], at(0));
-        assert!(listening.replace(sockets(&[3]), at(4)));
-        assert_eq!(listening.opened_at[&80], at(4));
         assert_eq!(listening.closed_at, None);
         assert!(listening.replace(Sockets::new(), at(5)));
-        assert!(listening.opened_at.is_empty());
         assert_eq!(listening.closed_at, Some(at(5)));
     }
 }

@@ -1,6 +1,9 @@
-//! Which services others may use: paused ones, ports with another program, and restarts.
+//! Which services others may use: paused ones, shared ports, and restarts.
+
+use std::io::BufReader;
 
 use super::*;
+use crate::launch::lines_of;
 
 /// The only state that an agent sees of a service. `None` if it works.
 fn failing(machine: &Machine, agent: &str, service: &str) -> Option<String> {
@@ -22,80 +25,25 @@ fn wait_for(machine: &Machine, agent: &str, service: &str, reason: Option<&str>)
     wait_until(is_reached);
 }
 
+/// Such as sites behind one reverse proxy.
 #[test]
-fn a_port_belongs_to_the_program_that_was_added_last() {
-    let mut machine = Machine::new("port-owner");
-    machine.start("a", &[]);
-    let orders = TcpListener::bind("127.0.0.1:0").unwrap();
-    let address = orders.local_addr().unwrap();
-    let port = address.port();
-    machine.output(&["service", "add", &format!("orders:{port}"), "every=1h"]);
-    assert_eq!(failing(&machine, "a", "orders"), None);
-    drop(orders);
-    // The agent may not even notice that the port was closed.
-    let _billing = TcpListener::bind(address).unwrap();
-    let added = machine.output(&["service", "add", &format!("billing:{address}"), "every=1h"]);
-    assert!(added.contains("billing has its port now"), "{added}");
-    assert_eq!(failing(&machine, "a", "billing"), None);
-
-    // It ends with its successor.
-    machine.output(&["service", "remove", "billing"]);
-    assert_eq!(failing(&machine, "a", "orders"), None);
-    machine.output(&["service", "add", &format!("billing:{port}")]);
-    // `orders` has worked for less than ten seconds after its program had ended.
-    assert!(failing(&machine, "a", "orders").unwrap().contains("billing has its port now"));
-    machine.output(&["service", "resume", "orders"]);
-    assert_eq!(failing(&machine, "a", "orders"), None);
-}
-
-#[test]
-fn services_of_one_program_share_a_port_also_after_its_restart() {
+fn a_new_service_on_a_shared_port_causes_a_warning_and_takes_no_other_service_out() {
     let mut machine = Machine::new("shared-port");
     machine.start("a", &[]);
-    let program = TcpListener::bind("127.0.0.1:0").unwrap();
-    let address = program.local_addr().unwrap();
-    drop(program);
-    let [web, admin] = ["web", "web-admin"].map(|name| format!("{name}:{}", address.port()));
-    // The command that starts a program adds them first.
-    for _ in 0..2 {
-        machine.output(&["service", "add", &web, "every=1h"]);
-        machine.output(&["service", "add", &admin, "every=1h"]);
-        let program = TcpListener::bind(address).unwrap();
-        for service in ["web", "web-admin"] {
-            wait_for(&machine, "a", service, None);
-        }
-        drop(program);
-        for service in ["web", "web-admin"] {
-            wait_for(&machine, "a", service, Some("refused"));
-        }
-    }
-    // One command is enough.
-    machine.output(&["service", "add", &admin, "every=1h"]);
-    let _program = TcpListener::bind(address).unwrap();
-    for service in ["web", "web-admin"] {
+    let log = lines_of(BufReader::new(machine.agents[0].stderr.take().unwrap()));
+    let proxy = TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = proxy.local_addr().unwrap();
+    let add = |name: &str| machine.output(&["service", "add", &format!("{name}:{address}")]);
+    add("wiki");
+    drop(proxy);
+    wait_for(&machine, "a", "wiki", Some("refused"));
+    add("shop");
+    while !log.recv_timeout(TIMEOUT).unwrap().contains("port of the failing service wiki") {}
+    let _proxy = TcpListener::bind(address).unwrap();
+    add("charts");
+    for service in ["wiki", "shop", "charts"] {
         wait_for(&machine, "a", service, None);
     }
-}
-
-/// Its program has ended while the agent was away.
-#[test]
-fn a_service_of_the_last_run_loses_its_port_to_the_next_program() {
-    let mut machine = Machine::new("port-after-restart");
-    let data = machine.runtime.join("data");
-    fs::create_dir_all(&data).unwrap();
-    let data = ["--data-dir", data.to_str().unwrap()];
-    machine.start("a", &data);
-    let orders = TcpListener::bind("127.0.0.1:0").unwrap();
-    let address = orders.local_addr().unwrap();
-    machine.output(&["service", "add", &format!("orders:{}", address.port())]);
-    machine.output(&["leave"]);
-    drop(orders);
-    let _billing = TcpListener::bind(address).unwrap();
-    machine.start("a", &data);
-    assert_eq!(failing(&machine, "a", "orders"), None);
-    machine.output(&["service", "add", &format!("billing:{}", address.port())]);
-    assert!(failing(&machine, "a", "orders").unwrap().contains("billing has its port now"));
-    assert_eq!(failing(&machine, "a", "billing"), None);
 }
 
 /// Neither of these checks connects to the port.
