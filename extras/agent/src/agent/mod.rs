@@ -4,6 +4,7 @@
 mod address;
 pub mod dns;
 mod feed;
+mod file_writer;
 mod handlers;
 mod keys;
 mod printer;

@@ -2,14 +2,19 @@
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
-use std::path::{Path, PathBuf};
+use std::path::Path;
+use std::time::Duration;
 use std::{fs, io};
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use swim_tokio::{EntryError, NodeId, blocking, private_file};
 
+use super::file_writer::FileWriter;
 use crate::diagnostics;
+
+/// How long a request, or the start or shutdown of the agent, waits for the disk.
+pub const SAVE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Keys to delete, and then values to set.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -43,13 +48,13 @@ impl From<EntryError> for ChangeError {
 pub struct Saved<V> {
     kind: &'static str,
     /// `None` without `--data-dir`.
-    file: Option<PathBuf>,
+    writer: Option<FileWriter>,
     values: BTreeMap<String, V>,
 }
 
 impl<V: PartialEq + Serialize + DeserializeOwned> Saved<V> {
     /// Reads the file of the member `id`. A file that cannot be used is reported and moved aside:
-    /// the next change would replace it.
+    /// the next change would replace it. Blocks, so it is only for the start of the agent.
     pub fn read(kind: &'static str, data_dir: Option<&Path>, id: NodeId) -> Self {
         let file = data_dir.map(|directory| directory.join(format!("{id}.{kind}")));
         let values = file.as_deref().map_or_else(|| Ok(BTreeMap::new()), read);
@@ -64,7 +69,13 @@ impl<V: PartialEq + Serialize + DeserializeOwned> Saved<V> {
             diagnostics::say(&format!("the saved {kind} in {file} are ignored: {error}; {moved}"));
             BTreeMap::new()
         });
-        Self { kind, file, values }
+        let writer = file.map(|file| {
+            FileWriter::start(kind, move |text| {
+                let file = file.clone();
+                blocking::run(move || private_file::replace(&file, text.as_bytes()))
+            })
+        });
+        Self { kind, writer, values }
     }
 
     pub fn values(&self) -> &BTreeMap<String, V> {
@@ -127,32 +138,48 @@ impl<V: PartialEq + Serialize + DeserializeOwned> Saved<V> {
         }
     }
 
-    /// Writes the present values to the file, which only its owner can read. Does nothing without
-    /// `--data-dir`.
-    pub fn write(&self) -> impl Future<Output = io::Result<()>> + use<V> {
-        let content = self.file.clone().map(|it| (it, serde_json::to_string_pretty(&self.values)));
-        async {
-            let Some((file, text)) = content else { return Ok(()) };
-            let text = text? + "\n";
-            blocking::run(move || private_file::replace(&file, &text)).await
+    /// Starts to write the present values to the file, which only its owner can read. A failure is
+    /// logged and retried. Does nothing without `--data-dir`.
+    pub fn queue_write(&self) {
+        let Some(writer) = &self.writer else { return };
+        match serde_json::to_string_pretty(&self.values) {
+            Ok(text) => writer.queue(text + "\n"),
+            Err(error) => diagnostics::say(&format!("cannot save the {}: {error}", self.kind)),
         }
     }
 
-    /// The same after a change by a command.
-    pub async fn save(&self) -> Result<(), ChangeError> {
-        self.write().await.map_err(|error| {
-            ChangeError::NotSaved(format!(
-                "the {} are changed, but a restart undoes it: cannot save them: {error}",
-                self.kind
-            ))
-        })
+    /// Waits for the writes queued so far. The future does not borrow `self`: release all locks
+    /// before awaiting it.
+    ///
+    /// # Errors
+    ///
+    /// The write has failed, or takes longer than `time_max`.
+    pub fn flush(
+        &self,
+        time_max: Duration,
+    ) -> impl Future<Output = Result<(), ChangeError>> + use<V> {
+        let kind = self.kind;
+        let flushed = self.writer.as_ref().map(|writer| writer.flush(time_max));
+        async move {
+            let Some(flushed) = flushed else { return Ok(()) };
+            flushed.await.map_err(|error| {
+                ChangeError::NotSaved(format!(
+                    "the {kind} are changed, but a restart undoes it: cannot save them: {error}"
+                ))
+            })
+        }
     }
 
-    /// The same after a change of the settings. Reports a failure.
-    pub async fn write_or_report(&self) {
-        if let Err(error) = self.write().await {
-            diagnostics::say(&format!("the saved {} cannot be changed: {error}", self.kind));
-        }
+    /// [`queue_write`](Self::queue_write), and then [`flush`](Self::flush).
+    pub fn save(&self) -> impl Future<Output = Result<(), ChangeError>> + use<V> {
+        self.queue_write();
+        self.flush(SAVE_TIMEOUT)
+    }
+
+    /// From now on, the disk hangs.
+    #[cfg(test)]
+    pub fn stall(&mut self) {
+        self.writer = Some(FileWriter::stalled());
     }
 }
 
@@ -179,7 +206,7 @@ mod tests {
         fs::write(&file, "{\"a\": ").unwrap();
         let mut saved = Saved::<String>::read("tags", Some(&directory), NodeId::new(1));
         saved.apply(Change { set: [("b".into(), "1".into())].into(), ..Change::default() });
-        saved.write().await.unwrap();
+        assert!(saved.save().await.is_ok());
         assert_eq!(fs::read_to_string(damaged).unwrap(), "{\"a\": ");
         assert!(fs::read_to_string(file).unwrap().contains("\"b\""));
         fs::remove_dir_all(directory).unwrap();

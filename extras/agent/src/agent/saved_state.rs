@@ -1,24 +1,22 @@
 //! The entries that are changed while an agent runs. With `--data-dir`, they survive a restart.
 
 use std::collections::BTreeMap;
+use std::fs;
 use std::mem::take;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
-use std::{fs, io};
 
 use base64ct::{Base64, Encoding};
 use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use swim_tokio::{EntryError, Swim};
 use tokio::sync::{Mutex, Notify};
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 
-use super::saved::{Change, ChangeError, Saved};
+use super::saved::{Change, ChangeError, SAVE_TIMEOUT, Saved};
 use crate::diagnostics;
 
-/// How long an agent waits for the disk when it ends.
-const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Linux makes a new id at each boot.
 const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
 
@@ -82,8 +80,6 @@ struct Shared {
     swim: Swim,
     entries: Mutex<Entries>,
     changed: Notify,
-    /// Why the latest write failed. Locked during each write.
-    failure: Mutex<Option<io::ErrorKind>>,
 }
 
 struct Entries {
@@ -114,7 +110,6 @@ impl SavedState {
             swim: swim.clone(),
             entries: Mutex::new(Entries { saved, is_changed: is_overruled }),
             changed: Notify::new(),
-            failure: Mutex::default(),
         };
         let state = Self(Arc::new(shared));
         if is_overruled {
@@ -161,37 +156,26 @@ impl SavedState {
 
     /// Saves the latest changes.
     pub async fn close(&self) {
-        if timeout(CLOSE_TIMEOUT, self.save()).await.is_err() {
-            diagnostics::say("the latest entries are not saved: the disk does not answer");
+        self.queue_write().await;
+        let flushed = self.0.entries.lock().await.saved.flush(SAVE_TIMEOUT);
+        if let Err(ChangeError::NotSaved(reason)) = flushed.await {
+            diagnostics::say(&reason);
         }
     }
 
     async fn save_changes(self, interval: Duration) {
         loop {
             self.0.changed.notified().await;
-            self.save().await;
+            self.queue_write().await;
             sleep(interval).await;
         }
     }
 
-    async fn save(&self) {
-        let mut failure = self.0.failure.lock().await;
-        let writing = {
-            let mut entries = self.0.entries.lock().await;
-            take(&mut entries.is_changed).then(|| entries.saved.write())
-        };
-        let Some(writing) = writing else { return };
-        let Err(error) = writing.await else {
-            *failure = None;
-            return;
-        };
-        if failure.replace(error.kind()) != Some(error.kind()) {
-            diagnostics::say(&format!(
-                "a restart undoes `swim state set`: cannot save it: {error}"
-            ));
+    async fn queue_write(&self) {
+        let mut entries = self.0.entries.lock().await;
+        if take(&mut entries.is_changed) {
+            entries.saved.queue_write();
         }
-        self.0.entries.lock().await.is_changed = true;
-        self.0.changed.notify_one();
     }
 }
 

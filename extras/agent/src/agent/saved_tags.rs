@@ -33,7 +33,8 @@ impl SavedTags {
             _ => Ok(()),
         });
         if is_overruled {
-            saved.write_or_report().await;
+            // The writer logs a failure. Nothing else needs the lock during the start.
+            let _ = saved.save().await;
         }
         saved.check(|key, value| tags.set(key, value).map_err(|error| error.to_string()));
         tags
@@ -59,7 +60,9 @@ impl SavedTags {
         let mut saved = self.0.lock().await;
         change_in_use(swim, &change).await.map_err(ChangeError::Refused)?;
         saved.apply(change);
-        saved.save().await
+        let saving = saved.save();
+        drop(saved);
+        saving.await
     }
 }
 

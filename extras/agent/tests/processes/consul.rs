@@ -379,8 +379,8 @@ fn registering_again_hides_no_closed_port_and_ends_no_maintenance() {
     api.wait_for_checks(&["service:w passing"]);
     drop(program);
     api.wait_for_checks(&["service:w critical"]);
-    // It waits for the lock that the agent has while it saves.
-    api.call("GET agent/checks", "");
+    // A registration returns when all earlier changes are on disk.
+    api.put("service/register", &json!({ "Name": "other" }));
     machine.agents[0].kill().unwrap();
     wait(&mut machine.agents[0]);
     let (api, _) = Api::start(&mut machine, "one", &args);

@@ -232,6 +232,26 @@ fn a_reload_replaces_a_service_that_a_command_has_added() {
 }
 
 #[test]
+fn dns_is_served_while_a_reload_waits_for_the_settings_file() {
+    let mut machine = Machine::new("slow-reload");
+    let server = free_address();
+    let file = machine.runtime.join("settings.toml");
+    fs::write(&file, "service = ['web:1 unchecked']").unwrap();
+    machine.start("a", &["--config", file.to_str().unwrap(), "--dns", &server.to_string()]);
+    let ports = || ask(server, "web.service.swim.internal", TYPE::SRV).1;
+    wait_until(|| ports() == ["1"]);
+    // Reading a FIFO blocks like a disk that hangs.
+    fs::remove_file(&file).unwrap();
+    assert!(std::process::Command::new("mkfifo").arg(&file).status().unwrap().success());
+    kill_process(Pid::from_child(&machine.agents[0]), Signal::HUP).unwrap();
+    let mut fifo = fs::File::options().write(true).open(&file).unwrap();
+    assert_eq!(ports(), ["1"]);
+    fifo.write_all(b"service = ['web:2 unchecked']").unwrap();
+    drop(fifo);
+    wait_until(|| ports() == ["2"]);
+}
+
+#[test]
 fn the_page_shows_what_its_reader_may_see() {
     let mut machine = Machine::new("page");
     machine.start("a", &["--http", "127.0.0.1:0"]);

@@ -37,6 +37,11 @@ static IGNORED: Semaphore = Semaphore::const_new(128);
 #[cfg(target_os = "linux")]
 const REAPED_MAX: usize = 256;
 
+/// Held while [`check`] waits for its shells, which [`reap_orphans`] must not collect. During a
+/// reload, these two run on different threads.
+#[cfg(unix)]
+static CHECKING: Mutex<()> = Mutex::new(());
+
 /// The process groups of the commands that are running.
 static RUNNING: Mutex<BTreeSet<u32>> = Mutex::new(BTreeSet::new());
 
@@ -135,6 +140,7 @@ pub fn check(command: &str) -> Result<(), String> {
     use std::process::Command;
     const IS_PROGRAM: &str =
         r#"command -v "$0" && case $0 in */*) [ -f "$0" ] && [ -x "$0" ];; esac"#;
+    let _checking = lock(&CHECKING);
     let output = |args: &[&str]| Command::new("/bin/sh").args(args).stdin(Stdio::null()).output();
     let parsed = output(&["-n", "-c", command]).map_err(|error| format!("/bin/sh: {error}"))?;
     if !parsed.status.success() {
@@ -168,6 +174,7 @@ pub fn reap_orphans() {
     if std::process::id() != 1 {
         return;
     }
+    let Ok(_not_checking) = CHECKING.try_lock() else { return };
     let without_reaping = WaitPidFlag::WEXITED | WaitPidFlag::WNOHANG | WaitPidFlag::WNOWAIT;
     for _ in 0..REAPED_MAX {
         let ended = waitid(Id::All, without_reaping).ok().and_then(|status| status.pid());

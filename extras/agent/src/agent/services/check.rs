@@ -2,10 +2,9 @@
 
 use std::io;
 use std::net::SocketAddr;
-use std::path::PathBuf;
+use std::path::Path;
 use std::time::{Duration, SystemTime};
 
-use swim_tokio::blocking;
 use tokio::io::{
     AsyncBufRead, AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader, copy_buf, sink,
 };
@@ -73,9 +72,7 @@ impl Check {
             Kind::Script(command) => {
                 process::run_check(command, time_max).await.map_err(Problem::new)
             }
-            Kind::Touched(path) => {
-                in_time(time_max, touched(path.clone(), self.interval, heartbeat)).await
-            }
+            Kind::Touched(path) => in_time(time_max, touched(path, self.interval, heartbeat)).await,
             // The agent looks at nothing. What the program reports is in its `Report`.
             Kind::Ttl(_) => Ok(()),
         }
@@ -166,13 +163,12 @@ async fn status(answer: &mut (impl AsyncBufRead + Unpin)) -> Result<u16, Problem
     }
 }
 
-/// Asks in a thread of its own, because a disk may not answer.
 async fn touched(
-    path: PathBuf,
+    path: &Path,
     interval: Duration,
     heartbeat: &mut Heartbeat,
 ) -> Result<(), Problem> {
-    let modified = blocking::run(move || path.metadata()?.modified()).await?;
+    let modified = heartbeat.modified(path).await?;
     let age = heartbeat.age(modified, SystemTime::now(), Instant::now());
     if age <= interval + interval.min(TOUCH_DELAY_MAX) {
         return Ok(());

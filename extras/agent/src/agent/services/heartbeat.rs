@@ -1,13 +1,21 @@
 //! When a service has last touched its file.
 
+use std::io;
+use std::path::Path;
 use std::time::{Duration, SystemTime};
 
+use swim_tokio::blocking;
+use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 /// The last change of a file, by the monotonic clock. The time of the file alone can be wrong: the
 /// clock of the machine may have been set since, or the file is on another machine.
 #[derive(Default)]
-pub struct Heartbeat(Option<Look>);
+pub struct Heartbeat {
+    last: Option<Look>,
+    /// A `stat` call that has outlasted its check.
+    pending: Option<JoinHandle<io::Result<SystemTime>>>,
+}
 
 struct Look {
     at: Instant,
@@ -17,17 +25,31 @@ struct Look {
 }
 
 impl Heartbeat {
+    /// Reads the modification time on another thread. If the disk hangs, later calls wait for the
+    /// same thread instead of leaking one each.
+    pub async fn modified(&mut self, path: &Path) -> io::Result<SystemTime> {
+        // The result of an earlier call is out of date.
+        self.pending.take_if(|pending| pending.is_finished());
+        let pending = self.pending.get_or_insert_with(|| {
+            let path = path.to_owned();
+            tokio::spawn(blocking::run(move || path.metadata()?.modified()))
+        });
+        let modified = pending.await;
+        self.pending = None;
+        modified?
+    }
+
     /// Returns the time since the last change of a file that was `modified` at this time.
     pub fn age(&mut self, modified: SystemTime, wall_clock: SystemTime, now: Instant) -> Duration {
         // A time in the future says nothing. At the first look, the file then counts as new: it
         // must change within the next interval.
         let told = wall_clock.duration_since(modified).unwrap_or_default();
-        let age = match &self.0 {
+        let age = match &self.last {
             None => told,
             Some(last) if last.modified == modified => last.age + (now - last.at),
             Some(last) => told.min(now - last.at),
         };
-        self.0 = Some(Look { at: now, modified, age });
+        self.last = Some(Look { at: now, modified, age });
         age
     }
 }

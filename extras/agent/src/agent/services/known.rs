@@ -14,7 +14,7 @@ use super::definition::{Check, Definition, Kind};
 use super::health::State;
 use super::offered::{Finding, Offered, Pause};
 use super::report::{Report, SavedReport};
-use crate::agent::saved::{ChangeError, Saved};
+use crate::agent::saved::{ChangeError, SAVE_TIMEOUT, Saved};
 use crate::clock::unix_ms;
 use crate::print::printable;
 
@@ -266,8 +266,8 @@ impl Known {
         self.has_unsaved_reports && now - self.reports_saved_at >= REPORTS_INTERVAL
     }
 
-    /// Writes the present reports, if there are or were any.
-    pub async fn save_reports(&mut self) {
+    /// Starts to write the present reports, if there are or were any.
+    pub fn save_reports(&mut self) {
         let now = Instant::now();
         let now_unix_ms = unix_ms();
         let mut reports = BTreeMap::new();
@@ -283,7 +283,19 @@ impl Known {
         self.reports_saved_at = now;
         self.has_unsaved_reports = false;
         if self.reports.replace(reports) {
-            self.reports.write_or_report().await;
+            self.reports.queue_write();
+        }
+    }
+
+    /// Waits until the services and their pauses are on disk. Release the lock first.
+    pub fn flush(&self) -> impl Future<Output = Result<(), ChangeError>> + use<> {
+        let services = self.saved.flush(SAVE_TIMEOUT);
+        let pauses = self.pauses.flush(SAVE_TIMEOUT);
+        let reports = self.reports.flush(SAVE_TIMEOUT);
+        async {
+            // A lost report is no reason to fail: its program sends the next one soon.
+            let (services, pauses, _) = tokio::join!(services, pauses, reports);
+            services.and(pauses)
         }
     }
 }

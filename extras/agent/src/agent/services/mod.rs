@@ -18,10 +18,11 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use swim_tokio::{CheckStatus, EntryError, OfferedBy, ServiceEntry, Swim};
-use tokio::sync::Mutex;
+use tokio::sync::{Mutex, MutexGuard};
 use tokio::time::{Instant, sleep};
 
 use super::saved::{Change, ChangeError, Saved};
+use crate::diagnostics;
 use crate::failure::Failure;
 use crate::print::printable;
 use check::short;
@@ -47,6 +48,10 @@ const HANDOVER_TIME: Duration = Duration::from_millis(75);
 /// How often a change begins anew because another one has changed its service meanwhile. One of
 /// them succeeds each time, so this many programs can add checks to one service at once.
 const ATTEMPTS_MAX: usize = 2 * ServiceEntry::CHECKS_MAX;
+
+/// How long a TTL report with a new status waits for the disk. It succeeds in any case, because a
+/// program whose reports hang would miss its next one.
+const REPORT_SAVE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The option for services.
 #[derive(clap::Args)]
@@ -101,6 +106,7 @@ pub struct Services(Arc<Shared>);
 
 struct Shared {
     swim: Swim,
+    /// Every check needs this lock to publish its result, so never wait for the disk under it.
     known: Mutex<Known>,
     ports: OnceLock<Ports>,
 }
@@ -132,13 +138,14 @@ impl Services {
         });
         // Otherwise they would return when the settings no longer have them.
         if is_changed {
-            saved.write_or_report().await;
+            // The writer logs a failure.
+            let _ = saved.save().await;
         }
         let mut pauses = Saved::<Pause>::read("pauses", data_dir, swim.id());
         let mut present = pauses.values().clone();
         present.retain(|key, _| all.contains_key(key));
         if pauses.replace(present) {
-            pauses.write_or_report().await;
+            pauses.queue_write();
         }
         let checked = Checked::all(swim, all.into_values()).await;
         let now = Instant::now();
@@ -212,9 +219,9 @@ impl Services {
         add: Vec<Definition>,
     ) -> Result<(), ChangeError> {
         let checked = Checked::all(&self.0.swim, add).await;
-        let mut known = self.0.known.lock().await;
+        let known = self.0.known.lock().await;
         let removed = known.select(remove)?;
-        self.change_and_save(removed, checked, &mut known).await
+        self.change_and_save(removed, checked, known).await
     }
 
     /// Adds or replaces the service with this id. The edit is made again if that service changes
@@ -228,9 +235,9 @@ impl Services {
             let former = self.0.known.lock().await.definition(id);
             let edited = edit.apply(id, former.as_deref()).map_err(ChangeError::Refused)?;
             let checked = Checked::all(&self.0.swim, [edited]).await;
-            let mut known = self.0.known.lock().await;
+            let known = self.0.known.lock().await;
             if known.definition(id) == former {
-                return self.change_and_save(Vec::new(), checked, &mut known).await;
+                return self.change_and_save(Vec::new(), checked, known).await;
             }
         }
         Err(ChangeError::Busy(format!("other requests change {id:?} all the time; try again")))
@@ -240,7 +247,7 @@ impl Services {
         &self,
         mut delete: Vec<String>,
         added: Vec<Checked>,
-        known: &mut Known,
+        mut known: MutexGuard<'_, Known>,
     ) -> Result<(), ChangeError> {
         delete.extend(known.replaced_by(&added));
         let mut set = BTreeMap::new();
@@ -252,9 +259,12 @@ impl Services {
             return Err(ChangeError::Refused(reason));
         }
         known.validate(&delete, &added).map_err(ChangeError::Refused)?;
-        self.apply(&delete, added, known).await?;
+        self.apply(&delete, added, &mut known).await?;
         known.saved.apply(Change { delete, set });
-        known.saved.save().await
+        known.saved.queue_write();
+        let flushed = known.flush();
+        drop(known);
+        flushed.await
     }
 
     /// Takes over what a program reports for a check with a time to live.
@@ -283,14 +293,25 @@ impl Services {
         self.publish(&key, check_id, finding, &mut known).await;
         known.has_unsaved_reports = true;
         if is_changed || known.are_reports_due(now) {
-            known.save_reports().await;
+            known.save_reports();
+        }
+        if is_changed {
+            let flushed = known.reports.flush(REPORT_SAVE_TIMEOUT);
+            drop(known);
+            let _ = flushed.await;
         }
         Ok(())
     }
 
     /// Saves what is not saved yet, at the end of the agent.
     pub async fn close(&self) {
-        self.0.known.lock().await.save_reports().await;
+        let mut known = self.0.known.lock().await;
+        known.save_reports();
+        let flushed = known.flush();
+        drop(known);
+        if let Err(ChangeError::NotSaved(reason)) = flushed.await {
+            diagnostics::say(&reason);
+        }
     }
 
     /// Lets others see services as failing, also those of the settings, until they are resumed.
@@ -299,11 +320,11 @@ impl Services {
     ///
     /// The agent has no service with this name, or the state is too long.
     pub async fn pause(&self, services: Selection<'_>, reason: &str) -> Result<(), ChangeError> {
-        let mut known = self.0.known.lock().await;
+        let known = self.0.known.lock().await;
         let mut pauses = known.pauses.values().clone();
         let pause = Pause { reason: short(reason) };
         pauses.extend(known.select(services)?.into_iter().map(|key| (key, pause.clone())));
-        self.replace_pauses(pauses, &mut known).await
+        self.replace_pauses(pauses, known).await
     }
 
     /// Ends [`pause`](Self::pause).
@@ -312,22 +333,24 @@ impl Services {
     ///
     /// As `pause`.
     pub async fn resume(&self, services: Selection<'_>) -> Result<(), ChangeError> {
-        let mut known = self.0.known.lock().await;
+        let known = self.0.known.lock().await;
         let mut pauses = known.pauses.values().clone();
         for key in known.select(services)? {
             pauses.remove(&key);
         }
-        self.replace_pauses(pauses, &mut known).await
+        self.replace_pauses(pauses, known).await
     }
 
     async fn replace_pauses(
         &self,
         pauses: BTreeMap<String, Pause>,
-        known: &mut Known,
+        mut known: MutexGuard<'_, Known>,
     ) -> Result<(), ChangeError> {
         self.0.swim.entries().update(known.changed_by(&pauses)).await?;
         known.pauses.replace(pauses);
-        known.pauses.save().await
+        let saving = known.pauses.save();
+        drop(known);
+        saving.await
     }
 
     /// Takes over what has changed in the settings. Services that a command has added stay, unless
@@ -350,7 +373,7 @@ impl Services {
         let replaced = Change { delete: removed, set: BTreeMap::new() };
         known.given = given;
         if known.saved.apply(replaced) {
-            known.saved.write_or_report().await;
+            known.saved.queue_write();
         }
         Ok(())
     }
@@ -383,9 +406,9 @@ impl Services {
         known.offered.extend(offered);
         added.into_iter().for_each(|service| self.start(service, known));
         if known.pauses.replace(pauses) {
-            known.pauses.write_or_report().await;
+            known.pauses.queue_write();
         }
-        known.save_reports().await;
+        known.save_reports();
         Ok(())
     }
 
@@ -472,7 +495,7 @@ impl Services {
             let has_report = finding.report.is_some();
             self.publish(&key, &check.id, finding, &mut known).await;
             if has_report && (is_changed || known.are_reports_due(now)) {
-                known.save_reports().await;
+                known.save_reports();
             }
 
             // 3. Remove the service if its program seems to be gone.
@@ -548,7 +571,7 @@ impl Services {
             return;
         }
         known.saved.apply(Change { delete: removed.into(), set: BTreeMap::new() });
-        known.saved.write_or_report().await;
+        known.saved.queue_write();
     }
 }
 
@@ -625,5 +648,33 @@ mod tests {
         assert!(expired.unwrap().iter().all(|it| it.failing.as_deref() == Some("TTL expired")));
         let removed = jobs.wait_for(|jobs| jobs.is_empty());
         assert!(tokio::time::timeout(Duration::from_secs(60), removed).await.is_ok());
+    }
+
+    #[tokio::test]
+    async fn a_disk_that_hangs_delays_neither_checks_nor_reports() {
+        let (swim, services) = with_job(reported()).await;
+        let program = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let web = format!("web:{} every=50ms", program.local_addr().unwrap().port());
+        {
+            let mut known = services.0.known.lock().await;
+            known.saved.stall();
+            known.pauses.stall();
+            known.reports.stall();
+        }
+        let adding = services.change(Selection::Named(&[]), vec![web.parse().unwrap()]);
+        let pausing = services.pause(Selection::Id("job:0"), "");
+        let meanwhile = async {
+            let web = swim.service("web");
+            web.wait_for(|all| all.len() == 1).await.unwrap();
+            assert!(services.report("c", CheckStatus::Critical, "").await.is_ok());
+            drop(program);
+            web.wait_for(|all| all.is_empty()).await.unwrap();
+            assert_eq!(services.list().await.len(), 2);
+        };
+        tokio::select! {
+            _ = adding => panic!("the registration has not waited for the disk"),
+            _ = pausing => panic!("the pause has not waited for the disk"),
+            () = meanwhile => {}
+        }
     }
 }

@@ -202,7 +202,7 @@ async fn serve(args: Args, given: TagsBuf, line: CommandLine) -> Result<(), Fail
     let control = Control::start(&args.control, name, token, answers).await?;
     let reload = Reload {
         agent: agent.clone(),
-        line,
+        line: line.into(),
         keys: args.keys,
         tags: given,
         state: args.state,

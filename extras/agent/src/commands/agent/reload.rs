@@ -1,13 +1,14 @@
 //! SIGHUP: reads the keys, the token and the settings again.
 
+use std::sync::Arc;
+
 use clap::FromArgMatches;
-use swim_tokio::TagsBuf;
+use swim_tokio::{TagsBuf, blocking};
 use tokio::sync::mpsc;
 
 use super::{Args, check_state, tags};
 use crate::agent::sources::keys;
 use crate::agent::{Agent, Definition, KeySource};
-use crate::client::token::SharedToken;
 use crate::configuration::CommandLine;
 use crate::failure::Failure;
 use crate::report::AgentEvent;
@@ -21,7 +22,7 @@ const IN_FORCE_AT_ONCE: [&str; 6] =
 pub struct Reload {
     pub agent: Agent,
     /// The settings with which the agent was started.
-    pub line: CommandLine,
+    pub line: Arc<CommandLine>,
     /// The options for encryption, which only a restart changes.
     pub keys: KeySource,
     /// The name and the tags of the settings in force.
@@ -41,7 +42,10 @@ impl Reload {
                 true => keys::reload(&self.agent.keys).await,
                 false => Vec::new(),
             };
-            let token = self.agent.token.as_ref().map_or(Ok(()), SharedToken::reload);
+            let token = match self.agent.token.clone() {
+                Some(token) => off_thread(move || token.reload()).await,
+                None => Ok(()),
+            };
             let failure =
                 |failure: Failure| AgentEvent::ReloadError { reason: failure.to_string() };
             results_now.extend(token.err().map(failure));
@@ -55,7 +59,8 @@ impl Reload {
     }
 
     async fn read_settings(&mut self) -> Result<AgentEvent, Failure> {
-        let line = self.line.read_again()?;
+        let first = Arc::clone(&self.line);
+        let line = off_thread(move || first.read_again()).await?;
         let differences = line.differences(&self.line);
         let args = line.agent().map(Args::from_arg_matches).transpose();
         let args = args.map_err(|error| Failure::Usage(error.to_string()))?;
@@ -70,7 +75,9 @@ impl Reload {
     /// All or nothing.
     async fn take_over(&mut self, args: Args) -> Result<(), Failure> {
         let agent = &self.agent;
-        args.handlers.check(&self.keys)?;
+        let keys = self.keys.clone();
+        // This runs a shell, which looks for the programs on disk.
+        let args = off_thread(move || args.handlers.check(&keys).map(|()| args)).await?;
         args.services.check()?;
         check_state(&args.state)?;
         let tags = tags::tags(self.tags.as_tags().name(), &args.tag)?;
@@ -91,4 +98,12 @@ impl Reload {
         agent.handlers.replace(&args.handlers);
         Ok(())
     }
+}
+
+/// Runs `work`, which accesses the disk, away from the thread that serves checks and DNS.
+async fn off_thread<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T, Failure> + Send + 'static,
+) -> Result<T, Failure> {
+    let outcome = blocking::run(move || Ok(work())).await;
+    outcome.map_err(|error| Failure::Runtime(error.to_string()))?
 }
