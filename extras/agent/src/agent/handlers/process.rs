@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::process::{ExitStatus, Stdio};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
+use std::{fmt, io};
 
 use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::process::{Child, ChildStdin, Command};
@@ -45,6 +46,24 @@ static CHECKING: Mutex<()> = Mutex::new(());
 /// The process groups of the commands that are running.
 static RUNNING: Mutex<BTreeSet<u32>> = Mutex::new(BTreeSet::new());
 
+/// Why a command has not succeeded.
+#[derive(Debug)]
+pub enum RunError {
+    /// The system has refused to create the process.
+    NotStarted(io::Error),
+    /// The reason, for users.
+    Failed(String),
+}
+
+impl fmt::Display for RunError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::NotStarted(error) => write!(f, "cannot start: {error}"),
+            Self::Failed(reason) => f.write_str(reason),
+        }
+    }
+}
+
 /// Runs a command until its own process has ended, and returns the output until then. Processes
 /// that it leaves in the background run on. After `time_max` its process group is killed, also if
 /// this future is dropped.
@@ -61,7 +80,7 @@ pub async fn run(
     let output = Arc::default();
     let (own, kept) = (command.to_owned(), Arc::clone(&output));
     let status = execute(command, environment, time_max, |child| exchange(child, own, input, kept));
-    match status.await? {
+    match status.await.map_err(|error| error.to_string())? {
         status if status.success() => Ok(std::mem::take(&mut *lock(&output))),
         status => Err(status.to_string()),
     }
@@ -72,7 +91,7 @@ pub async fn run(
 /// # Errors
 ///
 /// The last line that the command has printed, or its status if it has printed none.
-pub async fn run_check(command: &str, time_max: Duration) -> Result<(), String> {
+pub async fn run_check(command: &str, time_max: Duration) -> Result<(), RunError> {
     let output = Arc::default();
     let kept = Arc::clone(&output);
     let command = with_one_output(command);
@@ -82,11 +101,21 @@ pub async fn run_check(command: &str, time_max: Duration) -> Result<(), String> 
     let last_line = text.lines().map(str::trim).rfind(|line| !line.is_empty());
     match (status, last_line) {
         (Ok(status), _) if status.success() => Ok(()),
-        (Ok(_), Some(line)) => Err(line.to_owned()),
-        (Ok(status), None) => Err(status.to_string()),
-        (Err(reason), Some(line)) => Err(format!("{reason}: {line}")),
-        (Err(reason), None) => Err(reason),
+        (Ok(_), Some(line)) if is_refused_fork(line) => {
+            Err(RunError::NotStarted(io::Error::new(io::ErrorKind::WouldBlock, line)))
+        }
+        (Ok(_), Some(line)) => Err(RunError::Failed(line.to_owned())),
+        (Ok(status), None) => Err(RunError::Failed(status.to_string())),
+        (Err(error), Some(line)) => Err(RunError::Failed(format!("{error}: {line}"))),
+        (Err(error), None) => Err(error),
     }
+}
+
+/// Whether the shell (dash, bash or BusyBox) says that it cannot create a process. It shares the
+/// agent's process limit.
+fn is_refused_fork(line: &str) -> bool {
+    line.starts_with("/bin/sh: ")
+        && [": Cannot fork", ": fork: ", ": can't fork"].iter().any(|text| line.contains(text))
 }
 
 /// `exchange` writes to the command and reads what it prints.
@@ -95,11 +124,11 @@ async fn execute<E: Future<Output = ()> + Send + 'static>(
     environment: Vec<(String, String)>,
     time_max: Duration,
     exchange: impl FnOnce(&mut Child) -> E,
-) -> Result<ExitStatus, String> {
+) -> Result<ExitStatus, RunError> {
     let mut process = shell(command);
     process.envs(environment);
     process.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
-    let mut child = process.spawn().map_err(|error| format!("cannot start: {error}"))?;
+    let mut child = process.spawn().map_err(RunError::NotStarted)?;
     let group = Group::of(&child);
     let mut exchange = tokio::spawn(exchange(&mut child));
     let Ok(status) = timeout(time_max, child.wait()).await else {
@@ -107,14 +136,15 @@ async fn execute<E: Future<Output = ()> + Send + 'static>(
         // An error if the system does not end the process. The runtime collects it later.
         let _ = timeout(KILL_TIMEOUT, child.wait()).await;
         ignore_output(exchange);
-        return Err(format!("killed after {}", humantime::format_duration(time_max)));
+        let time_max = humantime::format_duration(time_max);
+        return Err(RunError::Failed(format!("killed after {time_max}")));
     };
     group.has_ended();
     // What the process has written is in the pipes.
     if timeout(READ_TIMEOUT, &mut exchange).await.is_err() {
         ignore_output(exchange);
     }
-    status.map_err(|error| error.to_string())
+    status.map_err(|error| RunError::Failed(error.to_string()))
 }
 
 /// Reads what processes in the background write: without a reader, writing would end them.

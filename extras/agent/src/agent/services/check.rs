@@ -1,6 +1,6 @@
 //! One check of a service.
 
-use std::io;
+use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
 use std::path::Path;
 use std::time::{Duration, SystemTime};
@@ -8,12 +8,12 @@ use std::time::{Duration, SystemTime};
 use tokio::io::{
     AsyncBufRead, AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader, copy_buf, sink,
 };
-use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout};
 
+use super::connect::Endpoint;
 use super::definition::{Check, Kind, Place, REASON_LEN_MAX};
 use super::heartbeat::Heartbeat;
-use crate::agent::handlers::process;
+use crate::agent::handlers::process::{self, RunError};
 use crate::print::printable;
 
 /// The reason of a service whose check succeeds, but not at its port.
@@ -26,6 +26,8 @@ const SWITCHING_PROTOCOLS: u16 = 101;
 const BODY_TIMEOUT: Duration = Duration::from_millis(100);
 /// Some programs touch their file a bit late.
 const TOUCH_DELAY_MAX: Duration = Duration::from_secs(1);
+/// If a timer fires this late, the agent itself was stalled, and the service is not to blame.
+const STALL_MIN: Duration = Duration::from_secs(1);
 
 /// Why a check has failed.
 #[derive(Debug)]
@@ -33,19 +35,56 @@ pub struct Problem {
     pub reason: String,
     /// The next check would have the same result: nothing listens there.
     pub is_certain: bool,
+    /// The agent could not run the check, so this says nothing about the service.
+    pub is_inconclusive: bool,
 }
 
 impl Problem {
     pub fn new(reason: impl ToString) -> Self {
-        Self { reason: short(&reason.to_string()), is_certain: false }
+        Self { reason: short(&reason.to_string()), is_certain: false, is_inconclusive: false }
+    }
+
+    pub fn inconclusive(reason: impl ToString) -> Self {
+        Self { is_inconclusive: true, ..Self::new(reason) }
+    }
+
+    pub fn port_closed() -> Self {
+        Self { is_certain: true, ..Self::new(PORT_CLOSED) }
     }
 }
 
 impl From<io::Error> for Problem {
     fn from(error: io::Error) -> Self {
-        let is_certain = error.kind() == io::ErrorKind::ConnectionRefused;
-        Self { reason: error.kind().to_string(), is_certain }
+        if is_exhaustion(&error) {
+            return Self::inconclusive(error);
+        }
+        if error.kind() == ErrorKind::ConnectionRefused {
+            return Self { is_certain: true, ..Self::new(error.kind()) };
+        }
+        Self::new(error)
     }
+}
+
+impl From<RunError> for Problem {
+    fn from(error: RunError) -> Self {
+        match &error {
+            RunError::NotStarted(cause) if is_exhaustion(cause) => Self::inconclusive(error),
+            _ => Self::new(error),
+        }
+    }
+}
+
+/// Whether the agent is out of file descriptors, memory, buffers, threads or processes.
+pub fn is_exhaustion(error: &io::Error) -> bool {
+    // ENOSPC is the limit on epoll watches.
+    #[cfg(unix)]
+    let codes = [nix::libc::EMFILE, nix::libc::ENFILE, nix::libc::ENOBUFS, nix::libc::ENOSPC];
+    // WSAEMFILE and WSAENOBUFS.
+    #[cfg(not(unix))]
+    let codes = [10_024, 10_055];
+    // EAGAIN, which is `WouldBlock`, is the error for a refused thread or process.
+    matches!(error.kind(), ErrorKind::OutOfMemory | ErrorKind::WouldBlock)
+        || error.raw_os_error().is_some_and(|code| codes.contains(&code))
 }
 
 /// One line of limited length, without characters that change a terminal.
@@ -67,10 +106,12 @@ impl Check {
         let time_max = self.timeout;
         match &self.kind {
             // It ends at once: a server with one connection at a time is not kept from others.
-            Kind::Connection(place) => in_time(time_max, connect(address, place)).await.map(drop),
+            Kind::Connection(place) => {
+                in_time(time_max, Endpoint::new(address, place).connect()).await.map(drop)
+            }
             Kind::Http(place, path) => in_time(time_max, http(address, place, path)).await,
             Kind::Script(command) => {
-                process::run_check(command, time_max).await.map_err(Problem::new)
+                process::run_check(command, time_max).await.map_err(Problem::from)
             }
             Kind::Touched(path) => in_time(time_max, touched(path, self.interval, heartbeat)).await,
             // The agent looks at nothing. What the program reports is in its `Report`.
@@ -83,12 +124,11 @@ impl Check {
 ///
 /// # Errors
 ///
-/// Nothing listens there.
+/// Nothing listens there, or the agent cannot tell.
 pub async fn check_port(address: SocketAddr, time_max: Duration) -> Result<(), Problem> {
-    match in_time(time_max, connect(address, &Place::Service)).await {
-        Err(problem) if problem.is_certain => {
-            Err(Problem { reason: PORT_CLOSED.to_owned(), ..problem })
-        }
+    match in_time(time_max, Endpoint::new(address, &Place::Service).connect()).await {
+        Err(problem) if problem.is_certain => Err(Problem::port_closed()),
+        Err(problem) if problem.is_inconclusive => Err(problem),
         _ => Ok(()),
     }
 }
@@ -97,16 +137,14 @@ async fn in_time<T>(
     time_max: Duration,
     check: impl Future<Output = Result<T, Problem>>,
 ) -> Result<T, Problem> {
-    timeout(time_max, check).await.unwrap_or_else(|_| Err(Problem::new("timed out")))
-}
-
-async fn connect(address: SocketAddr, place: &Place) -> Result<TcpStream, Problem> {
-    let stream = match place {
-        Place::Service => TcpStream::connect(address).await,
-        Place::Port(port) => TcpStream::connect((address.ip(), *port)).await,
-        Place::Host(host) => TcpStream::connect(host).await,
-    };
-    Ok(stream?)
+    let start = Instant::now();
+    match timeout(time_max, check).await {
+        Ok(result) => result,
+        Err(_) if start.elapsed() >= time_max + STALL_MIN => {
+            Err(Problem::inconclusive("the agent was stalled"))
+        }
+        Err(_) => Err(Problem::new("timed out")),
+    }
 }
 
 /// Only the status counts. Some servers send headers that are not valid, an answer without an end,
@@ -117,7 +155,7 @@ async fn http(address: SocketAddr, place: &Place, path: &str) -> Result<(), Prob
         Place::Port(port) => SocketAddr::new(address.ip(), *port).to_string(),
         Place::Host(host) => host.clone(),
     };
-    let mut stream = connect(address, place).await?;
+    let mut stream = Endpoint::new(address, place).connect().await?;
     let request = format!(
         "GET {path} HTTP/1.1\r\nhost: {host}\r\nuser-agent: swim\r\naccept: */*\r\n\
          connection: close\r\n\r\n"
@@ -324,5 +362,13 @@ mod tests {
         definition.checks[0].probe(address, &mut heartbeat).await.unwrap();
         drop(listener);
         assert!(definition.checks[0].probe(address, &mut heartbeat).await.unwrap_err().is_certain);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_timeout_does_not_count_if_the_agent_was_stalled() {
+        let hanging = || in_time(Duration::from_secs(2), pending::<Result<(), Problem>>());
+        assert!(!hanging().await.unwrap_err().is_inconclusive);
+        let (result, ()) = tokio::join!(hanging(), tokio::time::advance(Duration::from_secs(9)));
+        assert!(result.unwrap_err().is_inconclusive);
     }
 }

@@ -7,11 +7,12 @@ use std::time::Duration;
 use swim_tokio::Swim;
 use tokio::time::{Instant, timeout};
 
-use super::check::{PORT_CLOSED, check_port};
+use super::check::{PORT_CLOSED, Problem, check_port};
 use super::definition::{Check, Definition};
 use super::health::{Health, State};
 use super::heartbeat::Heartbeat;
 use super::ports::Ports;
+use crate::print::printable;
 
 /// How long a start of the agent, or a command, waits for the first checks.
 const FIRST_CHECK_MAX: Duration = Duration::from_secs(1);
@@ -19,6 +20,8 @@ const FIRST_CHECK_MAX: Duration = Duration::from_secs(1);
 const NO_ANSWER_YET: &str = "no answer yet";
 /// Time between the first two checks of a service that works while nothing listens at its port.
 const UNSEEN_INTERVAL: Duration = Duration::from_millis(200);
+/// The longest delay before a check that the agent could not run is retried.
+const INCONCLUSIVE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A service whose checks have run once.
 pub struct Checked {
@@ -44,6 +47,8 @@ pub struct Checker {
     unseen_since: Option<Instant>,
     /// Since when the program seems to be gone, for `remove-after`.
     unused_since: Option<Instant>,
+    /// The agent could not run the latest check.
+    is_inconclusive: bool,
 }
 
 impl Checked {
@@ -86,8 +91,8 @@ impl Checker {
         };
         let state = match timeout(FIRST_CHECK_MAX, two_checks).await {
             Ok(Ok(())) => State::Works,
-            Ok(Err(problem)) => State::Fails(problem.reason),
-            Err(_) => State::Fails(NO_ANSWER_YET.to_owned()),
+            Ok(Err(problem)) if !problem.is_inconclusive => State::Fails(problem.reason),
+            Ok(Err(_)) | Err(_) => State::Fails(NO_ANSWER_YET.to_owned()),
         };
         Self {
             swim,
@@ -99,6 +104,7 @@ impl Checker {
             remaining: None,
             unseen_since: None,
             unused_since: None,
+            is_inconclusive: false,
         }
     }
 
@@ -121,6 +127,10 @@ impl Checker {
         self.health.state()
     }
 
+    pub fn is_inconclusive(&self) -> bool {
+        self.is_inconclusive
+    }
+
     /// Returns whether others must learn of a change.
     pub async fn check_again(&mut self, ports: &Ports) -> bool {
         let address = self.definition.address(self.swim.advertised().ip());
@@ -136,6 +146,21 @@ impl Checker {
             // The socket can be that of another program, which has listened at another address.
             result = check_port(address, check.timeout).await;
         }
+        if let Err(Problem { is_inconclusive: true, reason, .. }) = &result {
+            // Sockets are visible without a new file descriptor, so a crash is still detected.
+            let is_local =
+                address.ip() == self.swim.advertised().ip() || address.ip().is_loopback();
+            if !(is_local && has_closed && sockets.is_empty()) {
+                if !self.is_inconclusive {
+                    let id = printable(&check.id);
+                    tracing::warn!("cannot run the check {id}, so it keeps its status: {reason}");
+                }
+                self.is_inconclusive = true;
+                return false;
+            }
+            result = Err(Problem::port_closed());
+        }
+        self.is_inconclusive = false;
         if result.is_ok() {
             self.remaining = None;
         } else if has_closed && self.remaining.is_none() {
@@ -162,6 +187,9 @@ impl Checker {
     /// Time until the next check.
     pub fn interval(&self) -> Duration {
         let interval = self.health.next_check(self.check().interval);
+        if self.is_inconclusive {
+            return interval.min(INCONCLUSIVE_INTERVAL);
+        }
         let Some(since) = self.unseen_since else { return interval };
         // Either its program is elsewhere, such as in a container, or it has ended just after the
         // check. Then it must not count as working for longer than it has worked.

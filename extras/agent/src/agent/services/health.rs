@@ -89,6 +89,7 @@ impl Health {
     pub fn note(&mut self, result: Result<(), Problem>, now: Instant) -> bool {
         match result {
             Ok(()) => self.note_success(now),
+            Err(problem) if problem.is_inconclusive => false,
             Err(problem) => self.note_failure(problem, now),
         }
     }
@@ -147,7 +148,7 @@ mod tests {
     use super::*;
 
     fn problem(reason: &str, is_certain: bool) -> Result<(), Problem> {
-        Err(Problem { reason: reason.to_owned(), is_certain })
+        Err(Problem { is_certain, ..Problem::new(reason) })
     }
 
     #[test]

@@ -3,6 +3,7 @@
 
 mod check;
 mod checked;
+mod connect;
 pub mod definition;
 mod edit;
 mod health;
@@ -500,7 +501,8 @@ impl Services {
 
             // 3. Remove the service if its program seems to be gone.
             // An operator who pauses a service wants to resume it.
-            let is_unused = fails && !known.pauses.values().contains_key(&key);
+            let is_paused = known.pauses.values().contains_key(&key);
+            let is_unused = fails && !is_paused && !checker.is_inconclusive();
             drop(known);
             // A program that has added its service again may be about to start.
             let unused_time = checker.note_unused(is_unused, now).min(now - added_at);

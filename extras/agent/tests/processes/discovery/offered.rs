@@ -46,6 +46,34 @@ fn a_new_service_on_a_shared_port_causes_a_warning_and_takes_no_other_service_ou
     }
 }
 
+#[cfg(target_os = "linux")]
+#[test]
+fn an_agent_without_file_descriptors_fails_no_healthy_service() {
+    use rustix::process::{Resource, Rlimit, getrlimit, prlimit};
+    let mut machine = Machine::new("no-files");
+    let server = free_address();
+    let program = TcpListener::bind("127.0.0.1:0").unwrap();
+    let port = program.local_addr().unwrap().port();
+    let checks = ["", &format!("tcp=localhost:{port}"), "script=true"]
+        .map(|kind| format!("check=c{} every=200ms {kind}", kind.len()));
+    let web = format!("web:{port} {}", checks.join(" "));
+    machine.start("a", &["--service", &web, "--dns", &server.to_string()]);
+    let log = lines_of(BufReader::new(machine.agents[0].stderr.take().unwrap()));
+    let instances = || ask(server, "web.service.swim.internal", TYPE::SRV).1.len();
+    wait_until(|| instances() == 1);
+
+    let limit = Rlimit { current: Some(3), ..getrlimit(Resource::Nofile) };
+    prlimit(Some(Pid::from_child(&machine.agents[0])), Resource::Nofile, limit).unwrap();
+    for _ in &checks {
+        while !log.recv_timeout(TIMEOUT).unwrap().contains("so it keeps its status") {}
+    }
+    // Long enough for the second failure in a row, which would count.
+    std::thread::sleep(Duration::from_millis(500));
+    assert_eq!(instances(), 1);
+    drop(program);
+    wait_until(|| instances() == 0);
+}
+
 /// Neither of these checks connects to the port.
 #[test]
 fn a_service_whose_port_closes_does_not_work_whatever_its_check_says() {
