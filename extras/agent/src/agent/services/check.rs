@@ -1,29 +1,21 @@
 //! One check of a service.
 
 use std::io::{self, ErrorKind};
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 use std::time::{Duration, SystemTime};
 
-use tokio::io::{
-    AsyncBufRead, AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader, copy_buf, sink,
-};
 use tokio::time::{Instant, timeout};
 
 use super::connect::Endpoint;
-use super::definition::{Check, Kind, Place, REASON_LEN_MAX};
+use super::definition::{Check, Definition, Kind, Place, REASON_LEN_MAX};
 use super::heartbeat::Heartbeat;
+use super::http;
 use crate::agent::handlers::process::{self, RunError};
 use crate::print::printable;
 
 /// The reason of a service whose check succeeds, but not at its port.
 pub const PORT_CLOSED: &str = "its port is closed";
-/// What is read of an answer over HTTP, in bytes.
-const ANSWER_LEN_MAX: u64 = 1 << 20;
-/// The status of an answer after which the connection is not HTTP any more.
-const SWITCHING_PROTOCOLS: u16 = 101;
-/// How long the rest of an answer over HTTP is read. Some never end.
-const BODY_TIMEOUT: Duration = Duration::from_millis(100);
 /// Some programs touch their file a bit late.
 const TOUCH_DELAY_MAX: Duration = Duration::from_secs(1);
 /// If a timer fires this late, the agent itself was stalled, and the service is not to blame.
@@ -93,23 +85,27 @@ pub fn short(reason: &str) -> String {
 }
 
 impl Check {
-    /// Checks the service at `address`. `heartbeat` is for its later checks.
+    /// Checks `service`. `own` is the agent's address, and `heartbeat` is for its later checks.
     ///
     /// # Errors
     ///
     /// Why it does not work.
     pub async fn probe(
         &self,
-        address: SocketAddr,
+        service: &Definition,
+        own: IpAddr,
         heartbeat: &mut Heartbeat,
     ) -> Result<(), Problem> {
         let time_max = self.timeout;
         match &self.kind {
             // It ends at once: a server with one connection at a time is not kept from others.
             Kind::Connection(place) => {
-                in_time(time_max, Endpoint::new(address, place).connect()).await.map(drop)
+                in_time(time_max, Endpoint::of_check(service, own, place).connect()).await.map(drop)
             }
-            Kind::Http(place, path) => in_time(time_max, http(address, place, path)).await,
+            Kind::Http(place, path) => {
+                let endpoint = Endpoint::of_check(service, own, place);
+                in_time(time_max, http::check(endpoint, path, &self.http)).await
+            }
             Kind::Script(command) => {
                 process::run_check(command, time_max).await.map_err(Problem::from)
             }
@@ -147,60 +143,6 @@ async fn in_time<T>(
     }
 }
 
-/// Only the status counts. Some servers send headers that are not valid, an answer without an end,
-/// or the answer before the request: so this reads lines, and not HTTP.
-async fn http(address: SocketAddr, place: &Place, path: &str) -> Result<(), Problem> {
-    let host = match place {
-        Place::Service => address.to_string(),
-        Place::Port(port) => SocketAddr::new(address.ip(), *port).to_string(),
-        Place::Host(host) => host.clone(),
-    };
-    let mut stream = Endpoint::new(address, place).connect().await?;
-    let request = format!(
-        "GET {path} HTTP/1.1\r\nhost: {host}\r\nuser-agent: swim\r\naccept: */*\r\n\
-         connection: close\r\n\r\n"
-    );
-    // An error if the server has answered already and closed the connection.
-    let _ = stream.write_all(request.as_bytes()).await;
-    let mut answer = BufReader::new(stream.take(ANSWER_LEN_MAX));
-    let status = status(&mut answer).await?;
-    // A server logs an error if its answer is not read.
-    tokio::spawn(async move {
-        let _ = timeout(BODY_TIMEOUT, copy_buf(&mut answer, &mut sink())).await;
-    });
-    if (200..300).contains(&status) {
-        return Ok(());
-    }
-    Err(Problem::new(format!("HTTP status {status}")))
-}
-
-/// The status of an answer over HTTP.
-async fn status(answer: &mut (impl AsyncBufRead + Unpin)) -> Result<u16, Problem> {
-    let mut line = Vec::new();
-    loop {
-        line.clear();
-        answer.read_until(b'\n', &mut line).await?;
-        if !line.ends_with(b"\n") {
-            return Err(Problem::new("the connection was closed without an answer"));
-        }
-        let text = String::from_utf8_lossy(&line);
-        let mut words = text.split_whitespace();
-        let version = words.next().unwrap_or_default();
-        let status = words.next().and_then(|status| status.parse().ok());
-        let Some(status) = status.filter(|_| version.starts_with("HTTP/")) else {
-            return Err(Problem::new("its answer is not HTTP"));
-        };
-        // The others from 100 on announce the answer, which follows their headers.
-        if !(100..200).contains(&status) || status == SWITCHING_PROTOCOLS {
-            return Ok(status);
-        }
-        while !line.trim_ascii().is_empty() {
-            line.clear();
-            answer.read_until(b'\n', &mut line).await?;
-        }
-    }
-}
-
 async fn touched(
     path: &Path,
     interval: Duration,
@@ -221,10 +163,14 @@ mod tests {
     use std::io::Write;
     use std::thread;
 
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
     use tokio::net::TcpListener;
 
     use super::*;
-    use crate::agent::Definition;
+
+    async fn probe(service: &Definition) -> Result<(), Problem> {
+        service.checks[0].probe(service, [127, 0, 0, 1].into(), &mut Heartbeat::default()).await
+    }
 
     async fn check_of(words: &str, answer: &'static str) -> Result<(), Problem> {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -238,11 +184,8 @@ mod tests {
             // Keeps the connection open.
             pending::<Infallible>().await
         };
-        // Nothing listens at the address of the service if the check is elsewhere.
-        let service = (address.ip(), definition.port).into();
-        let mut heartbeat = Heartbeat::default();
         tokio::select! {
-            result = definition.checks[0].probe(service, &mut heartbeat) => result,
+            result = probe(&definition) => result,
             never = server => match never {},
         }
     }
@@ -279,7 +222,7 @@ mod tests {
             ("HTTP/1.1 103 Early Hints\r\nlink: </a>\r\n\r\nHTTP/1.1 204 x\r\n\r\n", None),
             ("HTTP/1.1 100 Continue\r\n\r\nHTTP/1.1 500 x\r\n\r\n", Some("HTTP status 500")),
             ("HTTP/1.1 101 x\r\n\r\nHTTP/1.1 200 OK\r\n\r\n", Some("HTTP status 101")),
-            ("HTTP/1.1 302 Found\r\nlocation: /\r\n\r\n", Some("HTTP status 302")),
+            ("HTTP/1.1 302 Found\r\n\r\n", Some("HTTP status 302")),
             ("SSH-2.0-OpenSSH_9.2\r\n", Some("not HTTP")),
             (&*format!("HTTP/1.1 200 OK\r\n{many_headers}\r\n"), None),
             (&*endless, Some("without an answer")),
@@ -306,9 +249,9 @@ mod tests {
                 client.write_all(b"HTTP/1.1 200 OK\r\n\r\nok").unwrap();
             }
         });
-        let definition: Definition = "web:1 http=/x".parse().unwrap();
+        let definition: Definition = format!("web:{address} http=/x").parse().unwrap();
         for _ in 0..50 {
-            definition.checks[0].probe(address, &mut Heartbeat::default()).await.unwrap();
+            probe(&definition).await.unwrap();
         }
         server.join().unwrap();
     }
@@ -319,6 +262,8 @@ mod tests {
             "web:1 http=:PORT/x",
             "web:1 http=http://localhost:PORT/x",
             "web:1 http=http://127.0.0.1:PORT/x",
+            "web:1 http=http://[127.0.0.1]:PORT/x",
+            "web:1 tcp=[127.0.0.1]:PORT",
             "web:1 tcp=:PORT",
             "web tcp=localhost:PORT",
         ] {
@@ -342,8 +287,7 @@ mod tests {
             ("echo waits; sleep 60", Some("killed after 2s: waits")),
         ] {
             let definition: Definition = format!("db script={command}").parse().unwrap();
-            let address = ([127, 0, 0, 1], 0).into();
-            let result = definition.checks[0].probe(address, &mut Heartbeat::default()).await;
+            let result = probe(&definition).await;
             match (result, reason) {
                 (Ok(()), None) => {}
                 (Err(problem), Some(reason)) if problem.reason.contains(reason) => {}
@@ -357,11 +301,10 @@ mod tests {
     async fn a_closed_port_is_a_certain_failure() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
-        let definition: Definition = "web:1".parse().unwrap();
-        let mut heartbeat = Heartbeat::default();
-        definition.checks[0].probe(address, &mut heartbeat).await.unwrap();
+        let definition: Definition = format!("web:{address}").parse().unwrap();
+        probe(&definition).await.unwrap();
         drop(listener);
-        assert!(definition.checks[0].probe(address, &mut heartbeat).await.unwrap_err().is_certain);
+        assert!(probe(&definition).await.unwrap_err().is_certain);
     }
 
     #[tokio::test(start_paused = true)]
@@ -370,5 +313,13 @@ mod tests {
         assert!(!hanging().await.unwrap_err().is_inconclusive);
         let (result, ()) = tokio::join!(hanging(), tokio::time::advance(Duration::from_secs(9)));
         assert!(result.unwrap_err().is_inconclusive);
+    }
+
+    #[tokio::test]
+    async fn a_failure_has_the_real_error() {
+        // An empty label is rejected without a query to a name server.
+        let unknown = probe(&"web tcp=a..invalid:1".parse().unwrap()).await.unwrap_err();
+        assert!(unknown.reason.starts_with("cannot resolve a..invalid: "), "{unknown:?}");
+        assert_eq!(Problem::from(io::Error::other("no route")).reason, "no route");
     }
 }

@@ -81,11 +81,13 @@ impl Checker {
     /// A failure that may be a matter of time counts if the next check fails too.
     async fn first(swim: Swim, definition: Arc<Definition>, number: usize) -> Self {
         let mut heartbeat = Heartbeat::default();
-        let address = definition.address(swim.advertised().ip());
+        let own = swim.advertised().ip();
         let check = &definition.checks[number];
         let two_checks = async {
-            match check.probe(address, &mut heartbeat).await {
-                Err(problem) if !problem.is_certain => check.probe(address, &mut heartbeat).await,
+            match check.probe(&definition, own, &mut heartbeat).await {
+                Err(problem) if !problem.is_certain => {
+                    check.probe(&definition, own, &mut heartbeat).await
+                }
                 first => first,
             }
         };
@@ -133,9 +135,10 @@ impl Checker {
 
     /// Returns whether others must learn of a change.
     pub async fn check_again(&mut self, ports: &Ports) -> bool {
-        let address = self.definition.address(self.swim.advertised().ip());
+        let own = self.swim.advertised().ip();
+        let address = self.definition.address(own);
         let check = &self.definition.checks[self.number];
-        let mut result = check.probe(address, &mut self.heartbeat).await;
+        let mut result = check.probe(&self.definition, own, &mut self.heartbeat).await;
         let port = self.definition.port;
         let sockets = ports.sockets(&[port]);
         let has_closed = !self.sockets.is_subset(&sockets);
@@ -148,8 +151,7 @@ impl Checker {
         }
         if let Err(Problem { is_inconclusive: true, reason, .. }) = &result {
             // Sockets are visible without a new file descriptor, so a crash is still detected.
-            let is_local =
-                address.ip() == self.swim.advertised().ip() || address.ip().is_loopback();
+            let is_local = address.ip() == own || address.ip().is_loopback();
             if !(is_local && has_closed && sockets.is_empty()) {
                 if !self.is_inconclusive {
                     let id = printable(&check.id);

@@ -7,7 +7,7 @@ use swim_tokio::blocking;
 use tokio::net::{TcpSocket, TcpStream};
 
 use super::check::{Problem, is_exhaustion};
-use super::definition::Place;
+use super::definition::{Definition, Place};
 
 /// Where a check connects to.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -31,6 +31,16 @@ impl Endpoint {
             }
         };
         Self { ip: host.parse().ok(), host, port }
+    }
+
+    /// Where a check of `service` connects to. `own` is the agent's address.
+    pub fn of_check(service: &Definition, own: IpAddr, place: &Place) -> Self {
+        let mut endpoint = Self::new(service.address(own), place);
+        // Resolved separately, the name could lead to a healthy address while clients get another.
+        if service.host.as_deref().is_some_and(|host| is_same_host(host, &endpoint.host)) {
+            endpoint.ip = service.ip;
+        }
+        endpoint
     }
 
     /// Tries all addresses of the host in turn.
@@ -87,6 +97,14 @@ pub async fn lookup(host: &str, port: u16) -> Result<Vec<SocketAddr>, Problem> {
         let reason = reason.trim_start_matches("failed to lookup address information: ");
         Problem::new(format!("cannot resolve {host}: {reason}"))
     })
+}
+
+/// Compares two host names, or two IP addresses in any notation.
+pub fn is_same_host(one: &str, other: &str) -> bool {
+    match (one.parse::<IpAddr>(), other.parse::<IpAddr>()) {
+        (Ok(one), Ok(other)) => one == other,
+        _ => one.trim_end_matches('.').eq_ignore_ascii_case(other.trim_end_matches('.')),
+    }
 }
 
 /// Some programs also put brackets around an IPv4 address.

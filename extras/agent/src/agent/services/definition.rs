@@ -6,7 +6,8 @@ use std::path::PathBuf;
 use std::str::FromStr;
 use std::time::Duration;
 
-use hyper::Uri;
+use hyper::header::{CONTENT_LENGTH, HeaderName, HeaderValue, TRANSFER_ENCODING};
+use hyper::{Method, Uri};
 use percent_encoding::percent_decode_str;
 use serde::{Deserialize, Serialize};
 use swim_tokio::{CheckResult, CheckStatus, ServiceEntry, ServiceEntryError};
@@ -22,7 +23,13 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 /// The longest time of a check. A file of `--data-dir` could have any number.
 const TIME_MAX: Duration = Duration::from_secs(366 * 24 * 3_600);
 /// The port of a URL without one.
-const HTTP_PORT: u16 = 80;
+pub const HTTP_PORT: u16 = 80;
+/// Maximum total length of the method, headers and body of an HTTP check, in bytes.
+const HTTP_OPTIONS_LEN_MAX: usize = 16 << 10;
+/// Words that end the command of `script=`, because they describe another check.
+const CHECK_WORDS: [&str; 5] = ["check=", "script=", "http=", "tcp=", "touched="];
+/// Advice for a word of a command that was taken for one of these.
+const QUOTE_ADVICE: &str = "if the word is an argument of script=, put it in quotes";
 /// Maximum length of a label of DNS.
 const LABEL_LEN_MAX: usize = 63;
 /// Maximum length of the key of a service, which has its name and its id.
@@ -41,6 +48,9 @@ pub struct Definition {
     pub id: Option<String>,
     /// `None` for the address of the agent.
     pub ip: Option<IpAddr>,
+    /// The host name that it was registered with. The agent keeps `ip` up to date with it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub host: Option<String>,
     /// 0 for a service without one.
     pub port: u16,
     pub tags: Vec<String>,
@@ -62,6 +72,23 @@ pub struct Check {
     pub timeout: Duration,
     /// The service is removed if this check has failed for so long.
     pub remove_after: Option<Duration>,
+    /// Only for [`Kind::Http`].
+    #[serde(default)]
+    pub http: HttpOptions,
+}
+
+/// How the request of an HTTP check differs from a plain GET. Other members never see this, because
+/// headers can contain credentials.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct HttpOptions {
+    /// `None` for GET.
+    pub method: Option<String>,
+    /// Names and values. A name can be repeated.
+    pub headers: Vec<(String, String)>,
+    pub body: String,
+    /// A redirect fails the check instead of being followed.
+    pub no_redirects: bool,
 }
 
 /// What a check looks at.
@@ -70,7 +97,7 @@ pub struct Check {
 pub enum Kind {
     /// A port accepts a connection.
     Connection(Place),
-    /// The answer to a GET request for this path has a status from 200 to 299.
+    /// The response to a request for this path has a status from 200 to 299.
     Http(Place, String),
     /// This command ends with status 0. The settings alone can name one, so no file has it.
     #[serde(skip)]
@@ -101,6 +128,8 @@ struct CheckWords {
     /// One of them has said what it looks at, or `unchecked`.
     has_kind: bool,
     is_unchecked: bool,
+    /// Its `check=` has ended a command, of which it could have been an argument.
+    follows_script: bool,
 }
 
 impl Definition {
@@ -252,12 +281,7 @@ impl FromStr for Definition {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let (words, script) = match text.split_once(" script=") {
-            Some((words, command)) => (words, Some(Kind::Script(command.to_owned()))),
-            None => (text, None),
-        };
-        let mut words = words.split_whitespace();
-        let first = words.next().unwrap_or_default();
+        let (first, mut rest) = split_word(text);
         let (name, place) = first.split_once(':').unwrap_or((first, "0"));
         let (ip, port) = match (place.parse::<u16>(), place.parse::<SocketAddr>()) {
             (Ok(port), _) => (None, port),
@@ -266,7 +290,18 @@ impl FromStr for Definition {
         };
         let mut definition = Self { name: name.to_owned(), ip, port, ..Self::default() };
         let mut present = CheckWords::default();
-        for word in words {
+        while !rest.is_empty() {
+            if let Some(text) = rest.strip_prefix("script=") {
+                let (command, after) = split_command(text);
+                if command.trim().is_empty() {
+                    return Err("script= needs a command".to_owned());
+                }
+                present.set_kind(Kind::Script(command.to_owned()))?;
+                rest = after;
+                continue;
+            }
+            let (word, after) = split_word(rest);
+            rest = after;
             match word.split_once('=').unwrap_or((word, "")) {
                 ("id", id) if !id.is_empty() => definition.id = Some(decoded(id)),
                 ("tag", tag) if !tag.is_empty() => definition.tags.push(decoded(tag)),
@@ -275,17 +310,16 @@ impl FromStr for Definition {
                     definition.meta.insert(decoded(key), decoded(value));
                 }
                 ("check", id) if !id.is_empty() => {
+                    let follows_script = matches!(present.check.kind, Kind::Script(_));
                     // Without words of its own, the first check is this one.
                     if present.has_kind || present.check != Check::default() {
                         definition.checks.extend(std::mem::take(&mut present).finish()?);
                     }
                     present.check.id = decoded(id);
+                    present.follows_script = follows_script;
                 }
                 _ => present.add(word)?,
             }
-        }
-        if let Some(script) = script {
-            present.set_kind(script)?;
         }
         definition.checks.extend(present.finish()?);
         definition.complete()
@@ -347,6 +381,41 @@ impl Check {
         if host.chars().chain(path.chars()).any(|it| it.is_whitespace() || it.is_control()) {
             return Err(format!("the address of the check {id:?} has a space or a line break"));
         }
+        if !matches!(self.kind, Kind::Http(..)) && self.http != HttpOptions::default() {
+            return Err("method=, header=, body= and no-redirects need http=".to_owned());
+        }
+        self.http.validate().map_err(|reason| format!("the check {id:?} {reason}"))
+    }
+}
+
+impl HttpOptions {
+    pub fn set_method(&mut self, method: &str) {
+        let method = method.to_ascii_uppercase();
+        self.method = (!method.is_empty() && method != "GET").then_some(method);
+    }
+
+    /// These texts are copied into the request, where a line break could add another request.
+    fn validate(&self) -> Result<(), String> {
+        let method = self.method.as_deref().unwrap_or("GET");
+        if !method.parse::<Method>().is_ok_and(|method| method != Method::CONNECT) {
+            return Err(format!("has the invalid method {method:?}"));
+        }
+        let mut len = method.len() + self.body.len();
+        for (name, value) in &self.headers {
+            let Ok(parsed) = name.parse::<HeaderName>() else {
+                return Err(format!("has the invalid header name {name:?}"));
+            };
+            if parsed == CONTENT_LENGTH || parsed == TRANSFER_ENCODING {
+                return Err(format!("cannot set the header {name}: the agent frames the body"));
+            }
+            if HeaderValue::from_bytes(value.as_bytes()).is_err() {
+                return Err(format!("has a line break or control character in the header {name}"));
+            }
+            len += name.len() + value.len();
+        }
+        if len > HTTP_OPTIONS_LEN_MAX {
+            return Err(format!("has more than {HTTP_OPTIONS_LEN_MAX} bytes of headers and body"));
+        }
         Ok(())
     }
 }
@@ -362,6 +431,7 @@ impl Default for Check {
             interval: INTERVAL,
             timeout: TIMEOUT,
             remove_after: None,
+            http: HttpOptions::default(),
         }
     }
 }
@@ -376,6 +446,13 @@ impl CheckWords {
             "check-name" if !value.is_empty() => self.check.name = decoded(value),
             "notes" if !value.is_empty() => self.check.notes = decoded(value),
             "http" => self.set_kind(Kind::http(value)?)?,
+            "method" if !value.is_empty() => self.check.http.set_method(value),
+            "header" if value.contains('=') => {
+                let (name, value) = value.split_once('=').unwrap_or_default();
+                self.check.http.headers.push((name.to_owned(), decoded(value)));
+            }
+            "body" if !value.is_empty() => self.check.http.body = decoded(value),
+            "no-redirects" if word == name => self.check.http.no_redirects = true,
             "tcp" => self.set_kind(Kind::tcp(value)?)?,
             "touched" if !value.is_empty() => self.set_kind(Kind::Touched(value.into()))?,
             "unchecked" if word == name => {
@@ -386,8 +463,9 @@ impl CheckWords {
                 return Err(format!(
                     "{word:?} is unknown or has no valid value; expected tag=TAG, meta=KEY=VALUE, \
                      id=ID, every=TIME, timeout=TIME, remove-after=TIME, http=/PATH, http=URL, \
-                     tcp=HOST:PORT, touched=FILE, unchecked, check=ID, check-name=TEXT, \
-                     notes=TEXT or script=COMMAND"
+                     method=METHOD, header=NAME=VALUE, body=TEXT, no-redirects, tcp=HOST:PORT, \
+                     touched=FILE, unchecked, check=ID, check-name=TEXT, notes=TEXT or \
+                     script=COMMAND"
                 ));
             }
         }
@@ -396,9 +474,12 @@ impl CheckWords {
 
     fn set_kind(&mut self, kind: Kind) -> Result<(), String> {
         if self.has_kind {
-            return Err(
-                "there are two checks: keep one, or write check=ID before the second".into()
-            );
+            let mut reason =
+                "there are two checks: keep one, or write check=ID before the second".to_owned();
+            if matches!(self.check.kind, Kind::Script(_)) {
+                reason += &format!("; {QUOTE_ADVICE}");
+            }
+            return Err(reason);
         }
         self.has_kind = true;
         self.check.kind = kind;
@@ -407,6 +488,12 @@ impl CheckWords {
 
     /// `None` for `unchecked`.
     fn finish(self) -> Result<Option<Check>, String> {
+        if self.follows_script && !self.has_kind {
+            let id = &self.check.id;
+            return Err(format!(
+                "check={id} after a command needs script=, http=, tcp= or touched=; {QUOTE_ADVICE}"
+            ));
+        }
         if self.is_unchecked && self.check.remove_after.is_some() {
             return Err("remove-after= needs a check".to_owned());
         }
@@ -445,6 +532,34 @@ pub fn default_check_id(service_id: &str, number: Option<usize>) -> String {
         Some(number) => format!("service:{service_id}:{number}"),
         None => format!("service:{service_id}"),
     }
+}
+
+/// The first word, and the text from the next word on.
+fn split_word(text: &str) -> (&str, &str) {
+    let text = text.trim_start();
+    let (word, rest) = text.split_once(char::is_whitespace).unwrap_or((text, ""));
+    (word, rest.trim_start())
+}
+
+/// A shell command, and the text from the first unquoted word that describes another check.
+fn split_command(text: &str) -> (&str, &str) {
+    let mut quote = None;
+    let mut letters = text.char_indices();
+    while let Some((position, letter)) = letters.next() {
+        match (quote, letter) {
+            (None | Some('"'), '\\') => _ = letters.next(),
+            (None, '"' | '\'') => quote = Some(letter),
+            (Some(opening), _) if letter == opening => quote = None,
+            (None, _) if letter.is_whitespace() => {
+                let rest = &text[position + letter.len_utf8()..];
+                if CHECK_WORDS.iter().any(|word| rest.starts_with(word)) {
+                    return (text[..position].trim_end(), rest);
+                }
+            }
+            _ => {}
+        }
+    }
+    (text, "")
 }
 
 fn http(value: &str) -> Result<(Place, String), String> {
@@ -547,6 +662,16 @@ mod tests {
     }
 
     #[test]
+    fn an_unquoted_word_of_another_check_ends_a_command() {
+        let script = |command: &str| Kind::Script(command.to_owned());
+        let three = "db check=a script=x -q  check=b every=1s script=y\tcheck=c tcp=:1";
+        assert_eq!(kinds(three), [script("x -q"), script("y"), Kind::Connection(Place::Port(1))]);
+        for command in ["x 'check=a'", r#"x "a\" check=b""#, r"x\ tcp=1", "x --check=a"] {
+            assert_eq!(kinds(&format!("db script={command}")), [script(command)]);
+        }
+    }
+
+    #[test]
     fn the_entry_has_address_id_tags_and_metadata() {
         let db = parsed("db:10.0.0.7:5432 tag=primary tag=v2");
         assert_eq!(db.entry().to_string(), "10.0.0.7:5432 tag=primary tag=v2");
@@ -621,6 +746,16 @@ mod tests {
             ("web", "no port to check"),
             ("web:1 unchecked http=/", "two checks"),
             ("web:1 http=/ script=true", "two checks"),
+            ("web:1 script=true script=false", "two checks"),
+            ("web:1 script=true http=/", "put it in quotes"),
+            ("web:1 script=probe check=disk", "put it in quotes"),
+            ("web:1 script= check=b script=true", "needs a command"),
+            ("web:1 method=POST", "need http="),
+            ("web:1 http=/ method=CONNECT", "invalid method"),
+            ("web:1 http=/ header=a:b=c", "invalid header name"),
+            ("web:1 http=/ header=a=b%0D%0Ac:d", "a line break"),
+            ("web:1 http=/ header=Content-Length=0", "cannot set the header"),
+            (&format!("web:1 http=/ body={}", "x".repeat(20_000)), "bytes of headers and body"),
         ] {
             let error = text.parse::<Definition>().unwrap_err();
             assert!(error.contains(reason), "{text}: {error}");

@@ -14,7 +14,7 @@ use super::definition::{Check, Definition, Kind};
 use super::health::State;
 use super::offered::{Finding, Offered, Pause};
 use super::report::{Report, SavedReport};
-use crate::agent::saved::{ChangeError, SAVE_TIMEOUT, Saved};
+use crate::agent::saved::{Change, ChangeError, SAVE_TIMEOUT, Saved};
 use crate::clock::unix_ms;
 use crate::print::printable;
 
@@ -259,6 +259,13 @@ impl Known {
             }
         }
         entries
+    }
+
+    /// Starts to save a service that the agent itself has changed.
+    pub fn save_service(&mut self, service: Definition) {
+        let set = BTreeMap::from([(service.key(), SavedService::Fields(service))]);
+        self.saved.apply(Change { delete: Vec::new(), set });
+        self.saved.queue_write();
     }
 
     /// Whether the saved reports may expire much earlier than the present ones.

@@ -8,6 +8,8 @@ pub mod definition;
 mod edit;
 mod health;
 mod heartbeat;
+mod host;
+mod http;
 mod known;
 mod offered;
 mod ports;
@@ -62,7 +64,8 @@ pub struct ServiceArgs {
     /// connections: every 5 s, and when the port closes. Further words change that: `every=TIME`,
     /// `http=/PATH`, `http=URL`, `tcp=HOST:PORT`, `touched=FILE`, `unchecked`. `check=ID` begins
     /// a further check. `tag=TAG`, `meta=KEY=VALUE` and `id=ID` describe the instance; in them, %20
-    /// stands for a space. `script=COMMAND` takes the rest of the text.
+    /// stands for a space. HTTP checks also take `method=METHOD`, `header=NAME=VALUE`, `body=TEXT`
+    /// and `no-redirects`. `script=COMMAND` takes the rest of the text, up to the next `check=`.
     #[arg(long, value_name = "NAME[:PORT] [WORDS]", value_parser = str::parse::<Definition>)]
     pub service: Vec<Definition>,
 
@@ -426,6 +429,10 @@ impl Services {
         offered.added_at = Instant::now();
         log_state(offered);
         self.warn_if_ignored(&offered.definition);
+        if service.definition.host.is_some() {
+            let task = tokio::spawn(self.clone().follow_host(service.definition));
+            offered.resolver = Some(Task(task.abort_handle()));
+        }
         for (checker, finding) in service.checkers.into_iter().zip(&mut offered.findings) {
             if finding.task.is_none() {
                 let task = tokio::spawn(self.clone().check(checker));

@@ -27,6 +27,8 @@ pub struct Offered {
     pub added_at: Instant,
     /// In the order of its checks.
     pub findings: Vec<Finding>,
+    /// Keeps the address of a service with a host name up to date.
+    pub resolver: Option<Task>,
     /// Its entry had no room after a change, and was removed.
     pub is_withdrawn: bool,
 }
@@ -42,12 +44,12 @@ pub struct Finding {
     pub task: Option<Arc<Task>>,
 }
 
-/// The task that runs a check. It ends when no service has that check any more.
+/// The task of a check or a resolver. It is aborted when no service needs it any more.
 pub struct Task(pub AbortHandle);
 
 impl Offered {
     pub fn new(definition: Arc<Definition>, findings: Vec<Finding>, now: Instant) -> Self {
-        Self { definition, added_at: now, findings, is_withdrawn: false }
+        Self { definition, added_at: now, findings, resolver: None, is_withdrawn: false }
     }
 
     pub fn set_finding(&mut self, check_id: &str, finding: Finding) {

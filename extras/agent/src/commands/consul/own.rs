@@ -1,15 +1,11 @@
 //! What clients ask the agent about itself, and how they change its services.
 
 use std::collections::BTreeMap;
-use std::net::IpAddr;
-use std::time::Duration;
 
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use serde_json::{Value, json};
 use swim_tokio::{CheckStatus, MemberInfo, Status};
-use tokio::net::lookup_host;
-use tokio::time::timeout;
 
 use super::request::{Parameters, Problem};
 use super::shapes::{ItemIndexes, MAINTENANCE, Node, Service, json_response, to_json};
@@ -19,8 +15,6 @@ use crate::control::input::Refusal;
 
 /// Programs compare the version to learn which functions Consul has. Nomad needs this one.
 const VERSION: &str = "1.8.0";
-/// How long the name in the address of a service is looked up.
-const LOOKUP_TIME_MAX: Duration = Duration::from_secs(5);
 
 /// An answer that no client can wait for.
 #[derive(Clone, Copy)]
@@ -121,10 +115,8 @@ pub async fn change(
     let services = &api.agent.services;
     let changed = match change {
         Change::Register => {
-            let (mut service, host) = registration::service(body).map_err(Problem::invalid)?;
-            if let Some(host) = host {
-                service.ip = resolve(&host, api.agent.swim.advertised().ip()).await?;
-            }
+            let mut service = registration::service(body).map_err(Problem::invalid)?;
+            services.resolve(&mut service).await.map_err(Problem::invalid)?;
             let id = service.id();
             if parameters.is_set("replace-existing-checks")? {
                 services.edit(&id, &Edit::Replace(service)).await
@@ -232,17 +224,4 @@ async fn remove_check(api: &Api, id: &str) -> Result<(), ChangeError> {
         return Err(ChangeError::Unknown(format!("the agent has no check {id:?}")));
     };
     services.edit(&service_id, &Edit::RemoveCheck(id.to_owned())).await
-}
-
-/// Entries have addresses, and no names. `None` for the address of the agent, which is `own`.
-async fn resolve(host: &str, own: IpAddr) -> Result<Option<IpAddr>, Problem> {
-    let found = timeout(LOOKUP_TIME_MAX, lookup_host((host, 0))).await;
-    let found = found.ok().and_then(Result::ok).into_iter().flatten().map(|address| address.ip());
-    let Some(ip) = found.min_by_key(|ip| (ip.is_ipv4() != own.is_ipv4(), *ip)) else {
-        return Err(Problem::invalid(format!("the Address {host:?} has no IP address here")));
-    };
-    // Programs register the name of their machine, which Debian resolves to 127.0.1.1. Other
-    // machines would connect to themselves.
-    let is_this_machine = ip.is_loopback() && !host.eq_ignore_ascii_case("localhost");
-    Ok((!is_this_machine).then_some(ip))
 }

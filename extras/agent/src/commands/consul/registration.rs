@@ -5,10 +5,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use serde_json::Value;
+use serde_json::{Map, Value};
 use swim_tokio::CheckStatus;
 
-use crate::agent::definition::{Check, Definition, Kind};
+use crate::agent::definition::{Check, Definition, HttpOptions, Kind};
 
 /// The time that a check has without a `Timeout`, as in Consul.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -17,27 +17,20 @@ const INTERVAL_MIN: Duration = Duration::from_secs(1);
 /// Consul removes no service earlier. Programs rely on it while they start.
 const REMOVE_AFTER_MIN: Duration = Duration::from_secs(60);
 
-/// These change nothing without TLS and redirects, with outputs of one line, and inside a service.
-const IGNORED_IN_CHECKS: [&str; 7] = [
-    "tlsskipverify",
-    "tlsservername",
-    "grpcusetls",
-    "h2pingusetls",
-    "disableredirects",
-    "outputmaxsize",
-    "serviceid",
-];
+/// These change nothing without TLS, with outputs of one line, and inside a service.
+const IGNORED_IN_CHECKS: [&str; 6] =
+    ["tlsskipverify", "tlsservername", "grpcusetls", "h2pingusetls", "outputmaxsize", "serviceid"];
 
 /// The fields of an object that were not read yet. Consul accepts all forms of a name, such as
 /// `ServiceID` and `service_id`, so they are found by their letters in lower case.
 struct Fields(BTreeMap<String, (String, Value)>);
 
-/// A service, and the host name in its address, which still needs its IP address.
+/// A service. If its address is a host name, that still has to be resolved.
 ///
 /// # Errors
 ///
 /// The JSON is malformed, describes no valid service, or needs what swim does not have.
-pub fn service(body: &[u8]) -> Result<(Definition, Option<String>), String> {
+pub fn service(body: &[u8]) -> Result<Definition, String> {
     let mut fields = Fields::read(body)?;
     let name = fields.text("name")?;
     if name.is_empty() {
@@ -52,7 +45,7 @@ pub fn service(body: &[u8]) -> Result<(Definition, Option<String>), String> {
     };
     let address = fields.text("address")?;
     service.ip = address.trim_start_matches('[').trim_end_matches(']').parse().ok();
-    let host = (service.ip.is_none() && !address.is_empty()).then_some(address);
+    service.host = (service.ip.is_none() && !address.is_empty()).then_some(address);
     for tag in fields.list("tags")? {
         service.tags.push(text_of(tag, "a tag")?);
     }
@@ -82,7 +75,7 @@ pub fn service(body: &[u8]) -> Result<(Definition, Option<String>), String> {
     // It permits changes over `/v1/catalog/register`, which swim does not have.
     fields.take("enabletagoverride");
     fields.finish()?;
-    Ok((service.complete()?, host))
+    service.complete()
 }
 
 /// A check, and the id of the service that it is for.
@@ -147,8 +140,10 @@ fn check_of(mut fields: Fields) -> Result<Check, String> {
     let touched = fields.text("touched")?;
     let ttl = fields.time("ttl")?;
     let interval = fields.time("interval")?.map(|interval| interval.max(INTERVAL_MIN));
-    if !matches!(&*fields.text("method")?.to_ascii_uppercase(), "" | "GET") {
-        return Err("swim checks with the Method GET only".to_owned());
+    let http_options = http_options(&mut fields)?;
+    // Clients send their defaults for other kinds of checks too.
+    if !http.is_empty() {
+        check.http = http_options;
     }
     // swim has these numbers: one success counts, and two failures do, or one that is certain.
     for (name, max) in
@@ -180,6 +175,26 @@ fn check_of(mut fields: Fields) -> Result<Check, String> {
         (None, None) => return Err("Interval must be > 0 for HTTP and TCP checks".to_owned()),
     };
     Ok(check)
+}
+
+fn http_options(fields: &mut Fields) -> Result<HttpOptions, String> {
+    let mut options = HttpOptions { body: fields.text("body")?, ..HttpOptions::default() };
+    options.set_method(&fields.text("method")?);
+    options.no_redirects = match fields.take("disableredirects") {
+        Value::Null => false,
+        value => value.as_bool().ok_or_else(|| malformed("DisableRedirects", "true or false"))?,
+    };
+    for (name, values) in fields.object("header")? {
+        let values = match values {
+            Value::Null => Vec::new(),
+            Value::Array(values) => values,
+            _ => return Err(malformed("a value of Header", "an array")),
+        };
+        for value in values {
+            options.headers.push((name.clone(), text_of(value, "a value of Header")?));
+        }
+    }
+    Ok(options)
 }
 
 impl Fields {
@@ -222,6 +237,15 @@ impl Fields {
             Value::Null => Ok(Vec::new()),
             Value::Array(list) => Ok(list),
             _ => Err(malformed(name, "an array")),
+        }
+    }
+
+    fn object(&mut self, name: &str) -> Result<Map<String, Value>, String> {
+        match self.take(name) {
+            Value::Object(pairs) => Ok(pairs),
+            // PHP and Lua encode an empty map as `[]`.
+            value if is_empty(&value) => Ok(Map::new()),
+            _ => Err(malformed(name, "an object")),
         }
     }
 
@@ -298,7 +322,7 @@ mod tests {
     use super::*;
 
     fn registered(service: &Value) -> Result<Definition, String> {
-        super::service(service.to_string().as_bytes()).map(|(service, _)| service)
+        super::service(service.to_string().as_bytes())
     }
 
     #[test]
@@ -322,6 +346,17 @@ mod tests {
     }
 
     #[test]
+    fn an_http_check_has_a_method_headers_and_a_body() {
+        let check = json!({
+            "HTTP": "http://a/x", "Interval": "5s", "Timeout": "2s", "Method": "POST",
+            "Header": { "A": ["b", "c"] }, "Body": "{}", "DisableRedirects": true,
+        });
+        let words = "web id=web http=http://a/x method=POST header=A=b header=A=c body={} \
+                     no-redirects";
+        assert_eq!(registered(&json!({ "Name": "web", "Check": check })), words.parse());
+    }
+
+    #[test]
     fn what_swim_does_not_have_is_refused_with_the_reason() {
         for (field, value, reason) in [
             ("Name", json!(""), "Missing service name"),
@@ -337,8 +372,9 @@ mod tests {
             ("Check", json!({ "GRPC": "a:1", "Interval": "1s" }), "the field \"GRPC\""),
             ("Check", json!({ "HTTP": "https://a", "Interval": "1s" }), "over https"),
             ("Check", json!({ "HTTP": "/\r\nPUT /", "Interval": "1s" }), "a line break"),
-            ("Check", json!({ "HTTP": "http://a", "Method": "POST" }), "GET only"),
-            ("Check", json!({ "HTTP": "http://a", "Header": { "a": ["b"] } }), "\"Header\""),
+            ("Check", json!({ "HTTP": "/", "Interval": 1, "Method": "GET /" }), "invalid method"),
+            ("Check", json!({ "HTTP": "/", "Interval": 1, "Header": { "a": ["\n"] } }), "a line"),
+            ("Check", json!({ "HTTP": "http://a", "Header": { "a": "b" } }), "must be an array"),
             ("Check", json!({ "HTTP": "http://a" }), "Interval must be"),
             ("Check", json!({ "TCP": "a:1", "TTL": "1s" }), "only one"),
             ("Check", json!({ "TTL": "999999999999s" }), "to a year"),

@@ -13,7 +13,7 @@ use crate::agent::definition::{Definition, Kind, REASON_LEN_MAX};
 /// One is accepted that runs a command, or that other members or the next run would read otherwise.
 pub fn check(body: &[u8]) {
     let _ = registration::report(body);
-    if let Ok((service, _)) = registration::service(body) {
+    if let Ok(service) = registration::service(body) {
         check_service(&service);
     }
     if let Ok((id, check)) = registration::check(body) {
@@ -27,6 +27,10 @@ pub fn check(body: &[u8]) {
 fn check_service(service: &Definition) {
     for check in &service.checks {
         assert!(!matches!(check.kind, Kind::Script(_)), "it runs a command");
+        for (name, value) in &check.http.headers {
+            assert!(!name.contains([':', '\r', '\n']) && !value.contains(['\r', '\n']), "{name:?}");
+        }
+        assert!(check.http.method.iter().all(|it| it.bytes().all(|byte| byte.is_ascii_graphic())));
         if let Kind::Http(_, path) = &check.kind {
             assert!(path.starts_with('/') && !path.contains([' ', '\r', '\n']), "{path:?}");
         }
