@@ -51,7 +51,7 @@ http.server.ThreadingHTTPServer(('127.0.0.1', int(sys.argv[1])), Answer).serve_f
 ROUTE = ['traefik.enable=true', 'traefik.http.routers.web.rule=Method(`GET`) && PathPrefix(`/`)']
 # What py-consul returns differs in these fields: "What differs in the answers" of the guide.
 DIFFERENT_FIELDS = {
-    'Type', 'Definition', 'TaggedAddresses', 'ServiceTaggedAddresses', 'Proxy', 'ServiceProxy',
+    'Type', 'Definition', 'lan_ipv4', 'wan_ipv4', 'Proxy', 'ServiceProxy',
     'Connect', 'ServiceConnect', 'ContentHash', 'CreateIndex', 'ModifyIndex', 'NodeMeta',
 }
 
@@ -523,6 +523,10 @@ def py_consul(scene):
             left_out |= {'ID', 'Meta'}
         if value.get('CheckID') in ['http', 'tcp'] and value['Status'] == 'passing':
             left_out.add('Output')
+        for key in ['TaggedAddresses', 'ServiceTaggedAddresses']:
+            # An agent omits the field if it would only have the addresses that Consul adds.
+            if set(value.get(key) or {}) <= DIFFERENT_FIELDS:
+                left_out.add(key)
         empty = {'Meta': {}, 'ServiceMeta': {}}
         kept = [key for key in sorted(value) if key not in left_out and key != 'consul']
         return {key: comparable(value[key] or empty.get(key, value[key])) for key in kept}

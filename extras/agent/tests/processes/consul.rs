@@ -388,6 +388,18 @@ fn registering_again_hides_no_closed_port_and_ends_no_maintenance() {
 }
 
 #[test]
+fn tagged_addresses_are_returned_by_all_agents() {
+    let mut machine = Machine::new("consul-tagged");
+    let (one, seed) = Api::start(&mut machine, "one", &[]);
+    let (two, _) = Api::start(&mut machine, "two", &["--join", &seed]);
+    let tagged = json!({ "grpc": { "Address": "grpc://10.0.0.7:9000?a=b,c", "Port": 9000 } });
+    one.put("service/register", &json!({ "Name": "web", "TaggedAddresses": tagged }));
+    assert_eq!(one.call("GET agent/service/web", "").json()["TaggedAddresses"], tagged);
+    two.wait_for("health/service/web", |all| all[0]["Service"]["TaggedAddresses"].clone(), &tagged);
+    two.wait_for("catalog/service/web", |all| all[0]["ServiceTaggedAddresses"].clone(), &tagged);
+}
+
+#[test]
 fn a_program_that_listens_elsewhere_works_again_after_its_restart() {
     let mut machine = Machine::new("consul-elsewhere");
     let address = free_address();

@@ -21,6 +21,7 @@ const FAILING: &str = " failing=";
 /// | `id=ID` | [`id`](Self::id) |
 /// | `tag=TAG` | one of the [`tags`](Self::tags) |
 /// | `meta=KEY=VALUE` | a pair of the [`meta`](Self::meta) data |
+/// | `address=NAME,HOST,PORT` | one of the [`tagged_addresses`](Self::tagged_addresses) |
 /// | `check=STATUS,ID,NAME,OUTPUT,NOTES` | one of the [`checks`](Self::checks) |
 /// | `reserve`, `paused` | [`is_reserve`](Self::is_reserve), [`is_paused`](Self::is_paused) |
 /// | `failing=REASON` | [`failing`](Self::failing): the rest of the text, as it is |
@@ -56,6 +57,9 @@ pub struct ServiceEntry {
     /// What programs want to know of it, such as its version: at most
     /// [`META_MAX`](Self::META_MAX) keys with their values.
     pub meta: BTreeMap<String, String>,
+    /// Alternative addresses by name, such as `wan`: a host and a port, which are not checked. At
+    /// most [`TAGGED_ADDRESSES_MAX`](Self::TAGGED_ADDRESSES_MAX).
+    pub tagged_addresses: BTreeMap<String, (String, u16)>,
     /// The results of its checks, at most [`CHECKS_MAX`](Self::CHECKS_MAX). They only explain:
     /// `failing` decides whether the instance works. An agent lists none for a service without an
     /// id that has one ordinary check.
@@ -105,10 +109,12 @@ pub enum ServiceEntryError {
     Place,
     /// The text or one of its lists is too long.
     #[error(
-        "the entry of a service can have {} bytes, {} tags, {} keys of metadata and {} checks",
+        "the entry of a service can have {} bytes, {} tags, {} keys of metadata, {} tagged \
+         addresses and {} checks",
         ServiceEntry::LEN_MAX,
         ServiceEntry::TAGS_MAX,
         ServiceEntry::META_MAX,
+        ServiceEntry::TAGGED_ADDRESSES_MAX,
         ServiceEntry::CHECKS_MAX
     )]
     TooLong,
@@ -123,6 +129,8 @@ impl ServiceEntry {
     pub const TAGS_MAX: usize = 64;
     /// Maximum number of keys of metadata.
     pub const META_MAX: usize = 64;
+    /// Maximum number of tagged addresses.
+    pub const TAGGED_ADDRESSES_MAX: usize = 16;
     /// Maximum number of checks.
     pub const CHECKS_MAX: usize = 16;
     /// Maximum number of instances of one service at one member. Readers ignore those with later
@@ -137,6 +145,7 @@ impl ServiceEntry {
             id: None,
             tags: Vec::new(),
             meta: BTreeMap::new(),
+            tagged_addresses: BTreeMap::new(),
             checks: Vec::new(),
             failing: None,
             is_reserve: false,
@@ -196,6 +205,9 @@ impl fmt::Display for ServiceEntry {
         for (key, value) in &self.meta {
             write!(f, " meta={}={}", Escaped(key, Some('=')), Escaped(value, None))?;
         }
+        for (name, (host, port)) in &self.tagged_addresses {
+            write!(f, " address={},{},{port}", Escaped(name, Some(',')), Escaped(host, Some(',')))?;
+        }
         for CheckResult { id, name, status, output, notes } in &self.checks {
             write!(f, " check={}", status.as_str())?;
             let parts = [id, name, output, notes];
@@ -239,6 +251,7 @@ impl FromStr for ServiceEntry {
                     let (key, value) = pair.split_once('=').unwrap_or((pair, ""));
                     entry.meta.insert(unescaped(key), unescaped(value));
                 }
+                Some(("address", parts)) => entry.tagged_addresses.extend(tagged_address(parts)),
                 Some(("check", parts)) => entry.checks.extend(CheckResult::read(parts)),
                 None if word == "reserve" => entry.is_reserve = true,
                 None if word == "paused" => entry.is_paused = true,
@@ -247,6 +260,7 @@ impl FromStr for ServiceEntry {
         }
         if entry.tags.len() > Self::TAGS_MAX
             || entry.meta.len() > Self::META_MAX
+            || entry.tagged_addresses.len() > Self::TAGGED_ADDRESSES_MAX
             || entry.checks.len() > Self::CHECKS_MAX
         {
             return Err(ServiceEntryError::TooLong);
@@ -325,6 +339,14 @@ fn unescaped(word: &str) -> String {
         .unwrap_or_else(|error| String::from_utf8_lossy(error.as_bytes()).into_owned())
 }
 
+/// Parses `NAME,HOST,PORT`.
+fn tagged_address(word: &str) -> Option<(String, (String, u16))> {
+    let mut parts = word.split(',');
+    let name = unescaped(parts.next()?);
+    let host = unescaped(parts.next()?);
+    Some((name, (host, parts.next()?.parse().ok()?)))
+}
+
 fn is_word(text: &str, signs: &[u8]) -> bool {
     let is_valid = text.bytes().all(|byte| byte.is_ascii_alphanumeric() || signs.contains(&byte));
     is_valid && !text.is_empty()
@@ -356,6 +378,7 @@ mod tests {
             "10.0.0.7:80 tag=x reserve failing=no tag=y failing=z",
             "80 id=w%201 tag=a=b,c meta=k%3D=v= check=passing,a check=warning,b,,x%2Cy",
             "80 paused failing=paused: 100%20",
+            "80 address=a%2Cb,grpc://h%20,0 address=wan,fd00::1,443",
         ] {
             assert_eq!(text.parse::<ServiceEntry>().unwrap().to_string(), text);
         }

@@ -55,6 +55,9 @@ pub struct Definition {
     pub port: u16,
     pub tags: Vec<String>,
     pub meta: BTreeMap<String, String>,
+    /// Alternative hosts and ports by name. They are only stored and returned to clients.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub tagged_addresses: BTreeMap<String, (String, u16)>,
     /// It works while all of them succeed.
     pub checks: Vec<Check>,
 }
@@ -220,6 +223,7 @@ impl Definition {
         let mut entry = self.identity();
         entry.tags.clone_from(&self.tags);
         entry.meta.clone_from(&self.meta);
+        entry.tagged_addresses.clone_from(&self.tagged_addresses);
         // The usual entry is short, for boards and scripts. Its reason says all about its check.
         let is_usual = match &self.checks[..] {
             [only] => only.id == default_check_id(&self.id(), None) && only.is_unnamed(),

@@ -58,6 +58,14 @@ pub fn service(body: &[u8]) -> Result<Definition, String> {
         }
         _ => return Err(malformed("Meta", "an object")),
     }
+    for (name, value) in fields.object("taggedaddresses")? {
+        if !value.is_object() {
+            return Err(malformed("a value of TaggedAddresses", "an object"));
+        }
+        let mut tagged = Fields::of(value)?;
+        service.tagged_addresses.insert(name, (tagged.text("address")?, tagged.number("port")?));
+        tagged.finish()?;
+    }
     for check in [fields.take("check")].into_iter().chain(fields.list("checks")?) {
         // Some clients send an empty check for none.
         if !is_empty(&check) {
@@ -397,6 +405,7 @@ mod tests {
                 ("ID", json!(text)),
                 ("Tags", json!([text])),
                 ("Meta", json!({ &text: text })),
+                ("TaggedAddresses", json!({ &text: { "Address": text } })),
                 ("Check", json!({ "TTL": "9s", "Name": text, "CheckID": text, "Notes": text })),
                 ("Check", json!({ "TCP": format!("{text}:1"), "Interval": "9s" })),
             ] {

@@ -46,6 +46,7 @@ pub struct Service {
     port: u16,
     pub tags: Vec<String>,
     meta: BTreeMap<String, String>,
+    tagged_addresses: BTreeMap<String, ServiceAddress>,
     /// One is critical if the instance does not work, and only then.
     checks: Vec<CheckResult>,
     pub indexes: ItemIndexes,
@@ -80,6 +81,8 @@ pub struct ServiceJson<'a> {
     service: &'a str,
     tags: &'a [String],
     address: &'a str,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    tagged_addresses: &'a BTreeMap<String, ServiceAddress>,
     meta: &'a BTreeMap<String, String>,
     port: u16,
     weights: Weights,
@@ -108,6 +111,8 @@ pub struct InstanceJson<'a> {
     service_name: &'a str,
     service_tags: &'a [String],
     service_address: &'a str,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    service_tagged_addresses: &'a BTreeMap<String, ServiceAddress>,
     service_weights: Weights,
     service_meta: &'a BTreeMap<String, String>,
     service_port: u16,
@@ -134,6 +139,13 @@ pub struct CheckJson<'a> {
     service_tags: &'a [String],
     create_index: u64,
     modify_index: u64,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct ServiceAddress {
+    address: String,
+    port: u16,
 }
 
 #[derive(Serialize)]
@@ -238,8 +250,22 @@ impl Service {
             check.name = format!("Service '{name}' check");
         }
         checks.sort_by(|one, other| one.id.cmp(&other.id));
-        let ServiceEntry { ip, port, tags, meta, .. } = entry;
-        Self { id, name: name.to_owned(), address: text_of(ip), port, tags, meta, checks, indexes }
+        let ServiceEntry { ip, port, tags, meta, tagged_addresses, .. } = entry;
+        let tagged_addresses = tagged_addresses
+            .into_iter()
+            .map(|(name, (address, port))| (name, ServiceAddress { address, port }))
+            .collect();
+        Self {
+            id,
+            name: name.to_owned(),
+            address: text_of(ip),
+            port,
+            tags,
+            meta,
+            tagged_addresses,
+            checks,
+            indexes,
+        }
     }
 
     /// Lets it fail because its member does not answer.
@@ -260,6 +286,7 @@ impl Service {
             service: &self.name,
             tags: &self.tags,
             address: &self.address,
+            tagged_addresses: &self.tagged_addresses,
             meta: &self.meta,
             port: self.port,
             weights: WEIGHTS,
@@ -282,6 +309,7 @@ impl Service {
             service_name: &self.name,
             service_tags: &self.tags,
             service_address: &self.address,
+            service_tagged_addresses: &self.tagged_addresses,
             service_weights: WEIGHTS,
             service_meta: &self.meta,
             service_port: self.port,
