@@ -379,8 +379,8 @@ fn registering_again_hides_no_closed_port_and_ends_no_maintenance() {
     api.wait_for_checks(&["service:w passing"]);
     drop(program);
     api.wait_for_checks(&["service:w critical"]);
-    // It waits for the lock that the agent has while it saves.
-    api.call("GET agent/checks", "");
+    // A registration returns when all earlier changes are on disk.
+    api.put("service/register", &json!({ "Name": "other" }));
     machine.agents[0].kill().unwrap();
     wait(&mut machine.agents[0]);
     let (api, _) = Api::start(&mut machine, "one", &args);
@@ -388,26 +388,15 @@ fn registering_again_hides_no_closed_port_and_ends_no_maintenance() {
 }
 
 #[test]
-fn a_service_loses_its_port_to_another_program_and_not_by_a_failed_check() {
-    let mut machine = Machine::new("consul-ports");
-    let (api, _) = Api::start(&mut machine, "one", &[]);
-    let is_paused = || api.call("GET agent/checks", "").body.contains("_service_maintenance:w");
-    let program = TcpListener::bind("127.0.0.1:0").unwrap();
-    let port = program.local_addr().unwrap().port();
-    api.put("service/register", &reported("w", "web", port));
-    api.put("check/fail/service:w", &Value::Null);
-    api.put("service/register", &reported("a", "admin", port));
-    assert!(!is_paused());
-
-    api.put("check/pass/service:w", &Value::Null);
-    api.put("service/register", &reported("b", "billing", 1));
-    api.wait_for_checks(&["service:w passing"]);
-    drop(program);
-    api.wait_for_checks(&["service:w critical"]);
-    api.put("service/register", &reported("b", "billing", port));
-    assert!(is_paused());
-    api.put("check/register", &json!({ "Name": "job", "ServiceID": "w", "TTL": "1h" }));
-    assert!(is_paused());
+fn tagged_addresses_are_returned_by_all_agents() {
+    let mut machine = Machine::new("consul-tagged");
+    let (one, seed) = Api::start(&mut machine, "one", &[]);
+    let (two, _) = Api::start(&mut machine, "two", &["--join", &seed]);
+    let tagged = json!({ "grpc": { "Address": "grpc://10.0.0.7:9000?a=b,c", "Port": 9000 } });
+    one.put("service/register", &json!({ "Name": "web", "TaggedAddresses": tagged }));
+    assert_eq!(one.call("GET agent/service/web", "").json()["TaggedAddresses"], tagged);
+    two.wait_for("health/service/web", |all| all[0]["Service"]["TaggedAddresses"].clone(), &tagged);
+    two.wait_for("catalog/service/web", |all| all[0]["ServiceTaggedAddresses"].clone(), &tagged);
 }
 
 #[test]

@@ -1,32 +1,25 @@
 //! One check of a service.
 
-use std::io;
-use std::net::SocketAddr;
-use std::path::PathBuf;
+use std::io::{self, ErrorKind};
+use std::net::{IpAddr, SocketAddr};
+use std::path::Path;
 use std::time::{Duration, SystemTime};
 
-use swim_tokio::blocking;
-use tokio::io::{
-    AsyncBufRead, AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader, copy_buf, sink,
-};
-use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout};
 
-use super::definition::{Check, Kind, Place, REASON_LEN_MAX};
+use super::connect::Endpoint;
+use super::definition::{Check, Definition, Kind, Place, REASON_LEN_MAX};
 use super::heartbeat::Heartbeat;
-use crate::agent::handlers::process;
+use super::http;
+use crate::agent::handlers::process::{self, RunError};
 use crate::print::printable;
 
 /// The reason of a service whose check succeeds, but not at its port.
 pub const PORT_CLOSED: &str = "its port is closed";
-/// What is read of an answer over HTTP, in bytes.
-const ANSWER_LEN_MAX: u64 = 1 << 20;
-/// The status of an answer after which the connection is not HTTP any more.
-const SWITCHING_PROTOCOLS: u16 = 101;
-/// How long the rest of an answer over HTTP is read. Some never end.
-const BODY_TIMEOUT: Duration = Duration::from_millis(100);
 /// Some programs touch their file a bit late.
 const TOUCH_DELAY_MAX: Duration = Duration::from_secs(1);
+/// If a timer fires this late, the agent itself was stalled, and the service is not to blame.
+const STALL_MIN: Duration = Duration::from_secs(1);
 
 /// Why a check has failed.
 #[derive(Debug)]
@@ -34,19 +27,56 @@ pub struct Problem {
     pub reason: String,
     /// The next check would have the same result: nothing listens there.
     pub is_certain: bool,
+    /// The agent could not run the check, so this says nothing about the service.
+    pub is_inconclusive: bool,
 }
 
 impl Problem {
     pub fn new(reason: impl ToString) -> Self {
-        Self { reason: short(&reason.to_string()), is_certain: false }
+        Self { reason: short(&reason.to_string()), is_certain: false, is_inconclusive: false }
+    }
+
+    pub fn inconclusive(reason: impl ToString) -> Self {
+        Self { is_inconclusive: true, ..Self::new(reason) }
+    }
+
+    pub fn port_closed() -> Self {
+        Self { is_certain: true, ..Self::new(PORT_CLOSED) }
     }
 }
 
 impl From<io::Error> for Problem {
     fn from(error: io::Error) -> Self {
-        let is_certain = error.kind() == io::ErrorKind::ConnectionRefused;
-        Self { reason: error.kind().to_string(), is_certain }
+        if is_exhaustion(&error) {
+            return Self::inconclusive(error);
+        }
+        if error.kind() == ErrorKind::ConnectionRefused {
+            return Self { is_certain: true, ..Self::new(error.kind()) };
+        }
+        Self::new(error)
     }
+}
+
+impl From<RunError> for Problem {
+    fn from(error: RunError) -> Self {
+        match &error {
+            RunError::NotStarted(cause) if is_exhaustion(cause) => Self::inconclusive(error),
+            _ => Self::new(error),
+        }
+    }
+}
+
+/// Whether the agent is out of file descriptors, memory, buffers, threads or processes.
+pub fn is_exhaustion(error: &io::Error) -> bool {
+    // ENOSPC is the limit on epoll watches.
+    #[cfg(unix)]
+    let codes = [nix::libc::EMFILE, nix::libc::ENFILE, nix::libc::ENOBUFS, nix::libc::ENOSPC];
+    // WSAEMFILE and WSAENOBUFS.
+    #[cfg(not(unix))]
+    let codes = [10_024, 10_055];
+    // EAGAIN, which is `WouldBlock`, is the error for a refused thread or process.
+    matches!(error.kind(), ErrorKind::OutOfMemory | ErrorKind::WouldBlock)
+        || error.raw_os_error().is_some_and(|code| codes.contains(&code))
 }
 
 /// One line of limited length, without characters that change a terminal.
@@ -55,27 +85,31 @@ pub fn short(reason: &str) -> String {
 }
 
 impl Check {
-    /// Checks the service at `address`. `heartbeat` is for its later checks.
+    /// Checks `service`. `own` is the agent's address, and `heartbeat` is for its later checks.
     ///
     /// # Errors
     ///
     /// Why it does not work.
     pub async fn probe(
         &self,
-        address: SocketAddr,
+        service: &Definition,
+        own: IpAddr,
         heartbeat: &mut Heartbeat,
     ) -> Result<(), Problem> {
         let time_max = self.timeout;
         match &self.kind {
             // It ends at once: a server with one connection at a time is not kept from others.
-            Kind::Connection(place) => in_time(time_max, connect(address, place)).await.map(drop),
-            Kind::Http(place, path) => in_time(time_max, http(address, place, path)).await,
+            Kind::Connection(place) => {
+                in_time(time_max, Endpoint::of_check(service, own, place).connect()).await.map(drop)
+            }
+            Kind::Http(place, path) => {
+                let endpoint = Endpoint::of_check(service, own, place);
+                in_time(time_max, http::check(endpoint, path, &self.http)).await
+            }
             Kind::Script(command) => {
-                process::run_check(command, time_max).await.map_err(Problem::new)
+                process::run_check(command, time_max).await.map_err(Problem::from)
             }
-            Kind::Touched(path) => {
-                in_time(time_max, touched(path.clone(), self.interval, heartbeat)).await
-            }
+            Kind::Touched(path) => in_time(time_max, touched(path, self.interval, heartbeat)).await,
             // The agent looks at nothing. What the program reports is in its `Report`.
             Kind::Ttl(_) => Ok(()),
         }
@@ -86,12 +120,11 @@ impl Check {
 ///
 /// # Errors
 ///
-/// Nothing listens there.
+/// Nothing listens there, or the agent cannot tell.
 pub async fn check_port(address: SocketAddr, time_max: Duration) -> Result<(), Problem> {
-    match in_time(time_max, connect(address, &Place::Service)).await {
-        Err(problem) if problem.is_certain => {
-            Err(Problem { reason: PORT_CLOSED.to_owned(), ..problem })
-        }
+    match in_time(time_max, Endpoint::new(address, &Place::Service).connect()).await {
+        Err(problem) if problem.is_certain => Err(Problem::port_closed()),
+        Err(problem) if problem.is_inconclusive => Err(problem),
         _ => Ok(()),
     }
 }
@@ -100,79 +133,22 @@ async fn in_time<T>(
     time_max: Duration,
     check: impl Future<Output = Result<T, Problem>>,
 ) -> Result<T, Problem> {
-    timeout(time_max, check).await.unwrap_or_else(|_| Err(Problem::new("timed out")))
-}
-
-async fn connect(address: SocketAddr, place: &Place) -> Result<TcpStream, Problem> {
-    let stream = match place {
-        Place::Service => TcpStream::connect(address).await,
-        Place::Port(port) => TcpStream::connect((address.ip(), *port)).await,
-        Place::Host(host) => TcpStream::connect(host).await,
-    };
-    Ok(stream?)
-}
-
-/// Only the status counts. Some servers send headers that are not valid, an answer without an end,
-/// or the answer before the request: so this reads lines, and not HTTP.
-async fn http(address: SocketAddr, place: &Place, path: &str) -> Result<(), Problem> {
-    let host = match place {
-        Place::Service => address.to_string(),
-        Place::Port(port) => SocketAddr::new(address.ip(), *port).to_string(),
-        Place::Host(host) => host.clone(),
-    };
-    let mut stream = connect(address, place).await?;
-    let request = format!(
-        "GET {path} HTTP/1.1\r\nhost: {host}\r\nuser-agent: swim\r\naccept: */*\r\n\
-         connection: close\r\n\r\n"
-    );
-    // An error if the server has answered already and closed the connection.
-    let _ = stream.write_all(request.as_bytes()).await;
-    let mut answer = BufReader::new(stream.take(ANSWER_LEN_MAX));
-    let status = status(&mut answer).await?;
-    // A server logs an error if its answer is not read.
-    tokio::spawn(async move {
-        let _ = timeout(BODY_TIMEOUT, copy_buf(&mut answer, &mut sink())).await;
-    });
-    if (200..300).contains(&status) {
-        return Ok(());
-    }
-    Err(Problem::new(format!("HTTP status {status}")))
-}
-
-/// The status of an answer over HTTP.
-async fn status(answer: &mut (impl AsyncBufRead + Unpin)) -> Result<u16, Problem> {
-    let mut line = Vec::new();
-    loop {
-        line.clear();
-        answer.read_until(b'\n', &mut line).await?;
-        if !line.ends_with(b"\n") {
-            return Err(Problem::new("the connection was closed without an answer"));
+    let start = Instant::now();
+    match timeout(time_max, check).await {
+        Ok(result) => result,
+        Err(_) if start.elapsed() >= time_max + STALL_MIN => {
+            Err(Problem::inconclusive("the agent was stalled"))
         }
-        let text = String::from_utf8_lossy(&line);
-        let mut words = text.split_whitespace();
-        let version = words.next().unwrap_or_default();
-        let status = words.next().and_then(|status| status.parse().ok());
-        let Some(status) = status.filter(|_| version.starts_with("HTTP/")) else {
-            return Err(Problem::new("its answer is not HTTP"));
-        };
-        // The others from 100 on announce the answer, which follows their headers.
-        if !(100..200).contains(&status) || status == SWITCHING_PROTOCOLS {
-            return Ok(status);
-        }
-        while !line.trim_ascii().is_empty() {
-            line.clear();
-            answer.read_until(b'\n', &mut line).await?;
-        }
+        Err(_) => Err(Problem::new("timed out")),
     }
 }
 
-/// Asks in a thread of its own, because a disk may not answer.
 async fn touched(
-    path: PathBuf,
+    path: &Path,
     interval: Duration,
     heartbeat: &mut Heartbeat,
 ) -> Result<(), Problem> {
-    let modified = blocking::run(move || path.metadata()?.modified()).await?;
+    let modified = heartbeat.modified(path).await?;
     let age = heartbeat.age(modified, SystemTime::now(), Instant::now());
     if age <= interval + interval.min(TOUCH_DELAY_MAX) {
         return Ok(());
@@ -187,10 +163,14 @@ mod tests {
     use std::io::Write;
     use std::thread;
 
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
     use tokio::net::TcpListener;
 
     use super::*;
-    use crate::agent::Definition;
+
+    async fn probe(service: &Definition) -> Result<(), Problem> {
+        service.checks[0].probe(service, [127, 0, 0, 1].into(), &mut Heartbeat::default()).await
+    }
 
     async fn check_of(words: &str, answer: &'static str) -> Result<(), Problem> {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -204,11 +184,8 @@ mod tests {
             // Keeps the connection open.
             pending::<Infallible>().await
         };
-        // Nothing listens at the address of the service if the check is elsewhere.
-        let service = (address.ip(), definition.port).into();
-        let mut heartbeat = Heartbeat::default();
         tokio::select! {
-            result = definition.checks[0].probe(service, &mut heartbeat) => result,
+            result = probe(&definition) => result,
             never = server => match never {},
         }
     }
@@ -245,7 +222,7 @@ mod tests {
             ("HTTP/1.1 103 Early Hints\r\nlink: </a>\r\n\r\nHTTP/1.1 204 x\r\n\r\n", None),
             ("HTTP/1.1 100 Continue\r\n\r\nHTTP/1.1 500 x\r\n\r\n", Some("HTTP status 500")),
             ("HTTP/1.1 101 x\r\n\r\nHTTP/1.1 200 OK\r\n\r\n", Some("HTTP status 101")),
-            ("HTTP/1.1 302 Found\r\nlocation: /\r\n\r\n", Some("HTTP status 302")),
+            ("HTTP/1.1 302 Found\r\n\r\n", Some("HTTP status 302")),
             ("SSH-2.0-OpenSSH_9.2\r\n", Some("not HTTP")),
             (&*format!("HTTP/1.1 200 OK\r\n{many_headers}\r\n"), None),
             (&*endless, Some("without an answer")),
@@ -272,9 +249,9 @@ mod tests {
                 client.write_all(b"HTTP/1.1 200 OK\r\n\r\nok").unwrap();
             }
         });
-        let definition: Definition = "web:1 http=/x".parse().unwrap();
+        let definition: Definition = format!("web:{address} http=/x").parse().unwrap();
         for _ in 0..50 {
-            definition.checks[0].probe(address, &mut Heartbeat::default()).await.unwrap();
+            probe(&definition).await.unwrap();
         }
         server.join().unwrap();
     }
@@ -285,6 +262,8 @@ mod tests {
             "web:1 http=:PORT/x",
             "web:1 http=http://localhost:PORT/x",
             "web:1 http=http://127.0.0.1:PORT/x",
+            "web:1 http=http://[127.0.0.1]:PORT/x",
+            "web:1 tcp=[127.0.0.1]:PORT",
             "web:1 tcp=:PORT",
             "web tcp=localhost:PORT",
         ] {
@@ -308,8 +287,7 @@ mod tests {
             ("echo waits; sleep 60", Some("killed after 2s: waits")),
         ] {
             let definition: Definition = format!("db script={command}").parse().unwrap();
-            let address = ([127, 0, 0, 1], 0).into();
-            let result = definition.checks[0].probe(address, &mut Heartbeat::default()).await;
+            let result = probe(&definition).await;
             match (result, reason) {
                 (Ok(()), None) => {}
                 (Err(problem), Some(reason)) if problem.reason.contains(reason) => {}
@@ -323,10 +301,25 @@ mod tests {
     async fn a_closed_port_is_a_certain_failure() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
-        let definition: Definition = "web:1".parse().unwrap();
-        let mut heartbeat = Heartbeat::default();
-        definition.checks[0].probe(address, &mut heartbeat).await.unwrap();
+        let definition: Definition = format!("web:{address}").parse().unwrap();
+        probe(&definition).await.unwrap();
         drop(listener);
-        assert!(definition.checks[0].probe(address, &mut heartbeat).await.unwrap_err().is_certain);
+        assert!(probe(&definition).await.unwrap_err().is_certain);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_timeout_does_not_count_if_the_agent_was_stalled() {
+        let hanging = || in_time(Duration::from_secs(2), pending::<Result<(), Problem>>());
+        assert!(!hanging().await.unwrap_err().is_inconclusive);
+        let (result, ()) = tokio::join!(hanging(), tokio::time::advance(Duration::from_secs(9)));
+        assert!(result.unwrap_err().is_inconclusive);
+    }
+
+    #[tokio::test]
+    async fn a_failure_has_the_real_error() {
+        // An empty label is rejected without a query to a name server.
+        let unknown = probe(&"web tcp=a..invalid:1".parse().unwrap()).await.unwrap_err();
+        assert!(unknown.reason.starts_with("cannot resolve a..invalid: "), "{unknown:?}");
+        assert_eq!(Problem::from(io::Error::other("no route")).reason, "no route");
     }
 }

@@ -7,11 +7,12 @@ use std::time::Duration;
 use swim_tokio::Swim;
 use tokio::time::{Instant, timeout};
 
-use super::check::{PORT_CLOSED, check_port};
+use super::check::{PORT_CLOSED, Problem, check_port};
 use super::definition::{Check, Definition};
 use super::health::{Health, State};
 use super::heartbeat::Heartbeat;
 use super::ports::Ports;
+use crate::print::printable;
 
 /// How long a start of the agent, or a command, waits for the first checks.
 const FIRST_CHECK_MAX: Duration = Duration::from_secs(1);
@@ -19,14 +20,14 @@ const FIRST_CHECK_MAX: Duration = Duration::from_secs(1);
 const NO_ANSWER_YET: &str = "no answer yet";
 /// Time between the first two checks of a service that works while nothing listens at its port.
 const UNSEEN_INTERVAL: Duration = Duration::from_millis(200);
+/// The longest delay before a check that the agent could not run is retried.
+const INCONCLUSIVE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A service whose checks have run once.
 pub struct Checked {
     pub definition: Arc<Definition>,
     /// In the order of its checks.
     pub checkers: Vec<Checker>,
-    /// Its program says that it has the port. It does not with a change of only the checks.
-    pub claims_port: bool,
 }
 
 /// Runs one check of a service, again and again.
@@ -46,6 +47,8 @@ pub struct Checker {
     unseen_since: Option<Instant>,
     /// Since when the program seems to be gone, for `remove-after`.
     unused_since: Option<Instant>,
+    /// The agent could not run the latest check.
+    is_inconclusive: bool,
 }
 
 impl Checked {
@@ -67,7 +70,7 @@ impl Checked {
                 checkers.extend(task.await);
             }
             if checkers.len() == definition.checks.len() {
-                checked.push(Self { definition, checkers, claims_port: true });
+                checked.push(Self { definition, checkers });
             }
         }
         checked
@@ -78,18 +81,20 @@ impl Checker {
     /// A failure that may be a matter of time counts if the next check fails too.
     async fn first(swim: Swim, definition: Arc<Definition>, number: usize) -> Self {
         let mut heartbeat = Heartbeat::default();
-        let address = definition.address(swim.advertised().ip());
+        let own = swim.advertised().ip();
         let check = &definition.checks[number];
         let two_checks = async {
-            match check.probe(address, &mut heartbeat).await {
-                Err(problem) if !problem.is_certain => check.probe(address, &mut heartbeat).await,
+            match check.probe(&definition, own, &mut heartbeat).await {
+                Err(problem) if !problem.is_certain => {
+                    check.probe(&definition, own, &mut heartbeat).await
+                }
                 first => first,
             }
         };
         let state = match timeout(FIRST_CHECK_MAX, two_checks).await {
             Ok(Ok(())) => State::Works,
-            Ok(Err(problem)) => State::Fails(problem.reason),
-            Err(_) => State::Fails(NO_ANSWER_YET.to_owned()),
+            Ok(Err(problem)) if !problem.is_inconclusive => State::Fails(problem.reason),
+            Ok(Err(_)) | Err(_) => State::Fails(NO_ANSWER_YET.to_owned()),
         };
         Self {
             swim,
@@ -101,6 +106,7 @@ impl Checker {
             remaining: None,
             unseen_since: None,
             unused_since: None,
+            is_inconclusive: false,
         }
     }
 
@@ -123,11 +129,16 @@ impl Checker {
         self.health.state()
     }
 
+    pub fn is_inconclusive(&self) -> bool {
+        self.is_inconclusive
+    }
+
     /// Returns whether others must learn of a change.
     pub async fn check_again(&mut self, ports: &Ports) -> bool {
-        let address = self.definition.address(self.swim.advertised().ip());
+        let own = self.swim.advertised().ip();
+        let address = self.definition.address(own);
         let check = &self.definition.checks[self.number];
-        let mut result = check.probe(address, &mut self.heartbeat).await;
+        let mut result = check.probe(&self.definition, own, &mut self.heartbeat).await;
         let port = self.definition.port;
         let sockets = ports.sockets(&[port]);
         let has_closed = !self.sockets.is_subset(&sockets);
@@ -138,6 +149,20 @@ impl Checker {
             // The socket can be that of another program, which has listened at another address.
             result = check_port(address, check.timeout).await;
         }
+        if let Err(Problem { is_inconclusive: true, reason, .. }) = &result {
+            // Sockets are visible without a new file descriptor, so a crash is still detected.
+            let is_local = address.ip() == own || address.ip().is_loopback();
+            if !(is_local && has_closed && sockets.is_empty()) {
+                if !self.is_inconclusive {
+                    let id = printable(&check.id);
+                    tracing::warn!("cannot run the check {id}, so it keeps its status: {reason}");
+                }
+                self.is_inconclusive = true;
+                return false;
+            }
+            result = Err(Problem::port_closed());
+        }
+        self.is_inconclusive = false;
         if result.is_ok() {
             self.remaining = None;
         } else if has_closed && self.remaining.is_none() {
@@ -164,6 +189,9 @@ impl Checker {
     /// Time until the next check.
     pub fn interval(&self) -> Duration {
         let interval = self.health.next_check(self.check().interval);
+        if self.is_inconclusive {
+            return interval.min(INCONCLUSIVE_INTERVAL);
+        }
         let Some(since) = self.unseen_since else { return interval };
         // Either its program is elsewhere, such as in a container, or it has ended just after the
         // check. Then it must not count as working for longer than it has worked.

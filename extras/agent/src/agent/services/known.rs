@@ -1,6 +1,7 @@
 //! The services that an agent knows, by the keys of their entries.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,7 +14,7 @@ use super::definition::{Check, Definition, Kind};
 use super::health::State;
 use super::offered::{Finding, Offered, Pause};
 use super::report::{Report, SavedReport};
-use crate::agent::saved::{ChangeError, Saved};
+use crate::agent::saved::{Change, ChangeError, SAVE_TIMEOUT, Saved};
 use crate::clock::unix_ms;
 use crate::print::printable;
 
@@ -166,6 +167,21 @@ impl Known {
         pauses
     }
 
+    /// A failing service under another name whose address `added` is about to take. If its program
+    /// has exited, its check may now pass against the new program. `own` is the agent's address.
+    pub fn failing_at_address_of(&self, added: &Definition, own: IpAddr) -> Option<&Offered> {
+        let address = added.address(own);
+        let former = self.with_id(&added.id());
+        if added.port == 0 || former.is_some_and(|it| it.definition.address(own) == address) {
+            return None;
+        }
+        self.offered.values().find(|other| {
+            other.definition.address(own) == address
+                && !other.definition.name.eq_ignore_ascii_case(&added.name)
+                && matches!(other.state(), State::Fails(_))
+        })
+    }
+
     /// A service that is about to be added. Programs register again and again: a check that stays
     /// the same runs on, and reports also last through a restart of the agent.
     pub fn offer(&self, service: &Checked, now: Instant) -> Offered {
@@ -245,13 +261,20 @@ impl Known {
         entries
     }
 
+    /// Starts to save a service that the agent itself has changed.
+    pub fn save_service(&mut self, service: Definition) {
+        let set = BTreeMap::from([(service.key(), SavedService::Fields(service))]);
+        self.saved.apply(Change { delete: Vec::new(), set });
+        self.saved.queue_write();
+    }
+
     /// Whether the saved reports may expire much earlier than the present ones.
     pub fn are_reports_due(&self, now: Instant) -> bool {
         self.has_unsaved_reports && now - self.reports_saved_at >= REPORTS_INTERVAL
     }
 
-    /// Writes the present reports, if there are or were any.
-    pub async fn save_reports(&mut self) {
+    /// Starts to write the present reports, if there are or were any.
+    pub fn save_reports(&mut self) {
         let now = Instant::now();
         let now_unix_ms = unix_ms();
         let mut reports = BTreeMap::new();
@@ -267,7 +290,19 @@ impl Known {
         self.reports_saved_at = now;
         self.has_unsaved_reports = false;
         if self.reports.replace(reports) {
-            self.reports.write_or_report().await;
+            self.reports.queue_write();
+        }
+    }
+
+    /// Waits until the services and their pauses are on disk. Release the lock first.
+    pub fn flush(&self) -> impl Future<Output = Result<(), ChangeError>> + use<> {
+        let services = self.saved.flush(SAVE_TIMEOUT);
+        let pauses = self.pauses.flush(SAVE_TIMEOUT);
+        let reports = self.reports.flush(SAVE_TIMEOUT);
+        async {
+            // A lost report is no reason to fail: its program sends the next one soon.
+            let (services, pauses, _) = tokio::join!(services, pauses, reports);
+            services.and(pauses)
         }
     }
 }

@@ -3,10 +3,13 @@
 
 mod check;
 mod checked;
+mod connect;
 pub mod definition;
 mod edit;
 mod health;
 mod heartbeat;
+mod host;
+mod http;
 mod known;
 mod offered;
 mod ports;
@@ -18,10 +21,11 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use swim_tokio::{CheckStatus, EntryError, OfferedBy, ServiceEntry, Swim};
-use tokio::sync::Mutex;
+use tokio::sync::{Mutex, MutexGuard};
 use tokio::time::{Instant, sleep};
 
 use super::saved::{Change, ChangeError, Saved};
+use crate::diagnostics;
 use crate::failure::Failure;
 use crate::print::printable;
 use check::short;
@@ -33,7 +37,7 @@ use health::State;
 pub use known::Selection;
 use known::{Known, SavedService, log_state};
 pub use offered::PAUSED;
-use offered::{Finding, Pause, Task, change_pauses};
+use offered::{Finding, Pause, Task};
 use ports::Ports;
 use report::Report;
 
@@ -48,6 +52,10 @@ const HANDOVER_TIME: Duration = Duration::from_millis(75);
 /// them succeeds each time, so this many programs can add checks to one service at once.
 const ATTEMPTS_MAX: usize = 2 * ServiceEntry::CHECKS_MAX;
 
+/// How long a TTL report with a new status waits for the disk. It succeeds in any case, because a
+/// program whose reports hang would miss its next one.
+const REPORT_SAVE_TIMEOUT: Duration = Duration::from_millis(500);
+
 /// The option for services.
 #[derive(clap::Args)]
 pub struct ServiceArgs {
@@ -56,7 +64,8 @@ pub struct ServiceArgs {
     /// connections: every 5 s, and when the port closes. Further words change that: `every=TIME`,
     /// `http=/PATH`, `http=URL`, `tcp=HOST:PORT`, `touched=FILE`, `unchecked`. `check=ID` begins
     /// a further check. `tag=TAG`, `meta=KEY=VALUE` and `id=ID` describe the instance; in them, %20
-    /// stands for a space. `script=COMMAND` takes the rest of the text.
+    /// stands for a space. HTTP checks also take `method=METHOD`, `header=NAME=VALUE`, `body=TEXT`
+    /// and `no-redirects`. `script=COMMAND` takes the rest of the text, up to the next `check=`.
     #[arg(long, value_name = "NAME[:PORT] [WORDS]", value_parser = str::parse::<Definition>)]
     pub service: Vec<Definition>,
 
@@ -101,6 +110,7 @@ pub struct Services(Arc<Shared>);
 
 struct Shared {
     swim: Swim,
+    /// Every check needs this lock to publish its result, so never wait for the disk under it.
     known: Mutex<Known>,
     ports: OnceLock<Ports>,
 }
@@ -132,16 +142,14 @@ impl Services {
         });
         // Otherwise they would return when the settings no longer have them.
         if is_changed {
-            saved.write_or_report().await;
+            // The writer logs a failure.
+            let _ = saved.save().await;
         }
         let mut pauses = Saved::<Pause>::read("pauses", data_dir, swim.id());
         let mut present = pauses.values().clone();
-        present.retain(|key, pause| {
-            let successor = pause.successor.as_ref().unwrap_or(key);
-            all.contains_key(key) && all.contains_key(successor)
-        });
+        present.retain(|key, _| all.contains_key(key));
         if pauses.replace(present) {
-            pauses.write_or_report().await;
+            pauses.queue_write();
         }
         let checked = Checked::all(swim, all.into_values()).await;
         let now = Instant::now();
@@ -156,8 +164,7 @@ impl Services {
         };
         for service in &checked {
             let key = service.definition.key();
-            let mut offered = known.offer(service, now);
-            offered.is_of_last_run = !known.given.contains(&key);
+            let offered = known.offer(service, now);
             known.offered.insert(key, offered);
         }
         let known = Mutex::new(known);
@@ -216,9 +223,9 @@ impl Services {
         add: Vec<Definition>,
     ) -> Result<(), ChangeError> {
         let checked = Checked::all(&self.0.swim, add).await;
-        let mut known = self.0.known.lock().await;
+        let known = self.0.known.lock().await;
         let removed = known.select(remove)?;
-        self.change_and_save(removed, checked, &mut known).await
+        self.change_and_save(removed, checked, known).await
     }
 
     /// Adds or replaces the service with this id. The edit is made again if that service changes
@@ -231,13 +238,10 @@ impl Services {
         for _ in 0..ATTEMPTS_MAX {
             let former = self.0.known.lock().await.definition(id);
             let edited = edit.apply(id, former.as_deref()).map_err(ChangeError::Refused)?;
-            let mut checked = Checked::all(&self.0.swim, [edited]).await;
-            for service in &mut checked {
-                service.claims_port = matches!(edit, Edit::Replace(_) | Edit::Merge(_));
-            }
-            let mut known = self.0.known.lock().await;
+            let checked = Checked::all(&self.0.swim, [edited]).await;
+            let known = self.0.known.lock().await;
             if known.definition(id) == former {
-                return self.change_and_save(Vec::new(), checked, &mut known).await;
+                return self.change_and_save(Vec::new(), checked, known).await;
             }
         }
         Err(ChangeError::Busy(format!("other requests change {id:?} all the time; try again")))
@@ -247,7 +251,7 @@ impl Services {
         &self,
         mut delete: Vec<String>,
         added: Vec<Checked>,
-        known: &mut Known,
+        mut known: MutexGuard<'_, Known>,
     ) -> Result<(), ChangeError> {
         delete.extend(known.replaced_by(&added));
         let mut set = BTreeMap::new();
@@ -259,9 +263,12 @@ impl Services {
             return Err(ChangeError::Refused(reason));
         }
         known.validate(&delete, &added).map_err(ChangeError::Refused)?;
-        self.apply(&delete, added, known).await?;
+        self.apply(&delete, added, &mut known).await?;
         known.saved.apply(Change { delete, set });
-        known.saved.save().await
+        known.saved.queue_write();
+        let flushed = known.flush();
+        drop(known);
+        flushed.await
     }
 
     /// Takes over what a program reports for a check with a time to live.
@@ -290,14 +297,25 @@ impl Services {
         self.publish(&key, check_id, finding, &mut known).await;
         known.has_unsaved_reports = true;
         if is_changed || known.are_reports_due(now) {
-            known.save_reports().await;
+            known.save_reports();
+        }
+        if is_changed {
+            let flushed = known.reports.flush(REPORT_SAVE_TIMEOUT);
+            drop(known);
+            let _ = flushed.await;
         }
         Ok(())
     }
 
     /// Saves what is not saved yet, at the end of the agent.
     pub async fn close(&self) {
-        self.0.known.lock().await.save_reports().await;
+        let mut known = self.0.known.lock().await;
+        known.save_reports();
+        let flushed = known.flush();
+        drop(known);
+        if let Err(ChangeError::NotSaved(reason)) = flushed.await {
+            diagnostics::say(&reason);
+        }
     }
 
     /// Lets others see services as failing, also those of the settings, until they are resumed.
@@ -306,11 +324,11 @@ impl Services {
     ///
     /// The agent has no service with this name, or the state is too long.
     pub async fn pause(&self, services: Selection<'_>, reason: &str) -> Result<(), ChangeError> {
-        let mut known = self.0.known.lock().await;
+        let known = self.0.known.lock().await;
         let mut pauses = known.pauses.values().clone();
-        let pause = Pause { reason: short(reason), successor: None };
+        let pause = Pause { reason: short(reason) };
         pauses.extend(known.select(services)?.into_iter().map(|key| (key, pause.clone())));
-        self.replace_pauses(pauses, &mut known).await
+        self.replace_pauses(pauses, known).await
     }
 
     /// Ends [`pause`](Self::pause).
@@ -319,22 +337,24 @@ impl Services {
     ///
     /// As `pause`.
     pub async fn resume(&self, services: Selection<'_>) -> Result<(), ChangeError> {
-        let mut known = self.0.known.lock().await;
+        let known = self.0.known.lock().await;
         let mut pauses = known.pauses.values().clone();
         for key in known.select(services)? {
             pauses.remove(&key);
         }
-        self.replace_pauses(pauses, &mut known).await
+        self.replace_pauses(pauses, known).await
     }
 
     async fn replace_pauses(
         &self,
         pauses: BTreeMap<String, Pause>,
-        known: &mut Known,
+        mut known: MutexGuard<'_, Known>,
     ) -> Result<(), ChangeError> {
         self.0.swim.entries().update(known.changed_by(&pauses)).await?;
         known.pauses.replace(pauses);
-        known.pauses.save().await
+        let saving = known.pauses.save();
+        drop(known);
+        saving.await
     }
 
     /// Takes over what has changed in the settings. Services that a command has added stay, unless
@@ -357,7 +377,7 @@ impl Services {
         let replaced = Change { delete: removed, set: BTreeMap::new() };
         known.given = given;
         if known.saved.apply(replaced) {
-            known.saved.write_or_report().await;
+            known.saved.queue_write();
         }
         Ok(())
     }
@@ -369,16 +389,8 @@ impl Services {
         added: Vec<Checked>,
         known: &mut Known,
     ) -> Result<(), EntryError> {
-        let ports = self.0.ports.get();
-        if let Some(ports) = ports {
-            // A program may have opened its port just before it was added.
-            ports.refresh();
-        }
         let mut pauses = known.pauses_after_renaming(&added);
-        let claiming = added.iter().filter(|service| service.claims_port);
-        let definitions: Vec<_> = claiming.map(|service| &*service.definition).collect();
-        let own = self.0.swim.advertised().ip();
-        change_pauses(&mut pauses, &known.offered, removed, &definitions, ports, own);
+        pauses.retain(|key, _| !removed.contains(key));
         let mut entries = BTreeMap::from_iter(known.changed_by(&pauses));
         entries.extend(removed.iter().map(|key| (key.clone(), None)));
         let mut offered = BTreeMap::new();
@@ -392,12 +404,15 @@ impl Services {
         for key in removed {
             known.offered.remove(key);
         }
+        for service in &added {
+            self.warn_if_port_is_reused(&service.definition, known);
+        }
         known.offered.extend(offered);
         added.into_iter().for_each(|service| self.start(service, known));
         if known.pauses.replace(pauses) {
-            known.pauses.write_or_report().await;
+            known.pauses.queue_write();
         }
-        known.save_reports().await;
+        known.save_reports();
         Ok(())
     }
 
@@ -408,18 +423,32 @@ impl Services {
             return;
         }
         if !service.checkers.is_empty() {
-            // A port that was opened before this does not count as one with a new program.
+            // The program may have opened its port just before the service was added.
             self.0.ports.get_or_init(Ports::watch).refresh();
         }
         offered.added_at = Instant::now();
         log_state(offered);
         self.warn_if_ignored(&offered.definition);
+        if service.definition.host.is_some() {
+            let task = tokio::spawn(self.clone().follow_host(service.definition));
+            offered.resolver = Some(Task(task.abort_handle()));
+        }
         for (checker, finding) in service.checkers.into_iter().zip(&mut offered.findings) {
             if finding.task.is_none() {
                 let task = tokio::spawn(self.clone().check(checker));
                 finding.task = Some(Arc::new(Task(task.abort_handle())));
             }
         }
+    }
+
+    fn warn_if_port_is_reused(&self, added: &Definition, known: &Known) {
+        let own = self.0.swim.advertised().ip();
+        let Some(failing) = known.failing_at_address_of(added, own) else { return };
+        let [new, old] = [added, &*failing.definition].map(|it| printable(&it.id()));
+        tracing::warn!(
+            "the service {new} uses the port of the failing service {old}, whose check may now \
+             pass against the wrong program; remove {old} if its program is gone"
+        );
     }
 
     fn warn_if_ignored(&self, definition: &Definition) {
@@ -466,25 +495,21 @@ impl Services {
             let mut finding = Finding { state: checker.state().clone(), ..finding.clone() };
             let now = Instant::now();
             let mut delay = checker.interval();
-            let mut is_reported_alive = false;
             if let Some(report) = &mut finding.report {
                 report.update(now);
                 delay = delay.min(report.next_update(check.interval, now));
-                is_reported_alive = !report.has_kept_failing(now);
-                fails |= !is_reported_alive;
+                fails |= report.has_kept_failing(now);
             }
             let has_report = finding.report.is_some();
             self.publish(&key, &check.id, finding, &mut known).await;
             if has_report && (is_changed || known.are_reports_due(now)) {
-                known.save_reports().await;
+                known.save_reports();
             }
 
             // 3. Remove the service if its program seems to be gone.
-            let is_unused = match known.pauses.values().get(&key) {
-                // An operator who pauses a service wants to resume it.
-                Some(pause) => pause.successor.is_some() && !is_reported_alive,
-                None => fails,
-            };
+            // An operator who pauses a service wants to resume it.
+            let is_paused = known.pauses.values().contains_key(&key);
+            let is_unused = fails && !is_paused && !checker.is_inconclusive();
             drop(known);
             // A program that has added its service again may be about to start.
             let unused_time = checker.note_unused(is_unused, now).min(now - added_at);
@@ -517,7 +542,7 @@ impl Services {
         let Some(offered) = known.offered.get_mut(key) else { return };
         let former_state = offered.state();
         let former_entry = offered.entry(pause);
-        offered.set_finding(check_id, finding, Instant::now());
+        offered.set_finding(check_id, finding);
         if offered.state() != former_state {
             log_state(offered);
         }
@@ -555,7 +580,7 @@ impl Services {
             return;
         }
         known.saved.apply(Change { delete: removed.into(), set: BTreeMap::new() });
-        known.saved.write_or_report().await;
+        known.saved.queue_write();
     }
 }
 
@@ -632,5 +657,33 @@ mod tests {
         assert!(expired.unwrap().iter().all(|it| it.failing.as_deref() == Some("TTL expired")));
         let removed = jobs.wait_for(|jobs| jobs.is_empty());
         assert!(tokio::time::timeout(Duration::from_secs(60), removed).await.is_ok());
+    }
+
+    #[tokio::test]
+    async fn a_disk_that_hangs_delays_neither_checks_nor_reports() {
+        let (swim, services) = with_job(reported()).await;
+        let program = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let web = format!("web:{} every=50ms", program.local_addr().unwrap().port());
+        {
+            let mut known = services.0.known.lock().await;
+            known.saved.stall();
+            known.pauses.stall();
+            known.reports.stall();
+        }
+        let adding = services.change(Selection::Named(&[]), vec![web.parse().unwrap()]);
+        let pausing = services.pause(Selection::Id("job:0"), "");
+        let meanwhile = async {
+            let web = swim.service("web");
+            web.wait_for(|all| all.len() == 1).await.unwrap();
+            assert!(services.report("c", CheckStatus::Critical, "").await.is_ok());
+            drop(program);
+            web.wait_for(|all| all.is_empty()).await.unwrap();
+            assert_eq!(services.list().await.len(), 2);
+        };
+        tokio::select! {
+            _ = adding => panic!("the registration has not waited for the disk"),
+            _ = pausing => panic!("the pause has not waited for the disk"),
+            () = meanwhile => {}
+        }
     }
 }
