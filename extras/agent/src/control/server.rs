@@ -66,6 +66,9 @@ pub enum Listener {
 pub struct Ends {
     pub client: SocketAddr,
     pub server: SocketAddr,
+    /// Identifies the accepted socket, because a later connection can have the same addresses.
+    #[cfg(target_os = "linux")]
+    pub inode: u64,
 }
 
 impl Listener {
@@ -77,7 +80,12 @@ impl Listener {
                 let (stream, client) = listener.accept().await?;
                 // Events are short, and must not wait for each other.
                 stream.set_nodelay(true)?;
-                let ends = Ends { client, server: stream.local_addr()? };
+                let ends = Ends {
+                    client,
+                    server: stream.local_addr()?,
+                    #[cfg(target_os = "linux")]
+                    inode: nix::sys::stat::fstat(&stream)?.st_ino as _,
+                };
                 (Box::new(stream), Some(ends))
             }
         })

@@ -17,6 +17,7 @@ const REQUEST: u16 = 1;
 const REQUEST_AND_DUMP: u16 = 0x301;
 const NLMSG_ERROR: u16 = 2;
 const NLMSG_DONE: u16 = 3;
+const TCP_ESTABLISHED: u8 = 1;
 /// A set of states, with that of sockets that listen.
 const LISTENS: u32 = 1 << 10;
 
@@ -88,7 +89,11 @@ pub fn connected(local: SocketAddr, remote: SocketAddr) -> io::Result<Connected>
         && answer[HEADER_LEN + 6..HEADER_LEN + 8] == remote.port().to_be_bytes();
     let body = answer.get(HEADER_LEN..len).unwrap_or_default();
     match (number_at(body, 64), number_at(body, 68)) {
-        (Some(user), Some(inode)) if is_connected => Ok(Connected { user, inode: inode.into() }),
+        (Some(user), Some(inode)) if is_connected => {
+            // The second byte is `idiag_state`.
+            let is_established = body.get(1) == Some(&TCP_ESTABLISHED);
+            Ok(Connected { user, inode: inode.into(), is_established })
+        }
         _ => Err(io::ErrorKind::NotFound.into()),
     }
 }

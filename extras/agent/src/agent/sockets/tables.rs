@@ -12,6 +12,8 @@ use super::{Connected, Sockets};
 const TABLES: [&str; 2] = ["/proc/net/tcp", "/proc/net/tcp6"];
 /// The state of a socket that listens.
 const LISTENS: &str = "0A";
+/// The state of a connection that is open in both directions.
+const ESTABLISHED: &str = "01";
 
 /// The sockets that listen. The kernel goes through its whole table of connections for that, which
 /// takes some milliseconds.
@@ -47,9 +49,12 @@ pub fn connected(local: SocketAddr, remote: SocketAddr) -> Option<Connected> {
     for table in TABLES.into_iter().flat_map(File::open) {
         for line in BufReader::new(table).lines().map_while(Result::ok) {
             let fields: Vec<_> = line.split_whitespace().collect();
-            let [_, local, remote, _, _, _, _, user, _, inode, ..] = fields[..] else { continue };
+            let [_, local, remote, state, _, _, _, user, _, inode, ..] = fields[..] else {
+                continue;
+            };
             if ends == [local, remote] || mapped == [local, remote] {
-                return Some(Connected { user: user.parse().ok()?, inode: inode.parse().ok()? });
+                let (user, inode) = (user.parse().ok()?, inode.parse().ok()?);
+                return Some(Connected { user, inode, is_established: state == ESTABLISHED });
             }
         }
     }

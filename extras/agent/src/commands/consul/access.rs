@@ -10,7 +10,6 @@
 use axum::http::header::AUTHORIZATION;
 use axum::http::request::Parts;
 use axum::http::{Method, StatusCode};
-use swim_tokio::blocking;
 
 use super::request::{Parameters, Problem};
 use crate::agent::sockets::is_trusted;
@@ -40,7 +39,7 @@ pub async fn check(
             return Err(denied("the token is wrong; this agent has another --http-token-file"));
         }
     }
-    let Some(&Ends { client, server }) = head.extensions.get() else {
+    let Some(&ends @ Ends { client, server, .. }) = head.extensions.get() else {
         return Err(denied("the address of the client is unknown"));
     };
     if !client.ip().to_canonical().is_loopback() && client.ip() != server.ip() {
@@ -52,20 +51,16 @@ pub async fn check(
              address or as localhost",
         ));
     }
-    if head.method == Method::GET {
+    if head.method == Method::GET || is_trusted(ends).await {
         return Ok(());
     }
-    match blocking::run(move || Ok(is_trusted(client, server))).await {
-        Ok(true) => Ok(()),
-        _ if token.is_none() => Err(denied(
-            "the agent has no --http-token-file, so only programs of root and of its own user can \
-             change something, and only on Linux",
-        )),
-        Ok(false) | Err(_) => Err(denied(
-            "without a token, only programs of root and of the user of the agent can change \
-             something, and only on Linux; see CONSUL_HTTP_TOKEN",
-        )),
-    }
+    Err(denied(if token.is_none() {
+        "the agent has no --http-token-file, so only programs of root and of its own user can \
+         change something, and only on Linux"
+    } else {
+        "without a token, only programs of root and of the user of the agent can change \
+         something, and only on Linux; see CONSUL_HTTP_TOKEN"
+    }))
 }
 
 /// Clients recognise these first words.
@@ -86,7 +81,12 @@ mod tests {
 
     /// No program of this machine has the socket of the client.
     async fn is_allowed(method: &str, client: &str, query: &str, header: (&str, &str)) -> bool {
-        let ends = Ends { client: client.parse().unwrap(), server: "10.0.0.1:1".parse().unwrap() };
+        let ends = Ends {
+            client: client.parse().unwrap(),
+            server: "10.0.0.1:1".parse().unwrap(),
+            #[cfg(target_os = "linux")]
+            inode: 0,
+        };
         let request = Request::builder().method(method).uri(format!("/v1?{query}"));
         let request = request.header(header.0, header.1).extension(ends).body(()).unwrap();
         let head = request.into_parts().0;
