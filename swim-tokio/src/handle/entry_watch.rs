@@ -98,14 +98,6 @@ impl EntryTracker {
         tracker
     }
 
-    pub(super) fn get(&self, member: NodeId, key: &Arc<str>) -> Option<&Arc<[u8]>> {
-        self.entries.present.get(&(member, Arc::clone(key)))
-    }
-
-    pub(super) fn len(&self) -> usize {
-        self.entries.present.len()
-    }
-
     fn items(&self) -> Arc<[Entry]> {
         let entries = self.entries.present.clone().into_iter();
         entries.map(|((member, key), value)| Entry { member, key, value }).collect()

@@ -45,6 +45,26 @@ async fn a_member_has_one_share_and_a_limited_number_of_instances() {
 }
 
 #[tokio::test]
+async fn a_member_that_exceeds_the_budget_of_the_catalog_displaces_no_other() {
+    let honest = Peer::named("honest").await;
+    let greedy = Peer::named("greedy").await;
+    offer(&honest.swim, "web", [80]).await;
+    let keys = Vec::from_iter((0..6_000).map(|number| format!("service/s{number}/80")));
+    greedy.swim.entries().update(keys.iter().map(|key| (key, Some("80")))).await.unwrap();
+    greedy.join(&honest).await;
+    let entry_count = || honest.swim.diagnostics().service_entry_count();
+    eventually("all are there", || entry_count() == 6_001).await;
+    let all = honest.swim.services().with_failing();
+    assert!((5_000..5_200).contains(&all.len()), "{}", all.len());
+    assert_eq!(honest.swim.service("web").len(), 1);
+
+    // Entries that were left out are listed as soon as they fit.
+    let removals = keys[..2_000].iter().map(|key| (key, None::<&str>));
+    greedy.swim.entries().update(removals).await.unwrap();
+    eventually("the rest is listed", || entry_count() == 4_001 && all.len() == 4_001).await;
+}
+
+#[tokio::test]
 async fn a_service_with_a_rule_has_only_the_instances_of_the_named_members() {
     let db = start("db-1", NodeId::from_name("db-1")).await;
     let web = start("web-7", NodeId::from_name("web-7")).await;

@@ -4,6 +4,7 @@
 mod address;
 pub mod dns;
 mod feed;
+mod file_budget;
 mod handlers;
 mod keys;
 mod printer;
@@ -28,6 +29,7 @@ pub use address::{Advertise, follow_name};
 pub use dns::DnsArgs;
 pub use feed::history::{HistoryEntry, Step};
 pub use feed::{Feed, START_TIME};
+pub use file_budget::FileBudget;
 pub use handlers::{HandlerArgs, Handlers, VARIABLE_LEN_MAX};
 pub use keys::KeySource;
 pub use printer::Printer;

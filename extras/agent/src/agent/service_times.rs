@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
-use swim_tokio::{Changes, Entry, NodeId, ServiceEntry, Swim};
+use swim_tokio::{Instance, NodeId, ServiceEntry, Swim};
 
-use super::{SERVICES, lock};
+use super::lock;
 use crate::clock::unix_ms;
 
 /// An entry of a member: its id and the key.
@@ -17,7 +17,7 @@ pub struct ServiceTimes(Arc<Mutex<BTreeMap<EntryId, Seen>>>);
 
 /// The state of an instance.
 struct Seen {
-    is_failing: bool,
+    value: Arc<[u8]>,
     /// `None` if the instance was in this state when the agent first heard of it.
     since_unix_ms: Option<u64>,
 }
@@ -25,29 +25,38 @@ struct Seen {
 impl ServiceTimes {
     /// Runs until the agent ends.
     pub async fn follow(self, swim: Swim) {
-        let mut entries = swim.entries().watch(SERVICES).with_suspected();
-        while let Ok(changes) = entries.changed().await {
-            self.note(changes, unix_ms());
-        }
+        // The catalog has a memory budget, which a watch of all entries would not have.
+        let instances = swim.services().with_failing();
+        let mut former: Arc<[Instance]> = Arc::default();
+        let changes = instances.wait_for(|_| {
+            let list = instances.list();
+            if !Arc::ptr_eq(&list, &former) {
+                self.note(list.iter().map(|it| (it.member.id, &it.key, &it.value)), unix_ms());
+                former = list;
+            }
+            false
+        });
+        // An error when the agent has ended.
+        let _ = changes.await;
     }
 
-    fn note(&self, changes: Changes<Entry>, now_unix_ms: u64) {
+    /// `entries` are the member, the key and the value of each present instance.
+    fn note<'e>(
+        &self,
+        entries: impl IntoIterator<Item = (NodeId, &'e Arc<str>, &'e Arc<[u8]>)>,
+        now_unix_ms: u64,
+    ) {
         let mut seen = lock(&self.0);
-        for Entry { member, key, .. } in changes.removed {
-            seen.remove(&(member, key));
-        }
-        for Entry { member, key, value, .. } in changes.added {
-            let is_failing = is_failing(&value);
-            seen.insert((member, key), Seen { is_failing, since_unix_ms: None });
-        }
-        for Entry { member, key, value, .. } in changes.changed {
-            let is_failing = is_failing(&value);
-            let before = seen.get(&(member, Arc::clone(&key)));
-            // Another reason or tag is no change of the state.
-            if before.is_none_or(|before| before.is_failing != is_failing) {
-                let since_unix_ms = Some(now_unix_ms);
-                seen.insert((member, key), Seen { is_failing, since_unix_ms });
-            }
+        let mut former = std::mem::take(&mut *seen);
+        for (member, key, value) in entries {
+            let id = (member, Arc::clone(key));
+            let since_unix_ms = former.remove(&id).and_then(|before| {
+                // Another reason or tag is no change of the state.
+                let is_same =
+                    before.value == *value || is_failing(&before.value) == is_failing(value);
+                if is_same { before.since_unix_ms } else { Some(now_unix_ms) }
+            });
+            seen.insert(id, Seen { value: Arc::clone(value), since_unix_ms });
         }
     }
 
@@ -69,13 +78,6 @@ mod tests {
 
     const MEMBER: NodeId = NodeId::new(1);
 
-    /// A change of the one entry of these tests. `list` says of which kind.
-    fn changes(list: fn(&mut Changes<Entry>) -> &mut Vec<Entry>, value: &str) -> Changes<Entry> {
-        let mut changes = Changes::default();
-        list(&mut changes).push(Entry::new(MEMBER, "service/web/80", value));
-        changes
-    }
-
     fn since(times: &ServiceTimes) -> Option<u64> {
         times.since(MEMBER, &"service/web/80".into())
     }
@@ -83,17 +85,16 @@ mod tests {
     #[test]
     fn the_time_is_that_of_the_last_change_between_working_and_failing() {
         let times = ServiceTimes::default();
-        let change = |value, now| {
-            times.note(changes(|it| &mut it.changed, value), now);
+        let change = |value: &str, now| {
+            times.note([(MEMBER, &"service/web/80".into(), &value.as_bytes().into())], now);
             since(&times)
         };
-        times.note(changes(|it| &mut it.added, "80 failing=timed out"), 1);
-        assert_eq!(since(&times), None);
+        assert_eq!(change("80 failing=timed out", 1), None);
         assert_eq!(change("80 failing=connection refused", 2), None);
         assert_eq!(change("80", 3), Some(3));
         assert_eq!(change("80 tag=blue", 4), Some(3));
         assert_eq!(change("80 tag=blue failing=timed out", 5), Some(5));
-        times.note(changes(|it| &mut it.removed, ""), 6);
+        times.note([], 6);
         assert_eq!(since(&times), None);
     }
 }

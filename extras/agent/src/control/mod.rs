@@ -31,7 +31,7 @@ use crate::client::token::{SharedToken, Token};
 use crate::failure::Failure;
 use access::Access;
 pub use access::is_of_web_page;
-pub use server::{Ends, Listener, Places, serve};
+pub use server::{Ends, Listener, Places, Turns, serve};
 use socket::Socket;
 
 /// How long the end of an agent waits for its clients.
@@ -116,7 +116,7 @@ impl ControlArgs {
 
 impl Control {
     /// Opens the sockets for the agent `name`, and then serves `answers`, which get the address for
-    /// clients over TCP. These need the `token`.
+    /// clients over TCP. These need the `token`. Each socket has up to `connections_max` clients.
     ///
     /// # Errors
     ///
@@ -126,6 +126,7 @@ impl Control {
         args: &ControlArgs,
         name: &str,
         token: Option<SharedToken>,
+        connections_max: usize,
         answers: impl FnOnce(Option<SocketAddr>) -> Router,
     ) -> Result<Self, Failure> {
         if args.no_control {
@@ -145,10 +146,10 @@ impl Control {
         let socket =
             Socket::open(args.control.as_deref(), name, args.control_over_loopback).await?;
         let local = socket.map(|(socket, listener, access)| {
-            Running::start(&answers, Some(socket), listener, access)
+            Running::start(&answers, Some(socket), listener, access, connections_max)
         });
         let over_tcp = http.map(|(listener, access)| {
-            Running::start(&answers, None, Listener::Tcp(listener), access)
+            Running::start(&answers, None, Listener::Tcp(listener), access, connections_max)
         });
         Ok(Self(local.into_iter().chain(over_tcp).collect()))
     }
@@ -171,9 +172,15 @@ impl Control {
 }
 
 impl Running {
-    fn start(answers: &Router, socket: Option<Socket>, listener: Listener, access: Access) -> Self {
+    fn start(
+        answers: &Router,
+        socket: Option<Socket>,
+        listener: Listener,
+        access: Access,
+        connections_max: usize,
+    ) -> Self {
         let router = answers.clone().layer(middleware::from_fn_with_state(access, access::check));
-        let clients = Places::default();
+        let clients = Places::new(connections_max);
         let server = tokio::spawn(serve(listener, router, clients.clone()));
         Self { server, clients, socket }
     }

@@ -23,7 +23,7 @@ use tokio::net::TcpListener;
 use tokio::net::UnixListener;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::{AbortHandle, yield_now};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 use tokio_io_timeout::TimeoutWriter;
 
 use super::input::Refusal;
@@ -32,11 +32,11 @@ use crate::client::place::Connection;
 /// Requests that are answered at the same time with what the agent knows. Further ones wait, which
 /// takes milliseconds.
 const QUICK_MAX: usize = 32;
-/// Clients with a request that takes longer, or has no end. Further ones are refused.
-const LASTING_MAX: usize = 128;
-/// All other clients. A further one replaces the oldest that has sent no request, or has its answer
-/// and does not read it. So such clients keep no other one from its answer.
-const CLIENTS_MAX: usize = 256;
+/// How long a change or a stream waits for a free slot before it is refused. A burst of requests
+/// that are denied at once must not cause a refusal.
+const LASTING_WAIT: Duration = Duration::from_millis(250);
+/// The delay before the next search for an idle client, while all slots are taken.
+const EVICTION_INTERVAL: Duration = Duration::from_millis(10);
 /// Turns until tasks have read what has arrived: they are woken in the first one.
 const TURNS_TO_READ: usize = 2;
 /// How long a client can take to send the head of a request.
@@ -95,32 +95,50 @@ impl Listener {
 /// Room for clients.
 #[derive(Clone)]
 pub struct Places {
+    /// Clients that are not lasting. A further one replaces the oldest that has sent no request, or
+    /// has its answer and does not read it. So such clients keep no other one from its answer.
     all: Arc<Semaphore>,
-    quick: Arc<Semaphore>,
+    all_max: usize,
+    /// Clients with a request that takes longer, or has no end. Further ones are refused.
     lasting: Arc<Semaphore>,
+    lasting_max: usize,
+    /// `None` if the interface schedules its reads itself.
+    quick: Option<Arc<(Semaphore, Turns)>>,
 }
 
-impl Default for Places {
-    fn default() -> Self {
-        let places = |max| Arc::new(Semaphore::new(max));
-        Self { all: places(CLIENTS_MAX), quick: places(QUICK_MAX), lasting: places(LASTING_MAX) }
-    }
-}
+/// Lets expensive requests run one at a time, and all other tasks of the thread in between.
+/// Otherwise a task waits for every request that was ready before it, at each of its steps.
+#[derive(Default)]
+pub struct Turns(tokio::sync::Mutex<()>);
 
 impl Places {
-    /// For an interface where any request can wait for a change: `waiting_max` more clients. The
-    /// interface must let no more of them wait.
-    pub fn with_waiting(waiting_max: usize) -> Self {
-        let [all, quick] = [(); 2].map(|()| Arc::new(Semaphore::new(CLIENTS_MAX + waiting_max)));
-        // A machine that starts registers all its services at once.
-        let lasting = Arc::new(Semaphore::new(LASTING_MAX.max(waiting_max / 4)));
-        Self { all, quick, lasting }
+    /// For a control interface with this many connections, of which a third can be lasting.
+    pub fn new(connections_max: usize) -> Self {
+        let lasting_max = connections_max / 3;
+        let quick = Some(Arc::new((Semaphore::new(QUICK_MAX), Turns::default())));
+        Self { quick, ..Self::with_waiting(connections_max - lasting_max, lasting_max) }
+    }
+
+    /// For an interface where any read can wait for a change. The interface must keep fewer than
+    /// `all_max` reads in progress, or no further client is accepted.
+    pub fn with_waiting(all_max: usize, lasting_max: usize) -> Self {
+        let [all, lasting] = [all_max, lasting_max].map(|max| Arc::new(Semaphore::new(max)));
+        Self { all, all_max, lasting, lasting_max, quick: None }
     }
 
     /// Returns when all clients have gone.
     pub async fn all_free(&self) {
-        let _ = self.all.acquire_many(CLIENTS_MAX as u32).await;
-        let _ = self.lasting.acquire_many(LASTING_MAX as u32).await;
+        let _ = self.all.acquire_many(self.all_max as u32).await;
+        let _ = self.lasting.acquire_many(self.lasting_max as u32).await;
+    }
+}
+
+impl Turns {
+    /// Waits for the caller's turn, which lasts until its next `await`. Cancel safe.
+    pub async fn take(&self) {
+        let _queue = self.0.lock().await;
+        // The runtime polls its sockets and timers before it resumes a task that has yielded.
+        yield_now().await;
     }
 }
 
@@ -130,11 +148,7 @@ pub async fn serve(listener: Listener, router: Router, places: Places) {
     loop {
         match listener.accept().await {
             Ok((connection, ends)) => {
-                if places.all.available_permits() == 0 {
-                    clients.end_oldest_idle().await;
-                }
-                // The semaphore is never closed.
-                let Ok(permit) = Arc::clone(&places.all).acquire_owned().await else { return };
+                let Some(permit) = clients.free_slot(&places.all).await else { return };
                 let is_idle = Arc::new(AtomicBool::new(true));
                 let client = Client {
                     router: TowerToHyperService::new(router.clone()),
@@ -145,6 +159,8 @@ pub async fn serve(listener: Listener, router: Router, places: Places) {
                 };
                 clients.add(is_idle, tokio::spawn(client.serve(connection)).abort_handle());
             }
+            // The client has reset its connection. A delay would let it hold up all others.
+            Err(error) if is_of_client(&error) => yield_now().await,
             Err(error) => {
                 if reported_at.is_none_or(|at| at.elapsed() >= REPORT_INTERVAL) {
                     tracing::warn!("cannot accept clients of the control interface: {error}");
@@ -156,6 +172,12 @@ pub async fn serve(listener: Listener, router: Router, places: Places) {
     }
 }
 
+/// macOS reports `InvalidInput` for an option of a socket that was reset.
+fn is_of_client(error: &io::Error) -> bool {
+    use io::ErrorKind::{ConnectionAborted, ConnectionReset, InvalidInput};
+    matches!(error.kind(), ConnectionAborted | ConnectionReset | InvalidInput)
+}
+
 /// The connected clients, the oldest first, and whether the agent does nothing for them.
 #[derive(Default)]
 struct Clients(VecDeque<(Arc<AtomicBool>, AbortHandle)>);
@@ -164,6 +186,19 @@ impl Clients {
     fn add(&mut self, is_idle: Arc<AtomicBool>, task: AbortHandle) {
         self.0.retain(|(_, task)| !task.is_finished());
         self.0.push_back((is_idle, task));
+    }
+
+    /// `None` if the semaphore is closed, which it never is.
+    async fn free_slot(&mut self, slots: &Arc<Semaphore>) -> Option<OwnedSemaphorePermit> {
+        loop {
+            if slots.available_permits() == 0 {
+                self.end_oldest_idle().await;
+            }
+            // If no client was idle, one can become idle later and keep its slot.
+            if let Ok(slot) = timeout(EVICTION_INTERVAL, Arc::clone(slots).acquire_owned()).await {
+                return slot.ok();
+            }
+        }
     }
 
     async fn end_oldest_idle(&mut self) {
@@ -209,8 +244,11 @@ impl Client {
             request.extensions_mut().insert(ends);
         }
         if is_lasting(&request) {
-            let Ok(permit) = Arc::clone(&self.places.lasting).try_acquire_owned() else {
-                let reason = format!("{LASTING_MAX} clients wait for answers already: end one");
+            let permit = Arc::clone(&self.places.lasting).acquire_owned();
+            let Ok(Ok(permit)) = timeout(LASTING_WAIT, permit).await else {
+                let max = self.places.lasting_max;
+                let reason = format!("{max} clients wait for answers already: end one");
+                self.is_idle.store(true, Ordering::Relaxed);
                 let refusal = Refusal::new(StatusCode::TOO_MANY_REQUESTS, reason);
                 return Ok(refusal.into_response());
             };
@@ -225,8 +263,15 @@ impl Client {
             });
             return answer.await.unwrap_or_else(|_| Ok(Refusal::ended().into_response()));
         }
-        // The semaphore is never closed.
-        let _place = self.places.quick.acquire().await;
+        let _place = match self.places.quick.as_deref() {
+            Some((quick, turns)) => {
+                // The semaphore is never closed.
+                let place = quick.acquire().await.ok();
+                turns.take().await;
+                place
+            }
+            None => None,
+        };
         let answer = self.router.call(request).await;
         self.is_idle.store(true, Ordering::Relaxed);
         answer
@@ -256,7 +301,6 @@ mod tests {
     use tokio::io::{AsyncReadExt, AsyncWriteExt, duplex};
     use tokio::net::TcpStream;
     use tokio::sync::Notify;
-    use tokio::time::timeout;
 
     use super::*;
 
@@ -272,11 +316,28 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let mut client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
         let router = Router::new().route("/", post(change));
-        tokio::spawn(serve(Listener::Tcp(listener), router, Places::default()));
+        tokio::spawn(serve(Listener::Tcp(listener), router, Places::new(3)));
         client.write_all(b"POST / HTTP/1.1\r\nhost: swim\r\n\r\n").await.unwrap();
         begun.notified().await;
         drop(client);
         timeout(Duration::from_secs(20), done.notified()).await.expect("it is completed");
+    }
+
+    #[tokio::test]
+    async fn other_tasks_do_not_wait_for_the_requests_that_take_turns() {
+        let turns = Arc::new(Turns::default());
+        let served = Arc::new(Semaphore::new(0));
+        for _ in 0..1_000 {
+            let (turns, served) = (Arc::clone(&turns), Arc::clone(&served));
+            tokio::spawn(async move {
+                turns.take().await;
+                served.add_permits(1);
+            });
+        }
+        let counter = Arc::clone(&served);
+        let served_before = tokio::spawn(async move { counter.available_permits() });
+        assert!(served_before.await.unwrap() < 100);
+        assert!(served.acquire_many(1_000).await.is_ok());
     }
 
     #[tokio::test]

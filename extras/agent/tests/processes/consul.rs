@@ -1,16 +1,17 @@
 //! Consul's API. `extras/agent/tests/consul.py` tries it with the programs that use it.
 
-use std::io::{Read, Write};
+use std::collections::BTreeSet;
+use std::io::{BufReader, Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream, UdpSocket};
 use std::os::unix::process::CommandExt;
-use std::process::Command;
+use std::process::{Command, Stdio};
 use std::thread;
 use std::time::Instant;
 
 use rustix::process::{Pid, Signal, geteuid, kill_process};
 use serde_json::{Value, json};
 
-use crate::launch::{TIMEOUT, free_address, json_lines, text, wait};
+use crate::launch::{TIMEOUT, free_address, json_lines, lines_of, text, wait};
 use crate::machine::Machine;
 
 /// The address of the API of an agent.
@@ -202,11 +203,15 @@ fn clients_that_wait_end_with_the_last_state_and_can_move_to_another_agent() {
         }
     });
     let mut index = two.wait_for("catalog/service/web", port, &last);
-    for api in [one, two, one] {
-        let moved = api.call(&format!("GET catalog/service/web?index={index}&wait=10m"), "");
-        assert!(moved.index > index && port(&moved.json()) == last);
+    // Behind a load balancer, the client soon has an index that both agents accept as current.
+    let mut indexes = BTreeSet::new();
+    for api in [one, two, one, two, one] {
+        let moved = api.call(&format!("GET catalog/service/web?index={index}&wait=50ms"), "");
+        assert!(moved.index >= index && port(&moved.json()) == last);
         index = moved.index;
+        indexes.insert(index);
     }
+    assert_eq!(indexes.len(), 1);
     // Another service is no change of this one.
     one.put("service/register", &json!({ "Name": "db" }));
     let same = one.call(&format!("GET catalog/service/web?index={index}&wait=50ms"), "");
@@ -346,6 +351,63 @@ fn keys_are_the_values_of_the_cluster_without_locks() {
         assert_eq!(answer.status, status, "{request}");
     }
     assert_eq!(one.call("GET kv/ab?raw", "").body, "other");
+}
+
+#[test]
+fn an_index_changes_only_with_the_response() {
+    let mut machine = Machine::new("consul-index");
+    let (one, seed) = Api::start(&mut machine, "one", &[]);
+    let (two, _) = Api::start(&mut machine, "two", &["--join", &seed]);
+    let value = |pairs: &Value| pairs[0]["Value"].clone();
+    assert_eq!(one.call("PUT kv/a/b", "x").body, "true");
+    let index = one.wait_for("kv/a/b", value, &json!("eA=="));
+    // An agent that has restarted computes it in the same way as another one.
+    assert_eq!(two.wait_for("kv/a/b", value, &json!("eA==")), index);
+
+    one.put("service/register", &json!({ "Name": "web", "Check": { "TTL": "1h" } }));
+    let indexes = |paths: &[&str]| {
+        Vec::from_iter(paths.iter().map(|path| one.call(&format!("GET {path}"), "").index))
+    };
+    let of_values = ["kv/a/b", "kv/a/b?raw", "kv/a/?recurse"];
+    let of_names = ["kv/a/?keys", "catalog/services", "catalog/service/web", "catalog/node/one"];
+    let before = [indexes(&of_values), indexes(&of_names)];
+    let health = indexes(&["health/service/web"]);
+    one.call("PUT kv/a/b", "x");
+    one.put("check/pass/service:web", &Value::Null);
+    assert_eq!([indexes(&of_values), indexes(&of_names)], before);
+    assert!(indexes(&["health/service/web"]) > health);
+    one.call("PUT kv/a/b", "");
+    assert!(indexes(&of_values).iter().zip(&before[0]).all(|(now, before)| now > before));
+    assert_eq!(indexes(&of_names), before[1]);
+    assert_eq!(one.call("GET kv/a/b?raw", "").status, 200);
+    assert_eq!(one.call("GET kv/a/c?raw", "").status, 404);
+}
+
+#[test]
+fn clients_cannot_take_all_files_of_the_agent() {
+    const FILES: usize = 128;
+    let mut machine = Machine::new("consul-files");
+    let (api, http) = (Api(free_address()), free_address());
+    let mut command = Command::new("prlimit");
+    command.args([&format!("--nofile={FILES}"), env!("CARGO_BIN_EXE_swim"), "agent"]);
+    command.args(["--bind", "127.0.0.1:0", "--consul", &api.0.to_string()]);
+    command.args(["--http", &http.to_string()]).env("XDG_RUNTIME_DIR", &machine.runtime);
+    let mut agent = command.stdin(Stdio::null()).stdout(Stdio::piped()).spawn().unwrap();
+    let lines = lines_of(BufReader::new(agent.stdout.take().unwrap()));
+    let files = format!("/proc/{}/fd", agent.id());
+    machine.agents.push(agent);
+    lines.recv_timeout(TIMEOUT).unwrap();
+
+    let index = api.wait_for("catalog/services", Value::clone, &json!({}));
+    let mut clients = Vec::new();
+    for _ in 0..FILES {
+        clients.push(api.send(&format!("GET catalog/services?index={index}"), "", ""));
+        clients.push(TcpStream::connect(http).unwrap());
+    }
+    // Connections are accepted in order, so the agent has seen all others after these requests.
+    assert_eq!(Api(http).call("GET members", "").status, 200);
+    assert_eq!(api.call("PUT agent/check/pass/unknown", "").status, 404);
+    assert!(std::fs::read_dir(files).unwrap().count() < FILES * 7 / 8);
 }
 
 /// A check with a time to live that passes for an hour.

@@ -10,10 +10,10 @@ use std::time::{Duration, Instant};
 
 use swim_protocol::NodeId;
 
+use super::admitted::Admitted;
 use super::entry::ServiceEntry;
 use super::instance::{Instance, is_about_equal, use_reserves};
-use crate::handle::entry_watch::{Entry, EntryTracker, Selection, keys_of};
-use crate::handle::watch::{Scope, Tracker};
+use crate::handle::entry_watch::keys_of;
 use crate::offered_by::OfferedBy;
 use crate::shared::{MemberInfo, View};
 
@@ -29,7 +29,7 @@ pub(crate) struct Catalog {
     id: NodeId,
     offered_by: Vec<OfferedBy>,
     /// `None` until the first reader: a program without services copies no entries.
-    entries: Option<EntryTracker>,
+    entries: Option<Admitted>,
     /// By their names in lower case.
     services: BTreeMap<Arc<str>, Service>,
     all: Option<Cached>,
@@ -100,36 +100,24 @@ impl Catalog {
     /// Number of entries below the prefix of services, also of those that are no instances.
     pub(crate) fn entry_count(&mut self) -> usize {
         self.catch_up();
-        self.entries.as_ref().map_or(0, EntryTracker::len)
+        self.entries.as_ref().map_or(0, Admitted::published_count)
     }
 
     fn catch_up(&mut self) {
-        let entries = self.entries.get_or_insert_with(|| {
-            let view = Arc::clone(&self.view);
-            EntryTracker::new(Selection {
-                view,
-                prefix: ServiceEntry::PREFIX.into(),
-                scope: Scope::Living,
-            })
-        });
-        entries.catch_up();
-        let changes = entries.report();
-        if !changes.is_empty() {
-            self.all = None;
-        }
-        for Entry { member, key, .. } in changes.added.into_iter().chain(changes.changed) {
+        let entries = self.entries.get_or_insert_with(|| Admitted::new(Arc::clone(&self.view)));
+        for (member, key) in entries.catch_up() {
             let Some(name) = ServiceEntry::service_of(&key) else { continue };
-            let service = self.services.entry(name.to_ascii_lowercase().into()).or_default();
-            service.keys.insert((member, key));
+            let name: Arc<str> = name.to_ascii_lowercase().into();
+            self.all = None;
+            let service = self.services.entry(Arc::clone(&name)).or_default();
             service.cached = None;
-        }
-        for Entry { member, key, .. } in changes.removed {
-            let name = ServiceEntry::service_of(&key).unwrap_or_default().to_ascii_lowercase();
-            let Some(service) = self.services.get_mut(name.as_str()) else { continue };
-            service.keys.remove(&(member, key));
-            service.cached = None;
+            if entries.get(member, &key).is_some() {
+                service.keys.insert((member, key));
+            } else {
+                service.keys.remove(&(member, key));
+            }
             if service.keys.is_empty() {
-                self.services.remove(name.as_str());
+                self.services.remove(&name);
             }
         }
         let view = &self.view;

@@ -1,5 +1,6 @@
 //! Services: what members offer, and at which addresses it works.
 
+mod admitted;
 pub(crate) mod catalog;
 pub(crate) mod entry;
 pub(crate) mod instance;
@@ -29,6 +30,10 @@ use instance::{Endpoint, Instance};
 /// service count, and only if [`Options::offered_by`](crate::Options::offered_by) permits them. An
 /// instance has changed if its entry or its member has, or if it is a reserve that is needed now or
 /// no longer.
+///
+/// All instances together have a memory budget of 8 MiB plus 1 MiB for each member with services,
+/// at most 256 MiB. A plain instance counts 2 KiB. Beyond the budget, the members with the most
+/// instances lose those with the last keys.
 pub type ServiceWatch = Watch<Instance>;
 
 /// Which instances are listed.

@@ -10,9 +10,8 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::{AbortHandle, yield_now};
 use tokio::time::{Instant, timeout};
 
-/// Clients at the same time. A further one replaces the oldest idle one.
-const CLIENTS_MAX: usize = 128;
-/// The same for each address of another machine. All programs of this machine share an address.
+/// Concurrent clients from each address of another machine. All programs of this machine share an
+/// address.
 const CLIENTS_OF_SOURCE_MAX: usize = 16;
 /// A client that has no answer yet counts as idle after this time.
 const FIRST_QUESTION_TIME: Duration = Duration::from_millis(100);
@@ -45,8 +44,9 @@ impl HasAnswer {
 }
 
 impl Clients {
-    pub fn new() -> Self {
-        Self { places: Arc::new(Semaphore::new(CLIENTS_MAX)), connected: VecDeque::new() }
+    /// Beyond `max` concurrent clients, a new one replaces the oldest idle one.
+    pub fn new(max: usize) -> Self {
+        Self { places: Arc::new(Semaphore::new(max)), connected: VecDeque::new() }
     }
 
     /// Serves a client in a task of its own, when there is a place. A client whose address has too
@@ -118,6 +118,7 @@ mod tests {
 
     use super::*;
 
+    const CLIENTS_MAX: usize = 128;
     const NEIGHBOUR: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(10, 0, 0, 2));
     const OTHER: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(10, 0, 0, 3));
     const LOOPBACK: IpAddr = IpAddr::V4(std::net::Ipv4Addr::LOCALHOST);
@@ -144,7 +145,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_neighbour_takes_no_place_of_another_one() {
-        let mut clients = Clients::new();
+        let mut clients = Clients::new(CLIENTS_MAX);
         add(&mut clients, OTHER, 1, true).await;
         add(&mut clients, NEIGHBOUR, 1_000, true).await;
         assert_eq!(connected(&clients, NEIGHBOUR).await, CLIENTS_OF_SOURCE_MAX);
@@ -154,7 +155,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_new_client_replaces_the_oldest_idle_one() {
-        let mut clients = Clients::new();
+        let mut clients = Clients::new(CLIENTS_MAX);
         add(&mut clients, OTHER, 1, true).await;
         add(&mut clients, LOOPBACK, CLIENTS_MAX - 1, true).await;
         assert_eq!(connected(&clients, OTHER).await, 1);
@@ -165,7 +166,7 @@ mod tests {
 
     #[tokio::test]
     async fn clients_have_time_for_their_first_question() {
-        let mut clients = Clients::new();
+        let mut clients = Clients::new(CLIENTS_MAX);
         let start = Instant::now();
         add(&mut clients, LOOPBACK, CLIENTS_MAX + 1, false).await;
         assert!(start.elapsed() >= FIRST_QUESTION_TIME);

@@ -86,7 +86,7 @@ pub struct Listening {
 
 impl Listening {
     /// Answers queries until the agent ends. Call this when the agent has its seeds.
-    pub async fn serve(self, swim: Swim, feed: Feed) {
+    pub async fn serve(self, swim: Swim, feed: Feed, connections_max: usize) {
         // The sockets keep the queries meanwhile.
         let _ = timeout(START_TIME, feed.catalog_ready()).await;
         let mut names = Names::new(&swim, feed);
@@ -94,7 +94,7 @@ impl Listening {
         let zone = Arc::new(Mutex::new(Zone::new(self.domains, self.addresses_max, find)));
         let wakeups = Arc::new(Wakeups::new());
         let datagrams = serve_datagrams(self.datagrams, Arc::clone(&zone), &wakeups);
-        let streams = serve_streams(self.listener, zone, Arc::clone(&wakeups));
+        let streams = serve_streams(self.listener, zone, Arc::clone(&wakeups), connections_max);
         tokio::join!(datagrams, streams, wakeups.watch());
     }
 }

@@ -72,10 +72,15 @@ pub async fn serve_datagrams(socket: Datagrams, zone: SharedZone, wakeups: &Wake
     }
 }
 
-pub async fn serve_streams(listener: TcpListener, zone: SharedZone, wakeups: Arc<Wakeups>) {
+pub async fn serve_streams(
+    listener: TcpListener,
+    zone: SharedZone,
+    wakeups: Arc<Wakeups>,
+    clients_max: usize,
+) {
     // Not those of datagrams, whose sources can be forged.
     let budgets = Arc::new(Mutex::new(Budgets::new(REMOTE_QUESTIONS_MAX)));
-    let mut clients = Clients::new();
+    let mut clients = Clients::new(clients_max);
     loop {
         let Ok((stream, client)) = listener.accept().await else {
             // Such as too many open files.

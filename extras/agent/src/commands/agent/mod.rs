@@ -19,9 +19,9 @@ use super::routes::router;
 use super::{key_and_value, runtime};
 use crate::agent::sources::keys::in_use;
 use crate::agent::{
-    Advertise, Agent, DnsArgs, Feed, HandlerArgs, Handlers, KeySource, KeyStore, Printer, SERVICES,
-    SavedState, SavedTags, ServiceArgs, ServiceTimes, Services, Sources, fetch_after_returns,
-    follow_name, parse_bind, stop,
+    Advertise, Agent, DnsArgs, Feed, FileBudget, HandlerArgs, Handlers, KeySource, KeyStore,
+    Printer, SERVICES, SavedState, SavedTags, ServiceArgs, ServiceTimes, Services, Sources,
+    fetch_after_returns, follow_name, parse_bind, stop,
 };
 use crate::configuration::{CommandLine, ConfigurationArgs, Derived};
 use crate::control::{Control, ControlArgs};
@@ -193,13 +193,14 @@ async fn serve(args: Args, given: TagsBuf, line: CommandLine) -> Result<(), Fail
     let hangups = Hangups::listen().map_err(stop::no_signals)?;
     accept_hangups();
     let (reports, reported) = mpsc::channel(REPORTS_MAX);
+    let files = FileBudget::of_process(args.consul.address().is_some());
     // Before the others see this member.
     let dns = args.dns.listen().await?;
-    let consul = args.consul.listen()?;
+    let consul = args.consul.listen().await?;
     let (agent, events) = start(&args, &given, leave, reports.clone()).await?;
     let (name, token) = (given.as_tags().name(), agent.token.clone());
     let answers = |http| router(Agent { http, ..agent.clone() });
-    let control = Control::start(&args.control, name, token, answers).await?;
+    let control = Control::start(&args.control, name, token, files.control, answers).await?;
     let reload = Reload {
         agent: agent.clone(),
         line,
@@ -220,9 +221,9 @@ async fn serve(args: Args, given: TagsBuf, line: CommandLine) -> Result<(), Fail
     tokio::spawn(service::feed_watchdog(agent.swim.clone()));
     tokio::spawn(agent.feed.clone().follow_completeness());
     if let Some(dns) = dns {
-        tokio::spawn(dns.serve(agent.swim.clone(), agent.feed.clone()));
+        tokio::spawn(dns.serve(agent.swim.clone(), agent.feed.clone(), files.dns));
     }
-    let consul = consul.map(|listening| listening.serve(agent.clone()));
+    let consul = consul.map(|listening| listening.serve(agent.clone(), files.consul));
     if let Some(advertise @ Advertise::Name { .. }) = args.advertise {
         tokio::spawn(follow_name(agent.swim.clone(), advertise));
     }
@@ -230,7 +231,9 @@ async fn serve(args: Args, given: TagsBuf, line: CommandLine) -> Result<(), Fail
     service::notify("STOPPING=1");
     // Before the agent leaves: then its lists lack its own services, and a load balancer would keep
     // such a list until the agent is back.
-    drop(consul);
+    if let Some(consul) = &consul {
+        consul.stop();
+    }
     let outcome = match end {
         Ok(()) => leave_cluster(&agent.swim, &printer).await,
         failed => failed,
@@ -238,6 +241,9 @@ async fn serve(args: Args, given: TagsBuf, line: CommandLine) -> Result<(), Fail
     agent.swim.shutdown().await;
     agent.handlers.close().await;
     control.close().await;
+    if let Some(consul) = consul {
+        consul.close().await;
+    }
     agent.state.close().await;
     agent.services.close().await;
     printer.close();

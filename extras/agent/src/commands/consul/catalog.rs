@@ -7,19 +7,18 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use axum::body::Bytes;
 use swim_tokio::{Instance, NodeId, ServiceEntry, ServiceWatch, Status, Swim};
 
 use super::index::{Indexed, Indexes, Topic};
 use super::shapes::{ItemIndexes, Node, Service};
+use crate::clock::unix_ms;
 
-/// Answers are kept until the next change, up to this length and number. Then all are dropped.
-const ANSWERS_LEN_MAX: usize = 16 << 20;
-const ANSWERS_MAX: usize = 4_096;
-
-/// Maximum length of the entries of dead members. Further instances are gone, as in DNS. The limits
+/// Maximum memory for the instances of dead members. Further ones are gone, as in DNS. The limits
 /// of the state do not count them, and a faulty member can invent members that die.
-const DEAD_LEN_MAX: usize = 4 << 20;
+const DEAD_LEN_MAX: usize = 16 << 20;
+/// The estimated memory of an instance beyond its entry, and of each word of the entry.
+const DEAD_INSTANCE_LEN: usize = 1 << 10;
+const DEAD_WORD_LEN: usize = 80;
 
 /// The name of a service in lower case, a member, and the key of its entry.
 type InstanceKey = (Arc<str>, NodeId, Arc<str>);
@@ -33,9 +32,6 @@ pub struct Catalog {
     nodes: BTreeMap<NodeId, Arc<Node>>,
     instances: BTreeMap<InstanceKey, Arc<Listed>>,
     indexes: Indexes,
-    /// By their queries. After a change, hundreds of clients can have the same one.
-    answers: BTreeMap<String, Bytes>,
-    answers_len: usize,
 }
 
 /// An instance, with its node.
@@ -62,24 +58,8 @@ impl Catalog {
             seen: None,
             nodes: BTreeMap::new(),
             instances: BTreeMap::new(),
-            indexes: Indexes::new(swim.id()),
-            answers: BTreeMap::new(),
-            answers_len: 0,
+            indexes: Indexes::new(unix_ms()),
         }
-    }
-
-    /// The answer to a query, which `write` makes if it is not there yet.
-    pub fn answer(&mut self, query: String, write: impl FnOnce(&Self) -> Bytes) -> Bytes {
-        if let Some(answer) = self.answers.get(&query) {
-            return answer.clone();
-        }
-        if self.answers_len > ANSWERS_LEN_MAX || self.answers.len() >= ANSWERS_MAX {
-            self.forget_answers();
-        }
-        let answer = write(self);
-        self.answers_len += query.len() + answer.len();
-        self.answers.insert(query, answer.clone());
-        answer
     }
 
     /// The members that have not left.
@@ -135,7 +115,9 @@ impl Catalog {
             if !self.nodes.get(member).is_some_and(|node| node.is_dead) {
                 continue;
             }
+            let words = listed.source.value.iter().filter(|byte| **byte == b' ').count();
             dead_len += entry_key.len() + listed.source.value.len();
+            dead_len += DEAD_INSTANCE_LEN + words * DEAD_WORD_LEN;
             if dead_len <= DEAD_LEN_MAX {
                 sources.insert(key.clone(), Source { is_avoided: false, ..listed.source.clone() });
             }
@@ -164,14 +146,11 @@ impl Catalog {
         changed_names.extend(former.into_keys().map(|(name, ..)| name));
         changed_names
     }
-
-    fn forget_answers(&mut self) {
-        self.answers.clear();
-        self.answers_len = 0;
-    }
 }
 
 impl Indexed for Catalog {
+    const IS_VALUES: bool = false;
+
     fn refresh(&mut self) {
         let list = self.watch.list();
         if self.seen.as_ref().is_some_and(|seen| Arc::ptr_eq(seen, &list)) {
@@ -192,7 +171,6 @@ impl Indexed for Catalog {
         for name in changed_names {
             self.indexes.set(Topic::Name(&name), index);
         }
-        self.forget_answers();
         self.indexes.announce(self.instances.len());
     }
 

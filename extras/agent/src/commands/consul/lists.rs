@@ -10,9 +10,10 @@ use swim_tokio::{CheckStatus, NodeId};
 
 use super::Api;
 use super::catalog::{Catalog, Listed};
-use super::index::{Indexed, Topic};
+use super::index::Topic;
+use super::memory::bounded_json;
 use super::request::{Parameters, Problem};
-use super::shapes::{CheckJson, Node, NodeJson, ServiceJson, json_response, to_json, with_index};
+use super::shapes::{CheckJson, Node, NodeJson, ServiceJson, json_response, with_index};
 use crate::agent::lock;
 
 /// A list that clients can wait for.
@@ -35,7 +36,7 @@ pub enum List {
 }
 
 /// What a client asks. Equal queries have the same answer.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 struct Query {
     list: List,
     /// What the path names, in lower case.
@@ -75,18 +76,19 @@ pub async fn answer(
     parameters: &Parameters,
 ) -> Result<Response, Problem> {
     let query = Query::new(api, list, name, parameters)?;
-    let topic = query.topic();
-    api.wait_for_change(&api.catalog, topic, parameters).await?;
-    let mut catalog = lock(&api.catalog);
-    // A client that has just registered a service finds it.
-    catalog.refresh();
-    // Distances change without a change of the catalog, so their order is not kept.
-    let json = if query.is_nearest_first {
-        query.write(&catalog, api)
-    } else {
-        catalog.answer(format!("{query:?}"), |catalog| query.write(catalog, api))
+    // Distances change without a change of the catalog, so their order is not part of the version.
+    let unsorted = Query { is_nearest_first: false, ..query.clone() };
+    let respond = |catalog: &Catalog, topic_index| {
+        let write = || unsorted.write(catalog, api);
+        let mut response = lock(&api.cache).get(format!("{unsorted:?}"), topic_index, write)?;
+        if query.is_nearest_first {
+            response.body = query.write(catalog, api)?;
+        }
+        Ok(response)
     };
-    Ok(with_index(json_response(json), catalog.indexes().of(topic)))
+    let (response, index) =
+        api.blocking_query(&api.catalog, query.topic(), parameters, respond).await?;
+    Ok(with_index(json_response(response.body), index))
 }
 
 impl Query {
@@ -130,26 +132,26 @@ impl Query {
         }
     }
 
-    fn write(&self, catalog: &Catalog, api: &Api) -> Bytes {
+    fn write(&self, catalog: &Catalog, api: &Api) -> Result<Bytes, Problem> {
         let datacenter = &*api.datacenter;
         match self.list {
             List::Nodes => {
                 let nodes = self.nodes(catalog, api).into_iter();
-                to_json(&nodes.map(|node| node.json(datacenter)).collect::<Vec<_>>())
+                bounded_json(&nodes.map(|node| node.json(datacenter)).collect::<Vec<_>>())
             }
-            List::Node => to_json(&self.node(catalog).map(|(node, services)| {
+            List::Node => bounded_json(&self.node(catalog).map(|(node, services)| {
                 let services = services.iter().map(|it| (&it.service.id, it.service.json()));
                 NodeWith { node: node.json(datacenter), services: BTreeMap::from_iter(services) }
             })),
-            List::NodeServices => to_json(&self.node(catalog).map(|(node, services)| {
+            List::NodeServices => bounded_json(&self.node(catalog).map(|(node, services)| {
                 let services = services.iter().map(|it| it.service.json());
                 NodeWith { node: node.json(datacenter), services: Vec::from_iter(services) }
             })),
-            List::Services => to_json(&self.names_with_tags(catalog)),
+            List::Services => bounded_json(&self.names_with_tags(catalog)),
             List::Instances => {
                 let instances = self.instances(catalog, api).into_iter();
                 let flat = instances.map(|it| it.service.json_at(&it.node, datacenter));
-                to_json(&flat.collect::<Vec<_>>())
+                bounded_json(&flat.collect::<Vec<_>>())
             }
             List::Health => {
                 let instances = self.instances(catalog, api).into_iter();
@@ -158,12 +160,12 @@ impl Query {
                     service: service.json(),
                     checks: [node.check()].into_iter().chain(service.checks(node)).collect(),
                 });
-                to_json(&entries.collect::<Vec<_>>())
+                bounded_json(&entries.collect::<Vec<_>>())
             }
-            List::ChecksOfService => to_json(&checks_of(&[], &self.instances(catalog, api))),
+            List::ChecksOfService => bounded_json(&checks_of(&[], &self.instances(catalog, api))),
             List::ChecksOfNode => match self.node(catalog) {
-                Some((node, services)) => to_json(&checks_of(&[node], &services)),
-                None => to_json(&checks_of(&[], &[])),
+                Some((node, services)) => bounded_json(&checks_of(&[node], &services)),
+                None => bounded_json(&checks_of(&[], &[])),
             },
             List::ChecksWithStatus => {
                 let instances = catalog.instances().filter(|it| self.has_node(&it.node));
@@ -172,7 +174,7 @@ impl Query {
                 if self.is_nearest_first {
                     checks.sort_by_cached_key(|check| self.distance(api, check.member));
                 }
-                to_json(&checks)
+                bounded_json(&checks)
             }
         }
     }

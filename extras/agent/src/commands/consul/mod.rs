@@ -5,8 +5,12 @@
 //! their indexes, and `lists.rs` answers with them. `own.rs` reads and changes the services of this
 //! agent, and `kv.rs` the values of the cluster. `docs/from-consul.md` lists the paths, and what
 //! differs from Consul.
+//!
+//! The API has its own thread, so that its clients delay neither checks nor DNS.
 
 mod access;
+mod blocking;
+mod cache;
 mod catalog;
 #[cfg(test)]
 #[path = "tests/fuzzed.rs"]
@@ -26,23 +30,30 @@ use std::io;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
+use std::thread;
+use std::time::Duration;
 
 use axum::Router;
 use axum::http::StatusCode;
 use axum::response::IntoResponse;
+use swim_tokio::ServiceEntry;
 use tokio::net::{TcpListener, TcpSocket};
+use tokio::runtime::Handle;
+use tokio::sync::{Notify, Semaphore, oneshot};
 use tokio::task::AbortHandle;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, timeout, timeout_at};
 
+use super::runtime;
 use crate::agent::{Agent, START_TIME, Wakeups, lock};
-use crate::control::{Listener, Places, serve};
+use crate::control::{Listener, Places, Turns, serve};
 use crate::failure::Failure;
+use cache::Cache;
 use catalog::Catalog;
-use index::{Indexed, Topic};
+use index::Indexed;
 use kv::Store;
-use request::{Parameters, Problem};
+use request::Problem;
 pub use waiting::DISPLACED;
-use waiting::Waiting;
+use waiting::{Limits, Waiting};
 
 /// Requests that were answered, and those that got an error.
 pub static ANSWERED: AtomicU64 = AtomicU64::new(0);
@@ -52,6 +63,8 @@ pub static REFUSED: AtomicU64 = AtomicU64::new(0);
 const NAME_LEN_MAX: usize = 255;
 /// Clients that wait until they are accepted. After a change, all that have waited ask again.
 const BACKLOG: u32 = 4_096;
+/// How long the end of an agent waits for its clients.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The options for clients of Consul.
 #[derive(clap::Args)]
@@ -70,12 +83,15 @@ pub struct ConsulArgs {
 /// The socket of a server that does not answer yet.
 pub struct Listening {
     listener: TcpListener,
+    /// The runtime of the API's thread.
+    runtime: Handle,
     datacenter: String,
 }
 
-/// A running server. When it is dropped, clients that wait get an error.
+/// A running server.
 pub struct Server {
     api: Arc<Api>,
+    clients: Places,
     tasks: [AbortHandle; 2],
 }
 
@@ -85,7 +101,19 @@ struct Api {
     datacenter: String,
     catalog: Mutex<Catalog>,
     store: Mutex<Store>,
+    cache: Mutex<Cache>,
+    /// Tells the task that follows the values that a client has begun to wait for a key.
+    has_key_watchers: Notify,
     waiting: Waiting,
+    /// Slots for reads in progress.
+    reads: Semaphore,
+    /// Reads take turns, and changes do not. So a TTL report never waits for a queue of reads.
+    turns: Turns,
+    /// The runtime of the checks. The local services are only used there: a task of this busy
+    /// thread would keep their lock from the checks, and would start new checks on this thread.
+    main: Handle,
+    /// Lets one read at a time use that runtime.
+    main_reader: tokio::sync::Mutex<()>,
     wakeups: Wakeups,
     started_at: Instant,
 }
@@ -95,32 +123,45 @@ impl ConsulArgs {
         self.consul
     }
 
-    /// Opens the socket. `None` without `--consul`.
+    /// Starts the thread and opens the socket. `None` without `--consul`.
     ///
     /// # Errors
     ///
-    /// The address cannot be used.
-    pub fn listen(&self) -> Result<Option<Listening>, Failure> {
+    /// The system refuses a thread, or the address cannot be used.
+    pub async fn listen(&self) -> Result<Option<Listening>, Failure> {
         let Some(address) = self.consul else { return Ok(None) };
+        let runtime = start_thread().await?;
+        // A socket belongs to the runtime in which it is created.
+        let _context = runtime.enter();
         let listener = bind(address).map_err(|error| {
             let reason = format!("cannot answer clients of Consul on {address}: {error}");
             Failure::Runtime(format!("{reason}; see --consul"))
         })?;
-        Ok(Some(Listening { listener, datacenter: self.consul_datacenter.clone() }))
+        Ok(Some(Listening {
+            listener,
+            runtime: runtime.clone(),
+            datacenter: self.consul_datacenter.clone(),
+        }))
     }
 }
 
 impl Listening {
     /// Begins to answer. Call this when the agent has its seeds.
-    pub fn serve(self, agent: Agent) -> Server {
-        let waiting = Waiting::within_limit_of_files();
-        let places = Places::with_waiting(waiting.max());
+    pub fn serve(self, agent: Agent, connections_max: usize) -> Server {
+        let limits = Limits::new(connections_max);
+        let clients = Places::with_waiting(limits.others, limits.changes);
         let api = Arc::new(Api {
             catalog: Mutex::new(Catalog::new(&agent.swim)),
             store: Mutex::new(Store::new(&agent.swim)),
+            cache: Mutex::default(),
+            has_key_watchers: Notify::new(),
             agent,
             datacenter: self.datacenter,
-            waiting,
+            waiting: Waiting::new(&limits),
+            reads: Semaphore::new(limits.reads),
+            turns: Turns::default(),
+            main: Handle::current(),
+            main_reader: tokio::sync::Mutex::new(()),
             wakeups: Wakeups::new(),
             started_at: Instant::now(),
         });
@@ -131,16 +172,24 @@ impl Listening {
             counter.fetch_add(1, Ordering::Relaxed);
             answer.into_response()
         });
-        let server = tokio::spawn(serve(Listener::Tcp(self.listener), router, places));
-        let follower = tokio::spawn(Arc::clone(&api).follow());
-        Server { api, tasks: [server.abort_handle(), follower.abort_handle()] }
+        let server =
+            self.runtime.spawn(serve(Listener::Tcp(self.listener), router, clients.clone()));
+        let follower = self.runtime.spawn(Arc::clone(&api).follow());
+        Server { api, clients, tasks: [server.abort_handle(), follower.abort_handle()] }
     }
 }
 
-impl Drop for Server {
-    fn drop(&mut self) {
+impl Server {
+    /// Accepts no further clients. Those that wait get an error.
+    pub fn stop(&self) {
         self.api.waiting.close();
         self.tasks.iter().for_each(AbortHandle::abort);
+    }
+
+    /// After [`stop`](Self::stop), gives clients [`CLOSE_TIMEOUT`] to receive their responses.
+    pub async fn close(self) {
+        // An error if a client is too slow.
+        let _ = timeout(CLOSE_TIMEOUT, self.clients.all_free()).await;
     }
 }
 
@@ -152,48 +201,43 @@ impl Api {
             lock(&self.catalog).refresh();
             false
         });
-        let values = self.agent.swim.values().watch("");
-        let value_changes = values.wait_for(|_| {
-            lock(&self.store).refresh();
-            false
-        });
-        // Errors when the agent has ended.
-        let _ = tokio::join!(instance_changes, value_changes, self.wakeups.watch());
+        // An error when the agent has ended.
+        let _ = tokio::join!(instance_changes, self.follow_values(), self.wakeups.watch());
     }
 
-    /// Returns when a topic has another index than the client, or after the time of its `wait`.
+    /// Each refresh compares all keys, so this runs only while clients wait for keys.
+    async fn follow_values(&self) {
+        let values = self.agent.swim.values().watch("");
+        loop {
+            self.has_key_watchers.notified().await;
+            let unwatched = values.wait_for(|_| {
+                let mut store = lock(&self.store);
+                store.refresh();
+                !store.indexes().has_subscribers()
+            });
+            if unwatched.await.is_err() {
+                return;
+            }
+        }
+    }
+
+    /// The name and the entry of each service of this agent.
+    async fn local_services(&self) -> Vec<(String, ServiceEntry)> {
+        let _reader = self.main_reader.lock().await;
+        let services = self.agent.services.clone();
+        match self.main.spawn(async move { services.list().await }).await {
+            Ok(list) => list,
+            // The process is exiting. An empty list would be a wrong response.
+            Err(_) => std::future::pending().await,
+        }
+    }
+
+    /// Returns when keys can be read and written. Every request for `/v1/kv` passes here.
     ///
     /// # Errors
     ///
-    /// These parameters are malformed, or as [`ready`](Self::ready).
-    async fn wait_for_change(
-        &self,
-        lists: &Mutex<impl Indexed>,
-        topic: Topic<'_>,
-        parameters: &Parameters,
-    ) -> Result<(), Problem> {
-        let (known, time_max) = parameters.blocking()?;
-        // The indexes keep the names that clients ask for.
-        if let Topic::Name(name) | Topic::Prefix(name) = topic
-            && name.len() > NAME_LEN_MAX
-        {
-            return Err(Problem::invalid(format!("no name or key has over {NAME_LEN_MAX} bytes")));
-        }
-        self.ready().await?;
-        let mut changes = {
-            let mut lists = lock(lists);
-            lists.refresh();
-            lists.indexes().overtake(topic, known);
-            if lists.indexes().of(topic) != known {
-                return Ok(());
-            }
-            lists.indexes().subscribe()
-        };
-        let changed = async {
-            while changes.changed().await.is_ok() && lock(lists).indexes().of(topic) == known {}
-        };
-        self.waiting.wait(time_max, changed).await;
-        // The process may have been stopped meanwhile, or be about to end.
+    /// As [`ready`](Self::ready).
+    async fn values_ready(&self) -> Result<(), Problem> {
         self.ready().await
     }
 
@@ -202,7 +246,7 @@ impl Api {
     /// # Errors
     ///
     /// It has just started, or is about to end: a client keeps its list after an error, but would
-    /// take a part of the list for all of it. Or it has no memory for a further list.
+    /// take a part of the list for all of it.
     async fn ready(&self) -> Result<(), Problem> {
         let Agent { feed, swim, .. } = &self.agent;
         if timeout_at(self.started_at + START_TIME, feed.catalog_ready()).await.is_err() {
@@ -212,16 +256,32 @@ impl Api {
             ));
         }
         self.wakeups.caught_up().await;
+        self.check_running()
+    }
+
+    fn check_running(&self) -> Result<(), Problem> {
         if self.waiting.is_closed() {
             let reason = "the agent is about to end";
             return Err(Problem::new(StatusCode::INTERNAL_SERVER_ERROR, reason));
         }
-        if memory::is_full() {
-            let reason = "too many clients do not read their answers; try again in 30 s";
-            return Err(Problem::new(StatusCode::TOO_MANY_REQUESTS, reason));
-        }
         Ok(())
     }
+}
+
+/// Starts a thread whose runtime runs until the process exits.
+async fn start_thread() -> Result<Handle, Failure> {
+    let (sender, started) = oneshot::channel();
+    // The thread creates its runtime, because a runtime cannot be dropped in an async function.
+    let run = move || match runtime() {
+        Ok(runtime) => {
+            let _ = sender.send(Ok(runtime.handle().clone()));
+            runtime.block_on(std::future::pending::<()>());
+        }
+        Err(failure) => drop(sender.send(Err(failure))),
+    };
+    thread::Builder::new().name("swim-consul".into()).spawn(run).map_err(Failure::no_thread)?;
+    let ended = || Failure::Runtime("the thread for Consul's API ended at its start".to_owned());
+    started.await.map_err(|_| ended())?
 }
 
 fn bind(address: SocketAddr) -> io::Result<TcpListener> {

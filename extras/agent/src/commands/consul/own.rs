@@ -159,7 +159,7 @@ pub async fn change(
 /// The services of the agent, also those that others do not accept from it.
 async fn services(api: &Api) -> Vec<Service> {
     let mut services = Vec::new();
-    for (name, entry) in api.agent.services.list().await {
+    for (name, entry) in api.local_services().await {
         services.push(Service::new(&name, entry, ItemIndexes::at(0)));
     }
     services

@@ -1,5 +1,8 @@
 //! The paths of Consul's API, and the reasons for those that swim does not have.
 
+use std::sync::Arc;
+
+use axum::body::HttpBody;
 use axum::extract::{FromRequest, Request};
 use axum::http::{Method, StatusCode};
 use axum::response::Response;
@@ -9,8 +12,8 @@ use swim_tokio::CheckStatus::{Critical, Passing, Warning};
 use super::lists::{self, List};
 use super::own::{self, Change, Reading};
 use super::request::{Parameters, Problem};
-use super::{Api, access, kv};
-use crate::control::input::Content;
+use super::{Api, access, kv, memory};
+use crate::control::input::{Content, Refusal};
 
 /// What a path does.
 #[derive(Clone, Copy)]
@@ -85,7 +88,7 @@ const MISSING: &[(&[&str], &str)] = &[
 /// # Errors
 ///
 /// The client has no access, swim does not have what it asks for, or its request is wrong.
-pub async fn answer(api: &Api, request: Request) -> Result<Response, Problem> {
+pub async fn answer(api: &Arc<Api>, request: Request) -> Result<Response, Problem> {
     let (head, body) = request.into_parts();
     let parameters = Parameters::of(&head.uri)?;
     access::check(api.agent.token.as_ref(), &head, &parameters).await?;
@@ -104,10 +107,19 @@ pub async fn answer(api: &Api, request: Request) -> Result<Response, Problem> {
     parameters.check(known, &api.datacenter)?;
     match route {
         Route::List(list) => lists::answer(api, list, name, &parameters).await,
-        Route::Read(reading) => own::read(api, reading, name, &parameters).await,
+        Route::Read(reading) => {
+            let _slot = api.read_slot()?;
+            api.turns.take().await;
+            let response = own::read(api, reading, name, &parameters).await?;
+            memory::admit(response.body().size_hint().lower())?;
+            Ok(response)
+        }
         Route::Change(change) => {
             let Content(body) = Content::from_request(request, &()).await?;
-            own::change(api, change, name, &parameters, &body).await?;
+            let (shared, name) = (Arc::clone(api), name.to_owned());
+            let change =
+                async move { own::change(&shared, change, &name, &parameters, &body).await };
+            api.main.spawn(change).await.map_err(|_| Refusal::ended())??;
             Ok(Response::default())
         }
     }

@@ -13,18 +13,26 @@ use crate::agent::lock;
 /// Clients that got their answer early, because a further one needed their slot.
 pub static DISPLACED: AtomicU64 = AtomicU64::new(0);
 
-/// Maximum number of clients that wait. Prometheus waits once for each service.
-const WAITING_MAX: usize = 4_096;
 /// A displaced client asks again at once, and displaces the next one. So it gets its answer after
-/// this time, unless so many others wait for that.
+/// this time, unless too many others wait for that.
 const DISPLACED_DELAY: Duration = Duration::from_secs(1);
-const DELAYED_MAX: usize = 128;
-/// The number of clients that wait if the system permits few open files.
-#[cfg(unix)]
-const WAITING_MIN: usize = 64;
-/// Open files for all else that the agent does.
-#[cfg(unix)]
-const OTHER_FILES: usize = 512;
+/// Connections for changes. A machine that starts registers all its services at once.
+const CHANGES_MAX: usize = 1_024;
+/// Connections for requests that do not block, and for those that have not arrived yet.
+const SPARE_MAX: usize = 256;
+
+/// How the connections of the API are divided.
+pub struct Limits {
+    pub changes: usize,
+    /// All other connections.
+    pub others: usize,
+    /// Reads in progress. Some connections remain, so that a change is always accepted.
+    pub reads: usize,
+    /// Reads that wait for a change. Prometheus waits once for each service.
+    waiting: usize,
+    /// Displaced reads that wait for [`DISPLACED_DELAY`].
+    delayed: usize,
+}
 
 /// The clients that wait. If there are too many, the oldest one gets its answer early, which Consul
 /// permits. So a program that opens connections without end keeps no other one from its changes.
@@ -46,18 +54,20 @@ struct Clients {
 /// Frees a slot, also if its client hangs up.
 struct Slot<'w>(&'w Waiting, u64);
 
+impl Limits {
+    pub fn new(connections: usize) -> Self {
+        let changes = CHANGES_MAX.min(connections / 5);
+        let spare = SPARE_MAX.min(connections / 5);
+        let others = connections - changes;
+        let reads = others - spare.div_ceil(4);
+        Self { changes, others, reads, waiting: others - spare, delayed: spare / 2 }
+    }
+}
+
 impl Waiting {
-    /// Each client needs an open file. This raises the limit for them if that is permitted.
-    pub fn within_limit_of_files() -> Self {
-        Self::new(room_for_files())
-    }
-
-    fn new(max: usize) -> Self {
-        Self { max, clients: Mutex::default(), delayed: Semaphore::new(DELAYED_MAX) }
-    }
-
-    pub fn max(&self) -> usize {
-        self.max
+    pub fn new(limits: &Limits) -> Self {
+        let delayed = Semaphore::new(limits.delayed);
+        Self { max: limits.waiting, clients: Mutex::default(), delayed }
     }
 
     /// Waits for `change`, at most for `time_max`, and while the client has a slot.
@@ -112,25 +122,6 @@ impl Drop for Slot<'_> {
     }
 }
 
-#[cfg(unix)]
-fn room_for_files() -> usize {
-    use nix::sys::resource::{Resource::RLIMIT_NOFILE, getrlimit, setrlimit};
-
-    let Ok((mut present, most)) = getrlimit(RLIMIT_NOFILE) else { return WAITING_MIN };
-    // Checks and handlers need files too, if there are many of them.
-    let wanted = most.min((2 * WAITING_MAX) as _);
-    if present < wanted && setrlimit(RLIMIT_NOFILE, wanted, most).is_ok() {
-        present = wanted;
-    }
-    let present = usize::try_from(present).unwrap_or(usize::MAX);
-    present.saturating_sub(OTHER_FILES).clamp(WAITING_MIN, WAITING_MAX)
-}
-
-#[cfg(not(unix))]
-fn room_for_files() -> usize {
-    WAITING_MAX
-}
-
 #[cfg(test)]
 mod tests {
     use std::future::pending;
@@ -143,7 +134,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn the_oldest_client_makes_room_and_a_hang_up_frees_a_place() {
-        let waiting = Waiting::new(2);
+        let waiting = Waiting::new(&Limits { waiting: 2, ..Limits::new(100) });
         let start = Instant::now();
         let client = async |arrival: u32, patience: u32| {
             sleep(HOUR * arrival).await;
