@@ -459,6 +459,7 @@ def consul_command(scene):
     command(three, 'kv put config/web -', input='a b\n')
     wait_for_keys('config/db/host', 'config/web')
     assert command(one, 'kv get config/db/host') == '10.0.0.7\n'
+    assert command(one, 'kv get config//db/host') == '10.0.0.7\n'
     assert command(one, 'kv get -keys config/').split() == ['config/db/', 'config/web']
     assert 'No key exists' in command(one, 'kv get none', status=1)
     exported = command(one, 'kv export config/')

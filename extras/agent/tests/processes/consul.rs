@@ -384,6 +384,43 @@ fn an_index_changes_only_with_the_response() {
 }
 
 #[test]
+fn repeated_slashes_in_a_path_name_the_same_key() {
+    let mut machine = Machine::new("consul-slashes");
+    let (api, _) = Api::start(&mut machine, "one", &[]);
+    api.wait_for("catalog/services", Value::clone, &json!({}));
+    machine.output(&["values", "set", "a//b=literal", "--agent", "one"]);
+    assert_eq!(api.call("GET kv/a//b?raw", "").body, "literal");
+    assert_eq!(api.call("DELETE kv/a//b", "").body, "true");
+
+    for path in ["shop/limit", "/shop//limit", "shop%2F%2Flimit", "shop/./x/../limit"] {
+        assert_eq!(api.call(&format!("PUT kv/{path}"), path).body, "true");
+        assert_eq!(api.call("GET /kv//shop///limit?raw", "").body, path);
+    }
+    assert_eq!(api.call("GET kv//?keys", "").json(), json!(["shop/limit"]));
+    assert_eq!(api.call("GET kv//shop//?recurse", "").json()[0]["Key"], "shop/limit");
+    assert_eq!(api.call("GET /catalog//nodes", "").json()[0]["Node"], "one");
+    assert_eq!(api.call("DELETE kv/shop//?recurse", "").status, 400);
+    assert_eq!(api.call("DELETE kv/shop//limit", "").body, "true");
+    assert_eq!(api.call("GET kv/shop/limit", "").status, 404);
+}
+
+#[test]
+fn agents_whose_api_is_not_on_loopback_are_the_service_consul() {
+    let mut machine = Machine::new("consul-service");
+    let (local, seed) = Api::start(&mut machine, "local", &[]);
+    let token = machine.runtime.join("token");
+    let mut file = swim_tokio::private_file::create(&token).unwrap();
+    file.write_all(b"0123456789abcdef").unwrap();
+    let args = ["--consul", "0.0.0.0:0", "--http-token-file", token.to_str().unwrap()];
+    machine.start("public", &[&args[..], &["--join", &seed]].concat());
+    let nodes = |list: &Value| {
+        list.as_array().unwrap().iter().map(|it| it["Node"]["Node"].clone()).collect()
+    };
+    local.wait_for("health/service/consul", nodes, &json!(["public"]));
+    assert_ne!(local.call("GET health/service/consul?passing", "").json()[0]["Service"]["Port"], 0);
+}
+
+#[test]
 fn clients_cannot_take_all_files_of_the_agent() {
     const FILES: usize = 128;
     let mut machine = Machine::new("consul-files");

@@ -6,8 +6,8 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use axum::body::Bytes;
-use axum::http::StatusCode;
 use axum::http::header::{CONTENT_SECURITY_POLICY, CONTENT_TYPE, X_CONTENT_TYPE_OPTIONS};
+use axum::http::{Method, StatusCode};
 use axum::response::{IntoResponse, Response};
 use base64ct::{Base64, Encoding};
 use serde::Serialize;
@@ -144,6 +144,56 @@ impl Indexed for Store {
     fn indexes(&mut self) -> &mut Indexes {
         &mut self.indexes
     }
+}
+
+/// The key or prefix that a path stands for. As in Consul, empty segments, `.` and `..` are
+/// resolved, unless a key with the literal spelling exists: `swim values` can create one.
+///
+/// # Errors
+///
+/// The request is a recursive deletion of such a path, or the agent lacks the values of the others.
+pub async fn resolve(
+    api: &Api,
+    literal: &str,
+    method: &Method,
+    parameters: &Parameters,
+) -> Result<String, Problem> {
+    let cleaned = clean(literal);
+    if cleaned == literal {
+        return Ok(cleaned);
+    }
+    let is_list = parameters.get("recurse").is_some() || parameters.get("keys").is_some();
+    // With an empty variable, `apps/$NAME/` would delete the keys of all applications.
+    if is_list && method == Method::DELETE {
+        return Err(Problem::invalid(format!(
+            "the prefix {literal:?} has an empty or relative segment; to delete all keys below \
+             {cleaned:?}, use that prefix"
+        )));
+    }
+    if is_list {
+        return Ok(cleaned);
+    }
+    let _slot = if method == Method::GET { Some(api.read_slot()?) } else { None };
+    api.values_ready().await?;
+    Ok(if api.agent.swim.values().get(literal).is_some() { literal.to_owned() } else { cleaned })
+}
+
+fn clean(path: &str) -> String {
+    let mut segments = Vec::new();
+    for segment in path.split('/') {
+        match segment {
+            "" | "." => {}
+            ".." => {
+                segments.pop();
+            }
+            name => segments.push(name),
+        }
+    }
+    // A trailing slash marks a folder.
+    if path.ends_with('/') {
+        segments.push("");
+    }
+    segments.join("/")
 }
 
 /// Answers with one value, with all below a prefix, or with their keys. A client can wait for it.

@@ -36,7 +36,7 @@ use std::time::Duration;
 use axum::Router;
 use axum::http::StatusCode;
 use axum::response::IntoResponse;
-use swim_tokio::ServiceEntry;
+use swim_tokio::{ServiceEntry, Swim};
 use tokio::net::{TcpListener, TcpSocket};
 use tokio::runtime::Handle;
 use tokio::sync::{Notify, Semaphore, oneshot};
@@ -61,6 +61,8 @@ pub static REFUSED: AtomicU64 = AtomicU64::new(0);
 
 /// Maximum length of the key of an entry, which has the name of a service or the key of a value.
 const NAME_LEN_MAX: usize = 255;
+/// The service under which clients look for agents.
+const SERVICE_NAME: &str = "consul";
 /// Clients that wait until they are accepted. After a change, all that have waited ask again.
 const BACKLOG: u32 = 4_096;
 /// How long the end of an agent waits for its clients.
@@ -148,6 +150,9 @@ impl ConsulArgs {
 impl Listening {
     /// Begins to answer. Call this when the agent has its seeds.
     pub fn serve(self, agent: Agent, connections_max: usize) -> Server {
+        if let Ok(address) = self.listener.local_addr() {
+            tokio::spawn(publish_service(agent.swim.clone(), address));
+        }
         let limits = Limits::new(connections_max);
         let clients = Places::with_waiting(limits.others, limits.changes);
         let api = Arc::new(Api {
@@ -265,6 +270,25 @@ impl Api {
             return Err(Problem::new(StatusCode::INTERNAL_SERVER_ERROR, reason));
         }
         Ok(())
+    }
+}
+
+/// Lists this agent as an instance of the service `consul`, if other machines can reach its API.
+async fn publish_service(swim: Swim, address: SocketAddr) {
+    let ip = address.ip().to_canonical();
+    if ip.is_loopback() {
+        return;
+    }
+    let mut entry = ServiceEntry::new(address.port());
+    entry.ip = (!ip.is_unspecified()).then_some(ip);
+    entry.id = Some(SERVICE_NAME.to_owned());
+    let key = entry.key(SERVICE_NAME);
+    // The operator has registered a service with this name and id.
+    if swim.entries().get(swim.id(), &key).is_some() {
+        return;
+    }
+    if let Err(error) = swim.entries().set(&key, entry.to_string()).await {
+        tracing::warn!("cannot publish the service {SERVICE_NAME}: {error}");
     }
 }
 

@@ -100,10 +100,20 @@ pub async fn answer(api: &Arc<Api>, request: Request) -> Result<Response, Proble
         }
     }
     let request = Request::from_parts(head, body);
-    if let Some(key) = path.strip_prefix("/v1/kv/").or((path == "/v1/kv").then_some("")) {
-        return answer_for_key(api, key, &parameters, request).await;
+    // Programs join a base and a name that both have a slash. Consul redirects such paths, but
+    // many clients repeat a redirected PUT as a GET.
+    let merged = merge_slashes(&path);
+    if let Some(key) = merged.strip_prefix("/v1/kv/").or((merged == "/v1/kv").then_some("")) {
+        let literal = path.strip_prefix("/v1/kv/").unwrap_or(key);
+        let key = kv::resolve(api, literal, request.method(), &parameters).await?;
+        return answer_for_key(api, &key, &parameters, request).await;
     }
-    let (route, known, name) = find(request.method(), &path)?;
+    let mut found = find(request.method(), &merged)?;
+    // The id of a service or a check can contain a URL.
+    if !matches!(found.0, Route::List(_)) {
+        found = find(request.method(), &path).unwrap_or(found);
+    }
+    let (route, known, name) = found;
     parameters.check(known, &api.datacenter)?;
     match route {
         Route::List(list) => lists::answer(api, list, name, &parameters).await,
@@ -151,6 +161,16 @@ async fn answer_for_key(
             Err(Problem::new(StatusCode::METHOD_NOT_ALLOWED, reason))
         }
     }
+}
+
+fn merge_slashes(path: &str) -> String {
+    let mut merged = String::with_capacity(path.len());
+    for letter in path.chars() {
+        if letter != '/' || !merged.ends_with('/') {
+            merged.push(letter);
+        }
+    }
+    merged
 }
 
 /// The route of a request, its parameters, and the name in its path.
