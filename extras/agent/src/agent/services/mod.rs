@@ -457,8 +457,8 @@ impl Services {
         let instances = swim.service(&definition.name).with_failing().list();
         if !instances.iter().any(|it| it.member.id == swim.id() && *it.key == key) {
             let warning = format!(
-                "the service {} is ignored: --offered-by does not name this agent for it, or the \
-                 agent has more than {} instances of it",
+                "the service {} is ignored: --offered-by does not name this agent for it, the \
+                 agent has more than {} instances of it, or the catalog is full",
                 printable(&definition.id()),
                 ServiceEntry::INSTANCES_MAX
             );
