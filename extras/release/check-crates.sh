@@ -41,8 +41,8 @@ package_serf() {
 
 # Compares the API with that of the latest release, as soon as there is one.
 check_versions() {
-    if ! cargo info --registry crates-io swim-protocol >/dev/null 2>&1; then
-        echo "The registry has no release of swim-protocol to compare the API with."
+    if [ -z "$(git tag --list 'v*')" ]; then
+        echo "There is no release yet to compare the API with."
         return
     fi
     cargo semver-checks --version || cargo install cargo-semver-checks --locked

@@ -24,9 +24,9 @@ const RETRY_MIN: Duration = Duration::from_millis(20);
 const RETRY_MAX: Duration = Duration::from_millis(200);
 /// The first attempt asks one member, and each retry twice as many, up to this number.
 const FANOUT_MAX: usize = 8;
-/// Retries stop so long after the latest request. Callers give up earlier.
+/// Retries stop this long after the latest request. Callers give up earlier.
 const RETRY_TIME: Duration = Duration::from_secs(10);
-/// Writers whose requests wait for bytes of their logs. Further requests are dropped, and repeated.
+/// Writers whose requests wait for their logs. A further one evicts another, which retries.
 const WAITING_MAX: usize = 256;
 /// Frames that wait to be sent. Further ones are dropped, and repeated.
 const OUTBOX_MAX: usize = 512;
@@ -36,7 +36,7 @@ const OUTBOX_MAX: usize = 512;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct WriteId(pub(crate) u64);
 
-/// The body of both frames: an ack repeats its request, so it is no longer.
+/// The body of both frames: an ack repeats its request, so it cannot amplify.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Position {
     /// The run of the writer.
@@ -196,7 +196,8 @@ impl Acks {
     }
 
     fn handle_ack(&mut self, from: NodeId, position: Position) {
-        let is_for_this_run = Position { end: self.requested.end, ..position } == self.requested;
+        let Position { generation, token, .. } = self.requested;
+        let is_for_this_run = position.generation == generation && position.token == token;
         if !is_for_this_run
             || position.end > self.requested.end
             || position.end <= self.acknowledged

@@ -16,12 +16,17 @@ const MAJORITY_DELAY: Duration = Duration::from_secs(20);
 /// How long a member waits for the member list if it knows no other member with state. The list
 /// arrives after the response of a seed.
 const MEMBER_LIST_DELAY: Duration = Duration::from_secs(1);
+/// How long a member that withholds its response waits for a synchronised member: longer than a
+/// running cluster needs to find a restarted seed.
+const WITHHOLDING_DELAY: Duration = Duration::from_secs(5);
 
 /// The other live members that have state, not only the seeds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Peers {
     None,
     Unsynchronised,
+    /// None has responded as synchronised, but not all have responded.
+    Silent,
     MaybeSynchronised,
 }
 
@@ -68,6 +73,8 @@ impl Bootstrap {
         }
         let delay = match (peers, seeds.joined, seeds.missing) {
             (Peers::MaybeSynchronised, ..) => return false,
+            (Peers::Silent, 0, 0) => return now.since(self.started_at) >= WITHHOLDING_DELAY,
+            (Peers::Silent, _, 0) => WITHHOLDING_DELAY,
             (_, 0, 0) => return now.since(self.started_at) >= seedless_delay,
             (Peers::Unsynchronised, _, 0) => Duration::ZERO,
             (Peers::None, _, 0) => MEMBER_LIST_DELAY,

@@ -65,11 +65,10 @@ impl SavedValues {
         }))
     }
 
-    /// The newest file of this cluster in the directory of `own_path`, if it is newer than the file
+    /// The newest file with this label in the directory of `own_path`, if it is newer than the file
     /// there. A container that is recreated with its volume has another name, and so another file.
     /// Blocks.
-    pub(crate) fn read_newer(own_path: &Path, origin: &Origin) -> Option<Self> {
-        let modified = |path: &Path| fs::metadata(path).and_then(|it| it.modified()).ok();
+    pub(crate) fn read_newer(own_path: &Path, label: Label) -> Option<Self> {
         let own_time = modified(own_path);
         let mut newer: Vec<(Option<SystemTime>, PathBuf)> = Vec::new();
         for entry in fs::read_dir(own_path.parent()?).ok()?.flatten() {
@@ -82,7 +81,7 @@ impl SavedValues {
         newer.sort_unstable();
         let files = newer.iter().rev().take(OTHER_FILES_MAX);
         let mut readable = files.filter_map(|(_, path)| Self::read(path).ok()??.ok());
-        readable.find(|saved| saved.origin.is_same_cluster(origin))
+        readable.find(|saved| saved.origin.label == label)
     }
 
     pub(crate) fn encode(&self) -> Vec<u8> {
@@ -128,6 +127,10 @@ impl Origin {
         }
         self.keys.iter().map(|key| format!("{prefix}{key}")).collect()
     }
+}
+
+fn modified(path: &Path) -> Option<SystemTime> {
+    fs::metadata(path).and_then(|metadata| metadata.modified()).ok()
 }
 
 #[cfg(test)]

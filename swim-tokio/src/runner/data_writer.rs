@@ -186,9 +186,18 @@ impl DataWriter {
         self.save_values_at.get_or_insert(at);
     }
 
+    /// There is no synchronised member, so saved values with former keys may be restored.
+    #[cfg(feature = "state")]
+    pub(crate) fn note_new_cluster(&mut self) {
+        self.values.decide(&self.shared, true);
+    }
+
     #[cfg(feature = "state")]
     fn update_values(&mut self, node: &Node, now: Instant) {
-        self.values.decide(&self.shared);
+        self.values.decide(&self.shared, false);
+        if self.values.note_keys(node) {
+            self.next_at = now;
+        }
         let Some(save_at) = self.save_values_at else { return };
         if self.shared.view.replica().is_none_or(|replica| replica.is_latest_write_durable()) {
             self.save_values_at = None;
@@ -197,7 +206,7 @@ impl DataWriter {
             if !self.has_written {
                 // The directory may be missing.
                 self.write(node);
-            } else if let Some(save) = self.values.next_save(node, &self.shared) {
+            } else if let Some(save) = self.values.next_save(&self.shared) {
                 self.running.spawn(blocking::run(move || save.run()));
             }
         }
@@ -225,7 +234,7 @@ impl DataWriter {
     /// Whether the files lack a change that no event reports.
     fn is_outdated(&self, node: &Node) -> bool {
         #[cfg(feature = "state")]
-        if self.values.is_outdated(node, &self.shared) {
+        if self.values.is_outdated(&self.shared) {
             return true;
         }
         local_state_of(node) != self.local
@@ -239,7 +248,7 @@ impl DataWriter {
         let state = Saved { local: self.local, members };
         let (path, has_written) = (self.path.clone(), self.has_written);
         #[cfg(feature = "state")]
-        let values = self.values.next_save(node, &self.shared);
+        let values = self.values.next_save(&self.shared);
         self.running.spawn(blocking::run(move || {
             if !has_written {
                 path.parent().map_or(Ok(()), private_file::create_directory)?;

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use swim_protocol::{Event, Instant, Members, NodeId, Status};
@@ -15,14 +16,15 @@ use super::Runner;
 /// The shortest time between two checks whether to bootstrap. The state wakes the runner often
 /// enough while it is not synchronised.
 const BOOTSTRAP_INTERVAL: Duration = Duration::from_millis(10);
+/// Added for each member, because a check reads the whole table.
+const BOOTSTRAP_INTERVAL_PER_MEMBER: Duration = Duration::from_micros(20);
 /// A write that no other member has acknowledged after this time is saved to disk at once.
 const SAVE_DELAY: Duration = Duration::from_millis(100);
-/// How long a leave waits until another member has the own writes. Docker kills a process 10 s
-/// after SIGTERM.
+/// How long a leave waits until another member has this member's writes. Docker kills a process
+/// 10 s after SIGTERM.
 const LEAVE_ACK_TIME_MAX: Duration = Duration::from_secs(8);
 const LEAVE_ACK_INTERVAL: Duration = Duration::from_millis(10);
-/// Dead members with values that are remembered. Beyond this, further ones are not: one is enough
-/// to withhold acknowledgements.
+/// The maximum number of dead replicas to remember. One is enough to withhold acknowledgements.
 const DEAD_REPLICAS_MAX: usize = 1_024;
 
 /// The runner's state for the values.
@@ -36,7 +38,7 @@ pub(super) struct ValuesDriver {
     /// Members with values that have died, and have neither left nor been removed. They may be
     /// behind a partition. The member table forgets them after some minutes.
     dead_replicas: BTreeSet<NodeId>,
-    /// When the present leave was asked for.
+    /// When the current leave was requested.
     pub leave_asked_at: Instant,
 }
 
@@ -73,25 +75,41 @@ impl Runner {
 
     pub(super) fn bootstrap_if_due(&mut self) {
         let now = self.clock.now();
-        let Some(mut replica) = self.shared.view.replica() else { return };
-        if replica.state.is_complete() || now < self.values.bootstrap_at {
+        let shared = Arc::clone(&self.shared);
+        let Some(mut replica) = shared.view.replica() else { return };
+        if replica.state.is_complete() {
+            return self.seeds.end_search();
+        }
+        if now < self.values.bootstrap_at {
             return;
         }
-        self.values.bootstrap_at = now.after(BOOTSTRAP_INTERVAL);
+        let count = u32::try_from(self.node.live_count()).unwrap_or(u32::MAX);
+        let interval = BOOTSTRAP_INTERVAL + BOOTSTRAP_INTERVAL_PER_MEMBER.saturating_mul(count);
+        self.values.bootstrap_at = now.after(interval);
         replica.awaits_bootstrap = replica.state.are_peers_unsynchronised(&*self.node, now);
         let awaits_former = self.data_writer.as_ref().is_some_and(|it| it.former.are_awaited(now));
         if self.node.is_alone() && (!self.values.is_awaited || awaits_former) {
             return;
         }
-        let seeds = self.seeds.count(|address| {
-            let mut members = self.node.members();
-            members.any(|member| member.address == Some(address) && member.status.is_live())
-        });
-        replica.state.try_bootstrap(&*self.node, seeds, self.values.bootstrap_delay, now);
+        let live = self.node.members().filter(|member| member.status.is_live());
+        let members: BTreeSet<_> = live.filter_map(|member| member.address).collect();
+        for lookup in self.seeds.search(&members, now) {
+            self.lookups.start(lookup);
+        }
+        let seeds = self.seeds.count(&members);
+        if !replica.has_foreign_file {
+            replica.state.try_bootstrap(&*self.node, seeds, self.values.bootstrap_delay, now);
+        } else if replica.state.is_cluster_new(seeds, now) {
+            drop(replica);
+            self.note_new_cluster();
+        }
     }
 
     /// On an operator's command: waits neither for a synchronised member nor for dead ones.
     pub(super) fn bootstrap(&mut self) -> Result<(), ValueError> {
+        if !self.shared.view.replica().ok_or(ValueError::SwitchedOff)?.state.is_complete() {
+            self.note_new_cluster();
+        }
         self.shared.view.replica().ok_or(ValueError::SwitchedOff)?.state.bootstrap();
         self.values.dead_replicas.clear();
         self.keep_state();
@@ -110,7 +128,7 @@ impl Runner {
         replica.update_values(changes, self.clock.now()).map_err(ValueError::Update)
     }
 
-    /// Has the writes so far stored by another member, or else on disk.
+    /// Asks another member, or else the disk, to store all writes so far.
     pub(super) fn make_durable(&mut self) -> Result<WriteId, ValueError> {
         let now = self.clock.now();
         let has_live_replica = self.has_live_replica();
@@ -140,6 +158,12 @@ impl Runner {
         }
         replica.unconfirmed_at_leave = replica.values.unconfirmed(&replica.state, &*self.node);
         None
+    }
+
+    fn note_new_cluster(&mut self) {
+        if let Some(data_writer) = &mut self.data_writer {
+            data_writer.note_new_cluster();
+        }
     }
 
     fn has_live_replica(&self) -> bool {

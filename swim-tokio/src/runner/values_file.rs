@@ -67,15 +67,18 @@ impl ValuesFile {
         if shared.view.replica().is_none() {
             return Ok((file, None));
         }
-        let (path, origin) = (file.path.clone(), file.origin.clone());
-        let read = move || Ok((SavedValues::read(&path)?, SavedValues::read_newer(&path, &origin)));
-        let (own, newer) = blocking::run(read).await?;
-        let damage = own.and_then(|own| own.and_then(|own| file.take_over(own, shared)).err());
-        if let Some(newer) = newer
-            && let Some(mut replica) = shared.view.replica()
-        {
-            // A damaged file of another member is for that member to report.
-            let _ = replica.restore_values(&newer.bytes, shared.clock.now());
+        let (path, label) = (file.path.clone(), file.origin.label);
+        let (own, newer) = blocking::run(move || {
+            Ok((SavedValues::read(&path)?, SavedValues::read_newer(&path, label)))
+        })
+        .await?;
+        let damage = match own {
+            Some(Ok(own)) => file.take_over(own, shared).err(),
+            Some(Err(reason)) => Some(reason),
+            None => None,
+        };
+        if let Some(newer) = newer {
+            file.take_over_newer(newer, shared);
         }
         let Some(reason) = damage else { return Ok((file, None)) };
         let path = file.path.clone();
@@ -86,15 +89,17 @@ impl ValuesFile {
         Ok((file, Some(error.await?)))
     }
 
-    /// Once this member is synchronised, decides what becomes of the file that it has found.
-    pub(super) fn decide(&mut self, shared: &Shared) {
+    /// Decides what becomes of the file that this member has found, once it is synchronised, or
+    /// knows that there is no synchronised member (`is_cluster_new`).
+    pub(super) fn decide(&mut self, shared: &Shared, is_cluster_new: bool) {
         if self.found.is_none() {
             return;
         }
         let Some(mut replica) = shared.view.replica() else { return };
-        let Some(found) = self.found.take_if(|_| replica.state.is_complete()) else { return };
+        let is_due = replica.state.is_complete() || (is_cluster_new && replica.has_foreign_file);
+        let Some(found) = self.found.take_if(|_| is_due) else { return };
         let report = if std::mem::take(&mut replica.has_foreign_file) {
-            self.decide_on_foreign(&found, &mut replica, shared.clock.now())
+            self.decide_on_foreign(&found, &mut replica, is_cluster_new, shared.clock.now())
         } else {
             self.keep_if_superseded(&found, &replica)
         };
@@ -103,7 +108,19 @@ impl ValuesFile {
         }
     }
 
-    pub(super) fn is_outdated(&self, node: &Node, shared: &Shared) -> bool {
+    /// Returns whether the keys have changed, so that the file must be written at once. Otherwise
+    /// it would seem to be of another cluster after a crash.
+    pub(super) fn note_keys(&mut self, node: &Node) -> bool {
+        let origin = origin_of(node);
+        let is_outdated = self.origin != origin && self.revision != Some(0);
+        self.origin = origin;
+        if is_outdated {
+            self.revision = None;
+        }
+        is_outdated
+    }
+
+    pub(super) fn is_outdated(&self, shared: &Shared) -> bool {
         let Some(replica) = shared.view.replica() else { return false };
         if replica.has_foreign_file {
             return false;
@@ -120,17 +137,16 @@ impl ValuesFile {
         let is_current = replica.is_complete() && shared.view.live_count() > 1;
         let is_stale =
             self.written_at.is_none_or(|at| shared.clock.now().since(at) >= REFRESH_INTERVAL);
-        (is_current && is_stale) || self.origin != origin_of(node)
+        is_current && is_stale
     }
 
     /// What to write, if the file lacks a change. Call [`note_result`](Self::note_result) then.
-    pub(super) fn next_save(&mut self, node: &Node, shared: &Shared) -> Option<Save> {
-        if !self.is_outdated(node, shared) {
+    pub(super) fn next_save(&mut self, shared: &Shared) -> Option<Save> {
+        if !self.is_outdated(shared) {
             return None;
         }
         let replica = shared.view.replica()?;
         self.revision = Some(replica.values.revision());
-        self.origin = origin_of(node);
         self.written_at = Some(shared.clock.now());
         self.saving = Some(replica.latest_write);
         let values = SavedValues { origin: self.origin.clone(), bytes: replica.save_values() };
@@ -158,27 +174,44 @@ impl ValuesFile {
             let restored = replica.restore_values(&saved.bytes, shared.clock.now());
             restored.map_err(|error| error.to_string())?;
             self.revision = Some(replica.values.revision());
-            self.origin = saved.origin.clone();
+            if saved.origin != self.origin {
+                self.revision = None;
+            }
         } else {
             replica.has_foreign_file = true;
+            // Otherwise members without a disk could bootstrap an empty cluster meanwhile.
+            replica.state.withhold_bootstrap(saved.origin.label == self.origin.label);
         }
         self.found = Some(saved);
         Ok(())
     }
 
+    /// A damaged file of another id is for that member to report.
+    fn take_over_newer(&mut self, saved: SavedValues, shared: &Shared) {
+        if saved.origin.is_same_cluster(&self.origin) {
+            let Some(mut replica) = shared.view.replica() else { return };
+            let _ = replica.restore_values(&saved.bytes, shared.clock.now());
+        } else if self.found.is_none() {
+            let _ = self.take_over(saved, shared);
+        }
+    }
+
     /// The file has another label or other keys. Either the machine was moved to another cluster,
-    /// or the whole cluster was stopped and has got a new key. Only in the second case is the
-    /// cluster bootstrapped again, by members with such files.
+    /// or the whole cluster was stopped and has got a new key. Only in the second case is the label
+    /// the same, and the cluster new and empty, or marked by a member that found it so.
     fn decide_on_foreign(
         &mut self,
         found: &SavedValues,
         replica: &mut Replica,
+        is_cluster_new: bool,
         now: Instant,
     ) -> Option<DataError> {
         self.revision = None;
+        replica.state.withhold_bootstrap(false);
         let markers = found.origin.markers();
         let is_continued = markers.iter().any(|marker| replica.values.get(marker).is_some());
-        let belongs_here = is_continued || replica.state.has_seen_bootstrap();
+        let is_empty = is_cluster_new && replica.values.versions("").next().is_none();
+        let belongs_here = found.origin.label == self.origin.label && (is_continued || is_empty);
         if belongs_here && replica.restore_values(&found.bytes, now).is_ok() {
             if !is_continued {
                 let tombstones: Vec<_> = markers.into_iter().map(|key| (key, None)).collect();

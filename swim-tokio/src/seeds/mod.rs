@@ -6,6 +6,8 @@ mod join;
 mod known;
 mod local_addrs;
 mod resolver;
+#[cfg(feature = "state")]
+mod search;
 mod seed;
 mod status;
 
@@ -122,6 +124,8 @@ pub(crate) struct Seeds {
     are_expected: bool,
     /// Whether a seed has turned out to be this member.
     includes_self: bool,
+    #[cfg(feature = "state")]
+    search: search::Search,
 }
 
 impl Seeds {
@@ -140,6 +144,8 @@ impl Seeds {
             rng: Rng::with_seed(seed),
             are_expected: false,
             includes_self: false,
+            #[cfg(feature = "state")]
+            search: search::Search::default(),
         }
     }
 
@@ -231,6 +237,8 @@ impl Seeds {
     /// Handles the result of a lookup. If it failed, the former addresses stay in use.
     pub(crate) fn found(&mut self, Found { seed, addresses }: Found, live: usize, now: Instant) {
         let found = addresses.map_err(JoinFailure::Unresolved).and_then(|found| self.others(found));
+        #[cfg(feature = "state")]
+        self.refresh_admitted(&seed, &found);
         let is_it = |known: &&mut KnownSeed| known.seed == seed && known.is_open();
         let Some(known) = self.known.iter_mut().find(is_it) else { return };
         known.stage = Stage::Ready;
@@ -267,6 +275,8 @@ impl Seeds {
         // A seed has reached this member, so its announced address works.
         self.own_error = None;
         self.contacted.remove(&address);
+        #[cfg(feature = "state")]
+        self.search.note_admitted(address);
         for known in self.known.iter_mut().filter(|known| known.has(address)) {
             known.stage = Stage::Admitted { address, by };
             known.last_error = None;
@@ -339,31 +349,6 @@ impl Seeds {
             self.cancel_unwanted();
         }
         self.changes.take()
-    }
-
-    /// How many seed addresses are live members, which `is_member` tells.
-    #[cfg(feature = "state")]
-    pub(crate) fn count(&self, is_member: impl Fn(SocketAddr) -> bool) -> swim_state::SeedCount {
-        let mut count =
-            swim_state::SeedCount { joined: 0, missing: 0, includes_self: self.includes_self };
-        for known in &self.known {
-            if matches!(known.last_error, Some(JoinFailure::OwnAddress | JoinFailure::NotAllowed)) {
-                continue;
-            }
-            // A member can announce another address than the one at which it was reached.
-            let (joined, others): (Vec<SocketAddr>, Vec<_>) =
-                known.addresses.iter().partition(|it| {
-                    matches!(known.stage, Stage::Admitted { address, .. } if address == **it)
-                        || is_member(**it)
-                });
-            count.joined += joined.len();
-            count.missing += match joined.first() {
-                // A name can have an address of each IP version for the same member.
-                Some(first) => others.iter().filter(|it| it.is_ipv4() == first.is_ipv4()).count(),
-                None => 1,
-            };
-        }
-        count
     }
 
     /// The addresses in `found` that this member can contact. Notes if its own is among them.
@@ -651,6 +636,29 @@ mod tests {
                 assert!(world.joins > joins, "{live} members");
             }
         }
+    }
+
+    #[cfg(feature = "state")]
+    #[test]
+    fn the_other_addresses_of_a_name_count_as_seeds_and_are_searched() {
+        let mut world = World::new();
+        world.add(&["seeds.example"]);
+        world.pass(SECOND, &[1, 2, 3, 4]);
+        world.seeds.admitted(address(1), NodeId::new(1));
+        world.apply_changes();
+        world.contacted.clear();
+        let members = BTreeSet::from([address(2)]);
+        let count = world.seeds.count(&members);
+        assert_eq!((count.joined, count.missing), (2, 2));
+        assert!(world.seeds.search(&members, world.now).is_empty());
+        assert_eq!(world.seeds.search(&members, world.now.after(SECOND)).len(), 1);
+        world.apply_changes();
+        assert!(world.is_contacting(&[3, 4]));
+        world.seeds.admitted(address(3), NodeId::new(3));
+        assert_eq!(world.seeds.count(&members).missing, 1);
+        world.seeds.end_search();
+        world.apply_changes();
+        assert!(world.is_contacting(&[]));
     }
 
     #[test]

@@ -114,10 +114,11 @@ pub enum ValueError {
     )]
     NotSynchronised,
     /// The write has taken effect here, but would not survive this process. It still spreads to
-    /// other members as soon as they can be reached.
+    /// other members as soon as they can be reached, so it is safe to try again. If they are gone
+    /// for good, call [`Swim::bootstrap`](crate::Swim::bootstrap).
     #[error(
         "the write was applied on this node only: within 2 s, no other member has acknowledged \
-         it, and it was not saved to disk; it is lost if this node stops now, so try again"
+         it, and it was not saved to disk; it is lost if this node stops now"
     )]
     NotAcknowledged,
     /// This member has ended.

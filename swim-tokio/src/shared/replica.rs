@@ -28,8 +28,8 @@ pub(crate) struct Replica {
     durable: watch::Sender<WriteId>,
     /// Whether values were restored from disk.
     pub has_saved_values: bool,
-    /// Whether the data directory has values that may belong to another cluster. That is decided
-    /// when the state is synchronised.
+    /// Whether the data directory has values that may belong to another cluster, and that is not
+    /// decided yet.
     pub has_foreign_file: bool,
     /// Whether there is no live member that could make this one synchronised.
     pub awaits_bootstrap: bool,

@@ -4,9 +4,10 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
+use swim_tokio::swim_protocol::KEY_LEN;
 use swim_tokio::{
-    Config, DataError, EntryError, Label, Options, Status, UpdateError, Value, ValueError,
-    ValueUpdateError,
+    Config, DataError, Encryption, EntryError, Key, KeyRing, Label, Options, Status, UpdateError,
+    Value, ValueError, ValueUpdateError,
 };
 
 use crate::common::{Peer, cluster, ends, eventually, options};
@@ -180,12 +181,11 @@ async fn a_member_that_leaves_passes_its_changes_on_and_accepts_no_more() {
     assert_eq!(values.set("late", "1").await, Err(swim_tokio::ValueError::Leaving));
 }
 
-/// A member that saves its values, in a cluster with this label.
-async fn saving_in(cluster: &str, name: &str, directory: &Path) -> Peer {
-    let options = options(name);
-    let label = Label(options.config.label.0 ^ Label::new(cluster).0);
-    let config = Config { label, ..options.config };
-    Peer::start(Options { data_dir: Some(directory.join(name)), config, ..options }).await
+/// A member with this key. It saves its values if it has a directory.
+async fn with_key(key: u8, name: &str, directory: Option<&Path>) -> Peer {
+    let encryption = Encryption::new(KeyRing::new(Key::new([key; KEY_LEN])));
+    let data_dir = directory.map(|directory| directory.join(name));
+    Peer::start(Options { data_dir, encryption, ..options(name) }).await
 }
 
 #[tokio::test]
@@ -240,14 +240,12 @@ async fn members_that_miss_a_seed_do_not_make_each_other_synchronised() {
 #[tokio::test]
 async fn saved_values_of_another_cluster_are_moved_aside() {
     let directory = directory("foreign");
-    let mover = saving_in("staging", "mover", &directory).await;
+    let mover = with_key(1, "mover", Some(&directory)).await;
     mover.swim.values().update([("db", Some("staging")), ("debug", Some("on"))]).await.unwrap();
     stop(mover).await;
-    let old = saving_in("production", "old", &directory).await;
+    let old = with_key(2, "old", Some(&directory)).await;
     old.swim.values().complete().await.unwrap();
-    // For its first second, a member that has bootstrapped alone lets others start with it.
-    tokio::time::sleep(Duration::from_millis(1_100)).await;
-    let mover = saving_in("production", "mover", &directory).await;
+    let mover = with_key(2, "mover", Some(&directory)).await;
     mover.join(&old).await;
     ends("complete", mover.swim.values().complete()).await.unwrap();
     assert_eq!([value(&old, "db"), value(&mover, "db")], [None, None]);
@@ -262,19 +260,19 @@ async fn saved_values_of_another_cluster_are_moved_aside() {
 }
 
 #[tokio::test]
-async fn a_cluster_that_was_renamed_while_stopped_keeps_the_values_of_a_late_member() {
-    let directory = directory("renamed");
-    let [a, b] = [saving_in("old", "a", &directory).await, saving_in("old", "b", &directory).await];
+async fn a_cluster_whose_key_was_replaced_while_stopped_keeps_the_values_of_a_late_member() {
+    let directory = directory("new-key");
+    let [a, b] =
+        [with_key(1, "a", Some(&directory)).await, with_key(1, "b", Some(&directory)).await];
     b.join(&a).await;
     a.swim.values().set("early", "1").await.unwrap();
     stop(a).await;
     b.swim.values().set("late", "2").await.unwrap();
     stop(b).await;
-    let a = saving_in("new", "a", &directory).await;
+    let a = with_key(2, "a", Some(&directory)).await;
     a.swim.bootstrap().await.unwrap();
     assert_eq!(value(&a, "early").as_deref(), Some("1"));
-    tokio::time::sleep(Duration::from_millis(1_100)).await;
-    let b = saving_in("new", "b", &directory).await;
+    let b = with_key(2, "b", Some(&directory)).await;
     b.join(&a).await;
     eventually("it has arrived", || value(&a, "late").is_some()).await;
     assert_eq!(a.swim.values().list("").len(), 2);
@@ -294,5 +292,36 @@ async fn a_volume_keeps_its_values_under_a_new_name() {
         // File times have a granularity of some milliseconds.
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
+    fs::remove_dir_all(directory).unwrap();
+}
+
+#[tokio::test]
+async fn members_without_a_disk_wait_for_the_saved_values_when_the_key_is_replaced() {
+    let directory = directory("diskless");
+    let a = with_key(1, "a", Some(&directory)).await;
+    a.swim.values().set("db", "db-7").await.unwrap();
+    stop(a).await;
+    let [a, b] = [with_key(2, "a", Some(&directory)).await, with_key(2, "b", None).await];
+    a.swim.keep_joining(&[b.addr()]).await;
+    b.swim.keep_joining(&[a.addr()]).await;
+    ends("complete", b.swim.values().complete()).await.unwrap();
+    assert_eq!(value(&b, "db").as_deref(), Some("db-7"));
+    stop(a).await;
+    fs::remove_dir_all(directory).unwrap();
+}
+
+#[tokio::test]
+async fn saved_values_with_another_label_do_not_enter_a_new_cluster() {
+    let directory = directory("label");
+    let a = saving("a", &directory).await;
+    a.swim.values().set("db", "staging").await.unwrap();
+    stop(a).await;
+    let config = Config { label: Label::new("production"), ..options("a").config };
+    let a =
+        Peer::start(Options { data_dir: Some(directory.clone()), config, ..options("a") }).await;
+    a.swim.bootstrap().await.unwrap();
+    assert_eq!(value(&a, "db"), None);
+    assert!(matches!(a.swim.diagnostics().data_error(), Some(DataError::ForeignValues { .. })));
+    stop(a).await;
     fs::remove_dir_all(directory).unwrap();
 }

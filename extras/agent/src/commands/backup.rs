@@ -107,9 +107,12 @@ pub async fn serve_import(
 fn read(file: &Path) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     if file == Path::new("-") {
-        io::stdin().take(FILE_LEN_MAX).read_to_end(&mut bytes)?;
+        io::stdin().take(FILE_LEN_MAX + 1).read_to_end(&mut bytes)?;
     } else {
-        File::open(file)?.take(FILE_LEN_MAX).read_to_end(&mut bytes)?;
+        File::open(file)?.take(FILE_LEN_MAX + 1).read_to_end(&mut bytes)?;
+    }
+    if bytes.len() as u64 > FILE_LEN_MAX {
+        return Err(io::Error::other("it exceeds 32 MiB"));
     }
     Ok(bytes)
 }
@@ -142,7 +145,7 @@ fn append(batch: &mut Vec<u8>, key: &str, value: &[u8]) -> Result<(), String> {
     batch.extend((value.len() as u32).to_le_bytes());
     batch.extend(value);
     if batch.len() > BODY_LEN_MAX {
-        return Err("its values exceed the capacity of a cluster, 1 MiB".to_owned());
+        return Err("its values exceed 1 MiB, the capacity for writes; export by prefix".to_owned());
     }
     Ok(())
 }

@@ -114,7 +114,7 @@ impl From<ValueError> for Refusal {
             }
             ValueError::Update(_) => StatusCode::CONFLICT,
             ValueError::NotAcknowledged => {
-                let advice = "If the other agents are gone for good, run `swim bootstrap`";
+                let advice = "Try again, or run `swim bootstrap` if the other agents are gone";
                 return Self::new(StatusCode::SERVICE_UNAVAILABLE, format!("{error}. {advice}"));
             }
             _ => StatusCode::SERVICE_UNAVAILABLE,

@@ -56,7 +56,6 @@ pub(super) struct Loading<M: Memory> {
     pub is_over: bool,
     /// Whether it has bootstrapped before it knew any other member.
     is_first: bool,
-    /// What the other members are, or were when it became synchronised.
     peers: Peers,
     /// When a synchronised member has responded last.
     synchronised_peer_at: Option<Instant>,
@@ -236,12 +235,14 @@ impl<M: Memory> Messages<M> {
     pub fn are_peers_unsynchronised(&mut self, members: &dyn Members, now: Instant) -> bool {
         // Members may have appeared since the last comparison, as when a partition heals.
         self.loading.check(members, self.id, now);
-        let Loading { peers, same_since, synchronised_peer_at, .. } = self.loading;
-        if synchronised_peer_at.is_some_and(|at| now.since(at) < SYNCHRONISED_PEER_TIME) {
+        if self.is_synchronising(now) {
             return false;
         }
-        let is_settled = now.since(same_since) >= SETTLE_TIME && self.fetches.is_empty();
-        peers == Peers::None || (peers == Peers::Unsynchronised && is_settled)
+        match self.loading.peers {
+            Peers::None => true,
+            Peers::Unknown => false,
+            Peers::Unsynchronised => now.since(self.loading.same_since) >= SETTLE_TIME,
+        }
     }
 
     /// Declares this member synchronised, because there is no synchronised member to wait for.
@@ -250,14 +251,14 @@ impl<M: Memory> Messages<M> {
         if !self.loading.is_over {
             self.loading.is_over = true;
             self.loading.is_first = self.loading.peers == Peers::None;
-            self.loading.peers = Peers::Unsynchronised;
         }
     }
 
-    /// Whether this member is synchronised, and was present when its cluster was bootstrapped: by
-    /// itself, or by a member that had just responded as unsynchronised like all others.
-    pub fn has_seen_bootstrap(&self) -> bool {
-        self.loading.is_over && self.loading.peers == Peers::Unsynchronised
+    /// Whether a synchronised member has responded lately, or states are being fetched.
+    pub fn is_synchronising(&self, now: Instant) -> bool {
+        let responded_at = self.loading.synchronised_peer_at;
+        responded_at.is_some_and(|at| now.since(at) < SYNCHRONISED_PEER_TIME)
+            || !self.fetches.is_empty()
     }
 
     /// Tells a member that it has all states. One that is not synchronised itself, or lacks room,
@@ -279,15 +280,9 @@ impl<M: Memory> Messages<M> {
     }
 
     /// A synchronised member has no state in a part that this one does not know of.
-    pub(super) fn handle_complete(
-        &mut self,
-        members: &dyn Members,
-        from: NodeId,
-        Complete { cookie, part }: Complete,
-    ) {
+    pub(super) fn handle_complete(&mut self, from: NodeId, Complete { cookie, part }: Complete) {
         self.note_reply(from, Reply { cookie, ..Reply::default() });
         let loading = &mut self.loading;
-        loading.check(members, self.id, self.now);
         loading.synchronised_peer_at = Some(self.now);
         // Another member may have announced bytes that the sender lacks too.
         if !self.fetches.is_empty() {

@@ -69,7 +69,6 @@ fn members_without_a_majority_of_their_seeds_wait_however_long_it_takes() {
     net.cut.clear();
     assert!(net.complete(4, 60_000) && net.complete(5, 60_000));
     net.assert_everywhere("db", Some(b"db-7"));
-    assert!(!net.members[&4].1.has_seen_bootstrap());
 }
 
 #[test]
