@@ -48,6 +48,8 @@ const QUIET_TIME: Duration = Duration::from_secs(200);
 /// join at least every 2 s. A seed without seeds of its own bootstraps an empty cluster if no member
 /// contacts it within 3 s of its restart.
 const LOST_DELAY_MAX: Duration = Duration::from_millis(800);
+/// The same for a member that is alone, whose requests have no pause.
+const LOST_RESTART_DELAY: Duration = Duration::from_millis(1_300);
 /// In a cluster up to this size, a member visits so many addresses at once while a seed is lost. In
 /// a larger one, enough other members are visiting it.
 const SMALL_CLUSTER: usize = 8;
@@ -210,7 +212,12 @@ impl Seeds {
         if self.next > now || !self.known.iter().any(KnownSeed::is_open) {
             return Vec::new();
         }
-        if self.lost_since().is_some() {
+        let lost_for = self.lost_since().map(|since| now.since(since));
+        // The protocol backs off, so a member that is alone starts its requests anew for a while.
+        let restarts_requests = live <= 1 && lost_for.is_some_and(|time| time < QUIET_AFTER);
+        if restarts_requests {
+            self.delay = LOST_RESTART_DELAY.max(self.backoff.min);
+        } else if live > 1 && lost_for.is_some() {
             self.delay = self.delay.min(LOST_DELAY_MAX.max(self.backoff.min));
         }
         // With jitter, because members that have lost the same seed begin at the same time.
@@ -225,8 +232,7 @@ impl Seeds {
             Phase::Alone => {
                 // The requests run without an end, so the protocol makes the quiet times.
                 self.visited_since = now;
-                // The protocol backs off, so the requests to a lost seed begin anew for a while.
-                if self.lost_since().is_some_and(|since| now.since(since) < QUIET_AFTER) {
+                if restarts_requests {
                     self.contact(BTreeSet::new());
                 }
                 self.begin_attempt(live, now)
@@ -763,7 +769,7 @@ mod tests {
         world.seeds.lost(NodeId::new(8), 1, world.now);
         world.seeds.lost(by, 1, world.now);
         let joins = world.joins;
-        world.pass(SECOND, &[2, 4]);
+        world.pass(SECOND / 2, &[2, 4]);
         assert!(
             world.is_contacting(&[2, 4]) && world.joins == joins + 2,
             "this one too is joined anew"

@@ -244,8 +244,8 @@ fn what_the_agent_does_not_know_or_have_is_an_error_with_the_reason() {
     for (request, body, status, reason) in [
         ("GET catalog/services", "", 500, "lacks the services of other members"),
         ("GET health/service/a?index=1", "", 500, "lacks the services of other members"),
-        ("GET kv/a", "", 500, "lacks the services of other members"),
-        ("PUT kv/a", "", 500, "lacks the services of other members"),
+        ("GET kv/a", "", 500, "lacks the values of the cluster"),
+        ("PUT kv/a", "", 500, "lacks the values of the cluster"),
         ("GET status/leader", "", 200, "\"\""),
         ("PUT txn", "[]", 501, "no transactions"),
         ("PUT session/create", "", 501, "no sessions"),
