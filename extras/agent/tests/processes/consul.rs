@@ -400,6 +400,7 @@ fn repeated_slashes_in_a_path_name_the_same_key() {
     assert_eq!(api.call("GET kv//shop//?recurse", "").json()[0]["Key"], "shop/limit");
     assert_eq!(api.call("GET /catalog//nodes", "").json()[0]["Node"], "one");
     assert_eq!(api.call("DELETE kv/shop//?recurse", "").status, 400);
+    assert_eq!(api.call("DELETE /kv/shop//?recurse", "").status, 400);
     assert_eq!(api.call("DELETE kv/shop//limit", "").body, "true");
     assert_eq!(api.call("GET kv/shop/limit", "").status, 404);
 }

@@ -133,23 +133,25 @@ fn each_newcomer_has_the_values_while_all_writers_are_killed() {
 #[ignore = "slow"]
 fn values_survive_the_kill_of_all_agents_also_if_an_old_file_returns_first() {
     let mut machine = Machine::new("values-saved");
-    let directory = machine.runtime.join("data");
-    let saving = ["--data-dir", directory.to_str().unwrap(), "--data-interval", "10ms"];
-    let seed = machine.start("a", &saving);
-    machine.start("b", &[&saving[..], &["--join", &seed]].concat());
+    let directories = ["a", "b"].map(|name| machine.runtime.join(name));
+    let [saving_a, saving_b] = directories
+        .each_ref()
+        .map(|directory| ["--data-dir", directory.to_str().unwrap(), "--data-interval", "10ms"]);
+    let seed = machine.start("a", &saving_a);
+    machine.start("b", &[&saving_b[..], &["--join", &seed]].concat());
     for agent in ["a", "b"] {
         machine.wait_for_values(agent, "");
     }
     machine.output(&["values", "set", "changed=first", "gone=1", "--agent", "a"]);
-    wait_for_files(&directory, "first", 2);
+    directories.iter().for_each(|directory| wait_for_files(directory, "first", 1));
     machine.kill(0);
     machine.output(&["values", "set", "changed=second", "--delete", "gone", "--agent", "b"]);
-    wait_for_files(&directory, "second", 1);
+    wait_for_files(&directories[1], "second", 1);
     machine.kill(1);
 
-    let seed = machine.start("a", &saving);
+    let seed = machine.start("a", &saving_a);
     assert_eq!(machine.values("a"), "changed=first gone=1");
-    machine.start("b", &[&saving[..], &["--join", &seed]].concat());
+    machine.start("b", &[&saving_b[..], &["--join", &seed]].concat());
     assert_eq!(machine.values("b"), "changed=second");
     machine.wait_for_values("a", "changed=second");
     machine.start("c", &["--join", &seed]);

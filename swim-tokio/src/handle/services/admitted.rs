@@ -2,7 +2,7 @@
 //!
 //! A parsed instance takes up to a hundred times the bytes of its entry, so the limits of the state
 //! do not bound the catalog. If the members publish more than the budget, each gets a max-min fair
-//! share: small members keep all their entries, and the largest lose those with the last keys.
+//! share: small members keep all their entries, and the largest do without their newest.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -116,7 +116,10 @@ impl Admitted {
     fn admit(&mut self, id: NodeId) -> Vec<Arc<str>> {
         let mut admitted = Entries::new();
         let mut remaining = self.share;
-        for (key, value) in self.read(id, self.share / INSTANCE_COST) {
+        let mut entries = self.read(id);
+        // A new service must not displace one that clients are using.
+        entries.sort_by_cached_key(|(key, _)| self.get(id, key).is_none());
+        for (key, value) in entries {
             let Some(rest) = remaining.checked_sub(cost(&value)) else { break };
             remaining = rest;
             admitted.insert(key, value);
@@ -137,12 +140,12 @@ impl Admitted {
     }
 
     /// The runner needs the lock of the replica for each packet, so this only clones pointers.
-    fn read(&self, id: NodeId, count_max: usize) -> Vec<(Arc<str>, Arc<[u8]>)> {
+    fn read(&self, id: NodeId) -> Vec<(Arc<str>, Arc<[u8]>)> {
         let Some(replica) = self.view.replica() else { return Vec::new() };
         if !replica.counts(&self.view, id) {
             return Vec::new();
         }
-        let entries = replica.state.entries(id, ServiceEntry::PREFIX).take(count_max);
+        let entries = replica.state.entries(id, ServiceEntry::PREFIX);
         entries.map(|(key, value)| (Arc::clone(key), Arc::clone(value))).collect()
     }
 }

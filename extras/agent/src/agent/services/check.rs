@@ -107,7 +107,13 @@ impl Check {
                 in_time(time_max, http::check(endpoint, path, &self.http)).await
             }
             Kind::Script(command) => {
-                process::run_check(command, time_max).await.map_err(Problem::from)
+                let start = Instant::now();
+                let result = process::run_check(command, time_max).await;
+                // Killing a script that hangs can itself take a second, which is not a stall.
+                if result.is_err() && start.elapsed() >= time_max + 3 * STALL_MIN {
+                    return Err(Problem::inconclusive("the agent was stalled"));
+                }
+                result.map_err(Problem::from)
             }
             Kind::Touched(path) => in_time(time_max, touched(path, self.interval, heartbeat)).await,
             // The agent looks at nothing. What the program reports is in its `Report`.

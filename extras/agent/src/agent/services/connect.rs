@@ -38,7 +38,7 @@ impl Endpoint {
         let mut endpoint = Self::new(service.address(own), place);
         // Resolved separately, the name could lead to a healthy address while clients get another.
         if service.host.as_deref().is_some_and(|host| is_same_host(host, &endpoint.host)) {
-            endpoint.ip = service.ip;
+            endpoint.ip = Some(service.address(own).ip());
         }
         endpoint
     }

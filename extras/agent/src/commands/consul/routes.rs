@@ -104,7 +104,7 @@ pub async fn answer(api: &Arc<Api>, request: Request) -> Result<Response, Proble
     // many clients repeat a redirected PUT as a GET.
     let merged = merge_slashes(&path);
     if let Some(key) = merged.strip_prefix("/v1/kv/").or((merged == "/v1/kv").then_some("")) {
-        let literal = path.strip_prefix("/v1/kv/").unwrap_or(key);
+        let literal = path.split_once("kv/").map_or(key, |(_, literal)| literal);
         let key = kv::resolve(api, literal, request.method(), &parameters).await?;
         return answer_for_key(api, &key, &parameters, request).await;
     }
