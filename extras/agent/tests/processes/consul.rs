@@ -1,4 +1,4 @@
-//! Consul's API. `extras/agent/tests/consul.py` tries it with the programs that use it.
+//! Consul's API. `extras/agent/tests/consul_clients.py` tries it with the programs that use it.
 
 use std::collections::BTreeSet;
 use std::io::{BufReader, Read, Write};

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Runs programs that know Consul against agents, with the lines of docs/from-consul.md.
 
-extras/agent/tests/consul.py --swim PATH [--figures] [NAME...]
+extras/agent/tests/consul_clients.py --swim PATH [--figures] [NAME...]
 
 Each one must be right before and after `kill -9` of a service, of another agent, and of the agent
 that it talks to. A scenario fails if its program is not on the PATH. All runs on loopback.
