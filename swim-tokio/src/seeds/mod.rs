@@ -45,8 +45,8 @@ const VISIT_TIME: Duration = Duration::from_secs(2);
 const QUIET_AFTER: Duration = Duration::from_secs(300);
 const QUIET_TIME: Duration = Duration::from_secs(200);
 /// The longest delay between two visits of a lost seed, before jitter. With it, the seed gets a
-/// join at least every 2 s. A seed without seeds of its own bootstraps an empty cluster if no member
-/// contacts it within 3 s of its restart.
+/// join at least every 2 s. A seed without seeds of its own bootstraps an empty cluster if no
+/// member contacts it within 3 s of its restart.
 const LOST_DELAY_MAX: Duration = Duration::from_millis(800);
 /// The same for a member that is alone, whose requests have no pause.
 const LOST_RESTART_DELAY: Duration = Duration::from_millis(1_300);

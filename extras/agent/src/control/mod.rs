@@ -31,7 +31,7 @@ use crate::client::token::{SharedToken, Token};
 use crate::failure::Failure;
 use access::Access;
 pub use access::is_of_web_page;
-pub use server::{Ends, Listener, Places, Turns, serve};
+pub use server::{Listener, Places, Turns, serve};
 use socket::Socket;
 
 /// How long the end of an agent waits for its clients.

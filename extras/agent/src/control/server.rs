@@ -27,6 +27,7 @@ use tokio::time::{Instant, sleep, timeout};
 use tokio_io_timeout::TimeoutWriter;
 
 use super::input::Refusal;
+use crate::agent::sockets::Ends;
 use crate::client::place::Connection;
 
 /// Requests that are answered at the same time with what the agent knows. Further ones wait, which
@@ -59,16 +60,6 @@ pub enum Listener {
     #[cfg(unix)]
     Unix(UnixListener),
     Tcp(TcpListener),
-}
-
-/// The addresses of a connection over TCP. Its request has them as an extension.
-#[derive(Clone, Copy)]
-pub struct Ends {
-    pub client: SocketAddr,
-    pub server: SocketAddr,
-    /// Identifies the accepted socket, because a later connection can have the same addresses.
-    #[cfg(target_os = "linux")]
-    pub inode: u64,
 }
 
 impl Listener {

@@ -116,10 +116,7 @@ impl Admitted {
     fn admit(&mut self, id: NodeId) -> Vec<Arc<str>> {
         let mut admitted = Entries::new();
         let mut remaining = self.share;
-        let mut entries = self.read(id);
-        // A new service must not displace one that clients are using.
-        entries.sort_by_cached_key(|(key, _)| self.get(id, key).is_none());
-        for (key, value) in entries {
+        for (key, value) in self.read(id, self.share / INSTANCE_COST) {
             let Some(rest) = remaining.checked_sub(cost(&value)) else { break };
             remaining = rest;
             admitted.insert(key, value);
@@ -139,13 +136,18 @@ impl Admitted {
         changed
     }
 
-    /// The runner needs the lock of the replica for each packet, so this only clones pointers.
-    fn read(&self, id: NodeId) -> Vec<(Arc<str>, Arc<[u8]>)> {
+    /// The admitted entries come first: a new service must not displace one that clients use. The
+    /// runner needs the lock of the replica for each packet, so this only clones pointers.
+    fn read(&self, id: NodeId, count_max: usize) -> Vec<(Arc<str>, Arc<[u8]>)> {
         let Some(replica) = self.view.replica() else { return Vec::new() };
         if !replica.counts(&self.view, id) {
             return Vec::new();
         }
-        let entries = replica.state.entries(id, ServiceEntry::PREFIX);
+        let former = self.members.get(&id).into_iter().flat_map(|member| member.admitted.keys());
+        let former = former.filter_map(|key| Some((key, replica.state.get(id, key)?)));
+        let all = replica.state.entries(id, ServiceEntry::PREFIX);
+        let new = all.filter(|(key, _)| self.get(id, key).is_none());
+        let entries = former.chain(new).take(count_max);
         entries.map(|(key, value)| (Arc::clone(key), Arc::clone(value))).collect()
     }
 }

@@ -6,13 +6,20 @@ pub mod sock_diag;
 pub mod tables;
 
 use std::collections::{BTreeMap, BTreeSet};
-#[cfg(target_os = "linux")]
 use std::net::SocketAddr;
-
-use crate::control::Ends;
 
 /// The sockets that listen on each port. Several can, at different addresses.
 pub type Sockets = BTreeMap<u16, BTreeSet<u64>>;
+
+/// The addresses of a connection over TCP. Its request has them as an extension.
+#[derive(Clone, Copy)]
+pub struct Ends {
+    pub client: SocketAddr,
+    pub server: SocketAddr,
+    /// Identifies the accepted socket, because a later connection can have the same addresses.
+    #[cfg(target_os = "linux")]
+    pub inode: u64,
+}
 
 /// One end of a connection.
 #[cfg(target_os = "linux")]

@@ -12,9 +12,10 @@ use axum::http::request::Parts;
 use axum::http::{Method, StatusCode};
 
 use super::request::{Parameters, Problem};
+use crate::agent::sockets::Ends;
 use crate::agent::sockets::is_trusted;
 use crate::client::token::SharedToken;
-use crate::control::{Ends, is_of_web_page};
+use crate::control::is_of_web_page;
 
 /// The header in which clients of Consul send a token.
 const TOKEN: &str = "x-consul-token";
