@@ -6,7 +6,7 @@ use swim_protocol::wire::{
     Header, Join, JoinReject, Message, Page, Pull, RejectReason, Update, Welcome,
 };
 use swim_protocol::{
-    Config, Event, INCARNATION_SKEW_MAX, Identity, Label, Lifecycle, NodeInfo, Status,
+    Config, Event, INCARNATION_SKEW_MAX, Identity, Label, Lifecycle, NodeInfo, Rejected, Status,
 };
 
 use crate::harness::*;
@@ -184,6 +184,41 @@ fn the_loser_of_an_id_conflict_rejoins_when_the_winner_is_gone() {
 }
 
 /// After a temporary partition, the two meet again, and one of them goes silent again.
+#[test]
+fn a_conflict_is_resolved_again_after_the_loser_has_taken_the_id_of_a_paused_winner() {
+    let mut world = rivals();
+    let (winner, loser) = verdict(&world);
+    // A late record of the loser makes the winner ask it. It replies that it has given up the id.
+    let incarnation = at(world.node(winner).incarnation());
+    let info = NodeInfo::new(incarnation, world.node(loser).local().generation, loser);
+    let header = world.header(C);
+    let updates = [Update::alive(id(A), NodeInfo { metadata: &[0; 32], ..info })];
+    world.hand(winner, C, &forge(&header, None, &updates)).unwrap();
+    world.run(1_000);
+    world.pause(winner, 60_000);
+    assert_eq!(world.node(loser).lifecycle(), Lifecycle::Alive);
+    world.run(30_000);
+    let (winner, _) = verdict(&world);
+    assert_eq!(world.node(C).member(A).unwrap().address, Some(winner));
+}
+
+/// Each announcement of one of them replaces that of the other one.
+#[test]
+fn one_of_two_nodes_that_join_in_turn_gets_the_id_of_a_crashed_member() {
+    let mut world = alone_with(still(), &[B]);
+    let join = Some(Message::Join(Join { number: 7 }));
+    for address in [50, 51] {
+        world.start_as(address, Identity::new(id(B), address));
+    }
+    for address in [50, 51].repeat(10) {
+        let info = NodeInfo::new(at(0), world.node(address).local().generation, address);
+        let update = Update::alive(id(B), NodeInfo { metadata: &[0; 32], ..info });
+        world.hand(A, address, &forge(&world.header(B), join, &[update])).unwrap();
+        world.run(100);
+    }
+    assert!(matches!(world.node(A).member(B).unwrap().address, Some(50 | 51)));
+}
+
 #[test]
 fn an_id_does_not_alternate_when_the_winner_was_only_unreachable() {
     let mut world = rivals();
@@ -395,6 +430,18 @@ fn an_echoed_packet_is_counted_without_effect() {
 }
 
 #[test]
+fn a_join_with_the_local_id_is_an_echo_only_if_this_process_has_sent_it() {
+    let mut world = world(quiet());
+    let [own, of_rival] = [50, 51].map(|address| {
+        world.start_as(address, Identity::new(id(A), address));
+        world.join(address, B);
+        world.next(|sent| sent.from == address).bytes
+    });
+    assert_eq!(world.hand(50, B, &own), Err(Rejected::Echo));
+    assert_eq!(world.hand(50, 51, &of_rival), Err(Rejected::OwnId));
+}
+
+#[test]
 fn a_suspect_that_moves_is_pinged_at_its_new_address() {
     let mut world = alone_with(Config { gossip_interval: Duration::ZERO, ..quiet() }, &[B]);
     world.gossip(A, &[suspect(B, 0, C)]);
@@ -442,4 +489,19 @@ fn a_node_that_left_pings_no_member() {
     world.tell(A, C, last_page(1), &[suspect(B, 1 << 29, C)]).unwrap();
     let said = world.sent();
     assert!(said.is_empty(), "{:?} to {}", said[0].message(), said[0].to);
+}
+
+#[test]
+fn a_rival_that_announces_a_forbidden_address_is_not_pinged() {
+    // An unknown standing starts a vote. The highest one makes the node ask the rival at once.
+    for standing in [0, u16::MAX] {
+        let mut world = cluster(quiet(), &[A, B, C]);
+        world.act(A, |twin, _| twin.allow(|&address| address < 100));
+        let header = Header { period: standing, ..world.header(A) };
+        let generation = !world.node(A).local().generation;
+        let rival = Update::alive(id(A), NodeInfo::new(at(0), generation, 200));
+        world.hand(A, 50, &forge(&header, ping(7, A), &[rival])).unwrap();
+        world.run(10_000);
+        assert!(world.sent().iter().all(|sent| sent.to != 200), "standing {standing}");
+    }
 }
