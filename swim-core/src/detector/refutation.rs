@@ -98,4 +98,13 @@ mod tests {
         let taken = (0..100).filter(|_| refutation.quota.take(now)).count();
         assert_eq!(taken, REFUTATIONS_PER_SECOND_MAX.into());
     }
+
+    #[test]
+    fn a_goal_that_was_passed_otherwise_does_not_block_the_next_one() {
+        let mut refutation = Refutation::new();
+        refutation.set_goal(Incarnation::new(7));
+        assert_eq!(refutation.jump(Incarnation::new(8)), None);
+        refutation.set_goal(Incarnation::new(100));
+        assert_eq!(refutation.jump(Incarnation::new(8)), Some(Incarnation::new(100)));
+    }
 }

@@ -221,4 +221,18 @@ mod tests {
             assert!(probe_list.live().iter().all(|row| model[row.get() as usize] == Some(true)));
         }
     }
+
+    #[test]
+    fn a_death_during_a_rotation_makes_no_other_row_miss_its_probe() {
+        for seed in 0..20 {
+            let mut rng = Rng::new(seed);
+            let mut probe_list = probe_list(10);
+            let mut probed: Vec<u32> =
+                (0..5).map(|_| probe_list.next_probe(&mut rng).unwrap()).collect();
+            probe_list.set_live(probed[1], false);
+            probed.extend((0..5).map(|_| probe_list.next_probe(&mut rng).unwrap()));
+            probed.sort_unstable();
+            assert_eq!(probed, (0..10).collect::<Vec<_>>(), "seed {seed}");
+        }
+    }
 }

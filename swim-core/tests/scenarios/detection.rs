@@ -65,7 +65,7 @@ fn a_ping_for_another_target_is_not_answered() {
     let mut world = alone_with(still(), &[B]);
     world.tell(A, B, ping(7, C), &[]).unwrap();
     world.run(2_000);
-    assert!(world.sent().iter().all(|sent| sent.ack().is_none()));
+    assert!(world.sent().iter().all(|sent| sent.ack().is_none() && sent.nack().is_none()));
     assert_eq!(world.stats(A).pings_misdirected, 1);
 }
 

@@ -208,3 +208,16 @@ fn a_converged_cluster_sends_no_gossip() {
     // Each probe of three nodes is one ping and one ack.
     assert_eq!(sent.len(), 3 * 10 * 2);
 }
+
+/// Some paths drop long packets. That must not make a probe fail.
+#[test]
+fn only_packets_without_a_message_are_filled_with_gossip() {
+    let mut world = World::<128, 32>::empty(quiet());
+    world.start(A);
+    world.introduce(A, &[B]);
+    let news: Vec<_> = (100..160).map(|member| alive_with(member, 0, &[9; 32])).collect();
+    world.gossip_from(B, A, &news);
+    assert!(world.ask(A).bytes.len() <= 548);
+    let gossip = world.next(|sent| sent.is_gossip());
+    assert!(gossip.bytes.len() > 1_000, "{}", gossip.bytes.len());
+}

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use swim_protocol::wire::{Busy, Message};
 use swim_protocol::{Config, Event, Status};
 
 use crate::harness::*;
@@ -165,6 +166,40 @@ fn a_peer_that_stops_answering_is_replaced_after_two_requests() {
     assert!(pulls[..2].iter().all(|pull| pull.to == A));
     assert!(pulls[2..].iter().any(|pull| pull.to != A));
     assert_eq!(world.stats(B).syncs_lost, 1);
+}
+
+#[test]
+fn a_pull_that_a_busy_peer_declines_goes_on_at_once() {
+    let mut world = joining::<16>(127);
+    let pull = world.next(|sent| sent.pull().is_some()).pull().unwrap();
+    world.intercept();
+    world.sent();
+    let mut pulls_after_busy = |number| {
+        world.tell(B, A, Some(Message::Busy(Busy { number })), &[]).unwrap();
+        world.sent().into_iter().filter(|sent| sent.pull().is_some()).collect::<Vec<_>>()
+    };
+    assert!(pulls_after_busy(!pull.number).is_empty(), "it declines no pull of this node");
+    let again = [(); 3].map(|()| pulls_after_busy(pull.number));
+    assert!(again.iter().all(|pulls| pulls.len() == 1));
+    assert!(again.iter().flatten().any(|sent| sent.to != A), "another member is asked");
+}
+
+/// One transfer runs at a time, and each seed may be the only contact to another cluster.
+#[test]
+fn the_table_of_every_seed_that_replies_is_read() {
+    let mut world = world(still());
+    for (seed, member) in [(B, 20), (C, 30), (D, 40)] {
+        world.start(seed);
+        world.introduce(seed, &[member]);
+    }
+    world.start(A);
+    world.act(A, |twin, now| [B, C, D].map(|seed| twin.join(seed, now).unwrap()));
+    world.run(5_000);
+    let mut requests = world.sent();
+    requests.retain(|sent| matches!(sent.message(), Some(Message::Pull(_) | Message::Sync(_))));
+    for seed in [B, C, D] {
+        assert!(requests.iter().any(|sent| (sent.from, sent.to) == (A, seed)), "seed {seed}");
+    }
 }
 
 #[test]
