@@ -2,18 +2,10 @@
 
 use core::time::Duration;
 
-use swim_protocol::{Node, Status};
-
 use super::cluster::Cluster;
 use super::link::Link;
 use super::report::Failure;
 
-/// Maximum time until all member tables are equal after the last fault. It is some seconds in most
-/// runs. A single remaining node needs longer, because it waits for more witnesses in a larger
-/// cluster.
-const CONVERGENCE_TIME_MAX: Duration = Duration::from_secs(900);
-/// After this time all nodes are awake, all clocks have caught up, and lost members have returned.
-const RECOVERY_TIME: Duration = Duration::from_secs(35);
 /// Maximum length of a planned sleep, in seconds.
 const SLEEP_SECS_MAX: u8 = 30;
 /// Maximum jump of a clock into the past. Meanwhile no timer of its node fires.
@@ -179,43 +171,6 @@ impl Cluster {
         self.network.link = link.losing(permille);
     }
 
-    /// Ends all faults, and runs until all member tables are equal.
-    ///
-    /// # Errors
-    ///
-    /// They are not equal after some minutes, or an invariant was violated: a bug in the core.
-    pub fn run_until_converged(&mut self) -> Result<(), Failure> {
-        self.network.heal();
-        self.network.link = Link::lan();
-        (0..self.len()).for_each(|node| self.end_read_delay(node));
-        self.run_for(RECOVERY_TIME)?;
-        self.join_isolated_nodes();
-        let agreed = self.run_until(CONVERGENCE_TIME_MAX, Self::views_agree)?;
-        self.expect("all member tables are equal after the last fault", agreed.is_some())
-    }
-
-    /// Nodes that are isolated or miss a live node need a seed: after a long partition, or after
-    /// all nodes changed their addresses at once.
-    fn join_isolated_nodes(&mut self) {
-        let live_nodes: Vec<usize> = self.live_nodes().collect();
-        for &node in &live_nodes {
-            let is_lost = |other: &&usize| !self.reaches(node, **other);
-            let alone = self.node(node).is_some_and(Node::is_isolated);
-            let any_other = live_nodes.iter().find(|&&other| alone && other != node);
-            if let Some(&lost) = live_nodes.iter().find(is_lost).or(any_other) {
-                self.join(node, lost);
-            }
-        }
-    }
-
-    /// Whether a member table has a node as alive at its current address.
-    fn reaches(&self, viewer: usize, other: usize) -> bool {
-        let held = self.node(viewer).and_then(|node| node.member(self.id(other)));
-        held.is_some_and(|member| {
-            member.status == Status::Alive && member.address == Some(self.address(other))
-        })
-    }
-
     /// Lets the clock of a node jump by this many milliseconds, at most 20 s into the past. After a
     /// jump ahead, deadlines are late. After a jump back, the node sees a constant time until its
     /// clock has caught up.
@@ -223,7 +178,7 @@ impl Cluster {
         let by = Duration::from_millis(millis.unsigned_abs().into());
         let process = &mut self.processes[node];
         match millis < 0 {
-            true => process.clock.step_back(by.min(CLOCK_BACK_MAX)),
+            true => process.clock.step_back(by.min(CLOCK_BACK_MAX), self.now),
             false => process.clock.step_ahead(by),
         }
         self.oracle.allow_false_deaths();

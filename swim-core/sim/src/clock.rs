@@ -13,12 +13,14 @@ pub(super) struct Clock {
     epoch: u64,
     /// Microseconds of the process per simulated second.
     rate: u64,
+    /// The latest time that it showed before it jumped back.
+    latest: Instant,
 }
 
 impl Clock {
     /// A clock that starts at `epoch` microseconds and is fast by `drift_ppm`.
     pub fn new(epoch: u64, drift_ppm: i32) -> Self {
-        Self { epoch, rate: MILLION.saturating_add_signed(drift_ppm.into()) }
+        Self { epoch, rate: MILLION.saturating_add_signed(drift_ppm.into()), latest: Instant::ZERO }
     }
 
     /// Jumps ahead.
@@ -26,9 +28,15 @@ impl Clock {
         self.epoch += by.as_micros() as u64;
     }
 
-    /// Jumps back, at most to zero.
-    pub fn step_back(&mut self, by: Duration) {
+    /// Jumps back at the simulated time `at`, at most to zero.
+    pub fn step_back(&mut self, by: Duration, at: Instant) {
+        self.latest = self.latest.max(self.local(at));
         self.epoch = self.epoch.saturating_sub(by.as_micros() as u64);
+    }
+
+    /// Whether it has jumped back, and has not caught up at the simulated time `at`.
+    pub fn is_behind(self, at: Instant) -> bool {
+        self.local(at) < self.latest
     }
 
     /// The time of the process at the simulated time `at`.

@@ -240,6 +240,7 @@ impl Cluster {
         while let Some(flight) = process.next_inbound() {
             self.queue.end_flight(flight);
         }
+        self.exited_stats.extend(process.node.as_ref().map(|node| node.stats().widened()));
         let has_left = self.scenario.leaves_arrive && process.has_left();
         if process.stop(host_lives) {
             self.oracle.update(process.place, Incarnation::default(), has_left);

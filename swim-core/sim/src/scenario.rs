@@ -64,8 +64,9 @@ pub struct Scenario {
     pub drift_ppm_max: u32,
     /// How much the oracle checks. Default: [`Checks::Full`].
     pub checks: Checks,
-    /// Whether a false death ends the run. Only until the first packet loss, freeze or partition.
-    /// False deaths are always counted. Default: true.
+    /// Whether a false death ends the run. Not from a packet loss, freeze or partition until
+    /// [the faults end](super::Cluster::run_until_converged). False deaths are always counted.
+    /// Default: true.
     pub false_deaths_forbidden: bool,
     /// Whether a death is false also if the member has left. So it is if enough members run to pass
     /// the news on. Default: false.

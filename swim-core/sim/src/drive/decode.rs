@@ -1,18 +1,29 @@
-//! Random bytes as a packet. Parsing must not panic, and a parsed packet must survive a round trip.
+//! Random bytes for every parser of foreign bytes in the core: packets, tags and key files.
 
 use core::net::SocketAddr;
 
-use swim_protocol::Address;
 use swim_protocol::wire::{Packet, rewrite};
+use swim_protocol::{
+    Address, DisplayName, Endpoint, KEYS_MAX, KeyRing, KeyTextError, NodeId, Tags, TagsBuf,
+};
 
-/// Parses random bytes as a packet with socket addresses, and with 16-bit addresses.
+/// Longer than any input of the fuzzer.
+const METADATA_LEN_MAX: usize = 4_096;
+
+/// Parses random bytes as a packet with each type of address, as the metadata of a member, and as a
+/// key file.
 ///
 /// # Panics
 ///
-/// A parsed packet does not survive a round trip.
+/// A parser panics, or what it accepts does not survive a round trip.
 pub fn decode(bytes: &[u8]) {
     check_round_trip::<SocketAddr>(bytes);
     check_round_trip::<u16>(bytes);
+    check_endpoints(bytes);
+    check_tags(NodeId::new(1), bytes);
+    if let Ok(text) = str::from_utf8(bytes) {
+        check_key_file(text);
+    }
 }
 
 fn check_round_trip<A: Address>(bytes: &[u8]) {
@@ -26,6 +37,63 @@ fn check_round_trip<A: Address>(bytes: &[u8]) {
 
     // A written packet is canonical: writing it again changes nothing.
     assert_eq!(rewritten::<A>(&first), first);
+
+    for update in packet.updates() {
+        if let Some(info) = update.info {
+            check_tags(update.id, info.metadata);
+        }
+    }
+}
+
+/// Boards and servers are members of one cluster, so they must read the same from a packet.
+fn check_endpoints(bytes: &[u8]) {
+    let (board, server) = (Packet::<Endpoint>::parse(bytes), Packet::<SocketAddr>::parse(bytes));
+    assert_eq!(board.as_ref().err(), server.as_ref().err());
+    let (Ok(board), Ok(server)) = (board, server) else { return };
+    let on_board = board.updates().map(|update| (update.id, update.info.map(|it| it.address)));
+    let on_server =
+        server.updates().map(|update| (update.id, update.info.map(|it| it.address.into())));
+    assert!(on_board.eq(on_server), "{board:?} differs from {server:?}");
+}
+
+/// Equal tags have equal bytes, and no name lets a member pass for another one.
+fn check_tags(id: NodeId, metadata: &[u8]) {
+    let shown = DisplayName::new(id, metadata).to_string();
+    assert_eq!(DisplayName::id_of(&shown), id, "{shown}");
+    assert!(!shown.contains(char::is_control), "{shown:?}");
+    let Some(tags) = Tags::decode(metadata) else { return };
+    if metadata.len() > METADATA_LEN_MAX {
+        return;
+    }
+    let mut encoded = TagsBuf::<METADATA_LEN_MAX>::new(tags.name()).expect("a decoded name");
+    let pairs: Vec<_> = tags.iter().collect();
+    for &(key, value) in pairs.iter().rev() {
+        assert_eq!(tags.get(key), Some(value));
+        encoded.set(key, value).expect("a decoded tag");
+    }
+    assert_eq!(encoded.as_bytes(), metadata);
+    for &(key, _) in &pairs {
+        assert!(encoded.remove(key) && encoded.as_tags().get(key).is_none(), "{key}");
+    }
+}
+
+/// A key file has one key in each line that is not a comment, and an error names a line.
+fn check_key_file(text: &str) {
+    match KeyRing::from_text(text) {
+        Ok(ring) => {
+            let lines = text.lines().filter_map(|line| KeyRing::from_text(line).ok());
+            let keys: Vec<_> = lines.map(|ring| ring.primary()).collect();
+            assert_eq!(keys.first(), Some(&ring.primary()));
+            assert!(keys.iter().all(|&key| ring.ids().any(|id| id == key)));
+            assert!(ring.ids().count() <= keys.len().min(KEYS_MAX));
+        }
+        Err(
+            KeyTextError::Malformed { line }
+            | KeyTextError::WrongLen { line, .. }
+            | KeyTextError::Rejected { line, .. },
+        ) => assert!((1..=text.lines().count()).contains(&line)),
+        Err(_) => {}
+    }
 }
 
 /// The canonical encoding of a valid packet. It is never longer.

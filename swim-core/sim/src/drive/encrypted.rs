@@ -38,6 +38,7 @@ pub fn encrypted(bytes: &[u8]) {
             _ => pair.reader.change(&mut bytes),
         }
     }
+    pair.repeat_at_the_end_of_the_window();
 }
 
 /// A sender and a receiver.
@@ -107,14 +108,22 @@ impl Pair {
         match self.decrypt(&encrypted) {
             Ok(decrypted) => {
                 assert_eq!(decrypted, packet);
-                // The age is compared in whole seconds.
-                assert!(age <= REPLAY_WINDOW + Duration::from_secs(1), "{age:?}");
+                assert!(age <= REPLAY_WINDOW, "accepted after {age:?}");
             }
             Err(DecryptionError::Stale(..)) => {
-                assert!(age > REPLAY_WINDOW - Duration::from_secs(1))
+                assert!(age > REPLAY_WINDOW, "rejected after {age:?}");
             }
             Err(DecryptionError::UnknownKey(key, _)) => assert!(!self.reader.has(key)),
             Err(error) => panic!("{error:?} after {age:?}"),
+        }
+    }
+
+    /// Random times rarely hit the last second of the replay window, or the first one after it.
+    fn repeat_at_the_end_of_the_window(&mut self) {
+        let Some((_, _, sent_at)) = self.last else { return };
+        for age in [REPLAY_WINDOW, REPLAY_WINDOW + Duration::from_secs(1)] {
+            self.now = self.now.max(sent_at.after(age));
+            self.repeat();
         }
     }
 

@@ -4,9 +4,10 @@ use std::collections::VecDeque;
 
 use swim_protocol::Transmit;
 use swim_protocol::wire::{
-    Ack, Cookie, DigestResult, IdRange, Join, Message, Packet, Ping, PingRequest, Pull, Sync,
-    SyncEntry, Welcome,
+    IdRange, Join, Message, Packet, Ping, PingRequest, Pull, Sync, SyncEntry,
 };
+
+use super::exchanges::cookie;
 
 /// Maximum number of stored items of each kind. The oldest are dropped.
 const KEPT_MAX: usize = 16;
@@ -45,12 +46,8 @@ impl Memory {
                 | Message::Pull(Pull { number, .. })
                 | Message::Sync(Sync { number, .. }),
             ) => keep(&mut self.numbers, number),
-            Some(
-                Message::Cookie(Cookie { cookie, .. })
-                | Message::Welcome(Welcome { cookie, .. })
-                | Message::Ack(Ack { digest_result: DigestResult::Differs { cookie, .. }, .. }),
-            ) => self.cookie = cookie,
-            _ => {}
+            Some(reply) => self.cookie = cookie(&reply).unwrap_or(self.cookie),
+            None => {}
         }
         for entry in packet.entries() {
             self.note_entry(entry);

@@ -11,6 +11,7 @@ mod bytes;
 mod decode;
 mod encrypted;
 mod envelope;
+mod exchanges;
 mod memory;
 mod messages;
 mod monitor;
@@ -29,8 +30,8 @@ pub use encrypted::encrypted;
 pub use messages::messages;
 pub use recordings::recordings;
 pub use snapshot::snapshot;
-pub use solo::node;
-pub use together::cluster;
+pub use solo::{node, node_stats};
+pub use together::{cluster, cluster_stats};
 pub use trace::trace;
 pub use values::values;
 

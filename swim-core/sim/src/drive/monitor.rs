@@ -6,9 +6,10 @@ use crate::ReportedState;
 use crate::oracle::{Known, forward, table_is_sound};
 use swim_protocol::storage::Storage;
 use swim_protocol::wire::Packet;
-use swim_protocol::{Event, Node, NodeId, Status, Transmit};
+use swim_protocol::{Event, Incarnation, Member, Node, NodeId, Status, Transmit};
 
 use super::decode::rewritten;
+use super::settings::is_allowed;
 use super::snapshot::check_round_trip;
 
 /// Checks a node after each input.
@@ -16,10 +17,15 @@ use super::snapshot::check_round_trip;
 pub(super) struct Monitor {
     rows: BTreeMap<NodeId, Known>,
     reported: BTreeMap<NodeId, ReportedState>,
+    /// The other members, as a program has them that follows `poll_change`.
+    copy: BTreeMap<NodeId, CopiedRow>,
     rows_gone: u64,
     packets: u64,
     bytes: u64,
 }
+
+/// Status, incarnation, address, metadata, and whether the member is asleep.
+type CopiedRow = (Status, Incarnation, Option<u16>, Vec<u8>, bool);
 
 impl Monitor {
     /// Checks a packet of the node, and its decrypted content.
@@ -31,6 +37,7 @@ impl Monitor {
     ) {
         let len_max = usize::from(node.config().datagram_len_max);
         assert!(transmit.len <= len_max, "{transmit:?}");
+        assert!(is_allowed(&transmit.to), "{transmit:?} goes to a forbidden address");
         let packet = Packet::<u16>::parse(decrypted).expect("a node sends valid packets");
         assert_eq!(packet.header.sender, node.id());
         assert_eq!(packet.header.incarnation, node.incarnation());
@@ -41,12 +48,22 @@ impl Monitor {
 
     /// Checks an event of the node.
     pub fn event<S: Storage>(&mut self, node: &Node<u16, S>, event: &Event<u16>) {
-        let Some(id) = event.member().filter(|_| !matches!(event, Event::Joined { .. })) else {
+        // These two name the sender of a packet, and say nothing about its state.
+        if matches!(event, Event::Joined { .. } | Event::ClockBehind { .. }) {
             return;
-        };
+        }
+        let Some(id) = event.member() else { return };
         assert_ne!(id, node.id(), "{event:?}");
         let reported = self.reported.entry(id).or_default();
         *reported = reported.then(event).unwrap_or_else(|| panic!("{event:?} after {reported:?}"));
+    }
+
+    /// Updates the copy of the table for a member that the node has reported as changed.
+    pub fn change<S: Storage>(&mut self, node: &Node<u16, S>, id: NodeId) {
+        match node.member(id).filter(|_| id != node.id()) {
+            Some(member) => self.copy.insert(id, copied(member)),
+            None => self.copy.remove(&id),
+        };
     }
 
     /// Events were not polled, or a row was removed.
@@ -60,6 +77,7 @@ impl Monitor {
         self.table(node, rows_max);
         self.check_progress(node);
         self.check_reported(node);
+        self.check_copy(node);
         self.counts(node);
         snapshot_is_readable(node);
     }
@@ -74,6 +92,7 @@ impl Monitor {
         sound.unwrap_or_else(|violation| panic!("{violation}"));
         for member in node.members() {
             assert_eq!(node.member(member.id), Some(member));
+            assert!(member.address.is_none() || node.announced_by(member.id).is_some());
         }
         let mut sorted: Vec<_> = node.members_after(None).map(|member| member.id).collect();
         ids.sort_unstable();
@@ -113,10 +132,22 @@ impl Monitor {
         }
     }
 
+    /// No change of the table is missing from `poll_change`.
+    fn check_copy<S: Storage>(&self, node: &Node<u16, S>) {
+        for member in node.members().skip(1) {
+            assert_eq!(self.copy.get(&member.id), Some(&copied(member)), "{}", member.id);
+        }
+        assert_eq!(self.copy.len() + 1, node.members().count(), "a removal was not reported");
+    }
+
     fn counts<S: Storage>(&self, node: &Node<u16, S>) {
         let stats = node.stats().widened();
         assert_eq!((stats.packets_sent, stats.bytes_sent), (self.packets, self.bytes));
     }
+}
+
+fn copied(member: Member<'_, u16>) -> CopiedRow {
+    (member.status, member.incarnation, member.address, member.metadata.to_vec(), member.asleep)
 }
 
 /// Whether an incarnation has wrapped around. One packet can raise it so far, in two steps.
@@ -136,7 +167,7 @@ mod tests {
     use super::*;
     use swim_protocol::storage::Growable;
     use swim_protocol::wire::{Header, PacketWriter};
-    use swim_protocol::{Config, Identity, Incarnation, Instant, Label};
+    use swim_protocol::{Config, Identity, Instant, Label};
     use swim_test_node::TestNode;
 
     fn node(number: u16) -> TestNode {

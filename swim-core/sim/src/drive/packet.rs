@@ -14,6 +14,7 @@ use swim_protocol::{
 
 use super::Bytes;
 use super::memory::Memory;
+use super::settings::is_allowed;
 
 /// Longer than a datagram of any preset. Frames that do not fit are omitted.
 const LETTER_LEN_MAX: usize = 2_048;
@@ -46,7 +47,11 @@ impl<S: Storage> World<'_, S> {
     ) -> Vec<u8> {
         let label = if bytes.byte() == u8::MAX { Label::new("another") } else { Label::default() };
         let incarnation = self.incarnation(bytes, sender);
-        let header = Header { label, sender, incarnation, period: bytes.byte().into() };
+        let period = match bytes.byte() {
+            byte @ 0..=239 => byte.into(),
+            byte => u16::from(byte) << 12,
+        };
+        let header = Header { label, sender, incarnation, period };
         let mut buffer = vec![0; LETTER_LEN_MAX];
         let mut writer = PacketWriter::new(&mut buffer, &header).expect("room for the header");
         if let Some(message) = message {
@@ -61,6 +66,26 @@ impl<S: Storage> World<'_, S> {
         }
         if matches!(message, Some(Message::Join(_))) {
             writer.pad(256);
+        }
+        let len = writer.finish();
+        buffer.truncate(len);
+        buffer
+    }
+
+    /// A packet with up to 255 members that have consecutive ids and one status. Each is at the
+    /// address with its number.
+    pub fn many_members(&self, bytes: &mut Bytes<'_>, sender: NodeId) -> Vec<u8> {
+        let (first, count) = (u16::from(bytes.byte()), u16::from(bytes.byte()));
+        let (incarnation, status) = (Incarnation::new(bytes.below(2) as u32), status(bytes));
+        let header = Header { label: Label::default(), sender, incarnation, period: 0 };
+        let mut buffer = vec![0; 2 * LETTER_LEN_MAX];
+        let mut writer = PacketWriter::new(&mut buffer, &header).expect("room for the header");
+        for address in (first..first + count).filter(is_allowed) {
+            let id = NodeId::new(address.into());
+            writer.update(&match status {
+                Status::Alive => Update::alive(id, NodeInfo::new(incarnation, 0, address)),
+                _ => Update::state(id, MemberState::new(incarnation, status)),
+            });
         }
         let len = writer.finish();
         buffer.truncate(len);
@@ -100,16 +125,19 @@ impl<S: Storage> World<'_, S> {
         })
     }
 
-    /// A possible answer to `question`, with its number.
+    /// A possible answer to `question`. Most have its number.
     pub fn answer(&self, bytes: &mut Bytes<'_>, question: &Message<u16>) -> Option<Message<u16>> {
         let choice = bytes.below(3);
+        let wrong = u32::from(bytes.byte().saturating_sub(223)) << 8;
         Some(match (question, choice) {
-            (Message::Ping(Ping { number, .. }), _) => Message::Ack(self.ack(bytes, *number)),
+            (Message::Ping(Ping { number, .. }), _) => {
+                Message::Ack(self.ack(bytes, number ^ wrong))
+            }
             (Message::PingRequest(PingRequest { number, .. }), 0) => {
-                Message::Ack(self.ack(bytes, *number))
+                Message::Ack(self.ack(bytes, number ^ wrong))
             }
             (Message::PingRequest(PingRequest { number, .. }), _) => {
-                Message::Nack(Nack { number: *number, port_unreachable: bytes.flip() })
+                Message::Nack(Nack { number: number ^ wrong, port_unreachable: bytes.flip() })
             }
             (Message::Join(Join { number }), 0) => Message::JoinReject(refuse(bytes, *number)),
             (Message::Join(Join { number }), 1) => {

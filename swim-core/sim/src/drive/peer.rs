@@ -10,6 +10,8 @@ use super::envelope::equip;
 
 /// Maximum number of packets in flight from the peer. Further ones are dropped.
 const PACKETS_MAX: usize = 32;
+/// Enough that tables are reconciled by ranges.
+const MEMBERS_MAX: usize = 300;
 
 /// A correct node. Its address and its id have the same number.
 pub(super) struct Peer {
@@ -25,7 +27,7 @@ impl Peer {
     /// A peer with the same encryption as the node.
     pub fn new(config: Config, encryption_mode: Option<EncryptionMode>, now: Instant) -> Self {
         let identity = Identity::new(NodeId::new(Self::NUMBER.into()), Self::NUMBER);
-        let node = Node::new(identity, config, Growable::new(32, 16), 1, now);
+        let node = Node::new(identity, config, Growable::new(MEMBERS_MAX, 16), 1, now);
         let mut node = node.expect("settings of a program are valid");
         if let Some(encryption_mode) = encryption_mode {
             equip(&mut node, encryption_mode, now);
@@ -48,6 +50,11 @@ impl Peer {
         }
         self.node.handle_timeout(now);
         self.send_to(other, now);
+    }
+
+    /// Adds the members in a cleartext packet to its table.
+    pub fn fill(&mut self, packet: &[u8], now: Instant) {
+        self.node.fill(packet, now);
     }
 
     /// The next packet in flight.

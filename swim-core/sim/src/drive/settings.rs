@@ -18,6 +18,11 @@ pub fn encryption_mode(bytes: &mut Bytes<'_>) -> Option<EncryptionMode> {
     ])
 }
 
+/// The allow list of all nodes.
+pub fn is_allowed(address: &u16) -> bool {
+    address % 32 != 11
+}
+
 /// Random valid settings.
 pub fn config(bytes: &mut Bytes<'_>) -> Config {
     let presets = [Config::lan(), Config::lan_fast(), Config::local(), Config::radio()];

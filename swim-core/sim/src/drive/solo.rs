@@ -2,21 +2,23 @@
 
 use core::time::Duration;
 
-use swim_protocol::internals::{DecryptionError, PacketCrypto};
+use swim_protocol::internals::PacketCrypto;
 use swim_protocol::storage::{Fixed, Storage};
-use swim_protocol::wire::Packet;
+use swim_protocol::wire::{Message, Packet};
 use swim_protocol::{
-    DATAGRAM_LEN_MAX, EncryptionMode, Event, Identity, Incarnation, Instant, KEYS_MAX, Node,
-    NodeId, Rejected, SavedPeers, Status, Transmit,
+    AddressPredicate, DATAGRAM_LEN_MAX, Decision, ENCRYPTION_LEN, EncryptionMode, Event,
+    INCARNATION_SKEW_MAX, Identity, Incarnation, Instant, KEYS_MAX, Lifecycle, Node, NodeId,
+    Rejected, SavedPeers, Stats, Status, Transmit,
 };
 
 use super::Bytes;
 use super::envelope::{equip, insider, key};
+use super::exchanges::{Exchanges, Inbound};
 use super::memory::Memory;
 use super::monitor::Monitor;
 use super::packet::World;
 use super::peer::Peer;
-use super::settings::{config, encryption_mode};
+use super::settings::{config, encryption_mode, is_allowed};
 use crate::key_holder::encrypted;
 use crate::storage;
 
@@ -26,10 +28,14 @@ const MOVES_MAX: usize = 256;
 const OUTPUTS_MAX: usize = 1_024;
 /// Maximum number of calls of `handle_timeout` at one time. More count as endless.
 const FIRINGS_MAX: usize = 64;
+/// Packets in a flood: more than the outbox holds, and than any rate limit allows at once.
+const FLOOD_LEN: usize = 50;
 /// The highest time that is tested. Later deadlines are limited to the maximum time.
 const TIME_MAX: Instant = Instant::from_micros(u64::MAX / 2);
 /// The id of the node, and its address.
 const ME: u16 = 1;
+/// An address that only appears as the spoofed source of packets. Nothing there replies.
+const VICTIM: u16 = 1_000;
 
 /// Runs random inputs on one node: packets of members, unknown nodes and a correct peer, invalid
 /// packets, time that passes, jumps and goes back, port unreachable messages, and all commands.
@@ -43,15 +49,24 @@ const ME: u16 = 1;
 // compile them without optimisation, which is faster.
 #[inline]
 pub fn node(bytes: &[u8]) {
+    node_stats(bytes);
+}
+
+/// Like [`node`]. Returns the counters of the node, which show the rules that were reached.
+#[inline]
+pub fn node_stats(bytes: &[u8]) -> Stats {
     let mut bytes = Bytes::new(bytes);
-    match bytes.below(3) {
-        0 => drop(run(storage::server(64, 32), bytes)),
-        1 => {
+    let storage = match bytes.below(4) {
+        0 => storage::server(16, 32),
+        1 => storage::server(200, 8),
+        2 => storage::board(1, 0),
+        _ => {
             let growable = run(storage::board(8, 16), bytes);
             assert_eq!(run(Fixed::<8, 16>::new(), bytes), growable);
+            return growable.0;
         }
-        _ => drop(run(storage::board(1, 0), bytes)),
-    }
+    };
+    run(storage, bytes).0
 }
 
 /// An output of a node.
@@ -59,16 +74,17 @@ pub fn node(bytes: &[u8]) {
 enum Output {
     Packet(Transmit<u16>, Vec<u8>),
     Event(Event<u16>),
+    Decision(Decision<u16>),
     Rejected(Rejected),
 }
 
-fn run<S: Storage>(storage: S, mut bytes: Bytes<'_>) -> Vec<Output> {
+fn run<S: Storage>(storage: S, mut bytes: Bytes<'_>) -> (Stats, Vec<Output>) {
     let mut play = Driver::new(storage, &mut bytes);
     let mut moves = 0..MOVES_MAX;
     while !bytes.is_empty() && moves.next().is_some() {
         play.make_move(&mut bytes);
     }
-    play.outputs
+    (play.node.stats().widened(), play.outputs)
 }
 
 struct Driver<S: Storage> {
@@ -84,6 +100,10 @@ struct Driver<S: Storage> {
     saved_peers: SavedPeers<u16>,
     memory: Memory,
     monitor: Monitor,
+    exchanges: Exchanges,
+    /// Bytes that [`VICTIM`] seems to have sent, and bytes that the node has sent to it.
+    spoofed_len: usize,
+    reflected_len: usize,
     last_packet: Vec<u8>,
     buffer: Vec<u8>,
     outputs: Vec<Output>,
@@ -97,6 +117,9 @@ impl<S: Storage> Driver<S> {
         let identity = Identity::new(NodeId::new(ME.into()), ME);
         let node = Node::new(identity, config, storage, secret, now);
         let mut node = node.expect("settings of a program are valid");
+        node.allow(AddressPredicate::function(is_allowed));
+        node.keep_changes();
+        node.keep_decisions();
         let encryption_mode = encryption_mode(bytes);
         if let Some(encryption_mode) = encryption_mode {
             equip(&mut node, encryption_mode, now);
@@ -104,13 +127,16 @@ impl<S: Storage> Driver<S> {
         Self {
             node,
             rows_max,
-            id_count: rows_max.max(8) * 3 / 2,
+            id_count: rows_max.clamp(8, 16) * 3 / 2,
             now,
             peer: Peer::new(config, encryption_mode, now),
             insider: insider(now),
             saved_peers: SavedPeers::none(),
             memory: Memory::default(),
             monitor: Monitor::default(),
+            exchanges: Exchanges::new(identity.id),
+            spoofed_len: 0,
+            reflected_len: 0,
             last_packet: Vec::new(),
             buffer: vec![0; DATAGRAM_LEN_MAX],
             outputs: Vec::new(),
@@ -124,14 +150,18 @@ impl<S: Storage> Driver<S> {
             48..=59 => self.pass(Duration::from_millis(bytes.byte().into())),
             60..=63 => self.pass(Duration::from_secs(1 << (bytes.byte() % 24))),
             64..=67 => self.now = self.now.before(Duration::from_millis(bytes.word().into())),
-            68..=115 => self.receive_random_packet(bytes),
+            68..=106 => self.receive_random_packet(bytes),
+            107 => self.receive_flood(bytes),
+            108..=113 => self.receive_spoofed(bytes),
+            114 | 115 => self.fill_tables(bytes),
             116..=155 => self.answer(bytes),
             156..=187 => self.receive_from_peer(bytes),
             188..=199 => self.peer.run(ME, self.now),
             200..=207 => self.replay(bytes),
             208..=211 => self.receive_modified(bytes),
             212..=215 => self.receive_noise(bytes),
-            216..=221 => self.node.handle_port_unreachable(bytes.byte().into(), self.now),
+            216..=218 => self.node.handle_port_unreachable(bytes.byte().into(), self.now),
+            219..=221 => self.quote_in_port_unreachable(bytes),
             222..=249 => self.command(bytes),
             250..=252 => return self.use_small_buffer(bytes),
             253.. => return self.skip_output(),
@@ -176,6 +206,53 @@ impl<S: Storage> Driver<S> {
         self.receive(from, &packet);
     }
 
+    /// Many packets of one kind arrive at once. The driver may poll no output in between.
+    fn receive_flood(&mut self, bytes: &mut Bytes<'_>) {
+        let is_polled = bytes.flip();
+        let program = *bytes;
+        for _ in 0..FLOOD_LEN {
+            *bytes = program;
+            self.receive_random_packet(bytes);
+            if is_polled {
+                self.drain();
+            } else {
+                self.monitor.reset();
+                self.exchanges.note_missed_packets();
+            }
+        }
+    }
+
+    /// A packet arrives from an attacker that has no key, and sees no packet of the node.
+    fn receive_spoofed(&mut self, bytes: &mut Bytes<'_>) {
+        let world = World { memory: &Memory::default(), ..self.world() };
+        let sender = world.random_id(bytes);
+        let packet = world.random_packet(bytes, sender);
+        let overhead_len = self.node.keys().map_or(0, |_| ENCRYPTION_LEN);
+        self.spoofed_len += packet.len() + overhead_len;
+        self.receive(VICTIM, &packet);
+    }
+
+    /// The node, the peer or both get many members at once, which would take a long program.
+    fn fill_tables(&mut self, bytes: &mut Bytes<'_>) {
+        let receivers = bytes.below(4);
+        let packet = self.world().many_members(bytes, NodeId::new(Peer::NUMBER.into()));
+        match receivers {
+            0 => self.node.fill(&packet, self.now),
+            1 => self.peer.fill(&packet, self.now),
+            2 => {
+                self.node.fill(&packet, self.now);
+                self.peer.fill(&packet, self.now);
+            }
+            _ => self.receive(Peer::NUMBER, &packet),
+        }
+    }
+
+    /// A packet of the node comes back in an ICMP error.
+    fn quote_in_port_unreachable(&mut self, bytes: &mut Bytes<'_>) {
+        let Some(sent) = self.memory.packet(bytes.byte().into()) else { return };
+        self.node.handle_quoted_port_unreachable(sent.transmit.to, &sent.bytes, self.now);
+    }
+
     /// An answer to a request of the node arrives, if there is a request.
     fn answer(&mut self, bytes: &mut Bytes<'_>) {
         let Some(sent) = self.memory.packet(bytes.byte().into()) else { return };
@@ -183,8 +260,9 @@ impl<S: Storage> Driver<S> {
         let Some(message) = sent.message.and_then(|asked| world.answer(bytes, &asked)) else {
             return;
         };
-        let sender = match bytes.byte() {
-            0..=239 => NodeId::new(transmit.to.into()),
+        let sender = match (bytes.byte(), sent.message) {
+            (0..=199, Some(Message::Ping(ping))) => ping.target,
+            (0..=239, _) => NodeId::new(transmit.to.into()),
             _ => world.random_id(bytes),
         };
         let packet = world.packet(bytes, sender, Some(message));
@@ -238,21 +316,69 @@ impl<S: Storage> Driver<S> {
     /// Random bytes arrive.
     fn receive_noise(&mut self, bytes: &mut Bytes<'_>) {
         let (from, len) = (bytes.byte().into(), bytes.byte().into());
-        self.receive(from, bytes.take(len));
+        let noise = bytes.take(len);
+        if Packet::<u16>::parse(&self.decrypt(noise).0).is_ok() {
+            self.exchanges.note_raw_packet();
+        }
+        self.receive(from, noise);
     }
 
-    /// Checks that a rejected packet has no effect.
-    fn receive(&mut self, from: u16, packet: &[u8]) {
-        self.last_packet = packet.to_vec();
-        let before = others(&self.node);
-        if let Err(rejected) = self.node.handle_datagram(from, &mut packet.to_vec(), self.now) {
-            assert_eq!(others(&self.node), before, "{rejected}");
+    /// Delivers a datagram, and checks its effect.
+    fn receive(&mut self, from: u16, datagram: &[u8]) {
+        self.last_packet = datagram.to_vec();
+        let (cleartext, is_encrypted) = self.decrypt(datagram);
+        let packet = Packet::<u16>::parse(&cleartext).ok();
+        let rows = others(&self.node);
+        let stats = self.node.stats().widened();
+        let incarnation = self.node.incarnation();
+
+        let outcome = self.node.handle_datagram(from, &mut datagram.to_vec(), self.now).map(drop);
+
+        if let Err(rejected) = outcome {
+            assert_eq!(others(&self.node), rows, "{rejected} has changed the table");
             self.outputs.push(Output::Rejected(rejected));
+        }
+        let Some(packet) = packet else { return assert!(outcome.is_err()) };
+        let sender = self.node.member(packet.header.sender);
+        let is_from_member = sender.is_some_and(|member| member.address == Some(from));
+        let inbound =
+            Inbound { from, len: datagram.len(), is_encrypted, is_from_member, packet: &packet };
+        self.exchanges.receive(&inbound, self.node.keys().is_some());
+        let stats_after = self.node.stats().widened();
+        self.exchanges.check_effect(&packet, &stats, &stats_after);
+        if outcome.is_ok() && stats_after.refutations_put_off == stats.refutations_put_off {
+            self.check_refutation(&packet, incarnation);
+        }
+    }
+
+    /// SWIM, section 4.2: one refutation supersedes an accusation. `before` is the incarnation that
+    /// the node had before the packet.
+    fn check_refutation(&self, packet: &Packet<'_, u16>, before: Incarnation) {
+        // The updates of a rival and of a rejection are about another node with this id.
+        let is_about_rival = packet.header.sender == self.node.id()
+            || matches!(packet.message, Some(Message::JoinReject(_)));
+        if is_about_rival || self.node.lifecycle() != Lifecycle::Alive {
+            return;
+        }
+        let raised = self.node.incarnation().number().wrapping_sub(before.number());
+        for update in packet.updates().filter(|update| update.id == self.node.id()) {
+            let ahead = update.state.incarnation.number().wrapping_sub(before.number());
+            if update.state.status != Status::Alive && ahead <= INCARNATION_SKEW_MAX {
+                assert!(raised > ahead, "{update:?} is not refuted: {:?}", self.node);
+            }
+        }
+    }
+
+    /// The cleartext of a datagram, and whether it was encrypted. What cannot be decrypted stays.
+    fn decrypt(&mut self, datagram: &[u8]) -> (Vec<u8>, bool) {
+        match self.insider.decrypt(&mut datagram.to_vec(), self.now) {
+            Ok(decrypted) => (decrypted.packet.to_vec(), true),
+            Err(_) => (datagram.to_vec(), false),
         }
     }
 
     fn command(&mut self, bytes: &mut Bytes<'_>) {
-        let (kind, number, now) = (bytes.below(20), bytes.byte(), self.now);
+        let (kind, number, now) = (bytes.below(24), bytes.byte(), self.now);
         let id = NodeId::new(1 + u64::from(number) % self.id_count as u64);
         // The node can reject the command. The invariants hold in any case.
         let _ = match kind {
@@ -281,7 +407,13 @@ impl<S: Storage> Driver<S> {
                 self.node.add_saved_peers(&mut self.saved_peers, now);
                 true
             }
-            _ => self.change_keys(kind, number),
+            16..=19 => self.change_keys(kind, number),
+            20 | 21 => self.node.check(id, now),
+            22 => {
+                self.node.expect_seeds(number & 1 == 1);
+                true
+            }
+            _ => self.node.set_salt(number.into()),
         };
     }
 
@@ -314,6 +446,7 @@ impl<S: Storage> Driver<S> {
     /// The output is not polled.
     fn skip_output(&mut self) {
         self.monitor.reset();
+        self.exchanges.note_missed_packets();
         self.node.handle_timeout(self.now);
     }
 
@@ -337,19 +470,25 @@ impl<S: Storage> Driver<S> {
         while let Some(transmit) = self.node.poll_transmit(self.now, buffer) {
             assert!(outputs.next().is_some(), "packets after one input do not end");
             let packet = &buffer[..transmit.len];
-            let mut copy = packet.to_vec();
-            let decrypted = match self.insider.decrypt(&mut copy, self.now) {
-                Ok(decrypted) => decrypted.packet,
-                Err(DecryptionError::Cleartext(_)) => packet,
-                Err(error) => panic!("{error:?}"),
-            };
-            self.monitor.packet(&self.node, transmit, decrypted);
-            let parsed = Packet::parse(decrypted).expect("it was looked at");
-            self.memory.note(transmit, packet, &parsed);
+            let (cleartext, _) = self.decrypt(packet);
+            self.monitor.packet(&self.node, transmit, &cleartext);
+            let parsed = Packet::parse(&cleartext).expect("the monitor has checked it");
+            self.exchanges.send(transmit.to, transmit.len, &parsed);
+            if transmit.to == VICTIM {
+                self.reflected_len += transmit.len;
+                let (spoofed, reflected) = (self.spoofed_len, self.reflected_len);
+                assert!(reflected <= spoofed, "amplification: {reflected} bytes for {spoofed}");
+            } else {
+                self.memory.note(transmit, packet, &parsed);
+            }
             self.outputs.push(Output::Packet(transmit, packet.to_vec()));
             if transmit.to == Peer::NUMBER {
                 self.peer.receive(ME, packet, self.now);
             }
+        }
+        let stats = self.node.stats().widened();
+        if stats.unwritable + stats.outbox_full > 0 {
+            self.exchanges.note_missed_packets();
         }
     }
 
@@ -359,6 +498,12 @@ impl<S: Storage> Driver<S> {
             assert!(outputs.next().is_some(), "events after one input do not end");
             self.monitor.event(&self.node, &event);
             self.outputs.push(Output::Event(event));
+        }
+        while let Some(id) = self.node.poll_change() {
+            self.monitor.change(&self.node, id);
+        }
+        while let Some(decision) = self.node.poll_decision() {
+            self.outputs.push(Output::Decision(decision));
         }
     }
 

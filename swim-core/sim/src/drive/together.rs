@@ -3,7 +3,7 @@
 use core::time::Duration;
 
 use crate::{Action, Cluster, Failure, Link, Scenario};
-use swim_protocol::{Config, EncryptionMode, KEY_LEN, Key, KeyRing};
+use swim_protocol::{Config, EncryptionMode, KEY_LEN, Key, KeyRing, Stats};
 
 use super::Bytes;
 use crate::storage::{self, SimStorage};
@@ -14,13 +14,18 @@ const ACTIONS_MAX: usize = 48;
 /// With longer delays, round-trip estimates reach seconds, and need minutes to recover.
 const READ_DELAY_MILLIS_MAX: u16 = 400;
 
-/// Runs the schedule with three to six nodes, and the checks of the oracle. At the end, all member
-/// tables must converge.
+/// Runs the schedule with three to six nodes, and the checks of the oracle. Afterwards, the cluster
+/// must [behave like a new one](Cluster::check_guarantees).
 ///
 /// # Panics
 ///
 /// An invariant is violated.
 pub fn cluster(bytes: &[u8]) {
+    cluster_stats(bytes);
+}
+
+/// Like [`cluster`]. Returns the counters of all processes, which show the rules that were reached.
+pub fn cluster_stats(bytes: &[u8]) -> Vec<Stats> {
     let mut bytes = Bytes::new(bytes);
     let (count, settings) = (3 + bytes.below(4), bytes.byte());
     let seed = bytes.word().into();
@@ -29,17 +34,18 @@ pub fn cluster(bytes: &[u8]) {
         0 => storage::server(16, 16),
         _ => storage::board(8, 8),
     };
-    if let Err(failure) = run(scenario(settings, seed, storage), count, &actions) {
-        panic!("{failure}\n{count} nodes, settings {settings:#04x}, seed {seed}: {actions:?}");
-    }
+    run(scenario(settings, seed, storage), count, &actions).unwrap_or_else(|failure| {
+        panic!("{failure}\n{count} nodes, settings {settings:#04x}, seed {seed}: {actions:?}")
+    })
 }
 
-fn run(scenario: Scenario, count: usize, actions: &[Action]) -> Result<(), Failure> {
+fn run(scenario: Scenario, count: usize, actions: &[Action]) -> Result<Vec<Stats>, Failure> {
     let mut cluster = Cluster::new(scenario);
     cluster.add_many(count);
     cluster.join_all(0);
     actions.iter().try_for_each(|action| cluster.apply(*action))?;
-    cluster.run_until_converged()
+    cluster.check_guarantees()?;
+    Ok(cluster.all_stats())
 }
 
 fn scenario(settings: u8, seed: u64, storage: SimStorage) -> Scenario {
@@ -52,9 +58,6 @@ fn scenario(settings: u8, seed: u64, storage: SimStorage) -> Scenario {
         true => Link::lan().reordering(Duration::from_millis(delay_millis_max)),
         false => Link::lan(),
     };
-    // Tombstones must not expire, or one half of a cluster could forget the other.
-    let tombstone_time = Duration::from_secs(3_600);
-    let config = Config { tombstone_time, ..config };
     let drift_ppm_max = if is_set(3) { 500 } else { 0 };
     let keys = is_set(4).then_some(encrypted as fn(usize) -> _);
     let scenario = Scenario::new("fuzz target cluster", seed, storage);
@@ -76,7 +79,7 @@ fn actions(bytes: &mut Bytes<'_>) -> Vec<Action> {
 /// The next action. Waiting is the most frequent one.
 fn action(bytes: &mut Bytes<'_>) -> Action {
     let (kind, node) = (bytes.byte(), bytes.byte());
-    match kind % 32 {
+    match kind % 40 {
         0 => Action::Crash(node),
         1 => Action::Kill(node),
         2 | 3 => Action::Restart(node, bytes.byte()),
@@ -95,7 +98,13 @@ fn action(bytes: &mut Bytes<'_>) -> Action {
         20 => Action::Partition(node.into()),
         21 | 22 => Action::Heal,
         23 => Action::Lose(node),
+        24 => Action::RestartOnAnotherPort(node, bytes.byte()),
+        25 => Action::Save(node),
+        26 => Action::Restore(node),
+        27 => Action::ReuseAddress(node, bytes.byte(), bytes.byte()),
+        28 => Action::Duplicate(node, bytes.byte()),
+        29 => Action::Join(node, bytes.byte()),
         // From 10 ms to 10 s, in steps that grow.
-        24.. => Action::Wait(10 * (1 + u16::from(node) * u16::from(node) / 65)),
+        30.. => Action::Wait(10 * (1 + u16::from(node) * u16::from(node) / 65)),
     }
 }

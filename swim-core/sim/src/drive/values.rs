@@ -1,12 +1,12 @@
 //! Two members with values of the cluster: any bytes as their saved values, and a third member
-//! that publishes any bytes as carriers.
+//! that publishes any bytes as carriers, and forges and replays acknowledgements.
 
 use core::time::Duration;
 
 use swim_messages::{Layer, Messages, Server, Settings};
 use swim_protocol::storage::Growable;
-use swim_protocol::{Config, Identity, Instant, Node, NodeId};
-use swim_state::{Entry, Limits, State, Values, Version, write};
+use swim_protocol::{Config, Identity, Instant, LAYER_KIND_MIN, Node, NodeId};
+use swim_state::{Entry, Limits, State, VALUES_CAPABILITY, Values, Version, WriteId, write};
 use swim_test_node::TestNode;
 
 use super::bytes::Bytes;
@@ -14,6 +14,10 @@ use super::bytes::Bytes;
 const STEPS_MAX: usize = 100;
 /// The address of the member that lies. The others are below it.
 const LIAR: usize = 2;
+/// The kinds of the frames that request and acknowledge a write.
+const ACK_KINDS: [u8; 2] = [LAYER_KIND_MIN + 16, LAYER_KIND_MIN + 17];
+/// Packets with such frames that are kept for a replay.
+const RECORDED_MAX: usize = 64;
 const KEYS: [&str; 4] = ["a", "b", "a/b", ""];
 /// What the clocks show at first, in milliseconds since 1970.
 const UNIX_TIME: u64 = 1_800_000_000_000;
@@ -23,7 +27,8 @@ const TIMES: [u64; 5] = [0, UNIX_TIME - 200, UNIX_TIME + 20_000, UNIX_TIME * 17,
 const SETTLING_MILLIS: u64 = 15_000;
 
 /// In the end, both members must have the same values, and must read what they save. A change of a
-/// member must replace whatever it has.
+/// member must replace whatever it has. A write is acknowledged only if the other member has it,
+/// and forged or replayed frames do not prevent that.
 ///
 /// # Panics
 ///
@@ -42,13 +47,18 @@ pub fn values(bytes: &[u8]) {
         if program.is_empty() {
             break;
         }
-        match program.below(4) {
+        match program.below(6) {
             0 => cluster.change(&mut program),
             1 => cluster.pass(u64::from(program.byte()) * 8),
+            2 => cluster.forge_ack_frames(&mut program),
+            3 => cluster.replay(&mut program),
             _ => cluster.lie(&mut program),
         }
     }
     cluster.pass(SETTLING_MILLIS);
+    cluster.write(0, Entry { key: "last", value: Some(b"") });
+    cluster.pass(1_000);
+    assert!(cluster.writes.is_empty(), "writes are not acknowledged");
     let [(_, one), (_, other)] = &cluster.honest;
     assert_eq!(present(one), present(other), "the members have other values");
     let (mut state, mut restored) = member(&cluster.nodes[0], cluster.now);
@@ -63,6 +73,19 @@ struct Cluster {
     nodes: [TestNode; 3],
     honest: [(State, Values); 2],
     liar: Messages<Server>,
+    /// The writes that wait for an acknowledgement.
+    writes: Vec<Write>,
+    /// Packets with requests and acknowledgements: source, destination and bytes.
+    recorded: Vec<(usize, usize, Vec<u8>)>,
+    /// The liar has sent an acknowledgement. A fuzzer sees comparisons, so it may guess the token.
+    has_forged_ack: bool,
+}
+
+struct Write {
+    writer: usize,
+    id: WriteId,
+    key: &'static str,
+    version: Version,
 }
 
 impl Cluster {
@@ -70,7 +93,9 @@ impl Cluster {
         let now = Instant::ZERO;
         let nodes = [0, 1, 2].map(|address: u16| {
             let identity = Identity::new(NodeId::new(address.into()), address);
-            let identity = Identity { capabilities: Layer::State.capability(), ..identity };
+            let values = if usize::from(address) == LIAR { 0 } else { VALUES_CAPABILITY };
+            let identity =
+                Identity { capabilities: Layer::State.capability() | values, ..identity };
             let node = Node::new(identity, Config::lan(), Growable::new(8, 0), address.into(), now);
             let mut node = node.expect("valid settings");
             if address > 0 {
@@ -81,16 +106,53 @@ impl Cluster {
         let settings = Settings { layer: Layer::State, ..Settings::lan() };
         let run = (nodes[LIAR].id(), nodes[LIAR].local().generation);
         let liar = Messages::new(settings, Server::default(), run, 2, now);
-        Self { now, honest: [member(&nodes[0], now), member(&nodes[1], now)], nodes, liar }
+        let honest = [member(&nodes[0], now), member(&nodes[1], now)];
+        let (writes, recorded) = (Vec::new(), Vec::new());
+        Self { now, nodes, honest, liar, writes, recorded, has_forged_ack: false }
     }
 
     fn change(&mut self, program: &mut Bytes<'_>) {
-        let (state, values) = &mut self.honest[program.below(LIAR)];
+        let writer = program.below(LIAR);
         let key = program.choose(&KEYS);
-        let value = program.flip().then(|| program.take(1));
-        let result = values.update(state, &[Entry { key, value }], unix_time(self.now), self.now);
-        assert_eq!(result.is_ok(), !key.is_empty(), "{result:?}");
-        assert_eq!(values.get(key).map(|it| it.value.as_deref()), result.ok().map(|()| value));
+        let value = program.flip().then(|| program.choose(&[&b"x"[..], b"y", b""]));
+        self.write(writer, Entry { key, value });
+    }
+
+    fn write(&mut self, writer: usize, entry: Entry<'static>) {
+        let (state, values) = &mut self.honest[writer];
+        let result = values.update(state, &[entry], unix_time(self.now), self.now);
+        assert_eq!(result.is_ok(), !entry.key.is_empty(), "{result:?}");
+        let Some(version) = values.get(entry.key).cloned() else { return assert!(result.is_err()) };
+        assert_eq!(version.value.as_deref(), entry.value);
+        let id = values.request_ack(state, &self.nodes[writer], self.now);
+        // Requests are repeated for ten seconds only. A later one covers all earlier writes.
+        self.writes.retain(|write| write.writer == writer || entry.key != "last");
+        self.writes.push(Write { writer, id, key: entry.key, version });
+    }
+
+    /// The liar sends requests or acknowledgements with any content, up to 16 in a packet.
+    fn forge_ack_frames(&mut self, program: &mut Bytes<'_>) {
+        let (to, kind) = (program.below(LIAR), program.choose(&ACK_KINDS));
+        let generation = self.nodes[program.below(LIAR + 1)].local().generation;
+        let token = u32::from(program.word()) << 16 | u32::from(program.word());
+        let end = if program.flip() { program.byte().into() } else { program.long() };
+        let (count, id) = (1 + program.below(16), self.nodes[to].id());
+        let mut buffer = [0; 1_400];
+        let sent = self.nodes[LIAR].write_to(id, self.now, &mut buffer, |writer| {
+            for _ in 0..count {
+                writer.frame(kind, &(generation, token, end));
+            }
+        });
+        let Some(sent) = sent else { return };
+        self.has_forged_ack |= kind == ACK_KINDS[1] && end > 0 && end < 256;
+        self.deliver(LIAR, to, &mut buffer[..sent.len]);
+    }
+
+    /// A recorded request or acknowledgement arrives again.
+    fn replay(&mut self, program: &mut Bytes<'_>) {
+        let chosen = self.recorded.get(program.below(self.recorded.len())).cloned();
+        let Some((from, to, mut packet)) = chosen else { return };
+        self.deliver(from, to, &mut packet);
     }
 
     /// Publishes a carrier with a plausible time, or any bytes, or removes one.
@@ -140,16 +202,34 @@ impl Cluster {
                     .poll_transmit(now, |to, fill| node.write_to(to, now, &mut buffer, fill)),
             });
         let Some(sent) = sent else { return false };
-        let to = usize::from(sent.to);
-        let node = &mut self.nodes[to];
-        if let Ok(received) = node.handle_datagram(from as u16, &mut buffer[..sent.len], now) {
+        self.deliver(from, sent.to.into(), &mut buffer[..sent.len]);
+        true
+    }
+
+    fn deliver(&mut self, from: usize, to: usize, packet: &mut [u8]) {
+        let (node, now, copy) = (&mut self.nodes[to], self.now, packet.to_vec());
+        if let Ok(received) = node.handle_datagram(from as u16, packet, now) {
+            let has_ack_frame = received.frames().any(|frame| ACK_KINDS.contains(&frame.kind));
+            if has_ack_frame && self.recorded.len() < RECORDED_MAX {
+                self.recorded.push((from, to, copy));
+            }
             match self.honest.get_mut(to) {
                 Some((state, _)) => state.handle(node, &received, now),
                 None => self.liar.handle(node, &received, now),
             }
         }
         self.poll_events(to);
-        true
+        self.check_acknowledged();
+    }
+
+    /// The other member has each acknowledged write, or a later version.
+    fn check_acknowledged(&mut self) {
+        let honest = &self.honest;
+        let is_acknowledged = |write: &mut Write| honest[write.writer].0.acknowledged() >= write.id;
+        for Write { writer, key, version, .. } in self.writes.extract_if(.., is_acknowledged) {
+            let stored = honest[1 - writer].1.get(key);
+            assert!(self.has_forged_ack || stored >= Some(&version), "{key}: {stored:?}");
+        }
     }
 
     fn poll_events(&mut self, at: usize) {
@@ -166,6 +246,7 @@ impl Cluster {
         while let Some(change) = state.poll_change() {
             assert!(values.handle_change(state, &change, unix_time(now), now), "{change:?}");
         }
+        values.send_acks(state, now);
         if values.poll_timeout().is_some_and(|due| due <= now) {
             values.handle_timeout(state, node, unix_time(now), now);
         }

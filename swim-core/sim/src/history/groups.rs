@@ -129,7 +129,7 @@ fn difference(cluster: &Cluster, viewer: usize, group: &[usize]) -> Option<Strin
 
 impl Cluster {
     /// Whether no process is suspended, and no view lists a member as asleep.
-    pub(super) fn is_awake(&self) -> bool {
+    pub(crate) fn is_awake(&self) -> bool {
         self.processes.iter().all(|process| {
             let members = process.node.iter().flat_map(|node| node.members());
             !process.is_frozen() && !members.into_iter().any(|member| member.asleep)
