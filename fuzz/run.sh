@@ -10,7 +10,7 @@
 # again by the next run; fuzz/found by default. FUZZ_JOBS=N: so many targets at a time; 1 by
 # default.
 #
-# Needs cargo-fuzz, and a nightly compiler or any with RUSTC_BOOTSTRAP=1.
+# Needs cargo-fuzz.
 set -euo pipefail
 cd "$(dirname "$0")"
 . ./cargo_fuzz.sh
@@ -22,9 +22,9 @@ main() {
     local seconds=${1:?"usage: fuzz/run.sh SECONDS [TARGET...]"} failed=0 target
     shift
     local targets=("$@")
-    [ ${#targets[@]} -gt 0 ] || mapfile -t targets < <(cargo fuzz list)
-    [ ${#targets[@]} -gt 0 ] || { echo "there are no targets" >&2 && exit 1; }
-    cargo_fuzz build
+    [ ${#targets[@]} -gt 0 ] || { cargo_fuzz build && mapfile -t targets < <(cargo fuzz list); }
+    [ ${#targets[@]} -gt 0 ] || { echo "there are no targets, or they do not build" >&2 && exit 1; }
+    for target in "$@"; do cargo_fuzz build "$target"; done
     local running=() job
     for target in "${targets[@]}"; do
         fuzz "$target" "$seconds" &

@@ -1,0 +1,35 @@
+#!/usr/bin/env bash
+# Prints the share of the protocol's lines that the corpus reaches, and fails below 95 %. Leaves the
+# annotated source in target/coverage/lines.txt. Needs `rustup component add llvm-tools`.
+set -euo pipefail
+cd "$(dirname "$0")/.."
+
+readonly PERCENT_MIN=95
+readonly SOURCES=(swim-core/src/{node,detector,sync,contacts})
+readonly WORK=target/coverage REPLAY=target/coverage/examples/replay
+llvm=$(rustc --print target-libdir)/../bin
+[ -x "$llvm/llvm-cov" ] || { echo "llvm-cov is missing: rustup component add llvm-tools" >&2 && exit 1; }
+
+export LLVM_PROFILE_FILE=$PWD/$WORK/profiles/%p.profraw
+RUSTFLAGS=-Cinstrument-coverage cargo build --target-dir target --profile coverage \
+    --package swim-fuzz --features corpus --example replay
+# Build scripts have written profiles too.
+rm -rf "$WORK/profiles"
+for corpus in fuzz/corpus/*/; do
+    "$REPLAY" "$(basename "$corpus")" "$corpus"*
+done
+"$llvm/llvm-profdata" merge -sparse -o "$WORK/corpus.profdata" "$WORK"/profiles/*.profraw
+
+readonly INPUTS=("--instr-profile=$WORK/corpus.profdata" "$REPLAY" "${SOURCES[@]}")
+"$llvm/llvm-cov" show --show-instantiations=false "${INPUTS[@]}" >"$WORK/lines.txt"
+# A line counts if any instance of its generic function reaches it.
+"$llvm/llvm-cov" export --format=lcov --skip-functions "${INPUTS[@]}" |
+    awk -F '[:,]' -v percent_min="$PERCENT_MIN" '
+        function report(name, reached, lines) {
+            printf "%-10s %5d of %5d lines  %5.1f %%\n", name, reached, lines, 100 * reached / lines
+        }
+        $1 == "SF" { sub(".*/swim-core/src/", "", $2); sub("/.*", "/", $2); folder = $2 }
+        $1 == "DA" { lines[folder]++; all_lines++; if ($3 > 0) { reached[folder]++; all_reached++ } }
+        END { for (folder in lines) report(folder, reached[folder], lines[folder])
+              report("all", all_reached, all_lines)
+              exit 100 * all_reached < percent_min * all_lines }'

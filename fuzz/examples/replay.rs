@@ -1,0 +1,19 @@
+//! Runs inputs of a fuzz target without the fuzzer, for a debugger or for coverage:
+//! `cargo run -p swim-fuzz -F corpus --example replay -- TARGET FILE...`
+
+use std::error::Error;
+use std::{env, fs};
+
+use swim_sim::drive::TARGETS;
+
+fn main() -> Result<(), Box<dyn Error>> {
+    let mut arguments = env::args().skip(1);
+    let name = arguments.next().ok_or("usage: replay TARGET FILE...")?;
+    let target = TARGETS.iter().find(|target| target.name == name);
+    let target = target.ok_or("unknown target: `cargo fuzz list` has their names")?;
+    for path in arguments {
+        let input = fs::read(&path).map_err(|error| format!("cannot read {path}: {error}"))?;
+        (target.run)(&input);
+    }
+    Ok(())
+}
