@@ -14,7 +14,8 @@ import sys
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[2]
-LIBRARIES = ["swim_protocol", "swim_messages", "swim_state", "swim_trace", "swim_tokio", "swim_embassy"]
+LIBRARIES = ["swim_protocol", "swim_messages", "swim_state", "swim_trace", "swim_tokio", "swim_embassy",
+             "swim_services"]
 # The crates whose types may be in signatures of `swim-tokio`. A new version of any other one would
 # be a break of `swim-tokio`. `swim_state` has the error of entries, `swim_trace` is for replays.
 ALLOWED = {"alloc", "core", "std", "tokio", "swim_tokio", "swim_protocol", "swim_state", "swim_trace"}

@@ -189,6 +189,10 @@ pub enum AgentEvent {
     Notice { text: String },
     /// Neither the probed members nor any relay answers. The agent cannot detect failures.
     NoWitness,
+    /// The agent hears no other member, and withholds their deaths.
+    Isolated,
+    /// The agent has contact again, or lists no other member.
+    IsolationEnded,
     /// The member table is full. Some members are not listed.
     TableFull,
     /// The agent is leaving the cluster.

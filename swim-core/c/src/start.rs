@@ -17,6 +17,7 @@ use crate::types::{Address, Peer};
 /// `enum swim_node_flag`.
 const READS_ICMP: u32 = 1;
 const DISTRUST_ICMP: u32 = 2;
+const NO_WITHHOLD_DEATHS: u32 = 4;
 
 /// In the order of `enum swim_node_preset`. The compiler checks them, which saves flash.
 static PRESETS: [Settings; 5] = [
@@ -143,7 +144,7 @@ impl StartSettings {
         }
         // SAFETY: `known` has the size of the struct, and any bytes are valid for its fields.
         let settings: Self = unsafe { ptr::read_unaligned(known.as_ptr().cast()) };
-        if settings.flags & !(READS_ICMP | DISTRUST_ICMP) != 0 {
+        if settings.flags & !(READS_ICMP | DISTRUST_ICMP | NO_WITHHOLD_DEATHS) != 0 {
             return Err(Error::Invalid);
         }
         Ok(settings)
@@ -166,6 +167,9 @@ impl StartSettings {
         }
         if self.has(DISTRUST_ICMP) {
             settings = settings.distrusting_icmp();
+        }
+        if self.has(NO_WITHHOLD_DEATHS) {
+            settings = settings.without_withholding();
         }
         Ok(settings)
     }

@@ -11,7 +11,7 @@ static struct {
     swim_node *node;
     enum process process;
     bool gets_icmp;
-    int events[SWIM_NODE_LEFT_CLUSTER + 1];
+    int events[SWIM_NODE_ISOLATION_ENDED + 1];
 } nodes[NODES_MAX];
 static int count;
 static uint64_t now;
@@ -167,6 +167,26 @@ static void events_have_the_numbers_of_the_header(void) {
     EXPECT(nodes[4].events[SWIM_NODE_NAME_LOST], 1);
 }
 
+static void an_isolated_node_reports_no_death_until_it_has_contact_again(void) {
+    start(4, 0, NULL);
+    for (int i = 1; i < count; i++) nodes[i].process = PAUSED;
+    run(1000);
+    EXPECT(swim_node_is_isolated(nodes[0].node), true);
+    EXPECT(nodes[0].events[SWIM_NODE_ISOLATED], 1);
+    EXPECT(nodes[0].events[SWIM_NODE_MEMBER_DEAD], 0);
+    EXPECT(known_to(0), 4);
+    nodes[1].process = nodes[2].process = RUNNING;
+    run(40);
+    EXPECT(swim_node_is_isolated(nodes[0].node), false);
+    EXPECT(nodes[0].events[SWIM_NODE_ISOLATION_ENDED], 1);
+    EXPECT(nodes[0].events[SWIM_NODE_MEMBER_DEAD], 1);
+
+    start(4, SWIM_NODE_NO_WITHHOLD_DEATHS, NULL);
+    for (int i = 1; i < count; i++) nodes[i].process = PAUSED;
+    run(200);
+    EXPECT(nodes[0].events[SWIM_NODE_MEMBER_DEAD], 3);
+}
+
 static void a_cluster_larger_than_its_tables_survives_damaged_datagrams(void) {
     is_noisy = true;
     accepted = 0;
@@ -185,6 +205,7 @@ int main(void) {
     an_error_with_an_empty_quote_kills_no_member();
     keys_and_labels_keep_other_nodes_out();
     events_have_the_numbers_of_the_header();
+    an_isolated_node_reports_no_death_until_it_has_contact_again();
     a_cluster_larger_than_its_tables_survives_damaged_datagrams();
     stop();
     return failed;

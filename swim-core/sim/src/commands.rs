@@ -4,8 +4,8 @@ use core::ops::Range;
 use core::time::Duration;
 
 use swim_messages::Messages;
-use swim_protocol::{Identity, Incarnation, Instant, Node, NodeId};
-use swim_state::State;
+use swim_protocol::{Identity, Incarnation, Instant, Layered, Node, NodeId};
+use swim_state::{Replica, ReplicaConfig};
 use swim_trace::{Recording, Traced};
 
 use super::clock::Clock;
@@ -13,7 +13,7 @@ use super::cluster::Cluster;
 use super::key_holder::nonces;
 use super::messaging::capabilities;
 use super::oracle::Violation;
-use super::process::Process;
+use super::process::{LayeredNode, Process};
 use super::queue::Scheduled;
 use super::report::Step;
 use super::scenario::{SimAddress, address, address_number};
@@ -21,6 +21,8 @@ use super::storage::SimStorage;
 
 /// After this time, all members know the new address of a node.
 const RELOCATION_TIME: Duration = Duration::from_secs(30);
+/// The Unix time at the start of a run.
+const UNIX_TIME: Duration = Duration::from_secs(1_800_000_000);
 /// Clocks start anywhere in the first eleven days of their epoch.
 const EPOCH_BITS: u32 = 40;
 
@@ -189,9 +191,9 @@ impl Cluster {
         self.processes[node].read_delay_range = None;
     }
 
-    /// Lets a node leave. Its process runs until it is crashed.
+    /// Lets a node leave, after it has flushed its layers. Its process runs until it is crashed.
     pub fn leave(&mut self, node: usize) {
-        self.command(node, |node, now| node.leave(now));
+        self.command_layered(node, |node, now| node.leave(now));
     }
 
     /// Lets a node that left rejoin.
@@ -218,6 +220,14 @@ impl Cluster {
         &mut self,
         node: usize,
         method: impl FnOnce(&mut Traced<SimAddress, SimStorage>, Instant) -> R,
+    ) -> Option<R> {
+        self.command_layered(node, |layered, now| method(&mut layered.node, now))
+    }
+
+    fn command_layered<R>(
+        &mut self,
+        node: usize,
+        method: impl FnOnce(&mut LayeredNode, Instant) -> R,
     ) -> Option<R> {
         let process = &mut self.processes[node];
         if !process.is_responsive() {
@@ -291,16 +301,16 @@ impl Cluster {
             Some(node) => {
                 self.note_rival(index);
                 let run = (node.id(), node.local().generation);
-                self.processes[index].start(node, clock);
-                if let Some(messaging) = self.scenario.messaging {
+                let messages = self.scenario.messaging.map(|messaging| {
                     let (settings, memory) = messaging(index);
-                    let messages = Messages::new(settings, memory, run, self.rng.next_u64(), now);
-                    self.processes[index].messages = Some(messages);
-                }
-                if let Some(limits) = self.scenario.state {
-                    let state = State::new(limits, run, self.rng.next_u64(), now);
-                    self.processes[index].state = Some(state);
-                }
+                    Messages::new(settings, memory, run, self.rng.next_u64(), now)
+                });
+                let replica = self.scenario.state.map(|limits| {
+                    let config = ReplicaConfig { limits, ..ReplicaConfig::default() };
+                    let unix_time = UNIX_TIME + self.now.since(Instant::ZERO);
+                    Replica::new(&node, config, self.rng.next_u64(), unix_time, now)
+                });
+                self.processes[index].start(Layered::new(node, (messages, replica)), clock);
                 self.recorder.step(self.now, index, Step::Started);
                 self.drain(index).and_then(|()| self.settle(index))
             }

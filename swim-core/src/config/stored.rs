@@ -86,7 +86,7 @@ settings! {
         tombstone_time;
     others:
         label: Label, host_pings: bool, distrust_icmp: bool, gossip_nodes: u8,
-        hints_to_unknown_nodes: bool, datagram_len_max: u16;
+        withhold_deaths: bool, hints_to_unknown_nodes: bool, datagram_len_max: u16;
     tuned durations:
         probe_timeout_min grace_period_max gossip_to_dead_time sync_delay_min sync_delay_max
         sync_timeout join_retry_min join_retry_max leave_timeout sleep_margin;
@@ -118,6 +118,12 @@ impl Settings {
     #[must_use]
     pub const fn without_host_pings(self) -> Self {
         Self { host_pings: false, ..self }
+    }
+
+    /// These settings without [`Config::withhold_deaths`].
+    #[must_use]
+    pub const fn without_withholding(self) -> Self {
+        Self { withhold_deaths: false, ..self }
     }
 
     /// These settings with [`Config::distrust_icmp`].

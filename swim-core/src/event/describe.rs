@@ -98,6 +98,10 @@ impl<A: Display, M: Display> Display for Description<'_, A, M> {
             }
             Event::Asleep => f.write_str("the other members know that this node sleeps"),
             Event::LeftCluster => f.write_str("this node left its cluster"),
+            Event::Isolated => f.write_str(
+                "this node is isolated: either its network or all other members have failed",
+            ),
+            Event::IsolationEnded => f.write_str("this node is no longer isolated"),
         }
     }
 }

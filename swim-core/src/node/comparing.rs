@@ -53,7 +53,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         let is_repaired = self.sync.reply.is_available();
         let is_repeated = self.table.gossip_ends_again(|row| {
             let is_certain = row.status() == Status::Left || row.accusers().count() > 0;
-            (is_certain || !is_repaired) && now.elapsed(row.since) < time
+            (is_certain || !is_repaired) && !row.is_withheld() && now.elapsed(row.since) < time
         });
         if is_repeated {
             self.post(Intent::gossip(context.from, context.packet.header.sender));

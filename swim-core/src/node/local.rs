@@ -5,6 +5,7 @@ use core::time::Duration;
 use crate::member::{Incarnation, NodeId};
 use crate::time::Instant;
 
+use super::isolation::Isolation;
 use super::partial_view::Leaf;
 use super::sleep_state::SleepState;
 
@@ -61,9 +62,18 @@ pub enum Lifecycle {
     Silenced,
 }
 
+/// A leave that waits until the layers have flushed: see [`Layered::leave`](crate::Layered::leave).
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct PendingLeave {
+    pub requested_at: Instant,
+    /// When to ask the layers again.
+    pub check_at: Instant,
+}
+
 /// Whether the local node takes part, sleeps, leaves or has left.
 pub(super) struct LocalState {
     pub lifecycle: Lifecycle,
+    pub pending_leave: Option<PendingLeave>,
     /// When a leaving node stops waiting for its departure to be gossiped.
     pub leave_until: Instant,
     /// Until then a node that leaves or falls asleep, and knows no member, waits for answers.
@@ -72,6 +82,7 @@ pub(super) struct LocalState {
     pub leave_unreported: bool,
     pub sleep: SleepState,
     pub leaf: Leaf,
+    pub isolation: Isolation,
 }
 
 impl LocalState {
@@ -79,11 +90,13 @@ impl LocalState {
     pub(super) fn new(now: Instant, replace_at: Instant) -> Self {
         Self {
             lifecycle: Lifecycle::Alive,
+            pending_leave: None,
             leave_until: now,
             answers_until: now,
             leave_unreported: false,
             sleep: SleepState::default(),
             leaf: Leaf::new(replace_at),
+            isolation: Isolation::new(),
         }
     }
 }

@@ -6,7 +6,7 @@
 
 use core::time::Duration;
 
-use swim_protocol::Instant;
+use swim_protocol::{Instant, SeedCount};
 
 /// How long a member without seeds waits to be contacted. It may be the seed of a running cluster,
 /// whose members retry a lost seed every 2 s.
@@ -28,19 +28,6 @@ pub(crate) enum Peers {
     /// None has responded as synchronised, but not all have responded.
     Silent,
     MaybeSynchronised,
-}
-
-/// What the driver knows about the seeds of a member: see [`State::try_bootstrap`].
-///
-/// [`State::try_bootstrap`]: crate::State::try_bootstrap
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct SeedCount {
-    /// Seeds that are live members of this node's cluster.
-    pub joined: usize,
-    /// Seeds that have not responded, or have rejected this node.
-    pub missing: usize,
-    /// Whether this node is in its own seed list. It then counts towards the majority.
-    pub includes_self: bool,
 }
 
 /// The timers of the rule.

@@ -125,7 +125,7 @@ fn a_stranger_revives_no_dead_member_that_has_never_answered() {
 
 #[test]
 fn a_member_admitted_while_catching_up_that_has_never_answered_is_not_looked_for() {
-    let mut world = cluster(Config::lan(), &[A, B]);
+    let mut world = cluster(Config { withhold_deaths: false, ..Config::lan() }, &[A, B]);
     world.kill(B);
     forge_gossip(&mut world, UNKNOWN_NODE, &[alive(C, 0)]);
     assert_eq!(world.known(A, C), Some((Status::Alive, 0)));

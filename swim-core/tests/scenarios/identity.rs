@@ -183,7 +183,6 @@ fn the_loser_of_an_id_conflict_rejoins_when_the_winner_is_gone() {
     assert_eq!((known.address, known.status), (Some(loser), Status::Alive));
 }
 
-/// After a temporary partition, the two meet again, and one of them goes silent again.
 #[test]
 fn a_conflict_is_resolved_again_after_the_loser_has_taken_the_id_of_a_paused_winner() {
     let mut world = rivals();
@@ -219,6 +218,7 @@ fn one_of_two_nodes_that_join_in_turn_gets_the_id_of_a_crashed_member() {
     assert!(matches!(world.node(A).member(B).unwrap().address, Some(50 | 51)));
 }
 
+/// After a temporary partition, the two meet again, and one of them goes silent again.
 #[test]
 fn an_id_does_not_alternate_when_the_winner_was_only_unreachable() {
     let mut world = rivals();
@@ -504,4 +504,17 @@ fn a_rival_that_announces_a_forbidden_address_is_not_pinged() {
         world.run(10_000);
         assert!(world.sent().iter().all(|sent| sent.to != 200), "standing {standing}");
     }
+}
+
+#[test]
+fn a_third_node_with_the_same_id_is_pinged_when_a_rival_names_it() {
+    let mut world = cluster(quiet(), &[A, B, C]);
+    let header = Header { period: 1, ..world.header(A) };
+    let generation = world.node(A).local().generation;
+    let [rival, third] = [50, 51].map(|address| {
+        Update::alive(id(A), NodeInfo::new(at(0), generation.wrapping_add(address), address))
+    });
+    world.hand(A, 50, &forge(&header, ping(7, A), &[rival, third])).unwrap();
+    world.run(100);
+    assert!(world.sent().iter().any(|sent| sent.to == 51));
 }

@@ -124,6 +124,7 @@ mod icmp_capability;
 mod identity;
 mod isolation;
 mod join_leave;
+mod key_addresses;
 mod layer;
 mod leaf;
 mod memory;

@@ -8,27 +8,18 @@
 //! new key, move it to the first line, remove the old one. After each change, all members read
 //! their files again ([`Swim::set_keys`](crate::Swim::set_keys); `swim agent` does so on SIGHUP).
 
-mod change;
-
-use std::fs::{self, File, OpenOptions};
-use std::io::{self, Read, Write};
+use std::fs::{File, OpenOptions};
+use std::io::{self, Read};
 use std::path::Path;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use base64ct::{Base64, Encoding};
-use swim_protocol::{KEY_LEN, Key, KeyId, KeyRing, KeyTextError};
+use swim_protocol::{KeyRing, KeyTextError};
 use thiserror::Error;
 use zeroize::Zeroizing;
 
-use crate::disk::private_file;
-
-pub use change::{KeyChange, KeyChangeError, change};
-
 /// The longest file, with comments.
 const FILE_LEN_MAX: usize = 64 << 10;
-/// The length of a key in Base64.
-const TEXT_LEN: usize = KEY_LEN.div_ceil(3) * 4;
 /// How long to wait for the writer of a pipe.
 const PIPE_WAIT_MAX: Duration = Duration::from_secs(5);
 const PIPE_DELAY: Duration = Duration::from_millis(10);
@@ -81,66 +72,6 @@ fn text_for(reader: Reader, path: &Path) -> Result<Zeroizing<String>, KeyFileErr
     Ok(Zeroizing::new(text.map_err(|_| KeyFileError::NotText)?.to_owned()))
 }
 
-/// The id of the key in a line of a file.
-///
-/// # Errors
-///
-/// The line has no key.
-pub fn id(line: &str) -> Result<KeyId, KeyFileError> {
-    key_id(without_comment(line), 1)
-}
-
-/// Generates a key. Returns its id, and a line for a file of keys with the id in a comment.
-///
-/// # Errors
-///
-/// The random number generator of the system failed.
-pub fn generate() -> io::Result<(KeyId, KeyLine)> {
-    let mut bytes = Zeroizing::new([0; KEY_LEN]);
-    getrandom::fill(bytes.as_mut_slice()).map_err(io::Error::other)?;
-    let id = Key::new(*bytes).id();
-    let mut text = Zeroizing::new([0; TEXT_LEN]);
-    let text = Base64::encode(bytes.as_slice(), text.as_mut_slice()).map_err(io::Error::other)?;
-    let comment = format!("  # key {id}\n");
-    let mut line = Zeroizing::new(String::with_capacity(text.len() + comment.len()));
-    line.push_str(text);
-    line.push_str(&comment);
-    Ok((id, KeyLine(line)))
-}
-
-/// A line for a file of keys: made by [`generate`]. Its bytes are overwritten when it is dropped.
-pub struct KeyLine(Zeroizing<String>);
-
-impl std::ops::Deref for KeyLine {
-    type Target = String;
-
-    fn deref(&self) -> &String {
-        &self.0
-    }
-}
-
-/// Without the key.
-impl std::fmt::Debug for KeyLine {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("KeyLine").finish_non_exhaustive()
-    }
-}
-
-/// Writes a new file that only its owner may read.
-///
-/// # Errors
-///
-/// The file exists, or cannot be written.
-pub fn create(path: &Path, line: &str) -> io::Result<()> {
-    let mut file = private_file::create(path)?;
-    let written = file.write_all(line.as_bytes()).and_then(|()| file.sync_all());
-    if written.is_err() {
-        // The next try would find a file without a key.
-        let _ = fs::remove_file(path);
-    }
-    written
-}
-
 /// Does not wait until a pipe has a writer.
 fn open(path: &Path) -> io::Result<File> {
     let mut options = OpenOptions::new();
@@ -174,20 +105,6 @@ fn fill(file: &mut File, text: &mut [u8]) -> io::Result<usize> {
 
 fn parse(text: &str) -> Result<KeyRing, KeyFileError> {
     Ok(KeyRing::from_text(text)?)
-}
-
-fn without_comment(line: &str) -> &str {
-    line.split('#').next().unwrap_or_default().trim()
-}
-
-/// The id of the one key in `text`, which is the line with the number `line`, without its comment.
-fn key_id(text: &str, line: usize) -> Result<KeyId, KeyFileError> {
-    match KeyRing::from_text(text) {
-        Ok(ring) if !text.contains('\n') => Ok(ring.primary()),
-        Err(KeyTextError::WrongLen { len, .. }) => Err(KeyTextError::WrongLen { line, len }.into()),
-        Err(KeyTextError::NoKey) => Err(KeyTextError::WrongLen { line, len: 0 }.into()),
-        _ => Err(KeyTextError::Malformed { line }.into()),
-    }
 }
 
 #[cfg(unix)]
@@ -273,9 +190,16 @@ pub enum KeyFileError {
 
 #[cfg(test)]
 mod tests {
-    use swim_protocol::KeyError;
+    use swim_protocol::{KeyError, KeyId};
 
     use super::*;
+
+    /// The id and the line of a key that depends on `number`, which is below 26.
+    fn key(number: usize) -> (KeyId, String) {
+        let line =
+            format!("{}A=  # a key\n", char::from(b'A' + number as u8).to_string().repeat(42));
+        (parse(&line).unwrap().primary(), line)
+    }
 
     fn ids(ring: &KeyRing) -> Vec<KeyId> {
         ring.ids().collect()
@@ -283,17 +207,17 @@ mod tests {
 
     #[test]
     fn a_file_holds_the_primary_key_first_and_comments() {
-        let [(one, first), (two, second)] = [(); 2].map(|()| generate().unwrap());
-        let text = format!("# of the cluster prod\n\n  {}{}", *first, *second);
+        let [(one, first), (two, second)] = [0, 1].map(key);
+        let text = format!("# of the cluster prod\n\n  {first}{second}");
         assert_eq!(ids(&parse(&text).unwrap()), [one, two]);
         assert_ne!(one, two);
     }
 
     #[test]
     fn an_invalid_key_is_reported_by_its_line_and_not_quoted() {
-        let (_, good) = generate().unwrap();
+        let (_, good) = key(1);
         for bad in ["secret", &good[1..44], &"A".repeat(400)] {
-            let error = parse(&format!("{}{bad}\n", *good)).unwrap_err();
+            let error = parse(&format!("{good}{bad}\n")).unwrap_err();
             assert!(
                 matches!(error, KeyFileError::Text(KeyTextError::Malformed { line: 2 })),
                 "{bad}: {error}"
@@ -301,7 +225,7 @@ mod tests {
             assert!(!format!("{error} {error:?}").contains(bad), "{error}");
         }
         for (bad, len) in [("AAAA", 3), ("//////////8=", 8), (&"A".repeat(32), 24)] {
-            let error = parse(&format!("{}{bad}\n", *good)).unwrap_err();
+            let error = parse(&format!("{good}{bad}\n")).unwrap_err();
             let expected = format!("line 2: 32 bytes are needed, this has {len}");
             assert_eq!(error.to_string(), expected);
         }
@@ -310,8 +234,7 @@ mod tests {
 
     #[test]
     fn more_keys_than_a_ring_holds_are_refused() {
-        let text: String =
-            (0..=swim_protocol::KEYS_MAX).map(|_| (*generate().unwrap().1).clone()).collect();
+        let text: String = (0..=swim_protocol::KEYS_MAX).map(|number| key(number).1).collect();
         let error = parse(&text).unwrap_err();
         assert!(
             matches!(

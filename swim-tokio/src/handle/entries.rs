@@ -9,7 +9,7 @@ use tokio::time;
 use crate::shared::{Command, EntryError, MemberInfo};
 
 use super::Swim;
-use super::entry_watch::{EntryWatch, Selection};
+use super::entry_watch::{ChangedMembers, EntryWatch, Selection};
 use super::watch::Scope;
 
 /// The time between two looks whether everything is here.
@@ -126,14 +126,14 @@ impl Entries {
 
     /// The value of an entry. Does not wait.
     pub fn get(&self, member: NodeId, key: &str) -> Option<Arc<[u8]>> {
-        self.0.shared.view.replica()?.state.get(member, key).cloned()
+        self.0.shared.view.replica()?.state().get(member, key).cloned()
     }
 
     /// The entries of a member whose keys begin with `prefix`, in the order of the keys. Does not
     /// wait.
     pub fn of(&self, member: NodeId, prefix: &str) -> Vec<(Arc<str>, Arc<[u8]>)> {
         let Some(replica) = self.0.shared.view.replica() else { return Vec::new() };
-        let entries = replica.state.entries(member, prefix);
+        let entries = replica.state().entries(member, prefix);
         entries.map(|(key, value)| (Arc::clone(key), Arc::clone(value))).collect()
     }
 
@@ -143,7 +143,7 @@ impl Entries {
         let view = &self.0.shared.view;
         let with_value = |member: MemberInfo| {
             let replica = view.replica()?;
-            let value = replica.state.get(member.id, key)?;
+            let value = replica.state().get(member.id, key)?;
             replica.counts(view, member.id).then(|| (member, Arc::clone(value)))
         };
         let members = self.0.members().into_iter().filter(|member| view.works(member));
@@ -170,6 +170,29 @@ impl Entries {
     pub fn watch(&self, prefix: &str) -> EntryWatch {
         let view = Arc::clone(&self.0.shared.view);
         Selection { view, prefix: prefix.into(), scope: Scope::Working }.watch()
+    }
+
+    /// Calls `visit` with each entry of a live member whose key begins with `prefix`, in the order
+    /// of the keys and without a copy. Skips entries that a [watch](Self::watch) with suspected
+    /// members would not list.
+    ///
+    /// The member waits for `visit`, so it must be quick, and must not call this `Swim`.
+    pub fn for_each(
+        &self,
+        member: NodeId,
+        prefix: &str,
+        mut visit: impl FnMut(&Arc<str>, &Arc<[u8]>),
+    ) {
+        let view = &self.0.shared.view;
+        if let Some(replica) = view.replica().filter(|replica| replica.counts(view, member)) {
+            replica.state().entries(member, prefix).for_each(|(key, value)| visit(key, value));
+        }
+    }
+
+    /// Tracks whose entries below `prefix` have changed. Unlike a [watch](Self::watch) it keeps no
+    /// copy of them, so it suits an index with a memory budget of its own.
+    pub fn changed_members(&self, prefix: &str) -> ChangedMembers {
+        ChangedMembers::new(Arc::clone(&self.0.shared.view), prefix)
     }
 
     /// Waits until this member is synchronised: it has all entries and values of a member that is
@@ -215,13 +238,13 @@ impl Entries {
     /// all others wait too. It has their entries then. Does not wait.
     pub fn awaits_bootstrap(&self) -> bool {
         let replica = self.0.shared.view.replica();
-        replica.is_some_and(|replica| replica.awaits_bootstrap && !replica.state.is_complete())
+        replica.is_some_and(|replica| replica.awaits_bootstrap())
     }
 
     /// The members whose entries are not here because they exceed the [room](crate::EntryOptions),
     /// with their length in bytes, as far as it is known.
     pub fn refused(&self) -> Vec<(NodeId, u64)> {
         let replica = self.0.shared.view.replica();
-        replica.map_or_else(Vec::new, |replica| replica.state.refused().collect())
+        replica.map_or_else(Vec::new, |replica| replica.state().refused().collect())
     }
 }

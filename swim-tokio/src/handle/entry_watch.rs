@@ -30,6 +30,18 @@ pub struct Entry {
 /// All changes of one [`update`](crate::Entries::update) come together.
 pub type EntryWatch = Watch<Entry>;
 
+/// The members whose entries may have changed: made by
+/// [`Entries::changed_members`](crate::Entries::changed_members).
+#[derive(Debug)]
+pub struct ChangedMembers {
+    view: Arc<View>,
+    prefix: Box<str>,
+    changes: Receiver<ChangedEntry>,
+    changed: BTreeSet<NodeId>,
+    /// The members that were reported. After missed changes, they are reported again.
+    known: BTreeSet<NodeId>,
+}
+
 /// The member and the key of an entry.
 type EntryId = (NodeId, Arc<str>);
 
@@ -57,6 +69,47 @@ impl Entry {
     /// An entry with these fields, for tests of code that reads entries.
     pub fn new(member: NodeId, key: &str, value: impl AsRef<[u8]>) -> Self {
         Self { member, key: key.into(), value: value.as_ref().into() }
+    }
+}
+
+impl ChangedMembers {
+    pub(super) fn new(view: Arc<View>, prefix: &str) -> Self {
+        let changes = view.entry_changes();
+        let (changed, known) = Default::default();
+        let mut members = Self { view, prefix: prefix.into(), changes, changed, known };
+        members.update(None);
+        members
+    }
+
+    /// The members whose entries or health may have changed since the last call; at first, all that
+    /// have entries. Read their entries with [`Entries::for_each`](crate::Entries::for_each). Does
+    /// not wait.
+    pub fn take(&mut self) -> BTreeSet<NodeId> {
+        self.follow();
+        self.known.extend(&self.changed);
+        if self.known.len() > 2 * self.view.read().len() {
+            self.known.retain(|&member| self.view.status(member).is_some());
+        }
+        std::mem::take(&mut self.changed)
+    }
+}
+
+impl Follow for ChangedMembers {
+    type Change = ChangedEntry;
+
+    fn changes(&mut self) -> &mut Receiver<ChangedEntry> {
+        &mut self.changes
+    }
+
+    fn update(&mut self, change: Option<ChangedEntry>) {
+        let Some((member, key)) = change else {
+            self.changed.extend(&self.known);
+            self.changed.extend(self.view.replica().iter().flat_map(|it| it.state().members()));
+            return;
+        };
+        if key.is_none_or(|key| key.starts_with(&*self.prefix)) {
+            self.changed.insert(member);
+        }
     }
 }
 
@@ -106,7 +159,7 @@ impl EntryTracker {
     /// The members that have entries, here or in the replica.
     fn members(&self) -> BTreeSet<NodeId> {
         let replica = self.selection.view.replica();
-        let mut members: BTreeSet<_> = replica.iter().flat_map(|it| it.state.members()).collect();
+        let mut members: BTreeSet<_> = replica.iter().flat_map(|it| it.state().members()).collect();
         drop(replica);
         members.extend(self.entries.present.keys().map(|(member, _)| *member));
         members
@@ -146,14 +199,14 @@ impl Follow for EntryTracker {
         let Some(replica) = view.replica() else { return };
         let is_listed = self.selection.has(&replica, member);
         if let Some(key) = key {
-            let value = replica.state.get(member, &key).filter(|_| is_listed).cloned();
+            let value = replica.state().get(member, &key).filter(|_| is_listed).cloned();
             drop(replica);
             self.entries.set((member, key), value);
             return;
         }
         let mut entries = Vec::new();
         if is_listed {
-            let present = replica.state.entries(member, prefix);
+            let present = replica.state().entries(member, prefix);
             entries.extend(present.map(|(key, value)| ((member, key.clone()), value.clone())));
         }
         drop(replica);
@@ -162,7 +215,7 @@ impl Follow for EntryTracker {
 }
 
 /// The range of all entries of a member.
-pub(super) fn keys_of(member: NodeId) -> (Bound<EntryId>, Bound<EntryId>) {
+fn keys_of(member: NodeId) -> (Bound<EntryId>, Bound<EntryId>) {
     let end = match member.number().checked_add(1) {
         Some(next) => Bound::Excluded((NodeId::new(next), Arc::default())),
         None => Bound::Unbounded,

@@ -23,7 +23,8 @@ impl Swim {
         keys: KeyRing,
         encryption_mode: EncryptionMode,
     ) -> Result<(), CallError<KeyFailure>> {
-        let nonces = nonces().map_err(|error| Rejected(KeyFailure::NoRandomness(error.kind())))?;
+        let nonces = nonces(self.shared.clock.unix_time())
+            .map_err(|error| Rejected(KeyFailure::NoRandomness(error.kind())))?;
         let set_keys = |reply| Command::SetKeys(keys, encryption_mode, nonces, reply);
         self.call(set_keys).await?.map_err(|error| Rejected(KeyFailure::MetadataTooLong(error)))
     }

@@ -11,7 +11,7 @@ use tokio::sync::watch;
 
 use super::changes::{Changes, Follow, Tracked};
 use super::watch::{Scope, SharedList, Source, Tracker, Watch};
-use crate::shared::{MemberInfo, View};
+use crate::shared::{Clock, MemberInfo, View};
 
 /// A new member learns of many others at once.
 const SETTLE_TIME: Duration = Duration::from_millis(5);
@@ -75,7 +75,7 @@ impl MemberWatch {
     /// # Ok::<(), swim_tokio::TagsError>(())
     /// ```
     pub fn fixed(members: impl IntoIterator<Item = MemberInfo>) -> Self {
-        let view = View::default();
+        let view = View::new(Clock::start(None));
         for member in members {
             view.set(member.id, Some(member));
         }
@@ -160,7 +160,7 @@ impl Source<MemberInfo> for Members {
 impl MemberTracker {
     fn new(selection: Selection) -> Self {
         let changes = selection.view.changes.subscribe();
-        let mut tracker = Self { selection, members: Tracked::new(is_same), changes };
+        let mut tracker = Self { selection, members: Tracked::new(MemberInfo::is_same), changes };
         tracker.update(None);
         tracker
     }
@@ -206,15 +206,6 @@ impl Follow for MemberTracker {
     }
 }
 
-pub(super) fn is_same(one: &MemberInfo, other: &MemberInfo) -> bool {
-    one.address == other.address
-        && one.generation == other.generation
-        && one.metadata == other.metadata
-        && one.status == other.status
-        && one.asleep == other.asleep
-        && one.paused == other.paused
-}
-
 #[cfg(test)]
 mod tests {
     use swim_protocol::Status;
@@ -255,7 +246,7 @@ mod tests {
 
     #[test]
     fn suspected_and_sleeping_members_are_listed_on_request_and_in_an_isolation() {
-        let view = Arc::new(View::default());
+        let view = Arc::new(View::new(Clock::start(None)));
         let mut working = MemberWatch::of(Arc::clone(&view), Arc::new(|_| true));
         let living = working.clone().with_suspected();
         let member = MemberInfo::named("cache", &[]).unwrap();

@@ -7,7 +7,6 @@ use swim_messages::{Answer, Filter, Kind, NamedEvent};
 use swim_protocol::NodeId;
 use tokio::sync::mpsc;
 
-use crate::random::random;
 use crate::shared::{Command, Message, Query, Question, SendError, call, mailbox::Receiver};
 
 use super::Swim;
@@ -222,7 +221,7 @@ impl Swim {
 
     /// A question with a new number. Answers to a former run of this member do not match.
     fn question(&self, filter: &str, name: &str, payload: &[u8]) -> (u32, Vec<u8>) {
-        let number = random() as u32;
+        let number = self.shared.random.u64() as u32;
         let question = swim_messages::Question { number, filter: Filter(filter), name, payload };
         let len = filter.len().saturating_add(name.len()).saturating_add(payload.len());
         (number, encode(len, |buffer| question.write(buffer)))

@@ -113,10 +113,13 @@ impl FormerMembers {
         let left = known().filter(|(_, member)| member.status == Status::Left);
         let left = left.map(move |(address, member)| saved(LastState::Left, (member.id, address)));
         // A snapshot ends with the lost members.
-        let lost = node.snapshot().skip(node.live_count()).filter_map(|record| match record {
+        let reachable_count = node.live_count() - node.withheld_count();
+        let lost = node.snapshot().skip(reachable_count).filter_map(|record| match record {
             SnapshotRecord::Local { .. } => None,
             SnapshotRecord::Member { id, address } => Some((id, address)),
         });
+        // Withheld members are lost for the protocol, but were saved as alive above.
+        let lost = lost.filter(|(id, _)| !node.member(*id).is_some_and(|member| member.withheld));
         let is_waiting = self.left_at.is_some();
         let waiting = self.left.iter().filter(move |_| is_waiting);
         let waiting = waiting.map(|(id, address)| (*id, *address));

@@ -91,15 +91,15 @@ impl ValuesFile {
 
     /// Decides what becomes of the file that this member has found, once it is synchronised, or
     /// knows that there is no synchronised member (`is_cluster_new`).
-    pub(super) fn decide(&mut self, shared: &Shared, is_cluster_new: bool) {
+    pub(super) fn decide(&mut self, node: &Node, shared: &Shared, is_cluster_new: bool) {
         if self.found.is_none() {
             return;
         }
         let Some(mut replica) = shared.view.replica() else { return };
-        let is_due = replica.state.is_complete() || (is_cluster_new && replica.has_foreign_file);
+        let is_due = replica.state().is_complete() || (is_cluster_new && replica.has_foreign_file);
         let Some(found) = self.found.take_if(|_| is_due) else { return };
         let report = if std::mem::take(&mut replica.has_foreign_file) {
-            self.decide_on_foreign(&found, &mut replica, is_cluster_new, shared.clock.now())
+            self.decide_on_foreign(node, &found, &mut replica, is_cluster_new, shared.clock.now())
         } else {
             self.keep_if_superseded(&found, &replica)
         };
@@ -125,7 +125,7 @@ impl ValuesFile {
         if replica.has_foreign_file {
             return false;
         }
-        let revision = replica.values.revision();
+        let revision = replica.values().revision();
         if self.revision != Some(revision) {
             return true;
         }
@@ -145,11 +145,12 @@ impl ValuesFile {
         if !self.is_outdated(shared) {
             return None;
         }
-        let replica = shared.view.replica()?;
-        self.revision = Some(replica.values.revision());
+        let mut replica = shared.view.replica()?;
+        self.revision = Some(replica.values().revision());
         self.written_at = Some(shared.clock.now());
-        self.saving = Some(replica.latest_write);
-        let values = SavedValues { origin: self.origin.clone(), bytes: replica.save_values() };
+        self.saving = Some(replica.requested_write());
+        let bytes = replica.change(|it| it.save_values(shared.clock.now()));
+        let values = SavedValues { origin: self.origin.clone(), bytes };
         Some(Save { copy: self.copy.clone(), path: self.path.clone(), values })
     }
 
@@ -173,14 +174,14 @@ impl ValuesFile {
         if saved.origin.is_same_cluster(&self.origin) {
             let restored = replica.restore_values(&saved.bytes, shared.clock.now());
             restored.map_err(|error| error.to_string())?;
-            self.revision = Some(replica.values.revision());
+            self.revision = Some(replica.values().revision());
             if saved.origin != self.origin {
                 self.revision = None;
             }
         } else {
             replica.has_foreign_file = true;
             // Otherwise members without a disk could bootstrap an empty cluster meanwhile.
-            replica.state.withhold_bootstrap(saved.origin.label == self.origin.label);
+            replica.change(|it| it.withhold_bootstrap(saved.origin.label == self.origin.label));
         }
         self.found = Some(saved);
         Ok(())
@@ -201,22 +202,23 @@ impl ValuesFile {
     /// the same, and the cluster new and empty, or marked by a member that found it so.
     fn decide_on_foreign(
         &mut self,
+        node: &Node,
         found: &SavedValues,
         replica: &mut Replica,
         is_cluster_new: bool,
         now: Instant,
     ) -> Option<DataError> {
         self.revision = None;
-        replica.state.withhold_bootstrap(false);
+        replica.change(|it| it.withhold_bootstrap(false));
         let markers = found.origin.markers();
-        let is_continued = markers.iter().any(|marker| replica.values.get(marker).is_some());
-        let is_empty = is_cluster_new && replica.values.versions("").next().is_none();
+        let is_continued = markers.iter().any(|marker| replica.values().get(marker).is_some());
+        let is_empty = is_cluster_new && replica.values().versions("").next().is_none();
         let belongs_here = found.origin.label == self.origin.label && (is_continued || is_empty);
         if belongs_here && replica.restore_values(&found.bytes, now).is_ok() {
             if !is_continued {
                 let tombstones: Vec<_> = markers.into_iter().map(|key| (key, None)).collect();
                 // Without the marker, members that start later only move their files aside.
-                let _ = replica.update_values(&tombstones, now);
+                let _ = replica.update_values(node, &tombstones, now);
             }
             return None;
         }
@@ -227,7 +229,7 @@ impl ValuesFile {
     /// An operator who has put a backup in place of the file expects its deleted keys to return.
     /// They do not, and the file is about to be replaced.
     fn keep_if_superseded(&mut self, found: &SavedValues, replica: &Replica) -> Option<DataError> {
-        let is_deleted = |key| replica.values.get(key).is_some_and(|it| it.value.is_none());
+        let is_deleted = |key| replica.values().get(key).is_some_and(|it| it.value.is_none());
         let saved = read_saved_values(&found.bytes).ok()?;
         let deleted = saved.iter().filter(|(key, _)| is_deleted(key)).count();
         if deleted == 0 {

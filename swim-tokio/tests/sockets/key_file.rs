@@ -1,9 +1,12 @@
 //! Files of keys: which users may read them, and that none is lost.
 
 use std::fs;
-use std::path::PathBuf;
+use std::io::Write;
+use std::path::{Path, PathBuf};
 
 use swim_tokio::key_file::{self, KeyFileError};
+
+const KEY: &str = "AAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8=\n";
 
 /// A path in a directory of this test alone.
 fn path(name: &str) -> PathBuf {
@@ -14,17 +17,8 @@ fn path(name: &str) -> PathBuf {
     path
 }
 
-#[test]
-fn a_created_file_is_read_again_and_never_overwritten() {
-    let path = path("created");
-    let (id, line) = key_file::generate().unwrap();
-    key_file::create(&path, &line).unwrap();
-    let ring = key_file::read(&path).unwrap();
-    assert_eq!(ring.ids().collect::<Vec<_>>(), [id]);
-    let (_, other) = key_file::generate().unwrap();
-    let error = key_file::create(&path, &other).unwrap_err();
-    assert_eq!(error.kind(), std::io::ErrorKind::AlreadyExists);
-    assert_eq!(key_file::read(&path).unwrap().primary(), id);
+fn create(path: &Path, text: &str) {
+    swim_tokio::private_file::create(path).unwrap().write_all(text.as_bytes()).unwrap();
 }
 
 #[cfg(unix)]
@@ -33,7 +27,7 @@ fn a_file_that_others_may_read_or_write_is_refused() {
     use std::os::unix::fs::PermissionsExt;
 
     let path = path("exposed");
-    key_file::create(&path, &key_file::generate().unwrap().1).unwrap();
+    create(&path, KEY);
     assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o600);
     for mode in [0o640, 0o604, 0o620, 0o602, 0o666] {
         fs::set_permissions(&path, fs::Permissions::from_mode(mode)).unwrap();
@@ -47,7 +41,7 @@ fn a_file_that_others_may_read_or_write_is_refused() {
 #[test]
 fn a_file_without_end_is_not_read_to_its_end() {
     let path = path("long");
-    key_file::create(&path, &"#".repeat(1 << 20)).unwrap();
+    create(&path, &"#".repeat(1 << 20));
     assert!(matches!(key_file::read(&path), Err(KeyFileError::TooLong)));
 }
 
@@ -72,7 +66,7 @@ fn a_pipe_is_read_and_one_without_a_writer_does_not_block() {
 
     let (reader, mut writer) = std::io::pipe().unwrap();
     let path = PathBuf::from(format!("/dev/fd/{}", reader.as_raw_fd()));
-    let (id, line) = key_file::generate().unwrap();
+    let (id, line) = (swim_tokio::KeyRing::from_text(KEY).unwrap().primary(), KEY);
     let writing = std::thread::spawn(move || {
         std::thread::sleep(std::time::Duration::from_millis(100));
         writer.write_all(line.as_bytes()).unwrap();

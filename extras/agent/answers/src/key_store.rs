@@ -6,13 +6,14 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
 use serde::{Deserialize, Serialize};
-use swim_tokio::key_file::{self, KeyChange, KeyChangeError};
+use swim_tokio::key_file;
 use swim_tokio::{EncryptionMode, KeyId, KeyRing, NodeId, Status, Swim, blocking};
 use tokio::sync::{Mutex as AsyncMutex, Notify};
 
 use super::missed_keys::InstalledKeys;
 use super::reservation::Reservation;
 use super::shown::is_shown;
+use crate::key_editing::{self, KeyChange, KeyChangeError};
 use crate::with_causes;
 
 /// Absent members in one answer. One is enough to refuse a change.
@@ -210,14 +211,14 @@ impl KeyStore {
         let text = blocking::run(move || Ok(key_file::text_of(&file))).await;
         let Ok(Ok(text)) = text else { return Vec::new() };
         let installed = lock(&self.0.installed);
-        let is_new = |line: &&str| key_file::id(line).is_ok_and(|id| installed.is_new(id));
+        let is_new = |line: &&str| key_editing::id(line).is_ok_and(|id| installed.is_new(id));
         text.lines().filter(is_new).map(str::to_owned).collect()
     }
 
     /// Whether this agent has never had the key in this line of a key file.
     pub(crate) fn lacks(&self, line: &str) -> bool {
         let is_missing = |id| !self.ids().contains(&id) && !lock(&self.0.installed).is_known(id);
-        key_file::id(line).is_ok_and(is_missing)
+        key_editing::id(line).is_ok_and(is_missing)
     }
 
     /// A key change need not wait for this member.
@@ -269,7 +270,7 @@ fn change(path: &Path, step: &KeyStep, in_use: &[KeyId]) -> Result<KeyRing, Stri
         KeyStep::Use(id) => KeyChange::Use(id_of(id)?),
         KeyStep::Remove(id) => KeyChange::Remove(id_of(id)?),
     };
-    key_file::change(path, change).map_err(|error| match error {
+    key_editing::change(path, change).map_err(|error| match error {
         // This is not about the file.
         KeyChangeError::NotOneKey => error.to_string(),
         error => format!("key file {}: {error}", path.display()),
@@ -295,8 +296,8 @@ mod tests {
     #[tokio::test]
     async fn a_new_key_is_in_use_and_no_other_change_of_the_file() {
         let file = std::env::temp_dir().join(format!("swim-keys-{}", std::process::id()));
-        let [(_, old), (new, line)] = [(); 2].map(|()| key_file::generate().unwrap());
-        key_file::create(&file, &old).unwrap();
+        let [(_, old), (new, line)] = [(); 2].map(|()| key_editing::generate().unwrap());
+        key_editing::create(&file, &old).unwrap();
         let ring = read(&file).unwrap();
         let builder = Swim::builder("a").bind("127.0.0.1:0").keys(ring.clone());
         let swim = builder.start().await.unwrap();
@@ -308,9 +309,9 @@ mod tests {
         assert_eq!(swim.diagnostics().key_ids().await.unwrap(), store.ids());
 
         // The agent has not read this change, which would cut it off.
-        let (_, foreign) = key_file::generate().unwrap();
+        let (_, foreign) = key_editing::generate().unwrap();
         std::fs::write(&file, &*foreign).unwrap();
-        let (_, line) = key_file::generate().unwrap();
+        let (_, line) = key_editing::generate().unwrap();
         let install = KeyRequest::Change(KeyStep::Install(line.to_string()));
         let refused = store.apply(install, swim.id()).await.unwrap_err();
         assert!(refused.contains("has changed"), "{refused}");

@@ -8,6 +8,7 @@
 
 mod answers;
 mod bind;
+pub mod key_editing;
 pub mod key_store;
 mod missed_keys;
 mod reservation;

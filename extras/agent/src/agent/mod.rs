@@ -22,6 +22,7 @@ mod wakeups;
 use std::net::SocketAddr;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use swim_services::Catalog;
 use swim_tokio::Swim;
 use tokio::sync::mpsc;
 
@@ -52,6 +53,7 @@ pub use wakeups::Wakeups;
 #[derive(Clone)]
 pub struct Agent {
     pub swim: Swim,
+    pub catalog: Catalog,
     pub feed: Feed,
     pub keys: KeyStore,
     pub tags: SavedTags,

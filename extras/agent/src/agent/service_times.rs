@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
-use swim_tokio::{Instance, NodeId, ServiceEntry, Swim};
+use swim_services::{Catalog, Instance, ServiceEntry};
+use swim_tokio::NodeId;
 
 use super::lock;
 use crate::clock::unix_ms;
@@ -24,9 +25,9 @@ struct Seen {
 
 impl ServiceTimes {
     /// Runs until the agent ends.
-    pub async fn follow(self, swim: Swim) {
+    pub async fn follow(self, catalog: Catalog) {
         // The catalog has a memory budget, which a watch of all entries would not have.
-        let instances = swim.services().with_failing();
+        let instances = catalog.services().with_failing();
         let mut former: Arc<[Instance]> = Arc::default();
         let changes = instances.wait_for(|_| {
             let list = instances.list();

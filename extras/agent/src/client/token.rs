@@ -7,6 +7,7 @@ use std::sync::{Arc, PoisonError, RwLock};
 use axum::http::HeaderMap;
 use axum::http::header::AUTHORIZATION;
 use ctutils::CtEq;
+use swim_answers::key_editing;
 use swim_tokio::key_file::{self, KeyFileError};
 use zeroize::Zeroizing;
 
@@ -93,7 +94,7 @@ impl Token {
     ///
     /// The random number generator of the system failed.
     pub fn random() -> io::Result<Self> {
-        let (_, line) = key_file::generate()?;
+        let (_, line) = key_editing::generate()?;
         let word = line.split_whitespace().next().and_then(Self::new);
         word.ok_or_else(|| io::Error::other("no token"))
     }

@@ -3,7 +3,7 @@
 use std::io::{self, Write};
 use std::path::PathBuf;
 
-use swim_tokio::key_file;
+use swim_answers::key_editing;
 
 use crate::failure::Failure;
 
@@ -29,10 +29,11 @@ pub struct Args {
 /// The system has no random numbers, the file exists or cannot be written, or standard output is
 /// closed.
 pub fn run(args: Args) -> Result<(), Failure> {
-    let (id, line) = key_file::generate().map_err(|error| Failure::Runtime(error.to_string()))?;
+    let (id, line) =
+        key_editing::generate().map_err(|error| Failure::Runtime(error.to_string()))?;
     let printed = match &args.out {
         Some(path) => {
-            key_file::create(path, &line).map_err(|error| {
+            key_editing::create(path, &line).map_err(|error| {
                 Failure::Runtime(format!("cannot create {}: {error}", path.display()))
             })?;
             writeln!(io::stdout(), "{id}")

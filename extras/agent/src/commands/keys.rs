@@ -10,6 +10,7 @@ use std::time::Duration;
 use axum::Json;
 use axum::extract::State;
 use serde::{Deserialize, Serialize};
+use swim_answers::key_editing;
 use swim_tokio::{KeyId, key_file};
 use tokio::time::timeout;
 use zeroize::Zeroizing;
@@ -87,7 +88,7 @@ pub async fn run(args: Args, target: &Target) -> Result<(), Failure> {
     }
     let client = target.client().await?;
     let installed = args.install.map(|file| new_key(file.as_deref())).transpose()?;
-    let installed_id = installed.as_deref().map(key_file::id).transpose();
+    let installed_id = installed.as_deref().map(key_editing::id).transpose();
     let installed_id = installed_id
         .map_err(|error| Failure::Runtime(format!("the new key cannot be used: {error}")))?;
     let install = installed.map(KeyStep::Install);
@@ -107,7 +108,7 @@ pub async fn run(args: Args, target: &Target) -> Result<(), Failure> {
 fn new_key(file: Option<&Path>) -> Result<String, Failure> {
     let Some(file) = file else {
         let generated =
-            key_file::generate().map_err(|error| Failure::Runtime(error.to_string()))?;
+            key_editing::generate().map_err(|error| Failure::Runtime(error.to_string()))?;
         return Ok(generated.1.to_string());
     };
     let text = match file.to_str() {
@@ -283,8 +284,8 @@ mod tests {
         use std::os::unix::fs::PermissionsExt;
 
         let file = std::env::temp_dir().join(format!("swim-exposed-{}", std::process::id()));
-        let (_, line) = key_file::generate().unwrap();
-        key_file::create(&file, &format!("# prod\n{}", *line)).unwrap();
+        let (_, line) = key_editing::generate().unwrap();
+        key_editing::create(&file, &format!("# prod\n{}", *line)).unwrap();
         assert_eq!(new_key(Some(&file)).unwrap(), line.trim_end());
         fs::set_permissions(&file, fs::Permissions::from_mode(0o644)).unwrap();
         let error = new_key(Some(&file)).unwrap_err().to_string();

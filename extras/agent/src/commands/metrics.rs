@@ -7,6 +7,7 @@ use std::sync::atomic::Ordering;
 use axum::extract::State;
 use axum::http::header::CONTENT_TYPE;
 use axum::response::IntoResponse;
+use swim_services::Catalog;
 use swim_tokio::{MessageStats, SocketStats, Stats, Status, Swim};
 
 use super::consul;
@@ -71,7 +72,7 @@ pub async fn show(State(agent): State<Agent>) -> Result<impl IntoResponse, Refus
     add_agent(&mut metrics, &agent);
     add_state(&mut metrics, &agent.swim);
     add_values(&mut metrics, &agent.swim);
-    add_services(&mut metrics, &agent.swim);
+    add_services(&mut metrics, &agent.catalog);
     for Counter { name, value, doc } in counters(&agent.swim).await? {
         let name = format!("swim_{}_total", with_unit_last(&name));
         add(&mut metrics, "counter", &name, &without_markup(doc), [("", value)]);
@@ -135,19 +136,19 @@ fn add_values(metrics: &mut String, swim: &Swim) {
     add(metrics, "gauge", "swim_values_removals", help, [("", stats.removals)]);
 }
 
-fn add_services(metrics: &mut String, swim: &Swim) {
-    let instances = swim.services().with_failing().list();
+fn add_services(metrics: &mut String, catalog: &Catalog) {
+    let instances = catalog.services().with_failing().list();
     let failing = instances.iter().filter(|instance| instance.failing.is_some()).count();
     let states = [("works", instances.len() - failing), ("fails", failing)];
     let values = states.map(|(state, count)| (format!("{{state=\"{state}\"}}"), count));
     let help = "Instances of services of the living members.";
     add(metrics, "gauge", "swim_service_instances", help, values);
-    let ignored = swim.diagnostics().service_entry_count().saturating_sub(instances.len());
+    let ignored = catalog.entry_count().saturating_sub(instances.len());
     let help = "Entries below service/ that are invalid, too many, or against --offered-by.";
     add(metrics, "gauge", "swim_service_entries_ignored", help, [("", ignored)]);
     // Instances with other ids or addresses can have the same labels, which Prometheus refuses.
     let mut own = BTreeMap::new();
-    for instance in instances.iter().filter(|instance| instance.member.id == swim.id()) {
+    for instance in instances.iter().filter(|instance| instance.member.id == catalog.swim().id()) {
         let (name, port) = (&instance.service, instance.address.port());
         let is_up = own.entry(format!("{{service=\"{name}\",port=\"{port}\"}}")).or_insert(1);
         *is_up &= u8::from(instance.failing.is_none());

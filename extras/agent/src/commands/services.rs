@@ -8,7 +8,7 @@ use axum::extract::State;
 use axum::http::StatusCode;
 use clap::Subcommand;
 use serde::{Deserialize, Serialize};
-use swim_tokio::{CheckResult, CheckStatus, Instance, Swim};
+use swim_services::{Catalog, CheckResult, CheckStatus, Instance};
 use tokio::time::timeout;
 
 use super::conclusion::Conclusion;
@@ -208,7 +208,7 @@ pub struct ServiceChange {
 /// Returns the services of living members, in the order of their names.
 pub async fn list(State(agent): State<Agent>) -> Result<Json<Vec<ServiceState>>, Refusal> {
     wait_for_others(&agent, "services").await?;
-    Ok(Json(states(&agent.swim, &agent.service_times, |_| true)))
+    Ok(Json(states(&agent.catalog, &agent.service_times, |_| true)))
 }
 
 /// An error while the agent lacks the services or values of others: a client would take a part of
@@ -225,7 +225,7 @@ pub async fn wait_for_others(
 
 /// Returns the services of the agent after the change.
 pub async fn change_own(
-    State(Agent { swim, services, service_times, .. }): State<Agent>,
+    State(Agent { swim, catalog, services, service_times, .. }): State<Agent>,
     Input(change): Input<ServiceChange>,
 ) -> Result<Json<Vec<ServiceState>>, Refusal> {
     let add: Result<Vec<_>, _> = change.add.iter().map(|it| Definition::of_command(it)).collect();
@@ -239,15 +239,15 @@ pub async fn change_own(
     if !change.resume.is_empty() {
         services.resume(Selection::Named(&change.resume)).await?;
     }
-    Ok(Json(states(&swim, &service_times, |instance| instance.member.id == swim.id())))
+    Ok(Json(states(&catalog, &service_times, |instance| instance.member.id == swim.id())))
 }
 
 fn states(
-    swim: &Swim,
+    catalog: &Catalog,
     times: &ServiceTimes,
     is_listed: impl Fn(&Instance) -> bool,
 ) -> Vec<ServiceState> {
-    let instances = swim.services().with_failing().list();
+    let instances = catalog.services().with_failing().list();
     let listed = instances.iter().filter(|instance| is_listed(instance));
     let mut states: Vec<_> = listed.map(|it| ServiceState::new(it, times)).collect();
     states.sort_by(|one, other| (&one.service, &one.member).cmp(&(&other.service, &other.member)));
@@ -255,8 +255,8 @@ fn states(
 }
 
 /// Explains the state of a service. `None` if no living member offers it.
-pub fn explain(swim: &Swim, name: &str) -> Option<Why> {
-    let instances = swim.service(name).with_failing().list();
+pub fn explain(catalog: &Catalog, name: &str) -> Option<Why> {
+    let instances = catalog.service(name).with_failing().list();
     let failing = instances.iter().filter_map(|it| Some((it, it.failing.as_deref()?)));
     let reasons: Vec<_> = failing
         .map(|(it, reason)| {
@@ -295,6 +295,8 @@ pub fn explain(swim: &Swim, name: &str) -> Option<Why> {
 
 #[cfg(test)]
 mod tests {
+    use swim_tokio::Swim;
+
     use super::*;
 
     #[tokio::test]
@@ -302,7 +304,7 @@ mod tests {
         let swim = Swim::builder("a").bind("127.0.0.1:0").start().await.unwrap();
         let reason = "1 failing=no answer\n2026-01-01T00:00:00.000Z  x db-1  dead";
         swim.entries().set("service/web/1", reason).await.unwrap();
-        let explanation = explain(&swim, "web").unwrap().explanation;
+        let explanation = explain(&Catalog::new(&swim), "web").unwrap().explanation;
         assert!(explanation.ends_with(r"no answer\n2026-01-01T00:00:00.000Z  x db-1  dead"));
     }
 }

@@ -95,11 +95,11 @@ pub struct HistoryLine {
 
 /// Explains the status of a member.
 pub async fn explain(
-    State(Agent { swim, feed, .. }): State<Agent>,
+    State(Agent { swim, catalog, feed, .. }): State<Agent>,
     Path(name): Path<String>,
 ) -> Result<Json<Why>, Refusal> {
     if let Some(service) = name.strip_prefix(SERVICES) {
-        return services::explain(&swim, service).map(Json).ok_or_else(|| unknown(&name));
+        return services::explain(&catalog, service).map(Json).ok_or_else(|| unknown(&name));
     }
     let members = swim.members();
     let id = DisplayName::id_of(&name);
@@ -107,7 +107,7 @@ pub async fn explain(
     let member = members.iter().find(|member| member.id == id);
     let entries = feed.history(id);
     if member.is_none() && entries.is_empty() {
-        return services::explain(&swim, &name).map(Json).ok_or_else(|| unknown(&name));
+        return services::explain(&catalog, &name).map(Json).ok_or_else(|| unknown(&name));
     }
     let reasons = Reasons(swim);
     let is_isolated = feed.readiness.is_isolated(&reasons.0);

@@ -78,6 +78,8 @@ fn convert(event: &Event<SocketAddr>, member: Option<&MemberInfo>) -> Option<Age
             AgentEvent::ClockBehind { seconds: *seconds, by: about(id).name }
         }
         Event::NoWitness => AgentEvent::NoWitness,
+        Event::Isolated => AgentEvent::Isolated,
+        Event::IsolationEnded => AgentEvent::IsolationEnded,
         Event::TableFull => AgentEvent::TableFull,
         other => return convert_address_event(other),
     })

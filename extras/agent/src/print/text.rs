@@ -282,6 +282,10 @@ fn about_agent(event: &AgentEvent) -> String {
         AgentEvent::NoWitness => "! no member answers, so failures cannot be detected: check the \
                                   network, the firewall and the keys of this machine"
             .to_owned(),
+        AgentEvent::Isolated => "! this agent is isolated: either its network or all other \
+                                 members have failed"
+            .to_owned(),
+        AgentEvent::IsolationEnded => "= this agent is no longer isolated".to_owned(),
         AgentEvent::TableFull => "! the member table is full: some members are not listed".into(),
         AgentEvent::Leaving => "= leaving the cluster".to_owned(),
         AgentEvent::Left => "= left the cluster".to_owned(),

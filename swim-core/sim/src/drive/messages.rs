@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use swim_messages::{Board, CAPABILITY, Event, Kind, Memory, Messages, Receipt, Server, Settings};
 use swim_protocol::storage::Growable;
-use swim_protocol::{Config, Identity, Instant, Node, NodeId};
+use swim_protocol::{Config, Identity, Instant, Layered, Node, NodeId};
 use swim_test_node::TestNode;
 
 use super::bytes::Bytes;
@@ -211,8 +211,7 @@ impl<M: Memory> Room<M> {
         self.now = self.now.after(duration);
         for index in 0..MEMBERS {
             let Member { node, messages, .. } = &mut self.members[index];
-            node.handle_timeout(self.now);
-            messages.handle_timeout(node, self.now);
+            Layered::new(node, &mut *messages).handle_timeout(self.now);
             let next = messages.poll_timeout();
             assert!(next.is_none_or(|next| next > self.now), "a deadline that does not end");
             self.drain(index);
@@ -228,8 +227,9 @@ impl<M: Memory> Room<M> {
         let now = self.now;
         self.members[to].known_since[from].get_or_insert(now);
         let Member { node, messages, .. } = &mut self.members[to];
-        let received = node.handle_datagram(from as u16 + 1, &mut bytes, now);
-        messages.handle(node, &received.expect("a packet of a member"), now);
+        let received =
+            Layered::new(node, messages).handle_datagram(from as u16 + 1, &mut bytes, now);
+        received.expect("a packet of a member");
         self.drain(to);
     }
 
@@ -247,9 +247,8 @@ impl<M: Memory> Room<M> {
         self.members[index].read(self.is_hostile);
         self.check_confirmed(index);
         let (now, Member { node, messages, .. }) = (self.now, &mut self.members[index]);
-        while let Some(transmit) =
-            messages.poll_transmit(now, |to, fill| node.write_to(to, now, &mut buffer, fill))
-        {
+        let mut layered = Layered::new(node, messages);
+        while let Some(transmit) = layered.poll_transmit(now, &mut buffer) {
             if self.flights.len() < FLIGHTS_MAX {
                 let (to, bytes) = (usize::from(transmit.to) - 1, buffer[..transmit.len].to_vec());
                 self.flights.push_back(Flight { sent_at: now, from: index, to, bytes });

@@ -8,7 +8,8 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use swim_messages::{CAPABILITY, Event, Kind, Messages, Server, Settings};
 use swim_protocol::storage::Growable;
 use swim_protocol::{
-    Config, EncryptionMode, Identity, Instant, Key, KeyRing, Node, NodeId, Nonces, Transmit,
+    Config, EncryptionMode, Identity, Instant, Key, KeyRing, Layered, Node, NodeId, Nonces,
+    Transmit,
 };
 use swim_test_node::TestNode;
 
@@ -181,8 +182,7 @@ impl Room {
             self.now = self.now.after(time);
             for index in 0..self.members.len() {
                 let Member { node, messages, .. } = &mut self.members[index];
-                node.handle_timeout(self.now);
-                messages.handle_timeout(node, self.now);
+                Layered::new(node, messages).handle_timeout(self.now);
                 self.settle(index);
             }
         }
@@ -202,9 +202,7 @@ impl Room {
 
     fn receive(&mut self, Packet { from, to, mut bytes }: Packet) {
         let Some(Member { node, messages, .. }) = self.members.get_mut(to) else { return };
-        if let Ok(received) = node.handle_datagram(from, &mut bytes, self.now) {
-            messages.handle(node, &received, self.now);
-        }
+        let _ = Layered::new(node, messages).handle_datagram(from, &mut bytes, self.now);
     }
 
     fn poll(&mut self, index: usize) {
@@ -213,9 +211,7 @@ impl Room {
         let (mut buffer, now) = ([0; 1_400], self.now);
         loop {
             let Member { node, messages, .. } = &mut *member;
-            let next = node.poll_transmit(now, &mut buffer).or_else(|| {
-                messages.poll_transmit(now, |to, fill| node.write_to(to, now, &mut buffer, fill))
-            });
+            let next = Layered::new(node, messages).poll_transmit(now, &mut buffer);
             let Some(Transmit { to, len, .. }) = next else { return };
             let (from, to, bytes) = (index as u16 + 1, usize::from(to) - 1, &buffer[..len]);
             self.flights.push_back(Packet { from, to, bytes: bytes.to_vec() });

@@ -5,8 +5,8 @@ use core::time::Duration;
 
 use swim_messages::{Layer, Messages, Server, Settings};
 use swim_protocol::storage::Growable;
-use swim_protocol::{Config, Identity, Instant, LAYER_KIND_MIN, Node, NodeId};
-use swim_state::{Entry, Limits, State, VALUES_CAPABILITY, Values, Version, WriteId, write};
+use swim_protocol::{Config, Identity, Instant, LAYER_KIND_MIN, Layered, Node, NodeId};
+use swim_state::{Entry, Replica, ReplicaConfig, ReplicaEvent, Values, Version, WriteId, write};
 use swim_test_node::TestNode;
 
 use super::bytes::Bytes;
@@ -36,11 +36,11 @@ const SETTLING_MILLIS: u64 = 15_000;
 pub fn values(bytes: &[u8]) {
     let mut program = Bytes::new(bytes);
     let mut cluster = Cluster::new();
-    for (state, values) in &mut cluster.honest {
+    for replica in &mut cluster.replicas {
         let len = program.below(128);
         let saved = program.take(len);
-        if values.restore(state, saved, unix_time(cluster.now), cluster.now).is_err() {
-            assert_eq!(values.revision(), 0, "damaged values have changed something");
+        if replica.restore_values(saved, cluster.now).is_err() {
+            assert_eq!(replica.values().revision(), 0, "damaged values have changed something");
         }
     }
     for _ in 0..STEPS_MAX {
@@ -59,19 +59,23 @@ pub fn values(bytes: &[u8]) {
     cluster.write(0, Entry { key: "last", value: Some(b"") });
     cluster.pass(1_000);
     assert!(cluster.writes.is_empty(), "writes are not acknowledged");
-    let [(_, one), (_, other)] = &cluster.honest;
+    let [one, other] = cluster.replicas.each_ref().map(Replica::values);
     assert_eq!(present(one), present(other), "the members have other values");
-    let (mut state, mut restored) = member(&cluster.nodes[0], cluster.now);
-    let time = unix_time(cluster.now);
-    restored.restore(&mut state, &one.save(time), time, cluster.now).expect("saved values");
-    assert!(restored.versions("").eq(one.versions("")), "other values were restored");
-    assert_eq!(restored.stats().len, one.stats().len);
+    let mut restored = replica(&cluster.nodes[0], cluster.now);
+    let saved = cluster.replicas[0].save_values(cluster.now);
+    restored.restore_values(&saved, cluster.now).expect("saved values");
+    assert!(restored.values().versions("").eq(one.versions("")), "other values were restored");
+    assert_eq!(restored.values().stats().len, one.stats().len);
 }
+
+/// A node with the layer of the liar, or with that of an honest member.
+type Member<'c> =
+    Layered<&'c mut TestNode, (Option<&'c mut Messages<Server>>, Option<&'c mut Replica>)>;
 
 struct Cluster {
     now: Instant,
     nodes: [TestNode; 3],
-    honest: [(State, Values); 2],
+    replicas: [Replica; 2],
     liar: Messages<Server>,
     /// The writes that wait for an acknowledgement.
     writes: Vec<Write>,
@@ -93,9 +97,10 @@ impl Cluster {
         let now = Instant::ZERO;
         let nodes = [0, 1, 2].map(|address: u16| {
             let identity = Identity::new(NodeId::new(address.into()), address);
-            let values = if usize::from(address) == LIAR { 0 } else { VALUES_CAPABILITY };
-            let identity =
-                Identity { capabilities: Layer::State.capability() | values, ..identity };
+            let is_liar = usize::from(address) == LIAR;
+            let capabilities =
+                if is_liar { Layer::State.capability() } else { Replica::CAPABILITIES };
+            let identity = Identity { capabilities, ..identity };
             let node = Node::new(identity, Config::lan(), Growable::new(8, 0), address.into(), now);
             let mut node = node.expect("valid settings");
             if address > 0 {
@@ -106,9 +111,9 @@ impl Cluster {
         let settings = Settings { layer: Layer::State, ..Settings::lan() };
         let run = (nodes[LIAR].id(), nodes[LIAR].local().generation);
         let liar = Messages::new(settings, Server::default(), run, 2, now);
-        let honest = [member(&nodes[0], now), member(&nodes[1], now)];
+        let replicas = [replica(&nodes[0], now), replica(&nodes[1], now)];
         let (writes, recorded) = (Vec::new(), Vec::new());
-        Self { now, nodes, honest, liar, writes, recorded, has_forged_ack: false }
+        Self { now, nodes, replicas, liar, writes, recorded, has_forged_ack: false }
     }
 
     fn change(&mut self, program: &mut Bytes<'_>) {
@@ -119,12 +124,14 @@ impl Cluster {
     }
 
     fn write(&mut self, writer: usize, entry: Entry<'static>) {
-        let (state, values) = &mut self.honest[writer];
-        let result = values.update(state, &[entry], unix_time(self.now), self.now);
+        let replica = &mut self.replicas[writer];
+        let result = replica.update_values(&self.nodes[writer], &[entry], self.now);
         assert_eq!(result.is_ok(), !entry.key.is_empty(), "{result:?}");
-        let Some(version) = values.get(entry.key).cloned() else { return assert!(result.is_err()) };
+        let Some(version) = replica.values().get(entry.key).cloned() else {
+            return assert!(result.is_err());
+        };
         assert_eq!(version.value.as_deref(), entry.value);
-        let id = values.request_ack(state, &self.nodes[writer], self.now);
+        let id = replica.request_ack(&self.nodes[writer], self.now);
         // Requests are repeated for ten seconds only. A later one covers all earlier writes.
         self.writes.retain(|write| write.writer == writer || entry.key != "last");
         self.writes.push(Write { writer, id, key: entry.key, version });
@@ -176,13 +183,8 @@ impl Cluster {
     fn pass(&mut self, millis: u64) {
         for _ in 0..millis.div_ceil(50) {
             self.now = self.now.after(Duration::from_millis(50));
-            for (at, node) in self.nodes.iter_mut().enumerate() {
-                node.handle_timeout(self.now);
-                match self.honest.get_mut(at) {
-                    Some((state, _)) => state.handle_timeout(node, self.now),
-                    None => self.liar.handle_timeout(node, self.now),
-                }
-            }
+            let now = self.now;
+            (0..=LIAR).for_each(|at| self.member(at).handle_timeout(now));
             while (0..=LIAR).any(|from| self.send(from)) {}
         }
     }
@@ -190,32 +192,18 @@ impl Cluster {
     /// Delivers the next packet of a member. False if it has none.
     fn send(&mut self, from: usize) -> bool {
         self.poll_events(from);
-        let (node, now) = (&mut self.nodes[from], self.now);
-        let mut buffer = [0; 1_400];
-        let sent =
-            node.poll_transmit(now, &mut buffer).or_else(|| match self.honest.get_mut(from) {
-                Some((state, _)) => {
-                    state.poll_transmit(now, |to, fill| node.write_to(to, now, &mut buffer, fill))
-                }
-                None => self
-                    .liar
-                    .poll_transmit(now, |to, fill| node.write_to(to, now, &mut buffer, fill)),
-            });
-        let Some(sent) = sent else { return false };
+        let (mut buffer, now) = ([0; 1_400], self.now);
+        let Some(sent) = self.member(from).poll_transmit(now, &mut buffer) else { return false };
         self.deliver(from, sent.to.into(), &mut buffer[..sent.len]);
         true
     }
 
     fn deliver(&mut self, from: usize, to: usize, packet: &mut [u8]) {
-        let (node, now, copy) = (&mut self.nodes[to], self.now, packet.to_vec());
-        if let Ok(received) = node.handle_datagram(from as u16, packet, now) {
+        let (now, copy) = (self.now, packet.to_vec());
+        if let Ok(received) = self.member(to).handle_datagram(from as u16, packet, now) {
             let has_ack_frame = received.frames().any(|frame| ACK_KINDS.contains(&frame.kind));
             if has_ack_frame && self.recorded.len() < RECORDED_MAX {
                 self.recorded.push((from, to, copy));
-            }
-            match self.honest.get_mut(to) {
-                Some((state, _)) => state.handle(node, &received, now),
-                None => self.liar.handle(node, &received, now),
             }
         }
         self.poll_events(to);
@@ -224,44 +212,37 @@ impl Cluster {
 
     /// The other member has each acknowledged write, or a later version.
     fn check_acknowledged(&mut self) {
-        let honest = &self.honest;
-        let is_acknowledged = |write: &mut Write| honest[write.writer].0.acknowledged() >= write.id;
+        let replicas = &self.replicas;
+        let is_acknowledged =
+            |write: &mut Write| replicas[write.writer].state().acknowledged() >= write.id;
         for Write { writer, key, version, .. } in self.writes.extract_if(.., is_acknowledged) {
-            let stored = honest[1 - writer].1.get(key);
+            let stored = replicas[1 - writer].values().get(key);
             assert!(self.has_forged_ack || stored >= Some(&version), "{key}: {stored:?}");
         }
     }
 
     fn poll_events(&mut self, at: usize) {
-        let (node, now) = (&mut self.nodes[at], self.now);
-        let Some((state, values)) = self.honest.get_mut(at) else {
-            while node.poll_event().is_some() || self.liar.poll_event().is_some() {}
-            return;
-        };
-        while let Some(event) = node.poll_event() {
-            if let Some(member) = event.member() {
-                values.handle_member(state, member);
-            }
+        let mut member = self.member(at);
+        while member.poll_event().is_some() {}
+        let (liar, replica) = &mut member.layers;
+        while liar.as_mut().is_some_and(|messages| messages.poll_event().is_some()) {}
+        while let Some(event) = replica.as_mut().and_then(|replica| replica.poll_event()) {
+            assert!(!matches!(event, ReplicaEvent::EntryChanged(_)), "{event:?}");
         }
-        while let Some(change) = state.poll_change() {
-            assert!(values.handle_change(state, &change, unix_time(now), now), "{change:?}");
-        }
-        values.send_acks(state, now);
-        if values.poll_timeout().is_some_and(|due| due <= now) {
-            values.handle_timeout(state, node, unix_time(now), now);
-        }
+    }
+
+    fn member(&mut self, at: usize) -> Member<'_> {
+        let liar = (at == LIAR).then_some(&mut self.liar);
+        Layered::new(&mut self.nodes[at], (liar, self.replicas.get_mut(at)))
     }
 }
 
-fn member(node: &TestNode, now: Instant) -> (State, Values) {
-    let run = (node.id(), node.local().generation);
-    let mut state = State::new(Limits::default(), run, node.layer_secret(), now);
-    state.bootstrap();
-    (state, Values::new(now))
-}
-
-fn unix_time(now: Instant) -> Duration {
-    Duration::from_millis(UNIX_TIME) + now.since(Instant::ZERO)
+fn replica(node: &TestNode, now: Instant) -> Replica {
+    let unix_time = Duration::from_millis(UNIX_TIME) + now.since(Instant::ZERO);
+    let config = ReplicaConfig::default();
+    let mut replica = Replica::new(node, config, node.layer_secret(), unix_time, now);
+    replica.bootstrap();
+    replica
 }
 
 /// Without removals: a member need not accept one that is older than 30 days.

@@ -4,7 +4,7 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use swim_protocol::{Config, Event, LOST_PEER_TIME, NodeId, Status};
+use swim_protocol::{Config, Event, LOST_PEER_TIME, Node, NodeId, Status};
 use swim_sim::{Checks, Cluster, Failure, NodeEvent, Scenario, SimStorage, seeds, storage};
 
 type Outcome = Result<(), Failure>;
@@ -32,7 +32,9 @@ fn forget_each_other(cluster: &mut Cluster, minority: Range<usize>) -> Outcome {
     let many = cluster.len() - few.len();
     cluster.network.partition(&[&few]);
     let reaped = cluster.run_until(seconds(3_600), |cluster| {
-        let rows = |node: usize| cluster.node(node).map_or(0, |node| node.members().count());
+        // An isolated node keeps the others as withheld rows.
+        let count = |node: &Node<_, _>| node.members().count() - node.withheld_count();
+        let rows = |node: usize| cluster.node(node).map_or(0, count);
         (0..cluster.len()).all(|node| rows(node) == if node < few.len() { few.len() } else { many })
     })?;
     cluster.expect("all tombstones are reaped", reaped.is_some())?;

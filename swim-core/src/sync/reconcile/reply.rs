@@ -274,7 +274,8 @@ fn write_row<A: Address, S: Storage>(
     number: u32,
     writer: &mut PacketWriter<'_>,
 ) -> Option<bool> {
-    let row = table.row(number)?;
+    // The peer would suspect a withheld member, although this node has only been isolated.
+    let row = table.row(number).filter(|row| !row.is_withheld())?;
     if row.status() == Status::Alive {
         let len_min = row.info_update()?.info?.metadata.len().saturating_add(PREFIX_LEN_MAX);
         if len_min > writer.capacity() {

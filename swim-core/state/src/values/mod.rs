@@ -67,37 +67,7 @@ const SELECTION_DELAY_PER_CARRIER: Duration = Duration::from_micros(20);
 /// Every member has all values, and changes any. The change with the latest time wins, at all
 /// members. `unix_time` in the calls is the time since 1970 by the clock of this machine.
 ///
-/// The node must announce [`VALUES_CAPABILITY`](crate::VALUES_CAPABILITY) beside the capability of
-/// the state. These lines belong to [the loop](crate#the-loop), before its packets are sent:
-///
-/// ```
-/// # use core::time::Duration;
-/// # use swim_protocol::{Config, Identity, Instant, Node, NodeId, storage::Growable};
-/// use swim_state::{Entry, Limits, State, Values};
-///
-/// # let (now, unix_time) = (Instant::ZERO, Duration::from_secs(1_700_000_000));
-/// # let identity = Identity::new(NodeId::new(1), 1u16);
-/// # let mut node = Node::new(identity, Config::lan(), Growable::new(10, 64), 1, now)?;
-/// # let mut state = State::new(Limits::default(), (node.id(), 0), 2, now);
-/// # let mut values = Values::new(now);
-/// values.update(&mut state, &[Entry { key: "flags/beta", value: Some(b"on") }], unix_time, now)?;
-/// while let Some(event) = node.poll_event() {
-///     if let Some(member) = event.member() {
-///         values.handle_member(&mut state, member);
-///     }
-/// }
-/// while let Some(change) = state.poll_change() {
-///     if !values.handle_change(&mut state, &change, unix_time, now) {
-///         println!("{}: {} = {:?}", change.member, change.key, change.value);
-///     }
-/// }
-/// values.send_acks(&mut state, now);
-/// if values.poll_timeout().is_some_and(|due| due <= now) {
-///     values.handle_timeout(&mut state, &node, unix_time, now);
-/// }
-/// assert_eq!(values.get("flags/beta").and_then(|it| it.value.as_deref()), Some(&b"on"[..]));
-/// # Ok::<(), Box<dyn std::error::Error>>(())
-/// ```
+/// A [`Replica`](crate::Replica) owns both, and passes events and changes between them.
 #[derive(Debug)]
 pub struct Values {
     table: Table,
@@ -172,6 +142,9 @@ pub enum ValueUpdateError {
     /// Too many concurrent changes: values and tombstones together take more than 16 MiB.
     #[error("values and tombstones would take more than 16 MiB; try again in some seconds")]
     Busy,
+    /// The node is leaving or has left, so no other member would get the change.
+    #[error("this member is leaving or has left; change the value at another one")]
+    Leaving,
     /// The change would get a time that other members refuse.
     #[error(
         "the change would have the time {time}, in milliseconds since 1970, which no clock can \

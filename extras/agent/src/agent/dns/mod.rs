@@ -18,7 +18,7 @@ use std::net::SocketAddr;
 use std::num::NonZeroUsize;
 use std::sync::{Arc, Mutex};
 
-use swim_tokio::Swim;
+use swim_services::Catalog;
 use tokio::net::TcpListener;
 use tokio::time::timeout;
 
@@ -86,10 +86,10 @@ pub struct Listening {
 
 impl Listening {
     /// Answers queries until the agent ends. Call this when the agent has its seeds.
-    pub async fn serve(self, swim: Swim, feed: Feed, connections_max: usize) {
+    pub async fn serve(self, catalog: Catalog, feed: Feed, connections_max: usize) {
         // The sockets keep the queries meanwhile.
         let _ = timeout(START_TIME, feed.catalog_ready()).await;
-        let mut names = Names::new(&swim, feed);
+        let mut names = Names::new(catalog, feed);
         let find: Find = Box::new(move |name| names.find(name));
         let zone = Arc::new(Mutex::new(Zone::new(self.domains, self.addresses_max, find)));
         let wakeups = Arc::new(Wakeups::new());

@@ -5,7 +5,8 @@ use std::net::IpAddr;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
-use swim_tokio::{Endpoint, Instance, NodeId, Swim, Tags};
+use swim_services::{Catalog, Endpoint, Instance};
+use swim_tokio::{NodeId, Tags};
 
 use super::answer::{Found, Missing, Place, ip_of};
 use crate::agent::Feed;
@@ -28,7 +29,7 @@ const READ_DELAY_MAX: Duration = Duration::from_millis(200);
 
 /// The names below `service`, `node` and `addr`, without the domain.
 pub struct Names {
-    swim: Swim,
+    catalog: Catalog,
     feed: Feed,
     /// By the name of the service and the tag.
     answers: BTreeMap<(String, Option<String>), Answer>,
@@ -52,15 +53,9 @@ struct Addresses {
 }
 
 impl Names {
-    pub fn new(swim: &Swim, feed: Feed) -> Self {
+    pub fn new(catalog: Catalog, feed: Feed) -> Self {
         let addresses = Addresses { known: BTreeSet::new(), next_collection_at: Instant::now() };
-        Self {
-            swim: swim.clone(),
-            feed,
-            answers: BTreeMap::new(),
-            next_read_at: Instant::now(),
-            addresses,
-        }
+        Self { catalog, feed, answers: BTreeMap::new(), next_read_at: Instant::now(), addresses }
     }
 
     /// The names are those of Consul, so that programs keep their settings.
@@ -113,7 +108,7 @@ impl Names {
         {
             return Some(Arc::clone(&former.found));
         }
-        let instances = self.swim.service(name).with_failing().list();
+        let instances = self.catalog.service(name).with_failing().list();
         self.next_read_at = next_read_after(start, READ_DELAY_MAX);
         if let Some(former) = former
             && std::ptr::addr_eq(former.instances.as_ptr(), Arc::as_ptr(&instances))
@@ -152,14 +147,14 @@ impl Names {
     }
 
     fn find_member(&self, name: &str) -> Option<Found> {
-        let member = self.swim.member(NodeId::from_name(name))?;
+        let member = self.catalog.swim().member(NodeId::from_name(name))?;
         // A member with this id may announce another name, or none.
         if !member.status.is_live() || !member.name()?.eq_ignore_ascii_case(name) {
             return None;
         }
         let tags = member.tags().into_iter().flat_map(Tags::iter);
         let texts = tags.map(|(key, value)| format!("{key}={value}")).collect();
-        let found = ip_address_of(&self.swim, &member).map(Found::at).unwrap_or_default();
+        let found = ip_address_of(self.catalog.swim(), &member).map(Found::at).unwrap_or_default();
         Some(Found { texts, ..found })
     }
 
@@ -177,9 +172,10 @@ impl Names {
 
     fn collect_addresses(&mut self) {
         let start = Instant::now();
-        let members = self.swim.members();
-        let instances = self.swim.services().with_failing().list();
-        let of_members = members.iter().filter_map(|member| ip_address_of(&self.swim, member));
+        let members = self.catalog.swim().members();
+        let instances = self.catalog.services().with_failing().list();
+        let of_members =
+            members.iter().filter_map(|member| ip_address_of(self.catalog.swim(), member));
         let ips = of_members.chain(instances.iter().map(|instance| instance.address.ip()));
         self.addresses.known = ips.map(|ip| ip.to_canonical()).collect();
         self.addresses.next_collection_at = next_read_after(start, COLLECTION_DELAY_MAX);

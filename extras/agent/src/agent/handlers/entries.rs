@@ -6,7 +6,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::task::Poll;
 
-use swim_tokio::{Changes, Entry, EntryWatch, Instance, NodeId, ServiceEntry, ServiceWatch, Swim};
+use swim_services::{Catalog, Instance, ServiceEntry, ServiceWatch};
+use swim_tokio::{Changes, Entry, EntryWatch, NodeId};
 
 use super::backlog::{Backlog, Change};
 use super::event::HandlerEvent;
@@ -36,7 +37,7 @@ type Value = (SocketAddr, Arc<[u8]>);
 
 impl Entries {
     /// `None` if the handler is not for entries.
-    pub fn new(swim: &Swim, handler: &Handler, feed: Feed) -> Option<Self> {
+    pub fn new(catalog: &Catalog, handler: &Handler, feed: Feed) -> Option<Self> {
         let prefixes = handler.prefixes(EventType::State);
         prefixes.first()?;
         let mut names = BTreeSet::new();
@@ -55,14 +56,14 @@ impl Entries {
         }
         // A watch of all services reads all of them after each change.
         let instances = if has_all_services {
-            vec![swim.services()]
+            vec![catalog.services()]
         } else {
-            names.iter().map(|name| swim.service(name)).collect()
+            names.iter().map(|name| catalog.service(name)).collect()
         };
         let common_prefix = if let [only] = others[..] { only } else { "" };
         Some(Self {
             entries: (!others.is_empty())
-                .then(|| swim.entries().watch(common_prefix).with_suspected()),
+                .then(|| catalog.swim().entries().watch(common_prefix).with_suspected()),
             instances: instances.into_iter().map(ServiceWatch::with_failing).collect(),
             handler: handler.clone(),
             values: BTreeMap::new(),
@@ -96,7 +97,7 @@ impl Entries {
 
     /// Takes over everything that has changed until now.
     pub fn catch_up(&mut self) {
-        let all: Vec<_> = self.instances.iter_mut().map(ServiceWatch::take_changes).collect();
+        let all: Vec<_> = self.instances.iter_mut().map(|watch| watch.take_changes()).collect();
         for changes in all {
             self.push_instances(changes);
         }
@@ -196,6 +197,8 @@ fn one_line(value: &[u8]) -> Arc<[u8]> {
 mod tests {
     use std::time::Instant;
 
+    use swim_tokio::Swim;
+
     use super::*;
 
     #[tokio::test]
@@ -218,7 +221,7 @@ mod tests {
         ] {
             let handler = format!("{types}=./run").parse().unwrap();
             let feed = Feed::new(swim.clone(), Instant::now());
-            let mut entries = Entries::new(&swim, &handler, feed).unwrap();
+            let mut entries = Entries::new(&Catalog::new(&swim), &handler, feed).unwrap();
             entries.catch_up();
             let mut lines = Vec::new();
             while let Some(HandlerEvent::State { key, value, .. }) = entries.take() {

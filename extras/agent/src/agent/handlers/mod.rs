@@ -19,6 +19,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use swim_services::Catalog;
 use swim_tokio::mailbox::{Sender, mailbox};
 use swim_tokio::{Question, Swim};
 use tokio::sync::{self, mpsc};
@@ -98,6 +99,7 @@ impl HandlerArgs {
 #[derive(Clone)]
 pub struct Handlers {
     swim: Swim,
+    catalog: Catalog,
     feed: Feed,
     running: Arc<Mutex<Vec<Running>>>,
     /// The time of the last message.
@@ -112,12 +114,13 @@ impl Handlers {
     /// inside a runtime.
     pub fn start(
         args: &HandlerArgs,
-        swim: &Swim,
+        catalog: &Catalog,
         feed: Feed,
         problems: mpsc::Sender<AgentEvent>,
     ) -> Self {
         let handlers = Self {
-            swim: swim.clone(),
+            swim: catalog.swim().clone(),
+            catalog: catalog.clone(),
             feed,
             running: Arc::default(),
             last_time: Arc::default(),
@@ -157,7 +160,7 @@ impl Handlers {
             time_max: Arc::clone(&self.time_max),
             messages,
             members: handler.is_for_members().then(|| Members::new(self.swim.clone())),
-            entries: Entries::new(&self.swim, handler, self.feed.clone()),
+            entries: Entries::new(&self.catalog, handler, self.feed.clone()),
             values: Values::new(&self.swim, handler, self.feed.clone()),
             swim: self.swim.clone(),
             feed: self.feed.clone(),

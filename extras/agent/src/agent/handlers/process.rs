@@ -239,7 +239,8 @@ fn with_one_output(command: &str) -> String {
 #[cfg(windows)]
 fn shell(command: &str) -> Command {
     let mut shell = Command::new("cmd");
-    shell.arg("/C").raw_arg(command);
+    // `cmd` removes the first and the last quote of a command that begins with one.
+    shell.args(["/S", "/C"]).raw_arg(format!("\"{command}\""));
     shell
 }
 

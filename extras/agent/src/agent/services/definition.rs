@@ -10,7 +10,7 @@ use hyper::header::{CONTENT_LENGTH, HeaderName, HeaderValue, TRANSFER_ENCODING};
 use hyper::{Method, Uri};
 use percent_encoding::percent_decode_str;
 use serde::{Deserialize, Serialize};
-use swim_tokio::{CheckResult, CheckStatus, ServiceEntry, ServiceEntryError};
+use swim_services::{CheckResult, CheckStatus, ServiceEntry, ServiceEntryError};
 
 use crate::duration::{up_to_a_day, up_to_a_month, up_to_an_hour};
 

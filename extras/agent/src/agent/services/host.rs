@@ -109,6 +109,7 @@ async fn choose(
 mod tests {
     use std::net::TcpListener;
 
+    use swim_services::Catalog;
     use swim_tokio::Swim;
 
     use super::*;
@@ -117,7 +118,7 @@ mod tests {
     #[tokio::test]
     async fn a_service_follows_its_host_name_and_only_the_published_address_is_checked() {
         let swim = Swim::builder("a").bind("127.0.0.1:0").start().await.unwrap();
-        let (services, _) = Services::read(&swim, None, &[]).await;
+        let (services, _) = Services::read(&Catalog::new(&swim), None, &[]).await;
         let program = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = program.local_addr().unwrap();
         let port = address.port();
@@ -125,7 +126,7 @@ mod tests {
         let words = format!("db:127.0.0.2:{port} id=db tcp=localhost:{port} every=1s");
         let db = Definition { host: Some("localhost".into()), ..words.parse().unwrap() };
         assert!(services.change(Selection::Named(&[]), vec![db]).await.is_ok());
-        let db = swim.service("db");
+        let db = Catalog::new(&swim).service("db");
         let healthy = timeout(Duration::from_secs(60), db.wait_for(|all| !all.is_empty())).await;
         assert_eq!(healthy.unwrap().unwrap()[0].address, address);
     }

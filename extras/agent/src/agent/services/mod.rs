@@ -20,7 +20,8 @@ use std::path::Path;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use swim_tokio::{CheckStatus, EntryError, OfferedBy, ServiceEntry, Swim};
+use swim_services::{Catalog, CheckStatus, OfferedBy, ServiceEntry};
+use swim_tokio::{EntryError, Swim};
 use tokio::sync::{Mutex, MutexGuard};
 use tokio::time::{Instant, sleep};
 
@@ -110,6 +111,7 @@ pub struct Services(Arc<Shared>);
 
 struct Shared {
     swim: Swim,
+    catalog: Catalog,
     /// Every check needs this lock to publish its result, so never wait for the disk under it.
     known: Mutex<Known>,
     ports: OnceLock<Ports>,
@@ -120,10 +122,11 @@ impl Services {
     /// before they are published, so that a restart of the agent leaves no gap. Publish their
     /// [`entries`](Self::entries), and then [`run`](Self::run) them.
     pub async fn read(
-        swim: &Swim,
+        catalog: &Catalog,
         data_dir: Option<&Path>,
         given: &[Definition],
     ) -> (Self, Vec<Checked>) {
+        let swim = catalog.swim();
         let mut all: BTreeMap<_, _> = given.iter().map(|it| (it.key(), it.clone())).collect();
         let mut saved = Saved::<SavedService>::read("services", data_dir, swim.id());
         let is_changed = saved.check(|key, service| {
@@ -168,7 +171,8 @@ impl Services {
             known.offered.insert(key, offered);
         }
         let known = Mutex::new(known);
-        (Self(Arc::new(Shared { swim: swim.clone(), known, ports: OnceLock::new() })), checked)
+        let (swim, catalog) = (swim.clone(), catalog.clone());
+        (Self(Arc::new(Shared { swim, catalog, known, ports: OnceLock::new() })), checked)
     }
 
     /// The keys and values of the entries of all services.
@@ -195,7 +199,7 @@ impl Services {
             entry.checks = service.results(Report::output);
             // Only the list of all instances says whether a reserve is needed.
             if entry.is_reserve {
-                let working = self.0.swim.service(&service.definition.name).list();
+                let working = self.0.catalog.service(&service.definition.name).list();
                 if working.iter().any(|it| it.member.id == self.0.swim.id() && *it.key == **key) {
                     entry.failing = None;
                 }
@@ -454,7 +458,7 @@ impl Services {
     fn warn_if_ignored(&self, definition: &Definition) {
         let swim = &self.0.swim;
         let key = definition.key();
-        let instances = swim.service(&definition.name).with_failing().list();
+        let instances = self.0.catalog.service(&definition.name).with_failing().list();
         if !instances.iter().any(|it| it.member.id == swim.id() && *it.key == key) {
             let warning = format!(
                 "the service {} is ignored: --offered-by does not name this agent for it, the \
@@ -528,7 +532,7 @@ impl Services {
     fn is_last(&self, definition: &Definition) -> bool {
         let swim = &self.0.swim;
         let address = definition.address(swim.advertised().ip());
-        let instances = swim.service(&definition.name).list();
+        let instances = self.0.catalog.service(&definition.name).list();
         let (own, others): (Vec<_>, Vec<_>) =
             instances.iter().partition(|it| it.member.id == swim.id() && it.address == address);
         let tags: BTreeSet<_> = others.iter().flat_map(|it| &it.tags).map(|tag| &**tag).collect();
@@ -593,7 +597,7 @@ mod tests {
         let swim = Swim::builder("a").bind("127.0.0.1:0").start().await.unwrap();
         let texts = ["web:1 tag=blue", "web:2", "web:3", "db:4"];
         let given = texts.map(|text| format!("{text} unchecked").parse::<Definition>().unwrap());
-        let (services, _) = Services::read(&swim, None, &given).await;
+        let (services, _) = Services::read(&Catalog::new(&swim), None, &given).await;
         let entries = services.entries().await;
         let entries = entries.into_iter().map(|(key, value)| (key, Some(value)));
         swim.entries().update(entries).await.unwrap();
@@ -605,7 +609,7 @@ mod tests {
     /// An agent with the service `job`, which has this check.
     async fn with_job(check: Check) -> (Swim, Services) {
         let swim = Swim::builder("a").bind("127.0.0.1:0").start().await.unwrap();
-        let (services, _) = Services::read(&swim, None, &[]).await;
+        let (services, _) = Services::read(&Catalog::new(&swim), None, &[]).await;
         let job = Definition { name: "job".into(), checks: vec![check], ..Definition::default() };
         let added = services.change(Selection::Named(&[]), vec![job.complete().unwrap()]).await;
         assert!(added.is_ok());
@@ -625,10 +629,13 @@ mod tests {
         }
         let reason = "x".repeat(100);
         assert!(services.report("c", CheckStatus::Critical, &reason).await.is_ok());
-        assert!(swim.service("job").with_failing().is_empty());
+        assert!(Catalog::new(&swim).service("job").with_failing().is_empty());
         swim.entries().remove("0").await.unwrap();
         assert!(services.report("c", CheckStatus::Critical, &reason).await.is_ok());
-        assert_eq!(swim.service("job").with_failing().list()[0].failing, Some(reason));
+        assert_eq!(
+            Catalog::new(&swim).service("job").with_failing().list()[0].failing,
+            Some(reason)
+        );
     }
 
     #[tokio::test]
@@ -651,7 +658,7 @@ mod tests {
         let interval = Duration::from_millis(200);
         let remove_after = Some(Duration::from_millis(300));
         let (swim, _services) = with_job(Check { interval, remove_after, ..reported() }).await;
-        let jobs = swim.service("job").with_failing();
+        let jobs = Catalog::new(&swim).service("job").with_failing();
         let expired = jobs.wait_for(|jobs| jobs.iter().all(|it| it.failing.is_some())).await;
         // On a busy machine, it can be gone already.
         assert!(expired.unwrap().iter().all(|it| it.failing.as_deref() == Some("TTL expired")));
@@ -673,7 +680,7 @@ mod tests {
         let adding = services.change(Selection::Named(&[]), vec![web.parse().unwrap()]);
         let pausing = services.pause(Selection::Id("job:0"), "");
         let meanwhile = async {
-            let web = swim.service("web");
+            let web = Catalog::new(&swim).service("web");
             web.wait_for(|all| all.len() == 1).await.unwrap();
             assert!(services.report("c", CheckStatus::Critical, "").await.is_ok());
             drop(program);

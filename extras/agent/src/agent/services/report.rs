@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use swim_tokio::CheckStatus;
+use swim_services::CheckStatus;
 use tokio::time::Instant;
 
 use super::check::short;
@@ -137,7 +137,7 @@ impl Report {
 
 #[cfg(test)]
 mod tests {
-    use swim_tokio::CheckStatus::{Critical, Passing};
+    use swim_services::CheckStatus::{Critical, Passing};
 
     use super::*;
 

@@ -60,6 +60,12 @@ pub struct Settings {
     /// after about 11s instead of 0.6s. Use it on all members.
     #[arg(long)]
     distrust_icmp: bool,
+
+    /// Report deaths even while this agent hears no other member. By default, an isolated agent in
+    /// a cluster of three or more keeps the others as suspects, because its own network may have
+    /// failed.
+    #[arg(long)]
+    no_withhold_deaths: bool,
 }
 
 impl Settings {
@@ -76,6 +82,7 @@ impl Settings {
             reconnect_interval: self.reconnect_interval.unwrap_or(preset.reconnect_interval),
             host_pings: preset.host_pings && !self.no_host_pings,
             distrust_icmp: self.distrust_icmp,
+            withhold_deaths: !self.no_withhold_deaths,
             datagram_len_max: self.packet_size.unwrap_or(preset.datagram_len_max),
             ..preset
         }

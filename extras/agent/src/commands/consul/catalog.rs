@@ -7,7 +7,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use swim_tokio::{Instance, NodeId, ServiceEntry, ServiceWatch, Status, Swim};
+use swim_services::{Instance, ServiceEntry, ServiceWatch};
+use swim_tokio::{NodeId, Status, Swim};
 
 use super::index::{Indexed, Indexes, Topic};
 use super::shapes::{ItemIndexes, Node, Service};
@@ -51,10 +52,10 @@ struct Source {
 }
 
 impl Catalog {
-    pub fn new(swim: &Swim) -> Self {
+    pub fn new(services: &swim_services::Catalog) -> Self {
         Self {
-            swim: swim.clone(),
-            watch: swim.services().with_failing(),
+            swim: services.swim().clone(),
+            watch: services.services().with_failing(),
             seen: None,
             nodes: BTreeMap::new(),
             instances: BTreeMap::new(),

@@ -6,7 +6,8 @@ use std::time::Duration;
 use axum::body::Bytes;
 use axum::response::Response;
 use serde::Serialize;
-use swim_tokio::{CheckStatus, NodeId};
+use swim_services::CheckStatus;
+use swim_tokio::NodeId;
 
 use super::Api;
 use super::catalog::{Catalog, Listed};

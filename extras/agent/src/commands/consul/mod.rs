@@ -36,7 +36,8 @@ use std::time::Duration;
 use axum::Router;
 use axum::http::StatusCode;
 use axum::response::IntoResponse;
-use swim_tokio::{ServiceEntry, Swim};
+use swim_services::ServiceEntry;
+use swim_tokio::Swim;
 use tokio::net::{TcpListener, TcpSocket};
 use tokio::runtime::Handle;
 use tokio::sync::{Notify, Semaphore, oneshot};
@@ -156,7 +157,7 @@ impl Listening {
         let limits = Limits::new(connections_max);
         let clients = Places::with_waiting(limits.others, limits.changes);
         let api = Arc::new(Api {
-            catalog: Mutex::new(Catalog::new(&agent.swim)),
+            catalog: Mutex::new(Catalog::new(&agent.catalog)),
             store: Mutex::new(Store::new(&agent.swim)),
             cache: Mutex::default(),
             has_key_watchers: Notify::new(),
@@ -201,7 +202,7 @@ impl Server {
 impl Api {
     /// Keeps the catalog and the store up to date, which wakes the clients that wait.
     async fn follow(self: Arc<Self>) {
-        let instances = self.agent.swim.services().with_failing();
+        let instances = self.agent.catalog.services().with_failing();
         let instance_changes = instances.wait_for(|_| {
             lock(&self.catalog).refresh();
             false

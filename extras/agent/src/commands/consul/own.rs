@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use serde_json::{Value, json};
-use swim_tokio::{CheckStatus, MemberInfo, Status};
+use swim_services::CheckStatus;
+use swim_tokio::{MemberInfo, Status};
 
 use super::request::{Parameters, Problem};
 use super::shapes::{ItemIndexes, MAINTENANCE, Node, Service, json_response, to_json};

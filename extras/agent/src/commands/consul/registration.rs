@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use serde_json::{Map, Value};
-use swim_tokio::CheckStatus;
+use swim_services::CheckStatus;
 
 use crate::agent::definition::{Check, Definition, HttpOptions, Kind};
 

@@ -7,7 +7,7 @@ use axum::extract::{FromRequest, Request};
 use axum::http::{Method, StatusCode};
 use axum::response::Response;
 use percent_encoding::percent_decode_str;
-use swim_tokio::CheckStatus::{Critical, Passing, Warning};
+use swim_services::CheckStatus::{Critical, Passing, Warning};
 
 use super::lists::{self, List};
 use super::own::{self, Change, Reading};

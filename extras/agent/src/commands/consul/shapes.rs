@@ -8,7 +8,8 @@ use axum::http::HeaderValue;
 use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse, Response};
 use serde::Serialize;
-use swim_tokio::{CheckResult, CheckStatus, MemberInfo, NodeId, ServiceEntry, Status, Swim, Tags};
+use swim_services::{CheckResult, CheckStatus, ServiceEntry};
+use swim_tokio::{MemberInfo, NodeId, Status, Swim, Tags};
 
 use super::memory::counted;
 use crate::agent::PAUSED;

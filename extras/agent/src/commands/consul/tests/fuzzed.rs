@@ -1,7 +1,7 @@
 //! Any bytes as registrations: the driver of the fuzz target `registration`, which compiles this
 //! file too.
 
-use swim_tokio::{CheckStatus, ServiceEntry};
+use swim_services::{CheckStatus, ServiceEntry};
 
 use super::registration;
 use crate::agent::definition::{Definition, Kind, REASON_LEN_MAX};

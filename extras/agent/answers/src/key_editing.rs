@@ -1,22 +1,20 @@
-//! Changes of a file of keys.
+//! Generates keys, and creates and changes key files. `swim_tokio::key_file` reads them.
 
 use std::fs;
-#[cfg(unix)]
-use std::fs::File;
-use std::io;
+use std::io::{self, Write};
 use std::path::Path;
 
+use base64ct::{Base64, Encoding};
 #[cfg(unix)]
 use nix::fcntl::{Flock, FlockArg};
-use swim_protocol::{KeyError, KeyId, KeyRing};
+use swim_protocol::{KEY_LEN, Key, KeyError, KeyId, KeyRing, KeyTextError};
+use swim_tokio::key_file::{KeyFileError, text_of};
+use swim_tokio::private_file;
 use thiserror::Error;
 use zeroize::Zeroizing;
 
-use crate::disk::private_file;
-
-#[cfg(unix)]
-use super::open;
-use super::{KeyFileError, key_id, parse, text_of, without_comment};
+/// The length of a key in Base64.
+const TEXT_LEN: usize = KEY_LEN.div_ceil(3) * 4;
 
 /// How often the file can be replaced while this process waits for its lock.
 #[cfg(unix)]
@@ -25,12 +23,72 @@ const LOCK_ATTEMPTS_MAX: usize = 1_024;
 /// One step of a key change. Repeating a step changes nothing.
 #[derive(Clone, Copy)]
 pub enum KeyChange<'a> {
-    /// Adds the key in this line, as [`generate`](super::generate) returns it, as the last one.
+    /// Adds the key in this line, as [`generate`] returns it, as the last one.
     Add(&'a str),
     /// Moves a key to the front: members encrypt with it.
     Use(KeyId),
     /// Removes a key that is not the first one.
     Remove(KeyId),
+}
+
+/// The id of the key in a line of a file.
+///
+/// # Errors
+///
+/// The line has no key.
+pub fn id(line: &str) -> Result<KeyId, KeyFileError> {
+    key_id(without_comment(line), 1)
+}
+
+/// Generates a key. Returns its id, and a line for a file of keys with the id in a comment.
+///
+/// # Errors
+///
+/// The random number generator of the system failed.
+pub fn generate() -> io::Result<(KeyId, KeyLine)> {
+    let mut bytes = Zeroizing::new([0; KEY_LEN]);
+    getrandom::fill(bytes.as_mut_slice()).map_err(io::Error::other)?;
+    let id = Key::new(*bytes).id();
+    let mut text = Zeroizing::new([0; TEXT_LEN]);
+    let text = Base64::encode(bytes.as_slice(), text.as_mut_slice()).map_err(io::Error::other)?;
+    let comment = format!("  # key {id}\n");
+    let mut line = Zeroizing::new(String::with_capacity(text.len() + comment.len()));
+    line.push_str(text);
+    line.push_str(&comment);
+    Ok((id, KeyLine(line)))
+}
+
+/// A line for a file of keys: made by [`generate`]. Its bytes are overwritten when it is dropped.
+pub struct KeyLine(Zeroizing<String>);
+
+impl std::ops::Deref for KeyLine {
+    type Target = String;
+
+    fn deref(&self) -> &String {
+        &self.0
+    }
+}
+
+/// Without the key.
+impl std::fmt::Debug for KeyLine {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("KeyLine").finish_non_exhaustive()
+    }
+}
+
+/// Writes a new file that only its owner may read.
+///
+/// # Errors
+///
+/// The file exists, or cannot be written.
+pub fn create(path: &Path, line: &str) -> io::Result<()> {
+    let mut file = private_file::create(path)?;
+    let written = file.write_all(line.as_bytes()).and_then(|()| file.sync_all());
+    if written.is_err() {
+        // The next try would find a file without a key.
+        let _ = fs::remove_file(path);
+    }
+    written
 }
 
 /// Changes a file of keys, and returns the keys that it has now. Comments stay. After a crash the
@@ -45,7 +103,7 @@ pub fn change(path: &Path, change: KeyChange<'_>) -> Result<KeyRing, KeyChangeEr
     let _lock = lock(&path).map_err(KeyFileError::Io)?;
     let text = text_of(&path)?;
     let changed = changed(&text, change)?;
-    let ring = parse(&changed)?;
+    let ring = KeyRing::from_text(&changed).map_err(KeyFileError::Text)?;
     if *changed != *text {
         if !path.is_file() {
             return Err(KeyFileError::NotAFile.into());
@@ -58,10 +116,12 @@ pub fn change(path: &Path, change: KeyChange<'_>) -> Result<KeyRing, KeyChangeEr
 /// Lets agents that share the file change it one after another. Only users who may read the file
 /// can hold this lock.
 #[cfg(unix)]
-fn lock(path: &Path) -> io::Result<Flock<File>> {
-    use std::os::unix::fs::MetadataExt;
+fn lock(path: &Path) -> io::Result<Flock<fs::File>> {
+    use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
     for _ in 0..LOCK_ATTEMPTS_MAX {
-        let lock = Flock::lock(open(path)?, FlockArg::LockExclusive).map_err(|(_, error)| error)?;
+        // Opening a pipe would wait for its writer.
+        let file = fs::File::options().read(true).custom_flags(nix::libc::O_NONBLOCK).open(path)?;
+        let lock = Flock::lock(file, FlockArg::LockExclusive).map_err(|(_, error)| error)?;
         let (locked, current) = (lock.metadata()?, fs::metadata(path)?);
         if (locked.dev(), locked.ino()) == (current.dev(), current.ino()) {
             return Ok(lock);
@@ -125,6 +185,20 @@ impl<'a> Line<'a> {
     }
 }
 
+fn without_comment(line: &str) -> &str {
+    line.split('#').next().unwrap_or_default().trim()
+}
+
+/// The id of the one key in `text`, which is the line with the number `line`, without its comment.
+fn key_id(text: &str, line: usize) -> Result<KeyId, KeyFileError> {
+    match KeyRing::from_text(text) {
+        Ok(ring) if !text.contains('\n') => Ok(ring.primary()),
+        Err(KeyTextError::WrongLen { len, .. }) => Err(KeyTextError::WrongLen { line, len }.into()),
+        Err(KeyTextError::NoKey) => Err(KeyTextError::WrongLen { line, len: 0 }.into()),
+        _ => Err(KeyTextError::Malformed { line }.into()),
+    }
+}
+
 /// A file of keys is unchanged.
 #[derive(Debug, Error)]
 #[non_exhaustive]
@@ -147,7 +221,6 @@ pub enum KeyChangeError {
 mod tests {
     use swim_protocol::KEYS_MAX;
 
-    use super::super::generate;
     use super::*;
 
     #[test]
@@ -176,6 +249,18 @@ mod tests {
     }
 
     #[test]
+    fn a_created_file_is_read_again_and_never_overwritten() {
+        let path = std::env::temp_dir().join(format!("swim-created-keys-{}", std::process::id()));
+        let _ = fs::remove_file(&path);
+        let (id, line) = generate().unwrap();
+        create(&path, &line).unwrap();
+        let error = create(&path, &generate().unwrap().1).unwrap_err();
+        assert_eq!(error.kind(), io::ErrorKind::AlreadyExists);
+        assert_eq!(swim_tokio::key_file::read(&path).unwrap().ids().collect::<Vec<_>>(), [id]);
+        fs::remove_file(&path).unwrap();
+    }
+
+    #[test]
     fn exactly_one_key_is_added() {
         let [(_, first), (_, second), (_, third)] = [(); 3].map(|()| generate().unwrap());
         for text in ["", "# a comment", &format!("{}{}", *second, *third)] {
@@ -189,7 +274,7 @@ mod tests {
     fn processes_that_share_a_file_do_not_undo_the_changes_of_each_other() {
         let path = std::env::temp_dir().join(format!("swim-shared-keys-{}", std::process::id()));
         let _ = fs::remove_file(&path);
-        super::super::create(&path, &generate().unwrap().1).unwrap();
+        create(&path, &generate().unwrap().1).unwrap();
         // One key less than a file can have, so that each thread can add its own.
         std::thread::scope(|scope| {
             for _ in 1..KEYS_MAX {
@@ -203,7 +288,7 @@ mod tests {
                 });
             }
         });
-        assert_eq!(super::super::read(&path).unwrap().ids().count(), 1);
+        assert_eq!(swim_tokio::key_file::read(&path).unwrap().ids().count(), 1);
         fs::remove_file(&path).unwrap();
     }
 }

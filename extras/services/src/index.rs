@@ -4,18 +4,16 @@
 //! delay the protocol.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use swim_protocol::NodeId;
+use swim_tokio::{MemberInfo, NodeId, Swim};
+use tokio::time::Instant;
 
-use super::admitted::Admitted;
-use super::entry::ServiceEntry;
-use super::instance::{Instance, is_about_equal, use_reserves};
-use crate::handle::entry_watch::keys_of;
+use crate::admitted::Admitted;
+use crate::entry::ServiceEntry;
+use crate::instance::{Instance, is_about_equal, use_reserves};
 use crate::offered_by::OfferedBy;
-use crate::shared::{MemberInfo, View};
 
 /// Round trips change without notice. So the instances of a service are read again after this time.
 const ROUND_TRIP_TIME: Duration = Duration::from_secs(1);
@@ -23,10 +21,8 @@ const ROUND_TRIP_TIME: Duration = Duration::from_secs(1);
 const ALL_TIME: Duration = Duration::from_secs(60);
 
 /// The instances of all living members.
-pub(crate) struct Catalog {
-    view: Arc<View>,
-    /// The id of this member.
-    id: NodeId,
+pub(crate) struct Index {
+    swim: Swim,
     offered_by: Vec<OfferedBy>,
     /// `None` until the first reader: a program without services copies no entries.
     entries: Option<Admitted>,
@@ -54,11 +50,10 @@ struct Cached {
     made_at: Instant,
 }
 
-impl Catalog {
-    pub(crate) fn new(view: Arc<View>, id: NodeId, offered_by: Vec<OfferedBy>) -> Self {
+impl Index {
+    pub(crate) fn new(swim: Swim, offered_by: Vec<OfferedBy>) -> Self {
         Self {
-            view,
-            id,
+            swim,
             offered_by,
             entries: None,
             services: BTreeMap::new(),
@@ -68,10 +63,10 @@ impl Catalog {
     }
 
     /// The instances of a service, in the order of members and keys. `name` is in lower case.
-    pub(super) fn named(&mut self, name: &str) -> Arc<[Instance]> {
+    pub(crate) fn named(&mut self, name: &str) -> Arc<[Instance]> {
         self.catch_up();
         // Before the table is read: a change in between makes the list old, and is not missed.
-        let version = self.view.version();
+        let version = self.swim.members_version();
         let Some((name, service)) = self.services.get_key_value(name) else { return [].into() };
         if let Some(instances) = Cached::current(&service.cached, version, ROUND_TRIP_TIME) {
             return instances;
@@ -85,9 +80,9 @@ impl Catalog {
     }
 
     /// The instances of all services, in the order of names, members and keys.
-    pub(super) fn all(&mut self) -> Arc<[Instance]> {
+    pub(crate) fn all(&mut self) -> Arc<[Instance]> {
         self.catch_up();
-        let version = self.view.version();
+        let version = self.swim.members_version();
         if let Some(instances) = Cached::current(&self.all, version, ALL_TIME) {
             return instances;
         }
@@ -104,7 +99,7 @@ impl Catalog {
     }
 
     fn catch_up(&mut self) {
-        let entries = self.entries.get_or_insert_with(|| Admitted::new(Arc::clone(&self.view)));
+        let entries = self.entries.get_or_insert_with(|| Admitted::new(self.swim.clone()));
         for (member, key) in entries.catch_up() {
             let Some(name) = ServiceEntry::service_of(&key) else { continue };
             let name: Arc<str> = name.to_ascii_lowercase().into();
@@ -120,9 +115,9 @@ impl Catalog {
                 self.services.remove(&name);
             }
         }
-        let view = &self.view;
-        if self.round_trips.len() > 2 * view.live_count() {
-            self.round_trips.retain(|id, _| view.status(*id).is_some_and(|it| it.is_live()));
+        let swim = &self.swim;
+        if self.round_trips.len() > 2 * swim.live_count() {
+            self.round_trips.retain(|id, _| swim.member(*id).is_some_and(|it| it.status.is_live()));
         }
     }
 
@@ -138,8 +133,8 @@ impl Catalog {
             let (Some(service), Some(entries)) = (self.services.get(name), &self.entries) else {
                 break;
             };
-            let is_answering = self.view.works(&member);
-            let keys = service.keys.range(keys_of(id));
+            let is_answering = self.swim.is_healthy(&member);
+            let keys = service.keys.range((id, Arc::default())..).take_while(|key| key.0 == id);
             for (_, key) in keys.take(ServiceEntry::INSTANCES_MAX) {
                 let Some(value) = entries.get(id, key) else { continue };
                 instances.extend(Instance::new(name, &member, is_answering, key, value));
@@ -159,8 +154,8 @@ impl Catalog {
     /// A living member. A round trip that is similar to its former one changes nothing: otherwise
     /// instances would go from one group of distances to another all the time.
     fn member(&mut self, id: NodeId) -> Option<MemberInfo> {
-        let mut member = self.view.member(id).filter(|it| it.status.is_live())?;
-        if id == self.id {
+        let mut member = self.swim.member(id).filter(|it| it.status.is_live())?;
+        if id == self.swim.id() {
             member.round_trip = Some(Duration::ZERO);
         } else if let Some(measured) = member.round_trip {
             let former = self.round_trips.entry(id).or_insert(measured);
@@ -170,12 +165,6 @@ impl Catalog {
             member.round_trip = Some(*former);
         }
         Some(member)
-    }
-}
-
-impl fmt::Debug for Catalog {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Catalog").finish_non_exhaustive()
     }
 }
 

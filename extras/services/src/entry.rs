@@ -10,8 +10,8 @@ use serde::{Deserialize, Serialize};
 /// Separates the reason from the words before it.
 const FAILING: &str = " failing=";
 
-/// The value of an entry `service/NAME/PLACE` among the [entries](crate::Entries) of a member, by
-/// which the member offers a service.
+/// The value of an entry `service/NAME/PLACE` among the [entries](swim_tokio::Entries) of a member,
+/// by which the member offers a service.
 ///
 /// It is a text of words. The first one is the place: a port at the address of the member, or an
 /// address with a port. These words can follow, and readers skip unknown ones:
@@ -30,7 +30,7 @@ const FAILING: &str = " failing=";
 /// for spaces, control characters, `%`, and the sign that separates the parts of a word.
 ///
 /// ```
-/// use swim_tokio::ServiceEntry;
+/// use swim_services::ServiceEntry;
 ///
 /// let entry: ServiceEntry = "10.0.0.7:5432 tag=primary failing=timed out".parse()?;
 /// assert_eq!((entry.port, entry.failing.as_deref()), (5432, Some("timed out")));
@@ -39,7 +39,7 @@ const FAILING: &str = " failing=";
 /// entry.tags.push("blue".into());
 /// assert_eq!(entry.key("web"), "service/web/8080");
 /// assert_eq!(entry.to_string(), "8080 tag=blue");
-/// # Ok::<(), swim_tokio::ServiceEntryError>(())
+/// # Ok::<(), swim_services::ServiceEntryError>(())
 /// ```
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]

@@ -2,15 +2,15 @@
 
 use std::str::FromStr;
 
-/// The members that may offer a service: [`Options::offered_by`](crate::Options::offered_by).
+/// The members that may offer a service: see [`Catalog::with_rules`](crate::Catalog::with_rules).
 ///
 /// As a text, it is the name of the service, `=`, and names of members with commas between them. In
 /// these, `*` stands for any characters. All names are equal in upper and lower case. Several rules
 /// for one service add up.
 ///
 /// ```
-/// let rule: swim_tokio::OfferedBy = "db=db-*,backup-1".parse()?;
-/// # Ok::<(), swim_tokio::OfferedByError>(())
+/// let rule: swim_services::OfferedBy = "db=db-*,backup-1".parse()?;
+/// # Ok::<(), swim_services::OfferedByError>(())
 /// ```
 ///
 /// A member with the key can choose any name that no living member has. So a rule stops mistakes
@@ -28,7 +28,6 @@ pub struct OfferedBy {
 #[non_exhaustive]
 pub struct OfferedByError;
 
-#[cfg(feature = "state")]
 impl OfferedBy {
     /// Whether these rules let a member offer a service, whose name is in lower case.
     pub(crate) fn permits(rules: &[Self], service: &str, member: Option<&str>) -> bool {
@@ -58,7 +57,6 @@ impl FromStr for OfferedBy {
     }
 }
 
-#[cfg(feature = "state")]
 fn matches(pattern: &str, name: &str) -> bool {
     let mut parts = pattern.split('*');
     let Some(mut rest) = parts.next().and_then(|first| name.strip_prefix(first)) else {
@@ -72,7 +70,7 @@ fn matches(pattern: &str, name: &str) -> bool {
     rest.ends_with(last)
 }
 
-#[cfg(all(test, feature = "state"))]
+#[cfg(test)]
 mod tests {
     use super::*;
 

@@ -4,15 +4,12 @@
 //! do not bound the catalog. If the members publish more than the budget, each gets a max-min fair
 //! share: small members keep all their entries, and the largest do without their newest.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use swim_protocol::NodeId;
-use tokio::sync::broadcast::Receiver;
+use swim_tokio::{ChangedMembers, NodeId, Swim};
 
-use super::entry::ServiceEntry;
-use crate::handle::changes::Follow;
-use crate::shared::{ChangedEntry, View};
+use crate::entry::ServiceEntry;
 
 /// The budget in bytes: a base, and a part for each member with services, up to a maximum.
 const BUDGET_BASE: usize = 8 << 20;
@@ -26,12 +23,10 @@ const WORD_COST: usize = 160;
 type Entries = BTreeMap<Arc<str>, Arc<[u8]>>;
 
 /// A copy of the admitted entries of all living members.
-pub(super) struct Admitted {
-    view: Arc<View>,
-    changes: Receiver<ChangedEntry>,
+pub(crate) struct Admitted {
+    swim: Swim,
+    changed: ChangedMembers,
     members: BTreeMap<NodeId, Member>,
-    /// Members whose entries may have changed since they were copied.
-    stale: BTreeSet<NodeId>,
     /// The cost up to which the entries of each member are admitted.
     share: usize,
 }
@@ -45,32 +40,23 @@ struct Member {
 }
 
 impl Admitted {
-    pub(super) fn new(view: Arc<View>) -> Self {
-        let changes = view.entry_changes();
-        let mut admitted = Self {
-            view,
-            changes,
-            members: BTreeMap::new(),
-            stale: BTreeSet::new(),
-            share: usize::MAX,
-        };
-        admitted.update(None);
-        admitted
+    pub(crate) fn new(swim: Swim) -> Self {
+        let changed = swim.entries().changed_members(ServiceEntry::PREFIX);
+        Self { swim, changed, members: BTreeMap::new(), share: usize::MAX }
     }
 
-    pub(super) fn get(&self, member: NodeId, key: &str) -> Option<&Arc<[u8]>> {
+    pub(crate) fn get(&self, member: NodeId, key: &str) -> Option<&Arc<[u8]>> {
         self.members.get(&member)?.admitted.get(key)
     }
 
     /// The number of entries, including those that are not admitted.
-    pub(super) fn published_count(&self) -> usize {
+    pub(crate) fn published_count(&self) -> usize {
         self.members.values().map(|member| member.count).sum()
     }
 
     /// Applies all known changes. Returns the entries that were added, changed or removed.
-    pub(super) fn catch_up(&mut self) -> Vec<(NodeId, Arc<str>)> {
-        self.follow();
-        let mut stale = std::mem::take(&mut self.stale);
+    pub(crate) fn catch_up(&mut self) -> Vec<(NodeId, Arc<str>)> {
+        let mut stale = self.changed.take();
         if stale.is_empty() {
             return Vec::new();
         }
@@ -102,14 +88,10 @@ impl Admitted {
         let member = self.members.entry(id).or_default();
         member.count = 0;
         member.cost = 0;
-        let Some(replica) = self.view.replica() else { return };
-        if !replica.counts(&self.view, id) {
-            return;
-        }
-        for (_, value) in replica.state.entries(id, ServiceEntry::PREFIX) {
+        self.swim.entries().for_each(id, ServiceEntry::PREFIX, |_, value| {
             member.count += 1;
             member.cost += cost(value);
-        }
+        });
     }
 
     /// Copies the entries of a member that fit its share. Returns the keys that have changed.
@@ -139,37 +121,16 @@ impl Admitted {
     /// The admitted entries come first: a new service must not displace one that clients use. The
     /// runner needs the lock of the replica for each packet, so this only clones pointers.
     fn read(&self, id: NodeId, count_max: usize) -> Vec<(Arc<str>, Arc<[u8]>)> {
-        let Some(replica) = self.view.replica() else { return Vec::new() };
-        if !replica.counts(&self.view, id) {
-            return Vec::new();
-        }
-        let former = self.members.get(&id).into_iter().flat_map(|member| member.admitted.keys());
-        let former = former.filter_map(|key| Some((key, replica.state.get(id, key)?)));
-        let all = replica.state.entries(id, ServiceEntry::PREFIX);
-        let new = all.filter(|(key, _)| self.get(id, key).is_none());
-        let entries = former.chain(new).take(count_max);
-        entries.map(|(key, value)| (Arc::clone(key), Arc::clone(value))).collect()
-    }
-}
-
-impl Follow for Admitted {
-    type Change = ChangedEntry;
-
-    fn changes(&mut self) -> &mut Receiver<ChangedEntry> {
-        &mut self.changes
-    }
-
-    fn update(&mut self, change: Option<ChangedEntry>) {
-        let Some((member, key)) = change else {
-            self.stale.extend(self.members.keys());
-            if let Some(replica) = self.view.replica() {
-                self.stale.extend(replica.state.members());
+        let (mut admitted, mut new) = (Vec::new(), Vec::new());
+        self.swim.entries().for_each(id, ServiceEntry::PREFIX, |key, value| {
+            let entries = if self.get(id, key).is_some() { &mut admitted } else { &mut new };
+            if entries.len() < count_max {
+                entries.push((Arc::clone(key), Arc::clone(value)));
             }
-            return;
-        };
-        if key.is_none_or(|key| key.starts_with(ServiceEntry::PREFIX)) {
-            self.stale.insert(member);
-        }
+        });
+        admitted.extend(new);
+        admitted.truncate(count_max);
+        admitted
     }
 }
 

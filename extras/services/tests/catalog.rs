@@ -1,0 +1,136 @@
+//! Services among members of which one offers more than it should.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use swim_services::{Catalog, ServiceEntry};
+use swim_tokio::testing::TestNetwork;
+use swim_tokio::{NodeId, Swim};
+use tokio::time;
+
+/// Starts a member that joins the one called `seed`, unless it is that one.
+async fn start(network: &TestNetwork, name: &str, seed: &str) -> Swim {
+    network.builder(name).join(seed).start().await.unwrap()
+}
+
+/// Lets the entries of all members spread.
+async fn settle() {
+    time::sleep(Duration::from_secs(10)).await;
+}
+
+async fn offer(swim: &Swim, service: &str, ports: impl IntoIterator<Item = u16>) {
+    let entries = ports.into_iter().map(ServiceEntry::new);
+    let entries = entries.map(|entry| (entry.key(service), Some(entry.to_string())));
+    swim.entries().update(entries).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_registered_service_is_listed_while_its_member_is_healthy() {
+    let network = TestNetwork::new(1);
+    let client = Catalog::new(&start(&network, "client", "client").await);
+    let server = Catalog::new(&start(&network, "server", "client").await);
+    let _witness = start(&network, "witness", "client").await;
+    let (web, entry) = (client.service("web"), ServiceEntry::new(8080));
+    assert!(server.register("my/web", &entry).await.is_err());
+    server.register("Web", &entry).await.unwrap();
+    settle().await;
+    assert_eq!(web.addresses(), [(network.address("server").ip(), 8080).into()]);
+
+    network.partition(["server"]);
+    web.wait_for(|instances| instances.is_empty()).await.unwrap();
+    assert_eq!(web.clone().with_suspected().addresses().len(), 1, "it is only suspected");
+    network.heal();
+    web.wait_for(|instances| instances.len() == 1).await.unwrap();
+
+    server.deregister("web", &entry).await.unwrap();
+    settle().await;
+    assert_eq!(web.with_failing().first(), None);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_member_has_one_share_and_a_limited_number_of_instances() {
+    let network = TestNetwork::new(2);
+    let honest = start(&network, "honest", "honest").await;
+    let greedy = start(&network, "greedy", "honest").await;
+    let client = Catalog::new(&start(&network, "client", "honest").await);
+    offer(&honest, "web", [80]).await;
+    offer(&greedy, "web", 1_000..1_300).await;
+    offer(&greedy, "WEB", 2_000..2_300).await;
+    settle().await;
+    assert_eq!(client.entry_count(), 601);
+    let web = client.service("Web");
+    assert_eq!(web.len(), 1 + ServiceEntry::INSTANCES_MAX);
+    assert_eq!(client.services().len(), 1 + ServiceEntry::INSTANCES_MAX);
+    fastrand::seed(1);
+    let firsts = (0..100).map(|_| web.first().unwrap().port());
+    let honest_firsts = firsts.filter(|port| *port == 80).count();
+    assert!((35..=65).contains(&honest_firsts), "{honest_firsts}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_member_that_exceeds_the_budget_of_the_catalog_displaces_no_other() {
+    let network = TestNetwork::new(3);
+    let honest = start(&network, "honest", "honest").await;
+    let greedy = start(&network, "greedy", "honest").await;
+    offer(&honest, "web", [80]).await;
+    let keys = Vec::from_iter((0..6_000).map(|number| format!("service/s{number}/80")));
+    greedy.entries().update(keys.iter().map(|key| (key, Some("80")))).await.unwrap();
+    settle().await;
+    let catalog = Catalog::new(&honest);
+    assert_eq!(catalog.entry_count(), 6_001);
+    let all = catalog.services().with_failing();
+    assert!((5_000..5_200).contains(&all.len()), "{}", all.len());
+    assert_eq!(catalog.service("web").len(), 1);
+
+    // Entries that were left out are listed as soon as they fit.
+    let removals = keys[..2_000].iter().map(|key| (key, None::<&str>));
+    greedy.entries().update(removals).await.unwrap();
+    settle().await;
+    assert_eq!((catalog.entry_count(), all.len()), (4_001, 4_001));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_service_with_a_rule_has_only_the_instances_of_the_named_members() {
+    let network = TestNetwork::new(4);
+    let db = start(&network, "db-1", "db-1").await;
+    let web = start(&network, "web-7", "db-1").await;
+    let liar = network.builder("db-2").options(|options| options.id = Some(NodeId::new(5)));
+    let liar = liar.join("db-1").start().await.unwrap();
+    offer(&db, "db", [1]).await;
+    offer(&web, "DB", [2]).await;
+    offer(&web, "web", [3]).await;
+    offer(&liar, "db", [4]).await;
+    settle().await;
+    let catalog = Catalog::with_rules(&db, vec!["db=db-*".parse().unwrap()]);
+    assert_eq!(catalog.entry_count(), 4);
+    let instances = catalog.services().with_failing().list();
+    assert_eq!(instances.iter().map(|it| it.address.port()).collect::<Vec<_>>(), [1, 3]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_reports_of_a_watch_add_up_to_the_instances_that_work() {
+    let network = TestNetwork::new(5);
+    let client = Catalog::new(&start(&network, "client", "client").await);
+    let server = start(&network, "server", "client").await;
+    let mut web = client.service("web");
+    let mut told = BTreeSet::new();
+    let mut expect = async |ports: &[u16]| {
+        while !told.iter().eq(ports) {
+            let changes =
+                time::timeout(Duration::from_secs(60), web.changed()).await.unwrap().unwrap();
+            assert!(changes.removed.iter().all(|it| told.remove(&it.address.port())));
+            assert!(changes.added.iter().all(|it| told.insert(it.address.port())));
+        }
+    };
+    offer(&server, "web", [1, 2]).await;
+    offer(&server, "db", [3]).await;
+    expect(&[1, 2]).await;
+    server.entries().set("service/web/1", "1 failing=timed out").await.unwrap();
+    expect(&[2]).await;
+    server.entries().set("service/web/2", "no place").await.unwrap();
+    expect(&[]).await;
+    offer(&server, "web", [1]).await;
+    expect(&[1]).await;
+    server.leave().await.unwrap();
+    expect(&[]).await;
+}

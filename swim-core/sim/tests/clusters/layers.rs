@@ -1,0 +1,154 @@
+//! A node with messages and a replica, driven as one object: leaves, TTLs and synchronisation.
+
+use std::time::Duration;
+
+use swim_messages::{Kind, Server, Settings};
+use swim_protocol::Lifecycle;
+use swim_sim::{Cluster, Failure, Link, MailContent, Scenario, seeds, storage};
+use swim_state::{Entry, Limits, ValueUpdateError};
+
+type Outcome = Result<(), Failure>;
+
+const MEMBERS: usize = 6;
+const SETTLE_TIME: Duration = Duration::from_secs(30);
+const FLAG: Entry<'static> = Entry { key: "flag", value: Some(b"on") };
+
+fn new_cluster(name: &'static str, seed: u64) -> Cluster {
+    Cluster::new(Scenario {
+        messaging: Some(|_| (Settings::lan(), Server::default())),
+        state: Some(Limits::default()),
+        ..Scenario::new(name, seed, storage::server(16, 0))
+    })
+}
+
+fn start(name: &'static str, seed: u64) -> Result<Cluster, Failure> {
+    let mut cluster = new_cluster(name, seed);
+    cluster.add_many(MEMBERS);
+    cluster.join_all(1);
+    cluster.run_for(SETTLE_TIME)?;
+    Ok(cluster)
+}
+
+/// Lets the first node leave, and ends its process as soon as it may. Returns how long that took.
+fn leave_and_exit(cluster: &mut Cluster) -> Result<Duration, Failure> {
+    cluster.leave(0);
+    let has_left = |cluster: &Cluster| cluster.node(0).unwrap().lifecycle() == Lifecycle::Left;
+    let time = cluster.run_until(SETTLE_TIME, has_left)?.expect("the leave ends");
+    cluster.crash(0);
+    cluster.run_for(SETTLE_TIME)?;
+    Ok(time)
+}
+
+fn has_message(cluster: &mut Cluster, node: usize) -> bool {
+    cluster.take_mail(node).iter().any(|mail| matches!(mail.content, MailContent::Message(..)))
+}
+
+#[test]
+fn what_a_member_writes_just_before_it_leaves_arrives_despite_loss() -> Outcome {
+    let name = "what_a_member_writes_just_before_it_leaves_arrives_despite_loss";
+    for seed in seeds(0..24) {
+        let mut cluster = start(name, seed)?;
+        cluster.network.link = Link::lan().losing([0, 100][seed as usize / 3 % 2]);
+        let arrives = match seed % 3 {
+            0 => {
+                cluster.update_values(0, &[FLAG]).unwrap();
+                leave_and_exit(&mut cluster)?;
+                (1..MEMBERS).all(|it| cluster.replica(it).unwrap().values().get("flag").is_some())
+            }
+            1 => {
+                cluster.broadcast(0, b"bye").unwrap();
+                leave_and_exit(&mut cluster)?;
+                (1..MEMBERS).all(|node| has_message(&mut cluster, node))
+            }
+            _ => {
+                let (to, message) = (cluster.id(3), (Kind::Message, &[7; 5_000][..]));
+                let sent = cluster.with_messages(0, |messages, node, now| {
+                    messages.send_to(node, to, message, SETTLE_TIME, now)
+                });
+                sent.unwrap();
+                leave_and_exit(&mut cluster)?;
+                has_message(&mut cluster, 3)
+            }
+        };
+        cluster.expect("the last write arrives", arrives)?;
+    }
+    Ok(())
+}
+
+#[test]
+fn a_leave_waits_only_if_there_is_something_to_flush_and_only_for_a_limited_time() -> Outcome {
+    let name = "a_leave_waits_only_if_there_is_something_to_flush_and_only_for_a_limited_time";
+    let mut cluster = start(name, 0)?;
+    cluster.leave(2);
+    assert_eq!(cluster.node(2).unwrap().lifecycle(), Lifecycle::Leaving);
+
+    cluster.network.drop_inbound(0);
+    cluster.update_values(0, &[FLAG]).unwrap();
+    cluster.leave(0);
+    cluster.run_for(Duration::from_secs(7))?;
+    assert!(cluster.node(0).unwrap().is_leave_pending());
+    assert_eq!(cluster.update_values(0, &[FLAG]), Err(ValueUpdateError::Leaving));
+    cluster.run_for(Duration::from_secs(2))?;
+    assert_ne!(cluster.node(0).unwrap().lifecycle(), Lifecycle::Alive);
+    assert_eq!(cluster.replica(0).unwrap().unconfirmed_at_leave(), 1);
+    Ok(())
+}
+
+#[test]
+fn rejoin_cancels_a_leave_that_waits_for_the_layers() -> Outcome {
+    let mut cluster = start("rejoin_cancels_a_leave_that_waits_for_the_layers", 0)?;
+    cluster.broadcast(0, b"bye").unwrap();
+    cluster.leave(0);
+    cluster.rejoin(0);
+    cluster.run_for(SETTLE_TIME)?;
+    cluster.expect("it is still a member", cluster.is_member(0) && cluster.views_agree())
+}
+
+#[test]
+fn an_entry_expires_after_its_ttl_unless_it_is_set_again() -> Outcome {
+    let mut cluster = start("an_entry_expires_after_its_ttl_unless_it_is_set_again", 0)?;
+    let is_listed =
+        |cluster: &Cluster| cluster.state(2).unwrap().get(cluster.id(0), "flag").is_some();
+    for _ in 0..3 {
+        let ttl = Some(Duration::from_secs(10));
+        cluster
+            .with_replica(0, |replica, _, now| replica.update_entries(&[FLAG], ttl, now))
+            .unwrap();
+        cluster.run_for(Duration::from_secs(9))?;
+        assert!(is_listed(&cluster));
+    }
+    cluster.run_for(Duration::from_secs(2))?;
+    assert!(!is_listed(&cluster));
+    Ok(())
+}
+
+#[test]
+fn a_member_bootstraps_without_seeds_but_not_while_its_seed_is_missing() -> Outcome {
+    let name = "a_member_bootstraps_without_seeds_but_not_while_its_seed_is_missing";
+    let mut cluster = new_cluster(name, 0);
+    let is_complete = |cluster: &Cluster, node| cluster.replica(node).unwrap().is_complete();
+    cluster.add_many(2);
+    cluster.network.block(1, 0);
+    cluster.join(1, 0);
+    cluster.run_for(Duration::from_secs(2))?;
+    assert!(!is_complete(&cluster, 0), "a running cluster may still contact it");
+    cluster.run_for(SETTLE_TIME)?;
+    assert!(is_complete(&cluster, 0) && !is_complete(&cluster, 1));
+    cluster.network.heal();
+    cluster.run_for(SETTLE_TIME)?;
+    assert!(is_complete(&cluster, 1));
+    Ok(())
+}
+
+#[test]
+fn a_majority_of_the_seeds_bootstraps_without_the_others() -> Outcome {
+    let mut cluster = new_cluster("a_majority_of_the_seeds_bootstraps_without_the_others", 0);
+    cluster.add_many(3);
+    cluster.crash(2);
+    for node in 0..2 {
+        (0..3).for_each(|seed| _ = cluster.join(node, seed));
+    }
+    let is_complete = |cluster: &Cluster| cluster.replica(0).unwrap().is_complete();
+    let time = cluster.run_until(SETTLE_TIME, is_complete)?;
+    cluster.expect("it waits 20 s for the third seed", time >= Some(Duration::from_secs(20)))
+}
