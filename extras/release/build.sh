@@ -3,14 +3,15 @@
 #
 #   agent  `swim` and `swim-serf` for x86-64 Linux as static binaries in one archive, and a Debian
 #          package of each. Then installs, starts, upgrades and removes the packages in a clean
-#          Debian system. That needs root and debootstrap, and is skipped without them.
+#          Debian system. That needs root and debootstrap, and is skipped without them. Also an
+#          archive with `swim` for aarch64 Linux.
 #   c      the headers, the examples, and libswim.a for servers and boards. Then links an example.
 #
 # Needs Rust with rustup, binutils, and a C compiler. Adds missing targets, and cargo-deb.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 
-readonly TARGET=x86_64-unknown-linux-musl PROFILE=dist
+readonly TARGET=x86_64-unknown-linux-musl ARM_TARGET=aarch64-unknown-linux-musl PROFILE=dist
 readonly SIZE_MAX=8000000 # bytes
 readonly SERVICE=extras/agent/service
 # Each folder of `lib` in the archive for C, and its target. The libraries for Linux serve musl too.
@@ -42,15 +43,16 @@ main() {
 make_agent() {
     install_tools
     extras/serf/build.sh --locked --profile "$PROFILE" --target "$TARGET"
-    check_binary swim
-    check_binary swim-serf
+    check_binary "$build/swim"
+    check_binary "$build/swim-serf"
     rm -rf "$build/share"
     mkdir -p "$build/share/man"
     "$build/swim" man "$build/share/man"
     "$build/swim" completions bash >"$build/share/swim.bash"
     "$build/swim" completions fish >"$build/share/swim.fish"
     "$build/swim" completions zsh >"$build/share/_swim"
-    make_archive
+    make_archive x86_64 "$build"/{swim,swim-serf}
+    make_arm_archive
     make_package 1 "$archives"
     CARGO_TARGET_DIR=$target cargo deb --no-build --manifest-path extras/serf/agent/Cargo.toml \
         --profile "$PROFILE" --target "$TARGET" --deb-revision 1 --output "$archives/"
@@ -81,6 +83,7 @@ make_c() {
 install_tools() {
     command -v readelf >/dev/null || fail "readelf is missing: apt-get install binutils"
     add_target "$TARGET"
+    add_target "$ARM_TARGET"
     cargo deb --version >/dev/null 2>&1 || cargo install cargo-deb --locked
 }
 
@@ -90,17 +93,27 @@ add_target() {
 
 check_binary() {
     local size
-    size=$(stat -c %s "$build/$1")
+    size=$(stat -c %s "$1")
     echo "$1: $size bytes"
     [ "$size" -le "$SIZE_MAX" ] || fail "$1 has more than $SIZE_MAX bytes"
-    ! readelf --program-headers "$build/$1" | grep INTERP || fail "$1 is not static"
+    ! readelf --program-headers "$1" | grep INTERP || fail "$1 is not static"
 }
 
+# The linker of the Rust toolchain needs no C compiler for this target.
+make_arm_archive() {
+    local binary=$target/$ARM_TARGET/$PROFILE/swim
+    CARGO_TARGET_AARCH64_UNKNOWN_LINUX_MUSL_LINKER=rust-lld \
+        cargo build --locked --package swim-agent --profile "$PROFILE" --target "$ARM_TARGET"
+    check_binary "$binary"
+    make_archive aarch64 "$binary"
+}
+
+# For an architecture, with these binaries.
 make_archive() {
     local name
-    name=$("$build/swim" --version | tr ' ' -)-x86_64-linux
+    name=$("$build/swim" --version | tr ' ' -)-$1-linux
     mkdir "$scratch/$name"
-    cp -r LICENSE-* "$build"/{swim,swim-serf,share} "$SERVICE"/swim.{service,toml} "$scratch/$name"
+    cp -r LICENSE-* "${@:2}" "$build/share" "$SERVICE"/swim.{service,toml} "$scratch/$name"
     tar --create --gzip --owner 0 --group 0 --directory "$scratch" --file "$archives/$name.tar.gz" \
         "$name"
 }
