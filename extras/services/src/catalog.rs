@@ -3,6 +3,7 @@
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use fastrand::Rng;
 use swim_tokio::{EntryError, Swim};
 
 use crate::entry::ServiceEntry;
@@ -27,6 +28,7 @@ use crate::offered_by::OfferedBy;
 pub struct Catalog {
     swim: Swim,
     index: Arc<Mutex<Index>>,
+    rng: Arc<Mutex<Rng>>,
 }
 
 impl Catalog {
@@ -39,7 +41,10 @@ impl Catalog {
     /// member may offer a service that has no rule.
     pub fn with_rules(swim: &Swim, rules: Vec<OfferedBy>) -> Self {
         let index = Arc::new(Mutex::new(Index::new(swim.clone(), rules)));
-        Self { swim: swim.clone(), index }
+        // Clients must differ in the order of their addresses, and a seeded test must repeat it.
+        let generation = swim.member(swim.id()).map_or(0, |member| member.generation);
+        let rng = Rng::with_seed(swim.id().number() ^ u64::from(generation));
+        Self { swim: swim.clone(), index, rng: Arc::new(Mutex::new(rng)) }
     }
 
     /// The member that this catalog reads.
@@ -83,6 +88,11 @@ impl Catalog {
             Some(name) => self.index().named(name),
             None => self.index().all(),
         }
+    }
+
+    /// Returns a generator for one shuffle.
+    pub(crate) fn fork_rng(&self) -> Rng {
+        self.rng.lock().unwrap_or_else(PoisonError::into_inner).fork()
     }
 
     fn index(&self) -> MutexGuard<'_, Index> {

@@ -81,7 +81,7 @@ impl ServiceWatch {
     /// [With suspected members](Self::with_suspected), these are the addresses of DNS: their
     /// instances count only if no other one works, so a false suspicion does not take the last one.
     ///
-    /// The order follows the thread's generator of the crate `fastrand`, which a test can seed.
+    /// Each call shuffles anew. On a `TestNetwork`, the order follows from its seed.
     pub fn addresses(&self) -> Vec<SocketAddr> {
         let instances = self.list();
         let services = instances.chunk_by(|one, next| one.service == next.service);
@@ -89,10 +89,11 @@ impl ServiceWatch {
         // Clients prefer the first address. They must not all prefer the same one. The agent has
         // the same rule for DNS, where answers can be cut.
         endpoints.sort_by_key(|endpoint| (endpoint.distance, endpoint.member));
+        let mut rng = self.selection.catalog.fork_rng();
         let mut ranked = Vec::with_capacity(endpoints.len());
         for of_member in endpoints.chunk_by_mut(|one, next| one.member == next.member) {
-            of_member.rotate_left(fastrand::usize(..of_member.len()));
-            let place = fastrand::u64(..);
+            of_member.rotate_left(rng.usize(..of_member.len()));
+            let place = rng.u64(..);
             let numbered = of_member.iter().enumerate();
             ranked.extend(numbered.map(|(number, it)| (it.distance, number, place, it.address)));
         }

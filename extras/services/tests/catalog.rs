@@ -61,7 +61,6 @@ async fn a_member_has_one_share_and_a_limited_number_of_instances() {
     let web = client.service("Web");
     assert_eq!(web.len(), 1 + ServiceEntry::INSTANCES_MAX);
     assert_eq!(client.services().len(), 1 + ServiceEntry::INSTANCES_MAX);
-    fastrand::seed(1);
     let firsts = (0..100).map(|_| web.first().unwrap().port());
     let honest_firsts = firsts.filter(|port| *port == 80).count();
     assert!((35..=65).contains(&honest_firsts), "{honest_firsts}");
@@ -133,4 +132,19 @@ async fn the_reports_of_a_watch_add_up_to_the_instances_that_work() {
     expect(&[1]).await;
     server.leave().await.unwrap();
     expect(&[]).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn equal_seeds_give_the_same_order_of_addresses() {
+    let mut runs = Vec::new();
+    for _ in 0..2 {
+        let network = TestNetwork::new(5);
+        let server = start(&network, "server", "server").await;
+        offer(&server, "web", 80..90).await;
+        settle().await;
+        let web = Catalog::new(&server).service("web");
+        runs.push(Vec::from_iter((0..20).map(|_| web.first().unwrap())));
+    }
+    assert_eq!(runs[0], runs[1]);
+    assert!(runs[0].iter().any(|first| *first != runs[0][0]), "each call shuffles anew");
 }
