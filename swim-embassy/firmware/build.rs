@@ -8,6 +8,6 @@ fn main() {
     fs::copy("memory.x", Path::new(&out).join("memory.x")).expect("a directory to write to");
     println!("cargo::rerun-if-changed=memory.x");
     println!("cargo::rustc-link-search={out}");
-    println!("cargo::rustc-link-arg-bins=--nmagic");
-    println!("cargo::rustc-link-arg-bins=-Tlink.x");
+    println!("cargo::rustc-link-arg=--nmagic");
+    println!("cargo::rustc-link-arg=-Tlink.x");
 }

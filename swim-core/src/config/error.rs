@@ -4,6 +4,7 @@ use thiserror::Error;
 
 /// A field of [`Config`](super::Config) is out of its range. No node was created.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
+#[cfg_attr(feature = "defmt", derive(defmt::Format))]
 #[error("invalid configuration: {field} {rule}")]
 #[non_exhaustive]
 pub struct ConfigError {

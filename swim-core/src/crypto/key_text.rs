@@ -45,6 +45,7 @@ impl KeyRing {
 
 /// The text of a key file cannot be used. No error quotes a line: a mistyped key is a secret too.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
+#[cfg_attr(feature = "defmt", derive(defmt::Format))]
 #[non_exhaustive]
 pub enum KeyTextError {
     /// A line is not Base64, or much too long.

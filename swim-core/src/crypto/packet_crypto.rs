@@ -16,6 +16,7 @@ const MEMORY_MARGIN: Duration = Duration::from_secs(30);
 /// Whether packets are encrypted. To encrypt the packets of a running cluster, go from `Accept` to
 /// `Send` to `Require`, each step on all members before the next. To stop, go back.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[cfg_attr(feature = "defmt", derive(defmt::Format))]
 pub enum EncryptionMode {
     /// Sends unencrypted packets, accepts both kinds.
     Accept,

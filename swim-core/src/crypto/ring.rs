@@ -112,6 +112,7 @@ impl KeyRing {
 
 /// A change of a [`KeyRing`] failed. The ring is unchanged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
+#[cfg_attr(feature = "defmt", derive(defmt::Format))]
 #[non_exhaustive]
 pub enum KeyError {
     /// The ring holds [`KEYS_MAX`] keys already: remove one first.

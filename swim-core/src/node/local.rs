@@ -50,6 +50,7 @@ impl<A> Identity<'_, A> {
 
 /// The life cycle of the local node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[cfg_attr(feature = "defmt", derive(defmt::Format))]
 #[non_exhaustive]
 pub enum Lifecycle {
     /// The node is a member.

@@ -5,6 +5,7 @@ use crate::wire::{Binding, KeyId, Message};
 
 /// A datagram to send: the first `len` bytes of the buffer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[cfg_attr(feature = "defmt", derive(defmt::Format))]
 #[non_exhaustive]
 pub struct Transmit<A> {
     /// The destination.

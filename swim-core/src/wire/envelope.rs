@@ -24,6 +24,13 @@ impl fmt::Debug for KeyId {
     }
 }
 
+#[cfg(feature = "defmt")]
+impl defmt::Format for KeyId {
+    fn format(&self, f: defmt::Formatter<'_>) {
+        defmt::write!(f, "{=u32:08x}", self.0);
+    }
+}
+
 /// The number of an encrypted packet. Its sender uses no number twice under one key, and later
 /// packets have greater ones, also after a restart.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -6,6 +6,7 @@ use super::header::VERSION;
 
 /// Why a packet is invalid. The cause is the sender or the network.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
+#[cfg_attr(feature = "defmt", derive(defmt::Format))]
 #[non_exhaustive]
 pub enum ParseError {
     /// The header is incomplete or invalid.

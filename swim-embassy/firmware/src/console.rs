@@ -1,6 +1,5 @@
 //! Commands on the serial line.
 
-use embassy_net::{ConfigV4, Stack};
 use embassy_time::{Duration, Instant, Timer};
 
 use crate::arguments::{endpoint, parsed, seconds};
@@ -21,12 +20,11 @@ join ADDRESS:PORT   joins the cluster of this member
 leave               leaves the cluster, prints members and counters, exits with code 0
 rejoin              joins again after losing the id to another board
 sleep SECONDS       announces a sleep, and is silent for that time
-forget-neighbours   clears the neighbour cache
 panic               panics: exits with code 102
 exit CODE           exits without leaving, as in a crash";
 
 /// Executes commands, one per line.
-pub async fn serve(swim: Swim, stack: Stack<'static>) -> ! {
+pub async fn serve(swim: Swim) -> ! {
     loop {
         let line = uart::line().await;
         let mut words = line.split_ascii_whitespace();
@@ -38,7 +36,7 @@ pub async fn serve(swim: Swim, stack: Stack<'static>) -> ! {
 }
 
 /// `None` if the command is unknown or its argument is invalid.
-async fn execute((verb, word): (&str, &str), swim: Swim, stack: Stack<'static>) -> Option<()> {
+async fn execute((verb, word): (&str, &str), swim: Swim) -> Option<()> {
     match verb {
         "help" => say!("{HELP}"),
         "members" => report::members(swim),
@@ -49,7 +47,6 @@ async fn execute((verb, word): (&str, &str), swim: Swim, stack: Stack<'static>) 
         "leave" => leave(swim).await,
         "rejoin" => swim.rejoin(),
         "sleep" => sleep(swim, seconds(word)?).await,
-        "forget-neighbours" => forget_neighbours(stack)?,
         "panic" => panic!("requested on the console"),
         "exit" => exit(parsed(word)?),
         _ => return None,
@@ -82,10 +79,4 @@ async fn sleep(swim: Swim, duration: Duration) {
     }
     Timer::at(at).await;
     say!("awake");
-}
-
-/// Sets the same address again, which clears the neighbour cache, as a minute of silence does.
-fn forget_neighbours(stack: Stack<'static>) -> Option<()> {
-    stack.set_config_v4(ConfigV4::Static(stack.config_v4()?));
-    Some(())
 }

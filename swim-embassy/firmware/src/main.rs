@@ -57,14 +57,14 @@ async fn run(network: &'static mut Lan9118) {
     let arguments = arguments();
     // SAFETY: this is a task of embassy's executor.
     let spawner = unsafe { Spawner::for_current_executor() }.await;
-    let network = member::start_stack(network, &arguments, spawner);
-    let swim = match member::start(network, &arguments, spawner) {
+    let (network, attachment) = member::start_stack(network, &arguments, spawner);
+    let swim = match member::start(network, attachment, &arguments, spawner) {
         Ok(swim) => swim,
         Err(error) => fail(EXIT_ARGUMENTS, error),
     };
     stack::started();
     spawner.spawn(exit_after(arguments.exit_after).expect("it runs once"));
-    console::serve(swim, network).await;
+    console::serve(swim).await;
 }
 
 fn arguments() -> Arguments {

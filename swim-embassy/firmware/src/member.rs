@@ -7,7 +7,7 @@ use embassy_net::{HardwareAddress, Ipv4Cidr, Stack, StackResources, StaticConfig
 use embassy_time::Instant;
 use static_cell::ConstStaticCell;
 use swim_embassy::swim_protocol::{Config, Identity, NodeId};
-use swim_embassy::{Endpoint, JoinError, NewError, Options, Resources, Runner};
+use swim_embassy::{Demux, Endpoint, JoinError, NewError, Options, Resources, Runner};
 
 use crate::arguments::Arguments;
 use crate::lan9118::Lan9118;
@@ -17,8 +17,8 @@ use crate::{report, semihosting};
 const MEMBERS: usize = 32;
 /// Maximum length of metadata in bytes.
 const METADATA: usize = 16;
-/// One for the member. The stack needs none, because its address is static.
-const SOCKETS_MAX: usize = 1;
+/// The member needs no socket of the stack, and the address is static.
+const SOCKETS_MAX: usize = 0;
 /// Invalid settings do not compile.
 const OPTIONS: Options = match Options::new(Config::local()) {
     Ok(options) => options,
@@ -35,6 +35,7 @@ type Memory = swim_embassy::Board<16, 72, 256>;
 type Memory = swim_embassy::NoMessages;
 
 pub type Swim = swim_embassy::Swim<'static, MEMBERS, METADATA, Memory>;
+type Attachment = swim_embassy::Attachment<'static, MEMBERS, METADATA, Memory>;
 
 /// Starts the network stack with the address in `arguments`.
 // Neither function is inlined: otherwise a task would keep their large stack frames.
@@ -43,15 +44,18 @@ pub fn start_stack(
     network: &'static mut Lan9118,
     arguments: &Arguments,
     spawner: Spawner,
-) -> Stack<'static> {
-    static RESOURCES: ConstStaticCell<StackResources<SOCKETS_MAX>> =
+) -> (Stack<'static>, Attachment) {
+    static RESOURCES: ConstStaticCell<Resources<MEMBERS, METADATA, DATAGRAM, Memory>> =
+        ConstStaticCell::new(Resources::new());
+    static SOCKETS: ConstStaticCell<StackResources<SOCKETS_MAX>> =
         ConstStaticCell::new(StackResources::new());
     let address = Ipv4Cidr::new(arguments.ip, arguments.prefix);
     let addresses = StaticConfigV4 { address, gateway: None, dns_servers: Default::default() };
     let config = embassy_net::Config::ipv4_static(addresses);
-    let (stack, runner) = embassy_net::new(network, config, RESOURCES.take(), random(arguments));
+    let (driver, attachment) = swim_embassy::attach(network, RESOURCES.take());
+    let (stack, runner) = embassy_net::new(driver, config, SOCKETS.take(), random(arguments));
     spawner.spawn(run_stack(runner).expect("it runs once"));
-    stack
+    (stack, attachment)
 }
 
 /// The member could not be started.
@@ -75,15 +79,14 @@ impl fmt::Display for StartError {
 #[inline(never)]
 pub fn start(
     stack: Stack<'static>,
+    attachment: Attachment,
     arguments: &Arguments,
     spawner: Spawner,
 ) -> Result<Swim, StartError> {
-    static RESOURCES: ConstStaticCell<Resources<MEMBERS, METADATA, DATAGRAM, Memory>> =
-        ConstStaticCell::new(Resources::new());
     let id = arguments.name.map_or_else(|| hardware_id(stack), NodeId::from_name);
     let identity = Identity::new(id, Endpoint::new(arguments.ip, arguments.port));
     let (swim, runner) =
-        swim_embassy::new(stack, RESOURCES.take(), identity, OPTIONS, random(arguments).into())
+        swim_embassy::new(stack, attachment, identity, OPTIONS, random(arguments).into())
             .map_err(StartError::New)?;
     report::started(swim);
     spawner.spawn(run(runner).expect("it runs once"));
@@ -110,7 +113,7 @@ fn hardware_id(stack: Stack<'static>) -> NodeId {
 }
 
 #[embassy_executor::task]
-async fn run_stack(mut runner: embassy_net::Runner<'static, &'static mut Lan9118>) {
+async fn run_stack(mut runner: embassy_net::Runner<'static, Demux<'static, &'static mut Lan9118>>) {
     runner.run().await
 }
 

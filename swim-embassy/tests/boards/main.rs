@@ -30,9 +30,6 @@ const SEED: u64 = 5;
 const LOSS: u32 = 50;
 /// Maximum time without a packet from a board, whichever members are dead.
 const GAP_MAX: Duration = Duration::from_secs(2);
-/// smoltcp sends one ARP request per second, however many addresses are needed. Until the boards
-/// know them again, the gaps between their packets are not measured.
-const ACQUAINTANCE: Duration = Duration::from_secs(6);
 /// How long boards are watched while they ask for a dead one.
 const WATCH: Duration = Duration::from_secs(8);
 /// What the firmware ends with.
@@ -53,16 +50,13 @@ fn boards_and_servers_are_one_cluster() {
     let _watchdog = Watchdog::start();
     let mut cluster = Cluster::start(&image, SEED);
     cluster.wait_until_agreed();
-    // A board can know a member from gossip long before it has the member's hardware address. Its
-    // answer to a question would then come too late.
-    thread::sleep(ACQUAINTANCE);
     cluster.lan.lose(LOSS);
     exchange_messages(&mut cluster);
     let (one, other) = (cluster.boards[1].ip, cluster.boards[2].ip);
     cluster.lan.cut(one, other);
     let killed = kill_a_board(&mut cluster);
     assert_eq!(cluster.dead(), BTreeSet::from([killed]), "no other member was ever declared dead");
-    forget_neighbours(&mut cluster);
+    join_a_dead_seed(&mut cluster);
     let mut dead = BTreeSet::from([kill_a_server(&mut cluster)]);
     assert_eq!(cluster.dead(), dead, "no other member was ever declared dead");
     dead.insert(cut_off_and_heal(&mut cluster));
@@ -104,18 +98,15 @@ fn kill_a_board(cluster: &mut Cluster) -> NodeId {
     id
 }
 
-/// Boards forget all hardware addresses. Those of living members are found again. That of the dead
-/// one is requested again and again, because gossip and reconnects go there too. This must not
-/// delay packets to living members.
-fn forget_neighbours(cluster: &mut Cluster) {
-    cluster.tell_boards("forget-neighbours");
-    thread::sleep(ACQUAINTANCE);
+/// The boards request a hardware address again and again, in vain. This must not delay packets to
+/// live members.
+fn join_a_dead_seed(cluster: &mut Cluster) {
+    let [a, b, c, _] = cluster.boards[0].ip.octets();
+    cluster.tell_boards(&format!("join {a}.{b}.{c}.250:7946"));
     cluster.watch_gaps();
     thread::sleep(WATCH);
     assert_gaps(cluster);
     cluster.wait_until_agreed();
-    // A board that reaches no member may declare members dead until it reaches them again.
-    println!("dead by now, and maybe back: {:?}", cluster.dead());
     cluster.forget_what_was_said();
 }
 

@@ -13,9 +13,8 @@ use swim_embassy::swim_protocol::{Event, Status};
 use crate::world::{Board, PORT, World, endpoint, id, ip, now, secs};
 
 const SEEDS: u64 = 20;
-/// Each has seven neighbours: smoltcp's cache of hardware addresses holds eight by default.
 const BOARDS: u8 = 8;
-/// Long enough for smoltcp to forget the hardware address of the dead (60 s) and for the members
+/// Long enough for the hardware address of the dead to become stale (60 s), and for the members
 /// to look for it again and again (every 10 s).
 const AFTER_DEATH: Duration = Duration::from_secs(150);
 const GAP_MAX: Duration = Duration::from_secs(2);
@@ -27,7 +26,8 @@ struct Outcome {
     is_slander: bool,
     /// Whether all others declared the dead one dead.
     is_buried: bool,
-    flushes_timed_out: u32,
+    /// Datagrams that were sent to the dead board.
+    datagrams_to_dead: usize,
 }
 
 #[test]
@@ -47,7 +47,7 @@ fn one_dies_with_each(seeds: Range<u64>) {
         assert!(outcome.gap < GAP_MAX, "seed {seed}: {:?}", outcome.gap);
         assert!(!outcome.is_slander, "seed {seed}");
         assert!(outcome.is_buried, "seed {seed}");
-        assert!(outcome.flushes_timed_out > 0, "seed {seed}: no member was affected");
+        assert!(outcome.datagrams_to_dead > 0, "seed {seed}: no member was affected");
     }
 }
 
@@ -72,8 +72,6 @@ fn a_plain_socket_falls_silent_over_one() {
     assert_eq!(world.hub.datagrams, []);
 }
 
-/// smoltcp asks for one hardware address a second: four seeds are four seconds, if each has its
-/// turn.
 #[test]
 fn dead_seeds_do_not_keep_a_board_from_the_living_one() {
     for seed in 0..SEEDS {
@@ -85,7 +83,7 @@ fn dead_seeds_do_not_keep_a_board_from_the_living_one() {
             late.swim.join(endpoint(dead)).unwrap();
         }
         late.swim.join(endpoint(1)).unwrap();
-        world.run_until(secs(6), || late.living().len() == 5);
+        world.run_until(secs(2), || late.living().len() == 5);
     }
 }
 
@@ -98,13 +96,14 @@ fn one_dies(seed: u64) -> Outcome {
     world.kill(&dead);
     let died_at = now();
     world.run_for(AFTER_DEATH);
+    let sent = world.hub.datagrams.iter().filter(|sent| Duration::from_micros(sent.at) > died_at);
     Outcome {
         gap: longest_gap(&world, &boards, died_at),
         is_slander: boards.iter().any(|board| {
             boards.iter().any(|other| board.was_told(Event::MemberDead(id(other.number))))
         }),
         is_buried: boards.iter().all(|board| board.status(dead.number) == Some(Status::Dead)),
-        flushes_timed_out: boards.iter().map(|b| b.swim.counters().flushes_timed_out).sum(),
+        datagrams_to_dead: sent.filter(|sent| sent.to == dead.number).count(),
     }
 }
 

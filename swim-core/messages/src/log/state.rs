@@ -1,9 +1,8 @@
 //! What only states need: the hash by which members find copies with other contents.
 
-// SipHash-2-4 is all that is needed, and deprecated only as a hasher for maps of `std`.
 use core::hash::Hasher;
-#[expect(deprecated)]
-use core::hash::SipHasher;
+
+use siphasher::sip::SipHasher24;
 
 use super::Log;
 use crate::buffer::Buffer;
@@ -69,8 +68,7 @@ impl<B: Buffer + ?Sized> Log<B> {
 /// The hash of a record and of all before it, by SipHash-2-4. A key would have to be known to all
 /// members, so it only links the records.
 fn chain(before: u64, record: &[u8]) -> u64 {
-    #[expect(deprecated)]
-    let mut hasher = SipHasher::new_with_keys(before, 0);
+    let mut hasher = SipHasher24::new_with_keys(before, 0);
     hasher.write(record);
     hasher.finish()
 }

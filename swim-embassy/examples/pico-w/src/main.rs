@@ -7,25 +7,30 @@
 use cyw43::{JoinOptions, PowerManagementMode, aligned_bytes};
 use cyw43_pio::{DEFAULT_CLOCK_DIVIDER, PioSpi};
 use embassy_executor::Spawner;
-use embassy_net::{Ipv4Address, StackResources};
+use embassy_futures::select::select;
+use embassy_net::{Ipv4Address, Stack, StackResources};
 use embassy_rp::clocks::RoscRng;
 use embassy_rp::gpio::{Level, Output};
 use embassy_rp::peripherals::{DMA_CH0, PIO0};
 use embassy_rp::pio::{self, Pio};
 use embassy_rp::{bind_interrupts, dma};
+use embassy_time::{Duration, Timer};
 use static_cell::{ConstStaticCell, StaticCell};
 use swim_embassy::swim_protocol::{Config, Identity, NodeId, TagsBuf};
-use swim_embassy::{Endpoint, Options, Resources};
+use swim_embassy::{Demux, Endpoint, Options, Resources};
 
 const NETWORK: &str = "my-network";
 const PASSWORD: &str = "my-password";
 /// Any member of the cluster: `swim agent` on a server, or another board.
 const SEED: Endpoint = Endpoint::new(Ipv4Address::new(192, 168, 1, 10), 7946);
 const NAME: &str = "pico-1";
+/// Without an address after this time, the access point is joined again.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// 32 members, this one included, with up to 32 bytes of name and tags each.
 static MEMBERS: ConstStaticCell<Resources<32, 32>> = ConstStaticCell::new(Resources::new());
 
+type Device = Demux<'static, cyw43::NetDriver<'static>>;
 type Radio = cyw43::SpiBus<Output<'static>, PioSpi<'static, PIO0, 0>>;
 
 bind_interrupts!(struct Interrupts {
@@ -57,14 +62,14 @@ async fn main(spawner: Spawner) {
     control.init(include_bytes!(concat!(env!("OUT_DIR"), "/43439A0_clm.bin"))).await;
     control.set_power_management(PowerManagementMode::Performance).await;
 
-    // One socket for the member, one for DHCP.
-    static SOCKETS: StaticCell<StackResources<2>> = StaticCell::new();
+    let (device, attachment) = swim_embassy::attach(device, MEMBERS.take());
+    // One socket for DHCP. The member needs none.
+    static SOCKETS: StaticCell<StackResources<1>> = StaticCell::new();
     let sockets = SOCKETS.init(StackResources::new());
     let dhcp = embassy_net::Config::dhcpv4(Default::default());
     let (stack, runner) = embassy_net::new(device, dhcp, sockets, RoscRng.next_u64());
     spawner.spawn(run_network(runner).expect("it runs once"));
-    while control.join(NETWORK, JoinOptions::new(PASSWORD.as_bytes())).await.is_err() {}
-    stack.wait_config_up().await;
+    connect(&mut control, stack).await;
     let address = stack.config_v4().expect("an address from DHCP").address.address();
 
     let tags = TagsBuf::<32>::new(NAME).expect("a short name");
@@ -73,7 +78,7 @@ async fn main(spawner: Spawner) {
     let options = Options::new(Config::lan()).expect("valid settings");
     let secret = u128::from(RoscRng.next_u64()) << 64 | u128::from(RoscRng.next_u64());
     let (swim, runner) =
-        swim_embassy::new(stack, MEMBERS.take(), identity, options, secret).expect("a free socket");
+        swim_embassy::new(stack, attachment, identity, options, secret).expect("valid settings");
     spawner.spawn(run_member(runner).expect("it runs once"));
     swim.join(SEED).expect("a valid seed");
 
@@ -81,7 +86,28 @@ async fn main(spawner: Spawner) {
     loop {
         control.gpio_set(0, swim.live_count() > 1).await;
         // An error means that events were lost. The table is complete all the same.
-        let _ = events.next().await;
+        select(events.next(), stack.wait_link_down()).await;
+        if !stack.is_link_up() {
+            control.gpio_set(0, false).await;
+            // The member continues by itself, also if DHCP assigns another address.
+            connect(&mut control, stack).await;
+        }
+    }
+}
+
+/// Joins the access point and waits for an address, however many attempts that takes.
+async fn connect(control: &mut cyw43::Control<'_>, stack: Stack<'_>) {
+    loop {
+        let attempt = async {
+            if control.join(NETWORK, JoinOptions::new(PASSWORD.as_bytes())).await.is_ok() {
+                stack.wait_config_up().await;
+            }
+        };
+        select(attempt, Timer::after(CONNECT_TIMEOUT)).await;
+        if stack.is_config_up() {
+            return;
+        }
+        control.leave().await;
     }
 }
 
@@ -91,7 +117,7 @@ async fn run_radio(runner: cyw43::Runner<'static, Radio>) -> ! {
 }
 
 #[embassy_executor::task]
-async fn run_network(mut runner: embassy_net::Runner<'static, cyw43::NetDriver<'static>>) -> ! {
+async fn run_network(mut runner: embassy_net::Runner<'static, Device>) -> ! {
     runner.run().await
 }
 
