@@ -29,7 +29,7 @@ pub async fn serve(swim: Swim) -> ! {
         let line = uart::line().await;
         let mut words = line.split_ascii_whitespace();
         let command = (words.next().unwrap_or_default(), words.next().unwrap_or_default());
-        if execute(command, swim, stack).await.is_none() {
+        if execute(command, swim).await.is_none() {
             say!("error command={line}");
         }
     }
