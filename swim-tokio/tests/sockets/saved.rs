@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use swim_tokio::{BindError, DataError, Options};
 use tokio::time;
 
-use crate::common::{Peer, ends, eventually, member_address, options};
+use crate::common::{Peer, ends, eventually, member_address, options, remove_while_in_use};
 
 /// An empty directory that no other test uses.
 fn directory(test: &str) -> PathBuf {
@@ -207,7 +207,7 @@ async fn a_member_whose_disk_fails_lives_on_and_says_so() {
     let peer = start("peer", &directory).await;
     let friend = Peer::named("friend").await;
     friend.join(&peer).await;
-    fs::remove_dir_all(&directory).expect("removed");
+    remove_while_in_use(&directory).await;
     change(&peer, "unkept").await;
     let not_written =
         || matches!(peer.swim.diagnostics().data_error(), Some(DataError::NotWritten { .. }));

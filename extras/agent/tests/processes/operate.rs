@@ -48,7 +48,8 @@ fn tags_change_at_run_time_and_survive_a_restart() {
     machine.start("a", &["--tag", "zone=eu", state[0], state[1]]);
     assert_eq!(machine.output(&["tags"]), "state=drain\nzone=eu\n", "--tag takes precedence");
 
-    fs::remove_dir_all(directory).unwrap();
+    // A removal fails if the agent creates a file in the directory at the same moment.
+    assert!((0..10).any(|_| fs::remove_dir_all(&directory).is_ok()));
     let failure = machine.failure(&["tags", "--set", "x=2"], 1);
     assert!(failure.contains("the agent reports: the tags are changed, but"), "{failure}");
 }
