@@ -1,0 +1,208 @@
+//! Finds a cluster by broadcast, for nodes that know no seed.
+
+use crate::address::Address;
+use crate::config::Label;
+use crate::member::NodeId;
+use crate::storage::{Bounds, Storage};
+use crate::time::Instant;
+
+use super::{Lifecycle, Node};
+
+/// The first byte of a request. That of a node's packet is its wire version.
+const REQUEST: u8 = 0xd1;
+/// The first byte of an offer.
+const OFFER: u8 = 0xd2;
+/// The length of both without the address.
+const FIXED_LEN: usize = 17;
+
+/// The mean time between two requests of a cluster, in probe intervals.
+const REQUEST_INTERVALS: u32 = 4;
+/// An offer is delayed by up to one part in this many of a probe interval.
+const OFFER_DELAY_PARTS: u32 = 2;
+
+/// Finds a cluster on the local link by broadcast, like Serf's `-discover`.
+///
+/// A node broadcasts a request. A member with the same [label](crate::Config::label) that also runs
+/// discovery broadcasts an offer with its address, and the node [joins](Node::join) it in the usual
+/// way. Each cluster goes on sending one request in four probe intervals, so clusters that have
+/// formed at the same time merge.
+///
+/// The driver passes received broadcasts to [`handle_datagram`](Self::handle_datagram), and sends
+/// what [`poll_transmit`](Self::poll_transmit) writes to the broadcast address. It must never pass
+/// a broadcast to the node itself.
+///
+/// ```
+/// use swim_protocol::storage::Fixed;
+/// use swim_protocol::{Config, Discovery, Identity, Instant, Node, NodeId};
+///
+/// let now = Instant::ZERO;
+/// let [mut a, mut b] = [1_u16, 2].map(|address| {
+///     let identity = Identity::new(NodeId::new(address.into()), address);
+///     Node::new(identity, Config::lan(), Fixed::<8, 0>::new(), address.into(), now).unwrap()
+/// });
+/// let (mut of_a, mut of_b) = (Discovery::new(now), Discovery::new(now));
+/// let mut buffer = [0; 64];
+///
+/// let len = of_a.poll_transmit(&mut a, now, &mut buffer).expect("a request");
+/// of_b.handle_datagram(&mut b, &buffer[..len], now);
+///
+/// let now = Instant::from_millis(500);
+/// let len = of_b.poll_transmit(&mut b, now, &mut buffer).expect("an offer");
+/// of_a.handle_datagram(&mut a, &buffer[..len], now);
+/// assert_eq!(a.poll_transmit(now, &mut [0; 256]).map(|join| join.to), Some(2));
+/// ```
+///
+/// # Security
+///
+/// No reply goes to the source address of a broadcast, so a forged request has no victim. Members
+/// delay their offers at random, and drop them when they hear another one (as in multicast DNS, RFC
+/// 6762, section 7.4). An offer counts only for the node whose unpredictable number it repeats.
+///
+/// The packets are not encrypted. A host on the link can read them, and can direct a node to
+/// another address for a few seconds. With keys, the join then fails and is tried again.
+#[derive(Debug)]
+pub struct Discovery<A> {
+    /// When to consider the next request.
+    request_at: Instant,
+    /// The number of this node's last request, until it is answered.
+    awaited: Option<u32>,
+    /// The address in the last offer. It is a seed only until the next request, because the offer
+    /// may be forged.
+    seed: Option<A>,
+    /// When to send an offer; [`Instant::MAX`] if none is pending. Further requests are ignored
+    /// meanwhile.
+    offer_at: Instant,
+    /// The number of the request that the pending offer answers.
+    offer_number: u32,
+}
+
+impl<A: Address> Discovery<A> {
+    /// Starts discovery. The first request is due at once.
+    pub const fn new(now: Instant) -> Self {
+        Self { request_at: now, awaited: None, seed: None, offer_at: Instant::MAX, offer_number: 0 }
+    }
+
+    /// Whether a datagram is for discovery, and so not for the node. For drivers that receive both
+    /// on one socket.
+    pub const fn is_discovery(datagram: &[u8]) -> bool {
+        matches!(datagram.first(), Some(&(REQUEST | OFFER)))
+    }
+
+    /// Handles a received broadcast. Ignores anything but requests and offers with the label of
+    /// `node`. After an offer, the node has a join to send.
+    pub fn handle_datagram<S: Storage>(
+        &mut self,
+        node: &mut Node<A, S>,
+        datagram: &[u8],
+        now: Instant,
+    ) {
+        let packet = Packet::<A>::read(datagram).filter(|it| it.label == node.config.label);
+        let Some(packet) = packet else { return };
+        if packet.kind == OFFER && packet.number == self.offer_number {
+            self.offer_at = Instant::MAX;
+        }
+        if !is_active(node) || node.table.member(packet.sender).is_some_and(|row| row.is_live()) {
+            return;
+        }
+        if packet.kind == REQUEST && S::Bounds::SEED && self.offer_at == Instant::MAX {
+            self.offer_number = packet.number;
+            let delay_max = node.config.probe_interval.part(OFFER_DELAY_PARTS);
+            self.offer_at = now.after(node.rng.up_to(delay_max));
+        } else if packet.kind == OFFER && self.awaited == Some(packet.number) {
+            self.awaited = None;
+            self.schedule_request(node, now);
+            // A seed of the application must not be cancelled later.
+            let is_seed = node.contacts.seeds.contains(packet.address);
+            if !is_seed && node.join(packet.address, now).is_ok() {
+                self.seed = Some(packet.address);
+            }
+        }
+    }
+
+    /// Writes the next broadcast into `buffer`, and returns its length: 17 bytes and an
+    /// address. Call it when [`poll_timeout`](Self::poll_timeout) is due, until it returns `None`.
+    #[must_use]
+    pub fn poll_transmit<S: Storage>(
+        &mut self,
+        node: &mut Node<A, S>,
+        now: Instant,
+        buffer: &mut [u8],
+    ) -> Option<usize> {
+        let (kind, number) = if S::Bounds::SEED && self.offer_at <= now {
+            self.offer_at = Instant::MAX;
+            (OFFER, self.offer_number)
+        } else if self.request_at <= now {
+            (REQUEST, self.next_request(node, now)?)
+        } else {
+            return None;
+        };
+        let (label, sender, address) = (node.config.label, node.id(), node.address());
+        Packet { kind, label, number, sender, address }.write(buffer)
+    }
+
+    /// When to call [`poll_transmit`](Self::poll_transmit) next.
+    #[must_use]
+    pub fn poll_timeout(&self) -> Instant {
+        self.request_at.min(self.offer_at)
+    }
+
+    /// Ends the current attempt. Returns the number of a new request, if it is this node's turn.
+    fn next_request<S: Storage>(&mut self, node: &mut Node<A, S>, now: Instant) -> Option<u32> {
+        self.schedule_request(node, now);
+        if let Some(seed) = self.seed.take() {
+            let _ = node.cancel_join(seed);
+        }
+        // On average, one member of a cluster sends a request. A leaf cannot count the members.
+        let has_turn = node.rng.below(node.table.live_count()) == 0 && !node.is_leaf();
+        self.awaited = (has_turn && is_active(node)).then(|| node.draw_number());
+        self.awaited
+    }
+
+    fn schedule_request<S: Storage>(&mut self, node: &mut Node<A, S>, now: Instant) {
+        let interval = node.config.probe_interval.times(REQUEST_INTERVALS);
+        self.request_at = now.after(node.rng.jittered(interval));
+    }
+}
+
+fn is_active<A: Address, S: Storage>(node: &Node<A, S>) -> bool {
+    node.local.lifecycle == Lifecycle::Alive && !node.local.sleep.is_asleep()
+}
+
+/// A request or an offer: see *Discovery* in `WIRE.md`.
+struct Packet<A> {
+    kind: u8,
+    label: Label,
+    /// Chosen for a request, and repeated by its offer.
+    number: u32,
+    sender: NodeId,
+    /// The address that the sender announces.
+    address: A,
+}
+
+impl<A: Address> Packet<A> {
+    fn read(bytes: &[u8]) -> Option<Self> {
+        let (&kind, rest) = bytes.split_first()?;
+        let (&label, rest) = rest.split_first_chunk()?;
+        let (&number, rest) = rest.split_first_chunk()?;
+        let (&sender, rest) = rest.split_first_chunk()?;
+        Some(Self {
+            kind,
+            label: Label(u32::from_le_bytes(label)),
+            number: u32::from_le_bytes(number),
+            sender: NodeId::new(u64::from_le_bytes(sender)),
+            address: postcard::from_bytes(rest).ok()?,
+        })
+    }
+
+    fn write(&self, buffer: &mut [u8]) -> Option<usize> {
+        let (kind, rest) = buffer.split_first_mut()?;
+        let (label, rest) = rest.split_first_chunk_mut()?;
+        let (number, rest) = rest.split_first_chunk_mut()?;
+        let (sender, rest) = rest.split_first_chunk_mut()?;
+        *kind = self.kind;
+        *label = self.label.0.to_le_bytes();
+        *number = self.number.to_le_bytes();
+        *sender = self.sender.number().to_le_bytes();
+        postcard::to_slice(&self.address, rest).ok()?.len().checked_add(FIXED_LEN)
+    }
+}
