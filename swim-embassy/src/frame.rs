@@ -11,7 +11,7 @@ use swim_protocol::Endpoint;
 
 pub(crate) type Mac = [u8; 6];
 
-const BROADCAST: Mac = [0xff; 6];
+pub(crate) const BROADCAST: Mac = [0xff; 6];
 const ETHERNET_HEADER_LEN: usize = 14;
 const ETHERTYPE_IPV4: [u8; 2] = [0x08, 0x00];
 const ETHERTYPE_ARP: [u8; 2] = [0x08, 0x06];
@@ -69,9 +69,14 @@ impl Interface {
         Self { mac, mtu: capabilities.max_transmission_unit, checksums }
     }
 
-    /// Returns `None` unless `frame` is valid ARP, or a valid datagram for `port`. On Ethernet,
-    /// a datagram must be addressed to this interface alone.
-    pub(crate) fn parse<'a>(&self, frame: &'a [u8], port: u16) -> Option<Frame<'a>> {
+    /// Returns `None` unless `frame` is valid ARP, or a valid datagram for `port` that is
+    /// addressed to this interface, or an Ethernet broadcast for `broadcast_port`.
+    pub(crate) fn parse<'a>(
+        &self,
+        frame: &'a [u8],
+        port: u16,
+        broadcast_port: Option<u16>,
+    ) -> Option<Frame<'a>> {
         let Some(own) = self.mac else {
             return Some(Frame::Udp(self.parse_datagram(frame, port)?, None));
         };
@@ -80,7 +85,8 @@ impl Interface {
         let (&ethertype, packet) = rest.split_first_chunk()?;
         match ethertype {
             ETHERTYPE_ARP => parse_arp(packet),
-            ETHERTYPE_IPV4 if destination == own => {
+            ETHERTYPE_IPV4 if destination == own || destination == BROADCAST => {
+                let port = if destination == own { port } else { broadcast_port? };
                 Some(Frame::Udp(self.parse_datagram(packet, port)?, Some(source)))
             }
             _ => None,
@@ -198,34 +204,34 @@ mod tests {
     #[test]
     fn a_datagram_is_read_back_with_and_without_ethernet() {
         let frame = frame_to(OWN);
-        let ethernet = interface(Some(OWN)).parse(&frame, 7_946);
+        let ethernet = interface(Some(OWN)).parse(&frame, 7_946, None);
         assert_eq!(ethernet, Some(Frame::Udp(DATAGRAM, Some(PEER))));
 
         let mut packet = [0; 33];
         interface(None).write_datagram(&mut packet, DATAGRAM, None);
         assert_eq!(packet, frame[ETHERNET_HEADER_LEN..]);
-        assert_eq!(interface(None).parse(&packet, 7_946), Some(Frame::Udp(DATAGRAM, None)));
+        assert_eq!(interface(None).parse(&packet, 7_946, None), Some(Frame::Udp(DATAGRAM, None)));
     }
 
     #[test]
     fn broadcasts_and_frames_for_other_hosts_or_ports_are_left_to_the_stack() {
         let interface = interface(Some(OWN));
-        assert_eq!(interface.parse(&frame_to(BROADCAST), 7_946), None);
-        assert_eq!(interface.parse(&frame_to(PEER), 7_946), None);
-        assert_eq!(interface.parse(&frame_to(OWN), 7_947), None);
+        assert_eq!(interface.parse(&frame_to(BROADCAST), 7_946, None), None);
+        assert_eq!(interface.parse(&frame_to(PEER), 7_946, None), None);
+        assert_eq!(interface.parse(&frame_to(OWN), 7_947, None), None);
     }
 
     #[test]
     fn a_truncated_or_changed_packet_is_rejected() {
         let (interface, frame) = (interface(Some(OWN)), frame_to(OWN));
         for len in 0..frame.len() {
-            assert_eq!(interface.parse(&frame[..len], 7_946), None, "{len} bytes");
+            assert_eq!(interface.parse(&frame[..len], 7_946, None), None, "{len} bytes");
         }
         for position in ETHERNET_HEADER_LEN..frame.len() {
             for flipped in 1..=u8::MAX {
                 let mut changed = frame;
                 changed[position] ^= flipped;
-                assert_eq!(interface.parse(&changed, 7_946), None, "byte {position}");
+                assert_eq!(interface.parse(&changed, 7_946, None), None, "byte {position}");
             }
         }
     }
@@ -238,7 +244,7 @@ mod tests {
                 let packet = &mut frame_to(OWN)[ETHERNET_HEADER_LEN..];
                 packet[position] = byte;
                 let is_fragment = packet[6] & 0x3f != 0 || packet[7] != 0;
-                assert!(interface.parse(packet, 7_946).is_none() || !is_fragment);
+                assert!(interface.parse(packet, 7_946, None).is_none() || !is_fragment);
             }
         }
     }
@@ -248,9 +254,12 @@ mod tests {
         let (sender, target) = (DATAGRAM.from.ip(), DATAGRAM.to.ip());
         let (interface, mut frame) = (interface(Some(OWN)), [0; ARP_FRAME_LEN]);
         write_arp_request(&mut frame, PEER, sender, target);
-        assert_eq!(interface.parse(&frame, 1), Some(Frame::Arp { sender, mac: PEER, target }));
-        assert_eq!(interface.parse(&frame[..ARP_FRAME_LEN - 1], 1), None);
+        assert_eq!(
+            interface.parse(&frame, 1, None),
+            Some(Frame::Arp { sender, mac: PEER, target })
+        );
+        assert_eq!(interface.parse(&frame[..ARP_FRAME_LEN - 1], 1, None), None);
         write_arp_request(&mut frame, BROADCAST, sender, target);
-        assert_eq!(interface.parse(&frame, 1), None);
+        assert_eq!(interface.parse(&frame, 1, None), None);
     }
 }

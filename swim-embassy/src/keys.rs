@@ -5,9 +5,9 @@ use swim_protocol::{EncryptionMode, KEYS_MAX, KeyId, KeyRing, MetadataTooLong, N
 
 use crate::clock;
 use crate::handle::Swim;
-use crate::messaging::MessageMemory;
+use crate::profile::Profile;
 
-impl<const MEMBERS: usize, const METADATA: usize, M: MessageMemory> Swim<'_, MEMBERS, METADATA, M> {
+impl<const MEMBERS: usize, const METADATA: usize, M: Profile> Swim<'_, MEMBERS, METADATA, M> {
     /// Sets or replaces the keys: see [`Node::set_keys`](swim_protocol::Node::set_keys). Call it
     /// before [`join`](Self::join).
     ///

@@ -28,7 +28,7 @@ const RX_LONG_MAX: usize = 2;
 /// A datagram that waits for ARP in vain delays all others, and forged requests can name any number
 /// of silent hosts. So a token bucket allows one timeout in this interval.
 const TIMEOUT_INTERVAL: Duration = Duration::from_millis(250);
-/// The capacity of that bucket, as a time: four timeouts.
+/// How far that bucket may be behind. Five timeouts in a row exceed it.
 const TIMEOUT_BURST: Duration = Duration::from_secs(1);
 
 /// A handle of the socket. The runner sends and receives; the task of the stack calls
@@ -45,6 +45,8 @@ pub(crate) struct State {
     needs_arp: bool,
     /// `None` while there is no runner.
     port: Option<u16>,
+    /// The broadcast address with which the member discovers its cluster.
+    broadcast_seed: Option<Endpoint>,
     network: Option<Network>,
     received: Vec<Received, RX_MAX>,
     /// There is at most one. The others wait in the node, which sends the most urgent first.
@@ -72,8 +74,8 @@ struct Received {
 struct Outgoing {
     from: Endpoint,
     to: Endpoint,
-    /// The neighbor whose hardware address it needs.
-    hop: Ipv4Addr,
+    /// The neighbor whose hardware address it needs; `None` for a broadcast.
+    hop: Option<Ipv4Addr>,
     len: usize,
 }
 
@@ -97,14 +99,31 @@ impl Socket<'_> {
         self.state.borrow().network.is_some()
     }
 
-    /// Passes all received datagrams to `handle`, oldest first. It must not use the socket.
-    pub(crate) fn receive_all(self, mut handle: impl FnMut(Endpoint, &mut [u8])) {
+    pub(crate) fn has_broadcasts(self) -> bool {
+        self.state.borrow().needs_arp
+    }
+
+    pub(crate) fn broadcast_seed(self) -> Option<Endpoint> {
+        self.state.borrow().broadcast_seed
+    }
+
+    /// Takes the broadcasts for the port of `seed` from now on.
+    pub(crate) fn set_broadcast_seed(self, seed: Option<Endpoint>) {
+        self.state.borrow_mut().broadcast_seed = seed;
+    }
+
+    /// Passes all received datagrams to `handle`, oldest first, with their source address. That of
+    /// a broadcast is `None`, so that nothing can reply to it. `handle` must not use the socket.
+    pub(crate) fn receive_all(self, mut handle: impl FnMut(Option<Endpoint>, &mut [u8])) {
         let (mut state, mut buffers) = (self.state.borrow_mut(), self.buffers.borrow_mut());
         let own = state.network.map(|network| network.address.address());
+        let broadcast = state.network.and_then(|network| network.address.broadcast());
         for Received { from, to, range } in &state.received {
             // Checked only now, because `offer` does not know yet if the address has changed.
-            if Some(*to) == own && from.is_usable() {
-                handle(*from, buffers.rx().get_mut(range.clone()).unwrap_or_default());
+            let is_own = Some(*to) == own;
+            if (is_own || Some(*to) == broadcast || to.is_broadcast()) && from.is_usable() {
+                let payload = buffers.rx().get_mut(range.clone()).unwrap_or_default();
+                handle(is_own.then_some(*from), payload);
             } else {
                 debug!("dropped a datagram from an unusable address, or for another host");
                 self.notices.count(|counters| &mut counters.datagrams_foreign);
@@ -136,9 +155,26 @@ impl Socket<'_> {
             return true;
         }
         let from = Endpoint::new(network.address.address(), port);
-        state.outgoing = Some(Outgoing { from, to, hop, len });
+        state.outgoing = Some(Outgoing { from, to, hop: Some(hop), len });
         state.stack_waker.wake();
         true
+    }
+
+    /// Like [`send`](Self::send), for a broadcast to the seed. `write` returns its length.
+    pub(crate) fn broadcast(self, write: impl FnOnce(&mut [u8]) -> Option<usize>) {
+        let mut state = self.state.borrow_mut();
+        let State { network: Some(network), port: Some(port), broadcast_seed: Some(seed), .. } =
+            *state
+        else {
+            return;
+        };
+        let Some(len) = write(self.buffers.borrow_mut().tx()) else { return };
+        // DHCP may have moved the board to another subnet than that of the seed.
+        let of_subnet = network.address.broadcast().filter(|_| !seed.ip().is_broadcast());
+        let to = Endpoint::new(of_subnet.unwrap_or(Ipv4Addr::BROADCAST), seed.port());
+        let from = Endpoint::new(network.address.address(), port);
+        state.outgoing = Some(Outgoing { from, to, hop: None, len });
+        state.stack_waker.wake();
     }
 
     /// Whether a datagram is waiting for an ARP reply, or for the driver.
@@ -151,7 +187,7 @@ impl Socket<'_> {
         let mut state = self.state.borrow_mut();
         if let Some(outgoing) = state.outgoing.take() {
             state.timeouts_until = state.timeouts_until.max(clock::now()).after(TIMEOUT_INTERVAL);
-            let [a, b, c, d] = outgoing.hop.octets();
+            let [a, b, c, d] = outgoing.hop.unwrap_or(outgoing.to.ip()).octets();
             warn!("no ARP reply from {}.{}.{}.{}, or the driver is busy", a, b, c, d);
             self.notices.count(|counters| &mut counters.flushes_timed_out);
         }
@@ -160,7 +196,8 @@ impl Socket<'_> {
     /// Inspects a received frame. Returns true if it is for the member, and so not for the stack.
     pub(crate) fn offer(self, frame: &[u8], interface: &Interface) -> bool {
         let (mut state, mut buffers) = (self.state.borrow_mut(), self.buffers.borrow_mut());
-        match state.port.and_then(|port| interface.parse(frame, port)) {
+        let broadcast_port = state.broadcast_seed.map(Endpoint::port);
+        match state.port.and_then(|port| interface.parse(frame, port, broadcast_port)) {
             Some(Frame::Arp { sender, mac, target }) => {
                 let is_for_us = state.network.is_some_and(|Network { address, .. }| {
                     address.address() == target && address.contains_addr(&sender)
@@ -198,14 +235,14 @@ impl Socket<'_> {
 
         let mut neighbors = buffers.neighbors();
         let now = clock::now();
-        if let Some(own) = interface.mac
+        if let Some((own, hop)) = interface.mac.zip(hop)
             && neighbors.needs_request(hop, now)
         {
             let Some(token) = driver.transmit(cx) else { return };
             token.consume(ARP_FRAME_LEN, |it| frame::write_arp_request(it, own, from.ip(), hop));
             neighbors.requested(hop, now);
         }
-        let mac = neighbors.mac(hop);
+        let mac = hop.map_or(Some(frame::BROADCAST), |hop| neighbors.mac(hop));
         if state.needs_arp && mac.is_none() {
             return;
         }
@@ -229,6 +266,7 @@ impl State {
         Self {
             needs_arp: interface.mac.is_some(),
             port: None,
+            broadcast_seed: None,
             network: None,
             received: Vec::new(),
             outgoing: None,

@@ -15,6 +15,10 @@ pub trait Memory: Copy + Default {
     /// A list with room for `BOARD` items on a board, and for `SERVER` items on a server.
     type List<T, const BOARD: usize, const SERVER: usize>: List<T> + Default;
 
+    /// Whether it can hold [`Layer::State`](crate::Layer::State). If not, the compiler removes the
+    /// code for states.
+    const STATE: bool = true;
+
     /// An empty buffer.
     fn buffer(&self) -> Self::Buffer;
     /// An empty buffer for an own log.
@@ -38,14 +42,20 @@ pub(crate) type Transfers<M, T> = <M as Memory>::List<T, BOARD_TRANSFERS, TRANSF
 /// Memory of boards: `LOGS` logs of other members with `LEN` bytes each, and two own logs with
 /// `OWN` bytes each: for messages to all members, and for those to one member. A message takes up
 /// to 8 bytes more than its length.
+///
+/// With `STATE` set to false, it holds only messages and takes less flash.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Board<const LOGS: usize, const LEN: usize, const OWN: usize>;
+pub struct Board<const LOGS: usize, const LEN: usize, const OWN: usize, const STATE: bool = true>;
 
-impl<const LOGS: usize, const LEN: usize, const OWN: usize> Memory for Board<LOGS, LEN, OWN> {
+impl<const LOGS: usize, const LEN: usize, const OWN: usize, const STATE: bool> Memory
+    for Board<LOGS, LEN, OWN, STATE>
+{
     type Buffer = heapless::Vec<u8, LEN, u16>;
     type OwnBuffer = heapless::Vec<u8, OWN, u16>;
     type Logs<T> = heapless::Vec<T, LOGS, u16>;
     type List<T, const BOARD: usize, const SERVER: usize> = heapless::Vec<T, BOARD, u8>;
+
+    const STATE: bool = STATE;
 
     fn buffer(&self) -> Self::Buffer {
         heapless::Vec::new()

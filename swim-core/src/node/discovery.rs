@@ -3,7 +3,7 @@
 use crate::address::Address;
 use crate::config::Label;
 use crate::member::NodeId;
-use crate::storage::{Bounds, Storage};
+use crate::storage::Storage;
 use crate::time::Instant;
 
 use super::{Lifecycle, Node};
@@ -104,7 +104,7 @@ impl<A: Address> Discovery<A> {
         if !is_active(node) || node.table.member(packet.sender).is_some_and(|row| row.is_live()) {
             return;
         }
-        if packet.kind == REQUEST && S::Bounds::SEED && self.offer_at == Instant::MAX {
+        if packet.kind == REQUEST && self.offer_at == Instant::MAX {
             self.offer_number = packet.number;
             let delay_max = node.config.probe_interval.part(OFFER_DELAY_PARTS);
             self.offer_at = now.after(node.rng.up_to(delay_max));
@@ -128,7 +128,7 @@ impl<A: Address> Discovery<A> {
         now: Instant,
         buffer: &mut [u8],
     ) -> Option<usize> {
-        let (kind, number) = if S::Bounds::SEED && self.offer_at <= now {
+        let (kind, number) = if self.offer_at <= now {
             self.offer_at = Instant::MAX;
             (OFFER, self.offer_number)
         } else if self.request_at <= now {
@@ -144,6 +144,13 @@ impl<A: Address> Discovery<A> {
     #[must_use]
     pub fn poll_timeout(&self) -> Instant {
         self.request_at.min(self.offer_at)
+    }
+
+    /// Ends discovery, and the join that it has begun if that is still running.
+    pub fn stop<S: Storage>(self, node: &mut Node<A, S>) {
+        if let Some(seed) = self.seed {
+            let _ = node.cancel_join(seed);
+        }
     }
 
     /// Ends the current attempt. Returns the number of a new request, if it is this node's turn.

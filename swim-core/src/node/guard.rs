@@ -162,7 +162,7 @@ impl<A: Address, S: Storage> Node<A, S> {
                 !knows(ping.target) && ping.digest.is_none_or(|digest| digest.members > 1)
             }
             // See `introduce_to_unknown`.
-            None => packet.updates().any(|update| update.id == packet.header.sender),
+            None => context.update_of(packet.header.sender).is_some(),
             _ => false,
         };
         may_be_foreign && !packet.updates().any(|update| knows(update.id))

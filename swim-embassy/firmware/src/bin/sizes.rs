@@ -9,7 +9,7 @@ use core::panic::PanicInfo;
 use cortex_m as _;
 use cortex_m_semihosting::debug::{self, EXIT_FAILURE, EXIT_SUCCESS};
 use cortex_m_semihosting::hprintln;
-use swim_embassy::{Board, Endpoint, MessageMemory, Resources};
+use swim_embassy::{Board, Endpoint, Profile, Resources};
 use swim_protocol::Node;
 use swim_protocol::storage::Fixed;
 
@@ -40,7 +40,7 @@ fn print<const MEMBERS: usize, const METADATA: usize>() {
 }
 
 /// Prints what messages add to the resources of a member.
-fn print_messages<M: MessageMemory>(parameters: &str) {
+fn print_messages<M: Profile>(parameters: &str) {
     let member = size_of::<Resources<32, 16, 1_400, M>>();
     let without = size_of::<Resources<32, 16, 1_400>>();
     hprintln!("messages {parameters} {}", member - without);

@@ -1,21 +1,24 @@
-//! How the runner drives messages between members. They are an optional part: without them, all of
-//! this compiles to nothing.
+//! Profiles: which optional parts a member has. Absent parts take no flash and no RAM.
 
 use core::cell::{Cell, RefCell};
 use core::future;
 use core::mem::MaybeUninit;
 
 use swim_messages::{Board, CAPABILITY, Memory, Messages, Settings};
-use swim_protocol::storage::Storage;
+use swim_protocol::storage::{self, Bounds, List, Minimal, Storage};
 use swim_protocol::{Address, Instant, Layer, Received, WritePacket};
 
 use crate::clock;
 use crate::shared::Node;
 
-/// The memory for messages between members: [`NoMessages`], or a [`Board`].
-pub trait MessageMemory: Part {}
+/// The parts that a member has, selected by the last parameter of [`Resources`](crate::Resources).
+///
+/// - [`NoMessages`], the default: a complete member.
+/// - [`Board`]: a complete member with memory for messages.
+/// - [`Minimal`]: the smallest member, for chips with 128 KB of flash.
+pub trait Profile: Part {}
 
-impl<P: Part> MessageMemory for P {}
+impl<P: Part> Profile for P {}
 
 /// A member without messages. It still passes on everything about the cluster.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -25,6 +28,8 @@ pub struct NoMessages;
 pub trait Part: Copy + 'static {
     /// What the member announces.
     const CAPABILITY: u8;
+    /// The capacities and parts of the node.
+    type Bounds: Bounds + Copy + Default;
     /// What lies in [`Resources`](crate::Resources).
     type State: 'static;
     /// The access of runner and handles.
@@ -33,7 +38,7 @@ pub trait Part: Copy + 'static {
     fn start<'d, const MEMBERS: usize, const METADATA: usize>(
         place: &'d mut MaybeUninit<Self::State>,
         settings: Settings,
-        node: &RefCell<Node<MEMBERS, METADATA>>,
+        node: &RefCell<Node<MEMBERS, METADATA, Self>>,
     ) -> Self::Link<'d>;
 }
 
@@ -50,13 +55,28 @@ pub trait Link: Layer + Copy {
 
 impl Part for NoMessages {
     const CAPABILITY: u8 = 0;
+    type Bounds = BoardBounds<false>;
     type State = ();
     type Link<'d> = ();
 
     fn start<const MEMBERS: usize, const METADATA: usize>(
         _place: &mut MaybeUninit<()>,
         _settings: Settings,
-        _node: &RefCell<Node<MEMBERS, METADATA>>,
+        _node: &RefCell<Node<MEMBERS, METADATA, Self>>,
+    ) {
+    }
+}
+
+impl Part for Minimal {
+    const CAPABILITY: u8 = 0;
+    type Bounds = Self;
+    type State = ();
+    type Link<'d> = ();
+
+    fn start<const MEMBERS: usize, const METADATA: usize>(
+        _place: &mut MaybeUninit<()>,
+        _settings: Settings,
+        _node: &RefCell<Node<MEMBERS, METADATA, Self>>,
     ) {
     }
 }
@@ -67,20 +87,54 @@ impl Link for () {
 
 impl<const LOGS: usize, const LEN: usize, const OWN: usize> Part for Board<LOGS, LEN, OWN> {
     const CAPABILITY: u8 = CAPABILITY;
-    type State = Messaging<Self>;
-    type Link<'d> = &'d Messaging<Self>;
+    type Bounds = BoardBounds<true>;
+    type State = Messaging<Board<LOGS, LEN, OWN, false>>;
+    type Link<'d> = &'d Self::State;
 
     fn start<'d, const MEMBERS: usize, const METADATA: usize>(
-        place: &'d mut MaybeUninit<Messaging<Self>>,
+        place: &'d mut MaybeUninit<Self::State>,
         settings: Settings,
-        node: &RefCell<Node<MEMBERS, METADATA>>,
-    ) -> &'d Messaging<Self> {
+        node: &RefCell<Node<MEMBERS, METADATA, Self>>,
+    ) -> &'d Self::State {
         let node = node.borrow();
         let (run, secret) = ((node.id(), node.local().generation), node.layer_secret());
         place.write(Messaging {
-            messages: RefCell::new(Messages::new(settings, Self, run, secret, clock::now())),
+            messages: RefCell::new(Messages::new(settings, Board, run, secret, clock::now())),
             is_received: Cell::new(false),
         })
+    }
+}
+
+/// The capacities of [`storage::Board`]. embassy-net reports no ICMP errors, and only messages need
+/// `LAYERS`.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct BoardBounds<const LAYERS: bool>;
+
+impl<const LAYERS: bool> Bounds for BoardBounds<LAYERS> {
+    type List<T, const BOARD: usize, const SERVER: usize> =
+        <storage::Board as Bounds>::List<T, BOARD, SERVER>;
+    type Optional<T, const BOARD: usize, const SERVER: usize> = Self::List<T, BOARD, SERVER>;
+    type Differences<T, L: List<T>> = <storage::Board as Bounds>::Differences<T, L>;
+    type Counter = u32;
+
+    fn list<T, const BOARD: usize, const SERVER: usize>(&self) -> Self::List<T, BOARD, SERVER> {
+        storage::Board.list::<T, BOARD, SERVER>()
+    }
+
+    fn optional<T, const BOARD: usize, const SERVER: usize>(&self) -> Self::List<T, BOARD, SERVER> {
+        self.list::<T, BOARD, SERVER>()
+    }
+
+    fn differences<T, L: List<T>>(&self, list: impl FnOnce() -> L) -> Self::Differences<T, L> {
+        storage::Board.differences(list)
+    }
+
+    fn has_layers(&self) -> bool {
+        LAYERS
+    }
+
+    fn has_icmp(&self) -> bool {
+        false
     }
 }
 
