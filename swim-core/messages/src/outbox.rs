@@ -110,7 +110,7 @@ impl<M: Memory> Outbox<M> {
 
     fn forget_written(&mut self) {
         let written = core::mem::take(&mut self.written).min(self.frames.len());
-        self.frames.as_mut_slice().rotate_left(written);
+        self.frames.as_mut_slice().copy_within(written.., 0);
         for _ in 0..written {
             let _ = self.frames.pop();
         }

@@ -6,6 +6,7 @@
 
 use crate::member::NodeId;
 use crate::rng::Rng;
+use crate::storage::List;
 use crate::time::{Duration, Instant};
 
 /// Pings in each delay between two joins, by a node without live peers.
@@ -76,7 +77,7 @@ impl<A: Copy> Reconnect<A> {
     /// Notes a ping.
     pub(crate) fn note_ping(&mut self, number: u32) {
         if self.numbers.is_full() {
-            self.numbers.remove(0);
+            List::remove(&mut self.numbers, 0);
         }
         // There is room now.
         let _ = self.numbers.push(number);
@@ -89,9 +90,7 @@ impl<A: Copy> Reconnect<A> {
 
     /// Whether an ack answers one of the last pings. Each ping is answered once.
     pub(crate) fn answered(&mut self, number: u32) -> bool {
-        let before = self.numbers.len();
-        self.numbers.retain(|&sent| sent != number);
-        self.numbers.len() < before
+        self.numbers.remove_first(|&sent| sent == number).is_some()
     }
 }
 

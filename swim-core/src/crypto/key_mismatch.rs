@@ -86,6 +86,10 @@ impl<A: Copy> KeyMismatch<A> {
         if let Some((key_id, from)) = unknown_key {
             return Some(Event::UnknownKey { key_id, from });
         }
+        // Only a node with keys has the other events.
+        if !cfg!(feature = "crypto") {
+            return None;
+        }
         if let Some((seconds, id)) = self.clock_unreported.take() {
             return Some(Event::ClockBehind { seconds, id });
         }
@@ -98,9 +102,10 @@ impl<A: Copy> KeyMismatch<A> {
     pub(crate) const fn has_event(&self) -> bool {
         self.known.unreported.is_some()
             || self.unknown.unreported.is_some()
-            || self.packets_rejected.unreported.is_some()
-            || self.cleartext_rejected.unreported.is_some()
-            || self.clock_unreported.is_some()
+            || cfg!(feature = "crypto")
+                && (self.packets_rejected.unreported.is_some()
+                    || self.cleartext_rejected.unreported.is_some()
+                    || self.clock_unreported.is_some())
     }
 }
 

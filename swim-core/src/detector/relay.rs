@@ -70,17 +70,16 @@ pub(crate) struct Relays<A, B: Bounds> {
 pub(crate) struct InFlight<A> {
     relay: Relay<A>,
     begun_at: Instant,
-    again_at: Option<Instant>,
-    /// `None` if no nack is wanted, or after it was sent.
-    nack_at: Option<Instant>,
+    /// When to ping again and when to nack; [`Instant::MAX`] if that is not wanted, or done.
+    again_at: Instant,
+    nack_at: Instant,
     /// Until when an ack is still passed on.
     expires_at: Instant,
 }
 
 impl<A> InFlight<A> {
     fn next_at(&self) -> Instant {
-        let steps = [self.again_at, self.nack_at, Some(self.expires_at)];
-        steps.into_iter().flatten().min().unwrap_or(self.expires_at)
+        self.again_at.min(self.nack_at).min(self.expires_at)
     }
 }
 
@@ -111,8 +110,8 @@ impl<A: Copy + PartialEq, B: Bounds> Relays<A, B> {
         let probe = InFlight {
             relay,
             begun_at: now,
-            again_at: again_after.map(|again_after| now.after(again_after)),
-            nack_at: (!nack_after.is_zero()).then(|| now.after(nack_after)),
+            again_at: now.after(again_after.unwrap_or(Duration::MAX)),
+            nack_at: if nack_after.is_zero() { Instant::MAX } else { now.after(nack_after) },
             expires_at: now.after(lifetime.max(nack_after)),
         };
         self.in_flight.push(probe).is_ok()
@@ -145,17 +144,17 @@ impl<A: Copy + PartialEq, B: Bounds> Relays<A, B> {
 
     /// A step that is due at `now`. If none is, removes expired requests.
     pub(crate) fn step(&mut self, now: Instant) -> Option<RelayStep<A>> {
-        let is_due = |at: Option<Instant>| at.is_some_and(|at| at <= now);
+        let is_due = |at: Instant| at <= now && at < Instant::MAX;
         for probe in self.in_flight.as_mut_slice() {
             if is_due(probe.nack_at) {
-                (probe.nack_at, probe.again_at) = (None, None);
+                (probe.nack_at, probe.again_at) = (Instant::MAX, Instant::MAX);
                 if probe.relay.is_limited() {
                     probe.expires_at = now;
                 }
                 return Some(RelayStep::Nack(probe.relay));
             }
             if is_due(probe.again_at) {
-                probe.again_at = None;
+                probe.again_at = Instant::MAX;
                 return Some(RelayStep::PingAgain(probe.relay));
             }
         }

@@ -14,7 +14,9 @@ pub(super) struct Rows<A, S: Storage> {
     others: S::List<Slot<A>>,
     /// Head of the list of free rows.
     free: u32,
-    /// Up to the last row that has any. Rows without metadata cost nothing if no later row has any.
+    local_metadata: S::Metadata,
+    /// That of `others`, up to the last row that has any. So rows without metadata cost nothing if
+    /// no later row has any.
     metadata: S::List<S::Metadata>,
 }
 
@@ -28,8 +30,8 @@ enum Slot<A> {
 }
 
 impl<A, S: Storage> Rows<A, S> {
-    pub(super) fn new(storage: &S, local: MemberRecord<A>) -> Self {
-        Self { local, others: storage.list(), free: NONE, metadata: storage.list() }
+    pub(super) fn new(storage: &S, local: MemberRecord<A>, local_metadata: S::Metadata) -> Self {
+        Self { local, local_metadata, others: storage.list(), free: NONE, metadata: storage.list() }
     }
 
     #[cfg_attr(target_pointer_width = "32", inline(never))]
@@ -59,12 +61,16 @@ impl<A, S: Storage> Rows<A, S> {
 
     /// The metadata of a row; empty by default.
     pub(super) fn metadata(&self, row: u32) -> &[u8] {
-        self.metadata.as_slice().get(row as usize).map(Metadata::as_slice).unwrap_or_default()
+        let Some(index) = row.checked_sub(1) else { return self.local_metadata.as_slice() };
+        self.metadata.as_slice().get(index as usize).map(Metadata::as_slice).unwrap_or_default()
     }
 
-    /// Replaces the metadata of a row. If the bytes do not fit, clears it and returns false.
+    /// Replaces the metadata of a row. Returns false if the bytes do not fit; that of another member
+    /// is then cleared.
     pub(super) fn set_metadata(&mut self, row: u32, bytes: &[u8], len_max: usize) -> bool {
-        let index = row as usize;
+        let Some(index) = (row as usize).checked_sub(1) else {
+            return self.local_metadata.replace(bytes, len_max);
+        };
         while !bytes.is_empty() && self.metadata.len() <= index {
             if self.metadata.push(S::Metadata::default()).is_err() {
                 return false;

@@ -20,7 +20,7 @@ impl<A: Address, S: Storage> Table<A, S> {
 
     /// Withholds the death of a member that has just died. Its tombstone does not expire.
     pub(crate) fn withhold(&mut self, row: u32) {
-        self.note(row, |dead| dead.entry.withhold());
+        self.note(row, &|dead| dead.entry.withhold());
         self.withheld_count = self.withheld_count.saturating_add(1);
     }
 
@@ -29,7 +29,7 @@ impl<A: Address, S: Storage> Table<A, S> {
     pub(crate) fn release_withheld(&mut self, expire_at: Instant, now: Instant) {
         for position in 0..self.probe_list.tombstones().len() {
             if let Some(row) = self.withheld_at(position) {
-                self.note(row, |dead| dead.entry.release(now));
+                self.note(row, &|dead| dead.entry.release(now));
                 self.set_deadline(row, expire_at);
             }
         }

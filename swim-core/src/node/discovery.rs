@@ -101,7 +101,9 @@ impl<A: Address> Discovery<A> {
         if packet.kind == OFFER && packet.number == self.offer_number {
             self.offer_at = Instant::MAX;
         }
-        if !is_active(node) || node.table.member(packet.sender).is_some_and(|row| row.is_live()) {
+        if !is_active(node)
+            || node.table.find_record(packet.sender).is_some_and(|row| row.is_live())
+        {
             return;
         }
         if packet.kind == REQUEST && self.offer_at == Instant::MAX {

@@ -53,9 +53,10 @@ impl<A: Address, S: Storage> Node<A, S> {
         };
         match self.sender(context) {
             Some(sender) if sender.address() == Some(context.from) && is_stable(&sender) => {
-                match context.number {
-                    Some(_) => SourceTrust::Verified,
-                    None => SourceTrust::Member,
+                if context.is_encrypted() {
+                    SourceTrust::Verified
+                } else {
+                    SourceTrust::Member
                 }
             }
             _ => SourceTrust::Unknown,
@@ -149,7 +150,8 @@ impl<A: Address, S: Storage> Node<A, S> {
     /// without a seed: it has no other way to its cluster. A leaf knows only a part of its cluster.
     pub(super) fn is_foreign(&self, context: &PacketContext<'_, A>) -> bool {
         let packet = context.packet;
-        let knows = |id| self.table.member(id).is_some() || self.contacts.lost_peers.contains(id);
+        let knows =
+            |id| self.table.find_record(id).is_some() || self.contacts.lost_peers.contains(id);
         if packet.bound_to.is_some()
             || knows(packet.header.sender)
             || self.is_leaf()

@@ -58,8 +58,9 @@ impl<A: Address, S: Storage> Node<A, S> {
         request: &PingRequest<A>,
         context: &PacketContext<'_, A>,
     ) -> Option<A> {
-        let info = self.table.member(request.target).filter(|row| row.is_live())?.info()?;
-        let (incarnation, address, known) = (info.incarnation, info.address, request.known_state?);
+        let target = self.table.find_record(request.target).filter(|row| row.is_live())?;
+        let (incarnation, address) = (target.record_id()?.incarnation, target.address()?);
+        let known = request.known_state?;
         let has_moved = incarnation == known.incarnation && address != request.address;
         if !has_moved && incarnation.ahead_of(known.incarnation) == 0 {
             return None;
@@ -131,7 +132,8 @@ impl<A: Address, S: Storage> Node<A, S> {
     /// an unverified requester it pings once only.
     fn relay_timing(&self, relay: &Relay<A>, nack_after_ms: u32) -> RelayTiming {
         let requested = Duration::from_millis(nack_after_ms.into());
-        let path = self.table.member(relay.target).and_then(|row| self.detector.paths.path(row));
+        let path =
+            self.table.find_record(relay.target).and_then(|row| self.detector.paths.path(row));
         let time = self.detector.answer_time_over(path, &self.config);
         let repeats = !relay.is_limited();
         RelayTiming {
@@ -183,8 +185,8 @@ impl<A: Address, S: Storage> Node<A, S> {
     /// Answers a requester. If the target has raised its incarnation since the request, its record
     /// goes with the answer: the answer may be about a process that has restarted.
     fn answer_requester(&mut self, relay: &Relay<A>, message: Message<A>) {
-        let target = self.table.member(relay.target).filter(|row| row.is_live());
-        let current = target.and_then(|row| row.info()).map(|info| info.incarnation);
+        let target = self.table.find_record(relay.target).filter(|row| row.is_live());
+        let current = target.and_then(|row| row.record_id()).map(|record| record.incarnation);
         let is_outdated = current
             .zip(relay.known_state)
             .is_some_and(|(current, known)| current.ahead_of(known.incarnation) > 0);

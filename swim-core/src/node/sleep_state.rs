@@ -61,7 +61,7 @@ impl SleepState {
 
     /// When the phase changes next; [`Instant::MAX`] if the node is awake.
     pub(crate) fn deadline(&self) -> Instant {
-        self.until.into_iter().chain(self.asleep_by).min().unwrap_or(Instant::MAX)
+        self.until.unwrap_or(Instant::MAX).min(self.asleep_by.unwrap_or(Instant::MAX))
     }
 }
 

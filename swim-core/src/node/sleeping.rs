@@ -101,18 +101,18 @@ impl<A: Address, S: Storage> Node<A, S> {
             return;
         }
         self.stats.sleeps_received.inc();
-        let Some(sleeper) = self.table.row(change.row).map(|row| row.id) else { return };
+        let Some(sleeper) = self.table.record(change.row).map(|row| row.id) else { return };
         self.detector.prober.forget(sleeper);
         let sleep_max = const { crate::time::Duration::of(SLEEP_MAX) };
         let granted = asleep.min(sleep_max).saturating_add(self.config.sleep_margin);
-        self.table.note(change.row, |row| row.active.reported.note_update());
+        self.table.note(change.row, &|row| row.active.reported.note_update());
         self.table.put_to_sleep(change.row, self.now.after(granted));
     }
 
     /// The sleep of another member has ended: it is probed again.
     pub(super) fn expect_awake(&mut self, row: u32) {
         if row != LOCAL {
-            self.table.note(row, |sleeper| sleeper.wake());
+            self.table.note(row, &|sleeper| sleeper.wake());
         }
     }
 }

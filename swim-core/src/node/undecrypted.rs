@@ -45,7 +45,7 @@ impl<A: Address, S: Storage> Node<A, S> {
             }
             DecryptionError::Cleartext(header) => {
                 self.stats.rejected_cleartext.inc();
-                if packet.is_join || self.table.member(header.sender).is_some() {
+                if packet.is_join || self.table.find_record(header.sender).is_some() {
                     self.crypto.mismatch.cleartext_rejected.note(packet.from, self.now);
                 }
                 let sender = self.sender_kind(&header, packet.from);
@@ -78,7 +78,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     }
 
     fn sender_kind(&self, header: &Header, from: A) -> Sender {
-        let row = self.table.member(header.sender);
+        let row = self.table.find_record(header.sender);
         let is_there = row.is_some_and(|row| row.address() == Some(from));
         match is_there || self.contacts.seeds.is_pending_at(from) {
             true => Sender::Known,
@@ -106,7 +106,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     /// Handles a hint: another node could not decrypt a packet of this node. Tells the application
     /// if the other node uses another key.
     pub(super) fn handle_hint(&mut self, context: &PacketContext<'_, A>) {
-        let key = context.number.map(|number| number.key);
+        let key = context.number.filter(|_| cfg!(feature = "crypto")).map(|number| number.key);
         if let Some(key) = key.filter(|_| key != self.crypto.packets.primary()) {
             self.crypto.mismatch.packets_rejected.note((key, context.from), self.now);
         }

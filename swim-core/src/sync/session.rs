@@ -327,7 +327,7 @@ impl<A: Copy + PartialEq, B: Bounds> SyncSessions<A, B> {
 
     /// Removes a session that is replaced by another.
     pub(crate) fn remove(&mut self, number: u32) {
-        self.sessions.retain(|session| session.number != number);
+        self.sessions.remove_first(|session| session.number == number);
     }
 
     /// Ends a session.
