@@ -1,10 +1,10 @@
 //! The ARP cache of a member.
 
 use core::net::Ipv4Addr;
-use core::time::Duration;
 
 use heapless::VecView;
 use swim_protocol::Instant;
+use swim_protocol::micros::Duration;
 
 use crate::frame::Mac;
 

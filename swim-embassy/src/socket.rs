@@ -7,12 +7,12 @@ use core::cell::RefCell;
 use core::net::Ipv4Addr;
 use core::ops::Range;
 use core::task::Context;
-use core::time::Duration;
 
 use embassy_net::Ipv4Cidr;
 use embassy_net::driver::{Driver, TxToken};
 use embassy_sync::waitqueue::WakerRegistration;
 use heapless::Vec;
+use swim_protocol::micros::Duration;
 use swim_protocol::{Endpoint, Instant, Transmit};
 
 use crate::clock;

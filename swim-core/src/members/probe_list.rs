@@ -39,6 +39,11 @@ impl<S: Storage> ProbeList<S> {
         self.order.as_slice().get(..self.live).unwrap_or_default()
     }
 
+    /// The number of live rows.
+    pub(super) const fn live_len(&self) -> usize {
+        self.live
+    }
+
     /// The rows of dead and left members.
     pub(super) fn tombstones(&self) -> &[S::RowIndex] {
         self.order.as_slice().get(self.live..).unwrap_or_default()

@@ -87,7 +87,7 @@ impl<A: Address, S: Storage> Node<A, S> {
             && self.is_skewed(&info, update)
         {
             self.stats.rejected_skew.inc();
-            if context.is_copy() {
+            if context.is_copy() && !self.is_minimal() {
                 self.ping_both_addresses(update, context);
             }
             return false;

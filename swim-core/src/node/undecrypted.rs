@@ -45,7 +45,9 @@ impl<A: Address, S: Storage> Node<A, S> {
             }
             DecryptionError::Cleartext(header) => {
                 self.stats.rejected_cleartext.inc();
-                if packet.is_join || self.table.find_record(header.sender).is_some() {
+                if !self.is_minimal()
+                    && (packet.is_join || self.table.find(header.sender).is_some())
+                {
                     self.crypto.mismatch.cleartext_rejected.note(packet.from, self.now);
                 }
                 let sender = self.sender_kind(&header, packet.from);
@@ -60,7 +62,9 @@ impl<A: Address, S: Storage> Node<A, S> {
             DecryptionError::UnknownKey(key, header) => {
                 self.stats.rejected_unknown_key.inc();
                 let sender = self.sender_kind(&header, packet.from);
-                self.crypto.mismatch.note_key(key, packet.from, sender, self.now);
+                if !self.is_minimal() {
+                    self.crypto.mismatch.note_key(key, packet.from, sender, self.now);
+                }
                 self.send_hint(sender, self.crypto.packets.primary(), &packet);
                 Rejected::UnknownKey(key)
             }
@@ -106,7 +110,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     /// Handles a hint: another node could not decrypt a packet of this node. Tells the application
     /// if the other node uses another key.
     pub(super) fn handle_hint(&mut self, context: &PacketContext<'_, A>) {
-        let key = context.number.filter(|_| cfg!(feature = "crypto")).map(|number| number.key);
+        let key = context.number.map(|number| number.key);
         if let Some(key) = key.filter(|_| key != self.crypto.packets.primary()) {
             self.crypto.mismatch.packets_rejected.note((key, context.from), self.now);
         }
