@@ -59,7 +59,8 @@ const OFFER_DELAY_PARTS: u32 = 2;
 /// 6762, section 7.4). An offer counts only for the node whose unpredictable number it repeats.
 ///
 /// The packets are not encrypted. A host on the link can read them, and can direct a node to
-/// another address for a few seconds. With keys, the join then fails and is tried again.
+/// another address for a few seconds. With keys, the join then fails and is tried again. Give
+/// clusters with different keys different labels, or the larger one answers most requests.
 #[derive(Debug)]
 pub struct Discovery<A> {
     /// When to consider the next request.
@@ -101,9 +102,12 @@ impl<A: Address> Discovery<A> {
         if packet.kind == OFFER && packet.number == self.offer_number {
             self.offer_at = Instant::MAX;
         }
-        if !is_active(node)
-            || node.table.find_record(packet.sender).is_some_and(|row| row.is_live())
-        {
+        // A member's id at another address has moved, or is in conflict. A join settles both.
+        let is_member = node
+            .table
+            .find_record(packet.sender)
+            .is_some_and(|row| row.is_live() && row.address() == Some(packet.address));
+        if is_member || !is_active(node) {
             return;
         }
         if packet.kind == REQUEST && self.offer_at == Instant::MAX {
@@ -130,6 +134,9 @@ impl<A: Address> Discovery<A> {
         now: Instant,
         buffer: &mut [u8],
     ) -> Option<usize> {
+        if !is_active(node) {
+            self.offer_at = Instant::MAX;
+        }
         let (kind, number) = if self.offer_at <= now {
             self.offer_at = Instant::MAX;
             (OFFER, self.offer_number)
