@@ -113,6 +113,7 @@ mod bounds;
 mod contract;
 mod corrections;
 mod detection;
+mod discovery;
 mod dissemination;
 mod early_leave;
 mod floods;

@@ -2,6 +2,7 @@
 //! Random packets check general properties.
 
 mod cut;
+mod discovery;
 mod draft;
 mod encrypted;
 mod hashes;

@@ -2,16 +2,18 @@
 
 use core::net::SocketAddr;
 
+use swim_protocol::storage::Growable;
 use swim_protocol::wire::{Packet, rewrite};
 use swim_protocol::{
-    Address, DisplayName, Endpoint, KEYS_MAX, KeyRing, KeyTextError, NodeId, Tags, TagsBuf,
+    Address, Config, Discovery, DisplayName, Endpoint, Identity, Instant, KEYS_MAX, KeyRing,
+    KeyTextError, Node, NodeId, Tags, TagsBuf,
 };
 
 /// Longer than any input of the fuzzer.
 const METADATA_LEN_MAX: usize = 4_096;
 
-/// Parses random bytes as a packet with each type of address, as the metadata of a member, and as a
-/// key file.
+/// Parses random bytes as a packet with each type of address, as a broadcast of discovery, as
+/// the metadata of a member, and as a key file.
 ///
 /// # Panics
 ///
@@ -20,10 +22,24 @@ pub fn decode(bytes: &[u8]) {
     check_round_trip::<SocketAddr>(bytes);
     check_round_trip::<u16>(bytes);
     check_endpoints(bytes);
+    check_discovery(bytes);
     check_tags(NodeId::new(1), bytes);
     if let Ok(text) = str::from_utf8(bytes) {
         check_key_file(text);
     }
+}
+
+/// No broadcast gives a seed to a node that has sent no request.
+fn check_discovery(bytes: &[u8]) {
+    // Other inputs do not pay for the start of a node.
+    if !Discovery::<SocketAddr>::is_discovery(bytes) {
+        return;
+    }
+    let identity = Identity::new(NodeId::new(1), SocketAddr::from(([10, 0, 0, 1], 7_946)));
+    let now = Instant::ZERO;
+    let mut node = Node::new(identity, Config::lan(), Growable::new(2, 0), 1, now).expect("a node");
+    Discovery::new(now).handle_datagram(&mut node, bytes, now);
+    assert_eq!(node.seed_count().missing, 0);
 }
 
 fn check_round_trip<A: Address>(bytes: &[u8]) {
