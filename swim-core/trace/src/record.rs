@@ -104,6 +104,10 @@ pub(super) enum Input<'a, A> {
     SetKeys { keys: Vec<KeyId>, encryption_mode: EncryptionMode, nonces: Nonces },
     /// The ids of the keys after a change.
     Keys(Vec<KeyId>),
+    /// A datagram for discovery, which uses the node's seeds and random numbers.
+    Broadcast(#[serde(with = "bytes")] &'a [u8]),
+    /// Discovery was asked for its next broadcast.
+    PollBroadcast,
 }
 
 impl<A: Address> Input<'_, A> {
@@ -116,6 +120,8 @@ impl<A: Address> Input<'_, A> {
             Self::Allow(_) => "allow",
             Self::SetKeys { .. } => "set_keys",
             Self::Keys(_) => "keys_mut",
+            Self::Broadcast(_) => "handle_broadcast",
+            Self::PollBroadcast => "poll_broadcast",
         }
     }
 }
