@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use crate::lock::Lock;
 
-use super::{Datagrams, Link, PortUnreachable, SocketStats, Transport};
+use super::{Datagram, Datagrams, Link, PortUnreachable, SocketStats, Transport};
 
 /// The methods are those of [`Datagrams`].
 #[derive(Debug)]
@@ -43,10 +43,10 @@ impl Channel {
         }
     }
 
-    pub(crate) fn try_recv(&self, buffer: &mut [u8]) -> io::Result<(usize, SocketAddr)> {
+    pub(crate) fn try_recv(&self, buffer: &mut [u8]) -> io::Result<Datagram> {
         match self {
             Self::Udp(udp) => udp.try_recv(buffer),
-            Self::Custom { transport, .. } => transport.try_recv(buffer),
+            Self::Custom { transport, .. } => transport.try_recv(buffer).map(Datagram::unicast),
         }
     }
 

@@ -13,6 +13,9 @@ swim_protocol::counters! {
         pub send_errors,
         /// Datagrams from outside of the allowed networks. They were not read.
         pub datagrams_denied,
+        /// Datagrams to a broadcast or multicast address, and datagrams of discovery, that this
+        /// member has no use for. They were not answered.
+        pub broadcasts_ignored,
         /// Packets not sent because their destination is outside of the allowed networks.
         pub sends_denied,
         /// Errors while receiving datagrams. Most are about datagrams sent earlier.

@@ -7,6 +7,8 @@
 use std::net::SocketAddr;
 
 pub(crate) use system::{ARE_READ, INTEREST, enable, next};
+#[cfg(target_os = "linux")]
+pub(super) use system::{Control, address};
 
 /// The error of a host that no process listens at an address. A firewall can send
 /// the same message. It quotes the beginning of the datagram.
@@ -41,10 +43,11 @@ mod system {
     const DESTINATION_UNREACHABLE_V6: u8 = 1;
     const PORT_UNREACHABLE_V6: u8 = 4;
 
-    /// A buffer for the control messages of Linux: aligned, and at most 64 bytes are needed.
+    /// A buffer for the control messages of Linux: aligned. An ICMP error takes 64 bytes, and
+    /// its destination up to 72 more.
     #[derive(Default)]
     #[repr(align(16))]
-    struct Control([[u8; 16]; 8]);
+    pub(crate) struct Control(pub [[u8; 16]; 12]);
 
     /// Without ICMP errors, a socket still works, but crashes are detected later.
     pub(crate) fn enable(socket: &Socket) {
@@ -103,7 +106,7 @@ mod system {
         error.ee_type == unreachable && fits
     }
 
-    fn address(address: &SockaddrStorage) -> Option<SocketAddr> {
+    pub(crate) fn address(address: &SockaddrStorage) -> Option<SocketAddr> {
         let v4 = address.as_sockaddr_in().map(|v4| SocketAddrV4::from(*v4).into());
         let v6 = || address.as_sockaddr_in6().map(|v6| SocketAddrV6::from(*v6).into());
         v4.or_else(v6).map(normalized)

@@ -6,12 +6,11 @@
 //! `docs/decisions/040-stale-flows.md`.
 
 use std::io;
-use std::net::SocketAddr;
 use std::time::Duration;
 
 use swim_protocol::Instant;
 
-use super::Datagrams;
+use super::{Datagram, Datagrams};
 
 /// Joins use the second socket after this time without a packet of another node.
 const SILENCE: Duration = Duration::from_secs(2);
@@ -57,8 +56,8 @@ impl JoinSocket {
         Some(self.socket.as_ref()?.ready().await)
     }
 
-    /// An answer that is waiting: its length and source.
-    pub(crate) fn try_recv(&self, buffer: &mut [u8]) -> Option<(usize, SocketAddr)> {
+    /// An answer that is waiting.
+    pub(crate) fn try_recv(&self, buffer: &mut [u8]) -> Option<Datagram> {
         self.socket.as_ref()?.try_recv(buffer).ok()
     }
 
