@@ -112,6 +112,8 @@ fn source_ip(peer: SocketAddr) -> Option<IpAddr> {
         SocketAddr::V6(_) => Ipv6Addr::UNSPECIFIED.into(),
     };
     let socket = UdpSocket::bind((any, 0)).ok()?;
+    // A seed may be a broadcast address. IPv6 has none, and may reject the option.
+    let _ = socket.set_broadcast(true);
     // With UDP, this sends nothing.
     socket.connect(peer).ok()?;
     let source = socket.local_addr().ok()?.ip();

@@ -7,6 +7,8 @@ use std::sync::atomic::Ordering;
 use swim_protocol::{JoinError, KeyId, NodeId, RejectReason};
 use thiserror::Error;
 
+use crate::network::DiscoveryError;
+
 use super::{Kept, ResolveError, Seed, SeedError, SeedStatus};
 
 /// The result of each seed, in the order of the call.
@@ -67,6 +69,9 @@ pub enum JoinFailure {
     /// The text is no seed. It is not contacted.
     #[error(transparent)]
     Malformed(SeedError),
+    /// The seed is a broadcast address, but discovery cannot run. It is not contacted.
+    #[error(transparent)]
+    Discovery(#[from] DiscoveryError),
     /// There are too many seeds. This one is not contacted.
     #[error("too many seeds at once")]
     TooManySeeds,

@@ -13,6 +13,8 @@ pub(super) struct KnownSeed {
     pub place: Place,
     pub kept: Kept,
     pub addresses: Vec<SocketAddr>,
+    /// Its only address is a broadcast address, at which discovery runs.
+    pub is_broadcast: bool,
     pub stage: Stage,
     /// Whether a member at this seed has admitted this one, and has died or left since.
     pub is_lost: bool,

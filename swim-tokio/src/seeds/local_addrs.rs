@@ -32,6 +32,17 @@ impl LocalAddrs {
         Ok(addresses.into_iter().collect())
     }
 
+    /// Whether this member can and may send to a broadcast address.
+    pub(crate) fn check_broadcast(&self, address: SocketAddr) -> Result<(), JoinFailure> {
+        if !self.can_send_to(address) {
+            return Err(JoinFailure::Unresolved(ResolveError::OtherFamily));
+        }
+        if !self.allow.permits(address) {
+            return Err(JoinFailure::NotAllowed);
+        }
+        Ok(())
+    }
+
     /// Whether the address of a seed is that of this member.
     pub(crate) fn is_own(&self, address: SocketAddr) -> bool {
         self.is_at(self.link.announced(normalized(address)))

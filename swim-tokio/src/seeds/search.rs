@@ -43,7 +43,7 @@ impl Seeds {
         let mut joined = BTreeSet::new();
         let mut missing = BTreeSet::new();
         let mut unresolved = 0;
-        for known in &self.known {
+        for known in self.known.iter().filter(|known| !known.is_broadcast) {
             if matches!(known.last_error, Some(JoinFailure::OwnAddress | JoinFailure::NotAllowed)) {
                 continue;
             }
@@ -52,7 +52,12 @@ impl Seeds {
             joined.extend(present);
             missing.extend(absent);
         }
-        let missing = missing.difference(&joined).count() + unresolved;
+        let mut missing = missing.difference(&joined).count() + unresolved;
+        // A broadcast cannot show that all members have answered: two that restart together may
+        // find each other first. So only other seeds, or an operator, can bootstrap the cluster.
+        if self.has_broadcast() && joined.is_empty() && !self.includes_self {
+            missing += 1;
+        }
         SeedCount { joined: joined.len(), missing, includes_self: self.includes_self }
     }
 

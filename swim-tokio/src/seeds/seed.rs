@@ -9,12 +9,14 @@ use std::sync::Arc;
 use thiserror::Error;
 
 use crate::blocking;
+use crate::network::normalized;
 
 /// The port of seeds without one: 7946.
 pub const DEFAULT_PORT: u16 = 7946;
 
 /// A node to join through: `db.example.org`, `10.0.0.1:7946` or `[fd00::1]:7946`. The default port
-/// is [`DEFAULT_PORT`].
+/// is [`DEFAULT_PORT`]. A broadcast address such as `10.0.0.255` starts
+/// [discovery](crate::Swim::join).
 ///
 /// Calls that take seeds also take strings and socket addresses. They report a malformed one as
 /// [`JoinFailure::Malformed`](crate::JoinFailure::Malformed). To check it before, parse it (with
@@ -57,6 +59,14 @@ impl Seed {
             Ok(ip) => Place::Address(SocketAddr::new(ip, port)),
             Err(_) => Place::Name { host: host.to_owned(), port },
         })
+    }
+
+    /// `None` for a name.
+    pub(crate) fn address(&self) -> Option<SocketAddr> {
+        match self.place() {
+            Ok(Place::Address(address)) => Some(normalized(address)),
+            Ok(Place::Name { .. }) | Err(_) => None,
+        }
     }
 
     fn host_and_port(&self) -> Result<(&str, u16), SeedError> {

@@ -163,3 +163,24 @@ async fn a_trace_is_for_its_owner_and_replaces_no_file() {
     let refused = swim_tokio::bind(again).await.map(drop);
     assert!(matches!(refused, Err(BindError::Trace { .. })), "{refused:?}");
 }
+
+/// Discovery draws random numbers from the node, and gives it seeds.
+#[cfg(target_os = "linux")]
+#[tokio::test]
+async fn a_trace_with_discovery_replays_to_the_same_packets() {
+    let directory = directory("traces-with-discovery");
+    let seed =
+        SocketAddr::from((crate::broadcast::BROADCAST, crate::common::member_address().port()));
+    let mut peers = Vec::new();
+    for name in ["a", "b"] {
+        let peer = traced(&directory, name, options(name)).await;
+        assert_eq!(peer.swim.keep_joining([seed]).await, []);
+        peers.push(peer);
+    }
+    eventually("both are found", || peers.iter().all(|peer| peer.swim.live_count() == 2)).await;
+    for (name, peer) in ["a", "b"].into_iter().zip(peers) {
+        ends("a shutdown", peer.swim.shutdown()).await;
+        let (counts, _) = replay(&file(&directory, name), &[]).unwrap();
+        assert!(counts.packets > 0);
+    }
+}
