@@ -13,8 +13,8 @@ use crate::failure::Failure;
 ///
 /// An agent is ready when it has the values of an agent that was ready. A new cluster bootstraps by
 /// itself as soon as all seeds run, or a majority of them for 20 s. Use this command, on one agent,
-/// if too many seeds are gone for good. It also lets the last agent without --data-dir acknowledge
-/// writes after all others have died.
+/// if too many seeds are gone for good, or the only seed is a broadcast address. It also lets the
+/// last agent without --data-dir acknowledge writes after all others have died.
 ///
 /// If other agents do run, the values merge when they meet, and writes that were made here in the
 /// meantime replace theirs.

@@ -9,6 +9,7 @@ mod network;
 #[path = "../../../../swim-tokio/tests/sockets/skip.rs"]
 mod skip;
 
+mod broadcast;
 mod command;
 #[cfg(target_os = "linux")]
 mod consul;
