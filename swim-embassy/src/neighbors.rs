@@ -71,7 +71,8 @@ impl Neighbors<'_> {
         if let Some(neighbor) = self.get(new.ip) {
             *neighbor = new;
         } else if let Err(new) = self.0.push(new)
-            && let Some(stalest) = self.0.iter_mut().min_by_key(|neighbor| neighbor.request_at)
+            && let Some(stalest) =
+                self.0.iter_mut().reduce(|a, b| if b.request_at < a.request_at { b } else { a })
         {
             *stalest = new;
         }

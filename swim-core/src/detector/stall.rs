@@ -62,7 +62,7 @@ impl Stall {
         if is_read { Duration::ZERO } else { self.ended_at.elapsed(self.began_at) }
     }
 
-    /// A planned sleep ended at `now`.
+    /// A pause that needs no grace period, such as a planned sleep, ended at `now`.
     pub(crate) fn note_sleep(&mut self, now: Instant) {
         *self = Self::new(self.grace_period, now);
     }

@@ -65,8 +65,8 @@ impl<A, S: Storage> Rows<A, S> {
         self.metadata.as_slice().get(index as usize).map(Metadata::as_slice).unwrap_or_default()
     }
 
-    /// Replaces the metadata of a row. Returns false if the bytes do not fit; that of another member
-    /// is then cleared.
+    /// Replaces the metadata of a row. Returns false if the bytes do not fit; that of another
+    /// member is then cleared.
     pub(super) fn set_metadata(&mut self, row: u32, bytes: &[u8], len_max: usize) -> bool {
         let Some(index) = (row as usize).checked_sub(1) else {
             return self.local_metadata.replace(bytes, len_max);

@@ -67,9 +67,9 @@ pub struct Discovery<A> {
     request_at: Instant,
     /// The number of this node's last request, until it is answered.
     awaited: Option<u32>,
-    /// The address in the last offer. It is a seed only until the next request, because the offer
-    /// may be forged.
-    seed: Option<A>,
+    /// The address in the last offer, and the number of the joins to it. It is a seed only until
+    /// the next request, because the offer may be forged.
+    seed: Option<(A, u32)>,
     /// When to send an offer; [`Instant::MAX`] if none is pending. Further requests are ignored
     /// meanwhile.
     offer_at: Instant,
@@ -118,9 +118,9 @@ impl<A: Address> Discovery<A> {
             self.awaited = None;
             self.schedule_request(node, now);
             // A seed of the application must not be cancelled later.
-            let is_seed = node.contacts.seeds.contains(packet.address);
-            if !is_seed && node.join(packet.address, now).is_ok() {
-                self.seed = Some(packet.address);
+            let address = packet.address;
+            if node.contacts.seeds.number_of(address).is_none() && node.join(address, now).is_ok() {
+                self.seed = node.contacts.seeds.number_of(address).map(|number| (address, number));
             }
         }
     }
@@ -156,22 +156,27 @@ impl<A: Address> Discovery<A> {
     }
 
     /// Ends discovery, and the join that it has begun if that is still running.
-    pub fn stop<S: Storage>(self, node: &mut Node<A, S>) {
-        if let Some(seed) = self.seed {
-            let _ = node.cancel_join(seed);
-        }
+    pub fn stop<S: Storage>(mut self, node: &mut Node<A, S>) {
+        self.cancel_join(node);
     }
 
     /// Ends the current attempt. Returns the number of a new request, if it is this node's turn.
     fn next_request<S: Storage>(&mut self, node: &mut Node<A, S>, now: Instant) -> Option<u32> {
         self.schedule_request(node, now);
-        if let Some(seed) = self.seed.take() {
-            let _ = node.cancel_join(seed);
-        }
+        self.cancel_join(node);
         // On average, one member of a cluster sends a request. A leaf cannot count the members.
         let has_turn = node.rng.below(node.table.live_count()) == 0 && !node.is_leaf();
         self.awaited = (has_turn && is_active(node)).then(|| node.draw_number());
         self.awaited
+    }
+
+    /// Removes the offered seed, unless the application has joined the same address since then.
+    fn cancel_join<S: Storage>(&mut self, node: &mut Node<A, S>) {
+        if let Some((seed, number)) = self.seed.take()
+            && node.contacts.seeds.number_of(seed) == Some(number)
+        {
+            let _ = node.cancel_join(seed);
+        }
     }
 
     fn schedule_request<S: Storage>(&mut self, node: &mut Node<A, S>, now: Instant) {
