@@ -1,12 +1,14 @@
-//! Links with the script of `cortex-m-rt` and the memory map in `memory.x`.
+//! Links with the script of `cortex-m-rt` and a memory map.
 
 use std::path::Path;
 use std::{env, fs};
 
 fn main() {
     let out = env::var("OUT_DIR").expect("cargo sets it");
-    fs::copy("memory.x", Path::new(&out).join("memory.x")).expect("a directory to write to");
-    println!("cargo::rerun-if-changed=memory.x");
+    let is_small = cfg!(all(feature = "minimal", not(feature = "messages")));
+    let map = if is_small { "memory-small.x" } else { "memory-large.x" };
+    fs::copy(map, Path::new(&out).join("memory.x")).expect("a directory to write to");
+    println!("cargo::rerun-if-changed={map}");
     println!("cargo::rustc-link-search={out}");
     println!("cargo::rustc-link-arg=--nmagic");
     println!("cargo::rustc-link-arg=-Tlink.x");

@@ -4,8 +4,8 @@
 //! and block for ever on a dead neighbor. See `docs/decisions/028-a-socket-below-the-stack.md`.
 
 use core::cell::RefCell;
+use core::mem;
 use core::net::Ipv4Addr;
-use core::ops::Range;
 use core::task::Context;
 
 use embassy_net::Ipv4Cidr;
@@ -66,8 +66,8 @@ pub(crate) struct Network {
 struct Received {
     from: Endpoint,
     to: Ipv4Addr,
-    /// Where its payload is in the receive buffer.
-    range: Range<usize>,
+    /// Where its payload ends in the receive buffer. It starts at the end of the previous one.
+    end: u16,
 }
 
 #[derive(Clone, Copy)]
@@ -118,11 +118,13 @@ impl Socket<'_> {
         let (mut state, mut buffers) = (self.state.borrow_mut(), self.buffers.borrow_mut());
         let own = state.network.map(|network| network.address.address());
         let broadcast = state.network.and_then(|network| network.address.broadcast());
-        for Received { from, to, range } in &state.received {
+        let mut start = 0;
+        for Received { from, to, end } in &state.received {
+            let range = mem::replace(&mut start, *end).into()..usize::from(*end);
             // Checked only now, because `offer` does not know yet if the address has changed.
             let is_own = Some(*to) == own;
             if (is_own || Some(*to) == broadcast || to.is_broadcast()) && from.is_usable() {
-                let payload = buffers.rx().get_mut(range.clone()).unwrap_or_default();
+                let payload = buffers.rx().get_mut(range).unwrap_or_default();
                 handle(is_own.then_some(*from), payload);
             } else {
                 debug!("dropped a datagram from an unusable address, or for another host");
@@ -277,10 +279,10 @@ impl State {
 
     /// Returns `None` if the queue or its buffer is full.
     fn enqueue(&mut self, datagram: Datagram<'_>, buffer: &mut [u8]) -> Option<()> {
-        let start = self.received.last().map_or(0, |last| last.range.end);
-        let range = start..start.checked_add(datagram.payload.len())?;
-        buffer.get_mut(range.clone())?.copy_from_slice(datagram.payload);
-        self.received.push(Received { from: datagram.from, to: datagram.to.ip(), range }).ok()
+        let start = self.received.last().map_or(0, |last| last.end);
+        let end = start.checked_add(datagram.payload.len().try_into().ok()?)?;
+        buffer.get_mut(start.into()..end.into())?.copy_from_slice(datagram.payload);
+        self.received.push(Received { from: datagram.from, to: datagram.to.ip(), end }).ok()
     }
 }
 

@@ -51,7 +51,13 @@ impl Cluster {
             let seeds = [at(FIRST_SERVER)];
             let seeds = if number == 0 { &[] } else { &seeds[..] };
             let name = format!("server-{number}");
-            Server::start(&runtime, &name, at(FIRST_SERVER + number), Config::local(), seeds)
+            Server::start(
+                &runtime,
+                &name,
+                at(FIRST_SERVER + number),
+                (Config::local(), None),
+                seeds,
+            )
         };
         let servers = (0..SERVERS).map(start_server).collect();
         let seeds = [at(UNUSED_HOST), at(FIRST_SERVER), at(FIRST_BOARD)];

@@ -29,6 +29,15 @@ pub fn image() -> PathBuf {
     env::var_os("SWIM_FIRMWARE").map_or_else(build, PathBuf::from)
 }
 
+/// Builds the firmwares of `budgets.txt`, checks their flash and static RAM, and returns their
+/// directory.
+pub fn budget_images() -> PathBuf {
+    if let Some(missing) = missing_qemu().or_else(missing_compiler) {
+        panic!("cannot run emulated boards: {missing}");
+    }
+    run_script("budgets.sh", &[])
+}
+
 fn missing() -> Option<String> {
     missing_qemu().or_else(|| match env::var_os("SWIM_FIRMWARE") {
         Some(_) => None,
@@ -71,18 +80,22 @@ fn output(command: &mut Command) -> Option<String> {
     Some(String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
-/// In a directory of its own beside that of the tests, so that only the first time takes long.
 fn build() -> PathBuf {
+    run_script("thumb.sh", &["build", TARGET, "--bin", "board"]).join("board")
+}
+
+/// Runs a script that builds firmware beside the tests, and returns the directory that it prints.
+fn run_script(name: &str, arguments: &[&str]) -> PathBuf {
     let target = Path::new(env!("CARGO_TARGET_TMPDIR")).parent().expect("it is a part of that");
-    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("firmware/thumb.sh");
-    let built = Command::new(script)
-        .args(["build", TARGET, "--bin", "board"])
+    let built = Command::new(Path::new(env!("CARGO_MANIFEST_DIR")).join("firmware").join(name))
+        .args(arguments)
         .env("CARGO_TARGET_DIR", target)
         .stdin(Stdio::null())
         .stderr(Stdio::inherit())
         .output()
         .expect("a shell");
-    assert!(built.status.success(), "the firmware could not be built: {}", built.status);
-    let said = String::from_utf8(built.stdout).expect("text");
-    Path::new(said.lines().last().expect("a directory")).join("board")
+    let output = String::from_utf8(built.stdout).expect("text");
+    print!("{output}");
+    assert!(built.status.success(), "{name} has failed: {}", built.status);
+    output.lines().last().expect("a directory").into()
 }

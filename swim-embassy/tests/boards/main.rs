@@ -7,6 +7,7 @@
 #![cfg(target_os = "linux")]
 
 mod board;
+mod budgets;
 mod cluster;
 mod firmware;
 mod frame;

@@ -5,8 +5,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use swim_embassy::swim_protocol::{Config, NodeId};
-use swim_tokio::{Event, Events, Message, Messages, Options, Swim, Update};
+use swim_embassy::swim_protocol::{Config, Key, KeyRing, NodeId};
+use swim_tokio::{Encryption, Event, Events, Message, Messages, Options, Swim, Update};
 use tokio::runtime::Runtime;
 
 use crate::board::View;
@@ -34,10 +34,12 @@ impl Server {
         runtime: &Runtime,
         name: &str,
         address: SocketAddrV4,
-        config: Config,
+        (config, key): (Config, Option<Key>),
         seeds: &[SocketAddrV4],
     ) -> Self {
-        let options = Options { name: Some(name.into()), config, ..Options::new(address.into()) };
+        let encryption = key.map(|key| Encryption::new(KeyRing::new(key))).unwrap_or_default();
+        let options =
+            Options { name: Some(name.into()), config, encryption, ..Options::new(address.into()) };
         let (swim, runner) =
             runtime.block_on(swim_tokio::bind(options)).expect("an address that was free");
         let heard = Arc::default();
@@ -71,6 +73,11 @@ impl Server {
     /// Sends an event to all members.
     pub fn send_event(&self, runtime: &Runtime, name: &str) {
         runtime.block_on(self.swim.broadcast_event(name, "")).expect("there is room");
+    }
+
+    /// Sends bytes to all members.
+    pub fn send_bytes(&self, runtime: &Runtime, bytes: &[u8]) {
+        runtime.block_on(self.swim.broadcast(bytes)).expect("the log has space");
     }
 
     /// Asks all members, and returns those that have answered.

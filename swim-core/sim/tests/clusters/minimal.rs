@@ -1,0 +1,94 @@
+//! The smallest member, beside servers and on its own.
+
+use std::time::Duration;
+
+use swim_protocol::Status;
+use swim_sim::{Cluster, Failure, Link, Scenario, SimStorage, seeds, storage};
+
+type Outcome<T = ()> = Result<T, Failure>;
+
+const SECOND: Duration = Duration::from_secs(1);
+const SERVERS: usize = 5;
+const BOARDS: usize = 7;
+const BOARD: SimStorage = storage::board(16, 32);
+const MINIMAL: SimStorage = storage::minimal(16, 32);
+
+/// With `--nocapture`, this prints the figures of `docs/boards.md`.
+#[test]
+fn a_crash_is_known_at_most_15_percent_later_than_with_complete_boards() -> Outcome {
+    const NAME: &str = "a_crash_is_known_at_most_15_percent_later_than_with_complete_boards";
+    for loss_permille in [0, 200] {
+        let mean = |storage| -> Outcome<Duration> {
+            let mut times = Vec::new();
+            for seed in seeds(0..24) {
+                let mut cluster = mixed(NAME, seed, storage)?;
+                cluster.network.link = Link::lan().losing(loss_permille);
+                cluster.run_for(SECOND * 20)?;
+                times.push(crash(&mut cluster, seed as usize % (SERVERS + BOARDS))?);
+                cluster.expect("no death is false", cluster.report().false_deaths == 0)?;
+            }
+            Ok(times.iter().sum::<Duration>() / times.len() as u32)
+        };
+        let (complete, minimal) = (mean(BOARD)?, mean(MINIMAL)?);
+        println!("{loss_permille} ‰ loss: {complete:?} with boards, {minimal:?} with minimal ones");
+        assert!(minimal <= complete.mul_f64(1.15), "{minimal:?}, and {complete:?} before");
+    }
+    Ok(())
+}
+
+/// After ten minutes all tombstones are gone, so only seeds and lost peers remain.
+#[test]
+fn a_partition_heals() -> Outcome {
+    for seed in seeds(0..4) {
+        for (minority, secs) in [(&[5, 6, 7][..], 30), (&[5, 6, 7], 600), (&[0, 5, 6], 600)] {
+            let mut cluster = mixed("minimal::a_partition_heals", seed, MINIMAL)?;
+            let majority: Vec<_> = (0..cluster.len()).filter(|it| !minority.contains(it)).collect();
+            cluster.network.partition(&[minority, &majority]);
+            cluster.run_for(SECOND * secs)?;
+            cluster.network.heal();
+            let healed = cluster.run_until(SECOND * 240, Cluster::views_complete)?;
+            cluster.expect("the partition heals", healed.is_some())?;
+        }
+    }
+    Ok(())
+}
+
+#[test]
+fn minimal_members_need_no_server() -> Outcome {
+    for seed in seeds(0..4) {
+        let mut cluster = Cluster::new(Scenario::new("minimal_members_need_no", seed, MINIMAL));
+        cluster.add_many(16);
+        cluster.join_all(0);
+        let met = cluster.run_until(SECOND * 60, Cluster::views_agree)?;
+        cluster.expect("all meet", met.is_some())?;
+        cluster.set_metadata(3, b"night");
+        let agreed = cluster.run_until(SECOND * 10, Cluster::views_agree)?;
+        cluster.expect("an update spreads", agreed.is_some())?;
+        crash(&mut cluster, 0)?;
+    }
+    Ok(())
+}
+
+/// Five servers and seven boards that have joined the first server.
+fn mixed(name: &'static str, seed: u64, board: SimStorage) -> Outcome<Cluster> {
+    let mut cluster = Cluster::new(Scenario::new(name, seed, storage::server(64, 32)));
+    cluster.add_many(SERVERS);
+    for number in 0..BOARDS as u64 {
+        cluster.add_with(swim_protocol::NodeId::new(1_000 + number), board);
+    }
+    cluster.join_all(0);
+    let met = cluster.run_until(SECOND * 60, Cluster::views_agree)?;
+    cluster.expect("all meet", met.is_some())?;
+    Ok(cluster)
+}
+
+/// The time until all members know that `node` has crashed.
+fn crash(cluster: &mut Cluster, node: usize) -> Outcome<Duration> {
+    cluster.crash(node);
+    let is_known = |cluster: &Cluster| {
+        cluster.live_nodes().all(|viewer| cluster.status(viewer, node) == Some(Status::Dead))
+    };
+    let time = cluster.run_until(SECOND * 30, is_known)?;
+    cluster.expect("all know of the crash", time.is_some())?;
+    Ok(time.unwrap_or_default())
+}

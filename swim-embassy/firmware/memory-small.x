@@ -1,0 +1,6 @@
+/* The smallest chip that the minimal member is meant for. */
+MEMORY
+{
+  FLASH : ORIGIN = 0x00000000, LENGTH = 128K
+  RAM   : ORIGIN = 0x20000000, LENGTH = 16K
+}
