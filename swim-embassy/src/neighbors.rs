@@ -68,6 +68,7 @@ impl Neighbors<'_> {
     /// A full cache replaces the entry that needs a request soonest. So hosts that never reply
     /// displace each other, not the confirmed neighbors.
     fn insert(&mut self, new: Neighbor) {
+        // `reduce` takes less flash than `min_by_key`.
         if let Some(neighbor) = self.get(new.ip) {
             *neighbor = new;
         } else if let Err(new) = self.0.push(new)

@@ -16,16 +16,16 @@ use crate::shared::Node;
 /// - [`NoMessages`], the default: a complete member.
 /// - [`Board`]: a complete member with memory for messages.
 /// - [`Minimal`]: the smallest member, for chips with 128 KB of flash.
-pub trait Profile: Part {}
+pub trait Profile: Sealed {}
 
-impl<P: Part> Profile for P {}
+impl<P: Sealed> Profile for P {}
 
 /// A member without messages. It still passes on everything about the cluster.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct NoMessages;
 
 /// Only this crate can implement it.
-pub trait Part: Copy + 'static {
+pub trait Sealed: Copy + 'static {
     /// What the member announces.
     const CAPABILITY: u8;
     /// The capacities and parts of the node.
@@ -53,7 +53,7 @@ pub trait Link: Layer + Copy {
     }
 }
 
-impl Part for NoMessages {
+impl Sealed for NoMessages {
     const CAPABILITY: u8 = 0;
     type Bounds = BoardBounds<false>;
     type State = ();
@@ -67,7 +67,7 @@ impl Part for NoMessages {
     }
 }
 
-impl Part for Minimal {
+impl Sealed for Minimal {
     const CAPABILITY: u8 = 0;
     type Bounds = Self;
     type State = ();
@@ -85,7 +85,7 @@ impl Link for () {
     const WAKES_TASKS: bool = false;
 }
 
-impl<const LOGS: usize, const LEN: usize, const OWN: usize> Part for Board<LOGS, LEN, OWN> {
+impl<const LOGS: usize, const LEN: usize, const OWN: usize> Sealed for Board<LOGS, LEN, OWN> {
     const CAPABILITY: u8 = CAPABILITY;
     type Bounds = BoardBounds<true>;
     type State = Messaging<Board<LOGS, LEN, OWN, false>>;

@@ -28,7 +28,7 @@ const RX_LONG_MAX: usize = 2;
 /// A datagram that waits for ARP in vain delays all others, and forged requests can name any number
 /// of silent hosts. So a token bucket allows one timeout in this interval.
 const TIMEOUT_INTERVAL: Duration = Duration::from_millis(250);
-/// How far that bucket may be behind. Five timeouts in a row exceed it.
+/// The burst of that bucket, as a duration.
 const TIMEOUT_BURST: Duration = Duration::from_secs(1);
 
 /// A handle of the socket. The runner sends and receives; the task of the stack calls
@@ -172,7 +172,7 @@ impl Socket<'_> {
         };
         let Some(len) = write(self.buffers.borrow_mut().tx()) else { return };
         // DHCP may have moved the board to another subnet than that of the seed.
-        let of_subnet = network.address.broadcast().filter(|_| !seed.ip().is_broadcast());
+        let of_subnet = if seed.ip().is_broadcast() { None } else { network.address.broadcast() };
         let to = Endpoint::new(of_subnet.unwrap_or(Ipv4Addr::BROADCAST), seed.port());
         let from = Endpoint::new(network.address.address(), port);
         state.outgoing = Some(Outgoing { from, to, hop: None, len });

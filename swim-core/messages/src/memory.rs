@@ -43,7 +43,8 @@ pub(crate) type Transfers<M, T> = <M as Memory>::List<T, BOARD_TRANSFERS, TRANSF
 /// `OWN` bytes each: for messages to all members, and for those to one member. A message takes up
 /// to 8 bytes more than its length.
 ///
-/// With `STATE` set to false, it holds only messages and takes less flash.
+/// With `STATE` set to false, it takes less flash and holds only messages:
+/// [`Settings::layer`](crate::Settings::layer) then has no effect.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Board<const LOGS: usize, const LEN: usize, const OWN: usize, const STATE: bool = true>;
 

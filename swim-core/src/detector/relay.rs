@@ -147,7 +147,8 @@ impl<A: Copy + PartialEq, B: Bounds> Relays<A, B> {
         let is_due = |at: Instant| at <= now && at < Instant::MAX;
         for probe in self.in_flight.as_mut_slice() {
             if is_due(probe.nack_at) {
-                (probe.nack_at, probe.again_at) = (Instant::MAX, Instant::MAX);
+                probe.nack_at = Instant::MAX;
+                probe.again_at = Instant::MAX;
                 if probe.relay.is_limited() {
                     probe.expires_at = now;
                 }

@@ -15,8 +15,7 @@ pub(super) struct Rows<A, S: Storage> {
     /// Head of the list of free rows.
     free: u32,
     local_metadata: S::Metadata,
-    /// That of `others`, up to the last row that has any. So rows without metadata cost nothing if
-    /// no later row has any.
+    /// The metadata of `others`, up to the last row that has any.
     metadata: S::List<S::Metadata>,
 }
 
@@ -65,8 +64,8 @@ impl<A, S: Storage> Rows<A, S> {
         self.metadata.as_slice().get(index as usize).map(Metadata::as_slice).unwrap_or_default()
     }
 
-    /// Replaces the metadata of a row. Returns false if the bytes do not fit; that of another
-    /// member is then cleared.
+    /// Replaces the metadata of a row. Returns false if the bytes do not fit; the metadata of
+    /// another member is then cleared.
     pub(super) fn set_metadata(&mut self, row: u32, bytes: &[u8], len_max: usize) -> bool {
         let Some(index) = (row as usize).checked_sub(1) else {
             return self.local_metadata.replace(bytes, len_max);
@@ -132,11 +131,11 @@ mod tests {
     #[test]
     fn room_is_allocated_up_to_the_last_row_with_metadata() {
         let local = MemberRecord::new(NodeId::new(0), 0u16, Instant::ZERO);
-        let mut rows = Rows::<_, Fixed<8, 4>>::new(&Fixed::new(), local);
+        let mut rows = Rows::<_, Fixed<8, 4>>::new(&Fixed::new(), local, Default::default());
         assert!(rows.set_metadata(7, b"", 4));
         assert_eq!(rows.metadata.len(), 0);
         assert!(rows.set_metadata(2, b"abcd", 4));
-        assert_eq!(rows.metadata.len(), 3);
+        assert_eq!(rows.metadata.len(), 2);
         assert!(!rows.set_metadata(2, b"abcde", 4));
         assert_eq!((rows.metadata(2), rows.metadata(7)), (&b""[..], &b""[..]));
     }

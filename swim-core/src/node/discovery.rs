@@ -17,6 +17,8 @@ const FIXED_LEN: usize = 17;
 
 /// The mean time between two requests of a cluster, in probe intervals.
 const REQUEST_INTERVALS: u32 = 4;
+/// A leaf assumes that its cluster is this many times as large as its table.
+const LEAF_FACTOR: usize = 8;
 /// An offer is delayed by up to one part in this many of a probe interval.
 const OFFER_DELAY_PARTS: u32 = 2;
 
@@ -97,8 +99,10 @@ impl<A: Address> Discovery<A> {
         datagram: &[u8],
         now: Instant,
     ) {
-        let packet = Packet::<A>::read(datagram).filter(|it| it.label == node.config.label);
-        let Some(packet) = packet else { return };
+        let Some(packet) = Packet::<A>::read(datagram) else { return };
+        if packet.label != node.config.label {
+            return;
+        }
         if packet.kind == OFFER && packet.number == self.offer_number {
             self.offer_at = Instant::MAX;
         }
@@ -164,8 +168,9 @@ impl<A: Address> Discovery<A> {
     fn next_request<S: Storage>(&mut self, node: &mut Node<A, S>, now: Instant) -> Option<u32> {
         self.schedule_request(node, now);
         self.cancel_join(node);
-        // On average, one member of a cluster sends a request. A leaf cannot count the members.
-        let has_turn = node.rng.below(node.table.live_count()) == 0 && !node.is_leaf();
+        // On average, one member of a cluster sends a request. A leaf knows only some of them.
+        let factor = if node.is_leaf() { LEAF_FACTOR } else { 1 };
+        let has_turn = node.rng.below(node.table.live_count().saturating_mul(factor)) == 0;
         self.awaited = (has_turn && is_active(node)).then(|| node.draw_number());
         self.awaited
     }

@@ -57,11 +57,11 @@ mod system {
         )?;
         let from = message.address.as_ref().and_then(address);
         let from = from.ok_or(io::ErrorKind::AddrNotAvailable)?;
-        let is_broadcast = message.cmsgs()?.any(|control| names_broadcast(&control));
+        let is_broadcast = message.cmsgs()?.any(|control| is_broadcast_destination(&control));
         Ok(Datagram { len: message.bytes, from, is_broadcast })
     }
 
-    fn names_broadcast(control: &ControlMessageOwned) -> bool {
+    fn is_broadcast_destination(control: &ControlMessageOwned) -> bool {
         match control {
             ControlMessageOwned::Ipv4PacketInfo(info) => {
                 let to = Ipv4Addr::from(info.ipi_addr.s_addr.to_ne_bytes());

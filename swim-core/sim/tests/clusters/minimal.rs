@@ -1,4 +1,4 @@
-//! The smallest member, beside servers and on its own.
+//! The minimal member, beside servers and on its own.
 
 use std::time::Duration;
 
