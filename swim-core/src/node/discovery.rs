@@ -31,7 +31,11 @@ const OFFER_DELAY_PARTS: u32 = 2;
 ///
 /// The driver passes received broadcasts to [`handle_datagram`](Self::handle_datagram), and sends
 /// what [`poll_transmit`](Self::poll_transmit) writes to the broadcast address. It must never pass
-/// a broadcast to the node itself.
+/// a broadcast to the node itself. Call [`Node::expect_seeds`] too: otherwise a lone node joins any
+/// cluster that pings its address.
+///
+/// An offer is a seed for a few seconds, so discovery needs one free entry of the node's seeds.
+/// Clusters that are larger than their tables can take minutes to merge.
 ///
 /// ```
 /// use swim_protocol::storage::Fixed;
@@ -121,11 +125,7 @@ impl<A: Address> Discovery<A> {
         } else if packet.kind == OFFER && self.awaited == Some(packet.number) {
             self.awaited = None;
             self.schedule_request(node, now);
-            // A seed of the application must not be cancelled later.
-            let address = packet.address;
-            if node.contacts.seeds.number_of(address).is_none() && node.join(address, now).is_ok() {
-                self.seed = node.contacts.seeds.number_of(address).map(|number| (address, number));
-            }
+            self.join(node, packet.address, now);
         }
     }
 
@@ -153,10 +153,11 @@ impl<A: Address> Discovery<A> {
         Packet { kind, label, number, sender, address }.write(buffer)
     }
 
-    /// When to call [`poll_transmit`](Self::poll_transmit) next.
+    /// When to call [`poll_transmit`](Self::poll_transmit) next; [`Instant::MAX`] while the node is
+    /// asleep or has left.
     #[must_use]
-    pub fn poll_timeout(&self) -> Instant {
-        self.request_at.min(self.offer_at)
+    pub fn poll_timeout<S: Storage>(&self, node: &Node<A, S>) -> Instant {
+        if is_active(node) { self.request_at.min(self.offer_at) } else { Instant::MAX }
     }
 
     /// Ends discovery, and the join that it has begun if that is still running.
@@ -173,6 +174,17 @@ impl<A: Address> Discovery<A> {
         let has_turn = node.rng.below(node.table.live_count().saturating_mul(factor)) == 0;
         self.awaited = (has_turn && is_active(node)).then(|| node.draw_number());
         self.awaited
+    }
+
+    /// Adds an offered address as a seed, unless that would change the seeds of the application.
+    fn join<S: Storage>(&mut self, node: &mut Node<A, S>, address: A, now: Instant) {
+        let seeds = &node.contacts.seeds;
+        if seeds.is_full() || seeds.number_of(address).is_some() || address == node.address() {
+            return;
+        }
+        if node.join(address, now).is_ok() {
+            self.seed = node.contacts.seeds.number_of(address).map(|number| (address, number));
+        }
     }
 
     /// Removes the offered seed, unless the application has joined the same address since then.

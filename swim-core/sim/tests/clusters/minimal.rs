@@ -69,6 +69,24 @@ fn minimal_members_need_no_server() -> Outcome {
     Ok(())
 }
 
+#[test]
+fn a_second_node_with_the_id_of_a_member_does_not_replace_it() -> Outcome {
+    let mut cluster = Cluster::new(Scenario::new("a_second_node_with_the_id", 1, MINIMAL));
+    cluster.add_many(6);
+    cluster.join_all(0);
+    cluster.run_for(SECOND * 30)?;
+    let (id, address) = (cluster.id(3), cluster.address(3));
+    let duplicate = cluster.add(id);
+    cluster.join(duplicate, 1);
+    for _ in 0..60 {
+        cluster.run_for(SECOND)?;
+        let member = |viewer| cluster.node(viewer).and_then(|node| node.member(id));
+        let is_kept = (0..6).all(|it| member(it).is_some_and(|it| it.address == Some(address)));
+        cluster.expect("all keep the first node", is_kept)?;
+    }
+    Ok(())
+}
+
 /// Five servers and seven boards that have joined the first server.
 fn mixed(name: &'static str, seed: u64, board: SimStorage) -> Outcome<Cluster> {
     let mut cluster = Cluster::new(Scenario::new(name, seed, storage::server(64, 32)));
