@@ -1,0 +1,168 @@
+//! An STM32F407 as a member of a cluster, over Ethernet. It prints the events of the cluster on a
+//! serial port. README.md has the wiring and the steps.
+
+#![no_std]
+#![no_main]
+
+use core::fmt::{self, Write};
+
+use embassy_executor::Spawner;
+use embassy_futures::yield_now;
+use embassy_net::{Ipv4Address, StackResources};
+use embassy_stm32::eth::{self, Ethernet, GenericPhy, PacketQueue, Sma};
+use embassy_stm32::mode::Blocking;
+use embassy_stm32::peripherals::{ETH, ETH_SMA, RNG};
+use embassy_stm32::rng::{self, Rng};
+use embassy_stm32::usart::UartTx;
+use embassy_stm32::{bind_interrupts, rcc};
+use static_cell::{ConstStaticCell, StaticCell};
+use swim_embassy::swim_protocol::{
+    Config, EncryptionMode, Identity, KeyRing, NodeId, Nonces, TagsBuf,
+};
+use swim_embassy::{Demux, Endpoint, Options, Resources, Swim};
+
+/// Any member of the cluster: `swim agent` on a server, or another board.
+const SEED: Endpoint = Endpoint::new(Ipv4Address::new(192, 168, 1, 10), 7946);
+/// Must be unique in the cluster.
+const NAME: &str = "stm32-1";
+/// Must be unique in the network. The chip has no address of its own; 0x02 marks this one as
+/// locally administered.
+const MAC: [u8; 6] = [0x02, 0, 0, 0, 0, 1];
+/// The contents of the cluster's key file. Without it, packets are not encrypted.
+const KEYS: Option<&str> = option_env!("SWIM_KEYS");
+
+/// Validated at compile time, so that the firmware does not contain the checks.
+const OPTIONS: Options = match Options::new(Config::lan()) {
+    Ok(options) => options,
+    Err(_) => panic!("invalid settings"),
+};
+
+/// 32 members, this one included, with up to 32 bytes of name and tags each.
+static MEMBERS: ConstStaticCell<Resources<32, 32>> = ConstStaticCell::new(Resources::new());
+
+type Device = Demux<'static, Ethernet<'static, ETH, GenericPhy<Sma<'static, ETH_SMA>>>>;
+
+bind_interrupts!(struct Interrupts {
+    ETH => eth::InterruptHandler;
+    RNG => rng::InterruptHandler<RNG>;
+});
+
+#[embassy_executor::main]
+async fn main(spawner: Spawner) {
+    let chip = embassy_stm32::init(clocks());
+    let uart = UartTx::new_blocking(chip.USART3, chip.PD8, Default::default());
+    let mut console = Console(uart.expect("a valid baud rate"));
+    let mut rng = Rng::new(chip.RNG, Interrupts);
+
+    static PACKETS: StaticCell<PacketQueue<4, 4>> = StaticCell::new();
+    let device = Ethernet::new(
+        PACKETS.init_with(PacketQueue::new),
+        chip.ETH,
+        Interrupts,
+        chip.PA1,  // REF_CLK
+        chip.PA7,  // CRS_DV
+        chip.PC4,  // RXD0
+        chip.PC5,  // RXD1
+        chip.PB12, // TXD0
+        chip.PB13, // TXD1
+        chip.PB11, // TX_EN
+        MAC,
+        chip.ETH_SMA,
+        chip.PA2, // MDIO
+        chip.PC1, // MDC
+    );
+
+    let (device, attachment) = swim_embassy::attach(device, MEMBERS.take());
+    // One socket for DHCP. The member needs none.
+    static SOCKETS: StaticCell<StackResources<1>> = StaticCell::new();
+    let sockets = SOCKETS.init(StackResources::new());
+    let dhcp = embassy_net::Config::dhcpv4(Default::default());
+    let (stack, runner) = embassy_net::new(device, dhcp, sockets, rng.next_u64());
+    spawner.spawn(run_network(runner).expect("it runs once"));
+    console.print("waiting for DHCP");
+    stack.wait_config_up().await;
+    // Only the first address is needed here. The member announces later ones by itself.
+    let address = stack.config_v4().expect("an address from DHCP").address.address();
+    console.print(format_args!("{NAME} has address {address}, joining {SEED}"));
+
+    let tags = TagsBuf::<32>::new(NAME).expect("a short name");
+    let identity = Identity::new(NodeId::from_name(NAME), Endpoint::new(address, 7946));
+    let identity = Identity { metadata: tags.as_bytes(), ..identity };
+    let secret = u128::from(rng.next_u64()) << 64 | u128::from(rng.next_u64());
+    let (swim, runner) =
+        swim_embassy::new(stack, attachment, identity, OPTIONS, secret).expect("valid settings");
+    if let Some(text) = KEYS {
+        let keys = KeyRing::from_text(text).expect("keys from `swim keygen`");
+        // The board has no calendar time. It adopts the time of the other members.
+        let nonces = Nonces { salt: rng.next_u64(), seconds: 0 };
+        swim.set_keys(keys, EncryptionMode::Require, nonces).expect("short metadata");
+    }
+    spawner.spawn(run_member(runner).expect("it runs once"));
+    swim.join(SEED).expect("a valid seed");
+    print_events(swim, &mut console).await
+}
+
+/// 168 MHz for the processor, and the 48 MHz that the random number generator needs. The source is
+/// the internal oscillator, because boards differ in their crystals.
+fn clocks() -> embassy_stm32::Config {
+    let mut config = embassy_stm32::Config::default();
+    config.rcc.pll_src = rcc::PllSource::HSI;
+    config.rcc.pll = Some(rcc::Pll {
+        prediv: rcc::PllPreDiv::DIV8,
+        mul: rcc::PllMul::MUL168,
+        divp: Some(rcc::PllPDiv::DIV2),
+        divq: Some(rcc::PllQDiv::DIV7),
+        divr: None,
+    });
+    config.rcc.sys = rcc::Sysclk::PLL1_P;
+    config.rcc.apb1_pre = rcc::APBPrescaler::DIV4;
+    config.rcc.apb2_pre = rcc::APBPrescaler::DIV2;
+    config
+}
+
+/// The application: replace it with your own.
+async fn print_events(swim: Swim<'static, 32, 32>, console: &mut Console) -> ! {
+    let mut events = swim.events().expect("the first subscriber");
+    loop {
+        match events.next().await {
+            Ok(event) => match event.member().and_then(|id| swim.member(id)) {
+                Some(member) => console.print(event.describe(member.display_name())),
+                None => console.print(event),
+            },
+            Err(lagged) => console.print(lagged),
+        }
+        // Printing blocks for some milliseconds. Let the member answer pings during a burst.
+        yield_now().await;
+    }
+}
+
+#[embassy_executor::task]
+async fn run_network(mut runner: embassy_net::Runner<'static, Device>) -> ! {
+    runner.run().await
+}
+
+#[embassy_executor::task]
+async fn run_member(runner: swim_embassy::Runner<'static, 32, 32>) -> ! {
+    runner.run().await
+}
+
+/// Text output on a serial port, at 115 200 baud.
+struct Console(UartTx<'static, Blocking>);
+
+impl Console {
+    fn print(&mut self, line: impl fmt::Display) {
+        // There is nowhere else to report a failure of the console.
+        let _ = write!(self, "{line}\r\n");
+    }
+}
+
+impl Write for Console {
+    fn write_str(&mut self, text: &str) -> fmt::Result {
+        self.0.blocking_write(text.as_bytes()).map_err(|_| fmt::Error)
+    }
+}
+
+#[panic_handler]
+fn restart(_: &core::panic::PanicInfo<'_>) -> ! {
+    cortex_m::peripheral::SCB::sys_reset()
+}
