@@ -55,6 +55,7 @@ const OFFER_DELAY_PARTS: u32 = 2;
 /// let now = Instant::from_millis(500);
 /// let len = of_b.poll_transmit(&mut b, now, &mut buffer).expect("an offer");
 /// of_a.handle_datagram(&mut a, &buffer[..len], now);
+/// a.handle_timeout(now);
 /// assert_eq!(a.poll_transmit(now, &mut [0; 256]).map(|join| join.to), Some(2));
 /// ```
 ///
