@@ -17,6 +17,9 @@ use crate::board::network;
 pub const FRAME_LEN_MAX: usize = 1_514;
 /// Length of a frame in the FIFO: with its checksum, in whole words.
 const BUFFER_LEN: usize = 1_520;
+/// Maximum length of a sent frame. A chip with 16 KB of RAM sends IP packets of at most 576 bytes.
+const MTU: usize = if cfg!(feature = "minimal") { 590 } else { FRAME_LEN_MAX };
+const SEND_BUFFER_LEN: usize = MTU.next_multiple_of(WORD_LEN);
 const CHECKSUM_LEN: usize = 4;
 const WORD_LEN: usize = 4;
 /// Length of the two commands before each sent frame.
@@ -88,13 +91,13 @@ pub fn on_interrupt() {
 /// The driver, with a buffer for one frame in each direction.
 pub struct Lan9118 {
     received: [u8; BUFFER_LEN],
-    to_send: [u8; BUFFER_LEN],
+    to_send: [u8; SEND_BUFFER_LEN],
 }
 
 impl Lan9118 {
     /// Create only one: there is one chip.
     pub const fn new() -> Self {
-        Self { received: [0; BUFFER_LEN], to_send: [0; BUFFER_LEN] }
+        Self { received: [0; BUFFER_LEN], to_send: [0; SEND_BUFFER_LEN] }
     }
 
     /// Resets and enables the chip, which reads its address from its EEPROM. False if it does not
@@ -179,7 +182,7 @@ impl Driver for Lan9118 {
 
     fn capabilities(&self) -> Capabilities {
         let mut capabilities = Capabilities::default();
-        capabilities.max_transmission_unit = FRAME_LEN_MAX;
+        capabilities.max_transmission_unit = MTU;
         capabilities.max_burst_size = Some(1);
         capabilities
     }
@@ -204,7 +207,7 @@ impl ReceiveToken for Received<'_> {
 
 /// A buffer for a frame to send. The FIFO has room for it.
 pub struct ToSend<'a> {
-    buffer: &'a mut [u8; BUFFER_LEN],
+    buffer: &'a mut [u8; SEND_BUFFER_LEN],
 }
 
 impl TransmitToken for ToSend<'_> {
