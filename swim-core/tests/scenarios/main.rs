@@ -141,6 +141,7 @@ mod random_cases;
 mod reconnecting;
 mod restarts;
 mod short_addresses;
+mod short_ids;
 mod sleep;
 mod stalls;
 mod suspicion;

@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
-use swim_protocol::{Config, NodeId, Status};
-use swim_sim::{Action, Checks, Cluster, Failure, Link, Scenario, seeds, storage};
+use swim_protocol::Status;
+use swim_sim::{Checks, Cluster, Failure, Link, Scenario, seeds, storage};
 
 const SECOND: Duration = Duration::from_secs(1);
 /// The member that dies, and is removed or not.
@@ -52,26 +52,4 @@ fn a_member_that_was_cut_off_learns_which_members_have_left() -> Result<(), Fail
         println!("cut of {cut:?}: the same statuses after {after:?}");
     }
     Ok(())
-}
-
-/// The leaver does not accept the new address of the prober, so its acks are no longer than the
-/// pings. Its own id is longer than that of the prober.
-#[test]
-fn a_prober_with_a_short_id_at_a_new_address_learns_of_a_leave() -> Result<(), Failure> {
-    let scenario = Scenario::new("short_id", 10_676_803_058_666_485_449, storage::board(16, 16));
-    let mut cluster =
-        Cluster::new(Scenario { config: Config::local(), drift_ppm_max: 200, ..scenario });
-    cluster.add_with(NodeId::new(1_000), storage::server(64, 16));
-    cluster.add_many(3);
-    cluster.join_all(0);
-    let actions = [
-        Action::Leave(1),
-        Action::RestartAtAnotherAddress(0, 3),
-        Action::Wait(8_220),
-        Action::ChangeAddress(0),
-        Action::Restart(2, 3),
-        Action::Leave(3),
-    ];
-    actions.into_iter().try_for_each(|action| cluster.apply(action))?;
-    cluster.run_until_converged()
 }
