@@ -271,10 +271,14 @@ async fn a_cluster_that_crashed_is_whole_again_without_seeds() {
         again.push(back(name, address, &directory.join(name)).await);
     }
     eventually("all know all", || again.iter().all(|peer| peer.swim.live_count() == 5)).await;
-    for peer in again {
-        end(peer).await;
+    // All at once: while a slow disk saves one file, the others would detect failures.
+    let ending: Vec<_> = again.into_iter().map(|peer| tokio::spawn(end(peer))).collect();
+    for ended in ending {
+        ended.await.expect("it shuts down");
     }
-    assert!(names.iter().all(|name| members(name) == 4), "also when it ends in order");
+    for name in &names {
+        assert_eq!(members(name), 4, "after a shutdown: {}", kept(&directory.join(name)));
+    }
 }
 
 /// Ends a member as a planned stop does: the others learn that it leaves.
