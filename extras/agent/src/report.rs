@@ -235,6 +235,9 @@ pub struct MemberRecord {
     /// Whether its host answered when the member was suspected: its process has paused.
     #[serde(default)]
     pub paused: bool,
+    /// Whether the member has announced that it is flapping. Absent if it is not.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub unstable: bool,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub tags: BTreeMap<String, String>,
 }
@@ -276,6 +279,7 @@ mod tests {
             generation: 7,
             asleep: false,
             paused: false,
+            unstable: false,
             tags: BTreeMap::new(),
         }
     }

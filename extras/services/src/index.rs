@@ -133,11 +133,11 @@ impl Index {
             let (Some(service), Some(entries)) = (self.services.get(name), &self.entries) else {
                 break;
             };
-            let is_answering = self.swim.is_healthy(&member);
+            let health = self.swim.health(&member);
             let keys = service.keys.range((id, Arc::default())..).take_while(|key| key.0 == id);
             for (_, key) in keys.take(ServiceEntry::INSTANCES_MAX) {
                 let Some(value) = entries.get(id, key) else { continue };
-                instances.extend(Instance::new(name, &member, is_answering, key, value));
+                instances.extend(Instance::new(name, &member, health, key, value));
             }
         }
         use_reserves(&mut instances);

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::ops::{Deref, DerefMut};
 use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
 
 use swim_tokio::{DerivedList, NodeId, Watch};
 
@@ -19,6 +20,8 @@ use crate::instance::{Endpoint, Instance};
 pub struct ServiceWatch {
     watch: Watch<Instance>,
     selection: Selection,
+    /// The arguments of [`batched`](Self::batched).
+    batching: Option<(Duration, Duration)>,
 }
 
 /// Which instances are listed.
@@ -59,7 +62,7 @@ impl Catalog {
 impl ServiceWatch {
     fn new(selection: Selection) -> Self {
         let instances = Instances { selection: selection.clone(), filtered: Default::default() };
-        Self { watch: selection.catalog.swim().watch_derived(instances), selection }
+        Self { watch: selection.catalog.swim().watch_derived(instances), selection, batching: None }
     }
 
     /// A watch that also lists the instances of suspected and sleeping members.
@@ -72,7 +75,18 @@ impl ServiceWatch {
     /// sleeping members.
     #[must_use]
     pub fn with_failing(self) -> Self {
-        Self::new(Selection { with_failing: true, ..self.selection })
+        let watch = Self::new(Selection { with_failing: true, ..self.selection });
+        match self.batching {
+            Some((quiet_period, max_delay)) => watch.batched(quiet_period, max_delay),
+            None => watch,
+        }
+    }
+
+    /// A watch that reports changes together: see [`Watch::batched`].
+    #[must_use]
+    pub fn batched(self, quiet_period: Duration, max_delay: Duration) -> Self {
+        let watch = self.watch.batched(quiet_period, max_delay);
+        Self { watch, batching: Some((quiet_period, max_delay)), ..self }
     }
 
     /// The addresses at which the service works, the nearest group first. The first one is that of
@@ -135,8 +149,9 @@ impl DerivedList for Instances {
         let filtered = self.filtered[usize::from(with_suspected)].lock();
         let mut filtered = filtered.unwrap_or_else(PoisonError::into_inner);
         if !Arc::ptr_eq(&filtered.from, &instances) {
-            let listed = instances.iter().filter(|instance| is_listed(instance, with_suspected));
-            filtered.instances = listed.cloned().collect();
+            let services = instances.chunk_by(|one, next| one.service == next.service);
+            filtered.instances =
+                services.flat_map(|it| listed(it, with_suspected)).cloned().collect();
             filtered.from = instances;
         }
         Arc::clone(&filtered.instances)
@@ -153,6 +168,10 @@ impl DerivedList for Instances {
     }
 }
 
-fn is_listed(instance: &Instance, with_suspected: bool) -> bool {
-    if with_suspected { instance.failing.is_none() } else { instance.is_present() }
+/// Selects from the instances of one service.
+fn listed(instances: &[Instance], with_suspected: bool) -> impl Iterator<Item = &Instance> {
+    let is_healthy = Instance::healthy_among(instances);
+    instances
+        .iter()
+        .filter(move |it| if with_suspected { it.failing.is_none() } else { is_healthy(it) })
 }

@@ -5,7 +5,9 @@
 
 use core::time::Duration;
 
-use swim_protocol::{Config, Event, Lifecycle, Node, Stats, Status, TRANSMITS_MAX};
+use swim_protocol::{
+    Config, Event, Lifecycle, Node, STABLE_AFTER_PROBES, Stats, Status, TRANSMITS_MAX,
+};
 
 use super::cluster::Cluster;
 use super::convergence::CONVERGENCE_TIME_MAX;
@@ -103,6 +105,12 @@ impl Guarantees<'_> {
                 })
             },
         )?;
+        // Rule R15. Probes that were running when the faults ended can still be bad.
+        let limit = self.periods(u32::from(STABLE_AFTER_PROBES) + OBSERVED_PERIODS);
+        self.cluster.expect_within(limit, "unstable members recover", |cluster| {
+            let mut nodes = members.iter().filter_map(|&member| cluster.node(member));
+            nodes.all(|node| !node.local().is_unstable())
+        })?;
         // Anti-entropy verifies the repair for a while, at growing intervals.
         self.cluster.run_for(self.config.tuning_values().sync_delay_max)?;
         self.settle()

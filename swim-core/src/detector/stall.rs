@@ -63,7 +63,7 @@ impl Stall {
     }
 
     /// A pause that needs no grace period, such as a planned sleep, ended at `now`.
-    pub(crate) fn note_sleep(&mut self, now: Instant) {
+    pub(crate) fn end_without_grace(&mut self, now: Instant) {
         *self = Self::new(self.grace_period, now);
     }
 
@@ -164,7 +164,7 @@ mod tests {
     fn a_suspicion_after_a_sleep_is_not_about_the_stall_before_it() {
         let mut stall = Stall::new(GracePeriod::NONE, Instant::ZERO);
         end(&mut stall, 4, 9);
-        stall.note_sleep(AT(3_600));
+        stall.end_without_grace(AT(3_600));
         assert!(!stall.note_accusation(Accusation::Suspect, AT(3_601)));
     }
 

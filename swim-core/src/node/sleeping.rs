@@ -81,7 +81,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     /// lengthen the grace period.
     fn end_sleep(&mut self) {
         self.stats.probes_void.inc_by(self.detector.reset(self.now));
-        self.detector.stall.note_sleep(self.now);
+        self.detector.stall.end_without_grace(self.now);
         self.detector.prober.skip(self.config.probe_interval, self.now);
         self.sync.sessions.mark_diverged(usize::MAX, self.sync_backoff(), &mut self.rng, self.now);
     }

@@ -71,12 +71,18 @@ pub(crate) struct Tracked<K, V> {
     /// The values at the last report, where they differ from the present ones.
     former: BTreeMap<K, Option<V>>,
     is_equal: fn(&V, &V) -> bool,
+    change_count: u64,
 }
 
 impl<K: Ord + Clone, V: Clone> Tracked<K, V> {
     /// An empty list. Values that are equal by `is_equal` are no change.
     pub(crate) fn new(is_equal: fn(&V, &V) -> bool) -> Self {
-        Self { present: BTreeMap::new(), former: BTreeMap::new(), is_equal }
+        Self { present: BTreeMap::new(), former: BTreeMap::new(), is_equal, change_count: 0 }
+    }
+
+    /// How often the present list has changed, whether that was reported or not.
+    pub(crate) fn change_count(&self) -> u64 {
+        self.change_count
     }
 
     /// Sets or removes a value. One that returns to what was reported is no change any more.
@@ -85,12 +91,13 @@ impl<K: Ord + Clone, V: Clone> Tracked<K, V> {
             Some(value) => self.present.insert(key.clone(), value),
             None => self.present.remove(&key),
         };
-        let reported = self.former.remove(&key).unwrap_or(before);
-        let is_same = match (&reported, &value) {
-            (Some(reported), Some(value)) => (self.is_equal)(reported, value),
-            (reported, value) => reported.is_none() && value.is_none(),
+        let is_same = |other: &Option<V>| match (other, &value) {
+            (Some(other), Some(value)) => (self.is_equal)(other, value),
+            (other, value) => other.is_none() && value.is_none(),
         };
-        if !is_same {
+        self.change_count += u64::from(!is_same(&before));
+        let reported = self.former.remove(&key).unwrap_or(before);
+        if !is_same(&reported) {
             self.former.insert(key, reported);
         }
     }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use swim_protocol::{HealthFilter, MemberHealth};
 use tokio::sync::watch::Receiver;
 
 use super::Swim;
@@ -54,13 +55,25 @@ impl Swim {
         Watch::new(Derived { list: Arc::new(list), scope: Scope::Working, notices })
     }
 
-    /// Whether a [`Watch`] would list this member: it is alive and awake, or it is suspected while
-    /// this member is [isolated](Self::is_isolated).
-    pub fn is_healthy(&self, member: &MemberInfo) -> bool {
-        self.shared.view.works(member)
+    /// Classifies a member for a list of your own. Pass the health of all members of the list to a
+    /// [`HealthFilter`] to select the same ones as a [`Watch`] would.
+    pub fn health(&self, member: &MemberInfo) -> MemberHealth {
+        self.shared.view.health(member)
     }
 
-    /// A number that changes whenever a member or its [health](Self::is_healthy) does, apart from
+    /// Whether a [`Watch`] of all members would list this member. Shorter lists can exclude fewer
+    /// unstable members, so use [`health`](Self::health) for those.
+    pub fn is_healthy(&self, member: &MemberInfo) -> bool {
+        let health = self.health(member);
+        if health != MemberHealth::Unstable {
+            return health.is_responsive();
+        }
+        let members = self.members();
+        let filter = HealthFilter::new(members.iter().map(|it| (it.id, self.health(it))));
+        filter.includes(member.id, health)
+    }
+
+    /// A number that changes whenever a member or its [health](Self::health) does, apart from
     /// round trips. Use it to validate a cache.
     pub fn members_version(&self) -> u64 {
         self.shared.view.version()
@@ -105,5 +118,9 @@ impl<L: DerivedList> Tracker<L::Item> for DerivedTracker<L> {
 
     fn report(&mut self) -> Changes<L::Item> {
         self.items.report(|_, item| item)
+    }
+
+    fn change_count(&self) -> u64 {
+        self.items.change_count()
     }
 }

@@ -42,9 +42,8 @@ impl Swim {
         filter: impl Fn(&MemberInfo) -> bool,
     ) -> Result<Vec<MemberInfo>, Closed> {
         let mut members = self.members();
-        members.retain(|member| {
-            member.id != self.id() && self.shared.view.works(member) && filter(member)
-        });
+        members.retain(|member| member.id != self.id() && filter(member));
+        self.shared.view.retain_healthy(&mut members, |member| member);
         let ids: Vec<_> = members.iter().map(|member| member.id).collect();
         let mut distances = Vec::with_capacity(ids.len());
         for page in ids.chunks(PAGE_LEN) {

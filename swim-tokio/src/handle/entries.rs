@@ -146,8 +146,9 @@ impl Entries {
             let value = replica.state().get(member.id, key)?;
             replica.counts(view, member.id).then(|| (member, Arc::clone(value)))
         };
-        let members = self.0.members().into_iter().filter(|member| view.works(member));
-        members.filter_map(with_value).collect()
+        let mut members = self.0.members().into_iter().filter_map(with_value).collect();
+        view.retain_healthy(&mut members, |(member, _)| member);
+        members
     }
 
     /// The entries whose keys begin with `prefix` of all members that [work](crate::Watch), and

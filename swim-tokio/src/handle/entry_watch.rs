@@ -4,11 +4,12 @@ use std::collections::BTreeSet;
 use std::ops::Bound;
 use std::sync::Arc;
 
-use swim_protocol::NodeId;
+use swim_protocol::{MemberHealth, NodeId};
 use tokio::sync::broadcast::Receiver;
 use tokio::sync::watch;
 
 use super::changes::{Changes, Follow, Tracked};
+use super::list_health::ListHealth;
 use super::watch::{Scope, SharedList, Source, Tracker, Watch};
 use crate::shared::{ChangedEntry, Replica, View};
 
@@ -62,6 +63,7 @@ struct Entries {
 pub(super) struct EntryTracker {
     selection: Selection,
     entries: Tracked<EntryId, Arc<[u8]>>,
+    health: ListHealth,
     changes: Receiver<ChangedEntry>,
 }
 
@@ -118,9 +120,16 @@ impl Selection {
         Watch::new(Entries { selection: self, list: SharedList::new() })
     }
 
-    fn has(&self, replica: &Replica, member: NodeId) -> bool {
-        let is_in_scope = self.scope != Scope::Working || self.view.member_works(member);
-        is_in_scope && replica.counts(&self.view, member)
+    /// A member without a selected entry counts as unavailable.
+    fn health(&self, replica: &Replica, member: NodeId) -> MemberHealth {
+        let has_entries = replica.state().entries(member, &self.prefix).next().is_some();
+        if !has_entries || !replica.counts(&self.view, member) {
+            return MemberHealth::Unavailable;
+        }
+        match self.scope {
+            Scope::Working => self.view.health_of(member),
+            Scope::Living => MemberHealth::Healthy,
+        }
     }
 }
 
@@ -146,7 +155,8 @@ impl Source<Entry> for Entries {
 impl EntryTracker {
     pub(super) fn new(selection: Selection) -> Self {
         let changes = selection.view.entry_changes();
-        let mut tracker = Self { selection, entries: Tracked::new(Arc::eq), changes };
+        let entries = Tracked::new(Arc::eq);
+        let mut tracker = Self { selection, entries, health: ListHealth::default(), changes };
         tracker.update(None);
         tracker
     }
@@ -162,6 +172,7 @@ impl EntryTracker {
         let mut members: BTreeSet<_> = replica.iter().flat_map(|it| it.state().members()).collect();
         drop(replica);
         members.extend(self.entries.present.keys().map(|(member, _)| *member));
+        members.extend(self.health.members());
         members
     }
 }
@@ -169,10 +180,17 @@ impl EntryTracker {
 impl Tracker<Entry> for EntryTracker {
     fn catch_up(&mut self) {
         self.follow();
+        for member in self.health.refresh() {
+            self.update(Some((member, None)));
+        }
     }
 
     fn report(&mut self) -> Changes<Entry> {
         self.entries.report(|(member, key), value| Entry { member, key, value })
+    }
+
+    fn change_count(&self) -> u64 {
+        self.entries.change_count()
     }
 }
 
@@ -197,7 +215,7 @@ impl Follow for EntryTracker {
             return;
         }
         let Some(replica) = view.replica() else { return };
-        let is_listed = self.selection.has(&replica, member);
+        let is_listed = self.health.set(member, self.selection.health(&replica, member));
         if let Some(key) = key {
             let value = replica.state().get(member, &key).filter(|_| is_listed).cloned();
             drop(replica);

@@ -1,15 +1,16 @@
 //! The list of members that pass a filter, and the owners of keys.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use swim_protocol::NodeId;
+use swim_protocol::{MemberHealth, NodeId};
 use tokio::sync::broadcast::Receiver;
 use tokio::sync::watch;
 
 use super::changes::{Changes, Follow, Tracked};
+use super::list_health::ListHealth;
 use super::watch::{Scope, SharedList, Source, Tracker, Watch};
 use crate::shared::{Clock, MemberInfo, View};
 
@@ -124,16 +125,20 @@ struct Members {
 struct MemberTracker {
     selection: Selection,
     members: Tracked<NodeId, MemberInfo>,
+    health: ListHealth,
     changes: Receiver<NodeId>,
 }
 
 impl Selection {
-    fn has(&self, member: &MemberInfo) -> bool {
-        let is_in_scope = match self.scope {
-            Scope::Working => self.view.works(member),
-            _ => member.status.is_live(),
+    /// A member that does not pass the filter counts as unavailable.
+    fn health(&self, member: &MemberInfo) -> MemberHealth {
+        let health = match self.scope {
+            Scope::Working => self.view.health(member),
+            Scope::Living if member.status.is_live() => MemberHealth::Healthy,
+            Scope::Living => MemberHealth::Unavailable,
         };
-        is_in_scope && (self.filter)(member)
+        let is_selected = health != MemberHealth::Unavailable && (self.filter)(member);
+        if is_selected { health } else { MemberHealth::Unavailable }
     }
 }
 
@@ -160,7 +165,8 @@ impl Source<MemberInfo> for Members {
 impl MemberTracker {
     fn new(selection: Selection) -> Self {
         let changes = selection.view.changes.subscribe();
-        let mut tracker = Self { selection, members: Tracked::new(MemberInfo::is_same), changes };
+        let members = Tracked::new(MemberInfo::is_same);
+        let mut tracker = Self { selection, members, health: ListHealth::default(), changes };
         tracker.update(None);
         tracker
     }
@@ -173,10 +179,17 @@ impl MemberTracker {
 impl Tracker<MemberInfo> for MemberTracker {
     fn catch_up(&mut self) {
         self.follow();
+        for id in self.health.refresh() {
+            self.update(Some(id));
+        }
     }
 
     fn report(&mut self) -> Changes<MemberInfo> {
         self.members.report(|_, member| member)
+    }
+
+    fn change_count(&self) -> u64 {
+        self.members.change_count()
     }
 
     fn settle_time(&self) -> Duration {
@@ -192,25 +205,29 @@ impl Follow for MemberTracker {
     }
 
     fn update(&mut self, changed: Option<NodeId>) {
-        let selection = &self.selection;
-        match changed {
-            Some(id) => {
-                self.members.set(id, selection.view.member(id).filter(|it| selection.has(it)))
-            }
-            None => {
-                let listed = selection.view.members().into_iter().filter(|it| selection.has(it));
-                let listed: BTreeMap<_, _> = listed.map(|member| (member.id, member)).collect();
-                self.members.replace(.., listed);
-            }
-        }
+        let Some(id) = changed else {
+            let mut ids: BTreeSet<_> = self.health.members().collect();
+            ids.extend(self.selection.view.members().iter().map(|member| member.id));
+            return ids.into_iter().for_each(|id| self.update(Some(id)));
+        };
+        let member = self.selection.view.member(id);
+        let health =
+            member.as_ref().map_or(MemberHealth::Unavailable, |it| self.selection.health(it));
+        let is_listed = self.health.set(id, health);
+        self.members.set(id, member.filter(|_| is_listed));
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeMap;
+
     use swim_protocol::Status;
+    use tokio::time::Instant;
 
     use super::*;
+
+    const SECOND: Duration = Duration::from_secs(1);
 
     fn caches(numbers: impl IntoIterator<Item = u32>) -> MemberWatch {
         let names = numbers.into_iter().map(|number| format!("cache-{number}"));
@@ -266,5 +283,86 @@ mod tests {
             assert_eq!((working.len(), living.len()), expected, "{status} {asleep} {is_isolated}");
             assert_eq!(working.take_changes().added.len(), expected.0);
         }
+    }
+
+    fn set(view: &View, number: u64, status: Status, unstable: bool) {
+        let id = NodeId::new(number);
+        view.set(id, Some(MemberInfo { status, unstable, ..MemberInfo::unknown(id) }));
+    }
+
+    fn numbers(members: &[MemberInfo]) -> Vec<u64> {
+        members.iter().map(|member| member.id.number()).collect()
+    }
+
+    #[test]
+    fn each_watch_caps_the_unstable_members_that_it_excludes() {
+        let view = Arc::new(View::new(Clock::start(None)));
+        let is_selected = |member: &MemberInfo| !member.id.number().is_multiple_of(3);
+        let watch = MemberWatch::of(Arc::clone(&view), Arc::new(is_selected));
+        let mut rng = fastrand::Rng::with_seed(1);
+        let mut exclusions = 0;
+        for round in 0..500 {
+            // Some rounds have more changes than a reader can follow one by one.
+            for _ in 0..if round % 100 == 99 { 2_000 } else { rng.usize(1..4) } {
+                let status = [Status::Alive, Status::Alive, Status::Suspect, Status::Dead];
+                set(&view, rng.u64(0..20), status[rng.usize(0..4)], rng.bool());
+            }
+            let mut expected = view.members();
+            expected.retain(|member| is_selected(member) && member.status.is_live());
+            let alive = expected.iter().filter(|member| member.status == Status::Alive).count();
+            view.retain_healthy(&mut expected, |member| member);
+            assert_eq!(numbers(&watch.list()), numbers(&expected), "round {round}");
+            exclusions += alive - expected.len();
+        }
+        assert!(exclusions > 100, "{exclusions}");
+    }
+
+    /// A batching watch of ten healthy members, after its first report.
+    fn batching() -> (Arc<View>, MemberWatch) {
+        let view = Arc::new(View::new(Clock::start(None)));
+        (0..10).for_each(|number| set(&view, number, Status::Alive, false));
+        let watch = MemberWatch::of(Arc::clone(&view), Arc::new(|it| it.id.number() < 10));
+        let mut watch = watch.batched(2 * SECOND, 5 * SECOND).with_suspected().clone();
+        assert_eq!(watch.take_changes().added.len(), 10);
+        (view, watch)
+    }
+
+    /// Declares these members dead, one each second.
+    fn fail_in_turn(
+        view: Arc<View>,
+        numbers: impl IntoIterator<Item = u64, IntoIter: Send + 'static>,
+    ) {
+        let numbers = numbers.into_iter();
+        tokio::spawn(async move {
+            for number in numbers {
+                set(&view, number, Status::Dead, false);
+                tokio::time::sleep(SECOND).await;
+            }
+        });
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_batch_ends_after_a_quiet_period_whatever_happens_outside_its_list() {
+        let (view, mut watch) = batching();
+        let start = Instant::now();
+        fail_in_turn(view, [0, 1].into_iter().chain(10..20));
+        // A cancelled wait loses neither changes nor their times.
+        assert!(tokio::time::timeout(2 * SECOND, watch.changed()).await.is_err());
+        assert_eq!(watch.len(), 8, "the list itself is not delayed");
+        assert_eq!(numbers(&watch.changed().await.unwrap().removed), [0, 1]);
+        assert_eq!(start.elapsed().as_secs(), 3);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_batch_ends_at_its_bound_and_when_the_member_stops() {
+        let (view, mut watch) = batching();
+        let start = Instant::now();
+        fail_in_turn(Arc::clone(&view), 0..10);
+        assert_eq!(watch.changed().await.unwrap().removed.len(), 6);
+        assert_eq!(start.elapsed().as_secs(), 5);
+        set(&view, 9, Status::Dead, false);
+        view.close();
+        assert_eq!(numbers(&watch.changed().await.unwrap().removed), [9]);
+        assert!(watch.changed().await.is_err());
     }
 }

@@ -35,6 +35,8 @@ pub enum Conclusion {
     Refuted,
     /// Alive, after its process stood still.
     Stalled,
+    /// Alive, but it has announced that it is flapping.
+    Unstable,
     /// It runs, but does not answer at its advertised address.
     Unreachable,
     /// Packets from its address are encrypted with another key than that of this agent.
@@ -71,6 +73,7 @@ impl Conclusion {
             }
             Some(_) if is_isolated => Self::Isolated,
             Some((Status::Suspect, _)) => Self::Suspected,
+            Some(_) if member.is_some_and(|member| member.unstable) => Self::Unstable,
             Some((Status::Alive, generation)) => Self::of_living(generation, entries),
         }
     }
@@ -123,6 +126,15 @@ impl Conclusion {
                 "It is alive. It is the same process as before: it was stopped or cut off, or has \
                  joined again.",
                 format!("Look at the load and the network of {host} at that time."),
+            ),
+            Self::Unstable => (
+                "It is alive, but unstable: it was suspected repeatedly while its own probes were \
+                 late or lost. Healthy lists and DNS exclude it, unless that would remove more \
+                 than a quarter of a list.",
+                format!(
+                    "Check {host} for overload, pauses and packet loss. It returns by itself after \
+                     60 good probes, a minute by default."
+                ),
             ),
             Self::Refuted => (
                 "It is alive: it has refuted that it failed.",

@@ -118,9 +118,10 @@ impl Order {
             Self::Address => members.sort_by_key(|it| it.borrow().member.address),
             Self::Status => members.sort_by_key(|it| match it.borrow().status {
                 Status::Suspect => 0,
-                Status::Dead => 1,
-                Status::Left => 2,
-                Status::Alive => 3,
+                Status::Alive if it.borrow().member.unstable => 1,
+                Status::Dead => 2,
+                Status::Left => 3,
+                Status::Alive => 4,
             }),
             Self::Since => members.sort_by_key(|it| Reverse(it.borrow().since_unix_ms)),
             Self::Rtt => members.sort_by_key(|it| it.borrow().round_trip_us.unwrap_or(u64::MAX)),

@@ -87,6 +87,9 @@ fn add_members(metrics: &mut String, members: &[MemberState]) {
         (format!("{{status=\"{status}\"}}"), count)
     });
     add(metrics, "gauge", "swim_members", "Members that this agent knows.", values);
+    let unstable = members.iter().filter(|state| state.member.unstable).count();
+    let help = "Live members that have announced that they are flapping.";
+    add(metrics, "gauge", "swim_unstable_members", help, [("", unstable)]);
 
     let mut times: Vec<_> = members.iter().filter_map(|member| member.round_trip_us).collect();
     times.sort_unstable();
@@ -104,6 +107,8 @@ fn add_agent(metrics: &mut String, Agent { swim, feed, .. }: &Agent) {
     add(metrics, "gauge", "swim_health_score", help, [("", swim.diagnostics().health_score())]);
     let isolated = u8::from(feed.readiness.is_isolated(swim));
     add(metrics, "gauge", "swim_isolated", "1 if no other member answers.", [("", isolated)]);
+    let unstable = u8::from(swim.member(swim.id()).is_some_and(|local| local.unstable));
+    add(metrics, "gauge", "swim_unstable", "1 if this agent is flapping.", [("", unstable)]);
     let start = feed.started() as f64 / 1e3;
     let help = "Start of the agent, in Unix time.";
     add(metrics, "gauge", "process_start_time_seconds", help, [("", start)]);

@@ -150,6 +150,7 @@ pub fn record_of(member: &MemberInfo) -> MemberRecord {
         generation: member.generation,
         asleep: member.asleep,
         paused: member.paused,
+        unstable: member.unstable,
         tags: member.tags().into_iter().flat_map(Tags::iter).map(owned).collect(),
     }
 }

@@ -49,8 +49,12 @@ fn member_line(sign: char, member: &MemberRecord, what: &str) -> String {
 /// What is known of a member beside its status.
 pub const fn detail_of(member: &MemberRecord) -> &'static str {
     match member {
+        MemberRecord { paused: true, unstable: true, .. } => {
+            ", unstable, paused: its host answered"
+        }
         MemberRecord { paused: true, .. } => ", paused: its host answered",
         MemberRecord { asleep: true, .. } => ", asleep",
+        MemberRecord { unstable: true, .. } => ", unstable",
         _ => "",
     }
 }

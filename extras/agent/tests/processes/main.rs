@@ -18,6 +18,8 @@ mod control;
 #[cfg(unix)]
 mod discovery;
 #[cfg(unix)]
+mod flapping;
+#[cfg(unix)]
 mod handlers;
 #[cfg(unix)]
 mod http;

@@ -5,7 +5,7 @@ use swim_protocol::{Members, NodeId};
 use crate::flow;
 use crate::frame::{Flags, Pull};
 use crate::log::COMPARED_LEN;
-use crate::log_id::LogId;
+use crate::log_id::{Lane, LogId};
 use crate::memory::Memory;
 use crate::outbox::Content;
 use crate::stamp::Stamp;
@@ -29,7 +29,10 @@ impl<M: Memory> Messages<M> {
         request: (NodeId, LogId),
         pull: &Pull,
     ) {
-        let (from, _) = request;
+        let (from, log) = request;
+        if log == self.own_log(Lane::All) {
+            self.broadcast_active_at = self.broadcast_active_at.and(Some(self.now));
+        }
         if !members.check_cookie(from, pull.proof.0, self.now) {
             // Data is much longer than the request, and would flood a forged address.
             self.send(from, Content::Retry(pull.number));

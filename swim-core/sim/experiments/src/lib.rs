@@ -26,8 +26,10 @@
 //! Unless an experiment says otherwise, all nodes know each other at the start, and have run for a
 //! minute or longer with clocks that drift by up to 200 ppm.
 
+mod batches;
 mod check;
 mod crash;
+mod flaps;
 mod markdown;
 mod messages;
 mod options;
@@ -121,6 +123,8 @@ violated, or `check` found a difference, 2 wrong usage.";
 enum Command {
     Crash(WithOptions<crash::Crash>),
     Pauses(WithOptions<pauses::Pauses>),
+    Flaps(WithOptions<flaps::Flaps>),
+    Batches(WithOptions<batches::Batches>),
     Loss(WithOptions<quiet::Loss>),
     Views(WithOptions<views::Views>),
     Idle(WithOptions<quiet::Idle>),
@@ -148,6 +152,8 @@ impl Command {
         Some(match self {
             Self::Crash(command) => parts(command),
             Self::Pauses(command) => parts(command),
+            Self::Flaps(command) => parts(command),
+            Self::Batches(command) => parts(command),
             Self::Loss(command) => parts(command),
             Self::Views(command) => parts(command),
             Self::Idle(command) => parts(command),

@@ -44,8 +44,8 @@ pub(crate) struct Stage {
     is_disturbed: Vec<bool>,
     /// In order.
     pub deaths: Vec<Death>,
-    /// By the suspected member.
-    suspicions: Vec<u64>,
+    /// Reported suspicions of members whose process was running, even if it was slow or paused.
+    false_suspicions: u64,
     window: Window,
 }
 
@@ -82,7 +82,7 @@ impl Stage {
             ids: HashMap::new(),
             is_disturbed: Vec::new(),
             deaths: Vec::new(),
-            suspicions: Vec::new(),
+            false_suspicions: 0,
             window: Window::default(),
         }
     }
@@ -112,7 +112,6 @@ impl Stage {
         let node = self.cluster.add_with(id, storage::server(rows, metadata_len_max));
         self.ids.insert(id, node);
         self.is_disturbed.push(false);
-        self.suspicions.push(0);
         node
     }
 
@@ -131,10 +130,17 @@ impl Stage {
         let end = self.now().after(duration);
         while self.now() < end {
             let left = end.since(self.now());
-            self.cluster.run_for(left.min(LISTEN_INTERVAL))?;
-            self.collect_events();
+            self.step(left.min(LISTEN_INTERVAL))?;
         }
         Ok(())
+    }
+
+    /// Lets at most [`LISTEN_INTERVAL`] pass, and returns the events of that time.
+    pub fn step(&mut self, duration: Duration) -> Result<Vec<NodeEvent>, Failure> {
+        self.cluster.run_for(duration)?;
+        let events = self.cluster.take_events();
+        self.count_events(&events);
+        Ok(events)
     }
 
     /// Lets time pass until `end`.
@@ -233,11 +239,10 @@ impl Stage {
             self.close_window();
         }
         let report = self.cluster.report();
-        let false_suspicions: u64 = self.healthy().map(|node| self.suspicions[node]).sum();
         let (packets, bytes) = self.window.rates.unwrap_or_default();
         readings.extend([
             Reading::mean("false deaths", report.false_deaths as f64),
-            Reading::mean("false suspicions", false_suspicions as f64),
+            Reading::mean("false suspicions", self.false_suspicions as f64),
             Reading::mean("packets per node and second", packets),
             Reading::mean("bytes per node and second", bytes),
         ]);
@@ -248,14 +253,16 @@ impl Stage {
         readings
     }
 
-    fn collect_events(&mut self) {
-        for NodeEvent { at, node: viewer, event } in self.cluster.take_events() {
+    fn count_events(&mut self, events: &[NodeEvent]) {
+        for &NodeEvent { at, node: viewer, ref event } in events {
             let about = event.member().and_then(|id| self.ids.get(&id).copied());
             match (event, about) {
                 (Event::MemberDead(_), Some(about)) => {
                     self.deaths.push(Death { at, viewer, about });
                 }
-                (Event::MemberSuspected(_), Some(about)) => self.suspicions[about] += 1,
+                (Event::MemberSuspected(_), Some(about)) => {
+                    self.false_suspicions += u64::from(self.cluster.node(about).is_some());
+                }
                 _ => {}
             }
         }

@@ -10,6 +10,7 @@ use swim_state::{Entry, Limits, ValueUpdateError};
 type Outcome = Result<(), Failure>;
 
 const MEMBERS: usize = 6;
+const SECOND: Duration = Duration::from_secs(1);
 const SETTLE_TIME: Duration = Duration::from_secs(30);
 const FLAG: Entry<'static> = Entry { key: "flag", value: Some(b"on") };
 
@@ -72,6 +73,38 @@ fn what_a_member_writes_just_before_it_leaves_arrives_despite_loss() -> Outcome 
         };
         cluster.expect("the last write arrives", arrives)?;
     }
+    Ok(())
+}
+
+#[test]
+fn a_leave_waits_for_a_long_broadcast_on_a_slow_link_and_for_stalled_receivers() -> Outcome {
+    let name = "a_leave_waits_for_a_long_broadcast_on_a_slow_link_and_for_stalled_receivers";
+    for seed in seeds(0..6) {
+        let mut cluster = start(name, seed)?;
+        for node in 1..MEMBERS {
+            match seed % 2 {
+                0 => cluster.delay_reads(node, SECOND / 8..SECOND / 6),
+                _ => cluster.freeze(node, SECOND),
+            }
+        }
+        cluster.broadcast(0, &[7; 100_000]).unwrap();
+        leave_and_exit(&mut cluster)?;
+        let arrives = (1..MEMBERS).all(|node| has_message(&mut cluster, node));
+        cluster.expect("the broadcast arrives", arrives)?;
+    }
+    Ok(())
+}
+
+#[test]
+fn an_unconfirmed_broadcast_delays_a_leave_by_at_most_five_seconds() -> Outcome {
+    let mut cluster = start("an_unconfirmed_broadcast_delays_a_leave_by_at_most_five_seconds", 0)?;
+    cluster.network.drop_inbound(0);
+    cluster.broadcast(0, b"bye").unwrap();
+    cluster.leave(0);
+    cluster.run_for(SECOND)?;
+    assert!(cluster.node(0).unwrap().is_leave_pending());
+    cluster.run_for(Duration::from_millis(4_100))?;
+    assert!(!cluster.node(0).unwrap().is_leave_pending());
     Ok(())
 }
 

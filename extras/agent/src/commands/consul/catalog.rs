@@ -195,18 +195,34 @@ impl Source {
     }
 }
 
-/// For each instance of one service, whether clients shall avoid it because its member is suspected
-/// or asleep. As in DNS, a false suspicion never takes the last one, of the service or of a tag.
+/// For each instance of one service, whether clients shall avoid it because its member is
+/// suspected, asleep or unstable. As in DNS, a false suspicion never takes the last one, of the
+/// service or of a tag.
 fn avoided(instances: &[Instance]) -> Vec<bool> {
-    if !instances.iter().any(is_doubtful) || !instances.iter().any(Instance::is_present) {
+    let is_troubled = |it: &Instance| is_doubtful(it) || it.health().is_unstable();
+    if !instances.iter().any(is_troubled) || !instances.iter().any(Instance::is_present) {
         return vec![false; instances.len()];
     }
-    let present = instances.iter().filter(|instance| instance.is_present());
-    let tags: BTreeSet<_> = present.flat_map(|instance| &instance.tags).collect();
-    instances
-        .iter()
-        .map(|it| is_doubtful(it) && it.tags.iter().all(|tag| tags.contains(tag)))
-        .collect()
+    let mut tagged = BTreeMap::<_, Vec<_>>::new();
+    for instance in instances {
+        for tag in &instance.tags {
+            tagged.entry(tag).or_default().push(instance);
+        }
+    }
+    // Clients filter by tag themselves, so one status must be right for the list of each tag.
+    let is_healthy = Instance::healthy_among(instances);
+    let mut avoided_with_tag = BTreeMap::new();
+    for (tag, instances) in &tagged {
+        let is_healthy = Instance::healthy_among(instances.iter().copied());
+        let has_present = instances.iter().any(|instance| instance.is_present());
+        avoided_with_tag.insert(*tag, move |instance| has_present && !is_healthy(instance));
+    }
+    let is_avoided = |instance| {
+        is_troubled(instance)
+            && !is_healthy(instance)
+            && instance.tags.iter().all(|tag| avoided_with_tag[tag](instance))
+    };
+    instances.iter().map(is_avoided).collect()
 }
 
 /// Whether its checks succeed, but its member does not answer.

@@ -272,7 +272,7 @@ impl Service {
     /// Lets it fail because its member does not answer.
     pub fn avoid(&mut self) {
         let mut check = failure("_service_suspected:", &self.id, "Agent Suspected");
-        check.output = "its agent does not answer, and other instances work".to_owned();
+        check.output = "its agent is unresponsive or unstable, and others are healthy".to_owned();
         self.checks.push(check);
     }
 

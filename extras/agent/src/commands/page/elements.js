@@ -8,6 +8,9 @@ const ROWS_MAX = 500
 
 export const STATUS_COLOURS = { alive: 'good', suspect: 'doubt', dead: 'bad', left: 'quiet' }
 
+export const statusOf = member => member.unstable ? `${member.status}, unstable` : member.status
+export const colourOf = member => member?.unstable ? 'doubt' : STATUS_COLOURS[member?.status]
+
 export function at(id) {
   return document.getElementById(id)
 }

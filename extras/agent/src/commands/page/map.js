@@ -1,6 +1,6 @@
 // The members around this agent, by round trip.
 
-import { STATUS_COLOURS, address, replace, shape } from './elements.js'
+import { address, colourOf, replace, shape, statusOf } from './elements.js'
 import { isFailing } from './services.js'
 
 /** A map of more members has no names and services. */
@@ -67,10 +67,10 @@ function shownOf(others) {
 
 function symbol(member, offered, size, hasName) {
   const states = offered.map(it => `, ${it.service} ${isFailing(it) ? 'fails' : 'works'}`)
-  const label = `${member.name}: ${member.status}${states.join('')}`
+  const label = `${member.name}: ${statusOf(member)}${states.join('')}`
   const group = shape('a', {
     href: address('member', member.name),
-    class: STATUS_COLOURS[member.status],
+    class: colourOf(member),
     'aria-label': label,
   }, shape('title', {}, label), shape('circle', { class: 'member', r: size }))
   if (member.status === 'dead') {

@@ -4,7 +4,8 @@
 // `#/search/zone=a`. So an address can be shared. Browsers do not send that part to the agent.
 
 import {
-  STATUS_COLOURS, address, age, at, drawTable, link, make, milliseconds, replace, timeOf, visible,
+  STATUS_COLOURS, address, age, at, colourOf, drawTable, link, make, milliseconds, replace,
+  statusOf, timeOf, visible,
   write,
 } from './elements.js'
 import { drawMap } from './map.js'
@@ -60,7 +61,7 @@ function selectedInstances() {
 function selectedMembers() {
   const words = view.kind === 'search' ? wordsOf(view.name) : []
   const selected = members.filter(it => {
-    return hasWords([it.name, it.status, it.address, tagsOf(it)].join(' '), words)
+    return hasWords([it.name, statusOf(it), it.address, tagsOf(it)].join(' '), words)
   })
   const place = member => STATUS_ORDER.indexOf(member.status)
   return selected.sort((one, other) => place(one) - place(other))
@@ -130,6 +131,12 @@ function problems() {
     for (const { name, since_unix_ms } of gone) {
       lines.push([colour, link('member', name), ` has been ${words} for ${age(since_unix_ms)}`])
     }
+  }
+  const unstable = members.filter(it => it.unstable)
+  if (unstable.length > 3) {
+    lines.push(['doubt', link('search', 'unstable', `${unstable.length} members`), ' are unstable'])
+  } else {
+    lines.push(...unstable.map(({ name }) => ['doubt', link('member', name), ' is unstable']))
   }
   return lines
 }
@@ -206,7 +213,7 @@ function drawServices() {
 function drawMembers() {
   drawTable('members', [
     ['name', it => link('member', it.name)],
-    ['status', it => it.status, it => `brief ${STATUS_COLOURS[it?.status]}`],
+    ['status', statusOf, it => `brief ${colourOf(it)}`],
     ['since', it => age(it.since_unix_ms), () => 'brief'],
     ['round trip', it => milliseconds(it.round_trip_us), () => 'wide brief'],
     ['address', it => it.address ?? '?', () => 'wide brief'],

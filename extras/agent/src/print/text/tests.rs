@@ -13,6 +13,7 @@ fn a_member_line_has_name_address_event_and_tags() {
         generation: 7,
         asleep: false,
         paused: false,
+        unstable: false,
         tags: [("zone".to_owned(), "b".to_owned())].into(),
     };
     let joined = in_words(&AgentEvent::MemberJoined(db_2.clone()));

@@ -1,0 +1,176 @@
+//! The rule for lists of healthy members, which all drivers share.
+
+use crate::member::{NodeId, Status};
+
+/// Members that must stay in a list for each unstable member that is excluded from it.
+const REMAINING_PER_EXCLUDED: usize = 3;
+
+/// What a [`HealthFilter`] needs to know about a member.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[cfg_attr(feature = "defmt", derive(defmt::Format))]
+pub enum MemberHealth {
+    /// Alive, awake and stable. Always listed.
+    Healthy,
+    /// Alive and awake, but [unstable](crate::Member::is_unstable). Listed only if the list is too
+    /// short to exclude it.
+    Unstable,
+    /// Unstable and currently suspected. Never listed, but it counts as excluded, so that its
+    /// flapping does not move other members in and out of the list.
+    UnstableSuspect,
+    /// Suspected, asleep, dead or left. Never listed.
+    Unavailable,
+}
+
+impl MemberHealth {
+    /// Classifies a member. For a row of a node, use [`Node::health`](crate::Node::health).
+    ///
+    /// Set `keep_suspects` while the local node
+    /// [is withholding deaths](crate::Node::is_withholding_deaths): an isolated node suspects all
+    /// other members, although it is probably its own network that has failed.
+    pub const fn new(status: Status, asleep: bool, unstable: bool, keep_suspects: bool) -> Self {
+        let is_responsive = match status {
+            Status::Alive if !asleep => true,
+            Status::Suspect => keep_suspects,
+            _ => return Self::Unavailable,
+        };
+        match (is_responsive, unstable) {
+            (true, false) => Self::Healthy,
+            (true, true) => Self::Unstable,
+            (false, true) => Self::UnstableSuspect,
+            (false, false) => Self::Unavailable,
+        }
+    }
+
+    /// Whether the member can be expected to respond now, whether it is stable or not.
+    pub const fn is_responsive(self) -> bool {
+        matches!(self, Self::Healthy | Self::Unstable)
+    }
+
+    /// Whether the member is unstable, and neither asleep nor gone.
+    pub const fn is_unstable(self) -> bool {
+        matches!(self, Self::Unstable | Self::UnstableSuspect)
+    }
+}
+
+/// Selects the healthy members of one list, such as all caches or the instances of a service.
+///
+/// Unstable members are excluded, so that a flapping member leaves the list once instead of with
+/// every suspicion. Because heavy packet loss makes all members unstable, the exclusions are
+/// capped: **three members must remain for each excluded one**. So the rule removes at most a
+/// quarter of a list, and never its last member. The lowest ids are excluded first, so all nodes
+/// with the same member table get the same list.
+///
+/// [`Node::healthy_members`](crate::Node::healthy_members) applies it to the member table. Use it
+/// directly for lists of your own, and create a new filter whenever a member of the list changes.
+///
+/// ```
+/// use swim_protocol::MemberHealth::{Healthy, Unstable};
+/// use swim_protocol::{HealthFilter, NodeId};
+///
+/// let members = [(1, Unstable), (2, Healthy), (3, Unstable), (4, Healthy)];
+/// let members = members.map(|(id, health)| (NodeId::new(id), health));
+/// let filter = HealthFilter::new(members);
+/// let listed = members.map(|(id, health)| filter.includes(id, health));
+/// assert_eq!(listed, [false, true, true, true]);
+/// ```
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct HealthFilter {
+    /// Unstable members are excluded up to this id. `None` excludes none of them.
+    max_excluded: Option<u64>,
+}
+
+impl HealthFilter {
+    /// Creates the filter for a list, whose members may come in any order. A member that has
+    /// several items in the list can be passed once for each.
+    ///
+    /// This reads the list once, or up to 66 times if the cap is reached. It does not allocate.
+    pub fn new<I>(members: I) -> Self
+    where
+        I: IntoIterator<Item = (NodeId, MemberHealth)> + Clone,
+    {
+        let up_to = |id| Self { max_excluded: Some(id) };
+        let fits = |id| up_to(id).is_within_cap(members.clone());
+        if fits(u64::MAX) {
+            return up_to(u64::MAX);
+        }
+        if !fits(0) {
+            return Self::default();
+        }
+        // A binary search for the greatest id that fits, because sorting would need memory.
+        let bits = (0..u64::BITS).rev().map(|shift| 1_u64 << shift);
+        up_to(bits.fold(0, |id, bit| if fits(id | bit) { id | bit } else { id }))
+    }
+
+    /// Whether a member of the list that this filter was created for is listed.
+    pub fn includes(self, id: NodeId, health: MemberHealth) -> bool {
+        health.is_responsive() && !self.excludes(id, health)
+    }
+
+    fn excludes(self, id: NodeId, health: MemberHealth) -> bool {
+        health.is_unstable() && Some(id.number()) <= self.max_excluded
+    }
+
+    fn is_within_cap(self, members: impl IntoIterator<Item = (NodeId, MemberHealth)>) -> bool {
+        let mut excluded: usize = 0;
+        let mut remaining: usize = 0;
+        for (id, health) in members {
+            excluded = excluded.saturating_add(self.excludes(id, health).into());
+            remaining = remaining.saturating_add(self.includes(id, health).into());
+        }
+        remaining >= excluded.saturating_mul(REMAINING_PER_EXCLUDED)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::MemberHealth::*;
+    use super::*;
+
+    const IDS: [u64; 8] = [1 << 40, 0, u64::MAX, 7, 8, u64::MAX - 1, 1, 1 << 63];
+
+    fn listed(healths: [MemberHealth; 8]) -> [bool; 8] {
+        let members: [_; 8] = core::array::from_fn(|at| (NodeId::new(IDS[at]), healths[at]));
+        let filter = HealthFilter::new(members);
+        members.map(|(id, health)| filter.includes(id, health))
+    }
+
+    /// Every list of up to eight members.
+    fn all_lists() -> impl Iterator<Item = [MemberHealth; 8]> {
+        let healths = [Healthy, Unstable, UnstableSuspect, Unavailable];
+        (0..1_usize << 16).map(move |bits| core::array::from_fn(|at| healths[bits >> (2 * at) & 3]))
+    }
+
+    #[test]
+    fn at_most_a_quarter_of_any_list_is_removed_and_only_unstable_members() {
+        for healths in all_lists() {
+            let listed = listed(healths);
+            let responsive = healths.iter().filter(|health| health.is_responsive()).count();
+            let removed = responsive - listed.iter().filter(|&&is_listed| is_listed).count();
+            assert!(removed <= responsive / 4, "{healths:?}");
+            for (health, is_listed) in healths.into_iter().zip(listed) {
+                assert!(health == Unstable || is_listed == (health == Healthy), "{healths:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn the_flapping_of_an_excluded_member_changes_no_list() {
+        for healths in all_lists() {
+            let before = listed(healths);
+            let Some(at) = (0..8).find(|&at| healths[at] == Unstable && !before[at]) else {
+                continue;
+            };
+            let mut suspected = healths;
+            suspected[at] = UnstableSuspect;
+            assert_eq!(listed(suspected), before, "{healths:?}");
+        }
+    }
+
+    #[test]
+    fn the_lowest_ids_are_excluded_up_to_the_cap() {
+        assert_eq!(listed([Unstable; 8]), [true, false, true, true, true, true, false, true]);
+        let mut healths = [Healthy; 8];
+        healths[2] = Unstable;
+        assert_eq!(listed(healths), [true, true, false, true, true, true, true, true]);
+    }
+}
