@@ -1,0 +1,92 @@
+//! R15: members that are slow, pause or lose packets announce that they are unstable.
+
+use std::time::Duration;
+
+use swim_protocol::Status;
+use swim_sim::{Checks, Cluster, Failure, Link, Scenario, seeds, storage};
+
+type Outcome = Result<(), Failure>;
+
+const SECOND: Duration = Duration::from_secs(1);
+const MEMBERS: usize = 8;
+const FAULTY: usize = 3;
+
+fn settled(name: &'static str, seed: u64) -> Result<Cluster, Failure> {
+    let scenario = Scenario::new(name, seed, storage::server(16, 0));
+    let link = Link::lan().losing(10);
+    let mut cluster = Cluster::new(Scenario { checks: Checks::Light, link, ..scenario });
+    cluster.add_many(MEMBERS);
+    cluster.fill_tables();
+    cluster.run_for(10 * SECOND)?;
+    Ok(cluster)
+}
+
+fn pause_repeatedly(cluster: &mut Cluster, times: usize) -> Outcome {
+    for _ in 0..times {
+        cluster.freeze(FAULTY, 4 * SECOND);
+        cluster.run_for(10 * SECOND)?;
+    }
+    Ok(())
+}
+
+/// The number of nodes whose list of healthy members has the faulty one.
+fn listings(cluster: &Cluster) -> usize {
+    let nodes = cluster.live_nodes().filter_map(|node| cluster.node(node));
+    nodes
+        .filter(|node| node.healthy_members(|_| true).any(|it| it.id == cluster.id(FAULTY)))
+        .count()
+}
+
+#[test]
+fn a_pausing_member_leaves_all_lists_is_no_longer_suspected_and_returns_after_a_minute() -> Outcome
+{
+    let name =
+        "a_pausing_member_leaves_all_lists_is_no_longer_suspected_and_returns_after_a_minute";
+    for seed in seeds(0..5) {
+        let mut cluster = settled(name, seed)?;
+        pause_repeatedly(&mut cluster, 3)?;
+        cluster.expect("it is in no list", listings(&cluster) == 0)?;
+        cluster.take_events();
+        pause_repeatedly(&mut cluster, 10)?;
+        cluster.expect("nothing is reported", cluster.events().is_empty())?;
+        let time = cluster.run_until(65 * SECOND, |cluster| listings(cluster) == MEMBERS)?;
+        cluster.expect("it returns after a minute", time > Some(50 * SECOND))?;
+    }
+    Ok(())
+}
+
+#[test]
+fn an_unstable_member_that_hangs_or_is_killed_is_still_declared_dead() -> Outcome {
+    let name = "an_unstable_member_that_hangs_or_is_killed_is_still_declared_dead";
+    for seed in seeds(0..6) {
+        let mut cluster = settled(name, seed)?;
+        pause_repeatedly(&mut cluster, 3)?;
+        let limit = if seed % 2 == 0 {
+            cluster.freeze(FAULTY, 60 * SECOND);
+            20 * SECOND
+        } else {
+            cluster.kill(FAULTY);
+            3 * SECOND
+        };
+        let is_dead = |it: &Cluster| it.statuses(FAULTY).all(|(_, it)| it == Some(Status::Dead));
+        let time = cluster.run_until(limit, is_dead)?;
+        cluster.expect("all know of its death", time.is_some())?;
+    }
+    Ok(())
+}
+
+#[test]
+fn repeated_partitions_do_not_make_the_majority_unstable() -> Outcome {
+    for seed in seeds(0..5) {
+        let mut cluster = settled("repeated_partitions_do_not_make_the_majority_unstable", seed)?;
+        for _ in 0..4 {
+            cluster.network.partition(&[&[0, 1]]);
+            cluster.run_for(10 * SECOND)?;
+            cluster.network.heal();
+            cluster.run_for(10 * SECOND)?;
+            let mut majority = (2..MEMBERS).filter_map(|node| cluster.node(node));
+            cluster.expect("it is stable", majority.all(|node| !node.local().is_unstable()))?;
+        }
+    }
+    Ok(())
+}
