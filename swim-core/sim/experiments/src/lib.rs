@@ -31,6 +31,8 @@ mod crash;
 mod markdown;
 mod messages;
 mod options;
+mod overlay;
+mod partial_views;
 mod pauses;
 mod quiet;
 mod radio;
@@ -123,6 +125,7 @@ enum Command {
     Pauses(WithOptions<pauses::Pauses>),
     Loss(WithOptions<quiet::Loss>),
     Views(WithOptions<views::Views>),
+    PartialViews(WithOptions<partial_views::PartialViews>),
     Idle(WithOptions<quiet::Idle>),
     Regions(WithOptions<regions::Regions>),
     Radio(WithOptions<radio::Radio>),
@@ -150,6 +153,7 @@ impl Command {
             Self::Pauses(command) => parts(command),
             Self::Loss(command) => parts(command),
             Self::Views(command) => parts(command),
+            Self::PartialViews(command) => parts(command),
             Self::Idle(command) => parts(command),
             Self::Regions(command) => parts(command),
             Self::Radio(command) => parts(command),

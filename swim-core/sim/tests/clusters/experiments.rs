@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use swim_experiments::{Column, Error, command, measure};
 
 /// Every experiment with little to do.
-const SHORT: [&str; 17] = [
+const SHORT: [&str; 18] = [
     "crash --loss 0,20 --regions --burst 5",
     "crash --crashed 2 --processes",
     "pauses --pause 1s,12s",
@@ -20,6 +20,7 @@ const SHORT: [&str; 17] = [
     "views partition --cut 1m --minority 2 --known-seeds 0,1",
     "views islands --first 3 --age 3s",
     "views lost-rows --rows 1,3",
+    "partial-views --rows 4 --age 10s --duration 10s",
     "idle --changes 0,0.5 --duration 20s",
     "regions --phase 10s --crashes 12",
     "radio --crashes 3 --loss 200 --duration 60s",
@@ -63,6 +64,18 @@ fn full_dissemination_is_no_sooner_than_the_first_detection() {
         assert!(figure("first_detection_p50_s") > 0.1);
         assert_eq!(figure("full_dissemination_missed"), 0.0);
     }
+}
+
+#[test]
+fn partial_views_reconnect_after_most_members_have_crashed() {
+    let line = "partial-views --nodes 120 --rows 16 --failed 75 --age 1m --duration 2m --seeds 2";
+    let column = &measured(line)[0];
+    let figure = |name: &str| column.get(name).unwrap_or_else(|| panic!("{name}: never"));
+    assert!(figure("stragglers_just_after_the_failure") > 0.0, "there is nothing to repair");
+    assert!(figure("weakly_connected_max_s") <= 60.0);
+    assert!(figure("first_strongly_connected_max_s") <= 60.0);
+    assert!(figure("survivors_per_view") > 12.0);
+    assert!(figure("holders_with_an_update") > 0.8);
 }
 
 #[test]
