@@ -33,5 +33,15 @@ swim_protocol::counters! {
         pub states_written,
         /// Failed writes of the state file.
         pub data_errors,
+        /// Packets of the membership protocol: probes, gossip, joins and anti-entropy. Includes
+        /// those that could not be sent.
+        pub membership_packets_sent,
+        /// UDP payload of the packets of the membership protocol.
+        pub membership_bytes_sent,
+        /// Packets of the layers: messages, queries, state and values. Includes those that could
+        /// not be sent.
+        pub layer_packets_sent,
+        /// UDP payload of the packets of the layers.
+        pub layer_bytes_sent,
     }
 }

@@ -44,10 +44,16 @@ impl Runner {
     fn send_batch(&mut self) -> Backlog {
         let now = self.clock.now();
         for _ in 0..PACKETS_PER_ROUND {
-            match self.node.poll_transmit(now, &mut self.packet) {
-                Some(transmit) if self.send(&transmit) => {}
-                Some(_) => return Backlog::Blocked,
-                None => return Backlog::Empty,
+            // `flush` has sent the packets of the node, so this one belongs to a layer.
+            let Some(transmit) = self.node.poll_transmit(now, &mut self.packet) else {
+                return Backlog::Empty;
+            };
+            let is_sent = self.send(&transmit);
+            let mut counters = self.shared.counters.lock();
+            counters.layer_packets_sent += 1;
+            counters.layer_bytes_sent += transmit.len as u64;
+            if !is_sent {
+                return Backlog::Blocked;
             }
         }
         Backlog::Waiting

@@ -16,6 +16,7 @@ mod service_times;
 mod services;
 pub mod sockets;
 pub mod sources;
+pub mod stats;
 pub mod stop;
 mod wakeups;
 
@@ -60,6 +61,7 @@ pub struct Agent {
     pub state: SavedState,
     pub services: Services,
     pub service_times: ServiceTimes,
+    pub stats: stats::StatsRecorder,
     pub handlers: Handlers,
     /// Receives requests to leave the cluster.
     pub leave: mpsc::Sender<()>,

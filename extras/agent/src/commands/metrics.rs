@@ -13,11 +13,12 @@ use swim_tokio::{MessageStats, SocketStats, Stats, Status, Swim};
 use super::consul;
 use crate::agent::Agent;
 use crate::agent::dns::{ANSWERED, IGNORED};
+use crate::agent::stats::FalsePositives;
 use crate::commands::members::{MemberState, states};
 use crate::control::input::Refusal;
 
 /// The text format of Prometheus, which others read too.
-const CONTENT: &str = "text/plain; version=0.0.4; charset=utf-8";
+pub const CONTENT: &str = "text/plain; version=0.0.4; charset=utf-8";
 
 /// The quantiles of round trips: median, slow, and the slowest.
 const QUANTILES: [(&str, usize); 3] = [("0.5", 50), ("0.9", 90), ("1", 100)];
@@ -70,6 +71,7 @@ pub async fn show(State(agent): State<Agent>) -> Result<impl IntoResponse, Refus
     let mut metrics = String::new();
     add_members(&mut metrics, &states(&agent).await?);
     add_agent(&mut metrics, &agent);
+    add_false_positives(&mut metrics, &agent);
     add_state(&mut metrics, &agent.swim);
     add_values(&mut metrics, &agent.swim);
     add_services(&mut metrics, &agent.catalog);
@@ -109,6 +111,14 @@ fn add_agent(metrics: &mut String, Agent { swim, feed, .. }: &Agent) {
     add(metrics, "gauge", "process_start_time_seconds", help, [("", start)]);
     let version = concat!("{version=\"", env!("CARGO_PKG_VERSION"), "\"}");
     add(metrics, "gauge", "swim_build_info", "The version of the agent.", [(version, 1)]);
+}
+
+fn add_false_positives(metrics: &mut String, agent: &Agent) {
+    let FalsePositives { suspicions, deaths } = agent.stats.false_positives();
+    let help = "Suspicions that this agent saw refuted by the same process.";
+    add(metrics, "counter", "swim_false_suspicions_total", help, [("", suspicions)]);
+    let help = "Deaths that this agent saw refuted by the same process.";
+    add(metrics, "counter", "swim_false_deaths_total", help, [("", deaths)]);
 }
 
 fn add_state(metrics: &mut String, swim: &Swim) {
@@ -168,7 +178,7 @@ fn add_services(metrics: &mut String, catalog: &Catalog) {
 }
 
 /// Adds a family with one value for each set of labels, such as `{status="alive"}`.
-fn add<L: Display, V: Display>(
+pub fn add<L: Display, V: Display>(
     metrics: &mut String,
     kind: &str,
     name: &str,

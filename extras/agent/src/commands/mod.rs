@@ -28,6 +28,7 @@ mod rtt;
 pub mod serf;
 mod services;
 mod state;
+mod stats;
 mod tags;
 mod values;
 mod why;
@@ -77,6 +78,7 @@ pub enum Command {
     Page(ForAgent<page::Args>),
     Keys(ForAgent<keys::Args>),
     Rtt(ForAgent<rtt::Args>),
+    Stats(ForAgent<stats::Args>),
 }
 
 // The arguments of a command, and the agent that carries it out. The documentation of `A` becomes
@@ -180,6 +182,7 @@ pub fn run(command: Command) -> Result<(), Failure> {
             Command::Page(ForAgent { target, .. }) => page::run(&target).await,
             Command::Keys(ForAgent { args, target }) => keys::run(args, &target).await,
             Command::Rtt(ForAgent { args, target }) => rtt::run(args, &target).await,
+            Command::Stats(ForAgent { args, target }) => stats::run(args, &target).await,
         }
     })
 }

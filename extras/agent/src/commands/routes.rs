@@ -10,7 +10,7 @@ use serde::Serialize;
 
 use super::{
     backup, bootstrap, event, info, join, keys, leave, members, metrics, monitor, page, probes,
-    query, remove, services, state, tags, values, why,
+    query, remove, services, state, stats, tags, values, why,
 };
 use crate::agent::Agent;
 use crate::control::input::Refusal;
@@ -59,10 +59,18 @@ const ROUTES: &[Route] = &[
     Route { request: "GET /v1/page", handler: || get(page::address) },
     Route { request: "GET /v1/keys", handler: || get(keys::list) },
     Route { request: "POST /v1/keys", handler: || post(keys::change) },
+    Route {
+        request: "GET /v1/stats?window_ms=&traffic_window_ms=&timeout_ms=",
+        handler: || get(stats::show),
+    },
     Route { request: "POST /v1/leave", handler: || post(leave::leave) },
     Route { request: "GET /", handler: || get(page::show) },
     Route { request: "GET /page/{name}", handler: || get(page::part) },
     Route { request: "GET /metrics", handler: || get(metrics::show) },
+    Route {
+        request: "GET /metrics/cluster?window_ms=&traffic_window_ms=&timeout_ms=",
+        handler: || get(stats::show_metrics),
+    },
     Route { request: "GET /healthz", handler: || get(probes::health) },
     Route { request: "GET /readyz", handler: || get(probes::readiness) },
 ];

@@ -274,6 +274,8 @@ fn is_lasting(request: &Request<Incoming>) -> bool {
     matches!(*request.method(), Method::POST | Method::PUT | Method::DELETE)
         || path.starts_with("/v1/events")
         || path == "/v1/keys"
+        || path == "/v1/stats"
+        || path == "/metrics/cluster"
         || path == "/v1/state-changes"
         || path == "/v1/value-changes"
 }

@@ -45,6 +45,8 @@ mod serf;
 #[cfg(unix)]
 mod service;
 mod settings;
+#[cfg(unix)]
+mod stats;
 mod threads;
 #[cfg(unix)]
 mod values;

@@ -1,11 +1,12 @@
 //! Messages of other members: they are printed and passed on to handlers, and some queries are
 //! answered.
 
-use std::future::pending;
+use std::future::{pending, ready};
 
 use swim_tokio::{Message, Messages, NodeId, Question};
 use tokio::sync::Semaphore;
 
+use crate::agent::stats::{STATS, StatsRecorder};
 use crate::agent::{Agent, Answers, Handlers, KEYS};
 use crate::print::text_of;
 use crate::report::AgentEvent;
@@ -17,6 +18,7 @@ static REPLIES: Semaphore = Semaphore::const_new(256);
 pub struct MemberMessages {
     messages: Messages,
     answers: Answers,
+    stats: StatsRecorder,
     handlers: Handlers,
 }
 
@@ -26,6 +28,7 @@ impl MemberMessages {
         Self {
             messages: swim.messages(),
             answers: Answers::new(swim, keys),
+            stats: agent.stats.clone(),
             handlers: agent.handlers.clone(),
         }
     }
@@ -47,6 +50,11 @@ impl MemberMessages {
                 self.handlers.send_user_event(&name, &payload);
                 let (name, payload) = (name.to_string(), text_of(&payload));
                 (AgentEvent::UserEvent { name, payload, from: String::new() }, Some(from.id))
+            }
+            Message::Question(question) if *question.name == *STATS => {
+                let response = self.stats.respond_to(&question.payload);
+                reply(question, ready(response));
+                return None;
             }
             Message::Question(question) if self.is_answered_here(&question.name) => {
                 self.answer(question);

@@ -69,6 +69,7 @@ impl Sources {
             update = self.events.next() => {
                 let update = update?;
                 self.agent.feed.note(&update);
+                self.agent.stats.note(&update);
                 if let Update::Event { event: Event::Joined { seed, by }, .. } = update {
                     self.unnamed.push(AgentEvent::Joined { seed, by: String::new() }, Some(by));
                 }
