@@ -39,6 +39,13 @@ impl Overlay {
         self.successors.iter().map(Vec::len).sum()
     }
 
+    /// The edges that lead to the `count` members with the highest in-degree.
+    pub fn edges_to_most_listed(&self, count: usize) -> usize {
+        let mut in_degrees: Vec<_> = self.predecessors.iter().map(Vec::len).collect();
+        in_degrees.sort_unstable();
+        in_degrees.iter().rev().take(count).sum()
+    }
+
     /// Rows that list a failed member as live. They are not part of the graph.
     pub fn stale_edges(&self) -> usize {
         self.stale_edges
@@ -130,6 +137,7 @@ mod tests {
         assert_eq!(overlay.largest_weak_component(), 6);
         assert_eq!(overlay.unlisted(), 2);
         assert_eq!(overlay.isolated(), 1);
+        assert_eq!(overlay.edges_to_most_listed(2), 4);
         overlay.add_edge(4, 5);
         assert_eq!(overlay.largest_strong_component(), 6);
     }

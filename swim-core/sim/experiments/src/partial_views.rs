@@ -29,7 +29,8 @@ const NEW_METADATA: &[u8] = b"updated";
 /// a path from every survivor to every other, and weakly connected if that holds when edges can be
 /// followed in both directions. Stragglers are outside of the largest strongly connected component,
 /// and isolated survivors have no edge at all. A row of a view is correct if its member is running.
-/// Except for "first", a time is that from which a condition holds until the end.
+/// Except for "first", a time is that from which a condition holds until the end. Hubs are the
+/// --rows members that most views contain before the failure.
 ///
 /// Finally, ten survivors change their metadata. The holders of such an update are the survivors
 /// that list its author ten seconds later.
@@ -50,7 +51,7 @@ pub struct PartialViews {
     age: Duration,
 
     /// Time from the failure to the updates.
-    #[arg(long, value_name = "TIME", default_value = "5m", value_parser = duration)]
+    #[arg(long, value_name = "TIME", default_value = "10m", value_parser = duration)]
     duration: Duration,
 }
 
@@ -65,7 +66,9 @@ impl Experiment for PartialViews {
         let before = Overlay::of(&stage.cluster);
         self.crash_members(&mut stage, seed);
         let after = Overlay::of(&stage.cluster);
+        let to_hubs = before.edges_to_most_listed(self.rows.into());
         let mut readings = vec![
+            Reading::share("edges to hubs", to_hubs as u64, before.edges() as u64),
             stragglers("stragglers before the failure", &before),
             stragglers("stragglers just after the failure", &after),
         ];

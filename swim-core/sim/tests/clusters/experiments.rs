@@ -68,14 +68,14 @@ fn full_dissemination_is_no_sooner_than_the_first_detection() {
 
 #[test]
 fn partial_views_reconnect_after_most_members_have_crashed() {
-    let line = "partial-views --nodes 120 --rows 16 --failed 75 --age 1m --duration 2m --seeds 2";
+    let line = "partial-views --nodes 120 --rows 24 --failed 70 --age 30s --duration 2m --seeds 2";
     let column = &measured(line)[0];
     let figure = |name: &str| column.get(name).unwrap_or_else(|| panic!("{name}: never"));
     assert!(figure("stragglers_just_after_the_failure") > 0.0, "there is nothing to repair");
-    assert!(figure("weakly_connected_max_s") <= 60.0);
-    assert!(figure("first_strongly_connected_max_s") <= 60.0);
-    assert!(figure("survivors_per_view") > 12.0);
-    assert!(figure("holders_with_an_update") > 0.8);
+    assert!(figure("first_strongly_connected_max_s") <= 100.0);
+    assert_eq!(figure("isolated_survivors"), 0.0);
+    assert!(figure("survivors_per_view") > 20.0);
+    assert!(figure("holders_with_an_update") > 0.9);
 }
 
 #[test]

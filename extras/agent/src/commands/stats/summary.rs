@@ -1,7 +1,7 @@
 //! Merges the reports of all agents into figures for the cluster.
 //!
 //! Agents agree on the member, generation and incarnation of a suspicion or death, so these
-//! identify it without comparing times. Sums are floating point, so that no report can overflow one.
+//! identify it without comparing times. Sums are floating point, so that they cannot overflow.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
