@@ -7,7 +7,7 @@ Agents are killed, restarted, paused, partitioned and stopped. Traffic must agre
 within 10 %, the dissemination time of each death with the logs within its stated uncertainty, and
 the false positives with the logs exactly. Every third agent has a wall clock that is off by up to
 hours, and a monotonic clock with another origin. With --promtool, the metrics and the alert rules
-of the guide are checked too. It takes about three minutes.
+of the guide are checked too. It takes about two minutes.
 
 Needs root, `ip`, `nft`, `unshare` and libfaketime.
 """
@@ -195,10 +195,9 @@ def check_traffic(phase, capture, asker, agents):
     for kind, is_layer in ('membership', False), ('layers', True):
         for unit, captured in capture.rates(agents, is_layer, end).items():
             reported = stats['traffic'][kind][unit]
-            error = (reported - captured) / max(captured, 1)
-            print(f'{phase}, {kind}, {unit}: {reported:.1f}, captured {captured:.1f}, {error:+.1%}')
+            print(f'{phase}, {kind}, {unit}: {reported:.1f}, captured {captured:.1f}')
             # The layers are almost idle, so the packets of the query itself can exceed 10 %.
-            assert is_layer or abs(error) <= TRAFFIC_TOLERANCE
+            assert is_layer or abs(reported - captured) <= TRAFFIC_TOLERANCE * captured
 
 
 def check_deaths(stats, agents, victims):
