@@ -138,10 +138,10 @@ fn own_error(swim: &Swim) -> Option<String> {
 
 /// Shows the agent.
 pub async fn show(
-    State(Agent { swim, feed, keys, http, .. }): State<Agent>,
+    State(Agent { swim, feed, keys, http, stats, .. }): State<Agent>,
 ) -> Result<Json<Info>, Refusal> {
     let local = swim.member(swim.id()).ok_or_else(Refusal::ended)?;
-    let counters = counters(&swim).await?;
+    let counters = counters(&swim, &stats).await?;
     Ok(Json(Info {
         member: MemberRecord { address: Some(swim.advertised()), ..record_of(&local) },
         listens_on: swim.local_addr(),

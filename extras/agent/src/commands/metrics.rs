@@ -13,7 +13,7 @@ use swim_tokio::{MessageStats, SocketStats, Stats, Status, Swim};
 use super::consul;
 use crate::agent::Agent;
 use crate::agent::dns::{ANSWERED, IGNORED};
-use crate::agent::stats::FalsePositives;
+use crate::agent::stats::StatsRecorder;
 use crate::commands::members::{MemberState, states};
 use crate::control::input::Refusal;
 
@@ -36,7 +36,7 @@ pub struct Counter {
 /// # Errors
 ///
 /// The node has ended.
-pub async fn counters(swim: &Swim) -> Result<Vec<Counter>, Refusal> {
+pub async fn counters(swim: &Swim, stats: &StatsRecorder) -> Result<Vec<Counter>, Refusal> {
     let protocol = swim.diagnostics().stats().await?;
     let messages = swim.diagnostics().message_stats().await?;
     let counter = |((name, value), doc): ((&str, u64), &'static str)| Counter {
@@ -49,7 +49,16 @@ pub async fn counters(swim: &Swim) -> Result<Vec<Counter>, Refusal> {
     let messages = messages.iter().zip(MessageStats::DOCS.iter().copied()).map(counter);
     let messages = messages.map(|it| Counter { name: format!("messages_{}", it.name), ..it });
     let values = swim.values().stats();
+    let false_positives = stats.false_positives();
     let others = [
+        (
+            ("false_suspicions", false_positives.suspicions),
+            "Suspicions that this agent saw refuted by the same process.",
+        ),
+        (
+            ("false_deaths", false_positives.deaths),
+            "Deaths that this agent saw refuted by the same process.",
+        ),
         (
             ("values_refused", values.refused),
             "Changes of values from other members that were damaged, impossible, or too many.",
@@ -71,11 +80,10 @@ pub async fn show(State(agent): State<Agent>) -> Result<impl IntoResponse, Refus
     let mut metrics = String::new();
     add_members(&mut metrics, &states(&agent).await?);
     add_agent(&mut metrics, &agent);
-    add_false_positives(&mut metrics, &agent);
     add_state(&mut metrics, &agent.swim);
     add_values(&mut metrics, &agent.swim);
     add_services(&mut metrics, &agent.catalog);
-    for Counter { name, value, doc } in counters(&agent.swim).await? {
+    for Counter { name, value, doc } in counters(&agent.swim, &agent.stats).await? {
         let name = format!("swim_{}_total", with_unit_last(&name));
         add(&mut metrics, "counter", &name, &without_markup(doc), [("", value)]);
     }
@@ -111,14 +119,6 @@ fn add_agent(metrics: &mut String, Agent { swim, feed, .. }: &Agent) {
     add(metrics, "gauge", "process_start_time_seconds", help, [("", start)]);
     let version = concat!("{version=\"", env!("CARGO_PKG_VERSION"), "\"}");
     add(metrics, "gauge", "swim_build_info", "The version of the agent.", [(version, 1)]);
-}
-
-fn add_false_positives(metrics: &mut String, agent: &Agent) {
-    let FalsePositives { suspicions, deaths } = agent.stats.false_positives();
-    let help = "Suspicions that this agent saw refuted by the same process.";
-    add(metrics, "counter", "swim_false_suspicions_total", help, [("", suspicions)]);
-    let help = "Deaths that this agent saw refuted by the same process.";
-    add(metrics, "counter", "swim_false_deaths_total", help, [("", deaths)]);
 }
 
 fn add_state(metrics: &mut String, swim: &Swim) {

@@ -13,8 +13,7 @@ use swim_tokio::{Swim, Update};
 use super::lock;
 use super::sources::polls;
 use crate::clock::millis;
-pub use incidents::FalsePositives;
-use incidents::IncidentLog;
+use incidents::{FalsePositives, IncidentLog};
 #[cfg(test)]
 pub use query::Incident;
 pub use query::{Outcome, STATS, StatsRequest, StatsResponse};

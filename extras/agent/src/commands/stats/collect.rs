@@ -25,10 +25,10 @@ const MIN_INCIDENTS_PER_AGENT: usize = 16;
 const WINDOW_MARGIN_MS: u64 = 60_000;
 /// A clock whose offset is less certain than this is read again with a direct request.
 const MAX_CLOCK_ERROR_MS: f64 = 10.0;
-/// The most clocks that are read again. The least certain ones come first.
-const MAX_CLOCK_READS: usize = 256;
-/// The time between two direct requests, so that their responses do not queue behind each other.
-const CLOCK_READ_INTERVAL: Duration = Duration::from_millis(2);
+/// Few direct requests are in flight at a time, so that they do not queue behind each other.
+const MAX_CONCURRENT_CLOCK_READS: usize = 4;
+/// No further clock is read after this time. The least certain ones come first.
+const CLOCK_READ_BUDGET: Duration = Duration::from_secs(2);
 const CLOCK_READ_TIMEOUT: Duration = Duration::from_secs(1);
 /// The assumed worst rate error of a monotonic clock: 50 ppm, the tolerance of a common crystal.
 const MAX_DRIFT: f64 = 50e-6;
@@ -130,14 +130,19 @@ async fn refine_clocks(swim: &Swim, reports: &mut [Report], origin: Instant) {
         has_deaths && report.id != swim.id() && report.written.error() > MAX_CLOCK_ERROR_MS
     });
     let imprecise: Vec<_> = imprecise.map(|(index, report)| (index, report.id)).collect();
+    let mut waiting = imprecise.into_iter();
+    let deadline = Instant::now() + CLOCK_READ_BUDGET;
     let mut reads = JoinSet::new();
-    for (index, id) in imprecise.into_iter().take(MAX_CLOCK_READS) {
-        let swim = swim.clone();
-        reads.spawn(async move { (index, read_clock(&swim, id, origin).await) });
-        tokio::time::sleep(CLOCK_READ_INTERVAL).await;
-    }
-    for (index, reading) in reads.join_all().await {
-        if let Some((uptime_ms, read)) = reading {
+    loop {
+        while reads.len() < MAX_CONCURRENT_CLOCK_READS
+            && Instant::now() < deadline
+            && let Some((index, id)) = waiting.next()
+        {
+            let swim = swim.clone();
+            reads.spawn(async move { (index, read_clock(&swim, id, origin).await) });
+        }
+        let Some(result) = reads.join_next().await else { return };
+        if let Ok((index, Some((uptime_ms, read)))) = result {
             reports[index].refine(uptime_ms, read);
         }
     }

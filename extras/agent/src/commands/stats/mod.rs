@@ -114,7 +114,7 @@ async fn measure(agent: &Agent, parameters: Parameters) -> Result<ClusterStats, 
 }
 
 impl Default for Parameters {
-    /// The timeout leaves a margin to the default scrape timeout of Prometheus, 10 s.
+    /// The timeout and the clock reads after it fit the default scrape timeout of Prometheus, 10 s.
     fn default() -> Self {
         Self { window_ms: 3_600_000, traffic_window_ms: 60_000, timeout_ms: 5_000 }
     }
