@@ -13,11 +13,12 @@ use swim_tokio::{MessageStats, SocketStats, Stats, Status, Swim};
 use super::consul;
 use crate::agent::Agent;
 use crate::agent::dns::{ANSWERED, IGNORED};
+use crate::agent::stats::StatsRecorder;
 use crate::commands::members::{MemberState, states};
 use crate::control::input::Refusal;
 
 /// The text format of Prometheus, which others read too.
-const CONTENT: &str = "text/plain; version=0.0.4; charset=utf-8";
+pub const CONTENT: &str = "text/plain; version=0.0.4; charset=utf-8";
 
 /// The quantiles of round trips: median, slow, and the slowest.
 const QUANTILES: [(&str, usize); 3] = [("0.5", 50), ("0.9", 90), ("1", 100)];
@@ -35,7 +36,7 @@ pub struct Counter {
 /// # Errors
 ///
 /// The node has ended.
-pub async fn counters(swim: &Swim) -> Result<Vec<Counter>, Refusal> {
+pub async fn counters(swim: &Swim, stats: &StatsRecorder) -> Result<Vec<Counter>, Refusal> {
     let protocol = swim.diagnostics().stats().await?;
     let messages = swim.diagnostics().message_stats().await?;
     let counter = |((name, value), doc): ((&str, u64), &'static str)| Counter {
@@ -48,7 +49,16 @@ pub async fn counters(swim: &Swim) -> Result<Vec<Counter>, Refusal> {
     let messages = messages.iter().zip(MessageStats::DOCS.iter().copied()).map(counter);
     let messages = messages.map(|it| Counter { name: format!("messages_{}", it.name), ..it });
     let values = swim.values().stats();
+    let false_positives = stats.false_positives();
     let others = [
+        (
+            ("false_suspicions", false_positives.suspicions),
+            "Suspicions that this agent saw refuted by the same process.",
+        ),
+        (
+            ("false_deaths", false_positives.deaths),
+            "Deaths that this agent saw refuted by the same process.",
+        ),
         (
             ("values_refused", values.refused),
             "Changes of values from other members that were damaged, impossible, or too many.",
@@ -73,7 +83,7 @@ pub async fn show(State(agent): State<Agent>) -> Result<impl IntoResponse, Refus
     add_state(&mut metrics, &agent.swim);
     add_values(&mut metrics, &agent.swim);
     add_services(&mut metrics, &agent.catalog);
-    for Counter { name, value, doc } in counters(&agent.swim).await? {
+    for Counter { name, value, doc } in counters(&agent.swim, &agent.stats).await? {
         let name = format!("swim_{}_total", with_unit_last(&name));
         add(&mut metrics, "counter", &name, &without_markup(doc), [("", value)]);
     }
@@ -173,7 +183,7 @@ fn add_services(metrics: &mut String, catalog: &Catalog) {
 }
 
 /// Adds a family with one value for each set of labels, such as `{status="alive"}`.
-fn add<L: Display, V: Display>(
+pub fn add<L: Display, V: Display>(
     metrics: &mut String,
     kind: &str,
     name: &str,

@@ -33,6 +33,8 @@ mod flaps;
 mod markdown;
 mod messages;
 mod options;
+mod overlay;
+mod partial_views;
 mod pauses;
 mod quiet;
 mod radio;
@@ -127,6 +129,7 @@ enum Command {
     Batches(WithOptions<batches::Batches>),
     Loss(WithOptions<quiet::Loss>),
     Views(WithOptions<views::Views>),
+    PartialViews(WithOptions<partial_views::PartialViews>),
     Idle(WithOptions<quiet::Idle>),
     Regions(WithOptions<regions::Regions>),
     Radio(WithOptions<radio::Radio>),
@@ -156,6 +159,7 @@ impl Command {
             Self::Batches(command) => parts(command),
             Self::Loss(command) => parts(command),
             Self::Views(command) => parts(command),
+            Self::PartialViews(command) => parts(command),
             Self::Idle(command) => parts(command),
             Self::Regions(command) => parts(command),
             Self::Radio(command) => parts(command),
