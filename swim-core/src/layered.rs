@@ -10,6 +10,7 @@ use crate::error::Rejected;
 use crate::event::Event;
 use crate::member::NodeId;
 use crate::node::outbox::Transmit;
+use crate::node::pinging::{AckId, PingError};
 use crate::node::{Lifecycle, Node, Received};
 use crate::storage::Storage;
 use crate::time::Instant;
@@ -255,6 +256,20 @@ pub trait BaseNode {
     /// Calls [`Node::leave`].
     fn leave(&mut self, now: Instant) {
         Node::leave(self.node_mut(), now);
+    }
+
+    /// Calls [`Node::ping`].
+    ///
+    /// # Errors
+    ///
+    /// See [`Node::ping`].
+    fn ping(&mut self, id: NodeId, round: Instant, now: Instant) -> Result<AckId, PingError> {
+        Node::ping(self.node_mut(), id, round, now)
+    }
+
+    /// Calls [`Node::check`].
+    fn check(&mut self, id: NodeId, now: Instant) -> bool {
+        Node::check(self.node_mut(), id, now)
     }
 }
 

@@ -25,4 +25,6 @@ pub struct Counters {
     /// Received datagrams dropped because their source is unusable, or their destination is not the
     /// address of the stack.
     pub datagrams_foreign: u32,
+    /// Monitors that were not created because too many existed.
+    pub monitors_rejected: u32,
 }

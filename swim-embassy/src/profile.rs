@@ -28,6 +28,8 @@ pub struct NoMessages;
 pub trait Sealed: Copy + 'static {
     /// What the member announces.
     const CAPABILITY: u8;
+    /// Whether the runner forwards acks to monitors.
+    const HAS_MONITORS: bool = true;
     /// The capacities and parts of the node.
     type Bounds: Bounds + Copy + Default;
     /// What lies in [`Resources`](crate::Resources).
@@ -69,6 +71,7 @@ impl Sealed for NoMessages {
 
 impl Sealed for Minimal {
     const CAPABILITY: u8 = 0;
+    const HAS_MONITORS: bool = false;
     type Bounds = Self;
     type State = ();
     type Link<'d> = ();

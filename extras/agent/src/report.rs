@@ -71,6 +71,10 @@ pub enum AgentEvent {
     MemberUpdated(MemberRecord),
     /// The member table is full, and this member was replaced by another one.
     MemberForgotten(MemberRecord),
+    /// φ of a member of `--monitor` has reached the threshold. Its status is unchanged.
+    MemberUnresponsive(MemberRecord),
+    /// That member responds again.
+    MemberResponsive(MemberRecord),
     /// The agent could not print all events in time. One `member_known` for each member follows.
     Lagged { missed: u64 },
     /// The state of a member after `lagged`.

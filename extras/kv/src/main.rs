@@ -1,5 +1,5 @@
 //! A key-value store on several nodes. openraft agrees on the writes; swim finds the nodes and
-//! notices when they fail. `members.rs` is the part that connects both.
+//! notices when they fail. `members.rs` and `leader.rs` are the parts that connect both.
 //!
 //! ```sh
 //! N='127.0.0.1:7001 127.0.0.1:7002 127.0.0.1:7003'   # the first nodes, the same for all
@@ -12,6 +12,7 @@
 //! Further nodes start with a list of some that run, without being in it. A node that has lost its
 //! directory needs a new address: it could vote twice.
 
+mod leader;
 mod log;
 mod machine;
 mod members;
@@ -77,6 +78,7 @@ async fn main() -> Result<()> {
     }
     if setting("FOLLOW", 1) == 1 {
         tokio::spawn(members::follow(swim.clone(), raft.clone()));
+        tokio::spawn(leader::replace_if_hung(swim.clone(), raft.clone()));
     }
     Node { swim, raft, machine }.serve(TcpListener::bind(address).await?).await
 }
@@ -138,6 +140,7 @@ impl Node {
                 let more = if voters.contains(&id) { "" } else { " without this node" };
                 Ok(format!("node {id}, leader {leader}, {count} voters{more}"))
             }
+            "term" => Ok(self.raft.metrics().borrow_watched().current_term.to_string()),
             "get" | "set" => match self.raft.current_leader().await {
                 Some(leader) if leader != self.swim.id().number() => {
                     let (mut leader, line) =
@@ -148,7 +151,7 @@ impl Node {
                 None => Err("there is no leader".into()),
             },
             "local" => self.execute(rest).await,
-            _ => Err("expected: set KEY VALUE, get KEY, status".into()),
+            _ => Err("expected: set KEY VALUE, get KEY, status, term".into()),
         }
     }
 

@@ -3,6 +3,7 @@
 
 use std::future::Future;
 use std::io;
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use openraft::alias::{SnapshotOf, VoteOf};
@@ -15,7 +16,7 @@ use openraft::{AnyError, EmptyNode, RaftNetworkFactory, RaftNetworkV2};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use swim_tokio::{NodeId, Swim};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
-use tokio::net::TcpStream;
+use tokio::net::{TcpSocket, TcpStream};
 
 use crate::machine::State;
 use crate::{Result, Types};
@@ -70,7 +71,13 @@ impl Peer {
 
     async fn connect(&self) -> Result<BufReader<TcpStream>> {
         let node = self.swim.member(self.id).and_then(|member| member.address);
-        let stream = TcpStream::connect(node.ok_or("the node is unknown")?).await;
+        let node = node.ok_or("the node is unknown")?;
+        let socket = if node.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
+        // From the same address as swim's packets, so that a firewall treats both alike.
+        if let Some(own) = self.swim.member(self.swim.id()).and_then(|member| member.address) {
+            socket.bind(SocketAddr::new(own.ip(), 0))?;
+        }
+        let stream = socket.connect(node).await;
         if stream.is_err() {
             // Otherwise swim notices the failure only at a regular probe.
             self.swim.check(self.id).await?;

@@ -68,7 +68,7 @@ impl RouteState {
 
 /// A duration with an exponential distribution. The method of von Neumann only compares random
 /// numbers, so all machines draw the same.
-fn exponential(mean: Duration, rng: &mut Rng) -> Duration {
+pub(super) fn exponential(mean: Duration, rng: &mut Rng) -> Duration {
     let mut whole = 0;
     loop {
         let first = rng.next_u32();

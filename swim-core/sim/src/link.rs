@@ -4,7 +4,7 @@ use core::time::Duration;
 
 use swim_protocol::internals::Rng;
 
-use super::burst::Burst;
+use super::burst::{Burst, exponential};
 
 /// The properties of the link from one node to another.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -14,6 +14,8 @@ pub struct Link {
     /// Maximum latency. Latencies are distributed evenly, so packets are reordered if the range is
     /// wider than the time between them.
     pub latency_max: Duration,
+    /// Mean of a further, exponentially distributed delay of each packet.
+    pub jitter: Duration,
     /// How many of 1 000 datagrams are lost, independently.
     pub loss_permille: u16,
     /// How many of 1 000 datagrams arrive twice.
@@ -28,6 +30,7 @@ impl Link {
         Self {
             latency_min: Duration::from_micros(500),
             latency_max: Duration::from_millis(2),
+            jitter: Duration::ZERO,
             loss_permille: 0,
             duplication_permille: 0,
             burst: None,
@@ -59,7 +62,9 @@ impl Link {
     }
 
     pub(super) fn latency(&self, rng: &mut Rng) -> Duration {
-        self.latency_min + rng.up_to(self.latency_max.saturating_sub(self.latency_min))
+        let latency =
+            self.latency_min + rng.up_to(self.latency_max.saturating_sub(self.latency_min));
+        if self.jitter.is_zero() { latency } else { latency + exponential(self.jitter, rng) }
     }
 
     pub(super) const fn is_lossless(&self) -> bool {

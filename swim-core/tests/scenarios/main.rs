@@ -131,6 +131,7 @@ mod leaf;
 mod memory;
 mod merge;
 mod mixed_sizes;
+mod monitor;
 mod other_clusters;
 mod packets;
 mod pages;

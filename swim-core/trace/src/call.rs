@@ -6,8 +6,8 @@ use serde::{Deserialize, Serialize};
 
 use swim_protocol::storage::Storage;
 use swim_protocol::{
-    Address, BadAddress, EncryptionMode, Instant, JoinError, MetadataTooLong, Node, NodeId,
-    RemoveError, SleepError,
+    AckId, Address, BadAddress, EncryptionMode, Instant, JoinError, MetadataTooLong, Node, NodeId,
+    PingError, RemoveError, SleepError,
 };
 
 use super::record::{Input, bytes, place};
@@ -88,4 +88,5 @@ calls! {
     SetSalt = set_salt(salt: u64) -> bool;
     SetEncryptionMode = set_encryption_mode(mode: EncryptionMode) -> Result<bool, MetadataTooLong>;
     TrustHearsay = trust_hearsay(is_trusted: bool);
+    Ping = ping(id: NodeId, round: Instant) at now -> Result<AckId, PingError>;
 }

@@ -33,5 +33,7 @@ swim_protocol::counters! {
         pub states_written,
         /// Failed writes of the state file.
         pub data_errors,
+        /// Monitors that were not started because too many were running.
+        pub monitors_rejected,
     }
 }

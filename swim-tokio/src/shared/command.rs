@@ -5,12 +5,12 @@ use std::time::Duration;
 
 #[cfg(feature = "crypto")]
 use swim_protocol::{EncryptionMode, KeyId, KeyRing, Nonces};
-use swim_protocol::{MetadataTooLong, NodeId, RemoveError, SleepError, Stats, TagsError};
-use tokio::sync::{mpsc, oneshot};
+use swim_protocol::{MetadataTooLong, Monitor, NodeId, RemoveError, SleepError, Stats, TagsError};
+use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::seeds::{JoinCall, Seed};
 
-use super::Closed;
+use super::{Closed, MonitorError};
 #[cfg(feature = "state")]
 use super::{EntryError, ValueError};
 #[cfg(feature = "messages")]
@@ -38,6 +38,7 @@ pub(crate) enum Command {
     Leave(Reply<u64>),
     Rejoin(Reply<()>),
     Check(NodeId, Reply<()>),
+    Monitor(NodeId, Duration, Reply<Result<watch::Receiver<Monitor>, MonitorError>>),
     Remove(NodeId, Reply<Result<(), RemoveError>>),
     Sleep(Duration, Reply<Result<(), SleepError>>),
     Wake(Reply<()>),

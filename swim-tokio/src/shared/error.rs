@@ -169,6 +169,21 @@ impl From<Closed> for LeaveError {
     }
 }
 
+/// A [monitor](crate::Swim::monitor) was not started.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
+#[non_exhaustive]
+pub enum MonitorError {
+    /// The interval is out of range.
+    #[error(transparent)]
+    Interval(#[from] swim_protocol::InvalidInterval),
+    /// The id is that of this member.
+    #[error("a member cannot monitor itself")]
+    OwnId,
+    /// [`MONITORS_MAX`](crate::MONITORS_MAX) monitors are running.
+    #[error("{} monitors are running already; stop one first", super::MONITORS_MAX)]
+    TooMany,
+}
+
 /// A call failed. Nothing changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]

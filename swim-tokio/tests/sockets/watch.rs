@@ -73,6 +73,7 @@ async fn a_watch_follows_the_members_that_pass_its_filter() {
 fn the_part_for_raft_in_the_guide_is_that_of_the_example() {
     let guide = include_str!("../../../docs/consensus.md");
     assert!(guide.contains(include_str!("../../../extras/kv/src/members.rs")));
+    assert!(guide.contains(include_str!("../../../extras/kv/src/leader.rs")));
 }
 
 #[tokio::test]

@@ -8,6 +8,7 @@ mod file_budget;
 mod file_writer;
 mod handlers;
 mod keys;
+mod monitors;
 mod printer;
 mod saved;
 mod saved_state;
@@ -34,6 +35,7 @@ pub use feed::{Feed, START_TIME};
 pub use file_budget::FileBudget;
 pub use handlers::{HandlerArgs, Handlers, VARIABLE_LEN_MAX};
 pub use keys::KeySource;
+pub use monitors::{MonitorArgs, Monitors};
 pub use printer::Printer;
 pub use saved::{Change, ChangeError};
 pub use saved_state::{SavedEntry, SavedState};
@@ -61,6 +63,7 @@ pub struct Agent {
     pub services: Services,
     pub service_times: ServiceTimes,
     pub handlers: Handlers,
+    pub monitors: Monitors,
     /// Receives requests to leave the cluster.
     pub leave: mpsc::Sender<()>,
     /// The address on which it takes commands over TCP.

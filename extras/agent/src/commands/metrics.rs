@@ -11,8 +11,8 @@ use swim_services::Catalog;
 use swim_tokio::{MessageStats, SocketStats, Stats, Status, Swim};
 
 use super::consul;
-use crate::agent::Agent;
 use crate::agent::dns::{ANSWERED, IGNORED};
+use crate::agent::{Agent, Monitors};
 use crate::commands::members::{MemberState, states};
 use crate::control::input::Refusal;
 
@@ -70,6 +70,7 @@ pub async fn show(State(agent): State<Agent>) -> Result<impl IntoResponse, Refus
     let mut metrics = String::new();
     add_members(&mut metrics, &states(&agent).await?);
     add_agent(&mut metrics, &agent);
+    add_monitors(&mut metrics, &agent.monitors);
     add_state(&mut metrics, &agent.swim);
     add_values(&mut metrics, &agent.swim);
     add_services(&mut metrics, &agent.catalog);
@@ -109,6 +110,15 @@ fn add_agent(metrics: &mut String, Agent { swim, feed, .. }: &Agent) {
     add(metrics, "gauge", "process_start_time_seconds", help, [("", start)]);
     let version = concat!("{version=\"", env!("CARGO_PKG_VERSION"), "\"}");
     add(metrics, "gauge", "swim_build_info", "The version of the agent.", [(version, 1)]);
+}
+
+fn add_monitors(metrics: &mut String, monitors: &Monitors) {
+    let values = monitors.levels().map(|(name, phi)| {
+        let name = name.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n");
+        (format!("{{member=\"{name}\"}}"), phi)
+    });
+    let help = "Suspicion level of each member of --monitor, from 0 to 100.";
+    add(metrics, "gauge", "swim_phi", help, values);
 }
 
 fn add_state(metrics: &mut String, swim: &Swim) {

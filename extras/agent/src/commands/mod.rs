@@ -18,6 +18,7 @@ mod members;
 mod metrics;
 mod monitor;
 mod page;
+mod phi;
 mod ping;
 mod probes;
 mod query;
@@ -63,6 +64,7 @@ pub enum Command {
     Query(ForAgent<query::Args>),
     #[command(alias = "reachability")]
     Ping(ForAgent<ping::Args>),
+    Phi(ForAgent<phi::Args>),
     Monitor(ForAgent<monitor::Args>),
     Join(ForAgent<join::Args>),
     Leave(ForAgent<leave::Args>),
@@ -165,6 +167,7 @@ pub fn run(command: Command) -> Result<(), Failure> {
                 while_read(query::run(args, &target)).await
             }
             Command::Ping(ForAgent { args, target }) => while_read(ping::run(args, &target)).await,
+            Command::Phi(ForAgent { args, target }) => while_read(phi::run(args, &target)).await,
             Command::Monitor(ForAgent { args, target }) => {
                 while_read(monitor::run(args, &target)).await
             }

@@ -9,8 +9,8 @@ use axum::{Json, Router};
 use serde::Serialize;
 
 use super::{
-    backup, bootstrap, event, info, join, keys, leave, members, metrics, monitor, page, probes,
-    query, remove, services, state, tags, values, why,
+    backup, bootstrap, event, info, join, keys, leave, members, metrics, monitor, page, phi,
+    probes, query, remove, services, state, tags, values, why,
 };
 use crate::agent::Agent;
 use crate::control::input::Refusal;
@@ -29,6 +29,7 @@ const ROUTES: &[Route] = &[
     Route { request: "GET /v1/members", handler: || get(members::list) },
     Route { request: "GET /v1/info", handler: || get(info::show) },
     Route { request: "GET /v1/why/{name}", handler: || get(why::explain) },
+    Route { request: "GET /v1/phi/{name}", handler: || get(phi::serve) },
     Route { request: "GET /v1/events", handler: || get(monitor::monitor) },
     Route { request: "GET /v1/events/{level}", handler: || get(monitor::monitor) },
     Route { request: "POST /v1/event", handler: || post(event::send) },

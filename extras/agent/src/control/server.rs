@@ -273,6 +273,7 @@ fn is_lasting(request: &Request<Incoming>) -> bool {
     let path = request.uri().path();
     matches!(*request.method(), Method::POST | Method::PUT | Method::DELETE)
         || path.starts_with("/v1/events")
+        || path.starts_with("/v1/phi/")
         || path == "/v1/keys"
         || path == "/v1/state-changes"
         || path == "/v1/value-changes"

@@ -32,6 +32,8 @@ fn about_member(event: &AgentEvent) -> Option<String> {
         AgentEvent::MemberRestarted(member) => ('+', member, "restarted"),
         AgentEvent::MemberUpdated(member) => ('*', member, "updated"),
         AgentEvent::MemberForgotten(member) => ('~', member, "removed from the full member table"),
+        AgentEvent::MemberUnresponsive(member) => ('?', member, "unresponsive"),
+        AgentEvent::MemberResponsive(member) => ('+', member, "responsive"),
         AgentEvent::MemberKnown { status, member } => ('*', member, &*status.to_string()),
         _ => return None,
     };

@@ -33,6 +33,8 @@ mod observe;
 #[cfg(unix)]
 mod operate;
 mod paused;
+#[cfg(unix)]
+mod phi;
 mod readers;
 mod reasons;
 mod regions;

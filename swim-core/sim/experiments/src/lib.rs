@@ -32,6 +32,7 @@ mod markdown;
 mod messages;
 mod options;
 mod pauses;
+mod phi;
 mod quiet;
 mod radio;
 mod reading;
@@ -122,6 +123,7 @@ enum Command {
     Crash(WithOptions<crash::Crash>),
     Pauses(WithOptions<pauses::Pauses>),
     Loss(WithOptions<quiet::Loss>),
+    Phi(WithOptions<phi::Phi>),
     Views(WithOptions<views::Views>),
     Idle(WithOptions<quiet::Idle>),
     Regions(WithOptions<regions::Regions>),
@@ -149,6 +151,7 @@ impl Command {
             Self::Crash(command) => parts(command),
             Self::Pauses(command) => parts(command),
             Self::Loss(command) => parts(command),
+            Self::Phi(command) => parts(command),
             Self::Views(command) => parts(command),
             Self::Idle(command) => parts(command),
             Self::Regions(command) => parts(command),

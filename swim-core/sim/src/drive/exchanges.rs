@@ -151,6 +151,11 @@ impl Exchanges {
         }
     }
 
+    /// Whether the program can know that `number` is that of a ping to `target`.
+    pub fn may_have_pinged(&self, number: u32, target: NodeId) -> bool {
+        self.may_guess_secrets || self.has_pinged(number, target)
+    }
+
     fn check_reply(&self, to: u16, len: usize, reply: &Message<u16>) {
         let requests = self.requests.iter();
         let mut requests = requests.filter(|it| self.is_reply_to(it, to, reply)).peekable();

@@ -17,6 +17,7 @@ mod messages;
 mod monitor;
 mod packet;
 mod peer;
+mod phi;
 mod recordings;
 mod settings;
 mod snapshot;

@@ -18,6 +18,7 @@ use super::memory::Memory;
 use super::monitor::Monitor;
 use super::packet::World;
 use super::peer::Peer;
+use super::phi::CheckedMonitor;
 use super::settings::{config, encryption_mode, is_allowed};
 use crate::key_holder::encrypted;
 use crate::storage;
@@ -101,6 +102,7 @@ struct Driver<S: Storage> {
     saved_peers: SavedPeers<u16>,
     memory: Memory,
     monitor: Monitor,
+    phi: CheckedMonitor,
     exchanges: Exchanges,
     /// Bytes that [`VICTIM`] seems to have sent, and bytes that the node has sent to it.
     spoofed_len: usize,
@@ -135,6 +137,7 @@ impl<S: Storage> Driver<S> {
             saved_peers: SavedPeers::none(),
             memory: Memory::default(),
             monitor: Monitor::default(),
+            phi: CheckedMonitor::default(),
             exchanges: Exchanges::new(identity.id),
             spoofed_len: 0,
             reflected_len: 0,
@@ -161,7 +164,7 @@ impl<S: Storage> Driver<S> {
             200..=207 => self.replay(bytes),
             208..=211 => self.receive_modified(bytes),
             212..=215 => self.receive_noise(bytes),
-            216..=218 => self.node.handle_port_unreachable(bytes.byte().into(), self.now),
+            216..=218 => self.report_port_unreachable(bytes.byte().into()),
             219..=221 => self.quote_in_port_unreachable(bytes),
             222..=249 => self.command(bytes),
             250..=252 => return self.use_small_buffer(bytes),
@@ -188,6 +191,7 @@ impl<S: Storage> Driver<S> {
         let mut firings = 0..FIRINGS_MAX;
         loop {
             self.node.handle_timeout(self.now);
+            self.phi.handle_timeout(&mut self.node, self.now);
             self.drain();
             let due = self.node.poll_timeout().is_some_and(|deadline| deadline <= self.now);
             if !due || self.now > TIME_MAX {
@@ -246,6 +250,11 @@ impl<S: Storage> Driver<S> {
             }
             _ => self.receive(Peer::NUMBER, &packet),
         }
+    }
+
+    fn report_port_unreachable(&mut self, address: u16) {
+        self.node.handle_port_unreachable(address, self.now);
+        self.phi.handle_port_unreachable(&mut self.node, address, self.now);
     }
 
     /// A packet of the node comes back in an ICMP error.
@@ -333,7 +342,8 @@ impl<S: Storage> Driver<S> {
         let stats = self.node.stats().widened();
         let incarnation = self.node.incarnation();
 
-        let outcome = self.node.handle_datagram(from, &mut datagram.to_vec(), self.now).map(drop);
+        let mut copy = datagram.to_vec();
+        let outcome = self.node.handle_datagram(from, &mut copy, self.now);
 
         if let Err(rejected) = outcome {
             assert_eq!(others(&self.node), rows, "{rejected} has changed the table");
@@ -347,6 +357,9 @@ impl<S: Storage> Driver<S> {
         self.exchanges.receive(&inbound, self.node.keys().is_some());
         let stats_after = self.node.stats().widened();
         self.exchanges.check_effect(&packet, &stats, &stats_after);
+        if let Ok(received) = &outcome {
+            self.phi.handle_packet(received, &packet, &self.exchanges, self.now);
+        }
         if outcome.is_ok() && stats_after.refutations_put_off == stats.refutations_put_off {
             self.check_refutation(&packet, incarnation);
         }
@@ -409,6 +422,7 @@ impl<S: Storage> Driver<S> {
                 true
             }
             16..=19 => self.change_keys(kind, number),
+            21 if number >= 64 => self.phi.start(id, number, now),
             20 | 21 => self.node.check(id, now),
             22 => {
                 self.node.expect_seeds(number & 1 == 1);

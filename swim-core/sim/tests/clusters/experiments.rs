@@ -7,13 +7,14 @@ use std::path::PathBuf;
 use swim_experiments::{Column, Error, command, measure};
 
 /// Every experiment with little to do.
-const SHORT: [&str; 17] = [
+const SHORT: [&str; 18] = [
     "crash --loss 0,20 --regions --burst 5",
     "crash --crashed 2 --processes",
     "pauses --pause 1s,12s",
     "pauses --pause 2s --every 8s --paused 2 --duration 20s",
     "pauses --late --paused 2 --duration 20s",
     "loss --duration 20s",
+    "phi --pauses --jitter 5ms --duration 20s",
     "views joins",
     "views restarts --within 1s --gone 0,1 --port-unreachable",
     "views outage --within 1s --gone 1",

@@ -13,6 +13,7 @@ use crate::print::{name_of, own_name};
 pub const VARIABLE_LEN_MAX: usize = 1 << 10;
 
 /// What a command is run for.
+#[derive(Clone)]
 pub enum HandlerEvent {
     /// Members with the same change, each with its [`member_line`].
     Members { change: EventType, lines: String },

@@ -20,6 +20,8 @@ pub enum EventType {
     State,
     Value,
     Complete,
+    MemberUnresponsive,
+    MemberResponsive,
 }
 
 impl EventType {
@@ -29,7 +31,14 @@ impl EventType {
     }
 
     const fn is_of_serf(self) -> bool {
-        !matches!(self, Self::State | Self::Value | Self::Complete)
+        !matches!(
+            self,
+            Self::State
+                | Self::Value
+                | Self::Complete
+                | Self::MemberUnresponsive
+                | Self::MemberResponsive
+        )
     }
 
     /// Whether a handler can select these events by their names or keys.
@@ -128,8 +137,9 @@ impl FromStr for Filter {
             format!(
                 "{text:?} is no type of event; expected member-join, member-leave, member-failed, \
                  member-update, member-reap, user, user:NAME, query, query:NAME, state, \
-                 state:PREFIX, service:NAME, value, value:PREFIX, complete or *. A command that \
-                 contains = needs a type before it: *=COMMAND"
+                 state:PREFIX, service:NAME, value, value:PREFIX, complete, member-unresponsive, \
+                 member-responsive or *. A command that contains = needs a type before it: \
+                 *=COMMAND"
             )
         };
         let (kind, name) = match text.split_once(':') {

@@ -21,7 +21,7 @@ use std::time::Duration;
 
 use swim_services::Catalog;
 use swim_tokio::mailbox::{Sender, mailbox};
-use swim_tokio::{Question, Swim};
+use swim_tokio::{MemberInfo, Question, Swim};
 use tokio::sync::{self, mpsc};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
@@ -34,9 +34,9 @@ use crate::print::quoted;
 use crate::report::AgentEvent;
 use answer::PendingAnswer;
 use entries::Entries;
-use event::HandlerMessage;
 pub use event::VARIABLE_LEN_MAX;
-use filter::Handler;
+use event::{HandlerEvent, HandlerMessage, member_line};
+use filter::{EventType, Handler};
 use members::Members;
 pub use process::{kill_all, reap_orphans};
 use values::Values;
@@ -44,7 +44,8 @@ use worker::Worker;
 
 /// Maximum number of handlers, which can all run at the same time.
 const HANDLERS_MAX: usize = 64;
-/// User events and queries that wait for one handler. Further ones replace the oldest.
+/// User events, queries and events of monitors that wait for one handler. Further ones replace the
+/// oldest.
 const MESSAGES_MAX: usize = 16_384;
 /// How long the end of an agent waits for its handlers. Then they are killed.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -54,10 +55,11 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 pub struct HandlerArgs {
     /// Run a command when something happens, as Serf does. Repeatable. TYPES is a list with commas:
     /// member-join, member-leave, member-failed, member-update, member-reap, user, user:NAME,
-    /// query, query:NAME, state, state:PREFIX, service:NAME, value, value:PREFIX, complete. Without
-    /// types, the command is run for all events of Serf: not for the last six. It gets the members,
-    /// the payload or the value on standard input, and SERF_EVENT and others in its environment.
-    /// What it prints is the answer to a query.
+    /// query, query:NAME, state, state:PREFIX, service:NAME, value, value:PREFIX, complete,
+    /// member-unresponsive, member-responsive. Without types, the command is run for all events of
+    /// Serf: not for the last eight. It gets the members, the payload or the value on standard
+    /// input, and SERF_EVENT and others in its environment. What it prints is the answer to a
+    /// query.
     #[arg(long, value_name = "[TYPES=]COMMAND", value_parser = str::parse::<Handler>)]
     on: Vec<Handler>,
 
@@ -189,11 +191,29 @@ impl Handlers {
 impl Handlers {
     /// Returns whether there is a handler for the message.
     fn send(&self, message: &HandlerMessage) -> bool {
-        let running = lock(&self.running);
-        let is_for_it = |it: &&Running| it.handler.matches(message.event_type(), &message.name);
         let len = message.name.len() + message.payload.len();
-        let receivers = running.iter().filter(is_for_it);
-        receivers.map(|it| it.messages.push(message.clone(), len)).count() > 0
+        self.enqueue(&HandlerEvent::Message(message.clone()), len)
+    }
+
+    /// Queues an event of `len` bytes. Returns whether there is a handler for it.
+    fn enqueue(&self, event: &HandlerEvent, len: usize) -> bool {
+        let mut has_handler = false;
+        for running in lock(&self.running).iter() {
+            if running.handler.matches(event.event_type(), event.name()) {
+                running.messages.push(event.clone(), len);
+                has_handler = true;
+            }
+        }
+        has_handler
+    }
+
+    /// φ of a monitored member has crossed the threshold.
+    pub fn send_responsiveness(&self, member: &MemberInfo, is_responsive: bool) {
+        let change =
+            if is_responsive { EventType::MemberResponsive } else { EventType::MemberUnresponsive };
+        let lines = member_line(member);
+        let len = lines.len();
+        self.enqueue(&HandlerEvent::Members { change, lines }, len);
     }
 
     /// A user event.
@@ -228,7 +248,7 @@ impl Handlers {
 /// A handler, and the messages for it.
 struct Running {
     handler: Handler,
-    messages: Sender<HandlerMessage>,
+    messages: Sender<HandlerEvent>,
     /// Locked while the handler runs.
     turn: Arc<sync::Mutex<()>>,
 }

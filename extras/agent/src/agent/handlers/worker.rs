@@ -34,7 +34,7 @@ const LAST_ROUNDS_MAX: usize = 10;
 pub struct Worker {
     pub handler: Handler,
     pub time_max: Arc<Mutex<Duration>>,
-    pub messages: Receiver<HandlerMessage>,
+    pub messages: Receiver<HandlerEvent>,
     /// `None` if the handler is not for members.
     pub members: Option<Members>,
     /// `None` if the handler is not for entries.
@@ -62,7 +62,7 @@ impl Worker {
                 biased;
                 Some(events) = next_members(&mut self.members) => events,
                 message = self.messages.next() => match message {
-                    Some(Ok(message)) => vec![HandlerEvent::Message(message)],
+                    Some(Ok(event)) => vec![event],
                     Some(Err(events)) => {
                         let handler = self.handler.command.clone();
                         self.report(AgentEvent::HandlerEventsDropped { handler, events });

@@ -31,10 +31,14 @@ impl Cluster {
         self.nodes.len()
     }
 
-    /// Each run of this program has addresses of its own.
     pub fn address(&self, node: usize) -> String {
+        format!("{}:7100", self.ip(node))
+    }
+
+    /// Each run of this program has addresses of its own.
+    pub fn ip(&self, node: usize) -> String {
         let id = process::id();
-        format!("127.{}.{}.{}:7100", 1 + id / 250 % 250, id % 250, node + 1)
+        format!("127.{}.{}.{}", 1 + id / 250 % 250, id % 250, node + 1)
     }
 
     pub fn add(&mut self) {

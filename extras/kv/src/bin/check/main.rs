@@ -7,10 +7,13 @@
 //! check replacements 3       # one node after the other; writes go on
 //! check lines 100            # MiB: a line that is too long is an error
 //! check kills 10             # how long there are no writes after a crash
-//! FOLLOW=0 check pauses 10   # the same without swim, for a stopped leader
+//! check hangs 10             # the same for a stopped leader; FOLLOW=0: without swim
+//! check pauses 10            # leaders that only pause cause no repeated elections
+//! unshare -rn sh -c 'ip link set lo up; check partitions 4'   # nor do partitioned followers
 //! ```
 
 mod cluster;
+mod elections;
 mod history;
 
 use std::time::{Duration, Instant};
@@ -35,12 +38,14 @@ async fn main() {
         "lines" => send_long_lines(&cluster, count as usize).await,
         "history" => history::check(&mut cluster, count * SECOND).await,
         "kills" => failures(&mut cluster, count, true).await,
-        "pauses" => failures(&mut cluster, count, false).await,
+        "hangs" => failures(&mut cluster, count, false).await,
+        "pauses" => elections::pause_leaders(&cluster, count).await,
+        "partitions" => elections::partition_followers(&cluster, count).await,
         _ => {
             drop(cluster);
             eprintln!(
                 "usage: check history SECONDS, check lines MIB, or \
-                 check members|replacements|kills|pauses COUNT"
+                 check members|replacements|kills|hangs|pauses|partitions COUNT"
             );
             process::exit(2);
         }
@@ -108,6 +113,7 @@ async fn send_long_lines(cluster: &Cluster, mebibytes: usize) {
 /// Kills or stops the leader again and again, and prints how long no write succeeds.
 async fn failures(cluster: &mut Cluster, count: u32, are_kills: bool) {
     let mut gaps = Vec::new();
+    let first_term = elections::term(cluster).await;
     for _ in 0..count {
         let leader = cluster.settled().await;
         sleep(3 * SECOND).await;
@@ -122,13 +128,17 @@ async fn failures(cluster: &mut Cluster, count: u32, are_kills: bool) {
             sleep(SECOND / 100).await;
         }
         gaps.push(start.elapsed().as_millis());
-        match are_kills {
-            true => cluster.run(leader),
-            false => cluster.signal(leader, "-CONT"),
+        if are_kills {
+            cluster.run(leader);
+        } else {
+            // A leader that is back sooner has only paused, which makes the others more patient.
+            sleep((4 * SECOND).saturating_sub(start.elapsed())).await;
+            cluster.signal(leader, "-CONT");
         }
         sleep(SECOND).await;
     }
     gaps.sort_unstable();
     let (median, longest) = (gaps[gaps.len() / 2], gaps[gaps.len() - 1]);
-    println!("no writes for {median} ms (median), {longest} ms at most");
+    let terms = elections::term(cluster).await - first_term;
+    println!("no writes for {median} ms (median), {longest} ms at most; {terms} new terms");
 }

@@ -1,0 +1,111 @@
+//! φ-accrual monitors in whole clusters.
+
+use std::time::Duration;
+
+use swim_protocol::{EncryptionMode, Key, KeyRing, Status};
+use swim_sim::{Cluster, Failure, Link, Scenario, seeds, storage};
+
+type Outcome = Result<(), Failure>;
+
+const SUBJECT: usize = 0;
+const OBSERVER: usize = 1;
+const INTERVAL: Duration = Duration::from_millis(100);
+const SECOND: Duration = Duration::from_secs(1);
+
+#[test]
+fn a_hang_is_detected_in_a_third_of_a_second_without_mistakes_despite_loss_and_stalls() -> Outcome {
+    for seed in seeds(0..3) {
+        let name = "a_hang_is_detected_in_a_third_of_a_second";
+        let mut cluster =
+            monitored(Scenario { link: Link::lan().losing(50), ..scenario(name, seed) })?;
+        for _ in 0..10 {
+            cluster.freeze(OBSERVER, SECOND);
+            cluster.run_for(5 * SECOND)?;
+        }
+        let start = cluster.now();
+        cluster.freeze(SUBJECT, 5 * SECOND);
+        cluster.run_for(SECOND)?;
+        let log = &cluster.monitors(OBSERVER)[0];
+        let detection = log.reached_at(8).expect("a detection").since(start);
+        assert!(detection <= Duration::from_millis(350), "seed {seed}: {detection:?}");
+        assert!(log.mistakes(8) == 0 && log.mistakes(1) > 0, "seed {seed}: {log:?}");
+    }
+    Ok(())
+}
+
+#[test]
+fn a_monitor_follows_its_member_through_restarts_and_address_changes() -> Outcome {
+    let name = "a_monitor_follows_its_member";
+    let returns = [Cluster::restart, Cluster::restart_on_another_port];
+    for (seed, restart) in (0..).zip(returns) {
+        let mut cluster = monitored(scenario(name, seed))?;
+        cluster.crash(SUBJECT);
+        cluster.run_for(10 * SECOND)?;
+        assert!(cluster.monitors(OBSERVER)[0].reached_at(100).is_some());
+        restart(&mut cluster, SUBJECT);
+        cluster.join(SUBJECT, 2);
+        assert_responds_soon(&mut cluster)?;
+        cluster.change_address(SUBJECT);
+        assert_responds_soon(&mut cluster)?;
+    }
+    Ok(())
+}
+
+/// With one probe a minute, only the probe that the monitor starts can find the death.
+#[test]
+fn port_unreachable_for_a_monitor_starts_the_probe_that_declares_the_death() -> Outcome {
+    let mut scenario = scenario("port_unreachable_for_a_monitor", 1);
+    scenario.config.probe_interval = 60 * SECOND;
+    let mut cluster = monitored(scenario)?;
+    cluster.kill(SUBJECT);
+    cluster.run_for(SECOND)?;
+    assert_eq!(cluster.status(OBSERVER, SUBJECT), Some(Status::Dead));
+    Ok(())
+}
+
+/// Encrypted, because only then are acks long enough for any gossip.
+#[test]
+fn monitors_do_not_use_up_the_transmissions_of_an_update() -> Outcome {
+    const MEMBERS: usize = 16;
+    for seed in seeds(0..5) {
+        let mut scenario = scenario("monitors_do_not_use_up_the_transmissions", seed);
+        scenario.keys = Some(|_| (KeyRing::new(Key::new([7; 32])), EncryptionMode::Require));
+        let mut cluster = converged(scenario, MEMBERS)?;
+        for node in 0..MEMBERS {
+            cluster.monitor(node, node ^ 1, Duration::from_millis(20));
+        }
+        assert!(cluster.set_metadata(SUBJECT, b"new"));
+        let time = cluster.run_until(2 * SECOND, Cluster::views_agree)?;
+        assert!(time.is_some(), "seed {seed}");
+    }
+    Ok(())
+}
+
+fn scenario(name: &'static str, seed: u64) -> Scenario {
+    Scenario { false_deaths_forbidden: false, ..Scenario::new(name, seed, storage::server(32, 8)) }
+}
+
+fn monitored(scenario: Scenario) -> Result<Cluster, Failure> {
+    let mut cluster = converged(scenario, 5)?;
+    cluster.monitor(OBSERVER, SUBJECT, INTERVAL);
+    cluster.run_for(SECOND)?;
+    Ok(cluster)
+}
+
+fn converged(scenario: Scenario, members: usize) -> Result<Cluster, Failure> {
+    let mut cluster = Cluster::new(scenario);
+    cluster.add_many(members);
+    cluster.join_all(0);
+    cluster.run_for(20 * SECOND)?;
+    assert!(cluster.views_complete());
+    Ok(cluster)
+}
+
+fn assert_responds_soon(cluster: &mut Cluster) -> Outcome {
+    cluster.run_for(10 * SECOND)?;
+    let acks = cluster.monitors(OBSERVER)[0].acks();
+    cluster.run_for(SECOND)?;
+    let log = &cluster.monitors(OBSERVER)[0];
+    assert!(log.acks() >= acks + 9 && log.reached_at(1).is_none(), "{log:?}");
+    Ok(())
+}
