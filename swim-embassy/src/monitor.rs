@@ -58,7 +58,8 @@ impl<'d, const MEMBERS: usize, const METADATA: usize, M: Profile> Swim<'d, MEMBE
             return Err(MonitorError::OwnId);
         }
         let notices = self.shared.notices;
-        let Some(slot) = notices.ack_slots.iter().find(|slot| !slot.is_taken.get()) else {
+        let inbox = notices.acks.get_or_init(AckInbox::new);
+        let Some(slot) = inbox.slots.iter().find(|slot| !slot.is_taken.get()) else {
             notices.count(|counters| &mut counters.monitors_rejected);
             return Err(MonitorError::TooMany);
         };
@@ -151,21 +152,34 @@ impl<const MEMBERS: usize, const METADATA: usize, M: Profile> fmt::Debug
     }
 }
 
-/// Where the runner tells one monitor that its ack has arrived.
+/// Where the runner puts the acks for monitors. The first monitor creates it.
+pub(crate) struct AckInbox {
+    slots: [AckSlot; MONITORS_MAX],
+    /// A pointer, so that the function is linked only into firmware that creates a monitor.
+    pub deliver: fn(&Self, Option<AckId>),
+}
+
+impl AckInbox {
+    fn new() -> Self {
+        Self { slots: Default::default(), deliver: Self::wake_monitors }
+    }
+
+    fn wake_monitors(&self, ack: Option<AckId>) {
+        let Some(ack) = ack else { return };
+        for slot in &self.slots {
+            if slot.awaited.get() == Some(ack) {
+                slot.awaited.set(None);
+                slot.acked.signal(());
+            }
+        }
+    }
+}
+
+/// Tells one monitor that its ack has arrived.
 #[derive(Default)]
-pub(crate) struct AckSlot {
+struct AckSlot {
     is_taken: Cell<bool>,
     /// Set by the monitor, and cleared by the runner when this ack arrives.
     awaited: Cell<Option<AckId>>,
     acked: Signal<NoopRawMutex, ()>,
-}
-
-/// Wakes the monitors that wait for this ack.
-pub(crate) fn deliver(slots: &[AckSlot; MONITORS_MAX], ack: AckId) {
-    for slot in slots {
-        if slot.awaited.get() == Some(ack) {
-            slot.awaited.set(None);
-            slot.acked.signal(());
-        }
-    }
 }
