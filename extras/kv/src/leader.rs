@@ -6,9 +6,11 @@ use std::time::Duration;
 use openraft::async_runtime::WatchReceiver;
 use openraft::raft::TransferLeaderRequest;
 use swim_tokio::{NodeId, Swim};
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-use crate::{Metrics, Raft, Result};
+use crate::network::Peer;
+use crate::{Metrics, Nodes, Raft, Result};
 
 /// Followers ping the leader at this interval, and give up on it at this suspicion level.
 const INTERVAL: Duration = Duration::from_millis(100);
@@ -18,8 +20,11 @@ const PAUSE_MAX: Duration = Duration::from_secs(3);
 /// How long a pause makes this node more patient, with any leader.
 const PATIENCE_TIME: Duration = Duration::from_secs(600);
 
+/// The leader that this node has given up on. Other nodes ask for it with the request `hung`.
+pub type HungLeader = watch::Sender<Option<u64>>;
+
 /// Runs until this node ends.
-pub async fn replace_if_hung(swim: Swim, raft: Raft) -> Result<()> {
+pub async fn replace_if_hung(swim: Swim, raft: Raft, hung: HungLeader) -> Result<()> {
     let mut patience = Duration::ZERO;
     let mut paused_at = Instant::now();
     loop {
@@ -41,8 +46,10 @@ pub async fn replace_if_hung(swim: Swim, raft: Raft) -> Result<()> {
             patience = Duration::ZERO;
         }
         let replace = async {
+            sleep(patience).await;
+            hung.send_replace(Some(leader));
             tokio::select! {
-                failed = campaign(&raft, &metrics, leader, patience) => failed?,
+                campaigned = campaign(&swim, &raft, &metrics, leader) => campaigned?,
                 changed = leader_changed(&raft, &metrics) => changed?,
             }
             // Keep watching the old leader, to learn whether the election was needless.
@@ -53,6 +60,7 @@ pub async fn replace_if_hung(swim: Swim, raft: Raft) -> Result<()> {
             replaced = replace => replaced?,
             responded = monitor.below(THRESHOLD) => responded?,
         }
+        hung.send_replace(None);
         // φ cannot foresee pauses, and the next leader probably has the same ones.
         if silent_since.elapsed() < PAUSE_MAX {
             patience = patience.max(2 * (silent_since.elapsed() + INTERVAL));
@@ -68,19 +76,28 @@ async fn leader_changed(raft: &Raft, old: &Metrics) -> Result<()> {
     Ok(())
 }
 
-/// Asks for pre-votes until it is cancelled. A node grants them only if it has given up on the
-/// leader too, so a partitioned follower never raises the term.
-async fn campaign(raft: &Raft, metrics: &Metrics, leader: u64, patience: Duration) -> Result<()> {
-    sleep(patience).await;
-    let voters = metrics.membership_config.voter_ids();
-    let rank = voters.filter(|id| *id != leader && *id < metrics.id).count() as u32;
+/// Takes over once a majority of the voters has given up on the leader. Without that check, a
+/// partitioned follower would raise its term, and depose a healthy leader when it returns.
+async fn campaign(swim: &Swim, raft: &Raft, metrics: &Metrics, leader: u64) -> Result<()> {
+    let voters: Nodes = metrics.membership_config.voter_ids().collect();
+    let followers = voters.iter().filter(|id| **id != leader);
+    let Some(rank) = followers.clone().position(|id| *id == metrics.id) else { return Ok(()) };
+    // Candidates are staggered, so that usually one election is enough.
+    sleep(2 * INTERVAL * rank as u32).await;
+    let mut peers: Vec<_> = followers.map(|id| Peer::new(swim, *id)).collect();
     loop {
-        // A transfer to the leader itself only ends its lease on this node.
-        let request = TransferLeaderRequest::new(metrics.vote, leader, None);
-        raft.handle_transfer_leader(request).await??;
-        // Candidates are staggered, so that usually one election is enough.
-        sleep(INTERVAL / 4 + 2 * INTERVAL * rank).await;
-        raft.trigger().elect(true).await?;
+        let mut agreeing = 0;
+        for peer in &mut peers {
+            if let Ok(Ok(answer)) = timeout(INTERVAL, peer.call("hung")).await {
+                agreeing += usize::from(answer.parse() == Ok(leader));
+            }
+        }
+        if 2 * agreeing > voters.len() {
+            break;
+        }
         sleep(INTERVAL / 4).await;
     }
+    let request = TransferLeaderRequest::new(metrics.vote, metrics.id, None);
+    // Rejected if another node has replaced the leader already.
+    raft.handle_transfer_leader(request).await?.or(Ok(()))
 }

@@ -31,6 +31,7 @@ use tokio::io::{AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::timeout;
 
+use leader::HungLeader;
 use machine::Machine;
 use network::{Network, Peer, Rpc, read_line, skip_line};
 
@@ -76,11 +77,12 @@ async fn main() -> Result<()> {
         let id = |address: &String| (NodeId::from_name(address).number(), EmptyNode {});
         raft.initialize(first_nodes.iter().map(id).collect::<BTreeMap<_, _>>()).await?;
     }
+    let hung = HungLeader::new(None);
     if setting("FOLLOW", 1) == 1 {
         tokio::spawn(members::follow(swim.clone(), raft.clone()));
-        tokio::spawn(leader::replace_if_hung(swim.clone(), raft.clone()));
+        tokio::spawn(leader::replace_if_hung(swim.clone(), raft.clone(), hung.clone()));
     }
-    Node { swim, raft, machine }.serve(TcpListener::bind(address).await?).await
+    Node { swim, raft, machine, hung }.serve(TcpListener::bind(address).await?).await
 }
 
 /// A number from the environment.
@@ -93,6 +95,7 @@ struct Node {
     swim: Swim,
     raft: Raft,
     machine: Machine,
+    hung: HungLeader,
 }
 
 impl Node {
@@ -140,6 +143,7 @@ impl Node {
                 let more = if voters.contains(&id) { "" } else { " without this node" };
                 Ok(format!("node {id}, leader {leader}, {count} voters{more}"))
             }
+            "hung" => Ok(self.hung.borrow().map_or("none".to_owned(), |id| id.to_string())),
             "term" => Ok(self.raft.metrics().borrow_watched().current_term.to_string()),
             "get" | "set" => match self.raft.current_leader().await {
                 Some(leader) if leader != self.swim.id().number() => {
