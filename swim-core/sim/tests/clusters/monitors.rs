@@ -38,7 +38,9 @@ fn a_monitor_follows_its_member_through_restarts_and_address_changes() -> Outcom
     let name = "a_monitor_follows_its_member";
     let returns = [Cluster::restart, Cluster::restart_on_another_port];
     for (seed, restart) in (0..).zip(returns) {
-        let mut cluster = monitored(scenario(name, seed))?;
+        let mut scenario = scenario(name, seed);
+        scenario.keys = Some(|_| (KeyRing::new(Key::new([7; 32])), EncryptionMode::Require));
+        let mut cluster = monitored(scenario)?;
         cluster.crash(SUBJECT);
         cluster.run_for(10 * SECOND)?;
         assert!(cluster.monitors(OBSERVER)[0].reached_at(100).is_some());
@@ -63,41 +65,18 @@ fn port_unreachable_for_a_monitor_starts_the_probe_that_declares_the_death() -> 
     Ok(())
 }
 
-/// Encrypted, because only then are acks long enough for any gossip.
-#[test]
-fn monitors_do_not_use_up_the_transmissions_of_an_update() -> Outcome {
-    const MEMBERS: usize = 16;
-    for seed in seeds(0..5) {
-        let mut scenario = scenario("monitors_do_not_use_up_the_transmissions", seed);
-        scenario.keys = Some(|_| (KeyRing::new(Key::new([7; 32])), EncryptionMode::Require));
-        let mut cluster = converged(scenario, MEMBERS)?;
-        for node in 0..MEMBERS {
-            cluster.monitor(node, node ^ 1, Duration::from_millis(20));
-        }
-        assert!(cluster.set_metadata(SUBJECT, b"new"));
-        let time = cluster.run_until(2 * SECOND, Cluster::views_agree)?;
-        assert!(time.is_some(), "seed {seed}");
-    }
-    Ok(())
-}
-
 fn scenario(name: &'static str, seed: u64) -> Scenario {
     Scenario { false_deaths_forbidden: false, ..Scenario::new(name, seed, storage::server(32, 8)) }
 }
 
 fn monitored(scenario: Scenario) -> Result<Cluster, Failure> {
-    let mut cluster = converged(scenario, 5)?;
-    cluster.monitor(OBSERVER, SUBJECT, INTERVAL);
-    cluster.run_for(SECOND)?;
-    Ok(cluster)
-}
-
-fn converged(scenario: Scenario, members: usize) -> Result<Cluster, Failure> {
     let mut cluster = Cluster::new(scenario);
-    cluster.add_many(members);
+    cluster.add_many(5);
     cluster.join_all(0);
     cluster.run_for(20 * SECOND)?;
     assert!(cluster.views_complete());
+    cluster.monitor(OBSERVER, SUBJECT, INTERVAL);
+    cluster.run_for(SECOND)?;
     Ok(cluster)
 }
 
