@@ -1,5 +1,5 @@
 //! A key-value store on several nodes. openraft agrees on the writes; swim finds the nodes and
-//! notices when they fail. `members.rs` is the part that connects both.
+//! notices when they fail. `members.rs` and `leader.rs` are the parts that connect both.
 //!
 //! ```sh
 //! N='127.0.0.1:7001 127.0.0.1:7002 127.0.0.1:7003'   # the first nodes, the same for all
@@ -12,6 +12,7 @@
 //! Further nodes start with a list of some that run, without being in it. A node that has lost its
 //! directory needs a new address: it could vote twice.
 
+mod leader;
 mod log;
 mod machine;
 mod members;
@@ -30,6 +31,7 @@ use tokio::io::{AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::timeout;
 
+use leader::HungLeader;
 use machine::Machine;
 use network::{Network, Peer, Rpc, read_line, skip_line};
 
@@ -75,10 +77,12 @@ async fn main() -> Result<()> {
         let id = |address: &String| (NodeId::from_name(address).number(), EmptyNode {});
         raft.initialize(first_nodes.iter().map(id).collect::<BTreeMap<_, _>>()).await?;
     }
+    let hung = HungLeader::new(None);
     if setting("FOLLOW", 1) == 1 {
         tokio::spawn(members::follow(swim.clone(), raft.clone()));
+        tokio::spawn(leader::replace_if_hung(swim.clone(), raft.clone(), hung.clone()));
     }
-    Node { swim, raft, machine }.serve(TcpListener::bind(address).await?).await
+    Node { swim, raft, machine, hung }.serve(TcpListener::bind(address).await?).await
 }
 
 /// A number from the environment.
@@ -91,6 +95,7 @@ struct Node {
     swim: Swim,
     raft: Raft,
     machine: Machine,
+    hung: HungLeader,
 }
 
 impl Node {
@@ -138,6 +143,8 @@ impl Node {
                 let more = if voters.contains(&id) { "" } else { " without this node" };
                 Ok(format!("node {id}, leader {leader}, {count} voters{more}"))
             }
+            "hung" => Ok(self.hung.borrow().map_or("none".to_owned(), |id| id.to_string())),
+            "term" => Ok(self.raft.metrics().borrow_watched().current_term.to_string()),
             "get" | "set" => match self.raft.current_leader().await {
                 Some(leader) if leader != self.swim.id().number() => {
                     let (mut leader, line) =
@@ -148,7 +155,7 @@ impl Node {
                 None => Err("there is no leader".into()),
             },
             "local" => self.execute(rest).await,
-            _ => Err("expected: set KEY VALUE, get KEY, status".into()),
+            _ => Err("expected: set KEY VALUE, get KEY, status, term".into()),
         }
     }
 

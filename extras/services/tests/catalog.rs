@@ -148,3 +148,41 @@ async fn equal_seeds_give_the_same_order_of_addresses() {
     assert_eq!(runs[0], runs[1]);
     assert!(runs[0].iter().any(|first| *first != runs[0][0]), "each call shuffles anew");
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_flapping_member_leaves_all_lists_that_are_long_enough_until_it_has_recovered() {
+    let network = TestNetwork::new(3);
+    let client = start(&network, "client", "client").await;
+    let mut servers = Vec::new();
+    for name in ["a", "b", "c", "flapping"] {
+        let server = start(&network, name, "client").await;
+        offer(&server, "web", [80]).await;
+        servers.push(server);
+    }
+    offer(&servers[3], "db", [5432]).await;
+    let catalog = Catalog::new(&client);
+    let (members, entries) = (client.watch(|_| true), client.entries().watch("service/web"));
+    let lengths = || {
+        [members.len(), entries.len(), catalog.service("web").len(), catalog.service("db").len()]
+    };
+    settle().await;
+    assert_eq!(lengths(), [5, 4, 4, 1]);
+
+    for _ in 0..3 {
+        network.partition(["flapping"]);
+        time::sleep(Duration::from_secs(6)).await;
+        network.heal();
+        settle().await;
+    }
+    assert_eq!(lengths(), [4, 3, 3, 1]);
+    let flapping = client.member(servers[3].id()).unwrap();
+    assert!(flapping.unstable && !client.is_healthy(&flapping));
+    assert_eq!(client.nearest(9, |_| true).await.unwrap().len(), 3);
+
+    // The service is short of capacity now.
+    servers[0].leave().await.unwrap();
+    settle().await;
+    assert_eq!(lengths(), [3, 3, 3, 1]);
+    time::sleep(Duration::from_secs(60)).await;
+    assert_eq!(lengths(), [4, 3, 3, 1]);
+}

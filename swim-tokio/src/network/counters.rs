@@ -43,5 +43,7 @@ swim_protocol::counters! {
         pub layer_packets_sent,
         /// UDP payload of the packets of the layers.
         pub layer_bytes_sent,
+        /// Monitors that were not started because too many were running.
+        pub monitors_rejected,
     }
 }

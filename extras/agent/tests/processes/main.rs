@@ -35,6 +35,8 @@ mod observe;
 #[cfg(unix)]
 mod operate;
 mod paused;
+#[cfg(unix)]
+mod phi;
 mod readers;
 mod reasons;
 mod regions;

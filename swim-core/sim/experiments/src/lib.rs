@@ -36,6 +36,7 @@ mod options;
 mod overlay;
 mod partial_views;
 mod pauses;
+mod phi;
 mod quiet;
 mod radio;
 mod reading;
@@ -128,6 +129,7 @@ enum Command {
     Flaps(WithOptions<flaps::Flaps>),
     Batches(WithOptions<batches::Batches>),
     Loss(WithOptions<quiet::Loss>),
+    Phi(WithOptions<phi::Phi>),
     Views(WithOptions<views::Views>),
     PartialViews(WithOptions<partial_views::PartialViews>),
     Idle(WithOptions<quiet::Idle>),
@@ -158,6 +160,7 @@ impl Command {
             Self::Flaps(command) => parts(command),
             Self::Batches(command) => parts(command),
             Self::Loss(command) => parts(command),
+            Self::Phi(command) => parts(command),
             Self::Views(command) => parts(command),
             Self::PartialViews(command) => parts(command),
             Self::Idle(command) => parts(command),

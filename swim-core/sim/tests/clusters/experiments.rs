@@ -14,6 +14,7 @@ const SHORT: [&str; 18] = [
     "pauses --pause 2s --every 8s --paused 2 --duration 20s",
     "pauses --late --paused 2 --duration 20s",
     "loss --duration 20s",
+    "phi --pauses --jitter 5ms --duration 20s",
     "views joins",
     "views restarts --within 1s --gone 0,1 --port-unreachable",
     "views outage --within 1s --gone 1",
