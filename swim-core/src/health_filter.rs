@@ -14,8 +14,8 @@ pub enum MemberHealth {
     /// Alive and awake, but [unstable](crate::Member::is_unstable). Listed only if the list is too
     /// short to exclude it.
     Unstable,
-    /// Unstable and currently suspected. Never listed, but it counts as excluded, so that its
-    /// flapping does not move other members in and out of the list.
+    /// Unstable and currently suspected. Never listed. If it was excluded before the suspicion, it
+    /// still counts as excluded, so that its flapping does not move other members.
     UnstableSuspect,
     /// Suspected, asleep, dead or left. Never listed.
     Unavailable,
@@ -88,17 +88,22 @@ impl HealthFilter {
     where
         I: IntoIterator<Item = (NodeId, MemberHealth)> + Clone,
     {
-        let up_to = |id| Self { max_excluded: Some(id) };
-        let fits = |id| up_to(id).is_within_cap(members.clone());
-        if fits(u64::MAX) {
-            return up_to(u64::MAX);
+        let all = Self { max_excluded: Some(u64::MAX) };
+        if all.is_within_cap(members.clone()) {
+            return all;
         }
-        if !fits(0) {
+        if !(Self { max_excluded: Some(0) }).is_within_cap(members.clone()) {
             return Self::default();
         }
-        // A binary search for the greatest id that fits, because sorting would need memory.
-        let bits = (0..u64::BITS).rev().map(|shift| 1_u64 << shift);
-        up_to(bits.fold(0, |id, bit| if fits(id | bit) { id | bit } else { id }))
+        // A binary search for the greatest id within the cap, because sorting would need memory.
+        let mut max_excluded: u64 = 0;
+        for bit in (0..u64::BITS).rev() {
+            let greater = max_excluded | 1 << bit;
+            if (Self { max_excluded: Some(greater) }).is_within_cap(members.clone()) {
+                max_excluded = greater;
+            }
+        }
+        Self { max_excluded: Some(max_excluded) }
     }
 
     /// Whether a member of the list that this filter was created for is listed.

@@ -271,7 +271,8 @@ impl Monitor {
 
     /// Adapts the step and the round-trip time to an ack that ended a silence of this length.
     fn learn(&mut self, silence: u32) {
-        let rtt = self.rtt.unwrap_or(silence);
+        // The first silence may be a pause, which would blind the monitor for many intervals.
+        let rtt = self.rtt.unwrap_or(silence.min(INITIAL_RTT));
         // A single outage at most doubles the step. Recurring pauses raise it as far as they need.
         let needed =
             (silence.saturating_sub(rtt) / CALIBRATED_PHI).min(self.step.saturating_mul(2));

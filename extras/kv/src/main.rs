@@ -80,7 +80,12 @@ async fn main() -> Result<()> {
     let hung = HungLeader::new(None);
     if setting("FOLLOW", 1) == 1 {
         tokio::spawn(members::follow(swim.clone(), raft.clone()));
-        tokio::spawn(leader::replace_if_hung(swim.clone(), raft.clone(), hung.clone()));
+        let replacing = leader::replace_if_hung(swim.clone(), raft.clone(), hung.clone());
+        tokio::spawn(async {
+            if let Err(error) = replacing.await {
+                eprintln!("no longer monitoring the leader: {error}");
+            }
+        });
     }
     Node { swim, raft, machine, hung }.serve(TcpListener::bind(address).await?).await
 }

@@ -97,8 +97,13 @@ impl ServiceWatch {
     ///
     /// Each call shuffles anew. On a `TestNetwork`, the order follows from its seed.
     pub fn addresses(&self) -> Vec<SocketAddr> {
-        let instances = self.list();
-        let services = instances.chunk_by(|one, next| one.service == next.service);
+        // `Endpoint::of` excludes unstable members itself. Given the list of this watch, from which
+        // some are gone already, it would exclude another quarter.
+        let listed = self.list();
+        let all = self.selection.catalog.instances(self.selection.name.as_deref());
+        let services = all.chunk_by(|one, next| one.service == next.service).filter(|instances| {
+            listed.binary_search_by_key(&&instances[0].service, |it| &it.service).is_ok()
+        });
         let mut endpoints: Vec<_> = services.flat_map(Endpoint::of).collect();
         // Clients prefer the first address. They must not all prefer the same one. The agent has
         // the same rule for DNS, where answers can be cut.

@@ -186,3 +186,22 @@ async fn a_flapping_member_leaves_all_lists_that_are_long_enough_until_it_has_re
     time::sleep(Duration::from_secs(60)).await;
     assert_eq!(lengths(), [4, 3, 3, 1]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn heavy_loss_removes_a_quarter_of_the_addresses_of_a_service() {
+    let network = TestNetwork::new(4);
+    let mut servers = Vec::new();
+    for number in 0..8 {
+        let server = start(&network, &format!("web-{number}"), "web-0").await;
+        offer(&server, "web", [80]).await;
+        servers.push(server);
+    }
+    settle().await;
+    network.set_loss(0.5);
+    time::sleep(Duration::from_secs(180)).await;
+    network.set_loss(0.0);
+    settle().await;
+    assert!(servers[0].members().iter().all(|member| member.unstable));
+    let web = Catalog::new(&servers[0]).service("web");
+    assert_eq!((web.len(), web.addresses().len()), (6, 6));
+}

@@ -39,9 +39,10 @@ impl ListHealth {
 
     /// Applies the cap again. Returns the members that this has moved in or out of the list.
     pub(super) fn refresh(&mut self) -> Vec<NodeId> {
-        if self.unstable.is_empty() || !std::mem::take(&mut self.is_stale) {
+        if self.unstable.is_empty() || !self.is_stale {
             return Vec::new();
         }
+        self.is_stale = false;
         let filter = HealthFilter::new(self.members.iter().map(|(&id, &health)| (id, health)));
         let former = std::mem::replace(&mut self.filter, filter);
         let has_moved = |id: &NodeId| {

@@ -129,7 +129,8 @@ impl Reporter {
             } else {
                 AgentEvent::MemberUnresponsive(record_of(&member))
             };
-            self.reports.send(event).await.ok()?;
+            // A blocked output loses this line, but must not delay the next handler.
+            _ = self.reports.try_send(event);
         }
     }
 }

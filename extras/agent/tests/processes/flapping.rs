@@ -48,7 +48,7 @@ fn an_agent_that_stops_for_two_seconds_in_five_changes_dns_at_most_four_times() 
     assert!(machine.output(&["why", "web-4", "--agent", "dns"]).contains("but unstable"));
 
     while instances() < 4 {
-        assert!(stopped_at.elapsed() < Duration::from_secs(300), "it never returns");
+        assert!(stopped_at.elapsed() < Duration::from_secs(65), "it never returns");
         sleep(Duration::from_millis(100));
     }
     println!("back after {:?}", stopped_at.elapsed());

@@ -30,13 +30,14 @@ impl<M: Memory> Messages<M> {
         pull: &Pull,
     ) {
         let (from, log) = request;
-        if log == self.own_log(Lane::All) {
-            self.broadcast_active_at = self.broadcast_active_at.and(Some(self.now));
-        }
         if !members.check_cookie(from, pull.proof.0, self.now) {
             // Data is much longer than the request, and would flood a forged address.
-            self.send(from, Content::Retry(pull.number));
-        } else if pull.gaps.is_empty() {
+            return self.send(from, Content::Retry(pull.number));
+        }
+        if log == self.own_log(Lane::All) && self.broadcast_active_at.is_some() {
+            self.broadcast_active_at = Some(self.now);
+        }
+        if pull.gaps.is_empty() {
             self.send_beginning(request, pull);
         } else {
             self.send_missing(request, pull);

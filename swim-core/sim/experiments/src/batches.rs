@@ -78,10 +78,10 @@ impl Batches {
         for _ in 0..WINDOW_SECONDS {
             for NodeEvent { at, node, event } in stage.step(Duration::from_secs(1))? {
                 let has_changed = match event {
-                    Event::MemberSuspected(id) if !self.with_suspected => {
-                        unlisted.insert((node, id))
+                    Event::MemberSuspected(id) | Event::MemberDead(id) => {
+                        // A watch that lists suspects reports their new status too.
+                        unlisted.insert((node, id)) || self.with_suspected
                     }
-                    Event::MemberDead(id) => unlisted.insert((node, id)),
                     Event::MemberRecovered(id) | Event::MemberJoined(id) => {
                         unlisted.remove(&(node, id))
                     }

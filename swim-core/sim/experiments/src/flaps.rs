@@ -105,7 +105,8 @@ impl Experiment for Flaps {
         let victims = match self.then {
             Then::Recover => {
                 self.set_fault(&mut stage, &faulty, false);
-                readings.push(Reading::time("back in all lists", lists.await_all(&mut stage)?));
+                let time = lists.await_all(&mut stage)?.map(|time| time + self.time_since_fault());
+                readings.push(Reading::time("back in all lists", time));
                 return Ok(stage.finish(readings));
             }
             Then::CrashHealthy => stage.disturb(1),
@@ -132,7 +133,6 @@ impl Flaps {
         faulty: &[usize],
         lists: &mut Lists,
     ) -> Result<Vec<Reading>, Failure> {
-        let repeats = matches!(self.fault, Fault::Pauses | Fault::FlipFlop | Fault::Partition);
         let mut is_on = false;
         let mut toggle_at = Duration::ZERO;
         let mut early_suspicions = 0;
@@ -142,7 +142,7 @@ impl Flaps {
         while elapsed < self.duration {
             if elapsed >= toggle_at {
                 is_on = !is_on;
-                toggle_at = if repeats { elapsed + self.time() } else { Duration::MAX };
+                toggle_at = if self.repeats() { elapsed + self.time() } else { Duration::MAX };
                 self.set_fault(stage, faulty, is_on);
             }
             lists.step(stage)?;
@@ -176,6 +176,21 @@ impl Flaps {
             Reading::share("healthy members unstable", unstable.len() as u64, healthy),
             Reading::mean("largest share removed from a list", max_removed),
         ])
+    }
+
+    fn repeats(&self) -> bool {
+        matches!(self.fault, Fault::Pauses | Fault::FlipFlop | Fault::Partition)
+    }
+
+    /// For how long a repeating fault has been off when its duration ends.
+    fn time_since_fault(&self) -> Duration {
+        if !self.repeats() {
+            return Duration::ZERO;
+        }
+        let cycle_micros = (2 * self.time()).as_micros().max(1);
+        let since_start = self.duration.as_micros().saturating_sub(1) % cycle_micros + 1;
+        let on_time = if self.fault == Fault::Pauses { PAUSE } else { self.time() };
+        Duration::from_micros(since_start as u64).saturating_sub(on_time)
     }
 
     fn time(&self) -> Duration {

@@ -20,7 +20,8 @@
 //! - **full dissemination**: until no healthy member lists the failed one as live;
 //! - **false deaths**: how often a running member was declared dead, counted once for each of its
 //!   incarnations;
-//! - **false suspicions**: `MemberSuspected` events about members without a fault, at all members;
+//! - **false suspicions**: `MemberSuspected` events about running members, even slow or paused
+//!   ones, at all members;
 //! - **packets** and **bytes**: what the nodes have sent, without headers of UDP and IP.
 //!
 //! Unless an experiment says otherwise, all nodes know each other at the start, and have run for a

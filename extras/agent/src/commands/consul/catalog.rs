@@ -199,30 +199,26 @@ impl Source {
 /// suspected, asleep or unstable. As in DNS, a false suspicion never takes the last one, of the
 /// service or of a tag.
 fn avoided(instances: &[Instance]) -> Vec<bool> {
-    let is_troubled = |it: &Instance| is_doubtful(it) || it.health().is_unstable();
-    if !instances.iter().any(is_troubled) || !instances.iter().any(Instance::is_present) {
+    if !instances.iter().any(|it| is_doubtful(it) || it.health().is_unstable()) {
         return vec![false; instances.len()];
     }
-    let mut tagged = BTreeMap::<_, Vec<_>>::new();
-    for instance in instances {
-        for tag in &instance.tags {
-            tagged.entry(tag).or_default().push(instance);
+    // Clients filter by tag themselves, so one status must be right for the list of each tag.
+    let mut lists = BTreeMap::<_, Vec<usize>>::new();
+    for (position, instance) in instances.iter().enumerate() {
+        for tag in instance.tags.iter().map(Some).chain([None]).collect::<BTreeSet<_>>() {
+            lists.entry(tag).or_default().push(position);
         }
     }
-    // Clients filter by tag themselves, so one status must be right for the list of each tag.
-    let is_healthy = Instance::healthy_among(instances);
-    let mut avoided_with_tag = BTreeMap::new();
-    for (tag, instances) in &tagged {
-        let is_healthy = Instance::healthy_among(instances.iter().copied());
-        let has_present = instances.iter().any(|instance| instance.is_present());
-        avoided_with_tag.insert(*tag, move |instance| has_present && !is_healthy(instance));
+    let mut avoided: Vec<_> = instances.iter().map(|it| it.failing.is_none()).collect();
+    for positions in lists.values() {
+        let list = positions.iter().map(|&position| &instances[position]);
+        let has_present = list.clone().any(Instance::is_present);
+        let is_healthy = Instance::healthy_among(list);
+        for &position in positions {
+            avoided[position] &= has_present && !is_healthy(&instances[position]);
+        }
     }
-    let is_avoided = |instance| {
-        is_troubled(instance)
-            && !is_healthy(instance)
-            && instance.tags.iter().all(|tag| avoided_with_tag[tag](instance))
-    };
-    instances.iter().map(is_avoided).collect()
+    avoided
 }
 
 /// Whether its checks succeed, but its member does not answer.

@@ -164,7 +164,9 @@ fn merge(reports: &[Report]) -> BTreeMap<IncidentKey, MergedIncident<'_>> {
     // Gossip about a failure names no generation. An agent that hears of the new process first
     // applies the gossip to that process and sees it refuted, but the failure was real.
     for key in inherited {
-        incidents.remove(&key);
+        if incidents.get(&key).is_some_and(|incident| incident.is_refuted) {
+            incidents.remove(&key);
+        }
     }
     merge_real_deaths(&mut incidents);
     incidents
