@@ -1,0 +1,69 @@
+//! Errors of the layer's operations. None of them changes any state.
+
+use crate::view::MAX_ROLE_LEN;
+use crate::views::{MAX_CANDIDACIES, MIN_DATAGRAM_LEN};
+
+/// The node or the settings are not suitable for [`Views::new`](crate::Views::new).
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum StartError {
+    /// The node accepts unencrypted packets.
+    #[error(
+        "views require encryption, because one forged packet could take over a lease; \
+         give the member a key and require encryption"
+    )]
+    EncryptionRequired,
+    /// The node does not announce [`CAPABILITY`](crate::CAPABILITY).
+    #[error("the node does not announce the views layer; add `CAPABILITY` to its identity")]
+    MissingCapability,
+    /// A view change would not fit into a datagram.
+    #[error("views need datagrams of {MIN_DATAGRAM_LEN} bytes; raise `datagram_len_max`")]
+    DatagramTooShort,
+    /// [`Settings::lease_duration`](crate::Settings::lease_duration) is out of range.
+    #[error("the lease duration must be between 500 ms and one hour")]
+    InvalidLeaseDuration,
+}
+
+/// [`Views::bootstrap`](crate::Views::bootstrap) was refused.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum BootstrapError {
+    /// This member or one of its peers already has a view.
+    #[error(
+        "view {number} already exists; force a bootstrap only if a majority of its voters is \
+         permanently lost"
+    )]
+    ViewExists {
+        /// The number of that view.
+        number: u64,
+    },
+    /// This member has peers or seeds, but does not know yet whether they have a view.
+    #[error(
+        "cannot tell whether the cluster already has a view, because no other member has \
+         responded yet; check the connection to the seeds, and try again"
+    )]
+    PeersUnknown,
+    /// [`Settings::may_vote`](crate::Settings::may_vote) is off.
+    #[error("this member may not vote; bootstrap on a member that may")]
+    NotAVoter,
+    /// The member's state has not been saved.
+    #[error("this member cannot save its votes; check its disk, and try again")]
+    DiskUnavailable,
+    /// The member is leaving, or has left.
+    #[error("this member is leaving the cluster; bootstrap on another one")]
+    Leaving,
+}
+
+/// [`Views::campaign`](crate::Views::campaign) was refused.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum CampaignError {
+    /// The name of the role is not valid.
+    #[error("a role must have 1 to {MAX_ROLE_LEN} ASCII letters, digits, '-', '_', '.' or '/'")]
+    InvalidRole,
+    /// The member has [`MAX_CANDIDACIES`] already.
+    #[error(
+        "a member can be a candidate at most {MAX_CANDIDACIES} times; resign from a role first"
+    )]
+    TooMany,
+}
