@@ -22,7 +22,7 @@ use super::storage::SimStorage;
 /// After this time, all members know the new address of a node.
 const RELOCATION_TIME: Duration = Duration::from_secs(30);
 /// The Unix time at the start of a run.
-const UNIX_TIME: Duration = Duration::from_secs(1_800_000_000);
+pub(super) const UNIX_TIME: Duration = Duration::from_secs(1_800_000_000);
 /// Clocks start anywhere in the first eleven days of their epoch.
 const EPOCH_BITS: u32 = 40;
 
@@ -224,7 +224,7 @@ impl Cluster {
         self.command_layered(node, |layered, now| method(&mut layered.node, now))
     }
 
-    fn command_layered<R>(
+    pub(super) fn command_layered<R>(
         &mut self,
         node: usize,
         method: impl FnOnce(&mut LayeredNode, Instant) -> R,
@@ -246,6 +246,7 @@ impl Cluster {
         if self.has_moved_lately() {
             self.oracle.allow_false_deaths();
         }
+        self.interrupt_save(node);
         let process = &mut self.processes[node];
         while let Some(flight) = process.next_inbound() {
             self.queue.end_flight(flight);
@@ -310,7 +311,9 @@ impl Cluster {
                     let unix_time = UNIX_TIME + self.now.since(Instant::ZERO);
                     Replica::new(&node, config, self.rng.next_u64(), unix_time, now)
                 });
-                self.processes[index].start(Layered::new(node, (messages, replica)), clock);
+                let views = self.start_views(index, &node, now);
+                let layers = (messages, (replica, views));
+                self.processes[index].start(Layered::new(node, layers), clock);
                 self.recorder.step(self.now, index, Step::Started);
                 self.drain(index).and_then(|()| self.settle(index))
             }

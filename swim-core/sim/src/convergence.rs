@@ -45,7 +45,11 @@ impl Cluster {
     }
 
     /// Runs until `condition` holds, which `expectation` describes.
-    pub(super) fn expect_within(
+    ///
+    /// # Errors
+    ///
+    /// The limit has passed, or an invariant was violated.
+    pub fn expect_within(
         &mut self,
         limit: Duration,
         expectation: &'static str,

@@ -12,6 +12,9 @@ use super::link::Link;
 use super::uplink::Uplink;
 use super::wan::{Paths, Wan};
 
+/// The maximum delay of a late duplicate.
+const MAX_LATENESS: Duration = Duration::from_secs(10);
+
 /// What happens to one packet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Fate {
@@ -55,6 +58,8 @@ struct Tunnel {
 pub struct Network {
     /// The default link.
     pub link: Link,
+    /// How many of 1 000 packets arrive a second time, up to ten seconds late.
+    pub late_duplicates_permille: u16,
     links: BTreeMap<(usize, usize), Link>,
     blocked: BTreeSet<(usize, usize)>,
     groups: Vec<usize>,
@@ -76,6 +81,7 @@ impl Network {
     pub(super) fn new(link: Link, seed: u64) -> Self {
         Self {
             link,
+            late_duplicates_permille: 0,
             links: BTreeMap::new(),
             blocked: BTreeSet::new(),
             groups: Vec::new(),
@@ -97,6 +103,11 @@ impl Network {
     /// Sets the link `from` one node `to` another.
     pub fn set_link(&mut self, from: usize, to: usize, link: Link) {
         self.links.insert((from, to), link);
+    }
+
+    /// Undoes all calls of [`set_link`](Self::set_link).
+    pub fn clear_links(&mut self) {
+        self.links.clear();
     }
 
     /// Blocks packets `from` one node `to` another. The other direction stays open.
@@ -286,7 +297,10 @@ impl Network {
         let after = self.latency(from, to, &link);
         let again = self.happens(link.duplication_permille);
         let again_after = again.then(|| self.latency(from, to, &link));
-        Fate::Arrives { after, again_after }
+        let is_late =
+            self.late_duplicates_permille > 0 && self.happens(self.late_duplicates_permille);
+        let late_after = is_late.then(|| self.rng.up_to(MAX_LATENESS));
+        Fate::Arrives { after, again_after: late_after.or(again_after) }
     }
 
     fn latency(&mut self, from: usize, to: usize, link: &Link) -> Duration {

@@ -16,6 +16,8 @@ pub(super) enum Scheduled {
     Reading(FlightId),
     /// A freeze or blocked I/O may end.
     Wake { process: u32 },
+    /// The disk of a voter has finished a save.
+    Save { process: u32 },
     /// An adversary sends its next packet.
     Attack { adversary: u32 },
     /// A deadline may be due.
@@ -27,7 +29,7 @@ impl Scheduled {
     const fn class(self) -> u64 {
         match self {
             Self::Arrival(_) | Self::Reading(_) => 0,
-            Self::Wake { .. } | Self::Attack { .. } => 1,
+            Self::Wake { .. } | Self::Save { .. } | Self::Attack { .. } => 1,
             Self::Deadline { .. } => 2,
         }
     }

@@ -9,6 +9,7 @@ use swim_state::Limits;
 use super::link::Link;
 use super::messaging::Messaging;
 use super::storage::SimStorage;
+use super::views::ViewScenario;
 use super::wan::Wan;
 
 /// Addresses of the simulated network: as long on the wire as those of a real IPv4 network.
@@ -56,6 +57,8 @@ pub struct Scenario {
     pub messaging: Option<Messaging>,
     /// The maximum lengths of the state of each node. Default: no state.
     pub state: Option<Limits>,
+    /// Consistent views and leases. Default: none.
+    pub views: Option<ViewScenario>,
     /// The default link between nodes.
     pub link: Link,
     /// The regions of the nodes. They determine all latencies, and `link` the loss. Default: none.
@@ -84,6 +87,7 @@ impl Scenario {
             keys: None,
             messaging: None,
             state: None,
+            views: None,
             link: Link::lan(),
             wan: None,
             drift_ppm_max: 0,

@@ -55,7 +55,7 @@ pub(crate) struct Saved {
 }
 
 /// Tracks which version of the state is on disk. One save runs at a time.
-#[derive(Clone, Debug, Default, Hash)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Disk {
     /// Counts the changes of the state.
     version: u64,

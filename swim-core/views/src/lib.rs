@@ -2,8 +2,8 @@
 //! node.
 //!
 //! **A lease cannot stop a paused process.** A leader can check its lease, pause for a minute, and
-//! then write as if nothing had happened. Only a store that checks the [fencing token](Lease::token)
-//! is safe from that (Kleppmann, "How to do distributed locking", 2016).
+//! then write as if nothing had happened. Only a store that checks the
+//! [fencing token](Lease::token) is safe from that (Kleppmann, "How to do distributed locking").
 //!
 //! Gossip gives every member an eventually equal list, which is right for routing but gives two
 //! leaders during a partition. This layer numbers the lists, and all members agree on each one, as
@@ -53,7 +53,7 @@
 //! let identity = Identity::new(NodeId::from_name("db-1"), 1u16);
 //! let identity = Identity { capabilities: CAPABILITY, ..identity };
 //! let mut node = Node::new(identity, Config::lan(), Growable::default(), 42, now)?;
-//! let (keys, nonces) = (KeyRing::new(Key::new([7; 32])), Nonces::new(9, unix_time));
+//! let (keys, nonces) = (KeyRing::new(Key::new([7; 32])), Nonces { salt: 9, seconds: 0 });
 //! node.set_keys(keys, EncryptionMode::Require, nonces, now)?;
 //! let views = Views::new(&node, Settings::default(), None, 1234, now)?;
 //! let mut member = Layered::new(node, views);

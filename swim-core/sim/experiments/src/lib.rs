@@ -30,6 +30,7 @@ mod batches;
 mod check;
 mod crash;
 mod flaps;
+mod leases;
 mod markdown;
 mod messages;
 mod options;
@@ -127,6 +128,8 @@ enum Command {
     Batches(WithOptions<batches::Batches>),
     Loss(WithOptions<quiet::Loss>),
     Views(WithOptions<views::Views>),
+    Rapid(WithOptions<leases::Rapid>),
+    Failover(WithOptions<leases::Failover>),
     Idle(WithOptions<quiet::Idle>),
     Regions(WithOptions<regions::Regions>),
     Radio(WithOptions<radio::Radio>),
@@ -156,6 +159,8 @@ impl Command {
             Self::Batches(command) => parts(command),
             Self::Loss(command) => parts(command),
             Self::Views(command) => parts(command),
+            Self::Rapid(command) => parts(command),
+            Self::Failover(command) => parts(command),
             Self::Idle(command) => parts(command),
             Self::Regions(command) => parts(command),
             Self::Radio(command) => parts(command),

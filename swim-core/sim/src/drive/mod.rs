@@ -24,6 +24,7 @@ mod solo;
 mod together;
 mod trace;
 mod values;
+mod views;
 
 pub use decode::decode;
 pub use encrypted::encrypted;
@@ -34,6 +35,7 @@ pub use solo::{node, node_stats};
 pub use together::{cluster, cluster_stats};
 pub use trace::trace;
 pub use values::values;
+pub use views::views;
 
 use bytes::Bytes;
 
@@ -61,4 +63,5 @@ pub const TARGETS: &[Target] = &[
     Target { name: "snapshot", run: snapshot },
     Target { name: "trace", run: trace },
     Target { name: "values", run: values },
+    Target { name: "views", run: views },
 ];

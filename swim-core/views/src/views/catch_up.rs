@@ -14,7 +14,7 @@ const MAX_LOG_LEN: usize = 64;
 /// one. A single peer may just have started too.
 const MIN_FRAMES_HEARD: u8 = 4;
 
-#[derive(Clone, Debug, Default, Hash)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct CatchUp {
     /// The changes that led to the current view, oldest first.
     log: VecDeque<Change>,

@@ -47,7 +47,7 @@ impl Candidacy {
     pub const MEMBER: Self = Self(0);
 }
 
-#[derive(Clone, Debug, Default, Hash)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Leases {
     /// The roles that the application campaigns for, by ticket.
     wanted: BTreeMap<u32, String>,
@@ -60,7 +60,7 @@ pub(super) struct Leases {
 }
 
 /// A removed seat that may still use a lease.
-#[derive(Clone, Debug, Hash)]
+#[derive(Clone, Debug)]
 struct Predecessor {
     /// This process's seat for the same role.
     ticket: u32,
@@ -69,7 +69,7 @@ struct Predecessor {
     expires_at: Instant,
 }
 
-#[derive(Clone, Copy, Debug, Default, Hash)]
+#[derive(Clone, Copy, Debug, Default)]
 struct Leave {
     is_released: bool,
     /// The node has begun to leave too. If it is a member again after that, it has rejoined.

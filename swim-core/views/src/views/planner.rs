@@ -21,7 +21,7 @@ const MAX_QUIET_PERIODS: u32 = 6;
 const REMOVAL_LEN: usize = 3;
 const UPDATE_LEN: usize = 8;
 
-#[derive(Clone, Debug, Default, Hash)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Planner {
     /// The latest intent of each member that has asked this voter recently.
     intents: BTreeMap<NodeId, Heard>,
@@ -29,7 +29,7 @@ pub(super) struct Planner {
     backoff_until: Instant,
 }
 
-#[derive(Clone, Debug, Hash)]
+#[derive(Clone, Debug)]
 struct Heard {
     run: u32,
     intent: Intent,
@@ -38,7 +38,7 @@ struct Heard {
 
 /// A change that waits for a quiet period, so that correlated failures become one view change. This
 /// takes the place of Rapid's cut detector (section 4.2).
-#[derive(Clone, Debug, Hash)]
+#[derive(Clone, Debug)]
 struct Pending {
     change: Change,
     since: Instant,

@@ -26,7 +26,7 @@ const MAX_ATTEMPTS: u8 = 12;
 /// One in this many renewals also goes to a random member, which may know of a later bootstrap.
 const RENEWALS_PER_LOOKUP: u64 = 8;
 
-#[derive(Clone, Debug, Default, Hash)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Renewal {
     /// For each voter, the time of the latest request that it granted in this view. Latest first.
     grants: Vec<(NodeId, Instant)>,

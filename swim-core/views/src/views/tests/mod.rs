@@ -1,1 +1,131 @@
-//! Tests
+//! Tests of the layer without a node, in which each frame is delivered or lost by hand. Whole
+//! clusters are tested in the simulator.
+
+mod exhaustive;
+mod hostile;
+mod safety;
+mod wire;
+
+use swim_protocol::Status;
+
+use super::*;
+use crate::frame::{Intent, Paxos, Request};
+use crate::view::Removal;
+
+const START: Instant = Instant::from_secs(100);
+const LEASE: Duration = Duration::from_secs(4);
+const SECOND: Duration = Duration::from_secs(1);
+
+/// A member table in which every member is alive.
+struct AllAlive;
+
+impl Table for AllAlive {
+    fn status(&self, _: NodeId) -> Option<Status> {
+        Some(Status::Alive)
+    }
+
+    fn next_after(&self, _: NodeId) -> Option<NodeId> {
+        None
+    }
+}
+
+fn id(number: usize) -> NodeId {
+    NodeId::new(number as u64)
+}
+
+fn start(number: usize, saved: Option<&[u8]>, seed: u64) -> Views {
+    Views::start(id(number), Label::default(), Settings::default(), saved, seed, START)
+}
+
+/// Members that share view 1, in which the first three vote, with their files. None has a lease.
+fn members(count: usize) -> Vec<(Views, Vec<u8>)> {
+    let mut members: Vec<_> = (0..count).map(|number| start(number, None, number as u64)).collect();
+    let seats: Vec<_> = members.iter().map(Views::member_seat).collect();
+    let voters = seats.iter().filter_map(Seat::voter).take(3).collect();
+    let view = View { cluster: 1, number: 1, lease_millis: 4_000, voters, seats };
+    members.iter_mut().for_each(|member| member.replace_view(view.clone()));
+    let with_file = |mut member: Views| {
+        let file = member.save().expect("a new voter saves its id");
+        (member, file)
+    };
+    members.into_iter().map(with_file).collect()
+}
+
+/// One of these members, some time later, when its initial wait is over.
+fn established(count: usize, number: usize) -> Views {
+    let mut member = members(count).swap_remove(number).0;
+    member.advance(START.after(10 * SECOND));
+    member.grant_quorum();
+    member
+}
+
+impl Views {
+    fn member_seat(&self) -> Seat {
+        let (id, run, disk) = (self.id, self.run, Some(self.disk_id));
+        Seat { id, run, ticket: 0, role: ALL_MEMBERS.into(), disk }
+    }
+
+    /// Completes all saves, and returns the last state.
+    fn save(&mut self) -> Option<Vec<u8>> {
+        let mut file = None;
+        while let Some(bytes) = self.poll_save() {
+            file = Some(bytes);
+            self.end_save(&AllAlive, true, self.now);
+        }
+        file
+    }
+
+    /// A frame from a member that has the same view.
+    fn receive(&mut self, from: usize, body: Body) {
+        let View { cluster, number, .. } = self.view;
+        self.receive_frame(from, Frame { cluster, number, has_quorum: true, body });
+    }
+
+    fn receive_frame(&mut self, from: usize, frame: Frame) {
+        self.handle_frame(&AllAlive, id(from), frame, true);
+        self.drain_loopback(&AllAlive);
+    }
+
+    /// All voters grant a request of this moment.
+    fn grant_quorum(&mut self) {
+        for voter in self.view.voters.clone() {
+            self.handle_grant(voter.id, self.stamp());
+        }
+    }
+
+    fn pass(&mut self, time: Duration) {
+        self.advance(self.now.after(time));
+    }
+
+    fn sent(&mut self) -> Vec<Body> {
+        self.outbox.drain(..).map(|(_, frame)| frame.body).collect()
+    }
+
+    fn leads(&self) -> bool {
+        self.leadership(Candidacy::MEMBER, self.now).is_some()
+    }
+
+    /// A change that keeps the voters.
+    fn change(&self, removed: &[(u16, bool)], added: &[Seat]) -> Change {
+        let removal = |&(position, is_released): &(u16, bool)| Removal { position, is_released };
+        let removed = removed.iter().map(removal).collect();
+        Change {
+            removed,
+            updated: Vec::new(),
+            added: added.into(),
+            voters: self.view.voters.clone(),
+        }
+    }
+
+    fn learn(&mut self, change: Change) {
+        self.receive(1, Body::Chosen { parent: self.view.number, change });
+    }
+}
+
+fn renew(intent: Intent) -> Body {
+    Body::Renew { stamp: 0, run: 0, intent }
+}
+
+fn join() -> Intent {
+    Intent::Request(Request { disk: None, candidacies: Vec::new(), last_ticket: 0 })
+}

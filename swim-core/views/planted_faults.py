@@ -1,0 +1,58 @@
+#!/usr/bin/env python3
+"""Breaks each safety rule of swim-views in a copy of the crate, and checks that a test fails."""
+
+import pathlib
+import re
+import subprocess
+import sys
+import tempfile
+
+CRATE = pathlib.Path(__file__).resolve().parent
+ROOT = CRATE.parent.parent
+# A description, a file, the code of the rule, and what replaces it.
+FAULTS = [
+    ('a proposer ignores an earlier vote', 'paxos.rs',
+     'adopted.or_else(|| self.plan(table))', 'self.plan(table).or(adopted)'),
+    ('a voter grants after it has voted', 'renewal.rs',
+     'self.is_voter() && self.vote.accepted.is_none()', 'self.is_voter()'),
+    ('no wait after a removal', 'leases.rs', 'is_ready && !must_wait', 'is_ready'),
+    ('no wait after a join', 'leases.rs', 'unwrap_or(&expired_at)', 'unwrap_or(&self.now)'),
+    ('no wait after skipped views', 'mod.rs', 'self.leases.restart_waits();', ''),
+    ('a lease counts from the answer', 'renewal.rs', '.before(age)', ''),
+    ('a voter without its file votes', 'mod.rs',
+     'self.view.voters.contains(&self.voter())', 'self.view.has_voter(self.id)'),
+    ('a vote leaves before it is saved', 'mod.rs', '|| self.is_saved() {', '|| true {'),
+]
+
+
+def failing_tests(workspace):
+    command = ['cargo', 'test', '--package', 'swim-views', '--lib', '--config',
+               'profile.dev.package.swim-views.opt-level=0', '--target-dir',
+               ROOT / 'target/planted', '--', '--skip', 'exhaustive', '--skip', 'hostile']
+    result = subprocess.run(command, cwd=workspace, capture_output=True, text=True, check=False)
+    if 'test result:' not in result.stdout:
+        sys.exit(result.stderr)
+    return re.findall(r'^test \S*::(\w+) \.\.\. FAILED', result.stdout, re.MULTILINE)
+
+
+def main():
+    with tempfile.TemporaryDirectory() as workspace:
+        subprocess.run(f'git ls-files -z | tar -c --null -T - | tar -x -C {workspace}',
+                       shell=True, cwd=ROOT, check=True)
+        sources = pathlib.Path(workspace, CRATE.relative_to(ROOT), 'src/views')
+        (sources / 'mod.rs').touch()
+        if failing_tests(workspace):
+            sys.exit('tests fail without a planted fault')
+        for description, name, rule, fault in FAULTS:
+            original = (sources / name).read_text()
+            if original.count(rule) != 1:
+                sys.exit(f'{name} must contain `{rule}` exactly once')
+            (sources / name).write_text(original.replace(rule, fault))
+            failed = failing_tests(workspace)
+            (sources / name).write_text(original)
+            if not failed:
+                sys.exit(f'no test fails if {description}')
+            print(f'{description}: {", ".join(failed)}')
+
+
+main()

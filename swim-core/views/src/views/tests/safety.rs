@@ -1,0 +1,195 @@
+//! One test for each rule that the guarantees rest on. `planted_faults.py` breaks each rule, and
+//! checks that a test fails.
+
+use super::*;
+use crate::frame::Page;
+
+#[test]
+fn a_proposer_adopts_the_highest_change_that_a_voter_has_accepted() {
+    let mut proposer = established(4, 0);
+    proposer.receive(9, renew(join()));
+    proposer.receive(1, Body::Paxos(Paxos::Reject((5, id(1)))));
+    proposer.begin_round();
+    proposer.send_round();
+    proposer.save();
+    proposer.sent();
+
+    let earlier = proposer.change(&[(3, false)], &[]);
+    let promise = Paxos::Promise((6, id(0)), Some(((5, id(1)), earlier.clone())));
+    proposer.receive(2, Body::Paxos(promise));
+    let sent = proposer.sent();
+    assert!(matches!(&sent[0], Body::Paxos(Paxos::Accept(_, it)) if *it == earlier), "{sent:?}");
+}
+
+#[test]
+fn a_voter_grants_no_lease_after_it_has_accepted_a_change_even_after_a_restart() {
+    let mut voter = established(4, 0);
+    voter.receive(3, renew(Intent::Stay));
+    assert!(matches!(voter.sent()[..], [Body::Grant { .. }]));
+
+    voter.receive(1, Body::Paxos(Paxos::Accept((1, id(1)), voter.change(&[(3, false)], &[]))));
+    let restarted = start(0, voter.save().as_deref(), 77);
+    for mut voter in [voter, restarted] {
+        voter.sent();
+        voter.receive(3, renew(Intent::Stay));
+        assert!(voter.sent().is_empty());
+    }
+}
+
+#[test]
+fn a_successor_waits_for_the_lease_of_a_removed_leader_unless_it_was_released() {
+    for is_released in [true, false] {
+        let mut successor = established(3, 1);
+        successor.learn(successor.change(&[(0, is_released)], &[]));
+        successor.grant_quorum();
+        assert_eq!(successor.leads(), is_released);
+        successor.pass(LEASE + Duration::from_millis(249));
+        successor.grant_quorum();
+        assert_eq!(successor.leads(), is_released, "clocks may be wrong by 3 %");
+        successor.pass(Duration::from_millis(1));
+        assert!(successor.leads());
+    }
+}
+
+#[test]
+fn only_the_keys_of_a_removed_member_are_interrupted() {
+    let mut member = established(3, 1);
+    let owned = |member: &Views| -> Vec<u8> {
+        let owns = |key: &u8| member.ownership(Candidacy::MEMBER, &[*key], member.now).is_some();
+        (0..100).filter(owns).collect()
+    };
+    let before = owned(&member);
+    member.learn(member.change(&[(2, false)], &[]));
+    assert_eq!(owned(&member), before);
+    member.pass(5 * SECOND);
+    member.grant_quorum();
+    assert!(owned(&member).len() > before.len() && !before.is_empty());
+}
+
+#[test]
+fn a_new_candidate_waits_for_the_leases_from_before_its_time() {
+    let mut member = established(3, 0);
+    let candidacy = member.campaign("job", member.now).unwrap();
+    let seat = Seat { ticket: 1, role: "job".into(), disk: None, ..member.member_seat() };
+    member.learn(member.change(&[], &[seat]));
+    member.pass(4 * SECOND);
+    member.grant_quorum();
+    assert!(member.leads() && member.leadership(candidacy, member.now).is_none());
+    member.pass(SECOND);
+    assert_eq!(member.leadership(candidacy, member.now).map(|lease| lease.token), Some(2));
+}
+
+#[test]
+fn a_member_that_has_skipped_views_waits() {
+    let mut member = established(3, 0);
+    assert!(member.leads());
+    let part = View { number: 100, ..member.view.clone() };
+    member.receive(1, Body::Page(Page { offset: 0, total: 3, part }));
+    member.pass(4 * SECOND);
+    member.grant_quorum();
+    assert!(!member.leads());
+    member.pass(SECOND);
+    assert!(member.leads());
+}
+
+#[test]
+fn a_lease_counts_from_the_request_and_needs_a_majority() {
+    let mut member = established(3, 0);
+    member.pass(10 * SECOND);
+    let (asked_at, stamp) = (member.now, member.stamp());
+    member.pass(3 * SECOND);
+    for voter in [1, 1, 7] {
+        member.receive(voter, Body::Grant { stamp });
+        assert!(!member.has_quorum(member.now));
+    }
+    member.receive(2, Body::Grant { stamp });
+    let lease = member.leadership(Candidacy::MEMBER, member.now).unwrap();
+    assert_eq!(lease.expires_at, asked_at.after(LEASE));
+}
+
+#[test]
+fn a_member_without_its_own_intact_file_is_a_new_voter() {
+    let mut all = members(3);
+    let (other_file, (voter, file)) = (all.remove(1).1, all.remove(0));
+    assert!(start(0, Some(&file), 77).is_voter());
+
+    let settings = Settings::default();
+    let relabelled = Views::start(id(0), Label::new("other"), settings, Some(&file), 77, START);
+    let mut cases = vec![
+        (start(0, None, 77), Restored::Missing),
+        (start(0, Some(&other_file), 77), Restored::Foreign),
+        (relabelled, Restored::Foreign),
+    ];
+    for position in 0..file.len() {
+        let mut damaged = file.clone();
+        damaged[position] ^= 4;
+        cases.push((start(0, Some(&damaged), 77), Restored::Damaged));
+        cases.push((start(0, Some(&file[..position]), 77), Restored::Damaged));
+    }
+    for (mut member, expected) in cases {
+        assert_eq!(member.restored(), expected);
+        member.replace_view(voter.view.clone());
+        member.save();
+        member.receive(1, Body::Paxos(Paxos::Prepare((1, id(1)))));
+        member.receive(1, renew(Intent::Stay));
+        member.save();
+        assert!(!member.is_voter() && member.sent().is_empty());
+    }
+}
+
+#[test]
+fn a_vote_leaves_only_when_it_is_on_disk() {
+    let mut voter = established(3, 0);
+    voter.receive(1, Body::Paxos(Paxos::Prepare((1, id(1)))));
+    assert!(voter.poll_save().is_some());
+    // This vote is not in the save that is running.
+    voter.receive(1, Body::Paxos(Paxos::Accept((1, id(1)), voter.change(&[(2, false)], &[]))));
+    assert!(voter.sent().is_empty() && voter.poll_save().is_none());
+    voter.end_save(&AllAlive, true, voter.now);
+    assert!(matches!(voter.sent()[..], [Body::Paxos(Paxos::Promise(..))]));
+
+    assert!(voter.poll_save().is_some());
+    voter.end_save(&AllAlive, false, voter.now);
+    assert_eq!(voter.disk_status(voter.now), DiskStatus::Failed);
+    assert!(voter.sent().is_empty() && voter.poll_save().is_none());
+    voter.pass(SECOND);
+    assert!(voter.poll_save().is_some());
+    voter.pass(6 * SECOND);
+    assert_eq!(voter.disk_status(voter.now), DiskStatus::Hung);
+    voter.end_save(&AllAlive, true, voter.now);
+    assert!(matches!(voter.sent()[..], [Body::Paxos(Paxos::Accepted(_))]));
+}
+
+#[test]
+fn a_late_request_releases_no_newer_candidacy() {
+    let mut voter = established(3, 0);
+    let member = voter.view.seats[2].clone();
+    let seat = Seat { ticket: 2, role: "job".into(), disk: None, ..member.clone() };
+    voter.learn(voter.change(&[], &[seat]));
+    for (last_ticket, expected) in [(1, None), (2, Some(voter.change(&[(3, true)], &[])))] {
+        let request = Request { disk: member.disk, candidacies: Vec::new(), last_ticket };
+        voter.receive(
+            2,
+            Body::Renew { stamp: 0, run: member.run, intent: Intent::Request(request) },
+        );
+        assert_eq!(voter.plan(&AllAlive), expected);
+    }
+}
+
+/// Both clusters have the same label and the same names, so the file looks right.
+#[test]
+fn a_file_from_another_cluster_does_not_take_this_one_over() {
+    let mut member = established(3, 1);
+    let (mut stranger, _) = members(3).swap_remove(0);
+    stranger.view = View { cluster: 3, number: 1_000, ..stranger.view };
+    let page = |view: &View, has_quorum| {
+        let body = Body::Page(Page { offset: 0, total: 3, part: view.clone() });
+        Frame { cluster: view.cluster, number: view.number, has_quorum, body }
+    };
+    member.receive_frame(0, page(&stranger.view, false));
+    assert_eq!(member.view.number, 1);
+
+    assert!(stranger.is_voter());
+    stranger.receive_frame(1, page(&member.view, true));
+    assert!(stranger.view == member.view && !stranger.is_voter());
+}
