@@ -6,7 +6,8 @@
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 
-readonly LIBRARIES=(swim-protocol swim-messages swim-state swim-trace swim-tokio swim-services)
+readonly LIBRARIES=(swim-protocol swim-messages swim-state swim-trace swim-views swim-tokio
+    swim-services)
 readonly WITH_PROGRAMS=("${LIBRARIES[@]}" swim-serf)
 target=$(realpath "${CARGO_TARGET_DIR:-target}")/published
 readonly target archives=$target/package
