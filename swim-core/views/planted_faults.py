@@ -12,7 +12,7 @@ ROOT = CRATE.parent.parent
 # A description, a file, the code of the rule, and what replaces it.
 FAULTS = [
     ('a proposer ignores an earlier vote', 'paxos.rs',
-     'adopted.or_else(|| self.plan(table))', 'self.plan(table).or(adopted)'),
+     'adopted.or_else(|| self.plan(table, &promised))', 'self.plan(table, &promised).or(adopted)'),
     ('a voter grants after it has voted', 'renewal.rs',
      'self.is_voter() && self.vote.accepted.is_none()', 'self.is_voter()'),
     ('no wait after a removal', 'leases.rs', 'is_ready && !must_wait', 'is_ready'),

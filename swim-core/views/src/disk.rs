@@ -4,7 +4,7 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use swim_protocol::{Instant, Label, NodeId};
+use swim_protocol::{Instant, KeyId, Label, NodeId};
 
 use crate::frame::Vote;
 use crate::view::{View, Voter};
@@ -41,7 +41,8 @@ pub enum Restored {
     Missing,
     /// The state has a wrong checksum or an unknown format.
     Damaged,
-    /// The state was saved by another member, or under another cluster label.
+    /// The state was saved by another member, or in another cluster: under another label, or with
+    /// a key that this member does not have.
     Foreign,
 }
 
@@ -49,9 +50,19 @@ pub enum Restored {
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Saved {
     pub label: Label,
+    /// The primary key at the time of the save.
+    pub key: KeyId,
     pub voter: Voter,
     pub view: View,
     pub vote: Vote,
+}
+
+/// The member that saved state must belong to. A cluster is identified by its label and its keys.
+pub(crate) struct Owner {
+    pub id: NodeId,
+    pub label: Label,
+    pub primary_key: KeyId,
+    pub keys: Vec<KeyId>,
 }
 
 /// Tracks which version of the state is on disk. One save runs at a time.
@@ -75,7 +86,7 @@ impl Saved {
         Some(bytes)
     }
 
-    pub(crate) fn decode(bytes: Option<&[u8]>, id: NodeId, label: Label) -> Result<Self, Restored> {
+    pub(crate) fn decode(bytes: Option<&[u8]>, owner: &Owner) -> Result<Self, Restored> {
         let bytes = bytes.ok_or(Restored::Missing)?;
         let (content, checksum) = bytes.split_last_chunk().ok_or(Restored::Damaged)?;
         if crc32fast::hash(content) != u32::from_le_bytes(*checksum) {
@@ -86,7 +97,10 @@ impl Saved {
         if saved.view.number != 0 && !saved.view.is_valid() {
             return Err(Restored::Damaged);
         }
-        if saved.voter.id != id || saved.label != label {
+        if saved.voter.id != owner.id
+            || saved.label != owner.label
+            || !owner.keys.contains(&saved.key)
+        {
             return Err(Restored::Foreign);
         }
         Ok(saved)

@@ -37,10 +37,10 @@ pub enum BootstrapError {
         /// The number of that view.
         number: u64,
     },
-    /// This member has peers or seeds, but does not know yet whether they have a view.
+    /// A seed is not a live member, or the peers have not said yet whether they have a view.
     #[error(
-        "cannot tell whether the cluster already has a view, because no other member has \
-         responded yet; check the connection to the seeds, and try again"
+        "cannot tell whether the cluster already has a view, because a seed or the other members \
+         have not responded yet; start all seeds, and try again"
     )]
     PeersUnknown,
     /// [`Settings::may_vote`](crate::Settings::may_vote) is off.

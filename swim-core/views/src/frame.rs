@@ -19,10 +19,8 @@ pub(crate) const MAX_SEATS_LEN: usize = 864;
 pub(crate) struct Frame {
     /// The sender's view.
     #[serde(with = "postcard::fixint::le")]
-    pub cluster: u32,
+    pub lineage: u32,
     pub number: u64,
-    /// Whether the sender has a quorum.
-    pub has_quorum: bool,
     pub body: Body,
 }
 
@@ -34,12 +32,17 @@ pub(crate) enum Body {
         stamp: u32,
         #[serde(with = "postcard::fixint::le")]
         run: u32,
+        /// That of the sender's node, by which a voter recognizes late frames of a former process.
+        #[serde(with = "postcard::fixint::le")]
+        generation: u16,
         intent: Intent,
     },
     /// The view is the sender's too, and it has not accepted a successor.
     Grant {
         #[serde(with = "postcard::fixint::le")]
         stamp: u32,
+        /// The sender has the view on disk.
+        is_saved: bool,
     },
     /// Only tells the receiver the sender's view, and the cookie to fetch it with.
     Hint {

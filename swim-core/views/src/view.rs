@@ -28,8 +28,9 @@ pub(crate) const LEASE_MILLIS: RangeInclusive<u32> = 500..=3_600_000;
 /// [`Lease`](crate::Lease).
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct View {
-    /// Chosen at random by the first bootstrap, and kept by forced ones. Zero without a view.
-    pub(crate) cluster: u32,
+    /// Chosen at random by each bootstrap, so that views of two bootstraps never mix, even if their
+    /// numbers meet. Zero without a view.
+    pub(crate) lineage: u32,
     /// Zero without a view.
     pub(crate) number: u64,
     pub(crate) lease_millis: u32,
@@ -131,7 +132,7 @@ impl View {
     }
 
     pub(crate) const fn none(lease_millis: u32) -> Self {
-        Self { cluster: 0, number: 0, lease_millis, voters: Vec::new(), seats: Vec::new() }
+        Self { lineage: 0, number: 0, lease_millis, voters: Vec::new(), seats: Vec::new() }
     }
 
     pub(crate) fn leading_seat(&self, role: &str) -> Option<&Seat> {
@@ -155,7 +156,7 @@ impl View {
     /// Checks what the layer relies on in a view from the network or the disk.
     pub(crate) fn is_valid(&self) -> bool {
         let voters: BTreeSet<_> = self.voters().collect();
-        self.cluster != 0
+        self.lineage != 0
             && self.number != 0
             && LEASE_MILLIS.contains(&self.lease_millis)
             && (1..=MAX_VOTERS).contains(&voters.len())
@@ -201,15 +202,17 @@ impl Seat {
         self.disk.map(|disk| Voter { id: self.id, disk })
     }
 
-    /// An upper bound of its length on the wire.
+    /// An upper bound of its length on the wire: 10 bytes for the id, 5 for the run, 1 for the length
+    /// of the role, and 7 or 6 for the ticket and the disk.
     pub(crate) fn max_encoded_len(&self) -> usize {
         if self.is_member() { 23 } else { 22 + self.role.len() }
     }
 
     pub(crate) fn is_valid(&self) -> bool {
-        match self.is_member() {
-            true => self.role == ALL_MEMBERS,
-            false => is_valid_role(&self.role) && self.disk.is_none(),
+        if self.is_member() {
+            self.role == ALL_MEMBERS
+        } else {
+            is_valid_role(&self.role) && self.disk.is_none()
         }
     }
 }

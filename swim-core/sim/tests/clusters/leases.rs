@@ -208,6 +208,22 @@ fn simultaneous_bootstraps_merge_before_any_lease_is_held() -> Outcome {
 }
 
 #[test]
+fn slow_disks_do_not_make_voters_duel_for_ever() -> Outcome {
+    for seed in seeds(0..4) {
+        let views = ViewScenario { max_save_time: 4 * SECOND, ..ViewScenario::default() };
+        let mut cluster = joined("slow_disks_do_not_make_voters_duel_for_ever", seed, 5, views);
+        cluster.run_for(10 * SECOND)?;
+        cluster.bootstrap_views(0, Bootstrap::First).unwrap().unwrap();
+        cluster.run_for(60 * SECOND)?;
+        cluster.kill(0);
+        cluster.expect_within(180 * SECOND, "a new leader", |cluster| {
+            (1..5).any(|node| cluster.holds(node, Right::LEADER))
+        })?;
+    }
+    Ok(())
+}
+
+#[test]
 fn only_chosen_members_vote() -> Outcome {
     let views = ViewScenario { voting_nodes: 3, ..ViewScenario::default() };
     let mut cluster = joined("only_chosen_members_vote", 0, 7, views);

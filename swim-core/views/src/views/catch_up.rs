@@ -1,6 +1,7 @@
 //! Catching up: a member that lags fetches the changes that it lacks, or the whole view in pages.
 
 use alloc::collections::VecDeque;
+use alloc::vec::Vec;
 
 use swim_protocol::{Instant, NodeId};
 
@@ -30,16 +31,10 @@ pub(super) struct CatchUp {
 }
 
 impl Views {
-    /// Whether a view that a peer has should replace the current one.
-    ///
-    /// Within a cluster, the greater number wins. A view of another cluster counts only if it has a
-    /// quorum, so that a state file that was copied from elsewhere cannot take this cluster over.
-    pub(super) fn should_adopt(&self, cluster: u32, number: u64, has_quorum: bool) -> bool {
-        let is_later = number > self.view.number;
-        if cluster == self.view.cluster || self.view().is_none() {
-            return is_later;
-        }
-        has_quorum && (is_later || !self.has_quorum(self.now))
+    /// Whether this member's view is to be replaced by the given one. The number decides, also
+    /// between two bootstraps, so that tokens never fall.
+    pub(super) fn is_older_than(&self, number: u64, lineage: u32) -> bool {
+        (self.view.number, self.view.lineage) < (number, lineage)
     }
 
     pub(super) fn fetch(&mut self, from: NodeId) {
@@ -55,9 +50,9 @@ impl Views {
         self.send(from, Body::Fetch { cookie, loading });
     }
 
-    /// `parent` is the number of the requester's view, if that belongs to this cluster.
+    /// `parent` is the number of the requester's view, if that is of the same lineage.
     pub(super) fn handle_fetch(&mut self, from: NodeId, parent: Option<u64>, loading: (u64, u16)) {
-        if parent.unwrap_or(0) >= self.view.number {
+        if self.view().is_none() || parent >= Some(self.view.number) {
             return;
         }
         let chosen = parent.and_then(|parent| {
@@ -72,12 +67,16 @@ impl Views {
     }
 
     fn page(&self, offset: u16) -> Page {
+        let mut seats = Vec::new();
         let mut len = 0;
-        let seats = self.view.seats.iter().skip(offset.into()).take_while(|seat| {
+        for seat in self.view.seats.iter().skip(offset.into()) {
             len += seat.max_encoded_len();
-            len <= MAX_SEATS_LEN
-        });
-        let (seats, voters) = (seats.cloned().collect(), self.view.voters.clone());
+            if len > MAX_SEATS_LEN {
+                break;
+            }
+            seats.push(seat.clone());
+        }
+        let voters = self.view.voters.clone();
         let total = self.view.seats.len() as u16;
         Page { offset, total, part: View { seats, voters, ..self.view } }
     }
@@ -88,11 +87,12 @@ impl Views {
             self.stats.frames_rejected += 1;
             return;
         }
-        let is_same = |view: &View| (view.cluster, view.number) == (part.cluster, part.number);
+        let is_same = |view: &View| (view.lineage, view.number) == (part.lineage, part.number);
         match &mut self.catch_up.loading {
             Some(view) if is_same(view) && view.seats.len() == usize::from(offset) => {
                 view.seats.extend(part.seats);
             }
+            // A repeated page must not restart the load.
             Some(view) if is_same(view) => return,
             loading if offset == 0 => *loading = Some(part),
             _ => return,
@@ -116,6 +116,7 @@ impl CatchUp {
         let is_waiting = now < self.next_fetch_at;
         match self.source {
             Some((peer, _)) if peer != from && is_waiting => {}
+            // If the same cookie were tried again at once, a refusal would repeat without end.
             Some(source) if source == (from, cookie) => {}
             _ => {
                 self.source = Some((from, cookie));

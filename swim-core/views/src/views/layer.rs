@@ -25,7 +25,7 @@ impl Layer for Views {
         let Some(frame) = received.frames().find(|frame| frame.kind == FRAME_KIND) else { return };
         let is_authentic =
             node.encryption_mode() == Some(EncryptionMode::Require) && received.sender != self.id;
-        let Some(frame) = frame.read::<Frame>().ok().filter(|_| is_authentic) else {
+        let (Ok(frame), true) = (frame.read::<Frame>(), is_authentic) else {
             self.stats.frames_rejected += 1;
             return;
         };
@@ -40,6 +40,9 @@ impl Layer for Views {
 
     fn handle_timeout<A: Address, S: Storage>(&mut self, node: &Node<A, S>, now: Instant) {
         self.advance(now);
+        if let Some(ring) = node.keys() {
+            self.set_primary_key(ring.primary());
+        }
         self.follow_lifecycle(node.lifecycle() == Lifecycle::Alive && !node.is_leave_pending());
         if self.now >= self.tick_at {
             self.tick(node);

@@ -203,7 +203,8 @@ impl Views {
         let can_vote = self.settings.may_vote && self.disk.is_usable(self.now);
         let disk = can_vote.then_some(self.disk_id);
         let seat = self.view.seats.iter().find(|seat| self.is_own(seat) && seat.is_member());
-        if seat.is_some_and(|seat| seat.disk == disk) && ready_at.keys().skip(1).eq(wanted.keys()) {
+        let seated_candidacies = ready_at.keys().filter(|&&ticket| ticket != 0);
+        if seat.is_some_and(|seat| seat.disk == disk) && seated_candidacies.eq(wanted.keys()) {
             return None;
         }
         let candidacies = wanted.iter().map(|(&ticket, role)| (ticket, role.clone())).collect();

@@ -14,10 +14,10 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use swim_protocol::storage::Storage;
-use swim_protocol::{Address, EncryptionMode, Instant, Label, Node, NodeId};
+use swim_protocol::{Address, EncryptionMode, Instant, KeyId, Label, Node, NodeId};
 
 use crate::CAPABILITY;
-use crate::disk::{Disk, DiskStatus, Restored, Saved};
+use crate::disk::{Disk, DiskStatus, Owner, Restored, Saved};
 use crate::error::{BootstrapError, StartError};
 use crate::frame::{Body, Frame, Vote};
 use crate::table::Table;
@@ -48,7 +48,8 @@ pub struct Settings {
     /// zones, allow only three or five members to vote. Default: true.
     pub may_vote: bool,
     /// How long a lease lasts, and so how long the successor of a failed leader waits. The value of
-    /// the member that bootstraps applies to all. From 500 ms to one hour. Default: 4 s.
+    /// the member that bootstraps applies to all. From 500 ms to one hour, and at least eight times
+    /// the round trip to the voters and the time of a save. Default: 4 s.
     pub lease_duration: Duration,
     /// A voter proposes a view once the membership has been unchanged and without suspects for this
     /// time, but waits at most six times as long. Default: 1 s.
@@ -77,7 +78,8 @@ pub enum Bootstrap {
     /// Replaces the view after a majority of its voters has been permanently lost.
     ///
     /// If that majority is in fact still running, for example behind a partition, both sides grant
-    /// leases until they meet.
+    /// leases until they meet. If the former view is known, its lease duration is kept as a minimum.
+    /// If not, wait for that time first.
     Force,
 }
 
@@ -106,6 +108,7 @@ pub struct Stats {
 pub struct Views {
     settings: Settings,
     label: Label,
+    primary_key: KeyId,
     id: NodeId,
     run: u32,
     disk_id: DiskId,
@@ -150,9 +153,10 @@ impl Views {
         now: Instant,
     ) -> Result<Self, StartError> {
         let config = node.config();
-        if node.encryption_mode() != Some(EncryptionMode::Require) {
+        let (Some(ring), Some(EncryptionMode::Require)) = (node.keys(), node.encryption_mode())
+        else {
             return Err(StartError::EncryptionRequired);
-        }
+        };
         if node.local().capabilities & CAPABILITY == 0 {
             return Err(StartError::MissingCapability);
         }
@@ -162,7 +166,13 @@ impl Views {
         if !LEASE_MILLIS.contains(&lease_millis(&settings)) {
             return Err(StartError::InvalidLeaseDuration);
         }
-        Ok(Self::start(node.id(), config.label, settings, saved, seed, now))
+        let owner = Owner {
+            id: node.id(),
+            label: config.label,
+            primary_key: ring.primary(),
+            keys: ring.ids().collect(),
+        };
+        Ok(Self::start(&owner, settings, saved, seed, now))
     }
 
     /// Creates a view with this member as its only member and voter, and returns its number. All
@@ -185,7 +195,7 @@ impl Views {
         now: Instant,
     ) -> Result<u64, BootstrapError> {
         self.advance(now);
-        let has_missing_seeds = node.is_alone() && node.seed_count().missing > 0;
+        let has_missing_seeds = node.seed_count().missing > 0;
         self.check_bootstrap(node, purpose, has_missing_seeds)?;
         Ok(self.create_view(node, unix_time))
     }
@@ -218,8 +228,14 @@ impl Views {
         if !self.disk.begin_save(self.now) {
             return None;
         }
-        let (view, vote) = (self.view.clone(), self.vote.clone());
-        Saved { label: self.label, voter: self.voter(), view, vote }.encode()
+        let saved = Saved {
+            label: self.label,
+            key: self.primary_key,
+            voter: self.voter(),
+            view: self.view.clone(),
+            vote: self.vote.clone(),
+        };
+        saved.encode()
     }
 
     /// Reports whether the state from [`poll_save`](Self::poll_save) is now durable. After a
@@ -249,8 +265,7 @@ impl Views {
     }
 
     fn start(
-        id: NodeId,
-        label: Label,
+        owner: &Owner,
         settings: Settings,
         saved: Option<&[u8]>,
         seed: u64,
@@ -258,8 +273,9 @@ impl Views {
     ) -> Self {
         let mut views = Self {
             settings,
-            label,
-            id,
+            label: owner.label,
+            primary_key: owner.primary_key,
+            id: owner.id,
             run: 0,
             disk_id: 0,
             restored: Restored::Intact,
@@ -280,8 +296,9 @@ impl Views {
             stats: Stats::default(),
         };
         views.run = views.draw() as u32;
-        match Saved::decode(saved, id, label) {
+        match Saved::decode(saved, owner) {
             Ok(saved) => {
+                views.primary_key = saved.key;
                 views.disk_id = saved.voter.disk;
                 views.vote = saved.vote;
                 if saved.view.number > 0 {
@@ -290,7 +307,10 @@ impl Views {
             }
             Err(reason) => {
                 views.restored = reason;
-                views.become_new_voter();
+                views.disk_id = views.draw() as u32;
+                if settings.may_vote {
+                    views.disk.note_new_id();
+                }
             }
         }
         views
@@ -327,14 +347,15 @@ impl Views {
     fn create_view(&mut self, table: &dyn Table, unix_time: Duration) -> u64 {
         let micros = u64::try_from(unix_time.as_micros()).unwrap_or(u64::MAX);
         let number = micros.max(self.greatest_known_number().saturating_add(MIN_BOOTSTRAP_GAP));
-        let cluster = self.view().map(|view| view.cluster);
-        let cluster = cluster.unwrap_or_else(|| self.draw() as u32 | 1);
+        let lineage = self.draw() as u32 | 1;
+        // Leases on the former view may still be running, and the waits must cover them.
+        let lease_millis = lease_millis(&self.settings).max(self.view.lease_millis);
         let disk = Some(self.disk_id);
         let seat = Seat { id: self.id, run: self.run, ticket: 0, role: ALL_MEMBERS.into(), disk };
         self.replace_view(View {
-            cluster,
+            lineage,
             number,
-            lease_millis: lease_millis(&self.settings),
+            lease_millis,
             voters: [self.voter()].into(),
             seats: [seat].into(),
         });
@@ -361,39 +382,39 @@ impl Views {
         frame: Frame,
         is_cookie_valid: bool,
     ) {
-        let Frame { cluster, number, has_quorum, body } = frame;
-        let is_same_cluster = cluster == self.view.cluster;
-        let is_current = is_same_cluster && number == self.view.number;
+        let Frame { lineage, number, body } = frame;
+        let is_same_lineage = lineage == self.view.lineage;
+        let is_current = is_same_lineage && number == self.view.number;
         if from != self.id {
             self.catch_up.note_peer(number);
         }
         match body {
-            Body::Renew { stamp, run, intent } => {
-                if is_same_cluster || number == 0 {
+            Body::Renew { stamp, run, generation, intent } => {
+                if table.generation(from) == Some(generation) {
                     self.note_intent(table, from, run, intent);
                 }
                 self.handle_renew(from, stamp, is_current);
             }
-            Body::Grant { stamp } if is_current => self.handle_grant(from, stamp),
+            Body::Grant { stamp, is_saved } if is_current => {
+                self.handle_grant(from, stamp, is_saved)
+            }
             Body::Hint { cookie } => self.catch_up.note_cookie(from, cookie, self.now),
             Body::Fetch { loading, .. } if is_cookie_valid => {
-                self.handle_fetch(from, is_same_cluster.then_some(number), loading);
+                self.handle_fetch(from, is_same_lineage.then_some(number), loading);
             }
             // The answer is much longer than the request, and could flood a spoofed address.
             Body::Fetch { .. } => self.send_hint(from),
-            Body::Chosen { parent, change } if is_same_cluster && parent == self.view.number => {
+            Body::Chosen { parent, change } if is_same_lineage && parent == self.view.number => {
                 self.apply_change(change);
             }
-            Body::Page(page)
-                if self.should_adopt(page.part.cluster, page.part.number, has_quorum) =>
-            {
+            Body::Page(page) if self.is_older_than(page.part.number, page.part.lineage) => {
                 self.handle_page(page);
             }
             Body::Paxos(message) if is_current => self.handle_paxos(table, from, message),
             Body::Paxos(_) => self.send_hint(from),
             Body::Grant { .. } | Body::Chosen { .. } | Body::Page(_) => {}
         }
-        if self.should_adopt(cluster, number, has_quorum) {
+        if self.is_older_than(number, lineage) {
             self.fetch(from);
         }
     }
@@ -425,8 +446,8 @@ impl Views {
     }
 
     fn send(&mut self, to: NodeId, body: Body) {
-        let View { cluster, number, .. } = self.view;
-        let frame = Frame { cluster, number, has_quorum: self.has_quorum(self.now), body };
+        let View { lineage, number, .. } = self.view;
+        let frame = Frame { lineage, number, body };
         if !matches!(frame.body, Body::Paxos(_)) || self.is_saved() {
             self.enqueue(to, frame);
         } else if self.held.len() < MAX_HELD_LEN {
@@ -465,10 +486,6 @@ impl Views {
 
     /// Moves to a view without knowing those in between.
     fn replace_view(&mut self, view: View) {
-        // This member could return to its former cluster, whose votes it is about to forget.
-        if self.view().is_some_and(|former| former.cluster != view.cluster) {
-            self.become_new_voter();
-        }
         self.catch_up.forget_changes();
         self.leases.restart_waits();
         self.renewal.forget_quorum();
@@ -489,11 +506,12 @@ impl Views {
         self.update_own_seats();
     }
 
-    fn become_new_voter(&mut self) {
-        self.disk_id = self.draw() as u32;
-        if self.settings.may_vote {
-            self.disk.note_new_id();
+    /// The saved state must follow a key rotation, or it would look foreign after a restart.
+    fn set_primary_key(&mut self, key: KeyId) {
+        if self.primary_key != key && self.uses_disk() {
+            self.disk.note_change();
         }
+        self.primary_key = key;
     }
 
     fn uses_disk(&self) -> bool {

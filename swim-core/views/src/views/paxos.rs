@@ -12,9 +12,6 @@ use crate::frame::{Ballot, Body, Paxos};
 use crate::table::Table;
 use crate::view::Change;
 
-/// A voter that sees a higher ballot does not propose for up to this many ticks.
-const MAX_BACKOFF_TICKS: u32 = 3;
-
 /// A round that this voter leads.
 #[derive(Clone, Debug, Hash)]
 pub(super) struct Round {
@@ -103,9 +100,8 @@ impl Views {
         self.vote.promised = ballot;
         self.disk.note_change();
         self.round = None;
-        // A random backoff ends duels between proposers.
-        let ticks = 1 + self.draw() as u32 % MAX_BACKOFF_TICKS;
-        self.planner.back_off_until(self.now.after(self.tick_interval() * ticks));
+        let random = self.draw();
+        self.planner.back_off(self.tick_interval(), random, self.now);
     }
 
     fn accept(&mut self, ballot: Ballot, change: Change) {
@@ -135,7 +131,8 @@ impl Views {
         }
         // A change that any voter has accepted may already be chosen, so it takes precedence.
         let adopted = highest.take().map(|(_, change)| change);
-        self.round = adopted.or_else(|| self.plan(table)).map(|change| Round {
+        let promised = core::mem::take(&mut round.answered);
+        self.round = adopted.or_else(|| self.plan(table, &promised)).map(|change| Round {
             ballot,
             phase: Phase::Accepting(change),
             answered: Vec::new(),

@@ -17,6 +17,10 @@ use crate::view::{
 const MAX_INTENTS: usize = 2 * MAX_SEATS;
 /// A change is proposed after this many quiet periods, even if the membership is not quiet.
 const MAX_QUIET_PERIODS: u32 = 6;
+/// A voter that sees a higher ballot does not propose for one to this many ticks, at first.
+const BACKOFF_TICKS: u32 = 3;
+/// Longer than a round on the slowest disk that does not count as hung.
+const MAX_BACKOFF: Duration = Duration::from_secs(20);
 /// Upper bounds of encoded lengths.
 const REMOVAL_LEN: usize = 3;
 const UPDATE_LEN: usize = 8;
@@ -27,6 +31,8 @@ pub(super) struct Planner {
     intents: BTreeMap<NodeId, Heard>,
     pending: Option<Pending>,
     backoff_until: Instant,
+    /// Ballots that were promised in this view.
+    backoff_count: u32,
 }
 
 #[derive(Clone, Debug)]
@@ -85,7 +91,7 @@ impl Views {
             return true;
         }
         let pending = self.planner.pending.take();
-        let Some(Plan { change, is_full, .. }) = self.draft(table) else { return false };
+        let Some(Plan { change, is_full, .. }) = self.draft(table, &[]) else { return false };
         let has_suspects = self.view.members().any(|id| table.status(id) == Some(Status::Suspect));
         let since = pending.as_ref().map_or(now, |pending| pending.since);
         let unchanged = pending.filter(|pending| pending.change == change && !has_suspects);
@@ -99,12 +105,12 @@ impl Views {
         now >= due.after(quiet_period.saturating_mul(rank as u32))
     }
 
-    /// The change that this voter would propose now.
-    pub(super) fn plan(&self, table: &dyn Table) -> Option<Change> {
-        self.draft(table).map(|plan| plan.change)
+    /// The change that this voter would propose now. The voters in `promised` have just responded.
+    pub(super) fn plan(&self, table: &dyn Table, promised: &[NodeId]) -> Option<Change> {
+        self.draft(table, promised).map(|plan| plan.change)
     }
 
-    fn draft(&self, table: &dyn Table) -> Option<Plan> {
+    fn draft(&self, table: &dyn Table, promised: &[NodeId]) -> Option<Plan> {
         let quorum_age = self.quorum_age()?;
         let mut plan =
             Plan { change: Change::default(), bytes_left: MAX_SEATS_LEN, is_full: false };
@@ -114,7 +120,7 @@ impl Views {
         if removed.is_empty() && updated.is_empty() && added.is_empty() {
             return None;
         }
-        plan.change.voters = self.choose_voters(&seats);
+        plan.change.voters = self.choose_voters(table, &seats, promised);
         Some(plan)
     }
 
@@ -192,12 +198,16 @@ impl Views {
         }
     }
 
-    /// An odd number of voters: the current ones that stay, and then the oldest members.
-    fn choose_voters(&self, seats: &[Seat]) -> Vec<Voter> {
+    /// An odd number of voters. Members that have just responded come first, because the last vote
+    /// must not go to one whose crash is still undetected. Then follow alive members before
+    /// suspects, current voters before others, and older members before newer ones.
+    fn choose_voters(&self, table: &dyn Table, seats: &[Seat], promised: &[NodeId]) -> Vec<Voter> {
         let current = &self.view.voters;
-        let eligible = || seats.iter().filter_map(Seat::voter);
-        let mut voters: Vec<_> = eligible().filter(|voter| current.contains(voter)).collect();
-        voters.extend(eligible().filter(|voter| !current.contains(voter)).take(MAX_VOTERS));
+        let mut voters: Vec<_> = seats.iter().filter_map(Seat::voter).collect();
+        voters.sort_by_cached_key(|voter| {
+            let is_alive = table.status(voter.id) == Some(Status::Alive);
+            (!promised.contains(&voter.id), !is_alive, !current.contains(voter))
+        });
         // If one of three voters has failed, it keeps its vote. It may return with its disk, and
         // then the cluster survives the loss of either of the other two.
         if voters.len() == 2 {
@@ -226,14 +236,20 @@ impl Planner {
         self.intents.retain(|_, heard| now.since(heard.at) < lease / 2);
     }
 
-    pub(super) fn back_off_until(&mut self, until: Instant) {
-        self.backoff_until = until;
+    /// Leaves time for the round with a higher ballot. The time doubles with each such round, so
+    /// that a duel of proposers ends however slow the disks and the network are.
+    pub(super) fn back_off(&mut self, tick: Duration, random: u64, now: Instant) {
+        let unit = tick.saturating_mul(2_u32.saturating_pow(self.backoff_count));
+        let unit = unit.min(MAX_BACKOFF / BACKOFF_TICKS);
+        self.backoff_until = now.after(unit * (1 + random as u32 % BACKOFF_TICKS));
+        self.backoff_count = self.backoff_count.saturating_add(1);
     }
 
     /// A new view has been installed.
     pub(super) fn restart(&mut self) {
         self.pending = None;
         self.backoff_until = Instant::ZERO;
+        self.backoff_count = 0;
     }
 }
 

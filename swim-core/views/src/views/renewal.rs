@@ -28,8 +28,8 @@ const RENEWALS_PER_LOOKUP: u64 = 8;
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Renewal {
-    /// For each voter, the time of the latest request that it granted in this view. Latest first.
-    grants: Vec<(NodeId, Instant)>,
+    /// The latest grant of each voter in this view. Latest first.
+    grants: Vec<Grant>,
     /// The time of the latest request that a majority granted.
     granted_at: Option<Instant>,
     /// The quorum has been uninterrupted since then.
@@ -40,6 +40,14 @@ pub(super) struct Renewal {
     probation_end: Option<Instant>,
     /// The next tick asks all voters, even if the lease is fresh.
     is_forced: bool,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Grant {
+    voter: NodeId,
+    asked_at: Instant,
+    /// The voter has the view on disk.
+    is_saved: bool,
 }
 
 impl Views {
@@ -57,7 +65,7 @@ impl Views {
 
     /// When this member sent the latest request that a voter has granted in the current view.
     pub fn last_grant(&self, voter: NodeId) -> Option<Instant> {
-        self.renewal.grants.iter().find(|(id, _)| *id == voter).map(|&(_, asked_at)| asked_at)
+        self.renewal.grants.iter().find(|grant| grant.voter == voter).map(|grant| grant.asked_at)
     }
 
     pub(super) fn renew_soon(&mut self, now: Instant) {
@@ -67,6 +75,10 @@ impl Views {
     }
 
     pub(super) fn renew(&mut self, table: &dyn Table) {
+        // The only voter gets no grants from others, which would lower its score.
+        if self.view.voters().eq([self.id]) {
+            self.renewal.loss_score = 0;
+        }
         let intent = self.intent();
         let is_forced = core::mem::take(&mut self.renewal.is_forced) || self.is_leaving();
         let is_fresh = self.is_fresh(self.renewal.granted_at);
@@ -91,11 +103,10 @@ impl Views {
             let member = self.random_member(table).filter(|id| !targets.contains(id));
             targets.extend(member);
         }
+        let generation = table.generation(self.id).unwrap_or_default();
+        let renew = Body::Renew { stamp: self.stamp(), run: self.run, generation, intent };
         for id in targets {
-            self.send(
-                id,
-                Body::Renew { stamp: self.stamp(), run: self.run, intent: intent.clone() },
-            );
+            self.send(id, renew.clone());
         }
     }
 
@@ -128,6 +139,7 @@ impl Views {
         if is_lossy && self.renewal.probation_end.is_some() {
             self.renewal.probation_end = Some(self.now.after(self.settings.probation));
         }
+        // During its probation a process requests no seat, but keeps testing the voters.
         if self.renewal.probation_end.is_some_and(|end| self.now < end) {
             return Intent::Stay;
         }
@@ -138,11 +150,11 @@ impl Views {
         if !is_current || self.view().is_none() {
             self.send_hint(from);
         } else if self.is_voter() && self.vote.accepted.is_none() {
-            self.send(from, Body::Grant { stamp });
+            self.send(from, Body::Grant { stamp, is_saved: self.is_saved() });
         }
     }
 
-    pub(super) fn handle_grant(&mut self, from: NodeId, stamp: u32) {
+    pub(super) fn handle_grant(&mut self, from: NodeId, stamp: u32, is_saved: bool) {
         let age = Duration::from_millis(self.stamp().wrapping_sub(stamp).into());
         if !self.view.has_voter(from) || age >= self.view.lease_duration() {
             return;
@@ -153,12 +165,15 @@ impl Views {
         if from != self.id && renewal.attempts <= SCORED_ATTEMPTS {
             renewal.loss_score = renewal.loss_score.saturating_sub(GRANT_WEIGHT);
         }
-        match renewal.grants.iter_mut().find(|(id, _)| *id == from) {
-            Some((_, at)) => *at = asked_at.max(*at),
-            None => renewal.grants.push((from, asked_at)),
+        match renewal.grants.iter_mut().find(|grant| grant.voter == from) {
+            Some(grant) => {
+                grant.asked_at = grant.asked_at.max(asked_at);
+                grant.is_saved |= is_saved;
+            }
+            None => renewal.grants.push(Grant { voter: from, asked_at, is_saved }),
         }
-        renewal.grants.sort_by_key(|&(_, at)| Reverse(at));
-        let granted_at = renewal.grants.get(self.view.majority() - 1).map(|&(_, at)| at);
+        renewal.grants.sort_by_key(|grant| Reverse(grant.asked_at));
+        let granted_at = renewal.grants.get(self.view.majority() - 1).map(|grant| grant.asked_at);
         if granted_at <= renewal.granted_at {
             return;
         }
@@ -180,9 +195,9 @@ impl Views {
         self.has_quorum(self.now).then(|| self.now.since(self.renewal.quorum_since))
     }
 
-    /// Whether a majority of the voters is known to have this very view.
+    /// Whether a majority of the voters is known to have this very view on disk.
     pub(super) fn is_view_confirmed(&self) -> bool {
-        self.renewal.grants.len() >= self.view.majority()
+        self.renewal.grants.iter().filter(|grant| grant.is_saved).count() >= self.view.majority()
     }
 
     fn is_fresh(&self, asked_at: Option<Instant>) -> bool {
@@ -203,9 +218,11 @@ impl Renewal {
         self.grants.clear();
     }
 
-    /// The new view may come from another bootstrap, with another lease duration.
+    /// The new view may come from another bootstrap, with other voters and another lease duration.
     pub(super) fn forget_quorum(&mut self) {
         self.granted_at = None;
+        self.attempts = 0;
+        self.loss_score = 0;
     }
 
     pub(super) fn set_probation(&mut self, end: Option<Instant>) {

@@ -60,7 +60,7 @@ fn invalid_changes_are_neither_accepted_nor_applied() {
 fn a_fetch_without_the_cookie_gets_only_a_short_answer() {
     let mut member = established(30, 0);
     let body = Body::Fetch { cookie: 0, loading: (0, 0) };
-    let frame = Frame { cluster: 0, number: 0, has_quorum: false, body };
+    let frame = Frame { lineage: 0, number: 0, body };
     member.handle_frame(&AllAlive, id(99), frame, false);
     assert!(matches!(member.sent()[..], [Body::Hint { .. }]));
 }

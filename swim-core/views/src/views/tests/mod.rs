@@ -6,7 +6,7 @@ mod hostile;
 mod safety;
 mod wire;
 
-use swim_protocol::Status;
+use swim_protocol::{Key, Status};
 
 use super::*;
 use crate::frame::{Intent, Paxos, Request};
@@ -24,6 +24,10 @@ impl Table for AllAlive {
         Some(Status::Alive)
     }
 
+    fn generation(&self, _: NodeId) -> Option<u16> {
+        Some(0)
+    }
+
     fn next_after(&self, _: NodeId) -> Option<NodeId> {
         None
     }
@@ -34,7 +38,13 @@ fn id(number: usize) -> NodeId {
 }
 
 fn start(number: usize, saved: Option<&[u8]>, seed: u64) -> Views {
-    Views::start(id(number), Label::default(), Settings::default(), saved, seed, START)
+    Views::start(&owner(number, &[1]), Settings::default(), saved, seed, START)
+}
+
+/// The first key is the primary one.
+fn owner(number: usize, keys: &[u8]) -> Owner {
+    let keys: Vec<_> = keys.iter().map(|&byte| Key::new([byte; 32]).id()).collect();
+    Owner { id: id(number), label: Label::default(), primary_key: keys[0], keys }
 }
 
 /// Members that share view 1, in which the first three vote, with their files. None has a lease.
@@ -42,7 +52,7 @@ fn members(count: usize) -> Vec<(Views, Vec<u8>)> {
     let mut members: Vec<_> = (0..count).map(|number| start(number, None, number as u64)).collect();
     let seats: Vec<_> = members.iter().map(Views::member_seat).collect();
     let voters = seats.iter().filter_map(Seat::voter).take(3).collect();
-    let view = View { cluster: 1, number: 1, lease_millis: 4_000, voters, seats };
+    let view = View { lineage: 1, number: 1, lease_millis: 4_000, voters, seats };
     members.iter_mut().for_each(|member| member.replace_view(view.clone()));
     let with_file = |mut member: Views| {
         let file = member.save().expect("a new voter saves its id");
@@ -77,8 +87,8 @@ impl Views {
 
     /// A frame from a member that has the same view.
     fn receive(&mut self, from: usize, body: Body) {
-        let View { cluster, number, .. } = self.view;
-        self.receive_frame(from, Frame { cluster, number, has_quorum: true, body });
+        let View { lineage, number, .. } = self.view;
+        self.receive_frame(from, Frame { lineage, number, body });
     }
 
     fn receive_frame(&mut self, from: usize, frame: Frame) {
@@ -89,7 +99,7 @@ impl Views {
     /// All voters grant a request of this moment.
     fn grant_quorum(&mut self) {
         for voter in self.view.voters.clone() {
-            self.handle_grant(voter.id, self.stamp());
+            self.handle_grant(voter.id, self.stamp(), true);
         }
     }
 
@@ -123,7 +133,7 @@ impl Views {
 }
 
 fn renew(intent: Intent) -> Body {
-    Body::Renew { stamp: 0, run: 0, intent }
+    Body::Renew { stamp: 0, run: 0, generation: 0, intent }
 }
 
 fn join() -> Intent {

@@ -99,10 +99,10 @@ fn a_lease_counts_from_the_request_and_needs_a_majority() {
     let (asked_at, stamp) = (member.now, member.stamp());
     member.pass(3 * SECOND);
     for voter in [1, 1, 7] {
-        member.receive(voter, Body::Grant { stamp });
+        member.receive(voter, Body::Grant { stamp, is_saved: true });
         assert!(!member.has_quorum(member.now));
     }
-    member.receive(2, Body::Grant { stamp });
+    member.receive(2, Body::Grant { stamp, is_saved: true });
     let lease = member.leadership(Candidacy::MEMBER, member.now).unwrap();
     assert_eq!(lease.expires_at, asked_at.after(LEASE));
 }
@@ -114,11 +114,14 @@ fn a_member_without_its_own_intact_file_is_a_new_voter() {
     assert!(start(0, Some(&file), 77).is_voter());
 
     let settings = Settings::default();
-    let relabelled = Views::start(id(0), Label::new("other"), settings, Some(&file), 77, START);
+    let relabelled = Owner { label: Label::new("other"), ..owner(0, &[1]) };
+    let relabelled = Views::start(&relabelled, settings, Some(&file), 77, START);
+    let rekeyed = Views::start(&owner(0, &[2]), settings, Some(&file), 77, START);
     let mut cases = vec![
         (start(0, None, 77), Restored::Missing),
         (start(0, Some(&other_file), 77), Restored::Foreign),
         (relabelled, Restored::Foreign),
+        (rekeyed, Restored::Foreign),
     ];
     for position in 0..file.len() {
         let mut damaged = file.clone();
@@ -170,26 +173,65 @@ fn a_late_request_releases_no_newer_candidacy() {
         let request = Request { disk: member.disk, candidacies: Vec::new(), last_ticket };
         voter.receive(
             2,
-            Body::Renew { stamp: 0, run: member.run, intent: Intent::Request(request) },
+            Body::Renew {
+                stamp: 0,
+                run: member.run,
+                generation: 0,
+                intent: Intent::Request(request),
+            },
         );
-        assert_eq!(voter.plan(&AllAlive), expected);
+        assert_eq!(voter.plan(&AllAlive, &[]), expected);
     }
 }
 
-/// Both clusters have the same label and the same names, so the file looks right.
 #[test]
-fn a_file_from_another_cluster_does_not_take_this_one_over() {
-    let mut member = established(3, 1);
-    let (mut stranger, _) = members(3).swap_remove(0);
-    stranger.view = View { cluster: 3, number: 1_000, ..stranger.view };
-    let page = |view: &View, has_quorum| {
-        let body = Body::Page(Page { offset: 0, total: 3, part: view.clone() });
-        Frame { cluster: view.cluster, number: view.number, has_quorum, body }
-    };
-    member.receive_frame(0, page(&stranger.view, false));
-    assert_eq!(member.view.number, 1);
+fn a_voter_keeps_its_votes_through_a_key_rotation() {
+    let (_, file) = members(3).swap_remove(0);
+    let rotating = owner(0, &[2, 1]);
+    let mut voter = Views::start(&rotating, Settings::default(), Some(&file), 77, START);
+    voter.set_primary_key(rotating.primary_key);
+    let file = voter.save();
+    assert!(
+        Views::start(&owner(0, &[2]), Settings::default(), file.as_deref(), 78, START).is_voter()
+    );
+}
 
-    assert!(stranger.is_voter());
-    stranger.receive_frame(1, page(&member.view, true));
-    assert!(stranger.view == member.view && !stranger.is_voter());
+#[test]
+fn a_forced_bootstrap_waits_for_the_longer_leases_of_the_former_view() {
+    let mut survivor = established(3, 0);
+    survivor.view.lease_millis = 60_000;
+    // The clock is wrong too.
+    assert!(survivor.create_view(&AllAlive, Duration::ZERO) > MIN_BOOTSTRAP_GAP);
+    survivor.pass(60 * SECOND);
+    survivor.grant_quorum();
+    assert!(!survivor.leads());
+    survivor.pass(4 * SECOND);
+    assert!(survivor.leads());
+}
+
+#[test]
+fn the_last_vote_goes_to_a_member_that_has_just_responded() {
+    let mut leaving = established(3, 2);
+    let intent = Intent::Leave { is_released: true };
+    leaving.note_intent(&AllAlive, id(2), leaving.run, intent);
+    let change = leaving.plan(&AllAlive, &[id(2), id(1)]).unwrap();
+    assert_eq!(change.voters, [leaving.view.voters[1]]);
+}
+
+#[test]
+fn a_voter_has_left_only_when_its_successor_has_saved_the_view() {
+    let mut leaving = established(2, 0);
+    let voters = vec![leaving.view.voters[1]];
+    leaving.learn(Change { voters, ..leaving.change(&[(0, true)], &[]) });
+    for is_saved in [false, true] {
+        leaving.receive(1, Body::Grant { stamp: leaving.stamp(), is_saved });
+        assert_eq!(leaving.has_left(), is_saved);
+    }
+}
+
+#[test]
+fn a_late_renewal_of_a_former_process_does_not_remove_its_successor() {
+    let mut voter = established(3, 0);
+    voter.receive(2, Body::Renew { stamp: 0, run: 1, generation: 9, intent: Intent::Stay });
+    assert_eq!(voter.plan(&AllAlive, &[]), None);
 }

@@ -8,7 +8,7 @@ use crate::view::{MAX_ROLE_LEN, MAX_VOTERS, fnv1a, score};
 const MAX_PACKET_OVERHEAD: usize = 64;
 
 fn encoded(body: Body) -> Vec<u8> {
-    let frame = Frame { cluster: u32::MAX, number: u64::MAX, has_quorum: true, body };
+    let frame = Frame { lineage: u32::MAX, number: u64::MAX, body };
     postcard::to_allocvec(&frame).unwrap()
 }
 
@@ -22,11 +22,11 @@ fn the_examples_of_the_specification_are_right() {
         voters: vec![Voter { id: id(7), disk: 3 }],
     };
     for body in [
-        Body::Renew { stamp: 1_000, run: 9, intent: Intent::Stay },
-        Body::Grant { stamp: 1_000 },
+        Body::Renew { stamp: 1_000, run: 9, generation: 0, intent: Intent::Stay },
+        Body::Grant { stamp: 1_000, is_saved: true },
         Body::Paxos(Paxos::Accept((1, id(7)), change)),
     ] {
-        let frame = Frame { cluster: 1, number: 5, has_quorum: true, body };
+        let frame = Frame { lineage: 1, number: 5, body };
         let bytes = postcard::to_allocvec(&frame).unwrap();
         let hex: Vec<_> = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
         let example = format!("`{}`", hex.join(" "));
