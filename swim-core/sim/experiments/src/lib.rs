@@ -31,6 +31,7 @@ mod batches;
 mod check;
 mod crash;
 mod flaps;
+mod leases;
 mod markdown;
 mod messages;
 mod options;
@@ -133,6 +134,8 @@ enum Command {
     Phi(WithOptions<phi::Phi>),
     Views(WithOptions<views::Views>),
     PartialViews(WithOptions<partial_views::PartialViews>),
+    Rapid(WithOptions<leases::Rapid>),
+    Failover(WithOptions<leases::Failover>),
     Idle(WithOptions<quiet::Idle>),
     Regions(WithOptions<regions::Regions>),
     Radio(WithOptions<radio::Radio>),
@@ -164,6 +167,8 @@ impl Command {
             Self::Phi(command) => parts(command),
             Self::Views(command) => parts(command),
             Self::PartialViews(command) => parts(command),
+            Self::Rapid(command) => parts(command),
+            Self::Failover(command) => parts(command),
             Self::Idle(command) => parts(command),
             Self::Regions(command) => parts(command),
             Self::Radio(command) => parts(command),

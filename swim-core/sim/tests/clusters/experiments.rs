@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use swim_experiments::{Column, Error, command, measure};
 
 /// Every experiment with little to do.
-const SHORT: [&str; 18] = [
+const SHORT: [&str; 23] = [
     "crash --loss 0,20 --regions --burst 5",
     "crash --crashed 2 --processes",
     "pauses --pause 1s,12s",
@@ -27,6 +27,10 @@ const SHORT: [&str; 18] = [
     "radio --crashes 3 --loss 200 --duration 60s",
     "messages --event steady,cut",
     "messages --event restarts",
+    "flaps --fault lossy,partition --duration 20s --then recover,kill",
+    "batches --crashed 2",
+    "rapid --faulty 1 --fault crash,lossy-in --duration 5s",
+    "failover --event leave,restart-all",
 ];
 
 fn measured(line: &str) -> Vec<Column> {
