@@ -104,6 +104,8 @@ pub struct Monitor {
     round: Option<Round>,
     /// The member was not live at a ping, and has not responded since.
     is_gone: bool,
+    /// The process of the member that `step` was learned from.
+    generation: u16,
 }
 
 /// All pings between two acks. They share a number, so that the round trip may be longer than the
@@ -145,6 +147,7 @@ impl Monitor {
             next_check_at: now,
             round: None,
             is_gone: false,
+            generation: 0,
         })
     }
 
@@ -185,6 +188,13 @@ impl Monitor {
     pub fn handle_timeout(&mut self, node: &mut impl BaseNode, now: Instant) -> bool {
         if now < self.ping_at {
             return false;
+        }
+        // The pauses of a former process say nothing about its successor.
+        if let Some(member) = node.node().member(self.id)
+            && member.generation != self.generation
+        {
+            self.generation = member.generation;
+            self.step = self.interval / PINGS_PER_INTERVAL;
         }
         let silence = self.silence(now);
         let started_at = self.round.map_or(now, |round| round.started_at);

@@ -82,7 +82,7 @@
 //! | candidacies of a member | [`MAX_CANDIDACIES`] | [`CampaignError::TooMany`] | |
 //! | frames waiting to be sent | [`MAX_SEATS`] + 64 | dropped, as by a network | `frames_dropped` |
 //! | votes waiting for the disk | 64 | dropped, and repeated later | `frames_dropped` |
-//! | requests kept by a voter | 2 × [`MAX_SEATS`] | ignored until others expire | `frames_dropped` |
+//! | requests kept by a voter | 2 × [`MAX_SEATS`] | ignored for now | `frames_dropped` |
 //! | changes kept for lagging members | 64 | these load the whole view | `views_loaded` |
 //!
 //! Voters need a member table with capacity for the whole cluster.

@@ -202,8 +202,8 @@ impl Seat {
         self.disk.map(|disk| Voter { id: self.id, disk })
     }
 
-    /// An upper bound of its length on the wire: 10 bytes for the id, 5 for the run, 1 for the length
-    /// of the role, and 7 or 6 for the ticket and the disk.
+    /// An upper bound of its length on the wire: 10 bytes for the id, 5 for the run, 1 for the
+    /// length of the role, and 7 or 6 for the ticket and the disk.
     pub(crate) fn max_encoded_len(&self) -> usize {
         if self.is_member() { 23 } else { 22 + self.role.len() }
     }

@@ -168,11 +168,14 @@ fn monitors_that_do_not_read_share_a_limit_of_memory() {
         runtime.block_on(program).unwrap()
     });
     machine.wait_for_members("a", 4);
-    let mut monitors: Vec<_> = (0..32).map(|_| machine.connect("a")).collect();
-    for monitor in &mut monitors {
+    let mut monitors = Vec::new();
+    for _ in 0..32 {
+        // One at a time, because the agent closes connections that send no request within 2 s.
+        let mut monitor = machine.connect("a");
         monitor.write_all(b"GET /v1/events HTTP/1.1\r\nhost: swim\r\n\r\n").unwrap();
         // The answer begins when the client has subscribed.
         monitor.read_exact(&mut [0; 12]).unwrap();
+        monitors.push(monitor);
     }
     let payload = vec![1; 1 << 20];
     for program in &programs {

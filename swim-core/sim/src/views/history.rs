@@ -176,10 +176,13 @@ impl Run {
         let is_whole = |cluster: &Cluster| {
             cluster.agree_on_view(&all) && Right::all().all(|right| is_held(cluster, right))
         };
-        if cluster.run_until(MAX_RECOVERY_TIME, is_whole)?.is_some() {
+        cluster.run_until(MAX_RECOVERY_TIME, |it| is_whole(it) || has_lost_its_voters(it))?;
+        if is_whole(cluster) {
             return Ok(false);
         }
         cluster.expect("only lost disks make a cluster stuck", has_lost_its_voters(cluster))?;
+        // A restarted member saves its new id first.
+        cluster.run_for(SECOND)?;
         let is_created = matches!(cluster.bootstrap_views(0, Bootstrap::Force), Some(Ok(_)));
         let is_recovered = is_created && cluster.run_until(MAX_RECOVERY_TIME, is_whole)?.is_some();
         cluster.expect("a forced bootstrap recovers the cluster", is_recovered)?;

@@ -47,6 +47,8 @@ fn a_pausing_member_leaves_all_lists_is_no_longer_suspected_and_returns_after_a_
         pause_repeatedly(&mut cluster, 3)?;
         cluster.expect("it is in no list", listings(&cluster) == 0)?;
         cluster.take_events();
+        // With loss, a probe whose pings are all lost can still end in a later pause.
+        cluster.network.link = Link::lan();
         pause_repeatedly(&mut cluster, 10)?;
         cluster.expect("nothing is reported", cluster.events().is_empty())?;
         let time = cluster.run_until(65 * SECOND, |cluster| listings(cluster) == MEMBERS)?;

@@ -78,8 +78,8 @@ pub enum Bootstrap {
     /// Replaces the view after a majority of its voters has been permanently lost.
     ///
     /// If that majority is in fact still running, for example behind a partition, both sides grant
-    /// leases until they meet. If the former view is known, its lease duration is kept as a minimum.
-    /// If not, wait for that time first.
+    /// leases until they meet. If the former view is known, its lease duration is kept as a
+    /// minimum. If not, wait for that time first.
     Force,
 }
 

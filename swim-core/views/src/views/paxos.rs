@@ -1,6 +1,6 @@
 //! One instance of Paxos for each view, in which its voters choose the change to the next one.
-//! Because each instance has its own voters, any set of voters can follow any other (Lamport, Malkhi
-//! and Zhou, "Reconfiguring a State Machine", 2010).
+//! Because each instance has its own voters, any set of voters can follow any other (Lamport,
+//! Malkhi and Zhou, "Reconfiguring a State Machine", 2010).
 
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;

@@ -205,8 +205,8 @@ impl Views {
         asked_at.is_some_and(|at| self.now.since(at) < max_age)
     }
 
-    /// The time in milliseconds, with a random offset so that a grant for an earlier process of this
-    /// member does not look recent.
+    /// The time in milliseconds, with a random offset so that a grant for an earlier process of
+    /// this member does not look recent.
     pub(super) fn stamp(&self) -> u32 {
         ((self.now.as_micros() / 1_000) as u32).wrapping_add(self.run)
     }
