@@ -19,6 +19,9 @@ pub enum Failure {
     Unread,
     /// A signal ended the command: the exit status that shells use for the signal.
     Interrupted(Signal),
+    /// The exit status of the command of `swim lead`. Not reported.
+    #[cfg_attr(not(target_os = "linux"), allow(dead_code))]
+    Status(u8),
 }
 
 impl Failure {
@@ -41,6 +44,7 @@ impl Failure {
             Self::Usage(_) => ExitCode::from(2),
             Self::Runtime(_) | Self::Unread => ExitCode::from(1),
             Self::Interrupted(signal) => ExitCode::from(signal.exit_status()),
+            Self::Status(status) => ExitCode::from(*status),
         }
     }
 }
@@ -52,6 +56,7 @@ impl fmt::Display for Failure {
             Self::Runtime(reason) => f.write_str(reason),
             Self::Unread => f.write_str("standard output is closed"),
             Self::Interrupted(_) => f.write_str("interrupted"),
+            Self::Status(status) => write!(f, "the command exited with status {status}"),
         }
     }
 }

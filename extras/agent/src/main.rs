@@ -71,6 +71,9 @@ enum Command {
     Serf(serf::Args),
     Completions(generated::CompletionsArgs),
     Man(generated::ManArgs),
+    #[cfg(target_os = "linux")]
+    #[command(name = commands::lead::supervisor::NAME, hide = true)]
+    LeadSupervisor(commands::lead::supervisor::Args),
 }
 
 fn main() -> ExitCode {
@@ -79,7 +82,7 @@ fn main() -> ExitCode {
     let status = match outcome {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {
-            if !matches!(failure, Failure::Unread) {
+            if !matches!(failure, Failure::Unread | Failure::Status(_)) {
                 diagnostics::say(&failure.to_string());
             }
             failure.exit_code()
@@ -107,6 +110,8 @@ fn run(line: CommandLine) -> Result<(), Failure> {
         Command::Serf(_) => serf::run(),
         Command::Completions(args) => generated::completions(&args, Cli::command()),
         Command::Man(args) => generated::man(args, Cli::command()),
+        #[cfg(target_os = "linux")]
+        Command::LeadSupervisor(args) => commands::lead::supervisor::run(&args),
     }
 }
 

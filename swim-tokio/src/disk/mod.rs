@@ -11,3 +11,5 @@ pub mod trace;
 #[cfg(not(feature = "trace"))]
 #[path = "untraced.rs"]
 pub(crate) mod trace;
+#[cfg(feature = "views")]
+pub(crate) mod voter_file;

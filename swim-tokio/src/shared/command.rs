@@ -105,6 +105,8 @@ pub(crate) enum Command {
     AwaitSynchronisation(Reply<bool>),
     #[cfg(feature = "state")]
     Bootstrap(Reply<Result<(), ValueError>>),
+    #[cfg(feature = "views")]
+    BootstrapViews(swim_views::Bootstrap, Reply<Result<u64, swim_views::BootstrapError>>),
 }
 
 /// Has the runner carry out a command, and returns the result.

@@ -2,6 +2,7 @@
 //! `handlers` runs commands for it.
 
 mod address;
+mod campaigns;
 pub mod dns;
 mod feed;
 mod file_budget;
@@ -17,6 +18,7 @@ mod services;
 pub mod sockets;
 pub mod sources;
 pub mod stop;
+mod views;
 mod wakeups;
 
 use std::net::SocketAddr;
@@ -28,6 +30,7 @@ use tokio::sync::mpsc;
 
 use crate::client::token::SharedToken;
 pub use address::{Advertise, follow_name};
+pub use campaigns::{Campaigns, Standing};
 pub use dns::DnsArgs;
 pub use feed::history::{HistoryEntry, Step};
 pub use feed::{Feed, START_TIME};
@@ -47,6 +50,7 @@ pub use swim_answers::{
     Absent, Answers, HeldKeys, KEYS, KeyRequest, KeyStep, KeyStore, RESERVED, ROUND_TRIP, UNKNOWN,
     fetch_after_returns, id_of, key_store, parse_bind, shown,
 };
+pub use views::{ViewsArgs, disk_problem, log_view_status};
 pub use wakeups::Wakeups;
 
 /// A running agent. Clones share it.
@@ -61,6 +65,7 @@ pub struct Agent {
     pub services: Services,
     pub service_times: ServiceTimes,
     pub handlers: Handlers,
+    pub campaigns: Campaigns,
     /// Receives requests to leave the cluster.
     pub leave: mpsc::Sender<()>,
     /// The address on which it takes commands over TCP.

@@ -10,7 +10,7 @@ use axum::response::IntoResponse;
 use swim_services::Catalog;
 use swim_tokio::{MessageStats, SocketStats, Stats, Status, Swim};
 
-use super::consul;
+use super::{consul, views};
 use crate::agent::Agent;
 use crate::agent::dns::{ANSWERED, IGNORED};
 use crate::commands::members::{MemberState, states};
@@ -73,6 +73,7 @@ pub async fn show(State(agent): State<Agent>) -> Result<impl IntoResponse, Refus
     add_state(&mut metrics, &agent.swim);
     add_values(&mut metrics, &agent.swim);
     add_services(&mut metrics, &agent.catalog);
+    add_views(&mut metrics, &agent);
     for Counter { name, value, doc } in counters(&agent.swim).await? {
         let name = format!("swim_{}_total", with_unit_last(&name));
         add(&mut metrics, "counter", &name, &without_markup(doc), [("", value)]);
@@ -170,6 +171,31 @@ fn add_services(metrics: &mut String, catalog: &Catalog) {
         results.map(|(it, count)| (format!("{{result=\"{it}\"}}"), count.load(Ordering::Relaxed)));
     let help = "Queries over DNS.";
     add(metrics, "counter", "swim_dns_queries_total", help, values);
+}
+
+fn add_views(metrics: &mut String, agent: &Agent) {
+    let Ok(views) = agent.swim.views() else { return };
+    let report = views::report(agent, &views, &[]);
+    let gauges = [
+        ("number", "The number of the current view, or 0.", report.number.unwrap_or(0)),
+        ("members", "Members of the current view.", report.members.len() as u64),
+        ("voters", "Voters of the current view.", report.voters.len() as u64),
+        ("quorum", "1 if a majority of the voters confirms the view.", report.quorum.into()),
+        ("voter", "1 if this agent is a voter.", views.is_voter().into()),
+        (
+            "disk_failing",
+            "1 if this agent cannot save votes.",
+            report.disk_problem.is_some().into(),
+        ),
+    ];
+    for (name, help, value) in gauges {
+        add(metrics, "gauge", &format!("swim_view_{name}"), help, [("", value)]);
+    }
+    let leaders = report.roles.iter().map(|role| {
+        let leader = role.leader.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n");
+        (format!("{{role=\"{}\",leader=\"{leader}\"}}", role.name), 1)
+    });
+    add(metrics, "gauge", "swim_view_leader", "The leader of each role in the view.", leaders);
 }
 
 /// Adds a family with one value for each set of labels, such as `{status="alive"}`.

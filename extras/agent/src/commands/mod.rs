@@ -13,6 +13,7 @@ mod info;
 mod join;
 pub mod keygen;
 mod keys;
+pub mod lead;
 mod leave;
 mod members;
 mod metrics;
@@ -30,6 +31,7 @@ mod services;
 mod state;
 mod tags;
 mod values;
+mod views;
 mod why;
 
 use std::ffi::{OsStr, OsString};
@@ -72,6 +74,8 @@ pub enum Command {
     Tags(ForAgent<tags::Args>),
     State(ForAgent<state::Args>),
     Values(ForAgent<values::Args>),
+    Views(ForAgent<views::Args>),
+    Lead(ForAgent<lead::Args>),
     Services(ForAgent<services::Args>),
     Service(services::ChangeArgs),
     Page(ForAgent<page::Args>),
@@ -175,6 +179,8 @@ pub fn run(command: Command) -> Result<(), Failure> {
             Command::Tags(ForAgent { args, target }) => tags::run(args, &target).await,
             Command::State(ForAgent { args, target }) => state::run(args, &target).await,
             Command::Values(ForAgent { args, target }) => values::run(args, &target).await,
+            Command::Views(ForAgent { args, target }) => views::run(args, &target).await,
+            Command::Lead(ForAgent { args, target }) => lead::run(args, &target).await,
             Command::Services(ForAgent { args, target }) => services::run(args, &target).await,
             Command::Service(args) => services::change(args).await,
             Command::Page(ForAgent { target, .. }) => page::run(&target).await,

@@ -9,8 +9,8 @@ use axum::{Json, Router};
 use serde::Serialize;
 
 use super::{
-    backup, bootstrap, event, info, join, keys, leave, members, metrics, monitor, page, probes,
-    query, remove, services, state, tags, values, why,
+    backup, bootstrap, event, info, join, keys, lead, leave, members, metrics, monitor, page,
+    probes, query, remove, services, state, tags, values, views, why,
 };
 use crate::agent::Agent;
 use crate::control::input::Refusal;
@@ -54,6 +54,12 @@ const ROUTES: &[Route] = &[
     Route { request: "GET /v1/value-changes?prefix=", handler: || get(values::changes) },
     Route { request: "GET /v1/values-export?prefix=", handler: || get(backup::serve_export) },
     Route { request: "POST /v1/values-import", handler: || post(backup::serve_import) },
+    Route { request: "GET /v1/views", handler: || get(views::show) },
+    Route { request: "POST /v1/views/probe", handler: || post(views::probe) },
+    Route { request: "POST /v1/views/bootstrap", handler: || post(views::bootstrap) },
+    Route { request: "POST /v1/lead", handler: || post(lead::campaign) },
+    Route { request: "POST /v1/lead/poll", handler: || post(lead::poll) },
+    Route { request: "POST /v1/lead/resign", handler: || post(lead::resign) },
     Route { request: "GET /v1/services", handler: || get(services::list) },
     Route { request: "POST /v1/services", handler: || post(services::change_own) },
     Route { request: "GET /v1/page", handler: || get(page::address) },

@@ -24,7 +24,7 @@ const PUBLIC_PATHS: [&str; 3] = ["/", "/healthz", "/readyz"];
 /// scripts, so these look like requests of other web pages.
 const PAGE_PATHS: &str = "/page/";
 /// What all users of this machine can read if there is no token. None of it changes anything.
-const READABLE_PATHS: [&str; 3] = ["/metrics", "/v1/members", "/v1/services"];
+const READABLE_PATHS: [&str; 4] = ["/metrics", "/v1/members", "/v1/services", "/v1/views"];
 
 /// The rule for the clients of one listener.
 #[derive(Clone)]

@@ -321,7 +321,7 @@ fn refuse_conditions(parameters: &Parameters) -> Result<(), Problem> {
     if ["cas", "acquire", "release"].iter().any(|name| parameters.get(name).is_some()) {
         return Err(Problem::unsupported(
             "this agent is swim, which has no check-and-set, no sessions and no locks: the latest \
-             change wins; they need servers with a quorum",
+             change wins; to run one leader, use `swim lead`",
         ));
     }
     Ok(())

@@ -63,7 +63,7 @@ const ROUTES: &[(&str, Route, &[&str])] = &[
 /// The beginnings of paths, and why swim does not have them.
 const MISSING: &[(&[&str], &str)] = &[
     (&["txn"], "has no transactions: they need servers with a quorum"),
-    (&["session"], "has no sessions and no locks: they need servers with a quorum"),
+    (&["session"], "has no sessions and no locks; to run one leader, use `swim lead`"),
     (&["acl", "agent/token"], "has no access lists: see --http-token-file and --offered-by"),
     (
         &["connect", "agent/connect", "catalog/connect", "health/connect", "config", "peering"],

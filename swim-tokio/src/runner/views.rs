@@ -1,0 +1,267 @@
+//! Drives the views layer: its saves, its leases, and its part of a leave.
+
+use std::sync::Arc;
+use std::time::Duration;
+use std::{future, io};
+
+use swim_protocol::storage::Storage;
+use swim_protocol::{Address, Instant, Layer, Node, Received, WritePacket};
+use swim_views::{Bootstrap, BootstrapError, DiskStatus, Views};
+use tokio::sync::oneshot::{self, error::TryRecvError};
+use tokio::time;
+
+use super::Runner;
+use crate::blocking;
+use crate::disk::voter_file::VoterFile;
+use crate::options::{BindError, Options};
+use crate::random::Random;
+use crate::shared::{Clock, SharedViews};
+
+/// How long a member that ends waits for a running save, which holds the lock on the file.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The runner's side of the views layer. It takes the lock for each call.
+pub(crate) struct ViewsDriver {
+    pub shared: Arc<SharedViews>,
+    /// `None` for a non-voter without a data directory.
+    file: Option<Arc<VoterFile>>,
+    /// The result of the running save.
+    saving: Option<oneshot::Receiver<io::Result<()>>>,
+    /// With a paused clock, minutes would pass while a thread saves.
+    saves_inline: bool,
+    /// A leave waits until the application has stopped using its leases.
+    is_leave_deferred: bool,
+    /// What the handles were last woken for.
+    tick_at: Option<Instant>,
+    disk_status: DiskStatus,
+}
+
+impl ViewsDriver {
+    /// Locks and reads the voter's file, and creates the layer. `None` if views are disabled.
+    pub(crate) async fn start<A: Address, S: Storage>(
+        options: &Options,
+        node: &Node<A, S>,
+        random: &Random,
+        clock: Clock,
+    ) -> Result<Option<Self>, BindError> {
+        let Some(settings) = options.views else { return Ok(None) };
+        let (file, saved) = match &options.data_dir {
+            Some(directory) => {
+                let (path, id) = (directory.clone(), node.id());
+                let opened = blocking::run(move || Ok(VoterFile::open(&path, id))).await;
+                let unusable = |source| BindError::Data { directory: directory.clone(), source };
+                let (file, saved) = opened.map_err(unusable)??;
+                (Some(Arc::new(file)), saved)
+            }
+            None if settings.may_vote => return Err(BindError::VoterWithoutDataDir),
+            None => (None, None),
+        };
+        let seed = random.secret().map_err(BindError::NoRandomness)? as u64;
+        let now = clock.now();
+        let layer = Views::new(node, settings, saved.as_deref(), seed, now)?;
+        #[cfg(feature = "tracing")]
+        if saved.is_some() && layer.restored() != swim_views::Restored::Intact {
+            let restored = layer.restored();
+            tracing::warn!(?restored, "ignoring the saved votes; this member is a new voter");
+        }
+        Ok(Some(Self {
+            disk_status: layer.disk_status(now),
+            shared: Arc::new(SharedViews::new(layer, clock)),
+            file,
+            saving: None,
+            saves_inline: options.determinism.is_some(),
+            is_leave_deferred: false,
+            tick_at: None,
+        }))
+    }
+
+    /// Waits for the running save, so that the member can be started again at once.
+    pub(super) async fn close(&mut self) {
+        self.close_handles();
+        if let Some(saving) = self.saving.take() {
+            // Nothing that was sent depends on this save, so its result does not matter.
+            let _ = time::timeout(CLOSE_TIMEOUT, saving).await;
+        }
+    }
+
+    fn drive<A: Address, S: Storage>(&mut self, node: &Node<A, S>) {
+        let result = self.take_save_result();
+        let has_saved = result.is_some();
+        let mut state = self.shared.lock();
+        let now = self.shared.clock.now();
+        if let Some(result) = result {
+            state.layer.handle_save_result(node, result.is_ok(), now);
+            state.save_error = result.err().map(|error| error.to_string());
+        }
+        let has_changed = state.refresh(now);
+        let content = state.layer.poll_save();
+        let tick_at = state.layer.poll_timeout();
+        let disk_status = state.layer.disk_status(now);
+        drop(state);
+
+        if let Some(content) = content {
+            self.saving = Some(self.begin_save(content));
+        }
+        if disk_status != self.disk_status {
+            self.disk_status = disk_status;
+            #[cfg(feature = "tracing")]
+            self.log_disk_status();
+        }
+        // A candidate's wait for its predecessor ends without an input, so ticks count as changes.
+        if has_changed || has_saved || tick_at != self.tick_at {
+            self.tick_at = tick_at;
+            self.shared.changed.send_replace(());
+        }
+    }
+
+    fn take_save_result(&mut self) -> Option<io::Result<()>> {
+        let result = match self.saving.as_mut()?.try_recv() {
+            Ok(result) => result,
+            Err(TryRecvError::Empty) => return None,
+            Err(TryRecvError::Closed) => Err(io::Error::other("the save was cancelled")),
+        };
+        self.saving = None;
+        Some(result)
+    }
+
+    fn begin_save(&self, content: Vec<u8>) -> oneshot::Receiver<io::Result<()>> {
+        let file = self.file.clone();
+        let save = move || match file {
+            Some(file) => file.save(&content),
+            None => Err(io::Error::other("this member has no data directory")),
+        };
+        let (sender, receiver) = oneshot::channel();
+        let shared = Arc::clone(&self.shared);
+        let report = move |result| {
+            // An error if the member has ended.
+            let _ = sender.send(result);
+            shared.wake_runner.notify_one();
+        };
+        if self.saves_inline {
+            report(save());
+        } else {
+            tokio::spawn(async move { report(blocking::run(save).await) });
+        }
+        receiver
+    }
+
+    #[cfg(feature = "tracing")]
+    fn log_disk_status(&self) {
+        let error = self.shared.lock().save_error.clone();
+        match self.disk_status {
+            DiskStatus::Failed => tracing::warn!(error, "not voting: cannot save votes"),
+            DiskStatus::Hung => tracing::warn!("not voting: the disk does not respond"),
+            DiskStatus::Healthy => tracing::info!("votes can be saved again"),
+            _ => {}
+        }
+    }
+
+    fn close_handles(&self) {
+        self.shared.with(|state, _| {
+            state.is_closed = true;
+            state.revoke(None);
+        });
+        self.shared.changed.send_replace(());
+    }
+}
+
+impl Drop for ViewsDriver {
+    fn drop(&mut self) {
+        self.close_handles();
+    }
+}
+
+/// Waits until a handle or a save has work for the runner. Cancel safe.
+pub(super) async fn wakeup(views: Option<Arc<SharedViews>>) {
+    match views {
+        Some(views) => views.wake_runner.notified().await,
+        None => future::pending().await,
+    }
+}
+
+impl Runner {
+    /// Call this after the inputs of a round, and before the packets of the layers are sent.
+    pub(super) fn drive_views(&mut self) {
+        let Some(views) = &mut self.node.layers.0 else { return };
+        views.drive(&self.node.node);
+        if views.is_leave_deferred && self.leave_views() {
+            self.node.leave(self.clock.now());
+            self.flush();
+        }
+    }
+
+    pub(super) fn bootstrap_views(&mut self, purpose: Bootstrap) -> Result<u64, BootstrapError> {
+        let views = self.shared.views.as_ref().ok_or(BootstrapError::NotAVoter)?;
+        let unix_time = self.clock.unix_time();
+        views.with(|state, now| state.layer.bootstrap(&self.node, purpose, unix_time, now))
+    }
+
+    /// Revokes all leases. Returns whether the node can leave now; if not, a later round leaves.
+    pub(super) fn leave_views(&mut self) -> bool {
+        let Some(views) = &mut self.node.layers.0 else { return true };
+        let is_released = views.shared.with(|state, now| {
+            state.is_leaving = true;
+            state.revoke(None);
+            // Successors skip their wait after a leave, so no lease may be in use any more.
+            let is_released = !state.is_in_use(None, now);
+            if is_released {
+                state.layer.leave(now);
+            }
+            is_released
+        });
+        if !views.is_leave_deferred {
+            views.shared.changed.send_replace(());
+        }
+        views.is_leave_deferred = !is_released;
+        is_released
+    }
+
+    /// Hands out leases again. A leave that was waiting for leases ends here.
+    pub(super) fn rejoin_views(&mut self) {
+        let Some(views) = &mut self.node.layers.0 else { return };
+        views.shared.lock().is_leaving = false;
+        if std::mem::take(&mut views.is_leave_deferred) {
+            self.leave_state.send_modify(|state| state.count += 1);
+        }
+    }
+}
+
+impl Layer for ViewsDriver {
+    fn handle_packet<A: Address, S: Storage>(
+        &mut self,
+        node: &mut Node<A, S>,
+        received: &Received<'_>,
+        now: Instant,
+    ) {
+        self.shared.lock().layer.handle_packet(node, received, now);
+    }
+
+    fn handle_event<A: Address, S: Storage>(
+        &mut self,
+        node: &Node<A, S>,
+        event: &swim_protocol::Event<A>,
+    ) {
+        self.shared.lock().layer.handle_event(node, event);
+    }
+
+    fn handle_timeout<A: Address, S: Storage>(&mut self, node: &Node<A, S>, now: Instant) {
+        self.shared.lock().layer.handle_timeout(node, now);
+    }
+
+    fn poll_transmit<T>(&mut self, now: Instant, write: &mut WritePacket<'_, T>) -> Option<T> {
+        self.shared.lock().layer.poll_transmit(now, write)
+    }
+
+    fn poll_timeout(&self) -> Option<Instant> {
+        self.shared.lock().layer.poll_timeout()
+    }
+
+    fn flush<A: Address, S: Storage>(
+        &mut self,
+        node: &Node<A, S>,
+        requested_at: Instant,
+        now: Instant,
+    ) -> Option<Instant> {
+        self.shared.lock().layer.flush(node, requested_at, now)
+    }
+}

@@ -1,0 +1,56 @@
+//! Consistent membership views, and leases with fencing tokens.
+//!
+//! **A lease cannot stop a paused process.** A leader can check its lease, pause for a minute, and
+//! then write as if nothing had happened. Only a store that checks the
+//! [fencing token](Lease::token) is safe from that. `examples/fencing.rs` shows one.
+//!
+//! A [`Swim::watch`](crate::Swim::watch) is eventually equal on all members, so it has two leaders
+//! during a partition. A [`View`] is a numbered membership on which up to five voters have agreed.
+//! The price is a quorum: without a majority of the voters there are no leases and no new views.
+//!
+//! ```no_run
+//! use swim_tokio::views::Voting;
+//! use swim_tokio::{Swim, key_file};
+//!
+//! # async fn schedule_jobs(token: u64) {}
+//! # #[tokio::main] async fn main() -> Result<(), Box<dyn std::error::Error>> {
+//! let swim = Swim::builder("db-1")
+//!     .join_all(["db-1", "db-2", "db-3"])
+//!     .keys(key_file::read("/etc/swim.keys".as_ref())?)
+//!     .data_dir("/var/lib/scheduler")
+//!     .views(Voting::Voter)
+//!     .start()
+//!     .await?;
+//! let candidate = swim.views()?.campaign("scheduler")?;
+//! loop {
+//!     let lease = candidate.lead().await?;
+//!     tokio::select! {
+//!         biased;
+//!         () = lease.lost() => {}
+//!         () = schedule_jobs(lease.token()) => return Ok(()),
+//!     }
+//! }
+//! # }
+//! ```
+//!
+//! A new cluster has no view until an operator [bootstraps](Views::bootstrap) it, once.
+//! **Never restore a voter's data directory from a backup**, because a voter that has forgotten a
+//! vote can elect a second leader. `docs/consensus.md` in the repository covers operations, and
+//! [`swim_views`] has the protocol and its guarantees.
+
+pub use swim_views::{
+    Bootstrap, BootstrapError, CampaignError, DiskStatus, Restored, Settings, StartError, Stats,
+    View,
+};
+
+pub use crate::handle::lease::{Candidate, Lease};
+pub use crate::handle::views::{BootstrapFailure, ViewWatch, Views, ViewsDisabled, VoterStatus};
+
+/// Whether a member may vote: see [`Builder::views`](crate::Builder::views).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Voting {
+    /// The cluster may choose this member as one of its voters. It needs a data directory.
+    Voter,
+    /// This member never becomes a voter. It can still lead roles and own keys.
+    NonVoter,
+}
