@@ -18,7 +18,8 @@ LIBRARIES = ["swim_protocol", "swim_messages", "swim_state", "swim_trace", "swim
              "swim_services"]
 # The crates whose types may be in signatures of `swim-tokio`. A new version of any other one would
 # be a break of `swim-tokio`. `swim_state` has the error of entries, `swim_trace` is for replays.
-ALLOWED = {"alloc", "core", "std", "tokio", "swim_tokio", "swim_protocol", "swim_state", "swim_trace"}
+ALLOWED = {"alloc", "core", "std", "tokio", "swim_tokio", "swim_protocol", "swim_state", "swim_trace",
+           "swim_views"}
 # Listed last on a page, and the same for all types.
 BLANKET = '<h2 id="blanket-implementations"'
 SIGNATURE = r'<pre class="rust item-decl">(.*?)</pre>|<h([34]) class="code-header">(.*?)</h\2>'

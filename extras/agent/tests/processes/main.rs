@@ -27,6 +27,8 @@ mod islands;
 mod isolated;
 mod keys;
 mod killed;
+#[cfg(target_os = "linux")]
+mod lead;
 mod machines;
 mod messages;
 #[cfg(unix)]

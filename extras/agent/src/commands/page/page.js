@@ -21,6 +21,8 @@ const STATUS_ORDER = ['dead', 'suspect', 'alive', 'left']
 let members = []
 let services = []
 let values = []
+/** `null` if the agent runs without --views. */
+let consistentView = null
 /** Why the page has no new data. */
 let failure = ''
 let view = { kind: 'all', name: '' }
@@ -89,6 +91,7 @@ function draw() {
   drawServices()
   drawMap(members, services, view.kind === 'member' ? view.name : '')
   drawMembers()
+  drawLeaders()
   drawValues()
 }
 
@@ -108,6 +111,13 @@ function drawProblems() {
 /** A line for each failing service and each dead member, the worst first. */
 function problems() {
   const lines = failure ? [['bad', failure]] : []
+  if (consistentView && !consistentView.quorum) {
+    const missing = consistentView.number === null ? 'view' : 'quorum'
+    lines.push(['bad', `This agent has no ${missing}, so it cannot lead: see \`swim views\``])
+  }
+  if (consistentView?.disk_problem) {
+    lines.push(['bad', consistentView.disk_problem])
+  }
   for (const { name, all, failing } of grouped(services)) {
     const [first] = failing
     if (!first) {
@@ -219,6 +229,21 @@ function drawMembers() {
     ['address', it => it.address ?? '?', () => 'wide brief'],
     ['tags', tagsOf, () => 'wide quiet'],
   ], selectedMembers())
+}
+
+function drawLeaders() {
+  at('views-section').hidden = !consistentView?.number
+  if (!consistentView?.number) {
+    return
+  }
+  const { number, quorum, voters, roles } = consistentView
+  const names = voters.map(it => it.name).join(', ')
+  write('view-facts', `in view ${number}, ${quorum ? 'with' : 'without'} a quorum of ${names}`)
+  drawTable('roles', [
+    ['role', it => it.name],
+    ['leader', it => link('member', it.leader)],
+    ['candidates', it => it.candidates.join(', '), () => 'wide quiet'],
+  ], roles)
 }
 
 function drawValues() {
@@ -353,12 +378,13 @@ function refresh() {
 
 async function load() {
   // An agent that has just started has members before it has their services.
-  const requests = ['v1/members', 'v1/services', 'v1/values'].map(getJson)
+  const requests = ['v1/members', 'v1/services', 'v1/views', 'v1/values'].map(getJson)
   const answers = await Promise.allSettled(requests)
   // An agent without a token shows no values here. That is no failure.
   values = answers.pop().value ?? values
   members = answers[0].value ?? members
   services = answers[1].value ?? services
+  consistentView = answers[2].status === 'fulfilled' ? answers[2].value : consistentView
   const error = answers.find(it => it.status === 'rejected')?.reason
   failure = error?.message ?? ''
   if (error instanceof TypeError) {
