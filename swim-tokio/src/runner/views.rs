@@ -15,6 +15,7 @@ use crate::blocking;
 use crate::disk::voter_file::VoterFile;
 use crate::options::{BindError, Options};
 use crate::random::Random;
+use crate::seeds::JoinFailure;
 use crate::shared::{Clock, SharedViews};
 
 /// How long a member that ends waits for a running save, which holds the lock on the file.
@@ -193,7 +194,10 @@ impl Runner {
     pub(super) fn bootstrap_views(&mut self, purpose: Bootstrap) -> Result<u64, BootstrapError> {
         let views = self.shared.views.as_ref().ok_or(BootstrapError::NotAVoter)?;
         let unix_time = self.clock.unix_time();
-        views.with(|state, now| state.layer.bootstrap(&self.node, purpose, unix_time, now))
+        let has_missing_seeds = self.has_missing_seeds();
+        views.with(|state, now| {
+            state.layer.bootstrap_with_seeds(&self.node, has_missing_seeds, purpose, unix_time, now)
+        })
     }
 
     /// Revokes all leases. Returns whether the node can leave now; if not, a later round leaves.
@@ -223,6 +227,19 @@ impl Runner {
         if std::mem::take(&mut views.is_leave_deferred) {
             self.leave_state.send_modify(|state| state.count += 1);
         }
+    }
+
+    /// Whether a seed, which may know a view, is not a live member. The node cannot tell, because
+    /// it does not know host names.
+    fn has_missing_seeds(&self) -> bool {
+        let live = || self.node.members().filter(|it| it.status.is_live() && !it.withheld);
+        self.seeds.status().iter().any(|seed| {
+            let is_live = live().any(|member| {
+                seed.admitted_by == Some(member.id)
+                    || member.address.is_some_and(|address| seed.addresses.contains(&address))
+            });
+            !is_live && seed.last_error != Some(JoinFailure::OwnAddress)
+        })
     }
 }
 

@@ -87,6 +87,19 @@ async fn a_member_does_not_start_without_what_views_need() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_bootstrap_waits_for_all_seeds() {
+    let cluster = Cluster::new("seeds");
+    let start = async |name| cluster.voter(name).join_all(["b", "c"]).start().await.unwrap();
+    let views = start("a").await.views().unwrap();
+    start("b").await;
+    let refusal = BootstrapFailure::Refused(BootstrapError::PeersUnknown);
+    assert_eq!(views.bootstrap(Bootstrap::First).await, Err(refusal));
+    start("c").await;
+    sleep(Duration::from_secs(60)).await;
+    views.bootstrap(Bootstrap::First).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_partitioned_leader_loses_its_lease_for_good_before_the_next_one_begins() {
     let cluster = Cluster::new("partition");
     let [a, b, _c] = cluster.three_voters().await;

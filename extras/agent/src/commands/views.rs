@@ -16,7 +16,7 @@ use crate::failure::Failure;
 
 pub const NO_VIEW: &str = "there is no view yet; if this is a new cluster, run `swim views \
                            bootstrap` once, on one voter";
-pub const NO_QUORUM: &str = "no quorum: a majority of the voters does not respond, so there are no \
+const NO_QUORUM: &str = "no quorum: a majority of the voters does not respond, so there are no \
                              leases. Restart the voters or repair the network. Only if most voters \
                              are permanently lost, run `swim views bootstrap --force` on one \
                              survivor; if they are in fact running, that creates two leaders";

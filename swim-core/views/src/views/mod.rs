@@ -194,8 +194,25 @@ impl Views {
         unix_time: Duration,
         now: Instant,
     ) -> Result<u64, BootstrapError> {
-        self.advance(now);
         let has_missing_seeds = node.seed_count().missing > 0;
+        self.bootstrap_with_seeds(node, has_missing_seeds, purpose, unix_time, now)
+    }
+
+    /// Like [`bootstrap`](Self::bootstrap), for a driver that manages the seeds itself, for example
+    /// because they are host names. `has_missing_seeds` says whether any is not a live member.
+    ///
+    /// # Errors
+    ///
+    /// See [`BootstrapError`]. Nothing has changed.
+    pub fn bootstrap_with_seeds<A: Address, S: Storage>(
+        &mut self,
+        node: &Node<A, S>,
+        has_missing_seeds: bool,
+        purpose: Bootstrap,
+        unix_time: Duration,
+        now: Instant,
+    ) -> Result<u64, BootstrapError> {
+        self.advance(now);
         self.check_bootstrap(node, purpose, has_missing_seeds)?;
         Ok(self.create_view(node, unix_time))
     }

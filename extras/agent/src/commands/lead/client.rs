@@ -12,7 +12,7 @@ use super::{Args, CampaignId, CampaignRequest, tree};
 use crate::agent::Standing;
 use crate::client::Client;
 use crate::commands::Target;
-use crate::commands::views::{NO_QUORUM, NO_VIEW};
+use crate::commands::views::NO_VIEW;
 use crate::diagnostics;
 use crate::failure::Failure;
 use crate::signals::Signals;
@@ -135,7 +135,8 @@ impl Campaign {
                 }
                 Standing::Ended => return None,
                 Standing::Waiting { has_view: false, .. } => NO_VIEW,
-                Standing::Waiting { has_quorum: false, .. } => NO_QUORUM,
+                // Often brief, as during a restart, so this must not suggest a forced bootstrap.
+                Standing::Waiting { has_quorum: false, .. } => "no quorum; see `swim views`",
                 Standing::Waiting { .. } => "waiting for the lease",
             };
             status.report("waiting", reason);
