@@ -58,8 +58,9 @@ class Run:
         self.machine = None
         self.token = None
 
-    def was_frozen(self):
-        return self.machine and self.machine.thawed + THAW_TIME >= self.started
+    def was_frozen_at(self, moment):
+        freezes = self.machine.freezes if self.machine else []
+        return any(began <= moment <= ended + THAW_TIME for began, ended in freezes)
 
 
 class Store:
@@ -119,8 +120,11 @@ class Store:
 
     def check(self):
         """Prints the counts, and returns the violations."""
-        unexcused = [pair for pair in self.overlaps if not any(run.was_frozen() for run in pair)]
-        tokens = [run.token for run in self.runs if run.token and not run.was_frozen()]
+        # An overlap is excused only if it begins while one of the two machines is frozen.
+        unexcused = [(old, new) for old, new in self.overlaps
+                     if not old.was_frozen_at(new.started) and not new.was_frozen_at(new.started)]
+        tokens = [run.token for run in self.runs
+                  if run.token and not run.was_frozen_at(run.started)]
         violations = {
             'overlaps without a freeze': len(unexcused),
             'stale writers accepted': len(self.writers) - len(set(self.writers)),
@@ -141,7 +145,8 @@ class Machine:
         self.path = f'{directory}/{self.name}'
         self.agent = None
         self.lead = None
-        self.thawed = float('-inf')
+        # When each freeze began and ended.
+        self.freezes = []
         machines[number] = self
 
     def start(self):
@@ -281,7 +286,7 @@ def pause_agent_and_supervisor(machine):
 
 
 def freeze_machine(machine):
-    machine.thawed = float('inf')
+    began = time.monotonic()
     send([machine.agent.pid, machine.lead.pid], signal.SIGSTOP)
     tree = descendants(machine.lead.pid)
     send(tree, signal.SIGSTOP)
@@ -290,7 +295,7 @@ def freeze_machine(machine):
     send(tree[1:], signal.SIGCONT)
     store.serve(0.5)
     send([*tree[:1], machine.agent.pid, machine.lead.pid], signal.SIGCONT)
-    machine.thawed = time.monotonic()
+    machine.freezes.append((began, time.monotonic()))
 
 
 def partition(machine):

@@ -39,8 +39,8 @@ pub struct Lease {
 impl Candidate {
     /// Waits until this candidate leads its role. Cancel safe.
     ///
-    /// Call it once for each term, and share the lease: a second one can have a greater token,
-    /// which would fence off the first.
+    /// A role or key has one valid `Lease` at a time, so a second call waits until the first lease
+    /// is lost or dropped.
     ///
     /// # Errors
     ///
@@ -100,6 +100,7 @@ impl Drop for Candidate {
 
 impl Lease {
     /// The fencing token, which is greater than that of every earlier holder and never changes.
+    /// A candidate that regains a lease without another holder in between can get the same token.
     pub fn token(&self) -> u64 {
         self.token
     }

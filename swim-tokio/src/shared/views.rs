@@ -34,6 +34,8 @@ pub(crate) struct ViewsState {
     /// One entry for each guard of the application, oldest first.
     guards: BTreeMap<GuardId, Guard>,
     next_guard: GuardId,
+    /// The latest guard for each leadership or key, so that two tasks cannot both hold it.
+    holders: BTreeMap<(Candidacy, Option<Vec<u8>>), GuardId>,
     /// Candidacies that end as soon as none of their guards can be in use.
     retiring: BTreeSet<Candidacy>,
 }
@@ -60,6 +62,7 @@ impl SharedViews {
             is_closed: false,
             guards: BTreeMap::new(),
             next_guard: 0,
+            holders: BTreeMap::new(),
             retiring: BTreeSet::new(),
         };
         let changed = watch::Sender::new(());
@@ -114,9 +117,16 @@ impl ViewsState {
             return None;
         }
         let lease = current_lease(&self.layer, candidacy, key, now)?;
+        let key = key.map(<[u8]>::to_vec);
+        let right = (candidacy, key.clone());
+        if let Some(&holder) = self.holders.get(&right)
+            && self.check(holder, now).1
+        {
+            return None;
+        }
         let id = self.next_guard;
         self.next_guard += 1;
-        let key = key.map(<[u8]>::to_vec);
+        self.holders.insert(right, id);
         self.guards.insert(id, Guard { candidacy, key, lease, is_lost: false });
         Some((id, lease.token))
     }
@@ -130,7 +140,11 @@ impl ViewsState {
 
     /// The application has stopped all work under this guard.
     pub(crate) fn release(&mut self, id: GuardId) {
-        self.guards.remove(&id);
+        let Some(Guard { candidacy, key, .. }) = self.guards.remove(&id) else { return };
+        let right = (candidacy, key);
+        if self.holders.get(&right) == Some(&id) {
+            self.holders.remove(&right);
+        }
     }
 
     pub(crate) fn retire(&mut self, candidacy: Candidacy) {

@@ -149,6 +149,16 @@ async fn a_lease_expires_while_the_runner_is_stalled_and_is_not_revived() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn two_tasks_cannot_both_hold_a_lease_of_one_candidate() {
+    let [a, ..] = &Cluster::new("two-tasks").three_voters().await;
+    let candidate = a.views().unwrap().campaign("job").unwrap();
+    let first = soon(candidate.own("key")).await.unwrap();
+    assert!(candidate.try_own("key").is_none() && candidate.try_own("other").is_some());
+    drop(first);
+    assert!(candidate.try_own("key").is_some());
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_dropped_candidate_leads_until_its_lease_is_dropped() {
     let cluster = Cluster::new("drop");
     let [a, b, _c] = cluster.three_voters().await;

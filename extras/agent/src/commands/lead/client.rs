@@ -54,7 +54,8 @@ pub async fn run(args: Args, target: &Target) -> Result<(), Failure> {
             Outcome::Exited(0) => return Ok(()),
             Outcome::Exited(code) => return Err(Failure::Status(code)),
             Outcome::NotStarted(reason) => return Err(Failure::Runtime(reason)),
-            Outcome::Stopped => {}
+            // A term can also end at once, which must not become a busy loop.
+            Outcome::Stopped => until_signal(&mut signals, sleep(RETRY_DELAY)).await?,
         }
         campaign = until_signal(&mut signals, Campaign::restart(target, &mut status)).await?;
     }
@@ -190,12 +191,11 @@ impl Status<'_> {
         }
         message.clone_into(&mut self.last);
         let role = self.role;
-        match self.is_json {
-            true => {
-                let line = json!({ "role": role, "state": state, "message": message });
-                diagnostics::write(&line.to_string());
-            }
-            false => diagnostics::say(&format!("{role}: {message}")),
+        if self.is_json {
+            let line = json!({ "role": role, "state": state, "message": message });
+            diagnostics::write(&line.to_string());
+        } else {
+            diagnostics::say(&format!("{role}: {message}"));
         }
     }
 }

@@ -63,6 +63,9 @@ pub enum Outcome {
 pub struct Supervisor {
     socket: UnixStream,
     deadlines: Cell<Deadlines>,
+    stop_timeout: Duration,
+    /// When the stop timeout ends. This process enforces it too, in case the supervisor is stopped.
+    timeout_at: Cell<Duration>,
     /// The supervisor and its descendants.
     tree: Tree,
 }
@@ -95,7 +98,13 @@ impl Supervisor {
             // Out of reach of signals to the process group of `swim lead`.
             .process_group(0)
             .spawn()?;
-        Ok(Self { socket, deadlines: Cell::new(deadlines), tree })
+        Ok(Self {
+            socket,
+            deadlines: Cell::new(deadlines),
+            stop_timeout: args.stop_timeout,
+            timeout_at: Cell::new(Duration::MAX),
+            tree,
+        })
     }
 
     /// Postpones the deadlines. A command that is being stopped only gets more time for that.
@@ -108,6 +117,7 @@ impl Supervisor {
 
     /// Has the command terminated now.
     pub fn stop(&self) {
+        self.timeout_at.set(self.timeout_at.get().min(now().saturating_add(self.stop_timeout)));
         self.set(Deadlines { terminate_at: Duration::ZERO, ..self.deadlines.get() });
     }
 
@@ -115,8 +125,8 @@ impl Supervisor {
     pub async fn wait(&self) -> Outcome {
         let reported = async { Receiver::new(&self.socket).ok()?.next().await };
         let expired = async {
-            while now() < self.deadlines.get().kill_at {
-                sleep_towards(self.deadlines.get().kill_at).await;
+            while now() < self.kill_at() {
+                sleep_towards(self.kill_at()).await;
             }
         };
         let outcome = tokio::select! {
@@ -127,6 +137,10 @@ impl Supervisor {
         // Without an outcome, the supervisor has been killed or stopped, or is about to kill too.
         self.tree.kill().await;
         outcome.unwrap_or(Outcome::Stopped)
+    }
+
+    fn kill_at(&self) -> Duration {
+        self.deadlines.get().kill_at.min(self.timeout_at.get())
     }
 
     fn set(&self, deadlines: Deadlines) {
@@ -182,10 +196,11 @@ async fn supervise(args: &Args, mut receiver: Receiver) -> io::Result<Outcome> {
             _ => {}
         }
         let kill_at = deadlines.kill_at.min(timeout_at.unwrap_or(Duration::MAX));
-        if now() >= kill_at {
+        // If `swim lead` was killed, this process may be next. So there is no time for SIGTERM.
+        if now() >= kill_at || !is_connected {
             break Outcome::Stopped;
         }
-        if timeout_at.is_none() && (now() >= deadlines.terminate_at || !is_connected) {
+        if timeout_at.is_none() && now() >= deadlines.terminate_at {
             timeout_at = Some(now() + Duration::from_millis(args.stop_timeout_ms));
             tree.signal(Signal::SIGTERM);
             continue;
@@ -201,6 +216,10 @@ async fn supervise(args: &Args, mut receiver: Receiver) -> io::Result<Outcome> {
             () = sleep_towards(next_deadline) => {}
         }
     };
+    // Without children the group is empty, and its id may have been reused.
+    if tree::reap(pid).has_children {
+        tree::kill_group(pid);
+    }
     tree.kill().await;
     Ok(outcome)
 }

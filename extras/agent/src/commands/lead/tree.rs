@@ -8,7 +8,7 @@ use std::time::Duration;
 use std::{fs, io, process};
 
 use nix::errno::Errno;
-use nix::sys::signal::{Signal, kill};
+use nix::sys::signal::{Signal, kill, killpg};
 use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
 use nix::unistd::Pid;
 use tokio::time::sleep;
@@ -62,6 +62,12 @@ pub fn reap(wanted: u32) -> Reaped {
     }
 }
 
+/// Sends SIGKILL to a process group. Unlike a scan of `/proc`, this is immediate and atomic.
+pub fn kill_group(leader: u32) {
+    // An error if the group is empty.
+    let _ = killpg(Pid::from_raw(leader as i32), Signal::SIGKILL);
+}
+
 impl Tree {
     /// All children that this process gets from now on, with their descendants.
     pub fn of_future_children() -> io::Result<Self> {
@@ -75,11 +81,16 @@ impl Tree {
         // A scan can miss a process that forks meanwhile. But that process has an ancestor which is
         // a child of this one, and which stays visible until it is reaped. So a scan that finds
         // nothing is conclusive.
-        while self.signal(Signal::SIGKILL) {
+        while self.signal(Signal::SIGKILL) || self.has_hidden_children() {
             sleep(interval).await;
             interval = MAX_KILL_INTERVAL.min(interval * 2);
             reap(process::id());
         }
+    }
+
+    /// `/proc` can hide processes, for example with `hidepid`, but `waitpid` knows all children.
+    fn has_hidden_children(&self) -> bool {
+        self.spared.is_empty() && reap(process::id()).has_children
     }
 
     /// Signals all processes. Returns false if there are certainly none.
