@@ -285,7 +285,8 @@ def freeze_machine(machine):
     send([machine.agent.pid, machine.lead.pid], signal.SIGSTOP)
     tree = descendants(machine.lead.pid)
     send(tree, signal.SIGSTOP)
-    store.serve(random.uniform(5, 20))
+    # A paused process stays a member for longer while its host responds. A frozen host does not.
+    drop(f'ip daddr {machine.ip}', seconds=(10, 20))
     # The worst order: the command writes before anything can stop it.
     send(tree[1:], signal.SIGCONT)
     store.serve(0.5)
@@ -303,11 +304,11 @@ def block_input(machine):
     drop(f'ip daddr {machine.ip}')
 
 
-def drop(*matches):
+def drop(*matches, seconds=(1, 20)):
     rules = ''.join(f'{match} meta l4proto udp drop\n' for match in matches)
     table = f'table inet cut {{ chain input {{ type filter hook input priority 0\n{rules}}}\n}}\n'
     subprocess.run(['nft', '-f', '-'], input=table, text=True, check=True)
-    store.serve(random.uniform(1, 20))
+    store.serve(random.uniform(*seconds))
     subprocess.check_call(['nft', 'delete', 'table', 'inet', 'cut'])
 
 
