@@ -185,6 +185,9 @@ fn text(report: &ViewReport) -> String {
         rows.push(("members", report.members.join(", ")));
         rows.push(("voters", report.voters.iter().map(voter).collect::<Vec<_>>().join(", ")));
     }
+    if let [only] = &report.voters[..] {
+        rows.push(("warning", format!("{} is the only voter; it must not fail", only.name)));
+    }
     for Role { name, leader, candidates } in &report.roles {
         let candidates = candidates.join(", ");
         rows.push(("role", format!("{name}: leader {leader}, candidates {candidates}")));

@@ -19,6 +19,8 @@ use crate::signals::Signals;
 
 /// The delay after a request that failed.
 const RETRY_DELAY: Duration = Duration::from_millis(250);
+/// How long to wait for the agent at the start.
+const STARTUP_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long to wait for the agent to confirm a resignation. Without one, it resigns later.
 const RESIGN_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -45,6 +47,7 @@ pub async fn run(args: Args, target: &Target) -> Result<(), Failure> {
     tree::adopt_orphans().map_err(cannot_supervise)?;
     let mut signals = Signals::listen().map_err(crate::agent::stop::no_signals)?;
     let mut status = Status { role: &args.role, is_json: target.json, last: String::new() };
+    until_signal(&mut signals, wait_for_agent(target)).await?;
     // A wrong option must be an error. Later failures are restarts of the agent.
     let mut campaign = until_signal(&mut signals, Campaign::start(target, &args.role)).await??;
     loop {
@@ -92,6 +95,14 @@ async fn serve_term(
         status.report("stopped", "no longer leading; the command was stopped");
     }
     Ok(outcome)
+}
+
+/// An agent that was started together with this command may not be listening yet.
+async fn wait_for_agent(target: &Target) {
+    let deadline = now() + STARTUP_TIMEOUT;
+    while target.client().await.is_err() && now() < deadline {
+        sleep(RETRY_DELAY).await;
+    }
 }
 
 async fn until_signal<T>(
