@@ -320,6 +320,8 @@ def consul():
     def web():
         return leader.get('health/service/web?passing')
     wait('the service is there', web)
+    # The watchdog watches a member only after it has answered a ping.
+    time.sleep(2)
     client.kill()
     took = wait('the service of a crashed client is gone', lambda: not web())
     print(f'Consul has lost the service of a crashed client after {took:.2f} s')
