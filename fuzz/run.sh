@@ -1,22 +1,22 @@
 #!/usr/bin/env bash
-# Fuzzes every target in turn, SECONDS each, on top of the corpus in the repository, which stays as
-# it is. Prints per target: executions, edges covered (cov), features (ft), findings. Fails if there
-# is a finding, and if a target was not fuzzed: it executed nothing, covered nothing, or ended in an
-# error of its own.
+# Fuzzes each target for SECONDS, starting from the checked-in corpus, which is not modified. Prints
+# the executions, covered edges (cov), features (ft) and findings of each target. Fails if there is
+# a finding, or if a target was not fuzzed: it executed nothing, covered nothing, or exited with an
+# error.
 #
 #     fuzz/run.sh SECONDS [TARGET...]
 #
-# FUZZ_KEEP=DIR: where new inputs (DIR/corpus) and findings (DIR/findings) are kept, and taken up
-# again by the next run; fuzz/found by default. FUZZ_JOBS=N: so many targets at a time; 1 by
-# default.
+# FUZZ_KEEP=DIR  where to keep new inputs (DIR/corpus) and findings (DIR/findings), which the next
+#                run reuses. Default: fuzz/found.
+# FUZZ_JOBS=N    how many targets to fuzz in parallel. Default: 1.
 #
-# Needs cargo-fuzz.
+# Requires cargo-fuzz.
 set -euo pipefail
 cd "$(dirname "$0")"
 . ./cargo_fuzz.sh
 
 readonly FUZZ_KEEP=${FUZZ_KEEP:-$PWD/found} FUZZ_JOBS=${FUZZ_JOBS:-1}
-readonly INPUT_SECONDS_MAX=10 RSS_MB_MAX=2048
+readonly MAX_INPUT_SECONDS=10 MAX_RSS_MB=2048
 
 main() {
     local seconds=${1:?"usage: fuzz/run.sh SECONDS [TARGET...]"} failed=0 target
@@ -40,11 +40,11 @@ main() {
     exit "$failed"
 }
 
-# Fuzzing goes on after a finding, until the time is up.
+# Fuzzing continues after a finding, until the time limit.
 fuzz() {
     local target=$1 seconds=$2 corpus=$FUZZ_KEEP/corpus/$1 found=$FUZZ_KEEP/findings/$1 status=0
-    local options=("-max_total_time=$seconds" "-timeout=$INPUT_SECONDS_MAX" -verbosity=1
-        "-rss_limit_mb=$RSS_MB_MAX" "-artifact_prefix=$found/" -max_len=1024 -len_control=20
+    local options=("-max_total_time=$seconds" "-timeout=$MAX_INPUT_SECONDS" -verbosity=1
+        "-rss_limit_mb=$MAX_RSS_MB" "-artifact_prefix=$found/" -max_len=1024 -len_control=20
         -print_final_stats=1 -fork=1 -ignore_crashes=1 -ignore_timeouts=1 -ignore_ooms=1)
     mkdir -p "$corpus" "$found"
     [ ! -f "dict/$target" ] || options+=("-dict=dict/$target")
@@ -53,7 +53,7 @@ fuzz() {
     summary "$target" "$found" "$status"
 }
 
-# One line; fails if there is anything wrong in it.
+# Prints a one-line summary, and fails if it shows a problem.
 summary() {
     local target=$1 found=$2 status=$3 count
     count=$(find "$found" -type f | wc -l)
@@ -62,9 +62,10 @@ summary() {
             if ($i == "cov:" && $(i + 1) > cov) cov = $(i + 1)
             if ($i == "ft:" && $(i + 1) > ft) ft = $(i + 1) } }
         $1 ~ /^#[0-9]+:?$/ { sub("#", "", $1); if ($1 + 0 > runs) runs = $1 + 0 }
-        END { printf "%-9s %9d executions  cov %6d  ft %7d  findings %d", target, runs, cov, ft, count
+        END { printf "%-9s %9d executions  cov %6d  ft %7d", target, runs, cov, ft
+              printf "  findings %d", count
               if (count) printf ", kept in %s", found
-              if (status) printf ", ended with status %d", status
+              if (status) printf ", exited with status %d", status
               print ""
               exit (count || status || !runs || !cov) }' "$FUZZ_KEEP/$target.log"
 }

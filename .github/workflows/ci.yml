@@ -11,7 +11,8 @@ permissions:
   contents: read
 
 jobs:
-  # In a container, because the tests create network namespaces as root and install Debian packages.
+  # Runs in a container, because the tests need root to create network namespaces and install Debian
+  # packages.
   linux:
     runs-on: ubuntu-latest
     timeout-minutes: 360

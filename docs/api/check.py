@@ -1,9 +1,9 @@
 #!/usr/bin/env python3
 """Compares the public API of each library with its listing in docs/api.
 
-`--write` updates the listings: commit them with the change, so that a review sees it.
-It reads what `cargo doc --workspace --all-features --no-deps` has written, because stable Rust has
-no other description of an API.
+`--write` updates the listings. Commit them with the change, so that reviewers see the API diff.
+The script parses the output of `cargo doc --workspace --all-features --no-deps`, because stable
+Rust offers no other description of an API.
 """
 import difflib
 import html
@@ -14,18 +14,19 @@ import sys
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[2]
-LIBRARIES = ["swim_protocol", "swim_messages", "swim_state", "swim_trace", "swim_tokio", "swim_embassy",
-             "swim_services", "swim_views"]
-# The crates whose types may be in signatures of `swim-tokio`. A new version of any other one would
-# be a break of `swim-tokio`. `swim_state` has the error of entries, `swim_trace` is for replays.
-ALLOWED = {"alloc", "core", "std", "tokio", "swim_tokio", "swim_protocol", "swim_state", "swim_trace",
-           "swim_views"}
-# Listed last on a page, and the same for all types.
+LIBRARIES = ["swim_protocol", "swim_messages", "swim_state", "swim_trace", "swim_tokio",
+             "swim_embassy", "swim_services", "swim_views"]
+# The crates whose types may appear in the public API of `swim-tokio`. Exposing any other crate
+# would make upgrading it a breaking change. `swim_state` is here for its error type, and
+# `swim_trace` for replays.
+ALLOWED = {"alloc", "core", "std", "tokio", "swim_tokio", "swim_protocol", "swim_state",
+           "swim_trace", "swim_views"}
+# Blanket implementations come last on a page, and are the same for all types.
 BLANKET = '<h2 id="blanket-implementations"'
 SIGNATURE = r'<pre class="rust item-decl">(.*?)</pre>|<h([34]) class="code-header">(.*?)</h\2>'
-# Programs rely on these. Other automatic traits change with private fields and do not matter.
-AUTOMATIC = r"impl(<.*>)? !?(Freeze|RefUnwindSafe|Unpin|UnsafeUnpin|UnwindSafe|Structural\w+) for "
-# Methods that a trait of the standard library provides, such as the 75 of `Iterator`.
+# Auto traits to ignore, because they change with private fields and applications rarely need them.
+AUTO_TRAIT = r"impl(<.*>)? !?(Freeze|RefUnwindSafe|Unpin|UnsafeUnpin|UnwindSafe|Structural\w+) for "
+# Provided methods of standard library traits, such as the 75 of `Iterator`.
 PROVIDED = r'<section id="method\.[^"]*" class="method trait-impl">.*?</section>'
 
 
@@ -49,22 +50,24 @@ def main():
         sys.exit("".join(problems) + "The API has changed. If that is intended, add --write.")
 
 
-def read_signatures(folder):
-    """The items of a library, each with its declaration, methods and traits, in HTML."""
+def read_signatures(directory):
+    """Returns the declaration, methods and trait implementations of each item, as HTML."""
     signatures = []
-    for link, item in read_items(folder):
-        page = re.sub(PROVIDED, "", (folder / link).read_text().split(BLANKET)[0], flags=re.S)
-        # The methods of the type that this one dereferences to.
+    for link, item in read_items(directory):
+        page = re.sub(PROVIDED, "", (directory / link).read_text().split(BLANKET)[0], flags=re.S)
+        # Remove the methods that are inherited through `Deref`.
         page = re.sub(r'<h2 id="deref-methods.*?(?=<h2 id="trait-impl)', "", page, flags=re.S)
-        found = {declaration or header for declaration, _, header in re.findall(SIGNATURE, page, re.S)}
-        found = [it for it in found if not re.match(AUTOMATIC, plain(it))]
+        matches = re.findall(SIGNATURE, page, re.S)
+        found = {declaration or header for declaration, _, header in matches}
+        found = [it for it in found if not re.match(AUTO_TRAIT, plain(it))]
         signatures += [(item, it) for it in sorted(found, key=plain)]
     return signatures
 
 
-def read_items(folder):
-    """The page and the name of each item."""
-    return re.findall(r'<li><a href="([^"#]+)">([^<]+)</a></li>', (folder / "all.html").read_text())
+def read_items(directory):
+    """Returns the page and the name of each item."""
+    index = (directory / "all.html").read_text()
+    return re.findall(r'<li><a href="([^"#]+)">([^<]+)</a></li>', index)
 
 
 def plain(signature):
@@ -75,21 +78,21 @@ def plain(signature):
 
 def foreign_types(signatures, pages):
     # Whether these are links depends on the order in which the crates were documented.
-    own_types = {"Self"}
+    local_types = {"Self"}
     for crate in ALLOWED & set(LIBRARIES):
-        own_types |= {item.split("::")[-1] for _, item in read_items(pages / crate)}
+        local_types |= {item.split("::")[-1] for _, item in read_items(pages / crate)}
     problems = []
     for item, signature in signatures:
         crates = set(re.findall(r'title="\w+ (\w+)::', signature))
-        # Ids and settings of the protocol can be serialized.
+        # IDs and protocol settings implement serde's traits.
         if plain(signature).startswith("impl"):
             crates -= {"serde", "serde_core"}
-        # Types of a crate whose documentation has no known address are no links.
+        # Types from a crate without a known documentation URL are not links.
         if re.search(r"pub (async |const )?fn |pub struct ", plain(signature)):
             rest = plain(re.sub(r"<a [^>]*>.*?</a>", "", signature))
-            crates |= set(re.findall(r"\b[A-Z][a-z]\w+\b(?! =)", rest)) - own_types
+            crates |= set(re.findall(r"\b[A-Z][a-z]\w+\b(?! =)", rest)) - local_types
         for name in sorted(crates - ALLOWED):
-            problems.append(f"{item} has the foreign {name}: {plain(signature)}\n")
+            problems.append(f"{item} exposes the foreign {name}: {plain(signature)}\n")
     return problems
 
 

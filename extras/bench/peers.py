@@ -1,11 +1,11 @@
 #!/usr/bin/env python3
 """Compares swim with Consul, Serf, foca and chitchat: `peers.py [--rounds 10] [--members 8]`.
 
-A cluster of each runs on this machine, with default settings and without encryption. Each member
-has a network namespace of its own, at the bridge of its cluster. In each round, the same member of
-all clusters has the same fault at the same moment. The result is a table in Markdown.
+Runs one cluster of each on this machine, with default settings and without encryption. Each member
+has its own network namespace, attached to its cluster's bridge. In each round, the same fault hits
+the same member of every cluster at the same time. The output is a Markdown table.
 
-Needs root, `ip`, `unshare`, target/release/swim, `consul`, and `serf` (the package of Debian).
+Requires root, `ip`, `unshare`, target/release/swim, `consul`, and `serf` (the Debian package).
 """
 import argparse
 import itertools
@@ -51,8 +51,8 @@ def chitchat(member):
     return [f'{ROOT}/target/release/examples/chitchat', *member.sockets()]
 
 
-# What a member prints when another one is up or down, before its address. Servers of Consul also
-# have a list of the servers in other datacenters, with slower detection.
+# The output that precedes the address of a member that has come up or gone down. Consul servers
+# also keep a WAN pool with slower detection, which the patterns exclude.
 LINES = {
     swim: ('"event":"member_joined".*"address":"', '"event":"member_dead".*"address":"'),
     consul: (r'lan: serf: EventMemberJoin: \S+ ', r'lan: serf: EventMemberFailed: \S+ '),
@@ -70,7 +70,7 @@ SETTINGS = {
 
 
 class Member:
-    """A process on a machine of its own, and what it says about the others."""
+    """A process in its own network namespace, and its view of the other members."""
 
     def __init__(self, kind, bridge, number):
         self.kind, self.name, self.address = kind, f'{bridge}-{number}', f'10.0.0.{number}'
@@ -89,11 +89,11 @@ class Member:
         return [f'{address}:7946' for address in (self.address, *self.seeds)]
 
     def start(self):
-        # By address: whether that member is up, and since when.
+        # For each address: whether that member is up, and since when.
         self.known = {}
         self.process = subprocess.Popen(
             ['ip', 'netns', 'exec', self.name, *self.kind(self)], stdin=subprocess.DEVNULL,
-            stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
+            stdout=subprocess.PIPE, stderr=subprocess.STDOUT, summarize=True)
         output = self.process.stdout, self.known
         threading.Thread(target=self.read, args=output, daemon=True).start()
 
@@ -109,7 +109,7 @@ class Member:
     def hang(self):
         self.process.send_signal(signal.SIGSTOP)
 
-    def cut(self):
+    def disconnect(self):
         ip(f'link set {self.name} down')
 
     def restart(self):
@@ -119,12 +119,12 @@ class Member:
         self.start()
 
     def sent(self):
-        """Bytes, with all headers."""
+        """Returns the bytes sent, including all headers."""
         with open(f'/proc/{self.process.pid}/net/dev') as devices:
             return int(re.search(r'eth0:(.*)', devices.read())[1].split()[8])
 
     def memory(self, kind):
-        """In MiB."""
+        """Returns the memory usage in MiB."""
         with open(f'/proc/{self.process.pid}/smaps_rollup') as memory:
             return int(re.search(rf'^{kind}: *(\d+)', memory.read(), re.M)[1]) / 1024
 
@@ -134,19 +134,19 @@ def ip(line):
 
 
 def wait(members, others, is_up):
-    """Until all members have said that others are up, or down. Returns when the last one did."""
+    """Waits until all `members` report `others` as up or down. Returns when the last one did."""
     end = time.monotonic() + LIMIT
     while True:
-        said = [member.known.get(other.address, (None, 0))
+        reports = [member.known.get(other.address, (None, 0))
                 for member in members for other in others if member is not other]
-        if all(it[0] == is_up for it in said):
-            return max(it[1] for it in said)
-        assert time.monotonic() < end, f'{members[0].name} and others, {is_up=}: {said}'
+        if all(it[0] == is_up for it in reports):
+            return max(it[1] for it in reports)
+        assert time.monotonic() < end, f'{members[0].name} and others, {is_up=}: {reports}'
         time.sleep(0.01)
 
 
-def lose(clusters, number, fault):
-    """The seconds until all others know of a fault, for each cluster."""
+def inject_fault(clusters, number, fault):
+    """Injects a fault. Returns, for each cluster, the seconds until all others have detected it."""
     begin, times = {}, {}
     for kind, members in clusters.items():
         begin[kind] = time.monotonic()
@@ -160,28 +160,28 @@ def lose(clusters, number, fault):
 
 
 FAULTS = {
-    'process killed: all others know after, s': Member.kill,
-    'machine dead: all others know after, s': Member.cut,
-    'process hangs: all others know after, s': Member.hang,
+    'killed process: all others know after, s': Member.kill,
+    'dead host: all others know after, s': Member.disconnect,
+    'hung process: all others know after, s': Member.hang,
 }
 
 
 def start(kind, number):
-    """A cluster with a network of its own."""
+    """Starts a cluster on its own bridge."""
     bridge = f'{kind.__name__}-{number}'
     ip(f'link add {bridge} type bridge')
     ip(f'link set {bridge} up')
     return [Member(kind, bridge, member) for member in range(1, arguments.members + 1)]
 
 
-def at_rest(clusters):
-    """Rows of the table, with a cell for each cluster."""
+def measure_idle(clusters):
+    """Measures idle clusters. Returns table rows with a cell for each cluster."""
     before = {member: member.sent() for member in itertools.chain(*clusters.values())}
     time.sleep(REST)
     measures = {
-        'at rest: bytes sent per second': lambda it: (it.sent() - before[it]) / REST,
-        'at rest: RSS, MiB': lambda it: it.memory('Rss'),
-        'at rest: PSS, MiB': lambda it: it.memory('Pss'),
+        'idle: bytes sent per second': lambda it: (it.sent() - before[it]) / REST,
+        'idle: RSS, MiB': lambda it: it.memory('Rss'),
+        'idle: PSS, MiB': lambda it: it.memory('Pss'),
     }
     rows = {name: [] for name in measures}
     for name, measure in measures.items():
@@ -189,13 +189,13 @@ def at_rest(clusters):
             roles = {}
             for member in members:
                 roles.setdefault(member.role, []).append(measure(member))
-            rows[name].append('; '.join(f'{role} {text(found)}'.strip()
+            rows[name].append('; '.join(f'{role} {summarize(found)}'.strip()
                                         for role, found in roles.items()))
     return rows
 
 
-def text(values):
-    """Median and range."""
+def summarize(values):
+    """Formats the median and the range."""
     digits = 0 if max(values) >= 100 else 1
     low, middle, high = (f'{it:.{digits}f}' for it in
                          (min(values), statistics.median(values), max(values)))
@@ -206,10 +206,10 @@ def version(kind):
     if kind in (foca, chitchat):
         with open(f'{ROOT}/extras/Cargo.lock') as lock:
             return re.search(rf'name = "{kind.__name__}"\nversion = "(.*)"', lock.read())[1]
-    # `serf version` says 0.8.2 in all later releases.
+    # `serf version` still reports 0.8.2 in later releases.
     command = {swim: [arguments.swim, '--version'], consul: [arguments.consul, 'version'],
                serf: ['dpkg-query', '--show', 'serf']}[kind]
-    return re.search(r'\d+\.\d+\.\d+', subprocess.check_output(command, text=True))[0]
+    return re.search(r'\d+\.\d+\.\d+', subprocess.check_output(command, summarize=True))[0]
 
 
 def compare():
@@ -217,28 +217,28 @@ def compare():
     for members in clusters.values():
         wait(members, members, True)
     time.sleep(SETTLE)
-    rows = at_rest(clusters)
+    rows = measure_idle(clusters)
 
-    # A member of chitchat learns how often the others send. After a restart, it needs minutes for
-    # that, and detection takes twice as long. So several clusters of chitchat take turns.
-    turns = itertools.cycle([start(chitchat, number) for number in range(1, 11)])
+    # A chitchat member learns the heartbeat intervals of its peers. After a restart this takes
+    # minutes, during which detection is twice as slow, so use several clusters round-robin.
+    rotation = itertools.cycle([start(chitchat, number) for number in range(1, 11)])
     time.sleep(LEARN)
     loads, numbers = [], itertools.cycle(range(arguments.members))
     for name, fault in FAULTS.items():
         found = {kind: [] for kind in clusters}
         for _ in range(arguments.rounds):
-            clusters[chitchat] = next(turns)
+            clusters[chitchat] = next(rotation)
             for members in clusters.values():
                 wait(members, members, True)
-            # Faults happen at any moment between two probes.
+            # Randomize the time of the fault within the probe interval.
             time.sleep(3 + 2 * random.random())
             loads.append(os.getloadavg()[0])
-            for kind, value in lose(clusters, next(numbers), fault).items():
+            for kind, value in inject_fault(clusters, next(numbers), fault).items():
                 found[kind].append(value)
                 print(f'{name}: {kind.__name__} {value:.2f}', file=sys.stderr)
-        rows[name] = [text(values) for values in found.values()]
+        rows[name] = [summarize(values) for values in found.values()]
     print(f'{arguments.members} members, {arguments.rounds} rounds, median (range). '
-          f'Load of {os.cpu_count()} processors: {text(loads)}.\n')
+          f'Load average on {os.cpu_count()} CPUs: {summarize(loads)}.\n')
     print_row('', [f'{kind.__name__} {version(kind)}' for kind in clusters])
     print_row('---', ['---'] * len(clusters))
     print_row('settings', [SETTINGS[kind] for kind in clusters])
@@ -260,10 +260,10 @@ arguments = parser.parse_args()
 if os.getpid() != 1:
     subprocess.check_call(['cargo', 'build', '--release', '--examples', '--features', 'chitchat',
                            '--package', 'swim-bench'], cwd=BENCH)
-    # All networks, processes and files vanish with the first process in these namespaces.
+    # These namespaces and everything in them are destroyed when their first process exits.
     os.execvp('unshare', ['unshare', '--net', '--pid', '--mount-proc', '--kill-child',
                           sys.executable, *sys.argv])
-# By default, the first process ignores it.
+# PID 1 ignores SIGTERM by default.
 signal.signal(signal.SIGTERM, signal.default_int_handler)
 subprocess.check_call('mount -t tmpfs none /run'.split())
 compare()

@@ -4,7 +4,7 @@
 #     extras/bench/traffic.sh target/release/swim
 #
 # Each cluster has eight agents on the loopback interface of its own network namespace. The count
-# includes IP and UDP headers, but no Ethernet header. Needs root and `ip`, and takes 90 seconds.
+# includes IP and UDP headers, but no Ethernet header. Requires root and `ip`, and takes 90 seconds.
 set -euo pipefail
 
 readonly AGENTS=8 SETTLE_SECONDS=30 MEASURE_SECONDS=60
@@ -35,7 +35,7 @@ measure() {
     sleep "$SETTLE_SECONDS"
     before=$(sent)
     sleep "$MEASURE_SECONDS"
-    echo "$label: $((($(sent) - before) / AGENTS / MEASURE_SECONDS)) bytes a second per agent"
+    echo "$label: $((($(sent) - before) / AGENTS / MEASURE_SECONDS)) bytes per second per agent"
 }
 
 sent() {

@@ -1,20 +1,22 @@
 #!/usr/bin/env bash
-# Makes the files of a release, in target/archives. The argument `agent` or `c` selects one part.
+# Builds the release artifacts in target/archives. The argument `agent` or `c` selects one part.
 #
-#   agent  `swim` and `swim-serf` for x86-64 Linux as static binaries in one archive, and a Debian
-#          package of each. Then installs, starts, upgrades and removes the packages in a clean
-#          Debian system. That needs root and debootstrap, and is skipped without them. Also an
-#          archive with `swim` for aarch64 Linux.
-#   c      the headers, the examples, and libswim.a for servers and boards. Then links an example.
+#   agent  An archive with static `swim` and `swim-serf` binaries for x86-64 Linux, a Debian package
+#          for each, and an archive with `swim` for aarch64 Linux. Then installs, starts, upgrades
+#          and removes the packages on a clean Debian system. That test requires root and
+#          debootstrap, and is skipped without them.
+#   c      The headers, the examples, and libswim.a for servers and microcontrollers. Then links an
+#          example.
 #
-# Needs Rust with rustup, binutils, and a C compiler. Adds missing targets, and cargo-deb.
+# Requires rustup, binutils and a C compiler. Installs missing targets and cargo-deb.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 
 readonly TARGET=x86_64-unknown-linux-musl ARM_TARGET=aarch64-unknown-linux-musl PROFILE=dist
-readonly SIZE_MAX=8000000 # bytes
+readonly MAX_SIZE=8000000 # bytes
 readonly SERVICE=extras/agent/service
-# Each folder of `lib` in the archive for C, and its target. The libraries for Linux serve musl too.
+# The subdirectories of `lib` in the C archive, and their targets. The Linux libraries also work
+# with musl.
 readonly -A C_TARGETS=(
     [x86_64-linux]=x86_64-unknown-linux-gnu
     [aarch64-linux]=aarch64-unknown-linux-gnu
@@ -60,17 +62,17 @@ make_agent() {
 }
 
 make_c() {
-    local name root folder triple library
+    local name root directory triple library
     name=libswim-$(sed -n 's/^version = "\(.*\)"$/\1/p' Cargo.toml)
     root=$scratch/$name
-    for folder in "${!C_TARGETS[@]}"; do
-        triple=${C_TARGETS[$folder]}
+    for directory in "${!C_TARGETS[@]}"; do
+        triple=${C_TARGETS[$directory]}
         add_target "$triple"
         library=$(swim-core/c/build.sh "$triple")
-        install -D -m 644 "$library" "$root/lib/$folder/libswim.a"
+        install -D -m 644 "$library" "$root/lib/$directory/libswim.a"
     done
     cp -r LICENSE-* swim-core/c/{include,examples} "$root"
-    # Links lead to the files of the archive. Those to other pages become plain text.
+    # Make links point to files in the archive. Links to other documents become plain text.
     sed -E 's/\[([^]]+)\]\([^)]*(\.md|tests\/)[^)]*\)/\1/g; s|\.\./swim-core/c/||g' docs/c.md \
         >"$root/README.md"
     tar --create --gzip --owner 0 --group 0 --directory "$scratch" --file "$archives/$name.tar.gz" \
@@ -79,7 +81,7 @@ make_c() {
         -o "$scratch/member"
 }
 
-# At once, because the build takes minutes.
+# Runs first, so that a missing tool is noticed before the build, which takes minutes.
 install_tools() {
     command -v readelf >/dev/null || fail "readelf is missing: apt-get install binutils"
     add_target "$TARGET"
@@ -95,11 +97,11 @@ check_binary() {
     local size
     size=$(stat -c %s "$1")
     echo "$1: $size bytes"
-    [ "$size" -le "$SIZE_MAX" ] || fail "$1 has more than $SIZE_MAX bytes"
+    [ "$size" -le "$MAX_SIZE" ] || fail "$1 is larger than $MAX_SIZE bytes"
     ! readelf --program-headers "$1" | grep INTERP || fail "$1 is not static"
 }
 
-# The linker of the Rust toolchain needs no C compiler for this target.
+# Links with rust-lld, so that no cross C compiler is required.
 make_arm_archive() {
     local binary=$target/$ARM_TARGET/$PROFILE/swim
     CARGO_TARGET_AARCH64_UNKNOWN_LINUX_MUSL_LINKER=rust-lld \
@@ -108,7 +110,7 @@ make_arm_archive() {
     make_archive aarch64 "$binary"
 }
 
-# For an architecture, with these binaries.
+# Usage: make_archive ARCHITECTURE BINARY...
 make_archive() {
     local name
     name=$("$build/swim" --version | tr ' ' -)-$1-linux
@@ -118,7 +120,7 @@ make_archive() {
         "$name"
 }
 
-# With a revision, into a folder.
+# Usage: make_package REVISION DIRECTORY
 make_package() {
     cargo deb --no-build --package swim-agent --profile "$PROFILE" --target "$TARGET" \
         --deb-revision "$1" --output "$2/"
@@ -126,7 +128,7 @@ make_package() {
 
 try_package() {
     if [ "$(id -u)" != 0 ] || ! command -v debootstrap >/dev/null; then
-        echo "SKIPPED: the package was not installed, which needs root and debootstrap"
+        echo "SKIPPED: testing the Debian package requires root and debootstrap"
         return
     fi
     local root=$scratch/debian
@@ -134,7 +136,7 @@ try_package() {
     mkdir "$root/try"
     make_package 2 "$root/try"
     cp "$archives"/*.deb extras/release/try-debian-package.sh "$root/try"
-    # Its processes end with the namespace, and its port is free.
+    # Separate namespaces ensure that the port is free and that no process outlives the test.
     unshare --mount --net --pid --fork --kill-child sh -euc '
         ip link set lo up
         mount -t proc proc "$1/proc"

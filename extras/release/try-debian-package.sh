@@ -1,11 +1,11 @@
 #!/bin/sh
-# Installs, starts, upgrades and removes the packages in /try, in a clean Debian system without a
-# network: see build.sh. systemd does not run there, so this script starts what the unit starts.
+# Installs, starts, upgrades and removes the packages in /try, on a clean Debian system without a
+# network: see build.sh. systemd does not run there, so this script runs the unit's command itself.
 set -eu
 export DEBIAN_FRONTEND=noninteractive
 
 main() {
-    # A person with the name of the package.
+    # A human user with the same name as the package must not be affected.
     useradd --create-home swim
     account=$(getent passwd swim)
     files >/try/before
@@ -34,7 +34,7 @@ main() {
     apt purge swim
     files >/try/after
     diff /try/before /try/after
-    # The account of the package stays, so that its number is not used again.
+    # The package's account remains, so that its UID is not reused.
     getent passwd _swim
     [ "$(getent passwd swim)" = "$account" ]
     echo "the package was installed, started, upgraded and removed"
@@ -49,7 +49,7 @@ apt() {
     apt-get --yes --option Dpkg::Use-Pty=0 "$@"
 }
 
-# As systemd does for the unit: with its folders, as its user.
+# Starts the agent as systemd would: with the unit's directories and user.
 start() {
     command=$(sed -n 's/^ExecStart=//p' /usr/lib/systemd/system/swim.service)
     mkdir -p /run/swim /var/lib/swim
@@ -70,7 +70,7 @@ stop() {
     rm -r /run/swim
 }
 
-# But for logs, caches and what dpkg and passwd keep of every package and user.
+# Lists all files except logs, caches, and the records that dpkg and passwd always keep.
 files() {
     find / -xdev \( -path /proc -o -path /try -o -path /var/cache -o -path /var/log \
         -o -path /var/lib/dpkg -o -path /var/lib/apt -o -path '/etc/*-' \) -prune -o -print | sort

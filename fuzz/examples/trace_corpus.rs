@@ -1,4 +1,4 @@
-//! Records the corpus of the fuzz target `trace` again, for a new format of traces:
+//! Regenerates the corpus of the `trace` fuzz target. Run this after the trace format changes:
 //!
 //!     cargo run -p swim-fuzz -F corpus --example trace_corpus
 
@@ -12,21 +12,21 @@ use std::time::Duration;
 use swim_protocol::storage::Growable;
 use swim_protocol::{
     AddressPredicate, Config, EncryptionMode, Identity, Instant, KEY_LEN, Key, KeyRing, NodeId,
-    Nonces,
+    NonceParams,
 };
-use swim_trace::{AddressKind, Recording, Trace, Traced, beginning};
+use swim_trace::{AddressKind, NodeRecorder, Trace, Traced, encode_header};
 
 const CORPUS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/corpus/trace");
-/// Long enough for a join, probes and a leave.
+/// The number of 100 ms steps to record, which is enough for a join, a few probes and a leave.
 const STEPS: u32 = 40;
 
 type Node = Traced<u16, Growable>;
 type Outcome = Result<(), Box<dyn Error>>;
 
 #[derive(Clone, Default)]
-struct Memory(Arc<Mutex<Vec<u8>>>);
+struct SharedBuffer(Arc<Mutex<Vec<u8>>>);
 
-impl Write for Memory {
+impl Write for SharedBuffer {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.0.lock().expect("no other thread panics").extend(bytes);
         Ok(bytes.len())
@@ -38,26 +38,26 @@ impl Write for Memory {
 }
 
 fn main() -> Outcome {
-    record("clear", |_, _| Ok(()))?;
-    record("allowed", |node, _| {
-        node.allow(AddressPredicate::function(|address| address % 2 == 0), "even");
+    record_trace("clear", |_, _| Ok(()))?;
+    record_trace("allowed", |node, _| {
+        node.set_address_filter(AddressPredicate::from_fn(|address| address % 2 == 0), "even");
         Ok(())
     })?;
-    record("encrypted", |node, now| {
+    record_trace("encrypted", |node, now| {
         let keys = KeyRing::new(Key::new([1; KEY_LEN]));
-        let nonces = Nonces { salt: u64::from(node.address()), seconds: 0 };
+        let nonces = NonceParams { salt: u64::from(node.address()), seconds: 0 };
         Ok(node.set_keys(keys, EncryptionMode::Require, nonces, now)?)
     })
 }
 
-/// Records two nodes that meet. One of them leaves.
-fn record(name: &str, prepare: fn(&mut Node, Instant) -> Outcome) -> Outcome {
-    let (memory, mut now) = (Memory::default(), Instant::ZERO);
+/// Records a trace in which two nodes form a cluster and one of them later leaves.
+fn record_trace(name: &str, prepare: fn(&mut Node, Instant) -> Outcome) -> Outcome {
+    let (memory, mut now) = (SharedBuffer::default(), Instant::ZERO);
     let trace = Trace::new(memory.clone(), AddressKind::Other, 1 << 20)?;
     let mut nodes = Vec::new();
     for (number, address) in [2u16, 4].into_iter().enumerate() {
         let identity = Identity::new(NodeId::new(address.into()), address);
-        let recording = Some(Recording::new(trace.clone(), number as u32));
+        let recording = Some(NodeRecorder::new(trace.clone(), number as u32));
         let secret = address.into();
         let table = Growable::new(8, 8);
         let mut node = Traced::new(identity, Config::lan(), table, secret, now, recording)?;
@@ -66,29 +66,29 @@ fn record(name: &str, prepare: fn(&mut Node, Instant) -> Outcome) -> Outcome {
     }
     nodes[0].join(4, now)?;
     for step in 0..STEPS {
-        now = now.after(Duration::from_millis(100));
+        now = now.saturating_add(Duration::from_millis(100));
         if step == STEPS / 2 {
             nodes[1].leave(now);
         }
         nodes.iter_mut().for_each(|node| node.handle_timeout(now));
-        deliver(&mut nodes, now);
+        deliver_packets(&mut nodes, now);
     }
     trace.close()?;
     let bytes = memory.0.lock().expect("no other thread panics");
-    let entries = bytes.get(beginning(AddressKind::Other).len()..).unwrap_or_default();
+    let entries = bytes.get(encode_header(AddressKind::Other).len()..).unwrap_or_default();
     println!("{name}: {} bytes", entries.len());
     Ok(fs::write(Path::new(CORPUS).join(name), entries)?)
 }
 
-/// Passes packets on until there are none.
-fn deliver(nodes: &mut [Node], now: Instant) {
+/// Delivers packets between the nodes until no node has anything left to send.
+fn deliver_packets(nodes: &mut [Node], now: Instant) {
     let mut buffer = [0; 1_400];
     while let Some((from, sent)) = nodes
         .iter_mut()
         .find_map(|node| Some((node.address(), node.poll_transmit(now, &mut buffer)?)))
     {
         if let Some(receiver) = nodes.iter_mut().find(|node| node.address() == sent.to) {
-            // A rejected packet is part of the trace too.
+            // Ignore the error, because rejected packets belong in the trace too.
             let _ = receiver.handle_datagram(from, &mut buffer[..sent.len], now);
         }
     }

@@ -1,4 +1,4 @@
-//! Any bytes against the keys, and any change to what is encrypted.
+//! Fuzzes packet encryption with key changes, garbage input and tampered ciphertext.
 #![no_main]
 
-libfuzzer_sys::fuzz_target!(|bytes: &[u8]| swim_sim::drive::encrypted(bytes));
+libfuzzer_sys::fuzz_target!(|bytes: &[u8]| swim_sim::fuzz_targets::fuzz_encryption(bytes));

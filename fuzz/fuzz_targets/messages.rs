@@ -1,4 +1,4 @@
-//! Any bytes as messages of a few members over a bad network.
+//! Fuzzes the messaging layer of a few members on an unreliable network.
 #![no_main]
 
-libfuzzer_sys::fuzz_target!(|bytes: &[u8]| swim_sim::drive::messages(bytes));
+libfuzzer_sys::fuzz_target!(|bytes: &[u8]| swim_sim::fuzz_targets::fuzz_messaging(bytes));

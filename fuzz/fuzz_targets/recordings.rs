@@ -1,4 +1,4 @@
-//! Recorded packets, sent again to a few members by an attacker without the key.
+//! Fuzzes replay attacks, in which an attacker without the key resends captured packets.
 #![no_main]
 
-libfuzzer_sys::fuzz_target!(|bytes: &[u8]| swim_sim::drive::recordings(bytes));
+libfuzzer_sys::fuzz_target!(|bytes: &[u8]| swim_sim::fuzz_targets::fuzz_replay_attacks(bytes));

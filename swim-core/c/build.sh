@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Builds libswim.a, and prints its path: `build.sh [TARGET [ARGUMENTS OF CARGO]]`. The default
-# target is this machine; any other one needs `rustup target add TARGET`, and no linker.
+# Builds libswim.a and prints its path: `build.sh [TARGET [CARGO_ARGUMENTS...]]`. The default target
+# is the host. Other targets require `rustup target add TARGET`, but no linker.
 set -euo pipefail
 directory=$(realpath -m "${CARGO_TARGET_DIR:-$(dirname "$0")/../../target}")/c
 cd "$(dirname "$0")"

@@ -1,13 +1,14 @@
-//! A member in an event loop written by hand: one UDP socket and `mio`, no async runtime.
+//! A cluster member in a hand-written event loop: one UDP socket and `mio`, with no async runtime.
 //!
 //! ```text
 //! cargo run -p swim-protocol --example event_loop -F alloc -- 127.0.0.1:7001
 //! cargo run -p swim-protocol --example event_loop -F alloc -- 127.0.0.1:7002 127.0.0.1:7001
 //! ```
 //!
-//! The first one starts a cluster, and the second one joins it. A seed can also be a `swim agent`.
-//! `SWIM_NAME` sets the name of the member, and `SWIM_KEY_FILE` names the key file of the cluster.
-//! Type `leave` to leave the cluster. Ctrl-C is a crash, which the other members detect.
+//! The first command bootstraps a cluster, and the second joins it. A `swim agent` can also serve
+//! as the seed. `SWIM_NAME` sets the member's name, and `SWIM_KEY_FILE` the path of the cluster's
+//! key file. Type `leave` to leave gracefully. Ctrl-C acts as a crash, which the other members
+//! detect.
 
 use std::error::Error;
 use std::io::{self, ErrorKind};
@@ -19,14 +20,15 @@ use mio::net::UdpSocket;
 use mio::{Events, Interest, Poll, Token, Waker};
 use swim_protocol::storage::Growable;
 use swim_protocol::{
-    Config, EncryptionMode, Event, ICMP_CAPABILITY, Identity, KeyRing, Node, NodeId, Nonces,
-    QUOTE_LEN_MAX, TagsBuf,
+    Config, EncryptionMode, Event, ICMP_CAPABILITY, Identity, KeyRing, MAX_QUOTE_LEN, Node, NodeId,
+    NonceParams, TagsBuf,
 };
 
 use system::now;
 
-/// Datagrams and errors that are read before timers are handled, also if more wait.
-const INPUTS_IN_A_ROW_MAX: u32 = 1_000;
+/// Maximum number of datagrams and ICMP errors to read before handling timers, even if more are
+/// queued.
+const MAX_CONSECUTIVE_INPUTS: u32 = 1_000;
 
 const SOCKET: Token = Token(0);
 const LEAVE: Token = Token(1);
@@ -50,20 +52,20 @@ fn main() -> Result<(), Box<dyn Error>> {
 
     let mut poll = Poll::new()?;
     poll.registry().register(&mut socket, SOCKET, Interest::READABLE)?;
-    wake_on_leave(Waker::new(poll.registry(), LEAVE)?);
+    spawn_leave_command_reader(Waker::new(poll.registry(), LEAVE)?);
     let mut ready = Events::with_capacity(2);
     let mut driver = Driver { node, socket, buffer: vec![0; 1 << 16], has_left: false };
     loop {
-        // Answers that wait in the socket are read first, so that no timer fires in spite of them.
-        let is_drained = driver.read_all();
-        // If no timer is due, this does nothing.
+        // Read the socket first, so that a probe does not time out while its ack is still queued.
+        let is_drained = driver.drain_socket();
+        // This is a no-op if no timer is due.
         driver.node.handle_timeout(now());
-        driver.write_all();
+        driver.drain_outputs();
         if driver.has_left {
             return Ok(());
         }
-        // `mio` does not report a socket again before it was read to the end.
-        let until_due = driver.node.poll_timeout().map(|due| due.since(now()));
+        // `mio` is edge-triggered: it reports the socket again only after it has been drained.
+        let until_due = driver.node.poll_timeout().map(|due| due.saturating_duration_since(now()));
         let wait = if is_drained { until_due } else { Some(Duration::ZERO) };
         if let Err(error) = poll.poll(&mut ready, wait)
             && error.kind() != ErrorKind::Interrupted
@@ -80,7 +82,7 @@ fn new_node(socket: &UdpSocket) -> Result<Node<SocketAddr, Growable>, Box<dyn Er
     let address = socket.local_addr()?;
     let name = env::var("SWIM_NAME").unwrap_or_else(|_| address.to_string());
     let tags = TagsBuf::<512>::new(&name)?.with("loop", "mio")?;
-    // Other members ask this one to confirm that a process has ended only if it can.
+    // Peers ask this node to confirm that a process has exited only if it can read ICMP errors.
     let reads_icmp = system::enable_icmp_errors(socket);
     let identity = Identity {
         metadata: tags.as_bytes(),
@@ -93,19 +95,20 @@ fn new_node(socket: &UdpSocket) -> Result<Node<SocketAddr, Growable>, Box<dyn Er
     if let Some(path) = env::var_os("SWIM_KEY_FILE") {
         let keys = KeyRing::from_text(&fs::read_to_string(path)?)?;
         let seconds = SystemTime::now().duration_since(UNIX_EPOCH)?.as_secs().try_into()?;
-        let nonces = Nonces { salt: getrandom::u64()?, seconds };
+        let nonces = NonceParams { salt: getrandom::u64()?, seconds };
         node.set_keys(keys, EncryptionMode::Require, nonces, now())?;
     }
     Ok(node)
 }
 
-/// A thread reads standard input, because reading waits for the user.
-fn wake_on_leave(waker: Waker) {
+/// Spawns a thread that blocks on standard input and wakes the event loop when the user types
+/// `leave`.
+fn spawn_leave_command_reader(waker: Waker) {
     thread::spawn(move || {
         if io::stdin().lines().map_while(Result::ok).any(|line| line.trim() == "leave") {
-            waker.wake().expect("the loop is woken");
+            waker.wake().expect("failed to wake the event loop");
         }
-        // A waker that is dropped may take its event with it.
+        // Keep the waker alive, because dropping it may discard the pending wakeup.
         loop {
             thread::park();
         }
@@ -113,20 +116,21 @@ fn wake_on_leave(waker: Waker) {
 }
 
 impl Driver {
-    /// Gives the node what waits in the socket. Returns false if more may wait.
-    fn read_all(&mut self) -> bool {
-        for _ in 0..INPUTS_IN_A_ROW_MAX {
+    /// Passes queued datagrams and ICMP errors to the node. Returns `true` if the socket was
+    /// drained.
+    fn drain_socket(&mut self) -> bool {
+        for _ in 0..MAX_CONSECUTIVE_INPUTS {
             if !self.read_icmp_error() && !self.read_datagram() {
                 return true;
             }
-            self.write_all();
+            self.drain_outputs();
         }
         false
     }
 
-    /// Returns false if no error waits.
+    /// Passes one ICMP error to the node. Returns `false` if the error queue is empty.
     fn read_icmp_error(&mut self) -> bool {
-        let mut quote = [0; QUOTE_LEN_MAX];
+        let mut quote = [0; MAX_QUOTE_LEN];
         let Ok(error) = system::next_icmp_error(&self.socket, &mut quote) else { return false };
         if let Some((len, to)) = error {
             self.node.handle_quoted_port_unreachable(to, &quote[..len], now());
@@ -134,7 +138,7 @@ impl Driver {
         true
     }
 
-    /// Returns false if no datagram waits.
+    /// Passes one datagram to the node. Returns `false` if no datagram is queued.
     fn read_datagram(&mut self) -> bool {
         match self.socket.recv_from(&mut self.buffer) {
             Ok((len, from)) => {
@@ -143,18 +147,19 @@ impl Driver {
                 }
             }
             Err(error) if error.kind() == ErrorKind::WouldBlock => return false,
-            // The system reports the ICMP error of an earlier datagram here. The socket works on.
+            // The OS is reporting an ICMP error for an earlier datagram. The socket is still
+            // usable.
             Err(_) => {}
         }
         true
     }
 
-    /// After every input: sends all packets, then prints all events.
-    fn write_all(&mut self) {
+    /// Sends all pending packets, then prints all pending events. Call this after every input.
+    fn drain_outputs(&mut self) {
         while let Some(transmit) = self.node.poll_transmit(now(), &mut self.buffer) {
             let packet = &self.buffer[..transmit.len];
-            // The first call may only report the ICMP error of an earlier datagram. If the second
-            // one fails too, the datagram counts as lost, which the node tolerates.
+            // The first send may fail only to report an ICMP error for an earlier datagram. If the
+            // retry fails too, the datagram is lost, which the protocol tolerates.
             if self.socket.send_to(packet, transmit.to).is_err() {
                 let _ = self.socket.send_to(packet, transmit.to);
             }
@@ -182,14 +187,17 @@ mod system {
     use nix::time::{ClockId, clock_gettime};
     use swim_protocol::Instant;
 
-    /// Use a clock that goes on while the machine is suspended: `CLOCK_BOOTTIME`. On Linux,
-    /// `std::time::Instant` stops, so the node would not notice that its table is outdated.
+    /// Returns the time from `CLOCK_BOOTTIME`, which keeps running while the machine is suspended.
+    /// On Linux, `std::time::Instant` stops during a suspend, so the node would not notice that its
+    /// member table is stale.
     pub fn now() -> Instant {
-        let since_boot = clock_gettime(ClockId::CLOCK_BOOTTIME).expect("Linux has this clock");
-        Instant::ZERO.after(Duration::from(since_boot))
+        let since_boot =
+            clock_gettime(ClockId::CLOCK_BOOTTIME).expect("Linux supports CLOCK_BOOTTIME");
+        Instant::ZERO.saturating_add(Duration::from(since_boot))
     }
 
-    /// `IP_RECVERR`: Linux then puts ICMP errors into the error queue of the socket.
+    /// Sets `IP_RECVERR`, so that Linux adds ICMP errors to the socket's error queue. Returns
+    /// whether it succeeded.
     pub fn enable_icmp_errors(socket: &UdpSocket) -> bool {
         match socket.local_addr() {
             Ok(SocketAddr::V6(_)) => setsockopt(socket, sockopt::Ipv6RecvErr, &true).is_ok(),
@@ -197,8 +205,9 @@ mod system {
         }
     }
 
-    /// Takes one error from the queue, or fails if it is empty. For "port unreachable", returns the
-    /// length of the beginning of the datagram in `quote`, and its destination.
+    /// Takes one error from the socket's error queue, or fails if the queue is empty. For "port
+    /// unreachable", copies the start of the offending datagram into `quote`, and returns the
+    /// number of bytes copied and the datagram's destination.
     pub fn next_icmp_error(
         socket: &UdpSocket,
         quote: &mut [u8],
@@ -211,7 +220,7 @@ mod system {
             Some(&mut control),
             MsgFlags::MSG_ERRQUEUE,
         )?;
-        let Some(to) = message.address.as_ref().and_then(socket_address) else { return Ok(None) };
+        let Some(to) = message.address.as_ref().and_then(to_socket_addr) else { return Ok(None) };
         let (error, sender) = match message.cmsgs()?.next() {
             Some(ControlMessageOwned::Ipv4RecvErr(error, Some(sender))) => {
                 (error, IpAddr::from(sender.sin_addr.s_addr.to_ne_bytes()))
@@ -221,18 +230,19 @@ mod system {
             }
             _ => return Ok(None),
         };
-        // Only the host itself counts: a router may send the same error for a host that is down.
+        // Trust only the destination host: a router may send the same error for a host that is
+        // down.
         let is_port_unreachable = error.ee_errno == ECONNREFUSED as u32 && sender == to.ip();
         Ok(is_port_unreachable.then_some((message.bytes, to)))
     }
 
-    fn socket_address(address: &SockaddrStorage) -> Option<SocketAddr> {
+    fn to_socket_addr(address: &SockaddrStorage) -> Option<SocketAddr> {
         let v4 = address.as_sockaddr_in().map(|v4| SocketAddr::from(*v4));
         v4.or_else(|| address.as_sockaddr_in6().map(|v6| SocketAddr::from(*v6)))
     }
 }
 
-/// Other systems do not say which datagram an ICMP error is about.
+/// Fallback for other operating systems, which do not report which datagram caused an ICMP error.
 #[cfg(not(target_os = "linux"))]
 mod system {
     use std::io;
@@ -244,10 +254,10 @@ mod system {
 
     static START: LazyLock<std::time::Instant> = LazyLock::new(std::time::Instant::now);
 
-    /// If the machine can be suspended, use a clock that goes on meanwhile. On macOS that is
-    /// `CLOCK_MONOTONIC`, not this one.
+    /// Returns the current time. If the machine can be suspended, use a clock that keeps running
+    /// during a suspend instead, such as `CLOCK_MONOTONIC` on macOS.
     pub fn now() -> Instant {
-        Instant::ZERO.after(START.elapsed())
+        Instant::ZERO.saturating_add(START.elapsed())
     }
 
     pub fn enable_icmp_errors(_socket: &UdpSocket) -> bool {

@@ -1,32 +1,34 @@
-//! The rule for lists of healthy members, which all drivers share.
+//! Selection of healthy members with flap damping, shared by all drivers.
 
 use crate::member::{NodeId, Status};
 
-/// Members that must stay in a list for each unstable member that is excluded from it.
+/// The number of members that must remain in a list for each unstable member that is excluded.
 const REMAINING_PER_EXCLUDED: usize = 3;
 
-/// What a [`HealthFilter`] needs to know about a member.
+/// The health of a member, as input to a [`HealthFilter`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "defmt", derive(defmt::Format))]
 pub enum MemberHealth {
-    /// Alive, awake and stable. Always listed.
+    /// The member is alive, awake and stable. It is always listed.
     Healthy,
-    /// Alive and awake, but [unstable](crate::Member::is_unstable). Listed only if the list is too
-    /// short to exclude it.
+    /// The member is alive and awake, but [unstable](crate::Member::is_unstable). The member is
+    /// listed only if excluding it would leave too few members in the list.
     Unstable,
-    /// Unstable and currently suspected. Never listed. If it was excluded before the suspicion, it
-    /// still counts as excluded, so that its flapping does not move other members.
+    /// The member is unstable and currently suspected, and is never listed. A member that was
+    /// excluded before the suspicion still counts toward the cap on exclusions, so that its
+    /// flapping does not move other members in or out of the list.
     UnstableSuspect,
-    /// Suspected, asleep, dead or left. Never listed.
+    /// The member is suspected, asleep or dead, or has left. It is never listed.
     Unavailable,
 }
 
 impl MemberHealth {
-    /// Classifies a member. For a row of a node, use [`Node::health`](crate::Node::health).
+    /// Classifies a member. For a member in a node's table, use
+    /// [`Node::health`](crate::Node::health).
     ///
-    /// Set `keep_suspects` while the local node
-    /// [is withholding deaths](crate::Node::is_withholding_deaths): an isolated node suspects all
-    /// other members, although it is probably its own network that has failed.
+    /// Set `keep_suspects` while the local node [is withholding
+    /// deaths](crate::Node::is_withholding_deaths). An isolated node suspects all other members,
+    /// even though the failure is probably in its own network.
     pub const fn new(status: Status, asleep: bool, unstable: bool, keep_suspects: bool) -> Self {
         let is_responsive = match status {
             Status::Alive if !asleep => true,
@@ -41,27 +43,29 @@ impl MemberHealth {
         }
     }
 
-    /// Whether the member can be expected to respond now, whether it is stable or not.
+    /// Returns whether the member can currently be expected to respond, regardless of its
+    /// stability.
     pub const fn is_responsive(self) -> bool {
         matches!(self, Self::Healthy | Self::Unstable)
     }
 
-    /// Whether the member is unstable, and neither asleep nor gone.
+    /// Returns whether the member is unstable, and is neither asleep, dead nor departed.
     pub const fn is_unstable(self) -> bool {
         matches!(self, Self::Unstable | Self::UnstableSuspect)
     }
 }
 
-/// Selects the healthy members of one list, such as all caches or the instances of a service.
+/// Selects the healthy members of a list, such as all caches or all instances of a service.
 ///
-/// Unstable members are excluded, so that a flapping member leaves the list once instead of with
-/// every suspicion. Because heavy packet loss makes all members unstable, the exclusions are
-/// capped: **three members must remain for each excluded one**. So the rule removes at most a
-/// quarter of a list, and never its last member. The lowest ids are excluded first, so all nodes
-/// with the same member table get the same list.
+/// Unstable members are excluded, so that a flapping member drops out of the list once instead of
+/// on every suspicion. Because heavy packet loss makes all members unstable, exclusions are capped:
+/// **three members must remain for each one that is excluded**. The filter therefore removes at
+/// most a quarter of a list for instability, and never the last member. The lowest IDs are excluded
+/// first, so all nodes with the same member table compute the same list.
 ///
-/// [`Node::healthy_members`](crate::Node::healthy_members) applies it to the member table. Use it
-/// directly for lists of your own, and create a new filter whenever a member of the list changes.
+/// [`Node::healthy_members`](crate::Node::healthy_members) applies this filter to the member table.
+/// Use the filter directly for your own lists, and create a new filter whenever a member of the
+/// list changes.
 ///
 /// ```
 /// use swim_protocol::MemberHealth::{Healthy, Unstable};
@@ -75,47 +79,53 @@ impl MemberHealth {
 /// ```
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct HealthFilter {
-    /// Unstable members are excluded up to this id. `None` excludes none of them.
-    max_excluded: Option<u64>,
+    /// Unstable members with an ID up to this value are excluded. If `None`, no member is excluded.
+    max_excluded_id: Option<u64>,
 }
 
 impl HealthFilter {
-    /// Creates the filter for a list, whose members may come in any order. A member that has
-    /// several items in the list can be passed once for each.
+    /// Creates the filter for a list of members, which may be in any order. A member that has
+    /// several items in the list can be passed once per item.
     ///
-    /// This reads the list once, or up to 66 times if the cap is reached. It does not allocate.
+    /// This constructor iterates over the list once, or up to 66 times if the cap on exclusions is
+    /// reached, and does not allocate.
     pub fn new<I>(members: I) -> Self
     where
         I: IntoIterator<Item = (NodeId, MemberHealth)> + Clone,
     {
-        let all = Self { max_excluded: Some(u64::MAX) };
-        if all.is_within_cap(members.clone()) {
+        let all = Self { max_excluded_id: Some(u64::MAX) };
+        if all.is_within_exclusion_cap(members.clone()) {
             return all;
         }
-        if !(Self { max_excluded: Some(0) }).is_within_cap(members.clone()) {
+        if !(Self { max_excluded_id: Some(0) }).is_within_exclusion_cap(members.clone()) {
             return Self::default();
         }
-        // A binary search for the greatest id within the cap, because sorting would need memory.
-        let mut max_excluded: u64 = 0;
+        // Use a binary search for the greatest ID within the cap, because sorting would need
+        // memory.
+        let mut max_excluded_id: u64 = 0;
         for bit in (0..u64::BITS).rev() {
-            let greater = max_excluded | 1 << bit;
-            if (Self { max_excluded: Some(greater) }).is_within_cap(members.clone()) {
-                max_excluded = greater;
+            let greater = max_excluded_id | 1 << bit;
+            if (Self { max_excluded_id: Some(greater) }).is_within_exclusion_cap(members.clone()) {
+                max_excluded_id = greater;
             }
         }
-        Self { max_excluded: Some(max_excluded) }
+        Self { max_excluded_id: Some(max_excluded_id) }
     }
 
-    /// Whether a member of the list that this filter was created for is listed.
+    /// Returns whether a member passes the filter. The member must belong to the list that the
+    /// filter was created for.
     pub fn includes(self, id: NodeId, health: MemberHealth) -> bool {
         health.is_responsive() && !self.excludes(id, health)
     }
 
     fn excludes(self, id: NodeId, health: MemberHealth) -> bool {
-        health.is_unstable() && Some(id.number()) <= self.max_excluded
+        health.is_unstable() && Some(id.number()) <= self.max_excluded_id
     }
 
-    fn is_within_cap(self, members: impl IntoIterator<Item = (NodeId, MemberHealth)>) -> bool {
+    fn is_within_exclusion_cap(
+        self,
+        members: impl IntoIterator<Item = (NodeId, MemberHealth)>,
+    ) -> bool {
         let mut excluded: usize = 0;
         let mut remaining: usize = 0;
         for (id, health) in members {

@@ -1,26 +1,29 @@
-//! A node and its layers as one state machine.
+//! [`Layered`], which combines a node and the protocols on top of it into one state machine.
 //!
-//! The order is the same under every driver: the node gets each input first, and its packets leave
-//! first, so layers never delay failure detection. Layers follow in the order of their tuple.
+//! The order of processing is the same under every driver. The node handles each input first and
+//! its packets are sent first, so layers never delay failure detection. The layers follow in the
+//! order of their tuple.
 
 use core::ops::{Deref, DerefMut};
 
 use crate::address::Address;
-use crate::error::Rejected;
+use crate::error::PacketError;
 use crate::event::Event;
 use crate::member::NodeId;
+use crate::node::monitor_ping::{AckId, PingError};
 use crate::node::outbox::Transmit;
-use crate::node::pinging::{AckId, PingError};
-use crate::node::{Lifecycle, Node, Received};
+use crate::node::{AcceptedPacket, Lifecycle, Node};
 use crate::storage::Storage;
 use crate::time::Instant;
 use crate::wire::PacketWriter;
 
-/// A [`Node`] with layers such as messages and state, driven by the same five calls as a bare node.
+/// A [`Node`] combined with layers such as messaging and replicated state. It is driven through the
+/// same `handle_*` and `poll_*` methods as a bare node.
 ///
-/// `L` is one [`Layer`] or a pair of them; pairs nest. Commands and events of a layer are its own
-/// methods: call them on [`layers`](Self::layers). The commands and getters of the node are
-/// available through `Deref`. `docs/embedding.md` in the repository has a complete program.
+/// `L` is either a single [`Layer`] or a pair of layers, and pairs can be nested. Each layer has
+/// its own methods for commands and events; call them through [`layers`](Self::layers). The node's
+/// commands and getters are available through `Deref`. See `docs/embedding.md` in the repository
+/// for a complete program.
 ///
 /// ```
 /// use swim_protocol::storage::Fixed;
@@ -35,24 +38,28 @@ use crate::wire::PacketWriter;
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
 ///
-/// `Layered` has no state besides its fields. A driver that keeps the node and the layers in
-/// separate places can build one from references for each call.
+/// `Layered` has no state other than its two fields, so a driver that stores the node and the
+/// layers separately can build a temporary `Layered` from references for each call.
 #[derive(Debug)]
 pub struct Layered<N, L> {
-    /// The node.
+    /// The underlying node.
     pub node: N,
-    /// The layers.
+    /// The layers that run on top of the node.
     pub layers: L,
 }
 
 impl<N: BaseNode, L: Layer> Layered<N, L> {
-    /// Combines a node with its layers. Other members send a layer's packets only to nodes that
-    /// announce it in [`Identity::capabilities`](crate::Identity::capabilities).
+    /// Combines a node with its layers.
+    ///
+    /// The node must announce each layer in
+    /// [`Identity::capabilities`](crate::Identity::capabilities), or other members will not send it
+    /// that layer's packets.
     pub const fn new(node: N, layers: L) -> Self {
         Self { node, layers }
     }
 
-    /// Like [`Node::handle_datagram`]. The layers get the packets that the node accepts.
+    /// Handles a received datagram like [`Node::handle_datagram`], and passes the packet on to the
+    /// layers if the node accepts it.
     ///
     /// # Errors
     ///
@@ -62,25 +69,27 @@ impl<N: BaseNode, L: Layer> Layered<N, L> {
         from: N::Address,
         datagram: &'b mut [u8],
         now: Instant,
-    ) -> Result<Received<'b>, Rejected> {
+    ) -> Result<AcceptedPacket<'b>, PacketError> {
         let received = self.node.handle_datagram(from, datagram, now)?;
         self.layers.handle_packet(self.node.node_mut(), &received, now);
         Ok(received)
     }
 
-    /// Like [`Node::handle_timeout`], for the timers of the node and of all layers.
+    /// Handles the expired timers of the node and of all layers. See [`Node::handle_timeout`].
     pub fn handle_timeout(&mut self, now: Instant) {
         let pending = self.node.node().pending_leave();
         if pending.is_some_and(|leave| leave.check_at <= now) {
             self.leave(now);
         }
         self.node.handle_timeout(now);
-        // `now` may be earlier than the latest packet, and the time of a layer must not go back.
+        // Use the node's time, because `now` may be earlier than the latest packet and a layer's
+        // clock must not go backward.
         let node = self.node.node();
         self.layers.handle_timeout(node, node.now());
     }
 
-    /// Like [`Node::poll_transmit`]. Packets of the layers follow those of the node.
+    /// Returns the next packet to send, like [`Node::poll_transmit`]. The node's packets come
+    /// before those of the layers.
     #[must_use]
     pub fn poll_transmit(
         &mut self,
@@ -90,12 +99,15 @@ impl<N: BaseNode, L: Layer> Layered<N, L> {
         let Self { node, layers } = self;
         let transmit = node.poll_transmit(now, buffer);
         transmit.or_else(|| {
-            layers.poll_transmit(now, &mut |to, fill| node.write_to(to, now, buffer, fill))
+            layers
+                .poll_transmit(now, &mut |to, fill| node.write_layer_packet(to, now, buffer, fill))
         })
     }
 
-    /// Like [`Node::poll_event`]. The layers see each event first, so call this after every input
-    /// even if the application ignores events.
+    /// Returns the node's next event, like [`Node::poll_event`].
+    ///
+    /// This method also delivers the event to the layers, so call it after every input even if the
+    /// application ignores events.
     #[must_use]
     pub fn poll_event(&mut self) -> Option<Event<N::Address>> {
         let event = self.node.poll_event()?;
@@ -103,19 +115,24 @@ impl<N: BaseNode, L: Layer> Layered<N, L> {
         Some(event)
     }
 
-    /// Like [`Node::poll_timeout`]: the earliest deadline of the node and all layers.
+    /// Returns the earliest deadline of the node and all layers. See [`Node::poll_timeout`].
     #[must_use]
     pub fn poll_timeout(&self) -> Option<Instant> {
         let node = self.node.node();
-        let of_leave = node.pending_leave().map(|leave| leave.check_at);
-        let of_layers = earlier(self.layers.poll_timeout(), of_leave);
-        earlier(node.poll_timeout(), of_layers.map(|deadline| deadline.max(node.now())))
+        let leave_deadline = node.pending_leave().map(|leave| leave.check_at);
+        let layer_deadline = earliest_deadline(self.layers.poll_timeout(), leave_deadline);
+        earliest_deadline(
+            node.poll_timeout(),
+            layer_deadline.map(|deadline| deadline.max(node.now())),
+        )
     }
 
-    /// Like [`Node::leave`], but first flushes what the layers still have to send, such as a recent
-    /// broadcast or a value that no other member has stored. Each layer limits that wait.
+    /// Leaves the cluster like [`Node::leave`], but first flushes the layers' pending data, such as
+    /// a recent broadcast or a value that no other member has stored yet. Each layer limits how
+    /// long its flush may take.
     ///
-    /// Keep driving until [`Event::LeftCluster`]. [`Node::rejoin`] cancels the leave.
+    /// Keep driving the node until it reports [`Event::LeftCluster`]. [`Node::rejoin`] cancels the
+    /// leave.
     pub fn leave(&mut self, now: Instant) {
         let node = self.node.node();
         let requested_at = node.pending_leave().map_or(now, |leave| leave.requested_at);
@@ -143,47 +160,56 @@ impl<N, L> DerefMut for Layered<N, L> {
     }
 }
 
-/// Writes a packet of a layer to a member, like [`Node::write_to`]: the second argument adds the
-/// frames. Returns `None` if nothing was written.
+/// A callback that writes a layer's packet to a member, like [`Node::write_layer_packet`]. The
+/// first argument is the recipient, and the second is a closure that adds the frames. The callback
+/// returns `None` if nothing was written.
 pub type WritePacket<'w, T> =
     dyn FnMut(NodeId, &mut dyn FnMut(&mut PacketWriter<'_>)) -> Option<T> + 'w;
 
-/// A protocol that runs on top of a node, and exchanges frames with the same layer at other
-/// members. [`Layered`] calls these methods; all of them do nothing by default.
+/// A protocol that runs on top of a node, and exchanges frames with the same layer on other
+/// members.
 ///
-/// `()` is no layer, an `Option` is one that can be disabled, and a pair is two layers.
+/// [`Layered`] calls these methods, all of which do nothing by default.
+///
+/// This trait is also implemented for `()` (no layer), for `Option` (a layer that can be disabled),
+/// and for pairs of layers.
 #[expect(unused_variables, reason = "the defaults do nothing")]
 pub trait Layer {
-    /// Handles the [frames](Received::frames) of a packet that the node has accepted.
+    /// Handles the [frames](AcceptedPacket::frames) of a packet that the node has accepted.
     ///
-    /// The node is mutable for [`Members::check_cookie`](crate::Members::check_cookie) only. Inputs
-    /// and commands belong to the driver.
+    /// The node is passed mutably only so that the layer can call
+    /// [`Members::check_cookie`](crate::Members::check_cookie). A layer must leave all other inputs
+    /// and commands to the driver.
     fn handle_packet<A: Address, S: Storage>(
         &mut self,
         node: &mut Node<A, S>,
-        received: &Received<'_>,
+        received: &AcceptedPacket<'_>,
         now: Instant,
     ) {
     }
 
-    /// Sees an event of the node before the application does.
+    /// Handles an event from the node before the application receives it.
     fn handle_event<A: Address, S: Storage>(&mut self, node: &Node<A, S>, event: &Event<A>) {}
 
-    /// Does what is due. It is also called before this layer's deadline.
+    /// Handles the layer's expired timers. This may also be called before the layer's deadline.
     fn handle_timeout<A: Address, S: Storage>(&mut self, node: &Node<A, S>, now: Instant) {}
 
-    /// Writes the next packet with `write`, and returns its result. `None` if there is no packet.
+    /// Writes the layer's next packet by calling `write`, and returns the result of that call.
+    /// Returns `None` if there is nothing to send.
     fn poll_transmit<T>(&mut self, now: Instant, write: &mut WritePacket<'_, T>) -> Option<T> {
         None
     }
 
-    /// When to call [`handle_timeout`](Self::handle_timeout) next.
+    /// Returns the time at which [`handle_timeout`](Self::handle_timeout) should be called next, if
+    /// any.
     fn poll_timeout(&self) -> Option<Instant> {
         None
     }
 
-    /// The application asked to leave at `requested_at`. Returns `None` if this layer has nothing
-    /// left to send or has given up, and otherwise a time after `now` at which to ask again.
+    /// Flushes pending data ahead of a leave that the application requested at `requested_at`.
+    ///
+    /// Returns `None` if the layer has nothing left to send or has given up. Otherwise, returns a
+    /// time after `now` at which to call this method again.
     fn flush<A: Address, S: Storage>(
         &mut self,
         node: &Node<A, S>,
@@ -194,19 +220,21 @@ pub trait Layer {
     }
 }
 
-/// What a [`Layered`] drives: a [`Node`], a reference to one, or a wrapper that records its calls.
+/// The node underneath a [`Layered`]: a [`Node`], a mutable reference to one, or a wrapper that
+/// records its calls.
 ///
-/// The provided methods call those of the node. A recording wrapper must override all of them.
+/// The provided methods forward to the node. A recording wrapper must override all of them.
 pub trait BaseNode {
     /// The address type of the node.
     type Address: Address;
     /// The storage of the node.
     type Storage: Storage;
 
-    /// The node, for getters.
+    /// Returns a shared reference to the node.
     fn node(&self) -> &Node<Self::Address, Self::Storage>;
 
-    /// The node, for calls that need not be recorded because they do not affect its outputs.
+    /// Returns a mutable reference to the node, for calls that do not affect its outputs and
+    /// therefore need not be recorded.
     fn node_mut(&mut self) -> &mut Node<Self::Address, Self::Storage>;
 
     /// Calls [`Node::handle_datagram`].
@@ -219,7 +247,7 @@ pub trait BaseNode {
         from: Self::Address,
         datagram: &'b mut [u8],
         now: Instant,
-    ) -> Result<Received<'b>, Rejected> {
+    ) -> Result<AcceptedPacket<'b>, PacketError> {
         Node::handle_datagram(self.node_mut(), from, datagram, now)
     }
 
@@ -237,15 +265,15 @@ pub trait BaseNode {
         Node::poll_transmit(self.node_mut(), now, buffer)
     }
 
-    /// Calls [`Node::write_to`].
-    fn write_to(
+    /// Calls [`Node::write_layer_packet`].
+    fn write_layer_packet(
         &mut self,
         to: NodeId,
         now: Instant,
         buffer: &mut [u8],
         fill: &mut dyn FnMut(&mut PacketWriter<'_>),
     ) -> Option<Transmit<Self::Address>> {
-        Node::write_to(self.node_mut(), to, now, buffer, fill)
+        Node::write_layer_packet(self.node_mut(), to, now, buffer, fill)
     }
 
     /// Calls [`Node::poll_event`].
@@ -267,9 +295,9 @@ pub trait BaseNode {
         Node::ping(self.node_mut(), id, round, now)
     }
 
-    /// Calls [`Node::check`].
-    fn check(&mut self, id: NodeId, now: Instant) -> bool {
-        Node::check(self.node_mut(), id, now)
+    /// Calls [`Node::probe_now`].
+    fn probe_now(&mut self, id: NodeId, now: Instant) -> bool {
+        Node::probe_now(self.node_mut(), id, now)
     }
 }
 
@@ -305,7 +333,7 @@ impl<L: Layer> Layer for &mut L {
     fn handle_packet<A: Address, S: Storage>(
         &mut self,
         node: &mut Node<A, S>,
-        received: &Received<'_>,
+        received: &AcceptedPacket<'_>,
         now: Instant,
     ) {
         L::handle_packet(self, node, received, now);
@@ -341,7 +369,7 @@ impl<L: Layer> Layer for Option<L> {
     fn handle_packet<A: Address, S: Storage>(
         &mut self,
         node: &mut Node<A, S>,
-        received: &Received<'_>,
+        received: &AcceptedPacket<'_>,
         now: Instant,
     ) {
         if let Some(layer) = self {
@@ -383,7 +411,7 @@ impl<First: Layer, Second: Layer> Layer for (First, Second) {
     fn handle_packet<A: Address, S: Storage>(
         &mut self,
         node: &mut Node<A, S>,
-        received: &Received<'_>,
+        received: &AcceptedPacket<'_>,
         now: Instant,
     ) {
         self.0.handle_packet(node, received, now);
@@ -405,7 +433,7 @@ impl<First: Layer, Second: Layer> Layer for (First, Second) {
     }
 
     fn poll_timeout(&self) -> Option<Instant> {
-        earlier(self.0.poll_timeout(), self.1.poll_timeout())
+        earliest_deadline(self.0.poll_timeout(), self.1.poll_timeout())
     }
 
     fn flush<A: Address, S: Storage>(
@@ -414,11 +442,14 @@ impl<First: Layer, Second: Layer> Layer for (First, Second) {
         requested_at: Instant,
         now: Instant,
     ) -> Option<Instant> {
-        earlier(self.0.flush(node, requested_at, now), self.1.flush(node, requested_at, now))
+        earliest_deadline(
+            self.0.flush(node, requested_at, now),
+            self.1.flush(node, requested_at, now),
+        )
     }
 }
 
-fn earlier(one: Option<Instant>, other: Option<Instant>) -> Option<Instant> {
+fn earliest_deadline(one: Option<Instant>, other: Option<Instant>) -> Option<Instant> {
     match (one, other) {
         (Some(one), Some(other)) => Some(one.min(other)),
         _ => one.or(other),

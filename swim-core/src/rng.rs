@@ -1,15 +1,16 @@
-//! The random number generator. Its output is stable: the same secret gives the same decisions in
-//! every release.
+//! The pseudorandom number generator. Its output is stable, so the same secret leads to the same
+//! decisions in every release.
 
 #[cfg(any(test, feature = "alloc"))]
 use crate::member::mix;
 use crate::time::Duration;
 
-/// xoshiro128++ 1.0 (Blackman, Vigna 2019), with 128 bits of state and 32-bit arithmetic, which
-/// suits microcontrollers.
+/// The xoshiro128++ 1.0 generator (Blackman, Vigna 2019). It has 128 bits of state and uses only
+/// 32-bit arithmetic, which suits microcontrollers.
 ///
-/// Not cryptographic: its state can be computed from its output. It selects probe targets; values
-/// that must not be predictable come from a `Secret`.
+/// This generator is not cryptographically secure, because its state can be recovered from its
+/// output. It is used to select probe targets; values that must be unpredictable come from a
+/// `Secret`.
 #[derive(Clone, Debug)]
 pub struct Rng {
     state: [u32; 4],
@@ -20,20 +21,20 @@ pub struct Rng {
 const GOLDEN_GAMMA: u64 = 0x9e37_79b9_7f4a_7c15;
 
 impl Rng {
-    /// A generator with the stream of `seed`. SplitMix64 fills the state, as the authors of xoshiro
-    /// recommend.
+    /// Creates a generator from `seed`. The state is initialized with SplitMix64, as the authors of
+    /// xoshiro recommend.
     #[cfg(any(test, feature = "alloc"))]
     pub const fn new(seed: u64) -> Self {
-        Self::with_state([mix(seed), mix(seed.wrapping_add(GOLDEN_GAMMA))])
+        Self::from_state([mix(seed), mix(seed.wrapping_add(GOLDEN_GAMMA))])
     }
 
-    /// A generator with this state, which must be random. A state of only zeros (chance 1 in 2^128)
-    /// produces only zeros.
-    pub const fn with_state([low, high]: [u64; 2]) -> Self {
+    /// Creates a generator from a raw state, which must be random. An all-zero state (a chance of 1
+    /// in 2^128) produces only zeros.
+    pub const fn from_state([low, high]: [u64; 2]) -> Self {
         Self { state: [low as u32, (low >> 32) as u32, high as u32, (high >> 32) as u32] }
     }
 
-    /// The next 32 bits.
+    /// Returns the next 32 random bits.
     #[cfg_attr(target_pointer_width = "32", inline(never))]
     pub const fn next_u32(&mut self) -> u32 {
         let [a, b, c, d] = self.state;
@@ -42,31 +43,32 @@ impl Rng {
         a.wrapping_add(d).rotate_left(7).wrapping_add(a)
     }
 
-    /// The next 64 bits.
+    /// Returns the next 64 random bits.
     #[cfg(any(test, feature = "internals"))]
     pub const fn next_u64(&mut self) -> u64 {
         ((self.next_u32() as u64) << 32) | self.next_u32() as u64
     }
 
-    /// A number in `0..bound`, or 0 if `bound` is 0. The bias is less than `bound` / 2^32.
+    /// Returns a random number in `0..bound`, or 0 if `bound` is 0. The bias is less than `bound` /
+    /// 2^32.
     #[cfg_attr(target_pointer_width = "32", inline(never))]
     pub const fn below(&mut self, bound: usize) -> usize {
         let wide = (self.next_u32() as u64).wrapping_mul(bound as u32 as u64);
         (wide >> 32) as usize
     }
 
-    /// A random duration in `0..limit`. A `limit` above 71 minutes is reduced to that.
+    /// Returns a random duration in `0..limit`. The limit is capped at 71 minutes.
     #[cfg_attr(target_pointer_width = "32", inline(never))]
-    pub fn up_to<D: From<Duration> + Into<Duration>>(&mut self, limit: D) -> D {
+    pub fn duration_below<D: From<Duration> + Into<Duration>>(&mut self, limit: D) -> D {
         let limit = u32::try_from(limit.into().as_micros()).unwrap_or(u32::MAX);
         Duration::from_micros(self.below(limit as usize) as u64).into()
     }
 
-    /// A random duration between 50 % and 150 % of `duration`.
+    /// Returns a random duration between 50% and 150% of `duration`.
     #[cfg_attr(target_pointer_width = "32", inline(never))]
     pub fn jittered<D: From<Duration> + Into<Duration>>(&mut self, duration: D) -> D {
         let duration = duration.into();
-        duration.part(2).saturating_add(self.up_to(duration)).into()
+        duration.div_by(2).saturating_add(self.duration_below(duration)).into()
     }
 }
 

@@ -1,9 +1,10 @@
-//! The settings of tests with random cases.
+//! The shared configuration of property tests.
 
 use proptest::test_runner::{Config, FileFailurePersistence, RngSeed};
 
-/// Runs `cases` cases, the same ones every time, after those that once failed, which are in the
-/// file `failures`. `PROPTEST_CASES` and `PROPTEST_RNG_SEED` ask for others.
+/// Returns a configuration that first reruns the past failures saved in the file `failures`, then
+/// runs `cases` cases from a fixed seed. `PROPTEST_CASES` and `PROPTEST_RNG_SEED` override the
+/// count and the seed.
 pub fn random_cases(cases: u32, failures: &'static str) -> Config {
     let asked = Config::default();
     let is_set = |name| std::env::var_os(name).is_some();

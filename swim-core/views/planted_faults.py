@@ -12,16 +12,17 @@ ROOT = CRATE.parent.parent
 # A description, a file, the code of the rule, and what replaces it.
 FAULTS = [
     ('a proposer ignores an earlier vote', 'paxos.rs',
-     'adopted.or_else(|| self.plan(table, &promised))', 'self.plan(table, &promised).or(adopted)'),
-    ('a voter grants after it has voted', 'renewal.rs',
+     'adopted.or_else(|| self.plan_change(table, &promised))',
+     'self.plan_change(table, &promised).or(adopted)'),
+    ('a voter grants after it has voted', 'lease_renewal.rs',
      'self.is_voter() && self.vote.accepted.is_none()', 'self.is_voter()'),
     ('no wait after a removal', 'leases.rs', 'is_ready && !must_wait', 'is_ready'),
     ('no wait after a join', 'leases.rs', 'unwrap_or(&expired_at)', 'unwrap_or(&self.now)'),
-    ('no wait after skipped views', 'mod.rs', 'self.leases.restart_waits();', ''),
-    ('a lease counts from the answer', 'renewal.rs', '.before(age)', ''),
+    ('no wait after skipped views', 'mod.rs', 'self.leases.restart_lease_waits();', ''),
+    ('a lease counts from the grant', 'lease_renewal.rs', '.saturating_sub(age)', ''),
     ('a voter without its file votes', 'mod.rs',
-     'self.view.voters.contains(&self.voter())', 'self.view.has_voter(self.id)'),
-    ('a vote leaves before it is saved', 'mod.rs', '|| self.is_saved() {', '|| true {'),
+     'self.view.voters.contains(&self.local_voter())', 'self.view.has_voter(self.id)'),
+    ('a vote is sent before it is saved', 'mod.rs', '|| self.is_saved() {', '|| true {'),
 ]
 
 

@@ -1,4 +1,4 @@
-//! Links with the script of `cortex-m-rt` and a memory map.
+//! Selects a memory map and passes the `cortex-m-rt` linker script to the linker.
 
 use std::path::Path;
 use std::{env, fs};

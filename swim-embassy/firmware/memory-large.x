@@ -1,4 +1,4 @@
-/* The board has 4 MiB of each; the limits are those of a small microcontroller. */
+/* The emulated board has 4 MiB of each, but these limits model a small microcontroller. */
 MEMORY
 {
   FLASH : ORIGIN = 0x00000000, LENGTH = 256K

@@ -1,4 +1,4 @@
-/* The smallest chip that the minimal member is meant for. */
+/* The smallest chip that the minimal profile targets. */
 MEMORY
 {
   FLASH : ORIGIN = 0x00000000, LENGTH = 128K

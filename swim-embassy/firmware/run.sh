@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
-# Runs a board in QEMU: `./run.sh PROGRAM ip=10.0.0.2 name=kitchen join=10.0.0.3:7946`. The
-# terminal is its serial line; type `help` for a list of commands. All boards of this user share one
-# network, without root: frames travel by multicast on loopback. Ctrl-A X ends the board.
+# Runs the firmware in QEMU: `./run.sh PROGRAM ip=10.0.0.2 name=kitchen join=10.0.0.3:7946`. The
+# terminal is the serial console; type `help` for a list of commands, or press Ctrl-A X to quit. All
+# emulated devices share one network, which uses multicast on loopback and does not require root.
 set -euo pipefail
 
 program=$1

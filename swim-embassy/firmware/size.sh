@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Measures the flash, RAM and stack that swim needs on a microcontroller. Builds everything, and
-# runs boards in QEMU for a minute. README.md lists the required tools; besides, readelf (binutils).
+# Measures swim's flash, RAM and stack usage on a microcontroller. Builds all firmware, and runs it
+# in QEMU for a minute. Requires the tools listed in README.md, and readelf (binutils).
 set -euo pipefail
 [ -z "${CARGO_TARGET_DIR:-}" ] || export CARGO_TARGET_DIR=$(realpath -m "$CARGO_TARGET_DIR")
 cd "$(dirname "$0")"
@@ -42,7 +42,7 @@ row() {
     printf '%-56s %20s %20s\n' "$@"
 }
 
-# Bytes that are loaded: code, constants, and initial values of variables.
+# Prints the flash usage of an image in bytes: code, constants and initialized data.
 flash() {
     local size=0 bytes
     for bytes in $(readelf --wide --program-headers "$1" | awk '$1 == "LOAD" { print $5 }'); do
@@ -63,7 +63,7 @@ ram() {
     done
     echo "The rest: buffers for three packets, the ARP cache, pending events."
     echo
-    echo "RAM of messages between members, bytes: Board<logs, length, own>"
+    echo "RAM of messages between members, bytes: FixedMemory<LOGS, LEN, LOCAL>"
     grep messages <<<"$sizes" | while read -r _ logs len own size; do
         printf '%7s %8s %6s | %12s\n' "$logs" "$len" "$own" "$size"
     done
@@ -74,11 +74,11 @@ qemu() {
         -serial none -semihosting-config enable=on,target=native -kernel "$1"
 }
 
-# The maximum of all boards in the test of a cluster.
+# Prints the peak stack usage of any device in the cluster test.
 stack() {
     log=$(mktemp)
     trap 'rm -f "$log"' EXIT
-    # From the parent directory, because this one is configured for the board as target.
+    # Run from the parent directory, because cargo cross-compiles by default in this one.
     (
         cd ..
         export SWIM_FIRMWARE=$1

@@ -1,10 +1,11 @@
 #!/usr/bin/env bash
-# Runs cargo for the firmware: `./thumb.sh [build|clippy|..] [target] [arguments for cargo]`.
-# Default: a release build for thumbv7m-none-eabi. The last line of output is the directory of the
-# programs.
+# Runs cargo for the firmware: `./thumb.sh [build|clippy|..] [target] [cargo arguments]`. The
+# default is a release build for thumbv7m-none-eabi. The last line of output is the directory that
+# contains the binaries.
 #
-# If rustup has the target, this uses its cargo. Otherwise it uses Debian's compiler, which builds
-# `core` itself: packages cargo-web, rustc-web, rust-web-src, lld; for clippy, rust-web-clippy.
+# Uses rustup's cargo if rustup has the target installed. Otherwise it uses Debian's toolchain and
+# builds `core` from source, which requires the packages cargo-web, rustc-web, rust-web-src and lld,
+# plus rust-web-clippy for clippy.
 set -euo pipefail
 [ -z "${CARGO_TARGET_DIR:-}" ] || CARGO_TARGET_DIR=$(realpath -m "$CARGO_TARGET_DIR")
 cd "$(dirname "$0")"
@@ -14,7 +15,7 @@ target=${2:-thumbv7m-none-eabi}
 shift $(($# < 2 ? $# : 2))
 directory=${CARGO_TARGET_DIR:-$PWD/../../target}/firmware
 
-# Remove settings for the host; the caller may be a cargo process itself.
+# Clear the build settings for the host, because the caller may itself be a cargo process.
 unset RUSTFLAGS CARGO_ENCODED_RUSTFLAGS CARGO_BUILD_TARGET RUSTC RUSTC_WRAPPER RUSTDOC
 unset RUSTUP_TOOLCHAIN CARGO
 

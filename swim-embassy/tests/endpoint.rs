@@ -1,4 +1,4 @@
-//! Addresses on the wire: boards and servers read and write the same bytes.
+//! Checks that embedded devices and servers encode addresses identically on the wire.
 
 use std::net::{Ipv6Addr, SocketAddr};
 
@@ -21,14 +21,14 @@ fn an_endpoint_is_written_and_read_as_a_socket_address() {
     assert_eq!(size_of::<Endpoint>(), 6);
 }
 
-/// A made-up address in its place would reach servers, and stay there.
+/// A placeholder address would be gossiped to servers and persist there.
 #[test]
 fn an_ipv6_address_is_read_and_never_written() {
     let mut buffer = [0; 24];
     let bytes = postcard::to_slice(&FAR, &mut buffer).unwrap();
     assert_eq!(postcard::from_bytes::<Endpoint>(bytes), Ok(Endpoint::UNREACHABLE));
     assert!(postcard::to_slice(&Endpoint::UNREACHABLE, &mut [0; 24]).is_err());
-    assert!(!Endpoint::UNREACHABLE.is_usable());
+    assert!(!Endpoint::UNREACHABLE.is_valid_unicast());
 }
 
 #[test]
@@ -47,7 +47,7 @@ fn a_packet_that_names_an_ipv6_member_is_read_whole() {
     };
     let mut buffer = [0; 256];
     let mut writer = PacketWriter::new(&mut buffer, &header).unwrap();
-    assert!(writer.update(&update(6, FAR)) && writer.update(&update(7, near)));
+    assert!(writer.write_update(&update(6, FAR)) && writer.write_update(&update(7, near)));
     let len = writer.finish();
     let packet = Packet::<Endpoint>::parse(&buffer[..len]).unwrap();
     let told: Vec<_> =

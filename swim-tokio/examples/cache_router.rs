@@ -1,12 +1,13 @@
-//! A sharded cache: each key is at one of the caches that work, by rendezvous hashing. If that one
-//! does not answer, the next one is asked. In two terminals:
+//! A sharded cache that assigns each key to a healthy cache node by rendezvous hashing. If the
+//! owner of a key does not respond, the lookup falls back to the next node. Run it in two
+//! terminals:
 //!
 //! ```sh
 //! cargo run -p swim-tokio --example cache_router -- cache-1 127.0.0.1:7001
 //! cargo run -p swim-tokio --example cache_router -- cache-2 127.0.0.1:7002 127.0.0.1:7001
 //! ```
 //!
-//! Type a key to look it up, or `-key` to remove it from all caches.
+//! Type a key to look it up, or `-key` to invalidate it in all caches.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
@@ -15,7 +16,7 @@ use std::{env, error::Error, time::Duration};
 use swim_tokio::{MemberWatch, Message, Swim};
 use tokio::io::{AsyncBufReadExt, BufReader, stdin};
 
-/// Maximum time to wait for the answer of a cache.
+/// How long to wait for a response from another cache.
 const REQUEST_TIMEOUT: Duration = Duration::from_millis(250);
 
 #[tokio::main]
@@ -27,8 +28,8 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let swim =
         Swim::builder(&name).bind(address).tag("role", "cache").join_all(args).start().await?;
     let mut caches = swim.watch(|member| member.tag("role") == Some("cache"));
-    let cache = Cache::new(swim.clone());
-    tokio::spawn(cache.clone().serve());
+    let cache = CacheShard::new(swim.clone());
+    tokio::spawn(cache.clone().serve_lookups());
     let mut lines = BufReader::new(stdin()).lines();
     loop {
         tokio::select! {
@@ -47,50 +48,56 @@ async fn main() -> Result<(), Box<dyn Error>> {
     }
 }
 
-/// The keys that this member has loaded.
+/// The local cache shard, which holds the keys that this member has loaded.
 #[derive(Clone)]
-pub struct Cache {
+pub struct CacheShard {
     swim: Swim,
     keys: Arc<Mutex<BTreeSet<String>>>,
 }
 
-impl Cache {
-    /// Without keys.
+impl CacheShard {
+    /// Creates an empty cache.
     pub fn new(swim: Swim) -> Self {
         Self { swim, keys: Arc::default() }
     }
 
-    /// Asks the owner of the key, then the next one, and at last answers itself.
+    /// Looks up a key at its owner, then at the next member in rendezvous order, and finally
+    /// locally.
     pub async fn look_up(&self, caches: &MemberWatch, key: &str) -> String {
         for cache in caches.owners(key, 2).into_iter().take_while(|it| it.id != self.swim.id()) {
             match self.swim.request_within(cache.id, "look up", key, REQUEST_TIMEOUT).await {
-                Ok(answer) => return String::from_utf8_lossy(&answer).into_owned(),
-                // The cluster learns soon if it has failed. An error if this member has ended.
-                Err(_) => _ = self.swim.check(cache.id).await,
+                Ok(response) => return String::from_utf8_lossy(&response).into_owned(),
+                // Probe the cache so that the cluster detects a failure sooner. The call only fails
+                // if this member has stopped.
+                Err(_) => _ = self.swim.probe_now(cache.id).await,
             }
         }
-        self.load(key)
+        self.load_locally(key)
     }
 
-    fn load(&self, key: &str) -> String {
+    fn load_locally(&self, key: &str) -> String {
         let is_new = self.keys.lock().unwrap().insert(key.to_owned());
-        format!("{key}: {} by {}", if is_new { "loaded" } else { "cached" }, self.swim.advertised())
+        format!(
+            "{key}: {} by {}",
+            if is_new { "loaded" } else { "cached" },
+            self.swim.advertised_addr()
+        )
     }
 
-    /// Answers the other caches, and removes what one of them has changed.
-    pub async fn serve(self) {
+    /// Serves lookups from other caches, and drops the keys that they invalidate.
+    pub async fn serve_lookups(self) {
         let mut messages = self.swim.messages();
         while let Some(message) = messages.next().await {
             match message {
-                Message::Question(question) => {
-                    let answer = self.load(&String::from_utf8_lossy(&question.payload));
-                    // An error if the other member has failed.
-                    let _ = question.reply(answer).await;
+                Message::Query(query) => {
+                    let response = self.load_locally(&String::from_utf8_lossy(&query.payload));
+                    // Ignore the error: the requester may have failed in the meantime.
+                    let _ = query.reply(response).await;
                 }
                 Message::Bytes { bytes, .. } => {
                     self.keys.lock().unwrap().remove(&*String::from_utf8_lossy(&bytes));
                 }
-                // Any key may have changed.
+                // Some invalidations were lost, so any cached key may be stale.
                 Message::Missed { .. } | Message::Lagged { .. } => {
                     self.keys.lock().unwrap().clear()
                 }

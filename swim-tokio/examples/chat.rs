@@ -1,4 +1,4 @@
-//! A chat without a server. In two terminals:
+//! A peer-to-peer chat built on broadcasts. Run it in two terminals:
 //!
 //! ```sh
 //! cargo run -p swim-tokio --example chat -- alice 127.0.0.1:7001

@@ -1,8 +1,8 @@
-//! A store that checks fencing tokens, and rejects a leader that has paused.
+//! A store that uses fencing tokens to reject writes from a stale leader.
 //!
 //! `cargo run --example fencing --features views,testing`
 //!
-//! Three members run on an in-memory network. It takes about 20 seconds.
+//! The example runs three members on an in-memory network and takes about 20 seconds.
 
 use std::error::Error;
 use std::time::Duration;
@@ -11,15 +11,16 @@ use swim_tokio::testing::TestNetwork;
 use swim_tokio::views::{Bootstrap, Voting};
 use swim_tokio::{Key, KeyRing};
 
-/// In SQL: `UPDATE config SET value = $1, token = $2 WHERE token <= $2`.
+/// A fenced store. The SQL equivalent is `UPDATE config SET value = $1, token = $2 WHERE token <=
+/// $2`.
 #[derive(Default)]
-struct Store {
+struct FencedStore {
     greatest_token: u64,
     value: String,
 }
 
-impl Store {
-    /// The check and the write must be one atomic step.
+impl FencedStore {
+    /// Stores `value` unless `token` is stale. The token check and the write must be atomic.
     fn write(&mut self, token: u64, value: &str) -> Result<(), String> {
         if token < self.greatest_token {
             return Err(format!("token {token} is older than {}", self.greatest_token));
@@ -35,16 +36,16 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let directory = std::env::temp_dir().join(format!("swim-fencing-{}", std::process::id()));
     let network = TestNetwork::new(1);
     let start = async |name| {
-        // A real program reads its key with `key_file::read`.
+        // A real application would load its key with `key_file::read`.
         let keys = KeyRing::new(Key::new([7; 32]));
         let builder = network.builder(name).join("a").keys(keys).data_dir(&directory);
         builder.views(Voting::Voter).start().await
     };
     let members = [start("a").await?, start("b").await?, start("c").await?];
     let (a, b) = (members[0].views()?, members[1].views()?);
-    // In production, an operator does this once.
+    // In production, an operator bootstraps the cluster once.
     a.bootstrap(Bootstrap::First).await?;
-    let mut store = Store::default();
+    let mut store = FencedStore::default();
 
     let first = a.campaign("writer")?;
     let old_lease = first.lead().await?;
@@ -52,7 +53,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     store.write(old_lease.token(), "from a")?;
     println!("a leads, and writes with token {}", old_lease.token());
 
-    // The check passes, but a pause can begin right after any check.
+    // The lease is valid now, but the process can be paused right after any such check.
     assert!(old_lease.is_valid());
     println!("a checks its lease, and then pauses");
     tokio::time::sleep(Duration::from_secs(2)).await;

@@ -1,12 +1,12 @@
-//! Feature flags for all machines. In two terminals:
+//! Cluster-wide feature flags, kept in the KV store. Run it in two terminals:
 //!
 //! ```sh
 //! cargo run -p swim-tokio --example flags -- web-1 127.0.0.1:7001 flags.d
 //! cargo run -p swim-tokio --example flags -- web-2 127.0.0.1:7002 flags.d 127.0.0.1:7001
 //! ```
 //!
-//! Type `beta=on` to set a flag at all programs, and `beta` to remove it. The flags are values of
-//! the cluster: they outlive their writer, and in the directory also the stop of all programs.
+//! Type `beta=on` to set a flag on all members, and `beta` to delete it. A flag outlives the member
+//! that wrote it, and the data directory preserves it across a restart of the whole cluster.
 
 use std::{env, error::Error, time::Duration};
 
@@ -20,13 +20,13 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let [name, address, directory, seeds @ ..] = &args[..] else {
         return Err("usage: flags NAME ADDRESS DIRECTORY [SEED]...".into());
     };
-    let member = Swim::builder(name).bind(address).data_dir(directory);
-    let swim = member.join_all(seeds).start().await?;
-    let values = swim.values();
-    if timeout(Duration::from_secs(10), values.complete()).await.is_err() {
-        eprintln!("no seed answers: these are the flags of the last run");
+    let builder = Swim::builder(name).bind(address).data_dir(directory);
+    let swim = builder.join_all(seeds).start().await?;
+    let kv = swim.kv();
+    if timeout(Duration::from_secs(10), kv.wait_synchronized()).await.is_err() {
+        eprintln!("no seed is responding; using the flags saved by the previous run");
     }
-    let mut flags = values.watch("flags/");
+    let mut flags = kv.watch("flags/");
     let mut lines = BufReader::new(stdin()).lines();
     loop {
         tokio::select! {
@@ -40,14 +40,14 @@ async fn main() -> Result<(), Box<dyn Error>> {
             line = lines.next_line() => {
                 let Some(line) = line? else { break };
                 match line.split_once('=') {
-                    Some((key, value)) => values.set(&format!("flags/{key}"), value).await?,
-                    None => values.remove(&format!("flags/{line}")).await?,
+                    Some((key, value)) => kv.set(&format!("flags/{key}"), value).await?,
+                    None => kv.remove(&format!("flags/{line}")).await?,
                 }
             }
         }
     }
     swim.leave().await?;
-    // Writes the latest flags to the directory.
+    // Shutting down saves the latest flags to the data directory.
     swim.shutdown().await;
     Ok(())
 }

@@ -1,13 +1,16 @@
-//! A job queue that loses no job when a worker dies.
+//! A job queue that retries a job on another worker if its worker dies.
 use std::{env, error::Error, time::Duration};
 use swim_tokio::{Message, Swim};
 use tokio::io::{AsyncBufReadExt, BufReader, stdin};
 
-/// `job_queue ADDRESS` reads jobs, a line each. `job_queue ADDRESS QUEUE` does some of them.
+/// `job_queue ADDRESS` runs the queue, which reads one job per line from standard input.
+/// `job_queue ADDRESS QUEUE` runs a worker.
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
     let args: Vec<_> = env::args().skip(1).collect();
-    let [address, queue @ ..] = &args[..] else { return Err("an address is missing".into()) };
+    let [address, queue @ ..] = &args[..] else {
+        return Err("usage: job_queue ADDRESS [QUEUE]".into());
+    };
     let role = if queue.is_empty() { "queue" } else { "worker" };
     let swim = Swim::builder(address).bind(address).tag("role", role).join_all(queue);
     let swim = swim.start().await?;
@@ -15,22 +18,23 @@ async fn main() -> Result<(), Box<dyn Error>> {
     while role == "worker"
         && let Some(message) = messages.next().await
     {
-        let Message::Question(job) = message else { continue };
+        let Message::Query(job) = message else { continue };
         let _ = job.reply(format!("{} is done", String::from_utf8_lossy(&job.payload))).await;
     }
     let mut jobs = tokio::task::JoinSet::new();
     while let Some(job) = lines.next_line().await? {
-        jobs.spawn(hand_out(swim.clone(), jobs.len(), job));
+        jobs.spawn(dispatch_job(swim.clone(), jobs.len(), job));
     }
     jobs.join_all().await;
     Ok(())
 }
 
-/// Gives a job to one worker after the other, until one has done it.
-pub async fn hand_out(swim: Swim, number: usize, job: String) {
+/// Sends a job to the workers in round-robin order until one of them completes it.
+pub async fn dispatch_job(swim: Swim, number: usize, job: String) {
     for attempt in number.. {
-        let all = swim.nearest(9, |it| it.tag("role") == Some("worker")).await.unwrap_or_default();
-        if let Some(worker) = all.get(attempt % all.len().max(1))
+        let workers =
+            swim.nearest(9, |it| it.tag("role") == Some("worker")).await.unwrap_or_default();
+        if let Some(worker) = workers.get(attempt % workers.len().max(1))
             && let Ok(result) = swim.request(worker.id, "job", &job).await
         {
             return println!("{worker}: {}", String::from_utf8_lossy(&result));

@@ -1,31 +1,30 @@
-//! Blocking work outside of the runner.
+//! Runs blocking work on a separate thread, so that it does not stall the runner.
 
 use std::io;
 use std::thread;
 
 use tokio::sync::oneshot;
 
-/// Runs `work` on a thread of its own. The thread goes on if the future is dropped.
+/// Runs `work` on a new thread. Dropping the future does not stop the thread.
 ///
-/// If the system has no thread left, `tokio::task::spawn_blocking` panics or waits for ever. This
-/// function returns an error.
+/// If the operating system cannot create another thread, this function returns an error, whereas
+/// `tokio::task::spawn_blocking` would panic or wait forever.
 ///
 /// # Errors
 ///
-/// Those of `work`. The system refuses a thread.
-pub async fn run<T: Send + 'static>(
+/// Returns an error if `work` fails or panics, or if the thread cannot be spawned.
+pub async fn run_on_thread<T: Send + 'static>(
     work: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> io::Result<T> {
     let (sender, outcome) = oneshot::channel();
     let work = move || {
-        // An error if the caller has dropped the future.
+        // Sending fails only if the caller has dropped the future.
         let _ = sender.send(work());
     };
-    let refused = |error: io::Error| {
-        io::Error::new(error.kind(), format!("the system refuses another thread: {error}"))
-    };
-    thread::Builder::new().name("swim-blocking".into()).spawn(work).map_err(refused)?;
-    outcome.await.map_err(|_| io::Error::other("the thread for it panicked"))?
+    let spawn_error =
+        |error: io::Error| io::Error::new(error.kind(), format!("cannot spawn a thread: {error}"));
+    thread::Builder::new().name("swim-blocking".into()).spawn(work).map_err(spawn_error)?;
+    outcome.await.map_err(|_| io::Error::other("the worker thread panicked"))?
 }
 
 #[cfg(test)]
@@ -33,9 +32,9 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn what_the_work_returns_is_passed_on() {
-        assert_eq!(run(|| Ok(7)).await.ok(), Some(7));
-        let failed = run::<()>(|| Err(io::ErrorKind::StorageFull.into())).await;
+    async fn the_result_of_the_work_is_returned() {
+        assert_eq!(run_on_thread(|| Ok(7)).await.ok(), Some(7));
+        let failed = run_on_thread::<()>(|| Err(io::ErrorKind::StorageFull.into())).await;
         assert_eq!(failed.err().map(|error| error.kind()), Some(io::ErrorKind::StorageFull));
     }
 }

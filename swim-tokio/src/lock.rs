@@ -1,12 +1,13 @@
-//! A mutex that a panic does not poison.
+//! A mutex that is not poisoned by panics.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-/// For values that are valid after every step of a change, so that a panic leaves a valid one.
+/// A mutex that ignores poisoning. Only use it for data that remains valid if a panic interrupts an
+/// update.
 #[derive(Debug, Default)]
-pub(crate) struct Lock<T>(Mutex<T>);
+pub(crate) struct NonPoisoningMutex<T>(Mutex<T>);
 
-impl<T> Lock<T> {
+impl<T> NonPoisoningMutex<T> {
     pub(crate) fn new(value: T) -> Self {
         Self(Mutex::new(value))
     }

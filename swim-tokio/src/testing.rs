@@ -1,6 +1,8 @@
-//! An in-memory network for the tests of your own program, with partitions, loss and delay.
+//! An in-memory network for testing your application, with simulated partitions, packet loss and
+//! delay.
 //!
-//! With tokio's paused clock, minutes pass in milliseconds, and a seed fixes the whole run:
+//! With tokio's paused clock, minutes of cluster time pass in milliseconds, and a random seed makes
+//! the whole run reproducible:
 //!
 //! ```
 //! use std::time::Duration;
@@ -22,7 +24,7 @@
 //! # }
 //! ```
 //!
-//! `docs/testing.md` in the repository has a failover test, and shows how to use turmoil instead.
+//! See `docs/testing.md` in the repository for a failover test, and for how to use turmoil instead.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -36,45 +38,47 @@ use tokio::time::{self, Instant};
 
 use crate::builder::Builder;
 use crate::handle::Swim;
-use crate::lock::Lock;
+use crate::lock::NonPoisoningMutex;
 use crate::network::{Inbox, Transport};
 use crate::seeds::{DEFAULT_PORT, Resolver};
 
-/// The wall clock of all members when the network is created: 15 January 2027.
-const UNIX_TIME: Duration = Duration::from_secs(1_800_000_000);
+/// The wall-clock time of all members when the network is created: January 15, 2027.
+const START_UNIX_TIME: Duration = Duration::from_secs(1_800_000_000);
 const FIRST_IP: Ipv4Addr = Ipv4Addr::new(10, 0, 0, 1);
 const DEFAULT_DELAY: Duration = Duration::from_millis(1);
 
-/// An in-memory network of hosts with one member each. Clones share the network.
+/// An in-memory network of hosts, each of which runs one member. Clones refer to the same network.
 ///
-/// A host has the name of its member, and gets the next free address from `10.0.0.1:7946` on when
-/// [`builder`](Self::builder) or [`address`](Self::address) first names it.
-/// Faults apply to the packets that are sent after the call.
+/// Each host is named after its member. The first time that [`builder`](Self::builder) or
+/// [`address`](Self::address) mentions a host, the host is assigned the next free address, starting
+/// at `10.0.0.1:7946`. A fault only affects packets that are sent after it is injected.
 #[derive(Clone, Debug)]
-pub struct TestNetwork(Arc<Lock<State>>);
+pub struct TestNetwork(Arc<NonPoisoningMutex<NetworkState>>);
 
 #[derive(Debug)]
-struct State {
+struct NetworkState {
     rng: Rng,
     created_at: Instant,
     addresses: BTreeMap<String, SocketAddr>,
-    /// The inbox of the member that was started last at each address.
+    /// The inbox of the most recently started member at each address.
     inboxes: BTreeMap<SocketAddr, Inbox>,
-    /// A packet cannot pass between a host in one of these sets and a host outside of it.
+    /// The partitioned host sets. No packet passes between a host inside a set and a host outside
+    /// it.
     partitions: Vec<BTreeSet<SocketAddr>>,
-    /// Source and destination.
+    /// The blocked one-way links, as (source, destination) pairs.
     blocked: BTreeSet<(SocketAddr, SocketAddr)>,
     loss: f64,
     delay: RangeInclusive<Duration>,
 }
 
 impl TestNetwork {
-    /// Creates a network without loss, and with a delay of 1 ms. Call it inside the runtime.
+    /// Creates a network with no packet loss and a delay of 1 ms. Must be called from within the
+    /// tokio runtime.
     ///
-    /// All random decisions of the network and its members follow from `seed`. See
-    /// [`Builder::deterministic`] for what else a repeatable run needs.
+    /// All random choices of the network and its members are derived from `seed`. See
+    /// [`Builder::deterministic`] for the other requirements of a reproducible run.
     pub fn new(seed: u64) -> Self {
-        Self(Arc::new(Lock::new(State {
+        Self(Arc::new(NonPoisoningMutex::new(NetworkState {
             rng: Rng::with_seed(seed),
             created_at: Instant::now(),
             addresses: BTreeMap::new(),
@@ -86,16 +90,16 @@ impl TestNetwork {
         })))
     }
 
-    /// Like [`Swim::builder`], for a member on this network. Seeds can be given by name:
-    /// `.join("db-1")`. Do not call [`Builder::bind`].
+    /// Like [`Swim::builder`], but for a member on this network. You can specify seeds by name, as
+    /// in `.join("db-1")`. Do not call [`Builder::bind`].
     ///
-    /// To crash a member, call [`Swim::shutdown`]. To restart it after that, build it again
-    /// under its name.
+    /// To simulate a crash, call [`Swim::shutdown`]. To restart the member afterward, build it
+    /// again with the same name.
     pub fn builder(&self, name: &str) -> Builder {
         let (address, inbox) = (self.address(name), Inbox::new());
         let mut state = self.0.lock();
         state.inboxes.insert(address, inbox.clone());
-        let now = SystemTime::UNIX_EPOCH + UNIX_TIME + state.created_at.elapsed();
+        let now = SystemTime::UNIX_EPOCH + START_UNIX_TIME + state.created_at.elapsed();
 
         let network = self.clone();
         let transport = Transport::new(inbox, move |packet, to| {
@@ -114,70 +118,72 @@ impl TestNetwork {
             .options(|options| options.resolver = resolver)
     }
 
-    /// The address of the host with this name.
+    /// Returns the address of the host with the given name.
     pub fn address(&self, name: &str) -> SocketAddr {
         let addresses = &mut self.0.lock().addresses;
         let ip = Ipv4Addr::from_bits(FIRST_IP.to_bits() + addresses.len() as u32);
         *addresses.entry(name.to_ascii_lowercase()).or_insert((ip, DEFAULT_PORT).into())
     }
 
-    /// Separates these hosts from all others, in both directions. They still reach each other.
-    /// Several partitions add up.
+    /// Partitions the given hosts from all other hosts, in both directions. The given hosts can
+    /// still reach each other. Partitions are cumulative.
     ///
     /// # Panics
     ///
-    /// There is no host with one of the names.
+    /// Panics if one of the names is not a known host.
     pub fn partition(&self, names: impl IntoIterator<Item = impl AsRef<str>>) {
-        let hosts = names.into_iter().map(|name| self.known_address(name.as_ref())).collect();
+        let hosts = names.into_iter().map(|name| self.expect_host_address(name.as_ref())).collect();
         self.0.lock().partitions.push(hosts);
     }
 
-    /// Drops all packets from one host to another. The opposite direction still works.
+    /// Drops all packets from one host to another. The opposite direction is not affected.
     ///
     /// # Panics
     ///
-    /// There is no host with one of the names.
+    /// Panics if one of the names is not a known host.
     pub fn block(&self, from: &str, to: &str) {
-        let link = (self.known_address(from), self.known_address(to));
+        let link = (self.expect_host_address(from), self.expect_host_address(to));
         self.0.lock().blocked.insert(link);
     }
 
-    /// Ends all [partitions](Self::partition) and [blocks](Self::block). Loss and delay stay.
+    /// Removes all [partitions](Self::partition) and [blocks](Self::block). Packet loss and delay
+    /// remain in effect.
     pub fn heal(&self) {
         let mut state = self.0.lock();
         state.partitions.clear();
         state.blocked.clear();
     }
 
-    /// Drops each packet with this probability.
+    /// Sets the probability with which each packet is dropped.
     ///
     /// # Panics
     ///
-    /// `probability` is not between 0 and 1.
+    /// Panics if `probability` is not between 0 and 1.
     pub fn set_loss(&self, probability: f64) {
         assert!((0.0..=1.0).contains(&probability), "the loss must be between 0 and 1");
         self.0.lock().loss = probability;
     }
 
-    /// Delays each packet by a random time in this range, which also reorders packets. tokio rounds
-    /// the time up to milliseconds.
+    /// Delays each packet by a random duration in the given range, which also reorders packets.
+    /// tokio rounds each delay up to whole milliseconds.
     ///
     /// # Panics
     ///
-    /// The range is empty.
+    /// Panics if the range is empty.
     pub fn set_delay(&self, delay: RangeInclusive<Duration>) {
         assert!(!delay.is_empty(), "the shortest delay must not exceed the longest");
         self.0.lock().delay = delay;
     }
 
-    /// With a misspelt name, a test would pass without its fault.
-    fn known_address(&self, name: &str) -> SocketAddr {
+    /// Returns the address of an existing host. Panics on an unknown name, because a typo would
+    /// otherwise let a test pass without injecting its fault.
+    fn expect_host_address(&self, name: &str) -> SocketAddr {
         let address = self.0.lock().addresses.get(&name.to_ascii_lowercase()).copied();
         address.unwrap_or_else(|| panic!("the test network has no host named {name:?}"))
     }
 
     fn send(&self, from: SocketAddr, to: SocketAddr, packet: &[u8]) {
-        let Some(delay) = self.0.lock().route(from, to) else { return };
+        let Some(delay) = self.0.lock().sample_delay_or_drop(from, to) else { return };
         let (network, packet) = (self.clone(), packet.to_vec());
         tokio::spawn(async move {
             time::sleep(delay).await;
@@ -188,9 +194,9 @@ impl TestNetwork {
     }
 }
 
-impl State {
-    /// The delay of one packet, or `None` if it is lost.
-    fn route(&mut self, from: SocketAddr, to: SocketAddr) -> Option<Duration> {
+impl NetworkState {
+    /// Returns the delay for one packet, or `None` if the packet is dropped.
+    fn sample_delay_or_drop(&mut self, from: SocketAddr, to: SocketAddr) -> Option<Duration> {
         let mut partitions = self.partitions.iter();
         let is_partitioned = partitions.any(|hosts| hosts.contains(&from) != hosts.contains(&to));
         if is_partitioned || self.blocked.contains(&(from, to)) || self.rng.f64() < self.loss {

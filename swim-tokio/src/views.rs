@@ -1,12 +1,13 @@
 //! Consistent membership views, and leases with fencing tokens.
 //!
 //! **A lease cannot stop a paused process.** A leader can check its lease, pause for a minute, and
-//! then write as if nothing had happened. Only a store that checks the
-//! [fencing token](Lease::token) is safe from that. `examples/fencing.rs` shows one.
+//! then write as if nothing had happened. The only protection is a store that checks the [fencing
+//! token](Lease::token), as shown in `examples/fencing.rs`.
 //!
-//! A [`Swim::watch`](crate::Swim::watch) is eventually equal on all members, so it has two leaders
-//! during a partition. A [`View`] is a numbered membership on which up to five voters have agreed.
-//! The price is a quorum: without a majority of the voters there are no leases and no new views.
+//! Ordinary membership ([`Swim::watch`](crate::Swim::watch)) is only eventually consistent, so
+//! electing a leader from it yields two leaders during a partition. A [`View`] is a numbered member
+//! list on which up to five voters have agreed. The cost is a quorum requirement: without a
+//! majority of the voters, no leases are granted and no new views are created.
 //!
 //! ```no_run
 //! use swim_tokio::views::Voting;
@@ -33,23 +34,23 @@
 //! # }
 //! ```
 //!
-//! A new cluster has no view until an operator [bootstraps](Views::bootstrap) it, once.
-//! **Never restore a voter's data directory from a backup**, because a voter that has forgotten a
-//! vote can elect a second leader. `docs/consensus.md` in the repository covers operations, and
-//! [`swim_views`] has the protocol and its guarantees.
+//! A new cluster has no view until an operator [bootstraps](Views::bootstrap) it, which is needed
+//! only once. **Never restore a voter's data directory from a backup**, because a voter that has
+//! forgotten a vote can elect a second leader. See `docs/consensus.md` in the repository for
+//! operations, and [`swim_views`] for the protocol and its guarantees.
 
 pub use swim_views::{
-    Bootstrap, BootstrapError, CampaignError, DiskStatus, Restored, Settings, StartError, Stats,
-    View,
+    Bootstrap, BootstrapError, CampaignError, DiskStatus, RestoreOutcome, StartError, Stats, View,
+    ViewsConfig,
 };
 
 pub use crate::handle::lease::{Candidate, Lease};
 pub use crate::handle::views::{BootstrapFailure, ViewWatch, Views, ViewsDisabled, VoterStatus};
 
-/// Whether a member may vote: see [`Builder::views`](crate::Builder::views).
+/// Whether a member is eligible to vote. Passed to [`Builder::views`](crate::Builder::views).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Voting {
-    /// The cluster may choose this member as one of its voters. It needs a data directory.
+    /// The cluster may choose this member as one of its voters. Requires a data directory.
     Voter,
     /// This member never becomes a voter. It can still lead roles and own keys.
     NonVoter,

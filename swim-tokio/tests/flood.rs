@@ -1,5 +1,5 @@
-//! Junk at the rate of a small attack against one of five members. It measures the memory of its
-//! process, which is why it has one of its own.
+//! Floods one of five members with junk at the rate of a small attack. This is a separate test
+//! binary because it measures the memory of its process.
 
 #[path = "sockets/common.rs"]
 mod common;
@@ -9,23 +9,25 @@ mod skip;
 use std::net::{SocketAddr, UdpSocket};
 use std::time::{Duration, Instant};
 
-use common::{Peer, ends, eventually, options};
+use common::{Peer, completes, eventually, options};
 use swim_tokio::swim_protocol::KEY_LEN;
 use swim_tokio::{Config, Encryption, Event, Events, Key, KeyId, KeyRing, NodeId, Options, Update};
 use tokio::sync::Mutex;
 use tokio::time;
 
 const PACKETS_PER_SECOND: u32 = 50_000;
-/// Sent back to back, then a delay: threads do not sleep for less.
+/// The number of packets sent back to back before a pause, because threads cannot sleep for shorter
+/// times.
 const BURST: u32 = 100;
-/// Below it a long flood shows nothing: the machine is too slow, or has other work.
-const PACKETS_PER_SECOND_MIN: f64 = 40_000.0;
-/// One flood at a time, or none is one.
+/// Below this rate a long flood proves nothing, because the machine is too slow or too busy.
+const MIN_PACKETS_PER_SECOND: f64 = 40_000.0;
+/// Runs one flood at a time, because concurrent floods would not reach the required rate.
 static FLOODING: Mutex<()> = Mutex::const_new(());
 const MEMBERS: usize = 5;
-/// What five members may take on beside the flood, for buffers that grow to their size once.
+/// The memory growth allowed for five members during the flood, for buffers that grow to their
+/// final size once.
 const MEMORY_MARGIN: u64 = 16 << 20;
-/// Of most machines; on others the figure is too small.
+/// The page size of most machines. With larger pages, the measured memory use is too low.
 const PAGE_LEN: u64 = 4_096;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -34,7 +36,7 @@ async fn junk_at_one_member_kills_no_member() {
     withstand(None, Duration::from_secs(3)).await;
 }
 
-/// The most expensive junk: it differs from a packet only by its tag.
+/// The most expensive junk: only its authentication tag distinguishes it from a valid packet.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn forged_packets_at_one_member_kill_no_member() {
     withstand(Some(Key::new([7; KEY_LEN])), Duration::from_secs(3)).await;
@@ -46,13 +48,13 @@ async fn forged_packets_at_one_member_kill_no_member() {
 async fn junk_at_one_member_for_long_kills_no_member() {
     for key in [None, Some(Key::new([7; KEY_LEN]))] {
         let rate = withstand(key, Duration::from_secs(10)).await;
-        if rate < PACKETS_PER_SECOND_MIN {
-            skip::skip(&format!("{PACKETS_PER_SECOND_MIN} packets a second, and got {rate:.0}"));
+        if rate < MIN_PACKETS_PER_SECOND {
+            skip::skip(&format!("{MIN_PACKETS_PER_SECOND} packets a second, and got {rate:.0}"));
         }
     }
 }
 
-/// The members run with the defaults of a LAN. Returns how many packets came a second.
+/// Floods a cluster that uses the LAN defaults. Returns the achieved rate in packets per second.
 async fn withstand(key: Option<Key>, duration: Duration) -> f64 {
     let _alone = FLOODING.lock().await;
     let peers = lan(MEMBERS, key.as_ref()).await;
@@ -66,7 +68,8 @@ async fn withstand(key: Option<Key>, duration: Duration) -> f64 {
     let (sent, took) = flood.join().expect("it only sends");
     let growth =
         memory_before.zip(resident_bytes()).map(|(before, after)| after.saturating_sub(before));
-    let stats = ends("the target", peers[0].swim.diagnostics().stats()).await.expect("it runs");
+    let stats =
+        completes("the target", peers[0].swim.diagnostics().stats()).await.expect("it runs");
     let rejected = [
         stats.rejected_malformed,
         stats.rejected_version,
@@ -79,7 +82,7 @@ async fn withstand(key: Option<Key>, duration: Duration) -> f64 {
          {news_within:?}; memory grew by {growth:?} bytes",
         stats.rejected_forged
     );
-    // A slow machine drops the others before they are read, which is a flood all the more.
+    // A slow machine drops the other packets before they are read, which only confirms the flood.
     assert!(read > u64::from(sent) / 10, "it was no flood: {stats:?}");
     assert!(!has_key || stats.rejected_forged > u64::from(sent) / 10, "not forged: {stats:?}");
     assert!(growth.is_none_or(|growth| growth < MEMORY_MARGIN), "{growth:?}");
@@ -89,8 +92,7 @@ async fn withstand(key: Option<Key>, duration: Duration) -> f64 {
     f64::from(sent) / took.as_secs_f64()
 }
 
-/// Sends updates from one member to the flooded one, again and again; returns what the slowest
-/// took.
+/// Repeatedly sends updates from one member to the flooded member, and returns the highest latency.
 async fn updates_pass(peers: &[Peer], done: impl Fn() -> bool) -> Duration {
     let [flooded, other, ..] = peers else { panic!("too few members") };
     let mut slowest = Duration::ZERO;
@@ -107,7 +109,7 @@ async fn updates_pass(peers: &[Peer], done: impl Fn() -> bool) -> Duration {
     slowest
 }
 
-/// Reads what has happened to `peers` so far: how many suspicions there were. No death.
+/// Returns the number of suspicions in `events` so far, and asserts that no member has died.
 async fn suspicions(events: &mut [Events]) -> usize {
     let mut suspicions = 0;
     for events in events {
@@ -134,13 +136,13 @@ async fn lan(count: usize, key: Option<&Key>) -> Vec<Peer> {
         );
     }
     for peer in &peers[1..] {
-        peer.swim.keep_joining([peers[0].addr()]).await;
+        peer.swim.join_in_background([peers[0].addr()]).await;
     }
     eventually("all know all", || peers.iter().all(|peer| peer.swim.live_count() == count)).await;
     peers
 }
 
-/// Sends junk until `duration` is over; returns how many packets in what time.
+/// Sends junk for `duration`. Returns the number of packets sent and the elapsed time.
 fn flood(target: SocketAddr, mut junk: Junk, duration: Duration) -> (u32, Duration) {
     let socket = UdpSocket::bind("127.0.0.1:0").expect("loopback");
     let (begun, mut sent) = (Instant::now(), 0);
@@ -198,8 +200,8 @@ impl Junk {
         self.packet.extend(std::iter::repeat_with(|| self.random.u8(..)).take(len));
     }
 
-    /// Version, flags, the label that is no label, a sender of this packet alone, its incarnation,
-    /// and no period.
+    /// Writes the version, flags, default label, a single-use sender ID, its incarnation, and no
+    /// period.
     fn header(&mut self) {
         self.packet.extend([1, 0]);
         self.packet.extend([0; 4]);
@@ -207,14 +209,14 @@ impl Junk {
         self.packet.extend([0, 0, 0]);
     }
 
-    /// Version, the flag of encrypted packets, the label, the key, salt and timestamp.
+    /// Writes the version, the encryption flag, the label, key ID, salt and timestamp.
     fn envelope(&mut self, KeyId(key): KeyId) {
         self.packet.extend([1, 1, 0, 0, 0, 0]);
         self.packet.extend(key.to_le_bytes());
         self.packet.extend([self.random.u8(..); 12]);
     }
 
-    /// A number, the target, no known state, no digest.
+    /// Writes a ping with a sequence number and the target, but no known state or digest.
     fn ping(&mut self) {
         const PING: u8 = 1;
         let mut body = self.random.u32(..).to_le_bytes().to_vec();
@@ -233,7 +235,7 @@ fn varint(mut number: u64, out: &mut Vec<u8>) {
     out.push(number as u8);
 }
 
-/// Memory that this process uses. `None` if the system does not report it.
+/// Returns the resident memory of this process, or `None` if the OS does not report it.
 fn resident_bytes() -> Option<u64> {
     let statm = std::fs::read_to_string("/proc/self/statm").ok()?;
     let pages: u64 = statm.split_whitespace().nth(1)?.parse().ok()?;

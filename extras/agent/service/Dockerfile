@@ -1,4 +1,4 @@
-# An image with the `swim` command. Build it in the top folder of the repository:
+# An image with the `swim` command. Build it from the root of the repository:
 #   docker build --file extras/agent/service/Dockerfile --tag swim .
 #   docker run --network host swim agent --join db-1
 

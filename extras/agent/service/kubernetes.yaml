@@ -1,5 +1,5 @@
-# Three members in Kubernetes. They need an image (see Dockerfile), and a secret with a key for the
-# cluster and a token for commands over HTTP:
+# A three-member cluster in Kubernetes. It requires an image (see Dockerfile), and a secret with the
+# cluster's encryption key and a token for the HTTP API:
 #   swim keygen --out swim.keys
 #   openssl rand -hex 32 > swim.token
 #   kubectl create secret generic swim --from-file=swim.keys --from-file=swim.token
@@ -11,7 +11,7 @@ metadata:
   name: swim
 spec:
   clusterIP: None
-  # Pods get ready by joining others, which they find here.
+  # Pods become ready by joining their peers, so this service must also list unready pods.
   publishNotReadyAddresses: true
   selector:
     app: swim
@@ -40,7 +40,7 @@ spec:
         runAsNonRoot: true
         runAsUser: 65532
         runAsGroup: 65532
-        # The group can read the secret.
+        # Lets the agent read the secret through its group.
         fsGroup: 65532
         seccompProfile:
           type: RuntimeDefault
@@ -78,10 +78,10 @@ spec:
             - name: secret
               mountPath: /etc/swim
               readOnly: true
-            # The saved members survive a restart of the container.
+            # Keeps the saved member list across container restarts.
             - name: state
               mountPath: /var/lib/swim
-            # The socket for commands.
+            # For the control socket.
             - name: temporary
               mountPath: /tmp
       volumes:

@@ -2,60 +2,65 @@
 //!
 //! `swim agent` runs one member in the foreground. `swim keygen` generates a key. `swim demo` runs
 //! a cluster and shows how it detects a crash, a restart and a leave. `swim replay` replays a trace
-//! of an agent or of the simulator. `swim members` and others ask a running agent. Results go to
-//! standard output, as text or JSON. Diagnostics and the reason for a failure go to standard error.
+//! recorded by an agent or by the simulator. `swim members` and the other commands query a running
+//! agent. Results go to standard output, as text or JSON. Logs and error messages go to standard
+//! error.
 //!
-//! Exit status: 0 for success, 1 for a failure at run time, 2 for wrong usage, 130 and 143 for a
-//! demo that was ended by Ctrl-C or SIGTERM.
+//! The exit status is 0 on success, 1 on a runtime error, and 2 on a usage error. A demo that is
+//! interrupted by Ctrl-C or SIGTERM exits with 130 or 143, respectively.
 
 #![forbid(unsafe_code)]
 
-mod agent;
+mod agent_event;
+mod cli_error;
 mod client;
-mod clock;
 mod commands;
 mod configuration;
+mod consul;
 mod control;
-mod diagnostics;
+mod daemon;
 mod duration;
-mod failure;
 mod log;
-mod output;
+mod nonblocking_writer;
 mod print;
-mod report;
+mod runtime;
 mod signals;
+mod stderr;
 mod terminal;
+mod ui;
+mod unix_time;
 
 use std::process::ExitCode;
 
 use clap::{ArgAction, CommandFactory, FromArgMatches, Parser, Subcommand};
 
-use commands::{demo, generated, keygen, replay, serf};
-use configuration::CommandLine;
-use failure::Failure;
+use cli_error::CliError;
+use commands::{completions_and_man, demo, keygen, replay, serf};
+use configuration::MergedCommandLine;
 
 /// Cluster membership and failure detection with SWIM.
 #[derive(Parser)]
 #[command(name = "swim", version, max_term_width = 100)]
 #[command(after_help = "\
 Examples:
-  swim demo                                    five processes: a crash, a restart, a leave
-  swim agent                                   a member on port 7946
+  swim demo                                    watch five agents handle a crash, restart and leave
+  swim agent                                   run an agent on port 7946
   swim agent --bind 127.0.0.1:7947 --name b --join 127.0.0.1:7946
-  swim agent --join db-1:7946 --json | jq .    events as JSON
-  swim members                                 the members that the agent here knows
-  swim event deploy v2                         tell all members
-  swim why db-2                                why a member is dead, and what to do
+  swim agent --join db-1:7946 --json | jq .    print events as JSON
+  swim members                                 list the members known to the local agent
+  swim event deploy v2                         broadcast an event to all members
+  swim why db-2                                explain why a member is dead, and what to do
   swim keygen --out swim.keys                  generate a key for --key-file
-  swim replay db-1.trace --member db-2         why db-2 was declared dead
+  swim replay db-1.trace --member db-2         show why db-2 was declared dead
 
-Exit status: 0 success, 1 a failure (the reason is on standard error), 2 wrong usage.")]
+Exit status: 0 success, 1 failure (the reason is on standard error), 2 usage error.")]
 struct Cli {
     #[command(subcommand)]
     command: Command,
 
-    /// Log more to standard error: -v progress, -vv decisions and their reasons. RUST_LOG overrides
-    /// this option, for all targets or for some: `debug`, `info,swim_tokio=debug`.
+    /// Increase logging on standard error: -v logs progress, -vv also logs protocol decisions and
+    /// their reasons. RUST_LOG overrides this option, globally (`debug`) or per target
+    /// (`info,swim_tokio=debug`).
     #[arg(short, long, global = true, display_order = 100, action = ArgAction::Count)]
     verbose: u8,
 }
@@ -69,35 +74,36 @@ enum Command {
     #[command(flatten)]
     Control(Box<commands::Command>),
     Serf(serf::Args),
-    Completions(generated::CompletionsArgs),
-    Man(generated::ManArgs),
+    Completions(completions_and_man::CompletionsArgs),
+    Man(completions_and_man::ManArgs),
     #[cfg(target_os = "linux")]
-    #[command(name = commands::lead::supervisor::NAME, hide = true)]
+    #[command(name = commands::lead::supervisor::PROCESS_NAME, hide = true)]
     LeadSupervisor(commands::lead::supervisor::Args),
 }
 
 fn main() -> ExitCode {
-    signals::defer_hangups();
-    let outcome = CommandLine::read(Cli::command()).and_then(run);
+    signals::block_sighup();
+    let outcome = MergedCommandLine::read(Cli::command()).and_then(run);
     let status = match outcome {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {
-            if !matches!(failure, Failure::Unread | Failure::Status(_)) {
-                diagnostics::say(&failure.to_string());
+            if !matches!(failure, CliError::BrokenPipe | CliError::ChildExit(_)) {
+                stderr::print_message(&failure.to_string());
             }
             failure.exit_code()
         }
     };
-    diagnostics::close();
+    stderr::flush_before_exit();
     status
 }
 
-fn run(line: CommandLine) -> Result<(), Failure> {
+fn run(line: MergedCommandLine) -> Result<(), CliError> {
     let cli = Cli::from_arg_matches(&line.matches).unwrap_or_else(|error| error.exit());
     if !matches!(cli.command, Command::Agent(_)) {
-        signals::accept_hangups();
+        signals::unblock_sighup();
     }
-    // `swim-serf` reads RUST_LOG itself, so an invalid value would be reported twice.
+    // Skip logging setup for `swim serf`. `swim-serf` reads RUST_LOG itself, so an invalid value
+    // would be reported twice.
     if !matches!(cli.command, Command::Serf(_)) {
         log::init(cli.verbose);
     }
@@ -108,8 +114,8 @@ fn run(line: CommandLine) -> Result<(), Failure> {
         Command::Replay(args) => replay::run(args),
         Command::Control(command) => commands::run(*command),
         Command::Serf(_) => serf::run(),
-        Command::Completions(args) => generated::completions(&args, Cli::command()),
-        Command::Man(args) => generated::man(args, Cli::command()),
+        Command::Completions(args) => completions_and_man::print_completions(&args, Cli::command()),
+        Command::Man(args) => completions_and_man::write_man_pages(args, Cli::command()),
         #[cfg(target_os = "linux")]
         Command::LeadSupervisor(args) => commands::lead::supervisor::run(&args),
     }

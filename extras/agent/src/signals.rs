@@ -1,8 +1,8 @@
-//! Signals: requests to end, and to read keys and settings again.
+//! Signal handling: shutdown requests, and SIGHUP to reload keys and configuration.
 
 use std::io;
 
-/// A request to end.
+/// A signal that requests a shutdown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Signal {
     /// Ctrl-C.
@@ -13,7 +13,8 @@ pub enum Signal {
 }
 
 impl Signal {
-    /// The exit status of a program that was ended by this signal: 128 plus its number.
+    /// Returns the exit status of a process that this signal terminated: 128 plus the signal
+    /// number.
     pub const fn exit_status(self) -> u8 {
         match self {
             Self::Interrupt => 130,
@@ -23,15 +24,15 @@ impl Signal {
     }
 }
 
-/// Ctrl-C and SIGTERM.
+/// A listener for Ctrl-C and SIGTERM.
 #[cfg(unix)]
-pub struct Signals {
+pub struct ShutdownSignals {
     interrupt: tokio::signal::unix::Signal,
     terminate: tokio::signal::unix::Signal,
 }
 
 #[cfg(unix)]
-impl Signals {
+impl ShutdownSignals {
     pub fn listen() -> io::Result<Self> {
         use tokio::signal::unix::{SignalKind, signal};
         Ok(Self {
@@ -48,9 +49,9 @@ impl Signals {
     }
 }
 
-/// Ctrl-C, Ctrl-Break, the closing of the console window, and a shutdown.
+/// A listener for Ctrl-C, Ctrl-Break, the console window closing, and system shutdown.
 #[cfg(windows)]
-pub struct Signals {
+pub struct ShutdownSignals {
     interrupt: tokio::signal::windows::CtrlC,
     ctrl_break: tokio::signal::windows::CtrlBreak,
     close: tokio::signal::windows::CtrlClose,
@@ -58,7 +59,7 @@ pub struct Signals {
 }
 
 #[cfg(windows)]
-impl Signals {
+impl ShutdownSignals {
     pub fn listen() -> io::Result<Self> {
         use tokio::signal::windows::{ctrl_break, ctrl_c, ctrl_close, ctrl_shutdown};
         Ok(Self {
@@ -80,61 +81,64 @@ impl Signals {
     }
 }
 
-/// Ignores signals that would end this process by default although they are no request to end:
-/// SIGUSR1, SIGALRM, SIGXFSZ, real-time signals and others. Must be called inside a runtime.
+/// Ignores the signals that terminate a process by default but are not shutdown requests, such as
+/// SIGUSR1, SIGALRM, SIGXFSZ and real-time signals. Must be called inside a tokio runtime.
 #[cfg(unix)]
-pub fn ignore_others() {
+pub fn ignore_non_shutdown_signals() {
     use nix::libc::{SIGABRT, SIGBUS, SIGQUIT, SIGSYS, SIGTRAP, SIGTSTP, SIGTTIN, SIGTTOU};
     use tokio::signal::unix::{SignalKind, signal};
-    const NUMBER_MAX: i32 = 64;
-    const KEPT: [i32; 8] = [SIGABRT, SIGBUS, SIGQUIT, SIGSYS, SIGTRAP, SIGTSTP, SIGTTIN, SIGTTOU];
-    for number in (1..=NUMBER_MAX).filter(|number| !KEPT.contains(number)) {
-        // The handler remains when the stream is dropped. Fails for signals that cannot be handled.
+    const MAX_SIGNAL_NUMBER: i32 = 64;
+    const NOT_IGNORED: [i32; 8] =
+        [SIGABRT, SIGBUS, SIGQUIT, SIGSYS, SIGTRAP, SIGTSTP, SIGTTIN, SIGTTOU];
+    for number in (1..=MAX_SIGNAL_NUMBER).filter(|number| !NOT_IGNORED.contains(number)) {
+        // The handler stays installed after the stream is dropped. Registration fails for signals
+        // that cannot be caught.
         let _ = signal(SignalKind::from_raw(number));
     }
 }
 
-/// Other systems do not have these signals.
+/// Does nothing, because these signals only exist on Unix.
 #[cfg(not(unix))]
-pub fn ignore_others() {}
+pub fn ignore_non_shutdown_signals() {}
 
-/// Lets SIGHUP wait until [`accept_hangups`]: it would end an agent that has just started.
+/// Blocks SIGHUP until [`unblock_sighup`] is called, because the signal would otherwise terminate
+/// an agent that is still starting.
 #[cfg(unix)]
-pub fn defer_hangups() {
-    // Fails for invalid signals only.
-    let _ = hangup().thread_block();
+pub fn block_sighup() {
+    // This only fails for an invalid signal.
+    let _ = sighup_set().thread_block();
 }
 
-/// Ends [`defer_hangups`].
+/// Unblocks SIGHUP after [`block_sighup`].
 #[cfg(unix)]
-pub fn accept_hangups() {
-    let _ = hangup().thread_unblock();
+pub fn unblock_sighup() {
+    let _ = sighup_set().thread_unblock();
 }
 
 #[cfg(unix)]
-fn hangup() -> nix::sys::signal::SigSet {
+fn sighup_set() -> nix::sys::signal::SigSet {
     [nix::sys::signal::Signal::SIGHUP].into_iter().collect()
 }
 
-/// Other systems do not have this signal.
+/// Does nothing, because SIGHUP only exists on Unix.
 #[cfg(not(unix))]
-pub fn defer_hangups() {}
+pub fn block_sighup() {}
 
 #[cfg(not(unix))]
-pub fn accept_hangups() {}
+pub fn unblock_sighup() {}
 
-/// SIGHUP.
+/// A listener for SIGHUP.
 #[cfg(unix)]
-pub struct Hangups(tokio::signal::unix::Signal);
+pub struct SighupListener(tokio::signal::unix::Signal);
 
 #[cfg(unix)]
-impl Hangups {
+impl SighupListener {
     pub fn listen() -> io::Result<Self> {
         use tokio::signal::unix::{SignalKind, signal};
         Ok(Self(signal(SignalKind::hangup())?))
     }
 
-    /// Cancel safe.
+    /// Waits for the next SIGHUP. This method is cancel safe.
     pub async fn next(&mut self) {
         if self.0.recv().await.is_none() {
             std::future::pending().await
@@ -142,12 +146,12 @@ impl Hangups {
     }
 }
 
-/// Other systems do not have this signal.
+/// A listener that never fires, because SIGHUP only exists on Unix.
 #[cfg(not(unix))]
-pub struct Hangups;
+pub struct SighupListener;
 
 #[cfg(not(unix))]
-impl Hangups {
+impl SighupListener {
     pub fn listen() -> io::Result<Self> {
         Ok(Self)
     }

@@ -1,12 +1,12 @@
 #!/usr/bin/env python3
-"""Runs programs that know Consul against agents, with the lines of docs/from-consul.md.
+"""Runs real Consul clients against agents, using the configuration in docs/from-consul.md.
 
-extras/agent/tests/consul_clients.py --swim PATH [--figures] [NAME...]
+extras/agent/tests/consul_clients.py --swim PATH [--benchmarks] [NAME...]
 
-Each one must be right before and after `kill -9` of a service, of another agent, and of the agent
-that it talks to. A scenario fails if its program is not on the PATH. All runs on loopback.
+Each client must behave correctly before and after `kill -9` of a service, of another agent, and of
+its own agent. A scenario fails if its program is not on the PATH. Everything runs on loopback.
 
---figures runs what is measured instead, one after the other: give it a release build.
+--benchmarks runs the benchmarks instead, one at a time. Use a release build for them.
 """
 import argparse
 import asyncio
@@ -31,12 +31,12 @@ from pathlib import Path
 
 WAIT_SECONDS = 90
 GUIDE = (Path(__file__).resolve().parents[3] / 'docs/from-consul.md').read_text()
-# Below the ports that Linux and Nomad give out.
+# Below the ephemeral port ranges of Linux and Nomad.
 PORTS = itertools.count(18100)
-# Answers each request with its port, as a metric.
+# Responds to each request with its port, formatted as a metric.
 BACKEND = '''
 import http.server, sys
-class Answer(http.server.BaseHTTPRequestHandler):
+class Handler(http.server.BaseHTTPRequestHandler):
     def do_GET(self):
         body = f'port {sys.argv[1]}\\n'.encode()
         self.send_response(200)
@@ -46,18 +46,18 @@ class Answer(http.server.BaseHTTPRequestHandler):
         self.wfile.write(body)
     def log_message(self, *_):
         pass
-http.server.ThreadingHTTPServer(('127.0.0.1', int(sys.argv[1])), Answer).serve_forever()
+http.server.ThreadingHTTPServer(('127.0.0.1', int(sys.argv[1])), Handler).serve_forever()
 '''
 ROUTE = ['traefik.enable=true', 'traefik.http.routers.web.rule=Method(`GET`) && PathPrefix(`/`)']
-# What py-consul returns differs in these fields: "What differs in the answers" of the guide.
+# The fields in which swim differs from Consul: see "Differences in responses" in the guide.
 DIFFERENT_FIELDS = {
     'Type', 'Definition', 'lan_ipv4', 'wan_ipv4', 'Proxy', 'ServiceProxy',
     'Connect', 'ServiceConnect', 'ContentHash', 'CreateIndex', 'ModifyIndex', 'NodeMeta',
 }
 
 
-class Scene:
-    """The processes and the files of one scenario."""
+class Fixture:
+    """The processes and files of one scenario."""
 
     def __init__(self, swim, directory):
         self.swim = swim
@@ -67,7 +67,7 @@ class Scene:
     def start(self, *command):
         with open(self.directory / f'{Path(command[0]).name}.log', 'a') as log:
             process = subprocess.Popen(
-                [str(word) for word in command], stdin=subprocess.DEVNULL, stdout=log, stderr=log,
+                [str(arg) for arg in command], stdin=subprocess.DEVNULL, stdout=log, stderr=log,
                 cwd=self.directory, start_new_session=True)
         self.processes.append(process)
         return process
@@ -77,7 +77,7 @@ class Scene:
         return self.directory / name
 
     def agents(self, *names):
-        """A cluster whose agents have each other as seeds."""
+        """Starts a cluster whose agents use each other as seeds."""
         ports = [next(PORTS) for _ in names]
         agents = [Agent(self, name, port, ports) for name, port in zip(names, ports)]
         for agent in agents:
@@ -85,7 +85,7 @@ class Scene:
         return agents
 
     def consul(self):
-        """A real Consul whose node is `one`."""
+        """Starts a real Consul agent with the node name `one`."""
         api = Api(next(PORTS))
         self.start(
             'consul', 'agent', '-dev', '-node=one', f'-http-port={api.port}', '-dns-port=-1',
@@ -99,7 +99,7 @@ class Scene:
         wait_for('a backend listens', lambda: call(port, 'GET', '/')[0], 200)
         return process
 
-    def end(self):
+    def stop(self):
         for process in self.processes:
             if process.poll() is None:
                 os.killpg(process.pid, signal.SIGKILL)
@@ -107,7 +107,7 @@ class Scene:
 
 
 class Api:
-    """Consul's API at a port."""
+    """A client for the Consul API on a local port."""
 
     def __init__(self, port):
         self.port = port
@@ -128,7 +128,7 @@ class Api:
             'Check': {'HTTP': f'http://127.0.0.1:{port}/', 'Interval': '10s'}})
 
     def health(self, name):
-        """For each instance, whether all its checks pass."""
+        """Returns, for each instance, whether all its checks pass."""
         instances = self.get(f'health/service/{name}')
         if instances is None:
             return None
@@ -136,114 +136,114 @@ class Api:
 
 
 class Agent(Api):
-    def __init__(self, scene, name, port, seeds):
+    def __init__(self, fixture, name, port, seeds):
         super().__init__(next(PORTS))
-        self.scene = scene
+        self.fixture = fixture
         self.command = [
-            scene.swim, 'agent', '--name', name, '--bind', f'127.0.0.1:{port}', '--no-control',
+            fixture.swim, 'agent', '--name', name, '--bind', f'127.0.0.1:{port}', '--no-control',
             '--consul', self.address, '--data-dir', name, '--tag', f'role={name}',
             *(f'--join=127.0.0.1:{seed}' for seed in seeds if seed != port)]
         self.start()
 
     def start(self):
-        self.process = self.scene.start(*self.command)
+        self.process = self.fixture.start(*self.command)
 
     def wait_until_ready(self):
         wait_for('an agent is ready', lambda: bool(self.get('status/leader')))
 
-    def restart(self, how=signal.SIGKILL):
-        self.process.send_signal(how)
+    def restart(self, signal_number=signal.SIGKILL):
+        self.process.send_signal(signal_number)
         self.process.wait()
         self.start()
         self.wait_until_ready()
 
 
 def call(port, method, path, body=None):
-    """The status and the body of the answer. The status is 0 without one."""
+    """Returns the status and body of the response. The status is 0 if there is no response."""
     connection = http.client.HTTPConnection('127.0.0.1', port, timeout=30)
     try:
         connection.request(method, path, body)
-        answer = connection.getresponse()
-        return answer.status, answer.read().decode()
+        response = connection.getresponse()
+        return response.status, response.read().decode()
     except (OSError, http.client.HTTPException) as error:
         return 0, repr(error)
     finally:
         connection.close()
 
 
-def wait_for(what, look, expected=True):
-    end = time.monotonic() + WAIT_SECONDS
-    while (seen := look()) != expected:
-        assert time.monotonic() < end, f'never: {what}; expected {expected}, seen {seen}'
+def wait_for(what, read_value, expected=True):
+    deadline = time.monotonic() + WAIT_SECONDS
+    while (seen := read_value()) != expected:
+        assert time.monotonic() < deadline, f'timeout: {what}; expected {expected}, got {seen}'
         time.sleep(0.1)
 
 
 def run(*command, input=None, **variables):
-    """The exit status of a command, and all that it prints."""
+    """Returns the exit status and the combined output of a command."""
     done = subprocess.run(
-        [str(word) for word in command], input=input, env={**os.environ, **variables}, text=True,
+        [str(arg) for arg in command], input=input, env={**os.environ, **variables}, text=True,
         stdout=subprocess.PIPE, stderr=subprocess.STDOUT, timeout=2 * WAIT_SECONDS)
     return done.returncode, done.stdout
 
 
-def lines_of_guide(heading, api):
-    """The first block of code below a heading, for the agent at `api`."""
+def guide_snippet(heading, api):
+    """Returns the first code block under a heading of the guide, with the address of `api`."""
     block = re.search(rf'\n### {heading}\n.*?```\w+\n(.*?)```', GUIDE, re.S).group(1)
     return block.replace('127.0.0.1:8500', api.address)
 
 
-def start_traefik(scene, api):
+def start_traefik(fixture, api):
     port = next(PORTS)
     entry = f'entryPoints: {{web: {{address: "127.0.0.1:{port}"}}}}\n'
     quiet = 'global: {checkNewVersion: false}\n'
-    settings = scene.write(f'traefik-{port}.yml', lines_of_guide('Traefik', api) + entry + quiet)
-    scene.start('traefik', f'--configFile={settings}')
+    settings = fixture.write(f'traefik-{port}.yml', guide_snippet('Traefik', api) + entry + quiet)
+    fixture.start('traefik', f'--configFile={settings}')
     return port
 
 
 def wait_for_routes(front, ports):
-    def answers():
+    def responses():
         return {call(front, 'GET', '/') for _ in range(9)}
-    wait_for('Traefik has the routes', answers, {(200, f'port {port}\n') for port in ports})
+    wait_for('Traefik has the routes', responses, {(200, f'port {port}\n') for port in ports})
 
 
 def failures_during(front, action):
-    """Sends 30 requests a second. Returns their number, and when those ended that have failed."""
+    """Sends 30 requests per second. Returns their count and the times at which requests failed."""
     results = []
-    is_over = threading.Event()
+    is_done = threading.Event()
 
     def send():
-        while not is_over.wait(1 / 30):
+        while not is_done.wait(1 / 30):
             results.append((call(front, 'GET', '/')[0], time.monotonic()))
     sender = threading.Thread(target=send)
     sender.start()
     try:
         action()
     finally:
-        is_over.set()
+        is_done.set()
         sender.join()
     return len(results), [at for status, at in results if status != 200]
 
 
-def three_instances(scene, apis, tags=()):
-    """Starts a backend for each of these. Returns them by their ports."""
+def three_instances(fixture, apis, tags=()):
+    """Starts and registers a backend at each API. Returns the backends by port."""
     backends = {}
     for api in apis:
         port = next(PORTS)
-        backends[port] = scene.backend(port)
+        backends[port] = fixture.backend(port)
         api.register(port, tags)
     return backends
 
 
-def traefik(scene):
-    one, _, three = agents = scene.agents('one', 'two', 'three')
-    backends = three_instances(scene, agents, ROUTE)
+def traefik(fixture):
+    one, _, three = agents = fixture.agents('one', 'two', 'three')
+    backends = three_instances(fixture, agents, ROUTE)
     first, second, third = backends
-    front = start_traefik(scene, one)
+    front = start_traefik(fixture, one)
     wait_for_routes(front, [first, second, third])
     backends[second].kill()
     wait_for_routes(front, [first, third])
-    scene.backend(second)
+    fixture.backend(second)
     wait_for_routes(front, [first, second, third])
     three.process.kill()
     wait_for_routes(front, [first, second])
@@ -253,16 +253,16 @@ def traefik(scene):
         three.start()
         wait_for_routes(front, [first, second, third])
     _, failures = failures_during(front, restart_and_change)
-    assert not failures, f'{len(failures)} requests failed at the restart'
+    assert not failures, f'{len(failures)} requests failed during the restart'
 
 
-def scraper(scene, start):
-    """`start` gets the settings and a port, and starts Prometheus or VictoriaMetrics."""
-    one, two, three = agents = scene.agents('one', 'two', 'three')
-    backends = three_instances(scene, agents)
+def scraper(fixture, start):
+    """`start` takes a configuration and a port, and starts Prometheus or VictoriaMetrics."""
+    one, two, three = agents = fixture.agents('one', 'two', 'three')
+    backends = three_instances(fixture, agents)
     _, second, third = backends
     port = next(PORTS)
-    lines = lines_of_guide('Prometheus and VictoriaMetrics', one)
+    lines = guide_snippet('Prometheus and VictoriaMetrics', one)
     start('global: {scrape_interval: 1s}\n' + lines, port)
 
     def targets():
@@ -274,41 +274,41 @@ def scraper(scene, start):
         wait_for('the targets', targets, {node: ('1.2', it) for node, it in health.items()})
     wait_for_targets(one='up', two='up', three='up')
     backends[second].kill()
-    # A machine dies. Its target must not vanish, or no alert would come.
+    # A machine dies. Its target must remain listed, or no alert would fire.
     three.process.kill()
     backends[third].kill()
     wait_for('the agent is dead', lambda: one.get('health/node/three')[0]['Status'], 'critical')
     two.put(f'service/deregister/web-{second}')
     wait_for_targets(one='up', three='down')
     one.restart()
-    scene.backend(second)
+    fixture.backend(second)
     two.register(second)
     wait_for('the target after the restart', lambda: targets().get('two'), ('1.2', 'up'))
     assert targets()['one'] == ('1.2', 'up')
 
 
-def prometheus(scene):
+def prometheus(fixture):
     def start(settings, port):
-        scene.start(
-            'prometheus', f'--config.file={scene.write("prometheus.yml", settings)}',
+        fixture.start(
+            'prometheus', f'--config.file={fixture.write("prometheus.yml", settings)}',
             f'--web.listen-address=127.0.0.1:{port}')
-    scraper(scene, start)
+    scraper(fixture, start)
 
 
-def victoria_metrics(scene):
+def victoria_metrics(fixture):
     def start(settings, port):
-        settings = scene.write('scrape.yml', re.sub(r'.*refresh_interval.*\n', '', settings))
-        scene.start(
+        settings = fixture.write('scrape.yml', re.sub(r'.*refresh_interval.*\n', '', settings))
+        fixture.start(
             'victoria-metrics', f'-promscrape.config={settings}',
             '-promscrape.consulSDCheckInterval=1s', f'-httpListenAddr=127.0.0.1:{port}')
-    scraper(scene, start)
+    scraper(fixture, start)
 
 
-def nomad(scene):
-    one, two, three = scene.agents('one', 'two', 'three')
+def nomad(fixture):
+    one, two, three = fixture.agents('one', 'two', 'three')
     port = next(PORTS)
-    settings = scene.write('nomad.hcl', lines_of_guide('Nomad', one) + f'''
-        data_dir = "{scene.directory}/nomad"
+    settings = fixture.write('nomad.hcl', guide_snippet('Nomad', one) + f'''
+        data_dir = "{fixture.directory}/nomad"
         bind_addr = "127.0.0.1"
         disable_update_check = true
         ports {{ http = {port}, rpc = {next(PORTS)}, serf = {next(PORTS)} }}
@@ -324,7 +324,7 @@ def nomad(scene):
           }}
         }}
         plugin "raw_exec" {{ config {{ enabled = true }} }}''')
-    job = scene.write('web.nomad', f'''
+    job = fixture.write('web.nomad', f'''
         job "web" {{
           group "web" {{
             count = 2
@@ -352,7 +352,7 @@ def nomad(scene):
               driver = "raw_exec"
               config {{
                 command = "{sys.executable}"
-                args = ["{scene.write('backend.py', BACKEND)}", "${{NOMAD_PORT_http}}"]
+                args = ["{fixture.write('backend.py', BACKEND)}", "${{NOMAD_PORT_http}}"]
               }}
               resources {{
                 cpu = 50
@@ -361,10 +361,10 @@ def nomad(scene):
             }}
           }}
         }}''')
-    scene.start('nomad', 'agent', '-config', settings)
+    fixture.start('nomad', 'agent', '-config', settings)
 
-    def command(*words):
-        status, output = run('nomad', *words, NOMAD_ADDR=f'http://127.0.0.1:{port}')
+    def command(*arguments):
+        status, output = run('nomad', *arguments, NOMAD_ADDR=f'http://127.0.0.1:{port}')
         assert status == 0, output
         return output
 
@@ -373,31 +373,31 @@ def nomad(scene):
     wait_for('Nomad has registered itself', lambda: two.health('nomad-client'), [True])
     wait_for('its node is ready', lambda: '"ready"' in call(port, 'GET', '/v1/nodes')[1])
     try:
-        # It returns when the checks of both instances pass.
+        # The command returns when the checks of both instances pass.
         assert 'successful' in command('job', 'run', job)
-        wait_for('both instances work', lambda: two.health('web'), [True, True])
+        wait_for('both instances are healthy', lambda: two.health('web'), [True, True])
         killed = two.get('catalog/service/web')[0]['ServicePort']
-        run('pkill', '-KILL', '-f', f'{scene.directory}/backend.py {killed}')
+        run('pkill', '-KILL', '-f', f'{fixture.directory}/backend.py {killed}')
         wait_for('one instance fails', lambda: two.health('web').count(True), 1)
-        wait_for('Nomad has started it again', lambda: two.health('web'), [True, True])
+        wait_for('Nomad has restarted it', lambda: two.health('web'), [True, True])
         three.process.kill()
         one.restart()
         wait_for('both are back with their agent', lambda: two.health('web'), [True, True])
-        former = ids()
+        previous = ids()
         job.write_text(job.read_text().replace('memory = 50', 'memory = 51'))
         assert 'successful' in command('job', 'run', job)
-        wait_for('both are replaced', lambda: (len(ids()), ids() & former), (2, set()))
+        wait_for('both are replaced', lambda: (len(ids()), ids() & previous), (2, set()))
     finally:
-        # Its tasks would outlive it.
+        # Otherwise Nomad's tasks would outlive it.
         command('job', 'stop', '-purge', '-detach', 'web')
         wait_for('both are removed', lambda: two.health('web'), [])
 
 
-def vault(scene):
-    one, two, three = scene.agents('one', 'two', 'three')
+def vault(fixture):
+    one, two, three = fixture.agents('one', 'two', 'three')
     port, cluster_port = next(PORTS), next(PORTS)
-    settings = scene.write('vault.hcl', lines_of_guide('Vault', one) + f'''
-        storage "raft" {{ path = "{scene.directory}" }}
+    settings = fixture.write('vault.hcl', guide_snippet('Vault', one) + f'''
+        storage "raft" {{ path = "{fixture.directory}" }}
         listener "tcp" {{
           address = "127.0.0.1:{port}"
           cluster_address = "127.0.0.1:{cluster_port}"
@@ -406,7 +406,7 @@ def vault(scene):
         api_addr = "http://127.0.0.1:{port}"
         cluster_addr = "http://127.0.0.1:{cluster_port}"
         disable_mlock = true''')
-    server = scene.start('vault', 'server', '-config', settings)
+    server = fixture.start('vault', 'server', '-config', settings)
 
     def results():
         return [(it['Status'], it['Output']) for it in two.get('health/checks/vault')]
@@ -420,19 +420,19 @@ def vault(scene):
     unseal()
     three.process.kill()
     one.restart()
-    # Longer than its time to live: its reports arrive again.
+    # Wait longer than the check's TTL, to show that Vault's updates arrive again.
     time.sleep(6)
-    wait_for('it works after the restart', lambda: two.health('vault'), [True])
+    wait_for('it is healthy after the restart', lambda: two.health('vault'), [True])
     server.kill()
-    wait_for('it fails', lambda: two.health('vault'), [False])
-    server = scene.start('vault', 'server', '-config', settings)
+    wait_for('it is unhealthy', lambda: two.health('vault'), [False])
+    server = fixture.start('vault', 'server', '-config', settings)
     wait_for('it is sealed again', results, [('critical', 'Vault Sealed')])
     server.send_signal(signal.SIGINT)
-    wait_for('it has removed itself', results, [])
+    wait_for('it has deregistered itself', results, [])
 
 
-def consul_command(scene):
-    one, two, three = scene.agents('one', 'two', 'three')
+def consul_command(fixture):
+    one, two, three = fixture.agents('one', 'two', 'three')
 
     def command(agent, line, status=0, input=None):
         seen, output = run('consul', *line.split(), input=input, CONSUL_HTTP_ADDR=agent.address)
@@ -440,10 +440,10 @@ def consul_command(scene):
         return output
 
     def watch(line):
-        """Returns a function for the last answer of `consul watch`."""
-        file = scene.write(f'watch-{next(PORTS)}', 'null')
+        """Starts `consul watch`. Returns a function that reads its latest result."""
+        file = fixture.write(f'watch-{next(PORTS)}', 'null')
         handler = f'cat >{file}.new && mv {file}.new {file}'
-        scene.start('consul', 'watch', f'-http-addr={one.address}', *line.split(), handler)
+        fixture.start('consul', 'watch', f'-http-addr={one.address}', *line.split(), handler)
         return lambda: json.loads(file.read_text())
     passing = watch('-type=service -service=web -passingonly=true')
 
@@ -469,7 +469,7 @@ def consul_command(scene):
     wait_for_keys('config/db/host', 'config/web')
     assert 'no check-and-set' in command(one, 'kv put -cas -modify-index=1 x 1', status=1)
 
-    backends = three_instances(scene, [one, two, three])
+    backends = three_instances(fixture, [one, two, three])
     first, second, third = backends
     wait_for_watch(first, second, third)
     assert len(re.findall(r' alive ', command(one, 'members'))) == 3
@@ -490,15 +490,15 @@ def consul_command(scene):
     wait_for_watch(first)
     wait_for('the agent is dead', lambda: ' failed ' in command(one, 'members'))
     one.restart()
-    scene.backend(second)
+    fixture.backend(second)
     wait_for_watch(first, second)
-    # Their writer is dead.
+    # The values survive although their writer is dead.
     assert command(one, 'kv export config/') == exported
     command(two, 'kv delete config/web')
     wait_for_keys('config/db/host')
     for line, reason in [
         ('lock x true', 'no sessions'),
-        ('acl token list', 'no access lists'),
+        ('acl token list', 'no ACLs'),
         ('intention check a b', 'no service mesh'),
         ('operator raft list-peers', 'no servers'),
     ]:
@@ -506,12 +506,12 @@ def consul_command(scene):
         assert reason in output, f'consul {line}: {output}'
 
 
-def py_consul(scene):
-    """The same calls at Consul and at an agent."""
+def py_consul(fixture):
+    """Makes the same calls to Consul and to an agent, and compares the results."""
     import consul
     port = next(PORTS)
-    scene.backend(port)
-    apis = [scene.consul(), scene.agents('one')[0]]
+    fixture.backend(port)
+    apis = [fixture.consul(), fixture.agents('one')[0]]
     clients = [consul.Consul(port=api.port) for api in apis]
 
     def comparable(value):
@@ -519,17 +519,17 @@ def py_consul(scene):
             return sorted(map(comparable, value), key=repr)
         if not isinstance(value, dict):
             return value
-        left_out = set(DIFFERENT_FIELDS)
+        ignored = set(DIFFERENT_FIELDS)
         if 'Datacenter' in value and 'Node' in value:
-            left_out |= {'ID', 'Meta'}
+            ignored |= {'ID', 'Meta'}
         if value.get('CheckID') in ['http', 'tcp'] and value['Status'] == 'passing':
-            left_out.add('Output')
+            ignored.add('Output')
         for key in ['TaggedAddresses', 'ServiceTaggedAddresses']:
-            # An agent omits the field if it would only have the addresses that Consul adds.
+            # An agent omits this field if it would contain only the addresses that Consul adds.
             if set(value.get(key) or {}) <= DIFFERENT_FIELDS:
-                left_out.add(key)
+                ignored.add(key)
         empty = {'Meta': {}, 'ServiceMeta': {}}
-        kept = [key for key in sorted(value) if key not in left_out and key != 'consul']
+        kept = [key for key in sorted(value) if key not in ignored and key != 'consul']
         return {key: comparable(value[key] or empty.get(key, value[key])) for key in kept}
 
     def both(change):
@@ -557,9 +557,9 @@ def py_consul(scene):
             lambda it: it.kv.get('a/', keys=True)[1],
         ]):
             def difference():
-                real, own = [comparable(read(client)) for client in clients]
-                return None if real == own else f'\nConsul: {real}\nswim:   {own}'
-            wait_for(f'the call {number} returns the same', difference, None)
+                real, ours = [comparable(read(client)) for client in clients]
+                return None if real == ours else f'\nConsul: {real}\nswim:   {ours}'
+            wait_for(f'call {number} returns the same result', difference, None)
     ttl = consul.Check.ttl('1h')
     url = consul.Check.http(f'http://127.0.0.1:{port}/', '1s')
     tcp = consul.Check.tcp('127.0.0.1', port, '1s')
@@ -583,20 +583,20 @@ def py_consul(scene):
     both(lambda it: it.kv.delete('a', recurse=True))
 
 
-def blocking_queries(scene):
-    """300 changes, alone and in bursts, for one client and for 500."""
-    one, two = scene.agents('one', 'two')
+def blocking_queries(fixture):
+    """Measures the latency of 300 changes, single and in bursts, for one client and for 500."""
+    one, two = fixture.agents('one', 'two')
 
     async def follow(last, seen_at):
         index = 0
         while not seen_at or max(seen_at) < last:
             reader, writer = await asyncio.open_connection('127.0.0.1', two.port)
-            writer.write(f'GET /v1/health/service/turn?index={index} HTTP/1.1\r\n\r\n'.encode())
+            writer.write(f'GET /v1/health/service/web?index={index} HTTP/1.1\r\n\r\n'.encode())
             head, body = (await reader.read()).decode().split('\r\n\r\n')
             writer.close()
-            following = int(re.search(r'x-consul-index: (\d+)', head).group(1))
-            assert following > index, 'the index has gone back'
-            index = following
+            next_index = int(re.search(r'x-consul-index: (\d+)', head).group(1))
+            assert next_index > index, 'the index did not increase'
+            index = next_index
             for instance in json.loads(body):
                 seen_at[instance['Service']['Port']] = time.monotonic()
 
@@ -605,12 +605,12 @@ def blocking_queries(scene):
         pauses = random.Random(7)
         for port in ports:
             changed_at[port] = time.monotonic()
-            one.put('service/register', {'Name': 'turn', 'Port': port})
+            one.put('service/register', {'Name': 'web', 'Port': port})
             time.sleep(pauses.choice([0, 0, pauses.random() * 0.05]))
         return changed_at
 
     async def delays(count, ports):
-        """For each client, how long each change has taken."""
+        """Returns, for each client, the latency of each change."""
         clients = [{} for _ in range(count)]
         followers = asyncio.gather(*(follow(ports[-1], seen_at) for seen_at in clients))
         await asyncio.sleep(1)
@@ -622,52 +622,52 @@ def blocking_queries(scene):
             for client in clients]
     [alone] = asyncio.run(delays(1, range(1, 301)))
     many = asyncio.run(delays(500, range(301, 601)))
-    return (f'one client has a change after {statistics.median(alone) * 1000:.0f} ms (median; at '
-            f'most {max(alone) * 1000:.0f}), 500 have the last one after '
+    return (f'one client sees a change after {statistics.median(alone) * 1000:.0f} ms (median; at '
+            f'most {max(alone) * 1000:.0f}), 500 see the last change after '
             f'{max(client[-1] for client in many):.2f} s')
 
 
-def cost_of_lists(scene):
-    """Processor time of the agent for a list of 1 000 services, which it must write anew."""
-    one, two = scene.agents('one', 'two')
+def cost_of_lists(fixture):
+    """Measures the agent's CPU time for listing 1 000 services, cached and after a change."""
+    one, two = fixture.agents('one', 'two')
     for number in range(1000):
         one.put('service/register', {
             'Name': f'service-{number}', 'Port': 1 + number, 'Tags': ['a', 'b'],
             'Meta': {'version': '1.2'}, 'Check': {'TTL': '1h', 'Status': 'passing'}})
-    wait_for('all services are there', lambda: len(two.get('catalog/services')), 1000)
+    wait_for('all services are listed', lambda: len(two.get('catalog/services')), 1000)
 
-    def processor_ms():
+    def cpu_ms():
         tasks = Path(f'/proc/{two.process.pid}/task').glob('*/schedstat')
         return sum(int(task.read_text().split()[0]) for task in tasks) / 1e6
 
     def cost(path, is_changed):
-        start = processor_ms()
+        start = cpu_ms()
         for number in range(200):
             if is_changed:
                 one.put(f'check/{["warn", "pass"][number % 2]}/service:service-1')
                 time.sleep(0.03)
             if path:
                 assert call(two.port, 'GET', f'/v1/{path}')[0] == 200
-        return (processor_ms() - start) / 200
+        return (cpu_ms() - start) / 200
     change = cost(None, True)
     costs = [f'a change {change:.2f} ms']
     for path in ['catalog/services', 'health/state/any', 'health/service/service-1']:
         first = cost(path, True) - change
-        costs.append(f'{path} {cost(path, False):.2f} ms, the first one after it {first:.2f} ms')
+        costs.append(f'{path} {cost(path, False):.2f} ms, first after a change {first:.2f} ms')
     return '; '.join(costs)
 
 
-def traefik_after_kills(scene):
-    """How long requests fail after `kill -9` of one of three instances, beside Consul."""
+def traefik_after_kills(fixture):
+    """Measures how long requests fail after one of three instances is killed, versus Consul."""
     results = []
-    for name, apis in [('swim', scene.agents('one', 'two', 'three')),
-                       ('Consul', [scene.consul()] * 3)]:
-        backends = three_instances(scene, apis, ROUTE)
-        front = start_traefik(scene, apis[0])
+    for name, apis in [('swim', fixture.agents('one', 'two', 'three')),
+                       ('Consul', [fixture.consul()] * 3)]:
+        backends = three_instances(fixture, apis, ROUTE)
+        front = start_traefik(fixture, apis[0])
         times = []
         for port in itertools.islice(itertools.cycle(backends), 10):
             wait_for_routes(front, backends)
-            # Not always at the same time after a check.
+            # Randomize the time between the last health check and the kill.
             time.sleep(1 + 4 * random.random())
             killed_at = time.monotonic()
 
@@ -677,28 +677,28 @@ def traefik_after_kills(scene):
                 time.sleep(0.5)
             _, failures = failures_during(front, kill)
             times.append(max(failures, default=killed_at) - killed_at)
-            backends[port] = scene.backend(port)
+            backends[port] = fixture.backend(port)
         results.append(f'{name} {statistics.median(times):.2f} s (at most {max(times):.2f})')
     return ', '.join(results)
 
 
-def traefik_during_restarts(scene):
-    agents = scene.agents('one', 'two', 'three')
-    backends = three_instances(scene, agents, ROUTE)
-    front = start_traefik(scene, agents[0])
+def traefik_during_restarts(fixture):
+    agents = fixture.agents('one', 'two', 'three')
+    backends = three_instances(fixture, agents, ROUTE)
+    front = start_traefik(fixture, agents[0])
     wait_for_routes(front, backends)
 
     def restart():
         for number in range(16):
             agents[0].restart([signal.SIGKILL, signal.SIGTERM][number % 2])
-            # Traefik asks again five seconds after an error.
+            # Traefik retries five seconds after an error.
             time.sleep(6)
     count, failures = failures_during(front, restart)
-    assert not failures, f'{len(failures)} of {count} requests have failed'
-    return f'none of {count} requests has failed during 16 restarts'
+    assert not failures, f'{len(failures)} of {count} requests failed'
+    return f'none of {count} requests failed during 16 restarts'
 
 
-# Each with the programs that it needs.
+# Each scenario, and the programs that it requires.
 SCENARIOS = {
     nomad: ['nomad', 'pkill'],
     consul_command: ['consul'],
@@ -709,7 +709,7 @@ SCENARIOS = {
     py_consul: ['consul', 'py-consul'],
     blocking_queries: [],
 }
-FIGURES = {
+BENCHMARKS = {
     blocking_queries: [],
     cost_of_lists: [],
     traefik_after_kills: ['traefik', 'consul'],
@@ -723,25 +723,25 @@ def is_installed(program):
     return shutil.which(program) is not None
 
 
-def play(scenario, programs, swim):
-    """Prints the result. Returns whether the scenario has passed."""
+def run_scenario(scenario, programs, swim):
+    """Runs a scenario and prints the result. Returns whether it passed."""
     name = scenario.__name__
     missing = [program for program in programs if not is_installed(program)]
     if missing:
-        print(f'{name} FAILED: it needs {" and ".join(missing)}', flush=True)
+        print(f'{name} FAILED: requires {" and ".join(missing)}', flush=True)
         return False
     start = time.monotonic()
     with tempfile.TemporaryDirectory(ignore_cleanup_errors=True) as directory:
-        scene = Scene(swim, Path(directory))
+        fixture = Fixture(swim, Path(directory))
         try:
-            result = scenario(scene) or 'ok'
+            result = scenario(fixture) or 'ok'
         except Exception:
-            files = scene.directory.glob('*.log')
+            files = fixture.directory.glob('*.log')
             logs = [f'{file.name}:\n{file.read_text()[-3000:]}' for file in files]
             print(*logs, f'{name} FAILED: {traceback.format_exc()}', sep='\n', flush=True)
             return False
         finally:
-            scene.end()
+            fixture.stop()
     print(f'{name} ({time.monotonic() - start:.0f} s): {result}', flush=True)
     return True
 
@@ -749,20 +749,20 @@ def play(scenario, programs, swim):
 def main():
     parser = argparse.ArgumentParser(usage=__doc__)
     parser.add_argument('--swim', required=True, type=os.path.abspath)
-    parser.add_argument('--figures', action='store_true')
+    parser.add_argument('--benchmarks', action='store_true')
     parser.add_argument('names', nargs='*')
     args = parser.parse_args()
-    # Clients would prefer these to the addresses of the scenarios.
+    # These variables would override the addresses that the scenarios give to the clients.
     for variable in [name for name in os.environ if name.startswith('CONSUL_')]:
         del os.environ[variable]
-    scenarios = FIGURES if args.figures else SCENARIOS
+    scenarios = BENCHMARKS if args.benchmarks else SCENARIOS
     unknown = set(args.names) - {scenario.__name__ for scenario in scenarios}
     if unknown:
-        parser.error(f'there is no scenario {unknown.pop()}')
+        parser.error(f'unknown scenario: {unknown.pop()}')
     selected = [it for it in scenarios if not args.names or it.__name__ in args.names]
-    # Most of the time, the programs wait.
-    with concurrent.futures.ThreadPoolExecutor(1 if args.figures else 4) as pool:
-        results = list(pool.map(lambda it: play(it, scenarios[it], args.swim), selected))
+    # The scenarios mostly wait, so they can run in parallel.
+    with concurrent.futures.ThreadPoolExecutor(1 if args.benchmarks else 4) as pool:
+        results = list(pool.map(lambda it: run_scenario(it, scenarios[it], args.swim), selected))
     sys.exit(0 if all(results) else 1)
 
 

@@ -4,13 +4,14 @@
 extras/agent/tests/durability.py --swim PATH [--rounds 40] [--seed N]
 extras/agent/tests/durability.py --swim PATH --measure
 
-Clients write and delete keys at five agents through Consul's API, while agents are killed, stopped,
-paused, partitioned and restarted in turn. Two agents have no disk, and the disks of the others fill
-up. A write is guaranteed only while a member that had it survives, so one agent is killed at a time.
+Clients write and delete keys on five agents through the Consul API, while agents are killed,
+stopped, paused, partitioned and restarted in turn. Two agents have no disk, and the disks of the
+others fill up. A write is guaranteed only while a member that stored it survives, so only one agent
+is killed at a time.
 
 --measure compares write latency with three Consul servers, and measures the time to readiness.
 
-Needs root, `ip`, `nft` and `unshare`; --measure needs `consul`.
+Requires root, `ip`, `nft` and `unshare`; --measure also requires `consul`.
 """
 import argparse
 import base64
@@ -57,7 +58,7 @@ class Agent:
         self.process.wait(TIMEOUT)
 
     def request(self, method, path, body=None):
-        """The status and the body. The status is 0 without a response."""
+        """Returns the status and body of the response. The status is 0 if there is no response."""
         connection = http.client.HTTPConnection(self.ip, 8500, timeout=5)
         try:
             connection.request(method, f'/v1/{path}', body)
@@ -85,7 +86,7 @@ class Agent:
 
 
 class History:
-    """What each key may be. A key has one client, so its writes have an order."""
+    """The values that each key may have. A key has a single writer, so its writes are ordered."""
 
     def __init__(self):
         # The latest acknowledged result, and those of later writes that may have taken effect.
@@ -107,7 +108,7 @@ class History:
         return status == 200
 
     def run_client(self, agent, rng, is_done):
-        """Writes at one agent: a request that waits in a paused agent could overtake later ones."""
+        """Writes through one agent, since a request held by a paused agent could be reordered."""
         generation = next(self.numbers)
         while not is_done.is_set():
             key = f'm{agent.number}/{generation}/{rng.randrange(20)}'
@@ -201,7 +202,7 @@ def full_disk(agents, rng):
 
 
 def stop_all(agents, rng):
-    """Those without a disk stop first, so that their writes are on the disks of the others."""
+    """Agents without a disk stop first, so that the others persist their writes."""
     for agent in reversed(agents):
         agent.stop(signal.SIGTERM)
     for agent in rng.sample(agents, len(agents)):
@@ -279,11 +280,11 @@ def measure():
     wait(has_leader, lambda: 'Consul has no leader')
     runs = [(time_writes('127.0.0.1', 1000), time_writes('127.0.0.11', 1000)) for _ in range(3)]
     swim, consul = map(statistics.median, zip(*runs))
-    print(f'1 000 writes in a row: swim {swim:.2f} s, Consul {consul:.2f} s (medians of 3)')
+    print(f'1 000 sequential writes: swim {swim:.2f} s, Consul {consul:.2f} s (medians of 3)')
 
     backup = json.dumps([{'key': f'import/{number}', 'value': 'eA=='} for number in range(5000)])
     start = time.monotonic()
-    subprocess.run([arguments.swim, 'values', 'import', '-', f'--control={agents[0].control}'],
+    subprocess.run([arguments.swim, 'kv', 'import', '-', f'--control={agents[0].control}'],
                    input=backup, text=True, check=True)
     print(f'an import of 5 000 keys: {time.monotonic() - start:.2f} s')
 
@@ -295,7 +296,7 @@ parser.add_argument('--seed', type=int, default=random.randrange(1 << 32))
 parser.add_argument('--measure', action='store_true')
 arguments = parser.parse_args()
 if os.getpid() != 1:
-    # All addresses, mounts and processes vanish with the first process in these namespaces.
+    # These namespaces and everything in them are destroyed when their first process exits.
     os.execvp('unshare', ['unshare', '--net', '--pid', '--mount-proc', '--kill-child',
                           sys.executable, *sys.argv])
 subprocess.check_call(['ip', 'link', 'set', 'lo', 'up'])

@@ -6,14 +6,14 @@ extras/agent/tests/lead.py --swim PATH --procedures
 
 Five machines each run an agent and `swim lead`. The command writes to a store that checks fencing
 tokens, while processes are killed, stopped, partitioned and restarted. All processes of a command
-share one connection to the store, so the store sees exactly when the last of them has ended.
+share one connection to the store, so the store sees exactly when the last of them exits.
 
 The run fails if two commands overlap although neither machine was frozen with SIGSTOP, if the store
-accepts a write of a former leader, or if there is no leader after the faults have ended.
+accepts a write from a former leader, or if there is no leader after the faults have stopped.
 
---procedures runs what operators do instead: restarts, replacements, scaling, and a recovery.
+--procedures tests operational procedures instead: restarts, replacements, scaling and recovery.
 
-Needs root, `ip`, `nft` and `unshare`.
+Requires root, `ip`, `nft` and `unshare`.
 """
 import argparse
 import collections
@@ -37,7 +37,8 @@ STORE_PORT = 7000
 TIMEOUT = 120
 # A command that connects this soon after a freeze may have been started before it.
 THAW_TIME = 2
-# It forks a daemon that ignores SIGTERM in every second run. `read` sleeps without forking.
+# The command forks a daemon, which ignores SIGTERM in half of the runs. `read` sleeps without
+# forking.
 COMMAND = f'''
 exec 3<>/dev/tcp/127.0.0.1/{STORE_PORT}
 write='while echo "$0 $SWIM_FENCING_TOKEN" >&3; do read -t 0.2 -u 3; done'
@@ -128,7 +129,7 @@ class Store:
         violations = {
             'overlaps without a freeze': len(unexcused),
             'stale writers accepted': len(self.writers) - len(set(self.writers)),
-            'tokens that did not grow': sum(a >= b for a, b in zip(tokens, tokens[1:])),
+            'tokens that did not increase': sum(a >= b for a, b in zip(tokens, tokens[1:])),
         }
         counts['commands started'] = len(self.runs)
         counts['overlaps across a freeze'] = len(self.overlaps) - len(unexcused)
@@ -150,7 +151,7 @@ class Machine:
         machines[number] = self
 
     def start(self):
-        """Starts what is not running, as a service manager would."""
+        """Starts any process that is not running, as a service manager would."""
         if not is_running(self.agent):
             seeds = [f'--join={it.ip}' for it in machines.values() if is_running(it.agent)]
             self.agent = self.spawn('agent', f'--name={self.name}', f'--bind={self.ip}', '--views',
@@ -163,15 +164,15 @@ class Machine:
 
     def stop(self, signal_number):
         for process in [self.lead, self.agent]:
-            end(process, signal_number)
+            stop_process(process, signal_number)
 
     def spawn(self, command, *options):
         with open(f'{self.path}.{command}.log', 'a') as log:
             return subprocess.Popen([arguments.swim, command, f'--control={self.path}.sock',
                                      *options], stdout=log, stderr=log, start_new_session=True)
 
-    def swim(self, *words):
-        command = [arguments.swim, *words, f'--control={self.path}.sock']
+    def swim(self, *args):
+        command = [arguments.swim, *args, f'--control={self.path}.sock']
         return subprocess.run(command, capture_output=True, text=True)
 
     def view(self):
@@ -182,9 +183,9 @@ def is_running(process):
     return process is not None and process.poll() is None
 
 
-def end(process, signal_number):
+def stop_process(process, signal_number):
     process.send_signal(signal_number)
-    wait_until('a process ends', lambda: not is_running(process), interval=0.02)
+    wait_until('a process exits', lambda: not is_running(process), interval=0.02)
 
 
 def send(pids, signal_number):
@@ -194,7 +195,7 @@ def send(pids, signal_number):
 
 
 def descendants(pid):
-    """Parents come before their children, so the supervisor is the first one of `swim lead`."""
+    """Lists parents before children, so the first descendant of `swim lead` is the supervisor."""
     children = collections.defaultdict(list)
     for entry in filter(str.isdigit, os.listdir('/proc')):
         with contextlib.suppress(OSError), open(f'/proc/{entry}/stat') as stat:
@@ -214,18 +215,18 @@ def wait_until(description, condition, interval=0.25):
         store.serve(interval)
 
 
-def wait_until_whole(group):
+def wait_until_converged(group):
     """Waits until exactly these machines are candidates, enough of them vote, and one leads."""
     names = sorted(machine.name for machine in group)
     voters = min(5, len(group) - 1 + len(group) % 2)
 
-    def is_whole():
+    def has_all_members():
         view = group[0].view()
         return (view.get('quorum') and sorted(view['members']) == names
                 and [sorted(role['candidates']) for role in view['roles']] == [names]
                 and sum(bool(voter['responding']) for voter in view['voters']) == voters
                 and store.leader() in group)
-    wait_until(f'the view has {names}', is_whole, interval=0.5)
+    wait_until(f'the view has {names}', has_all_members, interval=0.5)
 
 
 def outage():
@@ -233,12 +234,12 @@ def outage():
 
 
 def kill_agent(machine):
-    end(machine.agent, signal.SIGKILL)
+    stop_process(machine.agent, signal.SIGKILL)
     outage()
 
 
 def kill_lead(machine):
-    end(machine.lead, signal.SIGKILL)
+    stop_process(machine.lead, signal.SIGKILL)
     outage()
 
 
@@ -253,12 +254,12 @@ def kill_supervisor(machine):
 
 
 def terminate_lead(machine):
-    end(machine.lead, signal.SIGTERM)
+    stop_process(machine.lead, signal.SIGTERM)
     outage()
 
 
 def restart_agent(machine):
-    end(machine.agent, signal.SIGTERM)
+    stop_process(machine.agent, signal.SIGTERM)
     outage()
 
 
@@ -311,10 +312,11 @@ def block_input(machine):
 
 def drop(*matches, seconds=(1, 20)):
     rules = ''.join(f'{match} meta l4proto udp drop\n' for match in matches)
-    table = f'table inet cut {{ chain input {{ type filter hook input priority 0\n{rules}}}\n}}\n'
+    table = (f'table inet faults {{ chain input {{ type filter hook input priority 0\n'
+             f'{rules}}}\n}}\n')
     subprocess.run(['nft', '-f', '-'], input=table, text=True, check=True)
     store.serve(random.uniform(*seconds))
-    subprocess.check_call(['nft', 'delete', 'table', 'inet', 'cut'])
+    subprocess.check_call(['nft', 'delete', 'table', 'inet', 'faults'])
 
 
 FAULTS = [kill_agent, kill_lead, kill_agent_and_lead, kill_supervisor, terminate_lead,
@@ -345,7 +347,7 @@ def inject_faults(group):
             wait_until('there is a leader', store.leader)
         if machine is leader and store.runs[known:]:
             gaps[fault.__name__].append(store.runs[known].started - began)
-    wait_until_whole(group)
+    wait_until_converged(group)
     print('from a fault at the leader to the next command, if that preceded the next fault:')
     for name, times in sorted(gaps.items()):
         print(f'{len(times):8} {name}: median {statistics.median(times):.2f} s, '
@@ -367,18 +369,18 @@ def run_procedures(group):
     def add():
         group.append(Machine(len(machines) + 1))
         group[-1].start()
-        wait_until_whole(group)
+        wait_until_converged(group)
 
     def remove(machine):
         machine.stop(signal.SIGTERM)
         group.remove(machine)
-        wait_until_whole(group)
+        wait_until_converged(group)
 
     with procedure('rolling restart'):
         for machine in group:
-            end(machine.agent, signal.SIGTERM)
+            stop_process(machine.agent, signal.SIGTERM)
             machine.start()
-            wait_until_whole(group)
+            wait_until_converged(group)
     with procedure('replacing all machines one by one'):
         for machine in list(group):
             add()
@@ -392,21 +394,21 @@ def run_procedures(group):
         with procedure(f'restarting everything after {signal_number.name}'):
             for machine in group:
                 machine.stop(signal_number)
-            wait_until('the command ends', lambda: not store.running())
+            wait_until('the command exits', lambda: not store.running())
             for machine in group:
                 machine.start()
-            wait_until_whole(group)
+            wait_until_converged(group)
     while len(group) > 3:
         remove(group[-1])
     with procedure('losing two of three, and a forced bootstrap'):
         for machine in [group.pop(), group.pop()]:
             machine.stop(signal.SIGKILL)
             shutil.rmtree(machine.path)
-        wait_until('the recovery is named', lambda: '--force' in group[0].swim('views').stderr)
+        wait_until('--force is suggested', lambda: '--force' in group[0].swim('views').stderr)
         assert not store.running()
         assert group[0].swim('views', 'bootstrap').returncode == 1
         group[0].swim('views', 'bootstrap', '--force').check_returncode()
-        wait_until_whole(group)
+        wait_until_converged(group)
         add()
         add()
 
@@ -420,7 +422,7 @@ def main():
     for machine in group:
         machine.start()
     group[0].swim('views', 'bootstrap').check_returncode()
-    wait_until_whole(group)
+    wait_until_converged(group)
     run_procedures(group) if arguments.procedures else inject_faults(group)
     if violations := store.check():
         sys.exit(f'FAILED: {", ".join(violations)}')
@@ -434,7 +436,7 @@ parser.add_argument('--seed', type=int, default=random.randrange(1 << 32))
 parser.add_argument('--procedures', action='store_true')
 arguments = parser.parse_args()
 if os.getpid() != 1:
-    # All addresses and processes vanish with the first process in these namespaces.
+    # These namespaces and everything in them are destroyed when their first process exits.
     os.execvp('unshare', ['unshare', '--net', '--pid', '--mount-proc', '--kill-child',
                           sys.executable, *sys.argv])
 subprocess.check_call(['ip', 'link', 'set', 'lo', 'up'])

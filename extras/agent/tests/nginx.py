@@ -1,9 +1,9 @@
 #!/usr/bin/env python3
-"""Runs the script of docs/from-consul.md with a real nginx, while instances come and go.
+"""Runs the script in docs/from-consul.md with a real nginx, while instances fail and recover.
 
 extras/agent/tests/nginx.py --swim PATH
 
-Needs nginx, jq and curl. All runs on loopback, in a directory of its own.
+Requires nginx, jq and curl. Everything runs on loopback, in a temporary directory.
 """
 import argparse
 import http.server
@@ -22,7 +22,7 @@ GUIDE = Path(__file__).resolve().parents[3] / 'docs/from-consul.md'
 LIST = '/etc/nginx/conf.d/web-upstream.conf'
 FRONT = 28080
 INSTANCES = [28081, 28082]
-WHOLE = re.compile(r'upstream web \{\n(  server [0-9.]+:[0-9]+;\n)+\}\n')
+COMPLETE_LIST = re.compile(r'upstream web \{\n(  server [0-9.]+:[0-9]+;\n)+\}\n')
 SETTINGS = f'''
 pid nginx.pid;
 error_log error.log;
@@ -40,7 +40,7 @@ processes = []
 
 
 class Instance(http.server.BaseHTTPRequestHandler):
-    """Answers with its port."""
+    """Responds with its port."""
 
     def do_GET(self):
         body = str(self.server.server_port).encode()
@@ -70,22 +70,22 @@ def start(*command):
 
 
 def wait_for(what, condition):
-    end = time.monotonic() + WAIT_SECONDS
+    deadline = time.monotonic() + WAIT_SECONDS
     while not condition():
-        if time.monotonic() > end:
-            sys.exit(f'nginx: never: {what}')
+        if time.monotonic() > deadline:
+            sys.exit(f'nginx: timed out waiting for {what}')
         time.sleep(0.05)
 
 
-def answers():
-    """The ports that answer six requests to nginx."""
+def responding_ports():
+    """Sends six requests to nginx. Returns the ports of the instances that responded."""
     command = ['curl', '-s', *[f'http://127.0.0.1:{FRONT}/'] * 6, '-w', '\n']
     output = subprocess.run(command, capture_output=True, text=True)
     return {int(line) for line in output.stdout.split('\n') if line.isdigit()}
 
 
 def prepare(swim):
-    """The script of the guide, with the paths of this directory, and a nginx that uses them."""
+    """Writes the guide's script and an nginx wrapper, both set up for the current directory."""
     Path('conf.d').mkdir()
     Path('nginx.conf').write_text(SETTINGS)
     script = re.search(r'```sh\n(#!/bin/sh\n# nginx-upstream.sh.*?)```', GUIDE.read_text(), re.S)[1]
@@ -106,11 +106,11 @@ def prepare(swim):
 
 
 def watch_list(seen):
-    """Reads the list all the time. It must be whole."""
+    """Reads the upstream list continuously, and records whether it is ever incomplete."""
     path = Path('conf.d/web-upstream.conf')
-    while not seen['end']:
+    while not seen['done']:
         if path.exists():
-            seen['broken'] |= not WHOLE.fullmatch(path.read_text())
+            seen['broken'] |= not COMPLETE_LIST.fullmatch(path.read_text())
             seen['reads'] += 1
 
 
@@ -131,43 +131,43 @@ def check(is_handler):
     first = Path('conf.d/web-upstream.conf').read_text()
     assert first.count('server') == 2, f'the first list is not complete: {first}'
     subprocess.run(['nginx'], check=True)
-    wait_for('both instances', lambda: answers() == set(INSTANCES))
+    wait_for('both instances', lambda: responding_ports() == set(INSTANCES))
 
-    seen = {'end': False, 'broken': False, 'reads': 0}
+    seen = {'done': False, 'broken': False, 'reads': 0}
     reader = threading.Thread(target=watch_list, args=[seen])
     reader.start()
     stop(servers[0])
-    wait_for('one instance after a crash', lambda: answers() == {INSTANCES[1]})
+    wait_for('one instance after a crash', lambda: responding_ports() == {INSTANCES[1]})
     servers[0] = serve(INSTANCES[0])
-    wait_for('both after a return', lambda: answers() == set(INSTANCES))
+    wait_for('both instances after a recovery', lambda: responding_ports() == set(INSTANCES))
 
-    # Twenty runs at once, while an instance ends and returns.
+    # Run the script twenty times concurrently while an instance stops.
     runs = [subprocess.Popen(['./nginx-upstream.sh'], env={**os.environ, 'SWIM_AGENT': 'lb'})
             for _ in range(20)]
     stop(servers[0])
-    assert [run.wait() for run in runs] == [0] * 20, 'a run beside others failed'
-    wait_for('one instance after many runs', lambda: answers() == {INSTANCES[1]})
+    assert [run.wait() for run in runs] == [0] * 20, 'a concurrent run failed'
+    wait_for('one instance after many runs', lambda: responding_ports() == {INSTANCES[1]})
 
     stop(servers[1])
     states = lambda: subprocess.run(
         ['swim', 'services', '--agent', 'lb'], capture_output=True, text=True).stdout
-    wait_for('no instance works', lambda: 'works' not in states())
+    wait_for('all instances to be unhealthy', lambda: not re.search(r'\bhealthy\b', states()))
     time.sleep(1)
-    assert answers() == set()
-    assert subprocess.run(['nginx', '-t', '-q']).returncode == 0, 'nginx refuses the last list'
+    assert responding_ports() == set()
+    assert subprocess.run(['nginx', '-t', '-q']).returncode == 0, 'nginx rejects the last list'
     servers = [serve(port) for port in INSTANCES]
-    wait_for('both after an outage', lambda: answers() == set(INSTANCES))
+    wait_for('both instances after an outage', lambda: responding_ports() == set(INSTANCES))
 
     processes[1].kill()  # the agent of the second instance
-    wait_for('one instance after the death of a machine', lambda: answers() == {INSTANCES[0]})
-    seen['end'] = True
+    wait_for('one instance after a machine died', lambda: responding_ports() == {INSTANCES[0]})
+    seen['done'] = True
     reader.join()
-    assert not seen['broken'], 'a reader of the list has seen a part of it'
+    assert not seen['broken'], 'a reader saw a partially written list'
     for server in servers:
         stop(server)
-    way = 'a handler' if is_handler else 'a loop'
-    print(f'nginx, with {way}: instances came, crashed and returned; the list was whole '
-          f'{seen["reads"]} times')
+    mode = 'a handler' if is_handler else 'a loop'
+    print(f'nginx, with {mode}: instances started, crashed and recovered; the list was complete in '
+          f'all {seen["reads"]} reads')
 
 
 def main():

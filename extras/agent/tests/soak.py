@@ -1,11 +1,11 @@
 #!/usr/bin/env python3
 """Runs encrypted agents with random faults, and checks what they report.
 
-In each round, agents are killed and restarted, paused, cut off (as root, with `ip` and `nft`) and
-replaced, leave and return, send events and queries, and set entries. The key is changed too. Then
-all must be healthy, and their tables and entries equal. In the end, each event must have reached all
-that were members, once and in order, and no agent that ran without a fault may have been declared
-dead.
+In each round, agents are killed and restarted, paused, partitioned (as root, with `ip` and `nft`)
+and replaced. They also leave and rejoin, send events and queries, set state entries, and rotate the
+key. After each round all agents must be healthy and agree on members and state. At the end, each
+event must have reached every member exactly once and in order, and no agent that ran without a
+fault may have been declared dead.
 """
 import argparse
 import collections
@@ -19,14 +19,15 @@ import subprocess
 import tempfile
 import time
 
-# In seconds. A fault has effects for GRACE: a running suspicion, the way of its result, a join.
-ROUND, RECOVERY_MAX, GRACE, KEYS_RESERVED = 60, 90, 10, 30
-FILTER = '''table inet soak { set cut { type ipv4_addr; }; chain input {
-    type filter hook input priority 0; ip saddr @cut drop; ip daddr @cut drop; }; }'''
+# In seconds. GRACE is how long a fault can have effects: a pending suspicion, the dissemination of
+# its outcome, or a join.
+ROUND, MAX_RECOVERY, GRACE, KEYS_RESERVED = 60, 90, 10, 30
+FILTER = '''table inet soak { set isolated { type ipv4_addr; }; chain input {
+    type filter hook input priority 0; ip saddr @isolated drop; ip daddr @isolated drop; }; }'''
 
 
 class Run:
-    """A process of an agent. `faults` has the kind, the begin and the end of those it survived."""
+    """One process of an agent. `faults` has the kind, start and end of each fault it survived."""
 
     def __init__(self, process):
         self.process, self.begin, self.end = process, time.time(), float('inf')
@@ -53,7 +54,7 @@ class Agent:
             self.run = Run(subprocess.Popen(command, stdin=subprocess.PIPE, stdout=log, stderr=log))
         self.runs.append(self.run)
 
-    def ask(self, *args):
+    def call(self, *args):
         """Sends a command to this agent. Returns the lines that it prints."""
         command = [self.soak.swim, *args, f'--control={self.control}']
         result = subprocess.run(command, capture_output=True, text=True, timeout=60)
@@ -63,14 +64,14 @@ class Agent:
 
 
 class Soak:
-    def __init__(self, swim, seed, can_cut):
+    def __init__(self, swim, seed, can_partition):
         self.swim, self.random = swim, random.Random(seed)
         self.directory = tempfile.mkdtemp(prefix='swim-soak-')
         subprocess.check_output([swim, 'keygen', f'--out={self.directory}/keys'])
-        # The present agents, those with a fault, all that there were, and when which sent events.
+        # The current agents, those with a fault, all agents ever, and each event's time and sender.
         self.agents, self.faulty, self.all, self.events = [], set(), [], []
         self.done, self.violations = collections.Counter(), 0
-        self.faults = [self.restart, self.pause, self.replace] + [self.cut] * can_cut
+        self.faults = [self.restart, self.pause, self.replace] + [self.partition] * can_partition
 
     def run(self, agents, seconds):
         [self.add_agent() for _ in range(agents)]
@@ -80,7 +81,7 @@ class Soak:
         while time.time() < end:
             self.disturb()
             self.recover()
-            self.change_key()
+            self.rotate_key()
         time.sleep(GRACE)
         self.check_reports()
 
@@ -101,7 +102,7 @@ class Soak:
         print(f'{time.strftime("%T")} VIOLATION: {text}', flush=True)
 
     def disturb(self):
-        """Faults, events and queries at the same time."""
+        """Injects faults while sending events and queries."""
         end = time.time() + ROUND
         with concurrent.futures.ThreadPoolExecutor(len(self.agents)) as pool:
             while time.time() < end:
@@ -110,7 +111,7 @@ class Soak:
                     self.faulty.add(agent)
                     pool.submit(self.disturb_one, agent)
                 if self.random.random() < 0.03:
-                    pool.submit(self.change_key, may_fail=True)
+                    pool.submit(self.rotate_key, may_fail=True)
                 self.send_event_and_query(self.healthy(), self.healthy(GRACE))
                 time.sleep(self.random.random())
 
@@ -118,7 +119,7 @@ class Soak:
         fault, run, begin = self.random.choice(self.faults), agent.run, time.time()
         self.done[fault.__name__] += 1
         try:
-            # Some faults end before the other agents can know of them.
+            # Some faults are over before the other agents can notice them.
             fault(agent, self.random.choice([0, 1, 5, 20]))
         except Exception as error:
             self.violation(f'{fault.__name__}: {error}')
@@ -130,8 +131,8 @@ class Soak:
         self.faulty.remove(agent)
 
     def restart(self, agent, seconds):
-        """After a crash or a leave."""
-        self.random.choice([agent.run.process.kill, lambda: agent.ask('leave')])()
+        """Restarts an agent after a crash or a leave."""
+        self.random.choice([agent.run.process.kill, lambda: agent.call('leave')])()
         agent.run.process.wait()
         time.sleep(seconds)
         agent.start()
@@ -139,7 +140,7 @@ class Soak:
     def replace(self, agent, _):
         agent.run.process.kill()
         time.sleep(2 * GRACE)
-        self.healthy().ask('remove', agent.name)
+        self.healthy().call('remove', agent.name)
         self.agents.remove(agent)
         self.add_agent()
 
@@ -148,8 +149,8 @@ class Soak:
         time.sleep(seconds)
         agent.run.process.send_signal(signal.SIGCONT)
 
-    def cut(self, agent, seconds):
-        element = f'element inet soak cut {{ {agent.address} }}'
+    def partition(self, agent, seconds):
+        element = f'element inet soak isolated {{ {agent.address} }}'
         subprocess.check_call(['nft', f'add {element}'])
         time.sleep(seconds)
         subprocess.check_call(['nft', f'delete {element}'])
@@ -157,57 +158,57 @@ class Soak:
     def send_event_and_query(self, sender, receiver):
         self.events.append((time.time(), sender.run))
         try:
-            sender.ask('event', 'soak', str(len(self.events) - 1))
-            sender.ask('state', 'set', f'events={len(self.events)}')
+            sender.call('event', 'soak', str(len(self.events) - 1))
+            sender.call('state', 'set', f'events={len(self.events)}')
             if sender is not receiver:
-                sender.ask('query', 'ping', f'--tag=node={receiver.name}')
+                sender.call('query', 'ping', f'--tag=node={receiver.name}')
         except RuntimeError as error:
             self.violation(f'without a fault, {error}')
 
-    def change_key(self, may_fail=False, retries=1):
+    def rotate_key(self, may_fail=False, retries=1):
         agent = self.healthy()
         try:
-            uses = json.loads(agent.ask('keys', '--json')[0])['keys']
-            # A refused change leaves keys that no agent uses.
+            uses = json.loads(agent.call('keys', '--json')[0])['keys']
+            # A rejected rotation leaves behind keys that no agent uses.
             *unused, old = sorted(uses, key=lambda key: uses[key]['used_by'])
-            [agent.ask('keys', f'--remove={key}') for key in unused]
-            new = agent.ask('keys', '--install')[0].split()[0]
-            agent.ask('keys', f'--use={new}')
-            agent.ask('keys', f'--remove={old}')
-            self.done['key change'] += 1
+            [agent.call('keys', f'--remove={key}') for key in unused]
+            new = agent.call('keys', '--install')[0].split()[0]
+            agent.call('keys', f'--use={new}')
+            agent.call('keys', f'--remove={old}')
+            self.done['key rotation'] += 1
         except RuntimeError as error:
-            self.done['refused key change'] += 1
-            # A member that did not answer during a fault may still hold the keys for that change.
+            self.done['rejected key rotation'] += 1
+            # A member that did not respond during a fault may still be reserved for that rotation.
             if 'is in progress' in str(error) and not may_fail and retries:
                 time.sleep(KEYS_RESERVED)
-                return self.change_key(retries=retries - 1)
+                return self.rotate_key(retries=retries - 1)
             if not may_fail:
                 self.violation(error)
 
     def recover(self):
-        """Waits until all agents are healthy, and their tables equal."""
-        end = time.time() + RECOVERY_MAX
+        """Waits until all agents are healthy and their member tables agree."""
+        end = time.time() + MAX_RECOVERY
         while True:
             try:
                 return self.check_tables()
             except (AssertionError, RuntimeError) as error:
                 if time.time() > end:
-                    return self.violation(f'{RECOVERY_MAX} s after the last fault, {error}')
+                    return self.violation(f'{MAX_RECOVERY} s after the last fault, {error}')
                 time.sleep(1)
 
     def check_tables(self):
         statuses = {}
         for agent in self.agents:
-            info = json.loads(agent.ask('info', '--json')[0])
+            info = json.loads(agent.call('info', '--json')[0])
             assert not (info['isolated'] or info['health_score']), f'not healthy: {info}'
-            for member in map(json.loads, agent.ask('members', '--json')):
-                # New members do not learn of those that had gone before, which therefore may lack.
+            for member in map(json.loads, agent.call('members', '--json')):
+                # New members do not learn of earlier departures, so those rows may be missing.
                 status = statuses.setdefault(member['id'], member['status'])
                 assert status == member['status'], f'{status} elsewhere, at {agent.name} {member}'
             assert info['live_members'] == len(self.agents), f'{agent.name} lacks a member: {info}'
             other = self.random.choice(self.agents)
-            own, copy = (it.ask('state', agent.name) for it in (agent, other))
-            assert own == copy, f'{agent.name} has the entries {own}, at {other.name} {copy}'
+            local, copy = (it.call('state', agent.name) for it in (agent, other))
+            assert local == copy, f'{agent.name} has the entries {local}, at {other.name} {copy}'
 
     def check_reports(self):
         runs, deaths = {}, []
@@ -221,8 +222,8 @@ class Soak:
                     run.faults.append(('stall', now - report['ms'] / 1000, now))
                 elif event == 'user_event':
                     run.received.append(int(report['payload']))
-                elif event == 'member_dead' and not run.has_fault(now, now, 'cut'):
-                    # After a pause, an agent reads of earlier deaths.
+                elif event == 'member_dead' and not run.has_fault(now, now, 'partition'):
+                    # After a pause, an agent learns of deaths that happened during it.
                     since = [a for _, a, b in run.faults if a <= now <= b + GRACE]
                     deaths.append((min([now, *since]), now, agent.name, report))
         for since, now, name, report in deaths:
@@ -238,7 +239,7 @@ class Soak:
             if numbers != sorted(set(numbers)):
                 self.violation(f'{name} has received events twice or out of order: {numbers}')
         for number, (sent, sender) in enumerate(self.events):
-            is_member = run.begin + GRACE < sent < run.end - RECOVERY_MAX and run is not sender
+            is_member = run.begin + GRACE < sent < run.end - MAX_RECOVERY and run is not sender
             is_sent = is_member and not sender.has_fault(sent, sent + GRACE)
             self.done['delivery'] += is_sent
             if is_sent and number not in run.received:
@@ -251,13 +252,13 @@ parser.add_argument('--minutes', type=float, default=30)
 parser.add_argument('--seed', type=int, default=random.randrange(1 << 32))
 parser.add_argument('--swim', default='target/release/swim')
 options = parser.parse_args()
-# Agents can be cut off in a network that belongs to this script (CLONE_NEWNET).
-can_cut = bool(shutil.which('nft')) and ctypes.CDLL(None).unshare(0x40000000) == 0
-if can_cut:
+# Partitions require a private network namespace (CLONE_NEWNET).
+can_partition = bool(shutil.which('nft')) and ctypes.CDLL(None).unshare(0x40000000) == 0
+if can_partition:
     subprocess.check_call(f"ip link set lo up && nft '{FILTER}'", shell=True)
 else:
-    print('SKIPPED: partitions, which need root and nft', flush=True)
-soak = Soak(options.swim, options.seed, can_cut)
+    print('SKIPPED: partitions, which require root and nft', flush=True)
+soak = Soak(options.swim, options.seed, can_partition)
 print(f'seed {options.seed}, logs in {soak.directory}', flush=True)
 soak.run(options.agents, 60 * options.minutes)
 print(f'{len(soak.events)} events, {dict(soak.done)}, {soak.violations} violations')

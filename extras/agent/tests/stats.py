@@ -7,9 +7,9 @@ Agents are killed, restarted, paused, partitioned and stopped. Traffic must agre
 within 10 %, the dissemination time of each death with the logs within its stated uncertainty, and
 the false positives with the logs exactly. Every third agent has a wall clock that is off by up to
 hours, and a monotonic clock with another origin. With --promtool, the metrics and the alert rules
-of the guide are checked too. It takes about two minutes.
+in docs/stats.md are checked too. The test takes about two minutes.
 
-Needs root, `ip`, `nft`, `unshare` and libfaketime.
+Requires root, `ip`, `nft`, `unshare` and libfaketime.
 """
 import argparse
 import collections
@@ -30,9 +30,9 @@ import time
 TIMEOUT = 90
 TRAFFIC_WINDOW = 30
 TRAFFIC_TOLERANCE = 0.1
-# An agent reads the clock for its log a moment after that for its statistics.
+# An agent reads the clock for its log slightly later than for its statistics.
 LOG_TOLERANCE_MS = 20
-# The flag in the second byte of a packet that marks the packets of layers: see WIRE.md.
+# The flag in a packet's second byte that marks layer packets: see WIRE.md.
 BOUND = 2
 ETH_P_IP = 0x0800
 SO_RCVBUFFORCE = 33
@@ -65,12 +65,12 @@ class Agent:
         self.process.send_signal(signal_number)
         self.process.wait(TIMEOUT)
 
-    def run(self, *words):
-        command = [arguments.swim, *words, f'--control={self.control}']
+    def run(self, *args):
+        command = [arguments.swim, *args, f'--control={self.control}']
         return subprocess.run(command, capture_output=True, text=True, timeout=TIMEOUT)
 
-    def stats(self, *words):
-        return json.loads(self.run('stats', '--json', *words).stdout)
+    def stats(self, *args):
+        return json.loads(self.run('stats', '--json', *args).stdout)
 
     def count(self, status):
         return len(self.run('members', '--json', f'--status={status}').stdout.splitlines())
@@ -82,7 +82,7 @@ class Agent:
             return client.makefile('rb').read().split(b'\r\n\r\n', 1)[1]
 
     def events(self):
-        """The events of the current process, with `true_ms` corrected for the skew."""
+        """Returns the events of the current process, with `true_ms` corrected for clock skew."""
         events = []
         with open(self.log) as log:
             for event in map(json.loads, log):
@@ -96,7 +96,7 @@ Packet = collections.namedtuple('Packet', 'time source is_layer length')
 
 
 class Capture:
-    """All UDP packets on the loopback interface."""
+    """Captures all UDP packets on the loopback interface."""
 
     def __init__(self):
         self.packets = []
@@ -127,25 +127,25 @@ class Capture:
 def main():
     capture = Capture()
     agents = [Agent(number) for number in range(arguments.agents)]
-    asker, killed, restarted, paused, partitioned, leaver, silent = agents[:7]
+    requester, killed, restarted, paused, partitioned, leaver, silent = agents[:7]
     wait_for(agents, 'alive', len(agents))
     for agent in agents:
         started = agent.events()[0]['true_ms'] / 1000
         assert abs(time.time() - started) < 300, f'the clock of {agent.name} is not as intended'
     time.sleep(TRAFFIC_WINDOW + 5)
-    check_traffic('quiet', capture, asker, agents)
+    check_traffic('quiet', capture, requester, agents)
     flood = time.monotonic()
     for _ in range(10):
-        asker.stats()
+        requester.stats()
     time.sleep(max(0, flood + 3 - time.monotonic()))
-    check_traffic('after ten queries', capture, asker, agents)
+    check_traffic('after ten queries', capture, requester, agents)
 
     for victim in killed, restarted:
         victim.stop(signal.SIGKILL)
         agents.remove(victim)
         wait_for(agents, 'alive', len(agents))
         wait_for(agents, 'suspect', 0)
-    check_traffic('after two crashes', capture, asker, agents)
+    check_traffic('after two crashes', capture, requester, agents)
     restarted.start()
     agents.append(restarted)
     leaver.stop(signal.SIGTERM)
@@ -159,38 +159,38 @@ def main():
         time.sleep(1)
         paused.process.send_signal(signal.SIGCONT)
         wait_for(agents, 'alive', len(agents))
-    nft(f'add table ip cut; add chain ip cut in {{ type filter hook input priority 0; }}; '
-        f'add rule ip cut in ip saddr {partitioned.ip} drop; '
-        f'add rule ip cut in ip daddr {partitioned.ip} drop')
-    wait_for([asker], 'dead', 2)
+    nft(f'add table ip faults; add chain ip faults in {{ type filter hook input priority 0; }}; '
+        f'add rule ip faults in ip saddr {partitioned.ip} drop; '
+        f'add rule ip faults in ip daddr {partitioned.ip} drop')
+    wait_for([requester], 'dead', 2)
     time.sleep(2)
-    assert partitioned.name in asker.stats()['agents']['dead']
-    nft('delete table ip cut')
+    assert partitioned.name in requester.stats()['agents']['dead']
+    nft('delete table ip faults')
     wait_for(agents, 'alive', len(agents))
     time.sleep(3)
 
-    stats = asker.stats()
-    print(asker.run('stats').stdout)
+    stats = requester.stats()
+    print(requester.run('stats').stdout)
     assert stats['agents']['responded'] == len(agents), stats['agents']
     check_deaths(stats, agents, [killed, restarted])
     check_false_positives(stats, agents, [paused, partitioned], [killed, restarted, leaver])
     if arguments.promtool:
-        check_prometheus(asker)
+        check_prometheus(requester)
 
-    print('One agent responds after a pause of a second:')
+    print('One agent responds after a one-second pause:')
     silent.process.send_signal(signal.SIGSTOP)
     threading.Timer(1, silent.process.send_signal, [signal.SIGCONT]).start()
-    check_deaths(asker.stats(), agents, [killed, restarted])
+    check_deaths(requester.stats(), agents, [killed, restarted])
     silent.process.send_signal(signal.SIGSTOP)
-    result = asker.run('stats', '--json', '--timeout=2s')
+    result = requester.run('stats', '--json', '--timeout=2s')
     assert json.loads(result.stdout)['agents']['no_response'] == [silent.name], result
     assert result.returncode == 1
     print('swim stats agrees with the capture and the logs')
 
 
-def check_traffic(phase, capture, asker, agents):
+def check_traffic(phase, capture, requester, agents):
     end = time.monotonic()
-    stats = asker.stats(f'--traffic-window={TRAFFIC_WINDOW}s')
+    stats = requester.stats(f'--traffic-window={TRAFFIC_WINDOW}s')
     assert stats['agents']['responded'] == len(agents), stats['agents']
     for kind, is_layer in ('membership', False), ('layers', True):
         for unit, captured in capture.rates(agents, is_layer, end).items():
@@ -213,9 +213,9 @@ def check_deaths(stats, agents, victims):
         assert abs(reported - logged) <= uncertainty + LOG_TOLERANCE_MS
 
 
-def check_false_positives(stats, agents, accused, ended):
-    """Apart from those that `ended`, all agents ran throughout, so every accusation was false."""
-    names = {agent.name for agent in agents} - {agent.name for agent in ended}
+def check_false_positives(stats, agents, accused, stopped):
+    """All agents except the `stopped` ones ran throughout, so every accusation was false."""
+    names = {agent.name for agent in agents} - {agent.name for agent in stopped}
     for kind, event_name in ('suspicions', 'member_suspected'), ('deaths', 'member_dead'):
         events = [(event['name'], event['incarnation']) for agent in agents
                   for event in agent.events()
@@ -257,7 +257,7 @@ parser.add_argument('--agents', type=int, default=20)
 parser.add_argument('--promtool')
 arguments = parser.parse_args()
 if os.getpid() != 1:
-    # All addresses and processes vanish with the first process in these namespaces.
+    # These namespaces and everything in them are destroyed when their first process exits.
     os.execvp('unshare', ['unshare', '--net', '--pid', '--mount-proc', '--kill-child',
                           sys.executable, '-u', *sys.argv])
 libraries = glob.glob('/usr/lib/*/faketime/libfaketimeMT.so.1')

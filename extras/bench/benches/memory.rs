@@ -1,14 +1,17 @@
-//! What a member costs in memory: bytes of heap per row of a settled table, and the size of a node
-//! without a heap. Fails when a change costs an allocation although there were as many before.
+//! Measures the memory cost of a member: heap bytes per row of an idle member table, and the size
+//! of a node that uses no heap. Fails if membership churn causes allocations after the table has
+//! reached its peak size.
 //!
 //! ```text
 //! cargo bench --bench memory
 //! ```
 //!
-//! IPv4 addresses, ids of 56 bits. `settled`: nothing is queued, no member suspect. `filling`: the
-//! most that was held while the members came, as if every block had been moved when it grew.
-//! `storm`: the same while there is something new to gossip about every member at once. `calm`:
-//! settled once more.
+//! The nodes use IPv4 addresses and 56-bit IDs. The columns are:
+//!
+//! - `settled`: no updates are queued and no member is suspect.
+//! - `filling`: the peak while the members were joining, assuming that every reallocation copies.
+//! - `storm`: the peak while there is an update to gossip about every member at once.
+//! - `calm`: after the table has settled again.
 
 use std::net::{Ipv4Addr, SocketAddrV4};
 use std::ops::Range;
@@ -24,8 +27,8 @@ use swim_protocol::{
 const SIZES: [u32; 5] = [100, 1_000, 5_000, 10_000, 100_000];
 const METADATA_LENS: [usize; 3] = [0, 12, 100];
 const DATAGRAM_LEN: usize = 1_400;
-/// Members with a pending update at the same time, where it is not a storm.
-const SOME: u32 = 50;
+/// The number of members that are updated at the same time, except in the `storm` measurement.
+const BATCH_SIZE: u32 = 50;
 
 fn main() {
     println!(
@@ -34,107 +37,109 @@ fn main() {
     );
     for members in SIZES {
         for metadata_len in METADATA_LENS {
-            report_heap(members, metadata_len);
+            print_heap_per_member(members, metadata_len);
         }
     }
     println!();
-    report_size::<Node<u16, Fixed<32, 0>>>("Node<u16, Fixed<32, 0>>");
-    report_size::<Node<u16, Fixed<32, 16>>>("Node<u16, Fixed<32, 16>>");
-    report_size::<Node<u16, Fixed<64, 0>>>("Node<u16, Fixed<64, 0>>");
-    report_size::<Node<SocketAddrV4, Fixed<32, 0>>>("Node<SocketAddrV4, Fixed<32, 0>>");
-    report_size::<Node<SocketAddrV4, Growable>>("Node<SocketAddrV4, Growable>");
+    print_type_size::<Node<u16, Fixed<32, 0>>>("Node<u16, Fixed<32, 0>>");
+    print_type_size::<Node<u16, Fixed<32, 16>>>("Node<u16, Fixed<32, 16>>");
+    print_type_size::<Node<u16, Fixed<64, 0>>>("Node<u16, Fixed<64, 0>>");
+    print_type_size::<Node<SocketAddrV4, Fixed<32, 0>>>("Node<SocketAddrV4, Fixed<32, 0>>");
+    print_type_size::<Node<SocketAddrV4, Growable>>("Node<SocketAddrV4, Growable>");
     println!();
-    report_allocations();
+    report_churn_allocations();
 }
 
-fn report_heap(members: u32, metadata_len: usize) {
-    let before = ALLOCATOR.live();
+fn print_heap_per_member(members: u32, metadata_len: usize) {
+    let before = ALLOCATOR.live_bytes();
     let per_row = |bytes: u64| (bytes - before) as f64 / f64::from(members);
-    ALLOCATOR.forget_peak();
-    let mut server = Server::settled(members, metadata_len);
-    let (settled, filling) = (per_row(ALLOCATOR.live()), per_row(ALLOCATOR.peak()));
-    ALLOCATOR.forget_peak();
-    server.hear_alive(1..members, 1);
-    let storm = per_row(ALLOCATOR.peak());
-    server.settle();
-    let calm = per_row(ALLOCATOR.live());
+    ALLOCATOR.reset_peak();
+    let mut bench = BenchNode::with_settled_members(members, metadata_len);
+    let (settled, filling) = (per_row(ALLOCATOR.live_bytes()), per_row(ALLOCATOR.peak_bytes()));
+    ALLOCATOR.reset_peak();
+    bench.receive_alive(1..members, 1);
+    let storm = per_row(ALLOCATOR.peak_bytes());
+    bench.drain_pending_gossip();
+    let calm = per_row(ALLOCATOR.live_bytes());
     println!(
-        "{members:>9} {metadata_len:>9} | {settled:>10.1} {filling:>10.1} {storm:>10.1} {calm:>10.1}"
+        "{members:>9} {metadata_len:>9} | {settled:>10.1} {filling:>10.1} {storm:>10.1} \
+         {calm:>10.1}"
     );
 }
 
-fn report_size<T>(name: &str) {
+fn print_type_size<T>(name: &str) {
     println!("{:>6} B on the stack  {name}", size_of::<T>());
 }
 
-/// Turns in which every member updates its metadata, then turns in which every member leaves, is
-/// forgotten, and is replaced by another; some members at a time.
-fn report_allocations() {
+/// Counts the allocations in rounds where every member updates its metadata, and then in rounds
+/// where every member leaves, expires and is replaced. Members change in batches.
+fn report_churn_allocations() {
     const MEMBERS: u32 = 1_000;
-    let mut server = Server::settled(MEMBERS, 0);
+    let mut bench = BenchNode::with_settled_members(MEMBERS, 0);
     let fresh = [1, 2, 3].map(|incarnation| {
-        server.allocations(|server| {
-            chunks(1..MEMBERS).for_each(|some| {
-                server.hear_alive(some, incarnation);
-                server.settle();
+        bench.count_allocations(|bench| {
+            split_into_batches(1..MEMBERS).for_each(|batch| {
+                bench.receive_alive(batch, incarnation);
+                bench.drain_pending_gossip();
             });
         })
     });
-    let replaced = [0, 1, 2].map(|turn| {
-        server.allocations(|server| {
-            chunks(1..MEMBERS).for_each(|some| {
-                let shifted = |turn| some.start + turn * MEMBERS..some.end + turn * MEMBERS;
-                server.hear_left(shifted(turn));
-                server.settle();
-                server.now = server.now.after(server.node.config().tombstone_time);
-                server.settle();
-                server.hear_alive(shifted(turn + 1), 3);
-                server.settle();
+    let replaced = [0, 1, 2].map(|round| {
+        bench.count_allocations(|bench| {
+            split_into_batches(1..MEMBERS).for_each(|batch| {
+                let shifted = |round| batch.start + round * MEMBERS..batch.end + round * MEMBERS;
+                bench.receive_left(shifted(round));
+                bench.drain_pending_gossip();
+                bench.now = bench.now.saturating_add(bench.node.config().tombstone_timeout);
+                bench.drain_pending_gossip();
+                bench.receive_alive(shifted(round + 1), 3);
+                bench.drain_pending_gossip();
             });
         })
     });
-    assert_eq!(server.node.members().count() as u32, MEMBERS);
+    assert_eq!(bench.node.members().count() as u32, MEMBERS);
     println!("allocations while every member has an update {fresh:?}, is replaced {replaced:?}");
-    assert_eq!((fresh[2], replaced[2]), (0, 0), "room that was there once was not used again");
+    assert_eq!((fresh[2], replaced[2]), (0, 0), "previously allocated capacity was not reused");
 }
 
-fn chunks(members: Range<u32>) -> impl Iterator<Item = Range<u32>> {
+fn split_into_batches(members: Range<u32>) -> impl Iterator<Item = Range<u32>> {
     let end = members.end;
-    members.step_by(SOME as usize).map(move |first| first..(first + SOME).min(end))
+    members.step_by(BATCH_SIZE as usize).map(move |first| first..(first + BATCH_SIZE).min(end))
 }
 
-/// A node and what it is told.
-struct Server {
+/// A node under test, with a virtual clock, that is fed synthetic gossip.
+struct BenchNode {
     node: Node<SocketAddrV4, Growable>,
     now: Instant,
     metadata: Vec<u8>,
     buffer: [u8; DATAGRAM_LEN],
 }
 
-impl Server {
-    /// The node knows this many members, and all updates have spread.
-    fn settled(members: u32, metadata_len: usize) -> Self {
+impl BenchNode {
+    /// Creates a node that knows `members` members and has no updates left to gossip.
+    fn with_settled_members(members: u32, metadata_len: usize) -> Self {
         let identity = Identity::new(id(0), address(0));
         let (config, storage) = (
-            Config::lan().tuned(|tuning| tuning.newcomers_per_second_max = u16::MAX),
+            Config::lan().with_tuning(|tuning| tuning.max_new_members_per_second = u16::MAX),
             Growable::default(),
         );
-        let mut node = Node::new(identity, config, storage, 1, Instant::ZERO).expect("a node");
-        node.trust_hearsay(true);
+        let mut node = Node::new(identity, config, storage, 1, Instant::ZERO)
+            .expect("the configuration is valid");
+        node.trust_unverified_addresses(true);
         let metadata = vec![7; metadata_len];
-        let mut server = Self { node, now: Instant::ZERO, metadata, buffer: [0; DATAGRAM_LEN] };
-        chunks(1..members).for_each(|some| {
-            server.hear_alive(some, 0);
-            server.settle();
+        let mut bench = Self { node, now: Instant::ZERO, metadata, buffer: [0; DATAGRAM_LEN] };
+        split_into_batches(1..members).for_each(|batch| {
+            bench.receive_alive(batch, 0);
+            bench.drain_pending_gossip();
         });
-        assert_eq!((server.node.live_count() as u32, server.node.stats().suspected), (members, 0));
-        server
+        assert_eq!((bench.node.live_count() as u32, bench.node.stats().suspected), (members, 0));
+        bench
     }
 
-    fn hear_alive(&mut self, members: Range<u32>, incarnation: u32) {
+    fn receive_alive(&mut self, members: Range<u32>, incarnation: u32) {
         let incarnation = Incarnation::new(incarnation);
         let metadata = std::mem::take(&mut self.metadata);
-        self.hear(members, |member| {
+        self.receive_updates(members, |member| {
             let (address, metadata) = (address(member), &metadata[..]);
             Update::alive(
                 id(member),
@@ -144,13 +149,13 @@ impl Server {
         self.metadata = metadata;
     }
 
-    fn hear_left(&mut self, members: Range<u32>) {
-        self.hear(members, |member| {
+    fn receive_left(&mut self, members: Range<u32>) {
+        self.receive_updates(members, |member| {
             Update::state(id(member), MemberState::new(Incarnation::new(3), Status::Left))
         });
     }
 
-    fn hear<'u>(
+    fn receive_updates<'u>(
         &mut self,
         mut members: Range<u32>,
         update: impl Fn(u32) -> Update<'u, SocketAddrV4>,
@@ -159,38 +164,38 @@ impl Server {
         let incarnation = Incarnation::new(0);
         let header = Header { label: Label::default(), sender, incarnation, period: 0 };
         while !members.is_empty() {
-            let mut writer = PacketWriter::new(&mut self.buffer, &header).expect("room");
-            while members.start < members.end && writer.update(&update(members.start)) {
+            let mut writer = PacketWriter::new(&mut self.buffer, &header).expect("the header fits");
+            while members.start < members.end && writer.write_update(&update(members.start)) {
                 members.start += 1;
             }
             let len = writer.finish();
-            let heard = self.node.handle_datagram(address(1), &mut self.buffer[..len], self.now);
-            heard.expect("a packet");
+            let result = self.node.handle_datagram(address(1), &mut self.buffer[..len], self.now);
+            result.expect("the packet is valid");
             while self.node.poll_event().is_some() {}
         }
     }
 
-    /// Lets time pass until the others have been told often enough.
-    fn settle(&mut self) {
-        let mut told = 1;
-        while told > 0 {
-            self.now = self.now.after(self.node.config().gossip_interval);
+    /// Advances the clock until the node has no more updates to gossip.
+    fn drain_pending_gossip(&mut self) {
+        let mut sent = 1;
+        while sent > 0 {
+            self.now = self.now.saturating_add(self.node.config().gossip_interval);
             self.node.handle_timeout(self.now);
             let before = self.node.stats().updates_sent;
             while self.node.poll_transmit(self.now, &mut self.buffer).is_some() {}
             while self.node.poll_event().is_some() {}
-            told = self.node.stats().updates_sent - before;
+            sent = self.node.stats().updates_sent - before;
         }
     }
 
-    fn allocations(&mut self, work: impl FnOnce(&mut Self)) -> u64 {
+    fn count_allocations(&mut self, work: impl FnOnce(&mut Self)) -> u64 {
         let before = ALLOCATOR.allocations();
         work(self);
         ALLOCATOR.allocations() - before
     }
 }
 
-/// 56 bits, as a hash of its name would be.
+/// Returns a 56-bit ID, like one that is derived from a name.
 fn id(member: u32) -> NodeId {
     NodeId::from_random(u64::from(member).wrapping_mul(0x9e37_79b9_7f4a_7c15))
 }

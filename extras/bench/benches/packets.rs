@@ -1,23 +1,24 @@
-//! What one input costs at 100 to 100 000 members: this crate, foca and kinship, doing the same
-//! work in the same run.
+//! Measures the cost of handling one packet or timer in clusters of 100 to 100 000 members. This
+//! crate, foca and kinship do the same work in the same run.
 //!
 //! ```text
-//! cargo bench --bench packets                 everything: some minutes
+//! cargo bench --bench packets                 full run: a few minutes
 //! cargo bench --bench packets -- --quick      fewer rounds, up to 10 000 members
 //! ```
 //!
-//! None encrypts; all have LAN timings and IPv4 addresses. Identities are their own: ids of 56 bits
-//! here, the bare address in foca, names of seven letters in kinship. Their turns alternate, so
-//! that a busy machine hits all of them.
+//! All three libraries run without encryption, with LAN timings and IPv4 addresses. Each uses its
+//! native member identity: 56-bit IDs in this crate, bare addresses in foca, and seven-character
+//! names in kinship. The libraries are measured in alternating rounds, so that load on the machine
+//! affects them equally.
 
 mod peers;
 
-use peers::work::{Case, Seen, SyncKind};
+use peers::workload::{BenchmarkCase, LibraryBenchmark, Samples};
 
 const SIZES: [usize; 4] = [100, 1_000, 10_000, 100_000];
-const SIZES_QUICK: usize = 3;
-const TURNS: usize = 15;
-const TURNS_QUICK: usize = 5;
+const QUICK_SIZE_COUNT: usize = 3;
+const ROUNDS: usize = 15;
+const QUICK_ROUNDS: usize = 5;
 
 const HEADER: &str = "\
 one call                        members |  swim ns    foca ns kinship ns |  foca x kinsh x | \
@@ -25,41 +26,49 @@ allocs   foca  kinsh";
 
 fn main() {
     let quick = std::env::args().any(|argument| argument == "--quick");
-    let (sizes, turns) =
-        if quick { (&SIZES[..SIZES_QUICK], TURNS_QUICK) } else { (&SIZES[..], TURNS) };
+    let (sizes, rounds) =
+        if quick { (&SIZES[..QUICK_SIZE_COUNT], QUICK_ROUNDS) } else { (&SIZES[..], ROUNDS) };
     println!("{HEADER}");
     for &members in sizes {
-        let mut works: Vec<_> =
-            peers::all(members).into_iter().map(|peer| SyncKind::new(peer, members)).collect();
-        for case in Case::ALL {
-            report(case, members, &measure(case, &mut works, turns));
+        let mut workloads: Vec<_> = peers::create_library_nodes(members)
+            .into_iter()
+            .map(|peer| LibraryBenchmark::new(peer, members))
+            .collect();
+        for case in BenchmarkCase::ALL {
+            print_row(case, members, &measure_case(case, &mut workloads, rounds));
         }
     }
     println!(
-        "\nMedians over calls; x: times the cost of swim; allocs: mean number of allocations in a \
-         call.\nAbsolute times are those of a shared machine: only the ratios count."
+        "\nTimes are medians per call; x: cost relative to swim; allocs: mean allocations per \
+         call.\nAbsolute times come from a shared machine, so only the ratios are meaningful."
     );
 }
 
-/// What is seen of each peer in one case; nothing of those who sit it out.
-fn measure(case: Case, works: &mut [SyncKind], turns: usize) -> Vec<Option<Seen>> {
-    let mut seen: Vec<_> = works.iter_mut().map(|work| work.enter(case)).collect();
-    for _ in 0..turns {
-        for (work, seen) in works.iter_mut().zip(&mut seen) {
-            if let Some(seen) = seen {
-                work.turn(case, seen);
+/// Runs one benchmark case on every library, and returns each library's samples, or `None` for a
+/// library that skips the case.
+fn measure_case(
+    case: BenchmarkCase,
+    workloads: &mut [LibraryBenchmark],
+    rounds: usize,
+) -> Vec<Option<Samples>> {
+    let mut samples: Vec<_> =
+        workloads.iter_mut().map(|workload| workload.warm_up_case(case)).collect();
+    for _ in 0..rounds {
+        for (workload, samples) in workloads.iter_mut().zip(&mut samples) {
+            if let Some(samples) = samples {
+                workload.run_round(case, samples);
             }
         }
     }
-    seen
+    samples
 }
 
-fn report(case: Case, members: usize, seen: &[Option<Seen>]) {
-    let [Some(swim), foca, kinship] = seen else { panic!("swim takes part in everything") };
+fn print_row(case: BenchmarkCase, members: usize, samples: &[Option<Samples>]) {
+    let [Some(swim), foca, kinship] = samples else { panic!("swim runs every case") };
     let nanos = swim.median_nanos();
-    let times = |peer: &Option<Seen>| column(peer, |peer| peer.median_nanos() / nanos, 1);
-    let median = |peer: &Option<Seen>| column(peer, Seen::median_nanos, 0);
-    let allocations = |peer: &Option<Seen>| column(peer, Seen::allocations_per_call, 1);
+    let times = |peer: &Option<Samples>| format_cell(peer, |peer| peer.median_nanos() / nanos, 1);
+    let median = |peer: &Option<Samples>| format_cell(peer, Samples::median_nanos, 0);
+    let allocations = |peer: &Option<Samples>| format_cell(peer, Samples::allocations_per_call, 1);
     println!(
         "{:<31} {members:>7} | {nanos:>8.0} {:>10} {:>10} | {:>7} {:>7} | {:>6} {:>6} {:>6}",
         case.name(),
@@ -74,7 +83,11 @@ fn report(case: Case, members: usize, seen: &[Option<Seen>]) {
     assert_eq!(swim.allocations, 0, "swim allocated");
 }
 
-/// A dash where a peer sat out.
-fn column(peer: &Option<Seen>, number: impl Fn(&Seen) -> f64, decimals: usize) -> String {
+/// Formats a table cell, or a dash if the library skipped the case.
+fn format_cell(
+    peer: &Option<Samples>,
+    number: impl Fn(&Samples) -> f64,
+    decimals: usize,
+) -> String {
     peer.as_ref().map_or("-".to_owned(), |peer| format!("{:.decimals$}", number(peer)))
 }

@@ -1,5 +1,5 @@
-//! The state of members on real sockets: this crate and chitchat, doing the same work in the same
-//! run.
+//! Measures the replication of per-node state over real sockets. This crate and chitchat do the
+//! same work in the same run.
 //!
 //! ```text
 //! cargo bench --features sockets --bench state                100 members with 1 KB each
@@ -7,8 +7,9 @@
 //! cargo bench --features sockets --bench state -- --quick     10 members
 //! ```
 //!
-//! All members run in this process, on loopback, with their default settings. Short entries have 50
-//! bytes, long ones 10 000. Bytes are those of the loopback interface, with all headers.
+//! All members run in this process, on loopback, with their default settings. Short entries are 50
+//! bytes, and long entries 10 000. Traffic is measured on the loopback interface, including all
+//! headers.
 
 use std::fs;
 use std::net::{SocketAddr, UdpSocket};
@@ -22,24 +23,24 @@ use tokio::time;
 
 const SHORT_LEN: usize = 50;
 const LONG_LEN: usize = 10_000;
-/// Longer is reported as "never".
-const LIMIT: Duration = Duration::from_secs(120);
+/// The convergence timeout. Anything slower is reported as "never".
+const CONVERGENCE_TIMEOUT: Duration = Duration::from_secs(120);
 const IDLE_TIME: Duration = Duration::from_secs(10);
 const CHANGES: usize = 11;
-const NEWCOMERS: usize = 3;
-/// Bytes in a packet of the comparison with plain sockets.
+const NEW_MEMBERS: usize = 3;
+/// The packet size in bytes for the baseline with plain UDP sockets.
 const PACKET_LEN: usize = 1_400;
 
-/// What each member has.
+/// The size of the cluster, and the number of short and long entries per member.
 #[derive(Clone, Copy)]
-struct Load {
+struct WorkloadSize {
     members: usize,
     short: usize,
     long: usize,
 }
 
-impl Load {
-    fn entries(self, member: usize) -> Vec<(String, String)> {
+impl WorkloadSize {
+    fn generate_entries(self, member: usize) -> Vec<(String, String)> {
         let mut random = fastrand::Rng::with_seed(member as u64);
         let mut value = |len| (0..len).map(|_| random.alphanumeric()).collect();
         let short = (0..self.short).map(|key| (format!("service-{key:03}"), SHORT_LEN));
@@ -47,27 +48,27 @@ impl Load {
         short.chain(long).map(|(key, len)| (key, value(len))).collect()
     }
 
-    fn total(self) -> usize {
+    fn total_entries(self) -> usize {
         self.members * (self.short + self.long)
     }
 
-    fn bytes(self) -> usize {
+    fn total_bytes(self) -> usize {
         self.members * (self.short * SHORT_LEN + self.long * LONG_LEN)
     }
 }
 
-/// A member of one of the two libraries. Members are known by their number.
-trait Peer: Sized {
+/// A member that runs one of the two libraries. Members are identified by their index.
+trait LibraryAdapter: Sized {
     const NAME: &str;
     async fn start(number: usize, seed: Option<usize>, entries: Vec<(String, String)>) -> Self;
-    async fn set(&self, key: &str, value: &str);
-    async fn has(&self, member: usize, key: &str, value: &str) -> bool;
-    /// The entries with this prefix of the first `members` members.
-    async fn count(&self, members: usize, prefix: &str) -> usize;
+    async fn set_entry(&self, key: &str, value: &str);
+    async fn has_entry(&self, member: usize, key: &str, value: &str) -> bool;
+    /// Counts the entries with `prefix` that this node has from the first `members` members.
+    async fn count_entries(&self, members: usize, prefix: &str) -> usize;
     async fn stop(self);
 }
 
-impl Peer for Swim {
+impl LibraryAdapter for Swim {
     const NAME: &str = "swim";
 
     async fn start(number: usize, seed: Option<usize>, entries: Vec<(String, String)>) -> Self {
@@ -83,18 +84,18 @@ impl Peer for Swim {
         swim
     }
 
-    async fn set(&self, key: &str, value: &str) {
+    async fn set_entry(&self, key: &str, value: &str) {
         self.entries().set(key, value).await.expect("it is short enough");
     }
 
-    async fn has(&self, member: usize, key: &str, value: &str) -> bool {
+    async fn has_entry(&self, member: usize, key: &str, value: &str) -> bool {
         let found = self.entries().get(swim_tokio::NodeId::from_name(&name(member)), key);
         found.is_some_and(|found| *found == *value.as_bytes())
     }
 
-    async fn count(&self, members: usize, prefix: &str) -> usize {
+    async fn count_entries(&self, members: usize, prefix: &str) -> usize {
         let ids = (0..members).map(|member| swim_tokio::NodeId::from_name(&name(member)));
-        ids.map(|id| self.entries().of(id, prefix).len()).sum()
+        ids.map(|id| self.entries().list(id, prefix).len()).sum()
     }
 
     async fn stop(self) {
@@ -102,7 +103,7 @@ impl Peer for Swim {
     }
 }
 
-impl Peer for ChitchatHandle {
+impl LibraryAdapter for ChitchatHandle {
     const NAME: &str = "chitchat";
 
     async fn start(number: usize, seed: Option<usize>, entries: Vec<(String, String)>) -> Self {
@@ -122,11 +123,11 @@ impl Peer for ChitchatHandle {
         chitchat::spawn_chitchat(config, entries, &UdpTransport).await.expect("loopback")
     }
 
-    async fn set(&self, key: &str, value: &str) {
+    async fn set_entry(&self, key: &str, value: &str) {
         self.with_chitchat(|chitchat| chitchat.self_node_state().set(key, value)).await;
     }
 
-    async fn has(&self, member: usize, key: &str, value: &str) -> bool {
+    async fn has_entry(&self, member: usize, key: &str, value: &str) -> bool {
         let has = |chitchat: &mut Chitchat| {
             let state = chitchat.node_state(&chitchat_id(member));
             state.is_some_and(|state| state.get(key) == Some(value))
@@ -134,7 +135,7 @@ impl Peer for ChitchatHandle {
         self.with_chitchat(has).await
     }
 
-    async fn count(&self, members: usize, prefix: &str) -> usize {
+    async fn count_entries(&self, members: usize, prefix: &str) -> usize {
         let count = |chitchat: &mut Chitchat| {
             let states = (0..members).filter_map(|it| chitchat.node_state(&chitchat_id(it)));
             states
@@ -153,7 +154,7 @@ fn name(number: usize) -> String {
     format!("node-{number}")
 }
 
-fn address<P: Peer>(number: usize) -> SocketAddr {
+fn address<P: LibraryAdapter>(number: usize) -> SocketAddr {
     let first = if P::NAME == "swim" { 21_000 } else { 24_000 };
     SocketAddr::from(([127, 0, 0, 1], first + number as u16))
 }
@@ -162,66 +163,69 @@ fn chitchat_id(number: usize) -> ChitchatId {
     ChitchatId::new(name(number), 1, address::<ChitchatHandle>(number))
 }
 
-/// One line of the table for each figure.
-type Figures = Vec<(&'static str, String)>;
+/// The label and the formatted value of each row of the result table.
+type ResultRows = Vec<(&'static str, String)>;
 
-async fn measure<P: Peer>(load: Load) -> Figures {
-    let Load { members, .. } = load;
+async fn benchmark_library<P: LibraryAdapter>(load: WorkloadSize) -> ResultRows {
+    let WorkloadSize { members, .. } = load;
     let began = Instant::now();
-    let mut peers = vec![P::start(0, None, load.entries(0)).await];
+    let mut peers = vec![P::start(0, None, load.generate_entries(0)).await];
     for number in 1..members {
-        peers.push(P::start(number, Some(0), load.entries(number)).await);
+        peers.push(P::start(number, Some(0), load.generate_entries(number)).await);
     }
-    let is_complete = async |peer: &P| peer.count(members, "").await == load.total();
-    let all = all_reach(&peers, is_complete, began).await;
-    let mut figures = vec![("started together, all have everything", in_words(all))];
+    let is_complete =
+        async |peer: &P| peer.count_entries(members, "").await == load.total_entries();
+    let all = wait_for_all(&peers, is_complete, began).await;
+    let mut rows = vec![("started together, all have everything", format_duration(all))];
     if all.is_none() {
-        return figures;
+        return rows;
     }
 
     time::sleep(IDLE_TIME).await;
-    let before = loopback_bytes();
+    let before = loopback_traffic_bytes();
     time::sleep(IDLE_TIME).await;
-    let rate = (loopback_bytes() - before) as f64 / IDLE_TIME.as_secs_f64() / members as f64;
-    figures.push(("at rest, bytes per second and member", format!("{rate:.0}")));
+    let rate =
+        (loopback_traffic_bytes() - before) as f64 / IDLE_TIME.as_secs_f64() / members as f64;
+    rows.push(("idle, bytes per second per member", format!("{rate:.0}")));
 
     let mut times = Vec::new();
-    for turn in 0..CHANGES {
-        let (origin, value) = (turn * 37 % members, format!("new-{turn}"));
+    for round in 0..CHANGES {
+        let (origin, value) = (round * 37 % members, format!("new-{round}"));
         let began = Instant::now();
-        peers[origin].set("service-000", &value).await;
-        let has = async |peer: &P| peer.has(origin, "service-000", &value).await;
-        times.push(all_reach(&peers, has, began).await);
+        peers[origin].set_entry("service-000", &value).await;
+        let has = async |peer: &P| peer.has_entry(origin, "service-000", &value).await;
+        times.push(wait_for_all(&peers, has, began).await);
         time::sleep(Duration::from_millis(300)).await;
     }
     times.sort();
-    figures.push(("a change is everywhere (median)", in_words(times[CHANGES / 2])));
+    rows.push(("a change is everywhere (median)", format_duration(times[CHANGES / 2])));
 
-    for turn in 0..NEWCOMERS {
+    for round in 0..NEW_MEMBERS {
         let began = Instant::now();
-        let newcomer = [P::start(members + turn, Some(turn * 13 % members), Vec::new()).await];
-        let has_one = async |it: &P| it.count(members, "service-000").await == members;
-        let first = all_reach(&newcomer, has_one, began).await;
-        let all = all_reach(&newcomer, is_complete, began).await;
-        figures.push(("a newcomer has an entry of each member", in_words(first)));
-        figures.push(("a newcomer has everything", in_words(all)));
-        newcomer.into_iter().next().expect("one").stop().await;
+        let new_member = [P::start(members + round, Some(round * 13 % members), Vec::new()).await];
+        let has_one = async |it: &P| it.count_entries(members, "service-000").await == members;
+        let first = wait_for_all(&new_member, has_one, began).await;
+        let all = wait_for_all(&new_member, is_complete, began).await;
+        rows.push(("a new member has an entry of each member", format_duration(first)));
+        rows.push(("a new member has everything", format_duration(all)));
+        new_member.into_iter().next().expect("one").stop().await;
     }
     for peer in peers {
         peer.stop().await;
     }
-    figures
+    rows
 }
 
-/// The time since `began` when the last peer has reached something.
-async fn all_reach<P>(
+/// Waits until `has_reached` holds for every peer, and returns the time since `began`, or `None` on
+/// timeout.
+async fn wait_for_all<P>(
     peers: &[P],
     has_reached: impl AsyncFn(&P) -> bool,
     began: Instant,
 ) -> Option<Duration> {
     for peer in peers {
         while !has_reached(peer).await {
-            if began.elapsed() > LIMIT {
+            if began.elapsed() > CONVERGENCE_TIMEOUT {
                 return None;
             }
             time::sleep(Duration::from_millis(2)).await;
@@ -230,20 +234,20 @@ async fn all_reach<P>(
     Some(began.elapsed())
 }
 
-fn in_words(time: Option<Duration>) -> String {
+fn format_duration(time: Option<Duration>) -> String {
     time.map_or("never".to_owned(), |time| format!("{:.2} s", time.as_secs_f64()))
 }
 
-/// Bytes that have passed the loopback interface.
-fn loopback_bytes() -> u64 {
+/// Returns the total number of bytes transferred over the loopback interface.
+fn loopback_traffic_bytes() -> u64 {
     let devices = fs::read_to_string("/proc/net/dev").unwrap_or_default();
     let loopback = devices.lines().find_map(|line| line.trim_start().strip_prefix("lo:"));
     loopback.and_then(|it| it.split_whitespace().next()?.parse().ok()).unwrap_or(0)
 }
 
-/// How long plain sockets take for so many bytes: one pair for each core, and a short answer to
-/// every 64 packets, so that none is lost.
-fn plain_sockets(bytes: usize) -> Duration {
+/// Measures how long plain UDP sockets take to transfer `bytes`, as a baseline. Each core runs one
+/// sender or receiver, and the receiver acks every 64 packets so that none are lost.
+fn measure_udp_baseline(bytes: usize) -> Duration {
     const WINDOW: usize = 64;
     let pairs = thread::available_parallelism().map_or(1, |cores| cores.get().div_ceil(2));
     let windows = bytes / pairs / PACKET_LEN / WINDOW + 1;
@@ -268,7 +272,7 @@ fn plain_sockets(bytes: usize) -> Duration {
                     for _ in 0..WINDOW {
                         sender.send(&[7; PACKET_LEN]).expect("loopback");
                     }
-                    sender.recv(&mut [0]).expect("an answer");
+                    sender.recv(&mut [0]).expect("an ack");
                 }
             });
         }
@@ -281,19 +285,21 @@ async fn main() {
     let arguments: Vec<String> = std::env::args().skip(1).filter(|it| it != "--bench").collect();
     let numbers: Vec<usize> = arguments.iter().filter_map(|it| it.parse().ok()).collect();
     let load = match numbers[..] {
-        [members, short, long] => Load { members, short, long },
-        _ if arguments.iter().any(|it| it == "--quick") => Load { members: 10, short: 20, long: 1 },
-        _ => Load { members: 100, short: 20, long: 0 },
+        [members, short, long] => WorkloadSize { members, short, long },
+        _ if arguments.iter().any(|it| it == "--quick") => {
+            WorkloadSize { members: 10, short: 20, long: 1 }
+        }
+        _ => WorkloadSize { members: 100, short: 20, long: 0 },
     };
-    let everywhere = load.bytes() * load.members;
-    println!("{} members, {} bytes each", load.members, load.bytes() / load.members);
-    let plain = plain_sockets(everywhere);
+    let everywhere = load.total_bytes() * load.members;
+    println!("{} members, {} bytes each", load.members, load.total_bytes() / load.members);
+    let plain = measure_udp_baseline(everywhere);
     println!("{everywhere} bytes between plain sockets: {:.2} s", plain.as_secs_f64());
     println!("{:<42} {:>10} {:>10}", "", Swim::NAME, ChitchatHandle::NAME);
-    let swim = measure::<Swim>(load).await;
-    let chitchat = measure::<ChitchatHandle>(load).await;
-    for (place, (what, swim)) in swim.iter().enumerate() {
-        let chitchat = chitchat.get(place).map_or("-", |(_, figure)| figure);
+    let swim = benchmark_library::<Swim>(load).await;
+    let chitchat = benchmark_library::<ChitchatHandle>(load).await;
+    for (row, (what, swim)) in swim.iter().enumerate() {
+        let chitchat = chitchat.get(row).map_or("-", |(_, value)| value);
         println!("{what:<42} {swim:>10} {chitchat:>10}");
     }
 }

@@ -1,6 +1,6 @@
-//! A member of a cluster of chitchat, for `extras/bench/peers.py`: `chitchat ADDRESS SEED...`
+//! A chitchat cluster member for `extras/bench/peers.py`. Usage: `chitchat ADDRESS SEED...`
 //!
-//! It prints a line when a member is up or down.
+//! The program prints a line whenever a member comes up or goes down.
 
 use std::collections::BTreeSet;
 use std::env;
@@ -19,8 +19,8 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let config = ChitchatConfig {
         chitchat_id: ChitchatId::new(address.to_string(), start, address),
         cluster_id: "peers".into(),
-        // There are no defaults for the two times. Quickwit, for which chitchat was written, uses
-        // 1 s. Its README recommends 15 minutes.
+        // chitchat has no defaults for these two durations. Quickwit, for which chitchat was
+        // written, gossips every 1 s. chitchat's README recommends a grace period of 15 minutes.
         gossip_interval: Duration::from_secs(1),
         marked_for_deletion_grace_period: Duration::from_secs(15 * 60),
         listen_addr: address,

@@ -1,6 +1,7 @@
-//! A member of a cluster of foca, for `extras/bench/peers.py`: `foca MEMBERS ADDRESS SEED...`
+//! A foca cluster member for `extras/bench/peers.py`. Usage: `foca MEMBERS ADDRESS SEED...`
 //!
-//! It prints a line when a member is up or down. It does without a runtime, as foca itself does.
+//! The program prints a line whenever a member comes up or goes down. Like foca itself, it does not
+//! use an async runtime.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -17,13 +18,14 @@ use serde::{Deserialize, Serialize};
 const JOIN_INTERVAL: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-struct Id {
+struct MemberIdentity {
     address: SocketAddr,
-    /// A restarted member replaces the former one at its address.
+    /// The start time, which lets a restarted member replace its previous identity at the same
+    /// address.
     start: u64,
 }
 
-impl Identity for Id {
+impl Identity for MemberIdentity {
     type Addr = SocketAddr;
 
     fn addr(&self) -> SocketAddr {
@@ -49,7 +51,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     let mut buffer = vec![0; config.max_packet_size.get()];
     let start = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH)?.as_secs();
     let random = SmallRng::seed_from_u64(start ^ u64::from(address.port()));
-    let mut foca = Foca::new(Id { address, start }, config, random, PostcardCodec);
+    let mut foca = Foca::new(MemberIdentity { address, start }, config, random, PostcardCodec);
     let mut runtime = AccumulatingRuntime::new();
     let mut timers = BinaryHeap::new();
     let mut next_join = Instant::now();
@@ -57,12 +59,12 @@ fn main() -> Result<(), Box<dyn Error>> {
         let now = Instant::now();
         if foca.num_members() == 0 && now >= next_join {
             for seed in seeds.iter().filter(|seed| **seed != address) {
-                foca.announce(Id { address: *seed, start: 0 }, &mut runtime)?;
+                foca.announce(MemberIdentity { address: *seed, start: 0 }, &mut runtime)?;
             }
             next_join = now + JOIN_INTERVAL;
         }
         while let Some((to, packet)) = runtime.to_send() {
-            // A packet to a machine that is down may fail.
+            // Sending to a machine that is down may fail.
             let _ = socket.send_to(&packet, to.address);
         }
         while let Some((after, timer)) = runtime.to_schedule() {
@@ -78,7 +80,8 @@ fn main() -> Result<(), Box<dyn Error>> {
 
         let deadline = timers.peek().map_or(next_join, |Reverse((deadline, _))| *deadline);
         let wait = deadline.saturating_duration_since(Instant::now());
-        // As in foca's own agent, errors are about single packets and timers.
+        // Ignore errors, as foca's own agent does, because an error only affects a single packet or
+        // timer.
         if !wait.is_zero() {
             socket.set_read_timeout(Some(wait))?;
             if let Ok(len) = socket.recv(&mut buffer) {

@@ -1,67 +1,69 @@
-//! An allocator that counts, for all benches: how often memory is taken, and how much is held.
+//! A counting global allocator for the benchmarks, which tracks allocations and heap usage.
 
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 #[global_allocator]
-pub static ALLOCATOR: Counting = Counting;
+pub static ALLOCATOR: CountingAllocator = CountingAllocator;
 
 static ALLOCATIONS: AtomicU64 = AtomicU64::new(0);
 static LIVE: AtomicU64 = AtomicU64::new(0);
 static PEAK: AtomicU64 = AtomicU64::new(0);
 
-/// The system's allocator, counting what is asked of it. What it adds to a block it does not tell.
-pub struct Counting;
+/// A wrapper around the system allocator that counts requested bytes. The allocator's own overhead
+/// per block is not included.
+pub struct CountingAllocator;
 
-impl Counting {
-    /// How often memory was taken or a block moved.
+impl CountingAllocator {
+    /// Returns the number of allocations and reallocations so far.
     pub fn allocations(&self) -> u64 {
         ALLOCATIONS.load(Relaxed)
     }
 
-    /// Bytes held at present.
-    pub fn live(&self) -> u64 {
+    /// Returns the number of bytes that are currently allocated.
+    pub fn live_bytes(&self) -> u64 {
         LIVE.load(Relaxed)
     }
 
-    /// The most bytes held since [`forget_peak`](Self::forget_peak).
-    pub fn peak(&self) -> u64 {
+    /// Returns the peak number of allocated bytes since the last call to
+    /// [`reset_peak`](Self::reset_peak).
+    pub fn peak_bytes(&self) -> u64 {
         PEAK.load(Relaxed)
     }
 
-    /// Takes what is held at present for the peak.
-    pub fn forget_peak(&self) {
-        PEAK.store(self.live(), Relaxed);
+    /// Resets the peak to the current heap usage.
+    pub fn reset_peak(&self) {
+        PEAK.store(self.live_bytes(), Relaxed);
     }
 
-    fn take(&self, bytes: usize) {
+    fn record_alloc(&self, bytes: usize) {
         let live = LIVE.fetch_add(bytes as u64, Relaxed) + bytes as u64;
         PEAK.fetch_max(live, Relaxed);
     }
 
-    fn give_back(&self, bytes: usize) {
+    fn record_dealloc(&self, bytes: usize) {
         LIVE.fetch_sub(bytes as u64, Relaxed);
     }
 }
 
-// SAFETY: everything is passed on to the system's allocator as it came.
-unsafe impl GlobalAlloc for Counting {
+// SAFETY: every call is forwarded unchanged to the system allocator.
+unsafe impl GlobalAlloc for CountingAllocator {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         ALLOCATIONS.fetch_add(1, Relaxed);
-        self.take(layout.size());
+        self.record_alloc(layout.size());
         unsafe { System.alloc(layout) }
     }
 
-    /// Counted as if the block were moved: at the peak both are held.
+    /// Counts a reallocation as a move, so the peak includes both the old and the new block.
     unsafe fn realloc(&self, block: *mut u8, layout: Layout, size: usize) -> *mut u8 {
         ALLOCATIONS.fetch_add(1, Relaxed);
-        self.take(size);
-        self.give_back(layout.size());
+        self.record_alloc(size);
+        self.record_dealloc(layout.size());
         unsafe { System.realloc(block, layout, size) }
     }
 
     unsafe fn dealloc(&self, block: *mut u8, layout: Layout) {
-        self.give_back(layout.size());
+        self.record_dealloc(layout.size());
         unsafe { System.dealloc(block, layout) }
     }
 }

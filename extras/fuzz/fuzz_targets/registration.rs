@@ -1,19 +1,19 @@
-//! Any bytes as registrations over Consul's API. The agent is no library, so this target compiles
-//! the files.
+//! Parses arbitrary bytes as Consul API registrations. The agent is not a library, so this target
+//! includes its source files by path.
 #![no_main]
 #![allow(dead_code, reason = "the agent uses the rest of these files")]
 
-#[path = "../../agent/src/agent/services/definition.rs"]
+#[path = "../../agent/src/daemon/services/definition.rs"]
 pub mod definition;
 #[path = "../../agent/src/duration.rs"]
 mod duration;
-#[path = "../../agent/src/commands/consul/tests/fuzzed.rs"]
+#[path = "../../agent/src/consul/tests/fuzzed.rs"]
 mod fuzzed;
-#[path = "../../agent/src/commands/consul/registration.rs"]
+#[path = "../../agent/src/consul/registration.rs"]
 mod registration;
 
-/// Where these files have the definition in the agent.
-mod agent {
+/// Mirrors the module path under which the included files import `definition`.
+mod daemon {
     pub use crate::definition;
 }
 

@@ -1,4 +1,4 @@
-//! Any bytes as packets, requests and answers for members of a Serf cluster.
+//! Feeds arbitrary bytes as packets, requests and responses to members of a Serf cluster.
 #![no_main]
 
 #[path = "../../serf/tests/fuzzed/serf.rs"]

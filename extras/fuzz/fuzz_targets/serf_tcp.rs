@@ -1,4 +1,5 @@
-//! Requests and answers over TCP for a member of a Serf cluster, with a limit on its memory.
+//! Feeds fuzzed TCP requests and responses to a member of a Serf cluster, and checks its peak
+//! memory usage.
 #![no_main]
 
 #[path = "../../serf/tests/fuzzed/serf_tcp.rs"]
@@ -9,14 +10,14 @@ use peak_alloc::PeakAlloc;
 #[global_allocator]
 static MEMORY: PeakAlloc = PeakAlloc;
 
-/// In bytes. A stream has up to 1 MiB, and is there a few times: as it was built, compressed, and
-/// decompressed. A million empty events would take 50 MB.
-const MEMORY_MAX: usize = 16 << 20;
+/// The limit on peak memory, in bytes. A stream is at most 1 MiB, and exists in a few copies: as
+/// built, compressed, and decompressed. For comparison, a million empty events would take 50 MB.
+const MAX_MEMORY: usize = 16 << 20;
 
 libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
     let before = MEMORY.current_usage();
     MEMORY.reset_peak_usage();
     driver::serf_tcp(bytes);
     let peak = MEMORY.peak_usage().saturating_sub(before);
-    assert!(peak < MEMORY_MAX, "{peak} bytes");
+    assert!(peak < MAX_MEMORY, "{peak} bytes");
 });

@@ -1,40 +1,40 @@
-//! A member of a cluster of HashiCorp Serf or Consul, as a state machine.
+//! A member of a HashiCorp Serf or Consul cluster, implemented as a sans-IO state machine.
 //!
-//! The agents of the cluster need no change: they see a member like any other.
+//! The cluster's existing agents need no changes, and see the process as an ordinary member.
 //!
-//! - [`Serf`] is the member: it detects failures, gossips what it learns, and sends and receives
-//!   events and queries. As a watchdog, it lets all members learn of crashed processes within a
-//!   second. As a gateway, it shows members of another cluster.
-//! - `socket` (feature `tokio`) runs it on sockets.
+//! - [`Serf`] is the member. It detects failures, gossips membership changes, and sends and
+//!   receives user events and queries. As a watchdog, it reports crashed processes to all members
+//!   within a second. As a gateway, it mirrors the members of another cluster.
+//! - The `socket` module (feature `tokio`) drives a [`Serf`] with UDP and TCP sockets.
 //!
-//! The protocol was tried with the releases 0.9.4 and of 2026. Network coordinates are neither sent
-//! nor read, so `serf rtt` does not know these members.
+//! Interoperability has been tested with Serf 0.9.4 and with the 2026 release. Network coordinates
+//! are neither sent nor read, so `serf rtt` does not work for these members.
 //!
-//! # Bounds
+//! # Limits
 //!
-//! | bound | value | beyond it |
+//! | resource | limit | when exceeded |
 //! |---|---|---|
-//! | members | `Settings::members_max` | the one that failed first is forgotten |
+//! | members | `Settings::max_members` | the oldest dead member is reaped |
 //! | name, tags | 255, 512 bytes | the member is ignored |
-//! | incarnation above the known one | 2^20 | the report is ignored |
-//! | Lamport time | 2^62; later ones at most 2^32 after the known one | the message is ignored |
-//! | a table, compressed or not | 8 MiB, 2^20 values | the connection is closed |
-//! | another request or answer over TCP | 4 KiB | the connection is closed |
-//! | a decompressed packet | 4 KiB | it is ignored |
-//! | an event, a query, an answer | 1 400 bytes | it is ignored |
-//! | filters of a query | 16 | it is ignored |
-//! | pings and relayed answers in a packet | 1 of each | the others are ignored |
-//! | broadcasts that wait | 1 024 of 1 100 bytes | events are dropped before news of members |
-//! | a compiled regular expression of a query | 16 KiB | no member fits |
-//! | remembered events and queries | 512 of each | earlier ones are ignored |
-//! | connections of this member | 64 | none is opened |
-//! | connections to `socket` | 16, for 10 s each | the oldest is closed |
-//! | bytes that all connections of `socket` hold | 24 MiB | the one with most is closed |
-//! | queries of members that have not answered a ping | 64 | the oldest is not answered |
+//! | incarnation increase | 2^20 | the update is ignored |
+//! | Lamport time | 2^62, then steps of at most 2^32 | the message is ignored |
+//! | push/pull state, compressed or not | 8 MiB, 2^20 values | the connection is closed |
+//! | any other TCP request or response | 4 KiB | the connection is closed |
+//! | decompressed packet | 4 KiB | the packet is ignored |
+//! | user event, query or response | 1 400 bytes | the message is ignored |
+//! | filters per query | 16 | the query is ignored |
+//! | pings and relayed responses per packet | 1 of each | the rest are ignored |
+//! | queued broadcasts | 1 024, of 1 100 bytes each | events are dropped before member updates |
+//! | compiled regular expression in a query | 16 KiB | no member matches |
+//! | events and queries kept for deduplication | 512 of each | older messages are ignored |
+//! | outbound connections | 64 | no new connection is opened |
+//! | inbound connections to `socket` | 16, for 10 s each | the oldest is closed |
+//! | bytes buffered by all `socket` connections | 24 MiB | the largest connection is closed |
+//! | deferred queries from unverified members | 64 | the oldest is dropped |
 //!
 //! # Cargo features
 //!
-//! - `tokio`: `socket`.
+//! - `tokio`: enables the `socket` module.
 #![forbid(unsafe_code)]
 #![cfg_attr(not(test), warn(unreachable_pub))]
 #![deny(
@@ -55,25 +55,25 @@
     )
 )]
 
-mod clock;
-mod error;
+mod lamport_clock;
 mod serf;
+mod settings_error;
 #[cfg(feature = "tokio")]
 pub mod socket;
 mod wire;
 
-pub use error::SettingsError;
 pub use serf::{
-    Connect, ConnectError, ConnectionId, Event, JoinError, Member, MemberChange, NameTaken,
-    PACKET_LEN_MAX, Query, QueryFilter, QueryId, RespondError, Serf, Settings, Status,
-    StreamAction, Tags, TooLong, UserEvent,
+    ConnectRequest, ConnectionId, Event, JoinError, MAX_PACKET_LEN, Member, MemberChange,
+    NameTaken, PayloadTooLong, Query, QueryFilter, QueryId, RespondError, Serf, Settings, Status,
+    StreamAction, Tags, TcpRequestError, UserEvent,
 };
-pub use wire::envelope::Rejected;
-pub use wire::key::{Key, KeyError};
-pub use wire::memberlist::META_LEN_MAX;
-pub use wire::stream::Received;
+pub use settings_error::SettingsError;
+pub use wire::encryption_key::{Key, KeyError};
+pub use wire::envelope::DecodeError;
+pub use wire::memberlist::MAX_META_LEN;
+pub use wire::stream::ReceiveBuffer;
 
-/// The programs in the README compile.
+/// Compiles the examples in the README as doctests.
 #[cfg(all(doctest, feature = "tokio"))]
 #[doc = include_str!("../README.md")]
 struct Readme;

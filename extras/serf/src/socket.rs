@@ -1,4 +1,4 @@
-//! [`Serf`] on sockets of this machine.
+//! A tokio driver that runs a [`Serf`] on UDP and TCP sockets.
 //!
 //! ```no_run
 //! use swim_serf::socket::Socket;
@@ -19,7 +19,7 @@
 //! # }
 //! ```
 
-mod connections;
+mod connection_limits;
 
 use std::hash::{BuildHasher, RandomState};
 use std::io;
@@ -33,21 +33,22 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::{sleep_until, timeout};
 
 use crate::serf::{
-    Connect, ConnectError, ConnectionId, Event, PACKET_LEN_MAX, Serf, Settings, StreamAction,
+    ConnectRequest, ConnectionId, Event, MAX_PACKET_LEN, Serf, Settings, StreamAction,
+    TcpRequestError,
 };
-use crate::wire::stream::Received;
-use connections::{Connection, Connections, REQUESTS_MAX};
+use crate::wire::stream::ReceiveBuffer;
+use connection_limits::{ConnectionGuard, ConnectionTracker, MAX_INBOUND_CONNECTIONS};
 
-/// The time for a request and its answer over TCP.
+/// The timeout for a complete request and response over TCP.
 const STREAM_TIMEOUT: Duration = Duration::from_secs(10);
-/// Maximum number of datagrams that are read before timers have their turn.
-const DATAGRAMS_MAX: usize = 256;
-/// Maximum length of a datagram in bytes.
-const DATAGRAM_LEN_MAX: usize = 1 << 16;
-/// Room for each read from a connection, in bytes.
-const READ_LEN: usize = 1 << 14;
+/// The maximum number of datagrams that are read in one batch before timers are checked.
+const MAX_DATAGRAMS_PER_BATCH: usize = 256;
+/// The maximum length of an incoming datagram in bytes.
+const MAX_DATAGRAM_LEN: usize = 1 << 16;
+/// The buffer capacity that is reserved for each read from a connection, in bytes.
+const READ_CHUNK_LEN: usize = 1 << 14;
 
-/// A member on a UDP and a TCP socket.
+/// A [`Serf`] together with the UDP socket and TCP listener that it runs on.
 #[derive(Debug)]
 pub struct Socket {
     serf: Serf,
@@ -55,33 +56,34 @@ pub struct Socket {
     tcp: TcpListener,
     start: tokio::time::Instant,
     datagram: Vec<u8>,
-    inputs: (mpsc::Sender<Input>, mpsc::Receiver<Input>),
-    connections: Connections,
+    connection_events: (mpsc::Sender<ConnectionEvent>, mpsc::Receiver<ConnectionEvent>),
+    connections: ConnectionTracker,
 }
 
-/// What a connection reports.
+/// A message from a connection task to the [`Socket`].
 #[derive(Debug)]
-enum Input {
-    /// The bytes that have arrived so far. The answer returns them.
+enum ConnectionEvent {
+    /// Carries the bytes received so far. The buffer is handed back through `reply`.
     Received {
-        /// `None` if another member has opened the connection.
+        /// The ID of an outbound connection, or `None` for an inbound connection.
         id: Option<ConnectionId>,
-        received: Received,
-        answer: oneshot::Sender<(StreamAction, Received)>,
+        received: ReceiveBuffer,
+        reply: oneshot::Sender<(StreamAction, ReceiveBuffer)>,
     },
-    Failed(ConnectionId, ConnectError),
+    Failed(ConnectionId, TcpRequestError),
 }
 
 impl Socket {
-    /// Starts a member on a local address; settings have the address at which others reach it. Call
-    /// [`next`](Self::next) all the time: without it, the member does not answer.
+    /// Starts a member that listens on `local` and advertises the address in `settings`. Call
+    /// [`next`](Self::next) in a loop, because the member only responds to its peers while that
+    /// future is being polled.
     ///
     /// # Errors
     ///
-    /// The address is in use, or a setting is invalid.
+    /// Returns an error if the address cannot be bound or a setting is invalid.
     pub async fn bind(settings: Settings, local: SocketAddr) -> io::Result<Self> {
         let (udp, tcp) = (UdpSocket::bind(local).await?, TcpListener::bind(local).await?);
-        // The standard library has no other source of random numbers.
+        // `RandomState` is the only source of randomness in the standard library.
         let random = RandomState::new().hash_one(local);
         let serf = Serf::new(settings, random, Instant::ZERO).map_err(io::Error::other)?;
         Ok(Self {
@@ -89,36 +91,38 @@ impl Socket {
             udp,
             tcp,
             start: tokio::time::Instant::now(),
-            datagram: vec![0; DATAGRAM_LEN_MAX],
-            inputs: mpsc::channel(REQUESTS_MAX),
-            connections: Connections::default(),
+            datagram: vec![0; MAX_DATAGRAM_LEN],
+            connection_events: mpsc::channel(MAX_INBOUND_CONNECTIONS),
+            connections: ConnectionTracker::default(),
         })
     }
 
-    /// The member.
+    /// Returns the underlying state machine.
     pub fn serf(&mut self) -> &mut Serf {
         &mut self.serf
     }
 
-    /// The time for calls of the member.
+    /// Returns the current time, to be passed to the methods of [`Serf`].
     pub fn now(&self) -> Instant {
-        Instant::ZERO.after(self.start.elapsed())
+        Instant::ZERO.saturating_add(self.start.elapsed())
     }
 
-    /// Runs the member until the next event. Nothing is lost if the future is dropped.
+    /// Drives the member until it produces the next event. This method is cancel safe.
     pub async fn next(&mut self) -> Event {
         loop {
-            self.flush();
+            self.flush_outgoing();
             if let Some(event) = self.serf.poll_event() {
                 return event;
             }
             let deadline = Duration::from_micros(self.serf.poll_timeout().as_micros());
             let deadline = self.start.checked_add(deadline).unwrap_or(self.start);
-            // In random order, so that a flood over TCP does not keep pings waiting.
+            // The branches are polled in random order, so that a TCP flood cannot starve pings.
             tokio::select! {
-                Some(input) = self.inputs.1.recv() => self.handle(input),
+                Some(input) = self.connection_events.1.recv() => {
+                    self.handle_connection_event(input);
+                }
                 _ = self.udp.readable() => self.read_datagrams(),
-                Ok((stream, _)) = self.tcp.accept() => self.accept(stream),
+                Ok((stream, _)) = self.tcp.accept() => self.spawn_inbound_connection(stream),
                 () = sleep_until(deadline) => {}
             }
             let now = self.now();
@@ -126,97 +130,119 @@ impl Socket {
         }
     }
 
-    /// Sends all packets, and opens all connections.
-    fn flush(&mut self) {
-        let mut buffer = [0; PACKET_LEN_MAX];
+    /// Sends all queued packets and opens all requested connections.
+    fn flush_outgoing(&mut self) {
+        let mut buffer = [0; MAX_PACKET_LEN];
         while let Some(transmit) = self.serf.poll_transmit(&mut buffer) {
             let packet = buffer.get(..transmit.len).unwrap_or_default();
-            // What cannot be sent is like a lost packet.
+            // Treat a failed send as packet loss.
             let _ = self.udp.try_send_to(packet, transmit.to);
         }
         while let Some(connect) = self.serf.poll_connect() {
-            let connection = self.connections.open(false);
-            tokio::spawn(request(connect, connection, self.inputs.0.clone()));
+            let connection = self.connections.register(false);
+            tokio::spawn(connect_and_send_request(
+                connect,
+                connection,
+                self.connection_events.0.clone(),
+            ));
         }
     }
 
     fn read_datagrams(&mut self) {
-        for _ in 0..DATAGRAMS_MAX {
-            // Some systems report here that an earlier packet was refused.
+        for _ in 0..MAX_DATAGRAMS_PER_BATCH {
+            // On some systems, this call fails if an earlier packet triggered an ICMP error.
             let Ok((len, from)) = self.udp.try_recv_from(&mut self.datagram) else { return };
             let now = self.now();
             let datagram = self.datagram.get_mut(..len).unwrap_or_default();
             let _ = self.serf.handle_datagram(from, datagram, now);
-            self.flush();
+            self.flush_outgoing();
         }
     }
 
-    fn accept(&mut self, stream: TcpStream) {
-        let (connection, inputs) = (self.connections.open(true), self.inputs.0.clone());
+    fn spawn_inbound_connection(&mut self, stream: TcpStream) {
+        let (connection, connection_events) =
+            (self.connections.register(true), self.connection_events.0.clone());
         tokio::spawn(async move {
-            let exchange = connection.run(exchange(stream, None, &connection, inputs));
+            let exchange = connection.run_until_evicted(read_message_and_respond(
+                stream,
+                None,
+                &connection,
+                connection_events,
+            ));
             drop(timeout(STREAM_TIMEOUT, exchange).await);
         });
     }
 
-    fn handle(&mut self, input: Input) {
+    fn handle_connection_event(&mut self, event: ConnectionEvent) {
         let now = self.now();
-        match input {
-            Input::Received { id, mut received, answer } => {
+        match event {
+            ConnectionEvent::Received { id, mut received, reply } => {
                 let action = match id {
                     Some(id) => self.serf.handle_response(id, &mut received, now),
                     None => self.serf.handle_request(&mut received, now),
                 };
-                // The connection may be closed.
-                let _ = answer.send((action, received));
+                // The connection may have been closed in the meantime.
+                let _ = reply.send((action, received));
             }
-            Input::Failed(id, error) => self.serf.handle_connect_error(id, error, now),
+            ConnectionEvent::Failed(id, error) => self.serf.handle_connect_error(id, error, now),
         }
     }
 }
 
-/// Sends a request, and passes on the answer.
-async fn request(connect: Connect, connection: Connection, inputs: mpsc::Sender<Input>) {
-    let answered = async {
+/// Opens an outbound connection, sends the request, and forwards the response or the error to the
+/// [`Socket`].
+async fn connect_and_send_request(
+    connect: ConnectRequest,
+    connection: ConnectionGuard,
+    connection_events: mpsc::Sender<ConnectionEvent>,
+) {
+    let exchange = async {
         let mut stream = TcpStream::connect(connect.to).await?;
         stream.write_all(&connect.request).await?;
-        exchange(stream, Some(connect.id), &connection, inputs.clone()).await
+        read_message_and_respond(stream, Some(connect.id), &connection, connection_events.clone())
+            .await
     };
-    let error = match timeout(STREAM_TIMEOUT, connection.run(answered)).await {
+    let error = match timeout(STREAM_TIMEOUT, connection.run_until_evicted(exchange)).await {
         Ok(Ok(())) => return,
-        Ok(Err(error)) if error.kind() == io::ErrorKind::ConnectionRefused => ConnectError::Refused,
-        Ok(Err(error)) if error.kind() == io::ErrorKind::UnexpectedEof => ConnectError::Closed,
-        Ok(Err(error)) if error.kind() == io::ErrorKind::ConnectionReset => ConnectError::Closed,
-        _ => ConnectError::TimedOut,
+        Ok(Err(error)) if error.kind() == io::ErrorKind::ConnectionRefused => {
+            TcpRequestError::Refused
+        }
+        Ok(Err(error)) if error.kind() == io::ErrorKind::UnexpectedEof => TcpRequestError::Closed,
+        Ok(Err(error)) if error.kind() == io::ErrorKind::ConnectionReset => TcpRequestError::Closed,
+        _ => TcpRequestError::TimedOut,
     };
-    let _ = inputs.send(Input::Failed(connect.id, error)).await;
+    let _ = connection_events.send(ConnectionEvent::Failed(connect.id, error)).await;
 }
 
-/// Reads until the member has all that it needs, and sends its answer.
-async fn exchange(
+/// Reads from `stream` until the state machine has a complete message, and then writes its
+/// response, if there is one.
+async fn read_message_and_respond(
     mut stream: TcpStream,
     id: Option<ConnectionId>,
-    connection: &Connection,
-    inputs: mpsc::Sender<Input>,
+    connection: &ConnectionGuard,
+    connection_events: mpsc::Sender<ConnectionEvent>,
 ) -> io::Result<()> {
-    let (mut received, mut len_min) = (Received::default(), 1);
+    let (mut received, mut min_len) = (ReceiveBuffer::default(), 1);
     loop {
-        while received.bytes.len() < len_min {
-            received.bytes.reserve(READ_LEN);
-            connection.hold(received.bytes.capacity());
+        while received.bytes.len() < min_len {
+            received.bytes.reserve(READ_CHUNK_LEN);
+            connection.set_buffered_bytes(received.bytes.capacity());
             if stream.read_buf(&mut received.bytes).await? == 0 {
                 return Err(io::ErrorKind::UnexpectedEof.into());
             }
         }
-        let (answer, action) = oneshot::channel();
-        inputs.send(Input::Received { id, received, answer }).await.map_err(io::Error::other)?;
+        let (reply, action) = oneshot::channel();
+        connection_events
+            .send(ConnectionEvent::Received { id, received, reply })
+            .await
+            .map_err(io::Error::other)?;
         let (action, returned) = action.await.map_err(io::Error::other)?;
         match action {
-            StreamAction::Read(len) => (received, len_min) = (returned, len),
-            StreamAction::Write(answer) => {
-                connection.hold(answer.len());
+            StreamAction::Read(len) => (received, min_len) = (returned, len),
+            StreamAction::Write(response) => {
+                connection.set_buffered_bytes(response.len());
                 drop(returned);
-                return stream.write_all(&answer).await;
+                return stream.write_all(&response).await;
             }
             StreamAction::Close => return Ok(()),
         }
@@ -233,7 +259,7 @@ mod tests {
         let address = ([127, 0, 0, 1], 0).into();
         let mut socket = Socket::bind(Settings::new("s0", address), address).await.unwrap();
         let to = socket.tcp.local_addr().unwrap();
-        // A table without members, of which the last bytes never arrive.
+        // A push/pull message without members, whose last bytes never arrive.
         let mut request = b"\x06\x82\xa5Nodes\x00\xacUserStateLen\xce".to_vec();
         request.extend((LEN as u32 + 1).to_be_bytes());
         request.resize(request.len() + LEN, 0);

@@ -1,9 +1,9 @@
 #!/usr/bin/env python3
-"""Runs `swim serf` among agents of Serf and Consul: `tests/clusters.py [SCENARIO...]`.
+"""Runs `swim serf` with real Serf and Consul agents: `tests/clusters.py [SCENARIO...]`.
 
-`--list` names the scenarios. `./build.sh --release` makes the programs.
-Needs the command `serf` (the package of Debian), `ip`, and the right to make a network namespace.
-It fails if one is missing.
+`--list` lists the scenarios. `./build.sh --release` builds the binaries.
+Requires `serf` (the Debian package), `ip`, and permission to create a network namespace, and fails
+if any of them is missing.
 """
 import argparse
 import base64
@@ -20,12 +20,12 @@ import time
 import urllib.request
 
 PORT = 7946
-FOLDER = os.path.dirname(os.path.dirname(os.path.abspath(__file__)))
-ROOT = os.path.dirname(os.path.dirname(FOLDER))
+CRATE = os.path.dirname(os.path.dirname(os.path.abspath(__file__)))
+ROOT = os.path.dirname(os.path.dirname(CRATE))
 
 
 class Process:
-    """A process with a log, which is killed at the end."""
+    """A process with a log file. It is killed when the scenario finishes."""
     running = []
 
     def __init__(self, name, address, command, env=None):
@@ -49,7 +49,7 @@ class Process:
 
 
 class Serf(Process):
-    """An agent of HashiCorp."""
+    """A HashiCorp Serf agent."""
 
     def __init__(self, number, join=None, options=(), name=None):
         address = f'127.0.0.{number}'
@@ -74,7 +74,7 @@ class Serf(Process):
 
 
 class Consul(Process):
-    """An agent of Consul, at the port of Serf."""
+    """A Consul agent that gossips on Serf's default port."""
 
     def __init__(self, number, *options):
         address = f'127.0.0.{number}'
@@ -85,7 +85,7 @@ class Consul(Process):
             *options])
 
     def get(self, path):
-        """An answer of the HTTP interface; an empty one while there is none."""
+        """Returns a response from the HTTP API, or an empty one if the request fails."""
         try:
             with urllib.request.urlopen(f'http://{self.address}:8500/v1/{path}', timeout=5) as it:
                 return json.load(it)
@@ -98,7 +98,7 @@ class Consul(Process):
 
 
 class Swim(Process):
-    """`swim serf`."""
+    """A `swim serf` process."""
 
     def __init__(self, name, number, kind, *options):
         address = f'127.0.0.{number}'
@@ -117,10 +117,10 @@ class Swim(Process):
 
 
 def wait(what, condition, seconds=20):
-    """Waits until a condition holds. Returns the time that it took."""
+    """Waits until a condition holds. Returns the elapsed time."""
     start = time.time()
     while not condition():
-        assert time.time() < start + seconds, f'not after {seconds} s: {what}'
+        assert time.time() < start + seconds, f'timeout after {seconds} s: {what}'
         time.sleep(0.02)
     return time.time() - start
 
@@ -128,8 +128,8 @@ def wait(what, condition, seconds=20):
 def start_agents(count, options=()):
     agents = [Serf(1, None, options)]
     agents += [Serf(number, agents[0], options) for number in range(2, count + 1)]
-    # Gossip of Serf can miss an agent. Then it is seen when tables are compared, after 30 s.
-    wait('all see all', lambda: all(len(agent.members()) == count for agent in agents), 60)
+    # Serf's gossip can miss an agent, which is then discovered by push/pull after 30 s.
+    wait('all have joined', lambda: all(len(agent.members()) == count for agent in agents), 60)
     return agents
 
 
@@ -140,7 +140,7 @@ def all_see(agents, name, status, seconds=20):
 
 def member():
     """Joins, events, queries, tags, force-leave, a real agent that joins through ours, leave."""
-    # Then an agent writes its address in another form, as it does when it listens on all.
+    # With -advertise, an agent encodes its address differently, as it does with a wildcard bind.
     agents = start_agents(3, lambda address: [f'-advertise={address}'])
     ours = Swim('ours', 9, 'agent', f'--join={agents[0].address}', '--tag=lang=rust')
     all_see(agents, 'ours', 'alive')
@@ -157,14 +157,14 @@ def member():
     query = subprocess.Popen(query, stdout=subprocess.PIPE, text=True)
     wait('the query arrives', lambda: ours.events('query'))
     ours.write(f'respond {ours.events("query")[0]["id"]} 0.3')
-    answers = query.communicate(timeout=20)[0]
-    assert answers.count("Response from 'ours': 0.3") == 1, answers
+    responses = query.communicate(timeout=20)[0]
+    assert responses.count("Response from 'ours': 0.3") == 1, responses
     other = agents[2].run('query', '-timeout=1s', '-node=s1', 'load').stdout
     assert "from 'ours'" not in other, other
     assert 'Successfully contacted all' in agents[0].run('reachability').stdout
 
     ours.write('query uptime')
-    wait('all confirm our query', lambda: len(ours.events('ack')) == 4)
+    wait('all ack our query', lambda: len(ours.events('ack')) == 4)
 
     agents[0].run('tags', '-set', 'zone=b')
     wait('the new tag arrives', lambda: any(
@@ -173,10 +173,10 @@ def member():
     time.sleep(1)
     all_see(agents, 'ours', 'alive')
 
-    namesake = Swim('s2', 10, 'agent', f'--join={agents[0].address}')
-    wait('it says that the name is taken', lambda: namesake.events('join-failed'))
-    namesake.signal(signal.SIGINT)
-    namesake.process.wait(20)
+    duplicate = Swim('s2', 10, 'agent', f'--join={agents[0].address}')
+    wait('it reports that the name is taken', lambda: duplicate.events('join-failed'))
+    duplicate.signal(signal.SIGINT)
+    duplicate.process.wait(20)
     all_see(agents, 's2', 'alive')
     assert not any('onflict' in agent.log() for agent in agents), 'an agent sees a name conflict'
 
@@ -189,17 +189,17 @@ def member():
 
     ours.write('leave')
     all_see(agents[:2], 'ours', 'left')
-    wait('the process ends', lambda: ours.process.poll() == 0)
+    wait('the process exits', lambda: ours.process.poll() == 0)
 
 
 def write_keyring(path, key):
-    """A file that only its owner may read."""
+    """Writes a keyring file that only its owner can read."""
     with open(os.open(path, os.O_CREAT | os.O_WRONLY, 0o600), 'w') as file:
         json.dump([key], file)
 
 
 def keys():
-    """An encrypted cluster whose key changes, and members that it refuses."""
+    """Key rotation in an encrypted cluster, and members with a missing or wrong key."""
     new, old = (base64.b64encode(bytes([byte] * 32)).decode() for byte in (1, 2))
     agents = start_agents(3, [f'-encrypt={old}'])
     write_keyring('keyring.json', old)
@@ -211,24 +211,24 @@ def keys():
     for step in ('-install', new), ('-use', new), ('-remove', old):
         result = agents[1].run('keys', *step)
         assert 'Successfully' in result.stdout, result
-    wait('the file has the new key alone', lambda: json.load(open('keyring.json')) == [new])
+    wait('the file has only the new key', lambda: json.load(open('keyring.json')) == [new])
     ours.kill()
     all_see(agents, 'ours', 'failed')
     ours = Swim('ours', 9, 'agent', join, '--keyring-file=keyring.json')
     all_see(agents, 'ours', 'alive')
 
     plain = Swim('plain', 10, 'agent', join)
-    wait('it says that it needs a key', lambda: plain.events('join-failed'))
+    wait('it reports that it needs a key', lambda: plain.events('join-failed'))
     write_keyring('wrong.json', old)
     wrong = Swim('wrong', 11, 'agent', join, '--keyring-file=wrong.json')
-    wait('it says why it was refused', lambda: wrong.events('join-failed'))
-    for refused in plain, wrong:
-        reason = refused.events('join-failed')[0]['reason']
+    wait('it reports why it was rejected', lambda: wrong.events('join-failed'))
+    for rejected in plain, wrong:
+        reason = rejected.events('join-failed')[0]['reason']
         assert 'key' in reason, reason
 
 
 def pauses():
-    """A member that stands still is not lost, or back at once."""
+    """A suspended member either stays alive or rejoins immediately."""
     agents = start_agents(3)
     ours = Swim('ours', 9, 'agent', f'--join={agents[0].address}')
     all_see(agents, 'ours', 'alive')
@@ -239,22 +239,23 @@ def pauses():
         took = all_see(agents, 'ours', 'alive', 10)
         print(f'after a pause of {pause} s: alive everywhere after {took:.2f} s')
     failures = [agent.log().count('EventMemberFailed: ours') for agent in agents]
-    assert max(failures) <= 1, f'only the long pause is a failure: {failures}'
+    assert max(failures) <= 1, f'only the long pause may be reported as a failure: {failures}'
 
 
 def watchdog():
-    """Kills of members, with and without the watchdog; pauses and restarts are no failures."""
+    """Detection time with and without the watchdog. Pauses and restarts must not be reported."""
     agents = start_agents(arguments.agents)
     join = ['--join', agents[0].address]
     others = agents[1:]
 
     def kill(agent):
-        """The time until the others know."""
-        count = {id(it): it.log().count(f'EventMemberFailed: {agent.name} ') for it in agents}
+        """Kills an agent. Returns the time until all others have detected it."""
+        line = f'EventMemberFailed: {agent.name} '
+        count = {id(it): it.log().count(line) for it in agents}
         agent.kill()
         alive = [it for it in agents if it is not agent]
-        return wait(f'all know that {agent.name} has failed', lambda: all(
-            it.log().count(f'EventMemberFailed: {agent.name} ') > count[id(it)] for it in alive), 60)
+        return wait(f'all know that {agent.name} has failed',
+                    lambda: all(it.log().count(line) > count[id(it)] for it in alive), 60)
 
     def restart(agent):
         fresh = Serf(int(agent.address.rsplit('.')[-1]), agents[0])
@@ -275,17 +276,17 @@ def watchdog():
     print(f'{len(agents)} agents, with a watchdog: {measure(arguments.kills)} s')
 
     def failures(agent):
-        """Those that others have reported. An agent that stood still has wrong ones of its own."""
+        """Counts failures reported by others. A suspended agent detects false ones by itself."""
         return agent.log().count('EventMemberFailed') - agent.log().count('Marking')
 
     before = sum(map(failures, agents))
-    # In turn: two pauses of the same agent, one after the other, would be one of 6 s.
+    # Round-robin, because two consecutive pauses of one agent would add up to 6 s.
     for number in range(arguments.kills):
         agent = others[number % len(others)]
         agent.signal(signal.SIGSTOP)
         time.sleep(3)
         agent.signal(signal.SIGCONT)
-    assert sum(map(failures, agents)) == before, 'a member that stood still was reported'
+    assert sum(map(failures, agents)) == before, 'a suspended member was reported'
     for _ in range(arguments.kills):
         agent = random.choice(others)
         agent.kill()
@@ -297,9 +298,9 @@ def watchdog():
 
 
 def consul():
-    """Among agents of Consul: a crashed client, a server that restarts, and the catalogue."""
+    """With Consul agents: a crashed client, a restarted server, and the catalog."""
     if not shutil.which('consul'):
-        raise SystemExit('this scenario needs the command consul')
+        raise SystemExit('this scenario requires the consul command')
     servers = [Consul(number, '-server', '-bootstrap-expect=3') for number in (1, 2, 3)]
     elected = 'cluster leadership acquired'
     wait('there is a leader', lambda: any(elected in it.log() for it in servers), 60)
@@ -312,23 +313,23 @@ def consul():
 
     def nodes():
         return {it['Node'] for it in leader.get('catalog/nodes')}
-    wait('the catalogue has the members', lambda: {'watchdog', 's4'} <= nodes(), 60)
+    wait('the catalog lists the members', lambda: {'watchdog', 's4'} <= nodes(), 60)
     wait('a wrong datacenter is an error', lambda: stray.events('join-failed'))
     assert 'datacenter dc1' in stray.events('join-failed')[0]['reason'], stray.log()
     assert not stray.events('joined'), stray.log()
 
     def web():
         return leader.get('health/service/web?passing')
-    wait('the service is there', web)
-    # The watchdog watches a member only after it has answered a ping.
+    wait('the service is listed', web)
+    # The watchdog watches a member only after that member has acked a ping.
     time.sleep(2)
     client.kill()
     took = wait('the service of a crashed client is gone', lambda: not web())
-    print(f'Consul has lost the service of a crashed client after {took:.2f} s')
+    print(f'Consul removed the service of a crashed client after {took:.2f} s')
     for server in servers:
         assert 'Marking s4 as failed' not in server.log(), 'the watchdog was not the first'
 
-    # The leader looks for failed servers every ten seconds: this is in the middle of the restart.
+    # The leader checks for failed servers every ten seconds. Make that fall within the restart.
     wait('the server votes', lambda: leader.is_voter(other.name), 60)
     time.sleep((8 - (time.time() - elected_at)) % 10)
     other.kill()
@@ -368,17 +369,18 @@ def gateway():
         wait(f'swim sees {agent.name}', lambda: seen_by_swim(f'serf-{agent.name}') == 'alive')
     assert 'Successfully contacted all' in agents[0].run('reachability').stdout
 
-    shown_back = [name for name in agents[0].members() if name.startswith('swim-serf-')]
-    assert not shown_back, f'a gateway shows what the other one shows: {shown_back}'
+    echoed = [name for name in agents[0].members() if name.startswith('swim-serf-')]
+    assert not echoed, f'one gateway mirrors the members that the other one mirrors: {echoed}'
 
     first.kill()
     all_see(agents, 'swim-w20', 'failed')
     start('gateway', 9)
-    print(f'alive again {all_see(agents, "swim-w20", "alive", 3):.2f} s after a gateway has started')
+    took = all_see(agents, 'swim-w20', 'alive', 3)
+    print(f'alive again {took:.2f} s after a gateway restarted')
     all_see(agents, 'swim-w21', 'alive', 3)
 
     swims[1].kill()
-    print(f'a crash in swim is known in Serf after {all_see(agents, "swim-w21", "failed"):.2f} s')
+    print(f'a crash in swim reaches Serf after {all_see(agents, "swim-w21", "failed"):.2f} s')
     agents[1].signal(signal.SIGINT)
     wait('swim sees that s2 has left', lambda: seen_by_swim('serf-s2') == 'left')
     time.sleep(5)
@@ -437,7 +439,8 @@ def mixed():
 SCENARIOS = {it.__name__: it for it in (member, keys, gateway, consul, pauses, watchdog, mixed)}
 
 parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
-parser.add_argument('scenarios', nargs='*', metavar='SCENARIO', default=['member', 'keys', 'gateway', 'consul'])
+parser.add_argument('scenarios', nargs='*', metavar='SCENARIO',
+                    default=['member', 'keys', 'gateway', 'consul'])
 parser.add_argument('--list', action='store_true')
 parser.add_argument('--swim', default=f'{ROOT}/target/release/swim')
 parser.add_argument('--agents', type=int, default=8, help='for `watchdog`')
@@ -447,9 +450,9 @@ arguments = parser.parse_args()
 if arguments.list:
     raise SystemExit('\n'.join(f'{name}: {it.__doc__}' for name, it in SCENARIOS.items()))
 missing = [command for command in ('serf', 'ip') if not shutil.which(command)]
-# CLONE_NEWNET: the addresses belong to this script.
+# Use a private network namespace (CLONE_NEWNET).
 if missing or ctypes.CDLL(None).unshare(0x40000000) != 0:
-    raise SystemExit(f'missing: {", ".join(missing) or "the right to make a network namespace"}')
+    raise SystemExit(f'missing: {", ".join(missing) or "permission to create a network namespace"}')
 subprocess.check_call(['ip', 'link', 'set', 'lo', 'up'])
 arguments.swim = os.path.abspath(arguments.swim)
 for name in arguments.scenarios:

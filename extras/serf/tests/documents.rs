@@ -1,9 +1,10 @@
-//! What the documents of this folder name exists.
+//! Checks that the files and tests named in this directory's documents exist.
 
 use std::fs;
 use std::path::Path;
 
-/// A file is named by its path in this folder. The name of a test follows after a colon.
+/// A document names a file by its path relative to this directory, optionally followed by a colon
+/// and a test name.
 #[test]
 fn files_and_tests_that_the_documents_name_exist() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));

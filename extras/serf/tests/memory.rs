@@ -1,5 +1,5 @@
-//! What one request over TCP costs in memory. A program of its own, because all tests of a program
-//! share the allocator.
+//! Measures the memory cost of a single TCP request. This is a separate test binary, because all
+//! tests in a binary share the allocator.
 
 use std::collections::BTreeMap;
 
@@ -10,15 +10,15 @@ use swim_serf::{Serf, Settings, StreamAction};
 #[global_allocator]
 static MEMORY: PeakAlloc = PeakAlloc;
 
-/// A request may have 8 MiB, and the answer another copy of what was kept of it.
+/// A request can be 8 MiB long, and the response can hold another copy of the part that was stored.
 const REQUEST_LEN: usize = 8 << 20;
-/// A request with more values than this is refused.
-const VALUES_MAX: usize = 1_000_000;
-/// The formats of arrays and maps with long lengths.
+/// A request with more values than this is rejected.
+const MAX_VALUES: usize = 1_000_000;
+/// The msgpack markers for arrays and maps with 32-bit lengths.
 const ARRAY: u8 = 0xdd;
 const MAP: u8 = 0xdf;
-/// Beyond the request itself, in bytes.
-const MEMORY_MAX: usize = 24 << 20;
+/// The allowed memory use in bytes, not counting the request itself.
+const MAX_MEMORY: usize = 24 << 20;
 const NOW: Instant = Instant::from_secs(1);
 
 fn text(text: &str) -> Vec<u8> {
@@ -29,14 +29,14 @@ fn long(format: u8, len: usize) -> Vec<u8> {
     [&[format], &(len as u32).to_be_bytes()[..]].concat()
 }
 
-/// A table of members, followed by what Serf adds.
+/// Builds a push/pull message from a node list and the Serf state.
 fn table(count: usize, nodes: &[u8], state: &[u8]) -> Vec<u8> {
     let head = [vec![6, 0x83], text("Join"), vec![0xc2], text("Nodes"), long(0xce, count)];
     let state_len = [text("UserStateLen"), long(0xce, state.len())].concat();
     [&head.concat(), &state_len, nodes, state].concat()
 }
 
-/// Serf's part, in which `key` has `value`.
+/// Builds a Serf state in which `key` has `value`.
 fn state(key: &str, value: &[u8]) -> Vec<u8> {
     let clocks = ["LTime", "EventLTime", "QueryLTime"].map(|key| [text(key), vec![1]].concat());
     [&[2, 0x84], &clocks.concat()[..], &text(key), value].concat()
@@ -44,12 +44,12 @@ fn state(key: &str, value: &[u8]) -> Vec<u8> {
 
 /// An array or a map with a million values, or with as many as fit into a request.
 fn many(format: u8, item: impl Fn(usize) -> Vec<u8>) -> Vec<u8> {
-    let (room, count_max) =
-        (REQUEST_LEN - 300, if format == MAP { VALUES_MAX / 2 } else { VALUES_MAX });
-    let (mut items, mut count) = (Vec::with_capacity(room), 0);
+    let (capacity, max_count) =
+        (REQUEST_LEN - 300, if format == MAP { MAX_VALUES / 2 } else { MAX_VALUES });
+    let (mut items, mut count) = (Vec::with_capacity(capacity), 0);
     loop {
         let next = item(count);
-        if items.len() + next.len() > room || count == count_max {
+        if items.len() + next.len() > capacity || count == max_count {
             return [long(format, count), items].concat();
         }
         items.extend(next);
@@ -113,6 +113,6 @@ fn a_request_takes_memory_in_proportion_to_its_length() {
         let events = std::iter::from_fn(|| serf.poll_event()).count();
         let (peak, kept) = (MEMORY.peak_usage() - before, MEMORY.current_usage() - before);
         println!("{what}: {} members, {events} events, {peak} bytes, {kept} kept", members.len());
-        assert!(peak < MEMORY_MAX, "{what}: {peak} bytes");
+        assert!(peak < MAX_MEMORY, "{what}: {peak} bytes");
     }
 }

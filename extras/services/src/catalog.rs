@@ -1,4 +1,4 @@
-//! The handle of the service catalog.
+//! The [`Catalog`] handle, which registers services and looks up their instances.
 
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -6,116 +6,127 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use fastrand::Rng;
 use swim_tokio::{EntryError, Swim};
 
-use crate::entry::ServiceEntry;
-use crate::index::Index;
+use crate::allow_list::ServiceAllowList;
 use crate::instance::Instance;
-use crate::offered_by::OfferedBy;
+use crate::service_entry::ServiceEntry;
+use crate::service_index::ServiceIndex;
 
-/// The instances of all services in a cluster. Clones share one index, so create one catalog for a
-/// program. It and its watches hold a handle of the member, so end the member with
-/// [`Swim::shutdown`].
+/// A catalog of the instances of all services in a cluster.
 ///
-/// The index is updated by its readers, so it never delays the protocol, and costs nothing until it
-/// is first read.
+/// Clones share one index, so create one catalog per application and clone it. The catalog and its
+/// watches each hold a [`Swim`] handle, so stop the node explicitly with [`Swim::shutdown`].
+///
+/// The index is updated lazily on each read, so it never delays the protocol and costs nothing
+/// until it is first used.
 ///
 /// # Limits
 ///
-/// Only the first [`INSTANCES_MAX`](ServiceEntry::INSTANCES_MAX) entries of a service at each
-/// member count. All instances together have a memory budget of 8 MiB plus 1 MiB for each member
-/// with services, at most 256 MiB; a plain instance counts 2 KiB. Beyond the budget, the members
-/// with the most instances lose their newest.
+/// The catalog uses only the first [`MAX_INSTANCES`](ServiceEntry::MAX_INSTANCES) entries per
+/// service and member. All instances share a memory budget of 8 MiB plus 1 MiB for each member that
+/// has services, up to 256 MiB; a plain instance counts as 2 KiB. If the budget is exceeded, the
+/// catalog omits the newest instances of the members that have the most.
 #[derive(Clone)]
 pub struct Catalog {
     swim: Swim,
-    index: Arc<Mutex<Index>>,
+    lock_index: Arc<Mutex<ServiceIndex>>,
     rng: Arc<Mutex<Rng>>,
 }
 
 impl Catalog {
-    /// Creates a catalog in which any member may offer any service.
+    /// Creates a catalog in which any member may register any service.
     pub fn new(swim: &Swim) -> Self {
         Self::with_rules(swim, Vec::new())
     }
 
-    /// Creates a catalog that ignores instances at members that these rules do not permit. Any
-    /// member may offer a service that has no rule.
-    pub fn with_rules(swim: &Swim, rules: Vec<OfferedBy>) -> Self {
-        let index = Arc::new(Mutex::new(Index::new(swim.clone(), rules)));
-        // Clients must differ in the order of their addresses, and a seeded test must repeat it.
+    /// Creates a catalog that ignores instances registered by members that `rules` do not allow.
+    /// Any member may register a service that has no rule.
+    pub fn with_rules(swim: &Swim, rules: Vec<ServiceAllowList>) -> Self {
+        let lock_index = Arc::new(Mutex::new(ServiceIndex::new(swim.clone(), rules)));
+        // Seed the random number generator from the node's identity, so that different clients
+        // shuffle addresses differently but seeded tests are reproducible.
         let generation = swim.member(swim.id()).map_or(0, |member| member.generation);
         let rng = Rng::with_seed(swim.id().number() ^ u64::from(generation));
-        Self { swim: swim.clone(), index, rng: Arc::new(Mutex::new(rng)) }
+        Self { swim: swim.clone(), lock_index, rng: Arc::new(Mutex::new(rng)) }
     }
 
-    /// The member that this catalog reads.
+    /// Returns the handle of the node that this catalog reads from.
     pub fn swim(&self) -> &Swim {
         &self.swim
     }
 
-    /// Publishes an instance of a service at this member. It replaces one with the same id, or
-    /// without an id the one with the same address and port. It stays until it is deregistered, or
-    /// this member stops.
+    /// Registers an instance of a service on the local node.
+    ///
+    /// The instance replaces any existing one with the same ID or, if it has no ID, with the same
+    /// address and port. It stays registered until it is deregistered or the node stops.
     ///
     /// # Errors
     ///
-    /// The name is invalid, or the entry cannot be set. Nothing has changed.
+    /// Returns [`RegisterError::InvalidName`] if `service` is not a valid name, or
+    /// [`RegisterError::Entry`] if the state entry cannot be set. In both cases nothing is changed.
     pub async fn register(&self, service: &str, entry: &ServiceEntry) -> Result<(), RegisterError> {
-        Ok(self.swim.entries().set(&key(service, entry)?, entry.to_string()).await?)
+        Ok(self
+            .swim
+            .entries()
+            .set(&validated_entry_key(service, entry)?, entry.to_string())
+            .await?)
     }
 
-    /// Removes an instance that was [registered](Self::register).
+    /// Removes an instance that was added with [`register`](Self::register).
     ///
     /// # Errors
     ///
-    /// The name is invalid, or the entry cannot be removed. Nothing has changed.
+    /// Returns [`RegisterError::InvalidName`] if `service` is not a valid name, or
+    /// [`RegisterError::Entry`] if the state entry cannot be removed. In both cases nothing is
+    /// changed.
     pub async fn deregister(
         &self,
         service: &str,
         entry: &ServiceEntry,
     ) -> Result<(), RegisterError> {
-        Ok(self.swim.entries().remove(&key(service, entry)?).await?)
+        Ok(self.swim.entries().remove(&validated_entry_key(service, entry)?).await?)
     }
 
-    /// The number of entries of live members below `service/`, including those that are invalid or
-    /// ignored.
+    /// Returns the number of state entries that live members have published under `service/`,
+    /// including invalid and ignored entries.
     pub fn entry_count(&self) -> usize {
-        self.index().entry_count()
+        self.lock_index().entry_count()
     }
 
-    /// The instances of one service, whose name is in lower case, or of all.
+    /// Returns the instances of the service `name`, which must be lowercase, or of all services if
+    /// `name` is `None`.
     pub(crate) fn instances(&self, name: Option<&str>) -> Arc<[Instance]> {
         match name {
-            Some(name) => self.index().named(name),
-            None => self.index().all(),
+            Some(name) => self.lock_index().service_instances(name),
+            None => self.lock_index().all_instances(),
         }
     }
 
-    /// Returns a generator for one shuffle.
+    /// Returns a new random number generator for shuffling one list of addresses.
     pub(crate) fn fork_rng(&self) -> Rng {
         self.rng.lock().unwrap_or_else(PoisonError::into_inner).fork()
     }
 
-    fn index(&self) -> MutexGuard<'_, Index> {
-        self.index.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock_index(&self) -> MutexGuard<'_, ServiceIndex> {
+        self.lock_index.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// An instance was not registered or deregistered.
+/// The error returned when a service instance cannot be registered or deregistered.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum RegisterError {
-    /// No catalog would list a service with this name.
+    /// The service name is empty or contains a character that is not allowed.
     #[error("{0:?} is not a valid service name; use ASCII letters, digits, '-', '_' and '.'")]
     InvalidName(String),
-    /// The entries of this member cannot be changed.
+    /// The local node's state entries could not be updated.
     #[error(transparent)]
     Entry(#[from] EntryError),
 }
 
-fn key(service: &str, entry: &ServiceEntry) -> Result<String, RegisterError> {
+fn validated_entry_key(service: &str, entry: &ServiceEntry) -> Result<String, RegisterError> {
     let name = service.to_ascii_lowercase();
     let key = entry.key(&name);
-    if ServiceEntry::service_of(&key) != Some(&name) {
+    if ServiceEntry::service_name_from_key(&key) != Some(&name) {
         return Err(RegisterError::InvalidName(service.to_owned()));
     }
     Ok(key)

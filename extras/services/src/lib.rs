@@ -1,7 +1,7 @@
-//! Service discovery on a SWIM cluster: register a service, and find its healthy instances.
+//! Service discovery for a SWIM cluster: register a service and find its healthy instances.
 //!
-//! An instance is an [entry](swim_tokio::Entries) of its member, in the format of [`ServiceEntry`].
-//! A [`Catalog`] indexes these entries by service:
+//! Create a [`Catalog`], register the local node's services, and watch the services that you depend
+//! on:
 //!
 //! ```no_run
 //! use swim_services::{Catalog, ServiceEntry};
@@ -18,29 +18,31 @@
 //! }
 //! # }
 //! ```
-
+//!
+//! Each instance is one of the [state entries](swim_tokio::Entries) of the member that registered
+//! it, encoded as a [`ServiceEntry`]. The catalog indexes these entries by service name.
 #![forbid(unsafe_code)]
 #![warn(unreachable_pub)]
 
-mod admitted;
+mod allow_list;
 mod catalog;
-mod entry;
-mod index;
 mod instance;
-mod offered_by;
-mod watch;
+mod memory_budget;
+mod service_entry;
+mod service_index;
+mod service_watch;
 
+pub use allow_list::{AllowListError, ServiceAllowList};
 pub use catalog::{Catalog, RegisterError};
-pub use entry::{CheckResult, CheckStatus, ServiceEntry, ServiceEntryError};
 pub use instance::{Endpoint, Instance};
-pub use offered_by::{OfferedBy, OfferedByError};
-pub use watch::ServiceWatch;
+pub use service_entry::{CheckResult, CheckStatus, ServiceEntry, ServiceEntryError};
+pub use service_watch::ServiceWatch;
 
-/// The programs in the guides compile.
+/// Compiles the examples in the guides as doctests.
 #[cfg(doctest)]
 mod guides {
     #[doc = include_str!("../README.md")]
-    struct Package;
+    struct CrateReadme;
     #[doc = include_str!("../../../docs/discovery.md")]
-    struct Discovery;
+    struct DiscoveryGuide;
 }

@@ -1,4 +1,4 @@
-//! Services among members of which one offers more than it should.
+//! Tests of the service catalog, including members that register more services than they should.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -8,17 +8,17 @@ use swim_tokio::testing::TestNetwork;
 use swim_tokio::{NodeId, Swim};
 use tokio::time;
 
-/// Starts a member that joins the one called `seed`, unless it is that one.
+/// Starts a member called `name` and, unless it is the seed itself, joins the member called `seed`.
 async fn start(network: &TestNetwork, name: &str, seed: &str) -> Swim {
     network.builder(name).join(seed).start().await.unwrap()
 }
 
-/// Lets the entries of all members spread.
+/// Waits until the entries of all members have propagated.
 async fn settle() {
     time::sleep(Duration::from_secs(10)).await;
 }
 
-async fn offer(swim: &Swim, service: &str, ports: impl IntoIterator<Item = u16>) {
+async fn register(swim: &Swim, service: &str, ports: impl IntoIterator<Item = u16>) {
     let entries = ports.into_iter().map(ServiceEntry::new);
     let entries = entries.map(|entry| (entry.key(service), Some(entry.to_string())));
     swim.entries().update(entries).await.unwrap();
@@ -53,14 +53,14 @@ async fn a_member_has_one_share_and_a_limited_number_of_instances() {
     let honest = start(&network, "honest", "honest").await;
     let greedy = start(&network, "greedy", "honest").await;
     let client = Catalog::new(&start(&network, "client", "honest").await);
-    offer(&honest, "web", [80]).await;
-    offer(&greedy, "web", 1_000..1_300).await;
-    offer(&greedy, "WEB", 2_000..2_300).await;
+    register(&honest, "web", [80]).await;
+    register(&greedy, "web", 1_000..1_300).await;
+    register(&greedy, "WEB", 2_000..2_300).await;
     settle().await;
     assert_eq!(client.entry_count(), 601);
     let web = client.service("Web");
-    assert_eq!(web.len(), 1 + ServiceEntry::INSTANCES_MAX);
-    assert_eq!(client.services().len(), 1 + ServiceEntry::INSTANCES_MAX);
+    assert_eq!(web.len(), 1 + ServiceEntry::MAX_INSTANCES);
+    assert_eq!(client.services().len(), 1 + ServiceEntry::MAX_INSTANCES);
     let firsts = (0..100).map(|_| web.first().unwrap().port());
     let honest_firsts = firsts.filter(|port| *port == 80).count();
     assert!((35..=65).contains(&honest_firsts), "{honest_firsts}");
@@ -71,7 +71,7 @@ async fn a_member_that_exceeds_the_budget_of_the_catalog_displaces_no_other() {
     let network = TestNetwork::new(3);
     let honest = start(&network, "honest", "honest").await;
     let greedy = start(&network, "greedy", "honest").await;
-    offer(&honest, "web", [80]).await;
+    register(&honest, "web", [80]).await;
     let keys = Vec::from_iter((0..6_000).map(|number| format!("service/s{number}/80")));
     greedy.entries().update(keys.iter().map(|key| (key, Some("80")))).await.unwrap();
     settle().await;
@@ -81,7 +81,7 @@ async fn a_member_that_exceeds_the_budget_of_the_catalog_displaces_no_other() {
     assert!((5_000..5_200).contains(&all.len()), "{}", all.len());
     assert_eq!(catalog.service("web").len(), 1);
 
-    // Entries that were left out are listed as soon as they fit.
+    // Entries that were omitted are listed as soon as they fit.
     let removals = keys[..2_000].iter().map(|key| (key, None::<&str>));
     greedy.entries().update(removals).await.unwrap();
     settle().await;
@@ -95,10 +95,10 @@ async fn a_service_with_a_rule_has_only_the_instances_of_the_named_members() {
     let web = start(&network, "web-7", "db-1").await;
     let liar = network.builder("db-2").options(|options| options.id = Some(NodeId::new(5)));
     let liar = liar.join("db-1").start().await.unwrap();
-    offer(&db, "db", [1]).await;
-    offer(&web, "DB", [2]).await;
-    offer(&web, "web", [3]).await;
-    offer(&liar, "db", [4]).await;
+    register(&db, "db", [1]).await;
+    register(&web, "DB", [2]).await;
+    register(&web, "web", [3]).await;
+    register(&liar, "db", [4]).await;
     settle().await;
     let catalog = Catalog::with_rules(&db, vec!["db=db-*".parse().unwrap()]);
     assert_eq!(catalog.entry_count(), 4);
@@ -107,7 +107,7 @@ async fn a_service_with_a_rule_has_only_the_instances_of_the_named_members() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_reports_of_a_watch_add_up_to_the_instances_that_work() {
+async fn the_changes_reported_by_a_watch_add_up_to_the_healthy_instances() {
     let network = TestNetwork::new(5);
     let client = Catalog::new(&start(&network, "client", "client").await);
     let server = start(&network, "server", "client").await;
@@ -121,14 +121,14 @@ async fn the_reports_of_a_watch_add_up_to_the_instances_that_work() {
             assert!(changes.added.iter().all(|it| told.insert(it.address.port())));
         }
     };
-    offer(&server, "web", [1, 2]).await;
-    offer(&server, "db", [3]).await;
+    register(&server, "web", [1, 2]).await;
+    register(&server, "db", [3]).await;
     expect(&[1, 2]).await;
     server.entries().set("service/web/1", "1 failing=timed out").await.unwrap();
     expect(&[2]).await;
     server.entries().set("service/web/2", "no place").await.unwrap();
     expect(&[]).await;
-    offer(&server, "web", [1]).await;
+    register(&server, "web", [1]).await;
     expect(&[1]).await;
     server.leave().await.unwrap();
     expect(&[]).await;
@@ -140,7 +140,7 @@ async fn equal_seeds_give_the_same_order_of_addresses() {
     for _ in 0..2 {
         let network = TestNetwork::new(5);
         let server = start(&network, "server", "server").await;
-        offer(&server, "web", 80..90).await;
+        register(&server, "web", 80..90).await;
         settle().await;
         let web = Catalog::new(&server).service("web");
         runs.push(Vec::from_iter((0..20).map(|_| web.first().unwrap())));
@@ -156,10 +156,10 @@ async fn a_flapping_member_leaves_all_lists_that_are_long_enough_until_it_has_re
     let mut servers = Vec::new();
     for name in ["a", "b", "c", "flapping"] {
         let server = start(&network, name, "client").await;
-        offer(&server, "web", [80]).await;
+        register(&server, "web", [80]).await;
         servers.push(server);
     }
-    offer(&servers[3], "db", [5432]).await;
+    register(&servers[3], "db", [5432]).await;
     let catalog = Catalog::new(&client);
     let (members, entries) = (client.watch(|_| true), client.entries().watch("service/web"));
     let lengths = || {
@@ -193,7 +193,7 @@ async fn heavy_loss_removes_a_quarter_of_the_addresses_of_a_service() {
     let mut servers = Vec::new();
     for number in 0..8 {
         let server = start(&network, &format!("web-{number}"), "web-0").await;
-        offer(&server, "web", [80]).await;
+        register(&server, "web", [80]).await;
         servers.push(server);
     }
     settle().await;

@@ -1,8 +1,10 @@
-//! A member whose packets travel in QUIC datagrams: `swim-quic NAME ADDRESS [SEED...]`.
+//! An example member that sends its packets as QUIC datagrams. Usage:
+//! `swim-quic NAME ADDRESS [SEED...]`.
 //!
-//! It reads a certificate for `localhost` from `cert.der` and its key from `key.der`, and saves its
-//! members in `members/`. It prints the number of live members before each event, and leaves when
-//! it reads a line. `tests/cluster.py` creates the certificate and runs six members.
+//! The program reads a certificate for `localhost` from `cert.der` and its key from `key.der`, and
+//! uses `members/` as its data directory. It prints each event, preceded by the number of live
+//! members, and leaves the cluster when it reads a line from standard input. `tests/cluster.py`
+//! creates the certificate and runs six members.
 
 mod quic;
 
@@ -12,7 +14,7 @@ use std::net::SocketAddr;
 use swim_tokio::{Config, Inbox, Swim, Transport};
 use tokio::io::{AsyncBufReadExt, BufReader, stdin};
 
-use quic::Quic;
+use quic::QuicTransport;
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<(), Box<dyn Error>> {
@@ -23,11 +25,11 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let address: SocketAddr = address.parse()?;
 
     let inbox = Inbox::new();
-    let quic = Quic::listen(address, inbox.clone())?;
+    let quic = QuicTransport::listen(address, inbox.clone())?;
     let (swim, runner) = Swim::builder(name)
         .bind(address)
         .transport(Transport::new(inbox, move |packet, to| quic.send(packet, to)))
-        .config(Config { datagram_len_max: quic::PACKET_LEN_MAX, ..Config::wan() })
+        .config(Config { max_datagram_len: quic::MAX_PACKET_LEN, ..Config::wan() })
         .data_dir("members")
         .join_all(seeds)
         .build()

@@ -1,9 +1,10 @@
-//! Datagrams over QUIC, with one cached connection for each peer.
+//! A datagram transport over QUIC, with one cached connection per peer.
 //!
-//! Like many servers, it listens on one port and dials from another. So each datagram starts with
-//! the port on which its sender listens.
+//! Like many servers, this transport listens on one port and dials from another. Each datagram
+//! therefore starts with its sender's listening port.
 //!
-//! Clients are not authenticated here. A real program uses client certificates or a cluster key.
+//! This example does not authenticate clients. A real application should use client certificates or
+//! a cluster key.
 
 use std::collections::HashMap;
 use std::error::Error;
@@ -19,24 +20,26 @@ use swim_tokio::Inbox;
 use tokio::sync::mpsc;
 use tokio::time;
 
-/// A datagram on a new connection carries 1 162 bytes, including the port.
-pub const PACKET_LEN_MAX: u16 = 1_150;
-/// Packets that wait for the handshake with one peer. Further ones are dropped.
-const QUEUE_LEN_MAX: usize = 64;
+/// The maximum packet length in bytes. A datagram on a new connection holds 1 162 bytes, including
+/// the port prefix.
+pub const MAX_PACKET_LEN: u16 = 1_150;
+/// The number of packets that are queued per peer during the handshake. Further packets are
+/// dropped.
+const MAX_QUEUE_LEN: usize = 64;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
-type Peers = HashMap<SocketAddr, mpsc::Sender<Vec<u8>>>;
+type SendQueues = HashMap<SocketAddr, mpsc::Sender<Vec<u8>>>;
 
-/// The connections of one member.
-pub struct Quic {
+/// The QUIC transport of one member, with its connections to peers.
+pub struct QuicTransport {
     client: Endpoint,
     listen_port: u16,
     inbox: Inbox,
-    /// The send queue of each connection, by the address at which the peer listens.
-    peers: Mutex<Peers>,
+    /// The send queue of each connection, keyed by the peer's listening address.
+    peers: Mutex<SendQueues>,
 }
 
-impl Quic {
+impl QuicTransport {
     /// Accepts connections at `address`, and delivers the packets of all peers to `inbox`.
     pub fn listen(address: SocketAddr, inbox: Inbox) -> Result<Arc<Self>, Box<dyn Error>> {
         let certificate = CertificateDer::from(std::fs::read("cert.der")?);
@@ -50,72 +53,80 @@ impl Quic {
 
         let listen_port = address.port();
         let quic = Arc::new(Self { client, listen_port, inbox, peers: Mutex::default() });
-        tokio::spawn(Arc::clone(&quic).accept_all(server));
+        tokio::spawn(Arc::clone(&quic).accept_loop(server));
         Ok(quic)
     }
 
     /// Queues a packet without waiting, and connects to the peer if necessary.
     pub fn send(self: &Arc<Self>, packet: &[u8], to: SocketAddr) -> io::Result<()> {
-        let mut peers = self.peers();
+        let mut peers = self.lock_send_queues();
         if peers.get(&to).is_none_or(mpsc::Sender::is_closed) {
             peers.retain(|_, queue| !queue.is_closed());
-            let (queue, packets) = mpsc::channel(QUEUE_LEN_MAX);
+            let (queue, packets) = mpsc::channel(MAX_QUEUE_LEN);
             peers.insert(to, queue);
-            tokio::spawn(Arc::clone(self).dial(to, packets));
+            tokio::spawn(Arc::clone(self).connect_and_serve(to, packets));
         }
         let datagram = [&self.listen_port.to_be_bytes(), packet].concat();
         peers[&to].try_send(datagram).map_err(|_| io::ErrorKind::WouldBlock.into())
     }
 
-    async fn accept_all(self: Arc<Self>, server: Endpoint) {
+    async fn accept_loop(self: Arc<Self>, server: Endpoint) {
         while let Some(incoming) = server.accept().await {
-            tokio::spawn(Arc::clone(&self).accept(incoming));
+            tokio::spawn(Arc::clone(&self).serve_incoming(incoming));
         }
     }
 
-    async fn accept(self: Arc<Self>, incoming: quinn::Incoming) -> Option<()> {
+    async fn serve_incoming(self: Arc<Self>, incoming: quinn::Incoming) -> Option<()> {
         let connection = incoming.await.ok()?;
         let first = connection.read_datagram().await.ok()?;
-        let (from, packet) = split_sender(&connection, &first)?;
-        // The cached connection may lead to a former process of the peer. It is replaced before the
-        // member can reply.
-        let (queue, packets) = mpsc::channel(QUEUE_LEN_MAX);
-        self.peers().insert(from, queue);
-        tokio::spawn(write_all(connection.clone(), packets));
+        let (from, packet) = split_sender_and_packet(&connection, &first)?;
+        // Replace the cached connection before the local member can reply, because that connection
+        // may date from before the peer restarted.
+        let (queue, packets) = mpsc::channel(MAX_QUEUE_LEN);
+        self.lock_send_queues().insert(from, queue);
+        tokio::spawn(send_loop(connection.clone(), packets));
         self.inbox.deliver(from, packet);
-        self.read_all(&connection).await
+        self.receive_loop(&connection).await
     }
 
-    /// If the handshake fails, the queued packets are lost, and the next packet dials again.
-    async fn dial(self: Arc<Self>, to: SocketAddr, packets: mpsc::Receiver<Vec<u8>>) -> Option<()> {
+    /// Connects to a peer and serves the connection. If the handshake fails, the queued packets are
+    /// lost, and the next packet dials again.
+    async fn connect_and_serve(
+        self: Arc<Self>,
+        to: SocketAddr,
+        packets: mpsc::Receiver<Vec<u8>>,
+    ) -> Option<()> {
         let connecting = self.client.connect(to, "localhost").ok()?;
         let connection = time::timeout(CONNECT_TIMEOUT, connecting).await.ok()?.ok()?;
-        tokio::spawn(write_all(connection.clone(), packets));
-        self.read_all(&connection).await
+        tokio::spawn(send_loop(connection.clone(), packets));
+        self.receive_loop(&connection).await
     }
 
-    /// Runs until the connection is closed or has timed out.
-    async fn read_all(&self, connection: &Connection) -> Option<()> {
+    /// Delivers incoming datagrams to the inbox until the connection closes or times out.
+    async fn receive_loop(&self, connection: &Connection) -> Option<()> {
         loop {
             let datagram = connection.read_datagram().await.ok()?;
-            let (from, packet) = split_sender(connection, &datagram)?;
+            let (from, packet) = split_sender_and_packet(connection, &datagram)?;
             self.inbox.deliver(from, packet);
         }
     }
 
-    fn peers(&self) -> MutexGuard<'_, Peers> {
+    fn lock_send_queues(&self) -> MutexGuard<'_, SendQueues> {
         self.peers.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// The address at which the sender of a datagram listens, and the packet in it.
-fn split_sender<'d>(connection: &Connection, datagram: &'d [u8]) -> Option<(SocketAddr, &'d [u8])> {
+/// Splits a datagram into the sender's listening address and the packet.
+fn split_sender_and_packet<'d>(
+    connection: &Connection,
+    datagram: &'d [u8],
+) -> Option<(SocketAddr, &'d [u8])> {
     let (port, packet) = datagram.split_first_chunk()?;
     Some((SocketAddr::new(connection.remote_address().ip(), u16::from_be_bytes(*port)), packet))
 }
 
-/// Runs until the connection is closed or replaced.
-async fn write_all(connection: Connection, mut packets: mpsc::Receiver<Vec<u8>>) -> Option<()> {
+/// Sends queued packets until the connection is closed or replaced.
+async fn send_loop(connection: Connection, mut packets: mpsc::Receiver<Vec<u8>>) -> Option<()> {
     loop {
         tokio::select! {
             packet = packets.recv() => connection.send_datagram(packet?.into()).ok()?,

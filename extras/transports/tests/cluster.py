@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Six members over QUIC on loopback: pauses, a kill, restarts and a leave. Needs openssl.
+"""Runs six members over QUIC on loopback: pauses, a kill, restarts and a leave. Requires openssl.
 
     extras/transports/tests/cluster.py target/debug/swim-quic
 """
@@ -57,7 +57,7 @@ def run(cluster):
     for number in range(6):
         cluster.start(number, SEED)
     cluster.expect_live(6, 'six members have joined')
-    # They save their members every 5 s.
+    # Members save their member list every 5 s.
     time.sleep(7)
 
     for _ in range(5):
@@ -78,7 +78,7 @@ def run(cluster):
     cluster.kill(4)
     cluster.start(4, SEED)
     deaths = cluster.count('is dead')
-    cluster.expect_live(6, 'a member that restarts at once has all others')
+    cluster.expect_live(6, 'a member that restarts immediately finds all others')
     time.sleep(10)
     assert cluster.count('is dead') == deaths, 'the restarted member was declared dead'
 

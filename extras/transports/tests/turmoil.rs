@@ -1,4 +1,4 @@
-//! Five members under turmoil, with a partition and a value.
+//! Five members under turmoil, with a partition and a write to the KV store.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -14,7 +14,7 @@ use turmoil::net::UdpSocket;
 const NAMES: [&str; 5] = ["a", "b", "c", "d", "e"];
 const PORT: u16 = 7946;
 
-/// What the test sees of the hosts.
+/// The state of the hosts that the test observes.
 #[derive(Default)]
 struct Observed {
     members: BTreeMap<&'static str, Swim>,
@@ -85,12 +85,12 @@ async fn partition_and_heal(observed: Rc<RefCell<Observed>>) -> turmoil::Result 
     links().for_each(|(left, right)| turmoil::partition(left, right));
     sleep(Duration::from_secs(30)).await;
     assert_eq!(live_counts(), [3, 3, 3, 2, 2]);
-    members[4].values().set("flag", "on").await?;
+    members[4].kv().set("flag", "on").await?;
 
     links().for_each(|(left, right)| turmoil::repair(left, right));
     sleep(Duration::from_secs(40)).await;
     assert_eq!(live_counts(), [5; 5]);
-    let values = members.iter().map(|swim| format!("{:?}", swim.values().get("flag").unwrap()));
+    let values = members.iter().map(|swim| format!("{:?}", swim.kv().get("flag").unwrap()));
     observed.borrow_mut().log.extend(values);
     Ok(())
 }

@@ -1,5 +1,5 @@
-/* member NAME ADDRESS [SEED], such as: member c 127.0.0.1:7001 127.0.0.1:7946
- * It prints every change. Ctrl-C leaves the cluster. SWIM_KEY_FILE names a file of keys. */
+/* member NAME ADDRESS [SEED], for example: member c 127.0.0.1:7001 127.0.0.1:7946
+ * Prints every cluster event. Ctrl-C leaves the cluster. Set SWIM_KEY_FILE to enable encryption. */
 #include <poll.h>
 #include <signal.h>
 #include <stdio.h>
@@ -16,7 +16,7 @@ static void interrupt(int number) {
 
 static int check(int result, const char *subject) {
     if (result >= 0) return result;
-    fprintf(stderr, "%s: %s\n", subject, swim_node_udp_error_text(result));
+    fprintf(stderr, "%s: %s\n", subject, swim_node_udp_strerror(result));
     exit(1);
 }
 
@@ -31,10 +31,10 @@ static void print_members(const swim_node *node) {
 }
 
 int main(int argc, char **argv) {
-    if (argc < 3) check(SWIM_NODE_INVALID, "usage: member NAME ADDRESS [SEED]");
+    if (argc < 3) check(SWIM_NODE_INVALID_ARGUMENT, "usage: member NAME ADDRESS [SEED]");
     struct swim_node_settings settings = {.name = argv[1]};
     check(swim_node_parse_address(argv[2], &settings.address), argv[2]);
-    size_t size = swim_node_size(1000); /* members */
+    size_t size = swim_node_size(1000); /* capacity in members */
     swim_node *node = malloc(size);
     int udp = check(swim_node_udp_start(node, size, &settings), "cannot start");
     const char *keys = getenv("SWIM_KEY_FILE");
@@ -49,11 +49,11 @@ int main(int argc, char **argv) {
 
     for (;;) {
         if (is_interrupted) swim_node_leave(node, swim_node_udp_now());
-        int wait = swim_node_udp_turn(node, udp);
+        int wait = swim_node_udp_process(node, udp);
         struct swim_node_event event;
         while (swim_node_poll_event(node, &event)) {
             char text[512];
-            swim_node_event_text(node, text, sizeof text);
+            swim_node_event_to_string(node, text, sizeof text);
             puts(text);
             if (event.kind == SWIM_NODE_LEFT_CLUSTER || event.kind == SWIM_NODE_NAME_LOST) {
                 close(udp);

@@ -1,10 +1,10 @@
-/* A Valkey (or Redis 7) server as a member of a cluster:
+/* A module that makes a Valkey (or Redis 7) server a cluster member:
  *
  *     cc -shared -fPIC -Iinclude examples/valkey.c lib/x86_64-linux/libswim.a -o swim.so
  *     valkey-server --loadmodule ./swim.so cache-1 10.0.0.1:7946 10.0.0.2:7946
  *
- * The arguments are its name, its address, and any member. SWIM.MEMBERS lists the living members,
- * and SUBSCRIBE swim reports every change. redismodule.h is in the sources of the server. */
+ * The arguments are the node's name, its address and a seed. SWIM.MEMBERS lists the live members,
+ * and SUBSCRIBE swim reports every event. redismodule.h is part of the server's source code. */
 #include <stdio.h>
 
 #include "redismodule.h"
@@ -17,12 +17,12 @@ static RedisModuleTimerID timer;
 
 static void on_timer(RedisModuleCtx *ctx, void *data);
 
-static void turn(void) {
+static void drive_node(void) {
     struct swim_node_event event;
     char text[512];
-    int wait = swim_node_udp_turn(node, udp);
+    int wait = swim_node_udp_process(node, udp);
     while (swim_node_poll_event(node, &event)) {
-        swim_node_event_text(node, text, sizeof text);
+        swim_node_event_to_string(node, text, sizeof text);
         RedisModuleString *channel = RedisModule_CreateString(server, "swim", 4);
         RedisModuleString *message = RedisModule_CreateString(server, text, strlen(text));
         RedisModule_PublishMessage(server, channel, message);
@@ -37,14 +37,14 @@ static void on_timer(RedisModuleCtx *ctx, void *data) {
     (void)ctx;
     (void)data;
     timer = 0; /* Redis 7.0 crashes if a timer is stopped while it runs. */
-    turn();
+    drive_node();
 }
 
 static void on_socket(int fd, void *data, int mask) {
     (void)fd;
     (void)data;
     (void)mask;
-    turn();
+    drive_node();
 }
 
 static int members(RedisModuleCtx *ctx, RedisModuleString **argv, int argc) {
@@ -56,7 +56,7 @@ static int members(RedisModuleCtx *ctx, RedisModuleString **argv, int argc) {
     while (swim_node_next_member(node, &member)) {
         char text[256], address[64];
         if (member.status != SWIM_NODE_ALIVE && member.status != SWIM_NODE_SUSPECT) continue;
-        swim_node_address_text(&member.address, address, sizeof address);
+        swim_node_address_to_string(&member.address, address, sizeof address);
         snprintf(text, sizeof text, "%s %s", member.name, address);
         RedisModule_ReplyWithCString(ctx, text);
         count++;
@@ -65,7 +65,7 @@ static int members(RedisModuleCtx *ctx, RedisModuleString **argv, int argc) {
     return REDISMODULE_OK;
 }
 
-/* Returns 0 or an enum swim_node_error. `seed` may be NULL. */
+/* Starts the node. Returns 0 or an enum swim_node_error. `seed` may be NULL. */
 static int start(const char *name, const char *address, const char *seed) {
     struct swim_node_settings settings = {.name = name};
     struct swim_node_address seed_address;
@@ -90,11 +90,11 @@ int RedisModule_OnLoad(RedisModuleCtx *ctx, RedisModuleString **argv, int argc) 
     const char *address = RedisModule_StringPtrLen(argv[1], NULL);
     int error = start(name, address, argc > 2 ? RedisModule_StringPtrLen(argv[2], NULL) : NULL);
     if (error) {
-        RedisModule_Log(ctx, "warning", "swim: %s", swim_node_udp_error_text(error));
+        RedisModule_Log(ctx, "warning", "swim: %s", swim_node_udp_strerror(error));
         return REDISMODULE_ERR;
     }
     server = RedisModule_GetDetachedThreadSafeContext(ctx);
     RedisModule_EventLoopAdd(udp, REDISMODULE_EVENTLOOP_READABLE, on_socket, NULL);
-    turn();
+    drive_node();
     return REDISMODULE_OK;
 }

@@ -4,7 +4,7 @@
 
 enum { NODES = 3, CRASHED = 2, SECOND = 1000000, CRASH_AT = 10 * SECOND };
 /* Bytes: the memory for 32 members, the stack that a node may use, and the part that is watched. */
-enum { MEMORY = 8704, STACK_MAX = 4096, PAINTED = 16384 };
+enum { MEMORY = 8704, MAX_STACK = 4096, PAINTED = 16384 };
 
 extern void _start(void);
 extern unsigned char __stack_top[];
@@ -14,7 +14,7 @@ __attribute__((section(".vectors"), used)) static const struct {
 } VECTORS = {__stack_top, _start};
 
 static uint64_t memory[NODES][MEMORY / 8];
-static unsigned char buffer[SWIM_NODE_DATAGRAM_MAX];
+static unsigned char buffer[SWIM_NODE_MAX_DATAGRAM];
 static volatile unsigned char *painted;
 
 static void paint_stack(void) {
@@ -27,7 +27,7 @@ static void check_stack(const char *purpose) {
     unsigned unused = 0;
     while (painted[unused] == 0xa5) unused++;
     printf("stack to %s: %u bytes\n", purpose, PAINTED - unused);
-    EXPECT(PAINTED - unused <= STACK_MAX, 1);
+    EXPECT(PAINTED - unused <= MAX_STACK, 1);
 }
 
 int main(void) {

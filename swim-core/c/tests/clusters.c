@@ -1,10 +1,10 @@
-/* Clusters in memory and in virtual time. Every run is the same. */
+/* Clusters in memory and in virtual time. Every run is deterministic. */
 #include <stdlib.h>
 
 #include "expect.h"
 #include "swim.h"
 
-enum { NODES_MAX = 50, ROOM = 40, PORT = 7946, SECOND = 1000000 };
+enum { MAX_NODES = 50, CAPACITY = 40, PORT = 7946, SECOND = 1000000 };
 enum process { RUNNING, KILLED, PAUSED };
 
 static struct {
@@ -12,10 +12,10 @@ static struct {
     enum process process;
     bool gets_icmp;
     int events[SWIM_NODE_ISOLATION_ENDED + 1];
-} nodes[NODES_MAX];
+} nodes[MAX_NODES];
 static int count;
 static uint64_t now;
-/* One datagram in sixteen is lost, and one is damaged. */
+/* One datagram in sixteen is lost, and one is corrupted. */
 static bool is_noisy;
 /* ICMP errors quote nothing, as forged ones may. */
 static bool is_quote_empty;
@@ -50,7 +50,7 @@ static void deliver(int from, struct swim_node_address to, const void *datagram,
 static void run(int seconds) {
     for (uint64_t end = now + (uint64_t)seconds * SECOND; now < end; now += SECOND / 100) {
         for (int i = 0; i < count; i++) {
-            unsigned char buffer[SWIM_NODE_DATAGRAM_MAX];
+            unsigned char buffer[SWIM_NODE_MAX_DATAGRAM];
             char text[16]; /* too short */
             struct swim_node_address to;
             struct swim_node_event event;
@@ -62,7 +62,7 @@ static void run(int seconds) {
                 deliver(i, to, buffer, size);
             }
             while (swim_node_poll_event(node, &event)) {
-                EXPECT(swim_node_event_text(node, text, sizeof text) > 0, 1);
+                EXPECT(swim_node_event_to_string(node, text, sizeof text) > 0, 1);
                 nodes[i].events[event.kind]++;
             }
         }
@@ -82,9 +82,9 @@ static void add(struct swim_node_settings settings, const char *keys) {
     if (!settings.name) settings.name = name;
     settings.address = address_of(count);
     settings.secret[0] = (uint8_t)(count + 1);
-    swim_node *node = malloc(swim_node_size(ROOM));
+    swim_node *node = malloc(swim_node_size(CAPACITY));
     struct swim_node_address seed = address_of(0);
-    EXPECT(swim_node_start(node, swim_node_size(ROOM), &settings, now), 0);
+    EXPECT(swim_node_start(node, swim_node_size(CAPACITY), &settings, now), 0);
     if (keys) EXPECT(swim_node_set_keys(node, keys, (uint64_t)count, 0, now), 0);
     if (count) EXPECT(swim_node_join(node, &seed, now), 0);
     nodes[count].gets_icmp = settings.flags & SWIM_NODE_READS_ICMP;
@@ -191,9 +191,9 @@ static void a_cluster_larger_than_its_tables_survives_damaged_datagrams(void) {
     is_noisy = true;
     accepted = 0;
     rejected = 0;
-    start(NODES_MAX, SWIM_NODE_READS_ICMP, NULL);
+    start(MAX_NODES, SWIM_NODE_READS_ICMP, NULL);
     run(50);
-    for (int i = 0; i < count; i++) EXPECT(known_to(i), ROOM);
+    for (int i = 0; i < count; i++) EXPECT(known_to(i), CAPACITY);
     EXPECT(rejected > 0, true);
     printf("%d members: %ld datagrams accepted, %ld rejected\n", count, accepted, rejected);
     is_noisy = false;

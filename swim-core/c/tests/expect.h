@@ -1,4 +1,4 @@
-/* What the tests share. */
+/* Assertions and constants shared by the tests. */
 #include <stdio.h>
 #include <string.h>
 

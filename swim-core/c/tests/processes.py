@@ -1,8 +1,8 @@
 #!/usr/bin/env python3
 """Runs examples/member.c on loopback, with and without agents: processes.py SWIM MEMBER
 
-It prints the times that it measures. They depend on the load of the machine, so only `--strict`
-fails for them: a kill must then be known within 3 s, and valgrind must cause no suspicion.
+Prints the measured times. They depend on machine load, so they are enforced only with `--strict`:
+a kill must then be detected within 3 s, and running under valgrind must not cause a suspicion.
 """
 import os
 import re
@@ -17,12 +17,12 @@ from pathlib import Path
 
 SWIM, MEMBER = sys.argv[1:3]
 IS_STRICT = "--strict" in sys.argv
-TIMEOUT = 120  # seconds, for what must happen
+TIMEOUT = 120  # seconds to wait for an expected event
 PAUSE = 8
-# A member may be declared dead after 10 s. If a busy machine makes the pause too long for that, the
-# test has shown nothing, and runs again.
-PAUSE_MAX = 9.5
-TRIES_MAX = 5
+# A member may be declared dead after 10 s. If a busy machine stretches the pause too close to that,
+# the run is inconclusive and is repeated.
+MAX_PAUSE = 9.5
+MAX_ATTEMPTS = 5
 VALGRIND = ["valgrind", "--quiet", "--error-exitcode=9", "--leak-check=full",
             "--errors-for-leak-kinds=all"]
 
@@ -37,9 +37,9 @@ def main():
 
 
 def run(test, ip):
-    for _ in range(TRIES_MAX):
-        with tempfile.TemporaryDirectory() as folder:
-            cluster = Cluster(Path(folder), ip)
+    for _ in range(MAX_ATTEMPTS):
+        with tempfile.TemporaryDirectory() as directory:
+            cluster = Cluster(Path(directory), ip)
             try:
                 return f"{test.__name__}, {ip}: {test(cluster)}"
             except PauseTooLong:
@@ -68,25 +68,25 @@ def without_agents(cluster):
 
 def pause_and_kill(cluster):
     cluster.wait_until_all_have_joined()
-    time.sleep(3)  # in their first seconds, agents too find a kill later
+    time.sleep(3)  # detection is slower in the first seconds, for agents too
     killed_at = time.monotonic()
     cluster.processes["three"].kill()
     cluster.wait_for("c", r"^three at \S+ is dead")
     delay = time.monotonic() - killed_at
-    assert delay <= 3 or not IS_STRICT, f"the kill was known after {delay:.1f} s"
+    assert delay <= 3 or not IS_STRICT, f"the kill was detected after {delay:.1f} s"
 
     paused_at = time.monotonic()
     cluster.processes["two"].send_signal(signal.SIGSTOP)
     time.sleep(PAUSE)
     cluster.processes["two"].send_signal(signal.SIGCONT)
-    # The leave shows that the pause is over, and ends the log of that member.
+    # The leave shows that the pause is over, and is the last event logged for that member.
     cluster.processes["two"].send_signal(signal.SIGINT)
     cluster.wait_for("c", r"^two at \S+ (left|is dead)")
     is_dead = cluster.find("c", r"^two at \S+ is dead")
-    if is_dead and time.monotonic() - paused_at > PAUSE_MAX:
+    if is_dead and time.monotonic() - paused_at > MAX_PAUSE:
         raise PauseTooLong
     assert not is_dead, "a paused member was declared dead"
-    return f"a kill is known after {delay:.1f} s, a pause of {PAUSE} s is no death"
+    return f"a kill is detected after {delay:.1f} s, and a pause of {PAUSE} s is tolerated"
 
 
 def under_valgrind(cluster):
@@ -109,14 +109,14 @@ class PauseTooLong(Exception):
 
 
 class Cluster:
-    """Its members have a key of their own, so no other test can disturb them."""
+    """A cluster with its own encryption key, so that other tests cannot disturb it."""
 
-    def __init__(self, folder, ip):
-        self.folder = folder
+    def __init__(self, directory, ip):
+        self.directory = directory
         self.ip = ip
         self.processes = {}
         self.seed = None
-        self.keys = folder / "keys"
+        self.keys = directory / "keys"
         subprocess.run([SWIM, "keygen", "--out", self.keys], check=True, capture_output=True)
 
     def start_agent(self, name):
@@ -132,13 +132,13 @@ class Cluster:
 
     def start(self, name, address, command):
         environment = {"PATH": os.environ["PATH"], "SWIM_KEY_FILE": str(self.keys)}
-        with open(self.folder / name, "w") as log:
+        with open(self.directory / name, "w") as log:
             process = subprocess.Popen(command, stdout=log, stderr=log, env=environment)
         self.processes[name] = process
         self.seed = self.seed or address
 
     def free_address(self):
-        """Its port is below those that the system gives to other sockets meanwhile."""
+        """Returns an address below the ephemeral port range, so no other socket takes it."""
         port = next(PORTS)
         return f"[{self.ip}]:{port}" if ":" in self.ip else f"{self.ip}:{port}"
 
@@ -157,7 +157,7 @@ class Cluster:
         return re.findall(pattern, self.log(name), re.MULTILINE)
 
     def log(self, name):
-        return (self.folder / name).read_text()
+        return (self.directory / name).read_text()
 
     def stop(self):
         for process in self.processes.values():
@@ -177,8 +177,8 @@ def has_address(ip, port=0):
 
 IPS = [ip for ip in ["127.0.0.1", "::1"] if has_address(ip)]
 FIRST_PORT = 10_000 + os.getpid() % 200 * 100
-# All clusters draw from it, so no port is used twice. The ports are tried before any thread runs: a
-# child that another thread starts could inherit the socket of a trial, and hold its port.
+# Shared by all clusters, so that no port is used twice. The ports are probed before any thread
+# starts, because a child spawned by another thread could inherit a probe socket and hold its port.
 PORTS = iter([port for port in range(FIRST_PORT, FIRST_PORT + 200)
               if all(has_address(ip, port) for ip in IPS)])
 main()

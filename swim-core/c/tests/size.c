@@ -1,4 +1,4 @@
-/* A member on a microcontroller, without texts and keys, to measure its size.
+/* A member on a microcontroller, without string formatting or encryption, to measure its size.
  * It is linked, not run. */
 #include "swim.h"
 

@@ -1,114 +1,116 @@
-//! Frames to send. They are written when the driver polls the packet, so they have the latest
-//! state.
+//! The queue of outgoing frames. Frames are encoded only when the driver polls for a packet, so
+//! they always reflect the current state.
 
 use swim_protocol::NodeId;
 use swim_protocol::storage::List;
 
-use crate::frame::{Flags, Number, Part};
+use crate::frame::{DigestBucket, FrameFlags, PullRequestId};
 use crate::log_id::LogId;
-use crate::memory::Memory;
+use crate::storage_backends::Memory;
 
-/// A frame to send.
+/// A queued frame and its recipient.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Intent {
+pub(crate) struct QueuedFrame {
     pub to: NodeId,
-    pub content: Content,
+    pub content: UnencodedFrame,
 }
 
-/// The content of a frame.
+/// Describes a frame that has yet to be encoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Content {
-    /// How much of a log this member has, or what is left of it from `first` on. With a number, it
-    /// answers a request.
-    Have { log: LogId, first: u64, flags: Flags, number: Number },
-    /// The bytes of a log from `since` on if there are few, else how many there are.
-    Announcement { log: LogId, since: u64, flags: Flags },
-    /// The gaps in a log, or the request for the position at which it begins for this member.
+pub(crate) enum UnencodedFrame {
+    /// An advertisement of the local copy of a log, limited to the part from `first` onward. With a
+    /// nonzero `request_id`, the frame is a response to that request.
+    Have { log: LogId, first: u64, flags: FrameFlags, request_id: PullRequestId },
+    /// An announcement of the bytes from `since` onward. A few bytes are sent inline, and a larger
+    /// amount is only advertised.
+    Announcement { log: LogId, since: u64, flags: FrameFlags },
+    /// A request for the missing ranges of a log, or for the position at which to start reading it.
     Pull(LogId),
-    /// The answer to an announcement.
+    /// An acknowledgment of an announcement.
     Confirm(LogId),
-    /// The answer to a request without the right cookie.
-    Retry(Number),
-    /// The answer to a comparison that shows no missing state.
-    Complete(Part),
-    /// Bytes of a log.
-    Data { log: LogId, from: u64, until: u64, number: Number },
-    /// The sum of all logs.
+    /// The rejection of a request that had no valid cookie.
+    Retry(PullRequestId),
+    /// A response to a digest, stating that the peer is not missing any state.
+    Complete(DigestBucket),
+    /// A range of bytes of a log.
+    Data { log: LogId, from: u64, until: u64, request_id: PullRequestId },
+    /// The checksum of all logs.
     Digest,
-    /// What this member has in a part of all logs.
-    Part(Part),
+    /// A list of the logs in a bucket, or the checksums of its sub-buckets.
+    Bucket(DigestBucket),
 }
 
-/// Answers from this length on have packets of their own.
-const LONG_ANSWER_LEN: u64 = 400;
+/// A response with at least this many bytes of log data does not share packets with other frames.
+const LARGE_RESPONSE_LEN: u64 = 400;
 
-impl Content {
-    /// How much of a log this member has.
-    pub(crate) fn have(log: LogId, number: Number) -> Self {
-        Self::Have { log, first: 0, flags: Flags::default(), number }
+impl UnencodedFrame {
+    /// Creates an advertisement of the whole local copy of a log.
+    pub(crate) fn have(log: LogId, request_id: PullRequestId) -> Self {
+        Self::Have { log, first: 0, flags: FrameFlags::default(), request_id }
     }
 
-    /// Whether the frame can have bytes of a log.
-    pub(crate) fn has_bytes(self) -> bool {
+    /// Returns `true` if the frame can carry log data.
+    pub(crate) fn carries_log_data(self) -> bool {
         matches!(self, Self::Data { .. } | Self::Announcement { .. })
     }
 
-    /// Whether nothing else is in the same packet: a member that gets no long packets asks for
-    /// short pieces, and has to learn where a log begins.
-    pub(crate) fn is_alone(self) -> bool {
+    /// Returns `true` if the frame must not share a packet with other frames. On a path that drops
+    /// large packets, combining frames could make the packet too large, and the reader would never
+    /// learn where the log starts.
+    pub(crate) fn needs_own_packet(self) -> bool {
         let Self::Data { from, until, .. } = self else { return false };
-        until.saturating_sub(from) >= LONG_ANSWER_LEN
+        until.saturating_sub(from) >= LARGE_RESPONSE_LEN
     }
 }
 
-/// Frames that wait, on a board and on a server.
-const BOARD_WAITING: usize = 8;
-const WAITING: usize = 4_096;
+/// Maximum number of queued frames, on embedded targets and on servers.
+const MAX_QUEUED_FRAMES_EMBEDDED: usize = 8;
+const MAX_QUEUED_FRAMES: usize = 4_096;
 
-/// Frames to send, oldest first. Those for one member that follow each other share a packet.
+/// A FIFO queue of outgoing frames. Consecutive frames for the same member share a packet.
 #[derive(Default)]
 pub(crate) struct Outbox<M: Memory> {
-    frames: M::List<Intent, BOARD_WAITING, WAITING>,
-    /// How many of them have left.
+    frames: M::List<QueuedFrame, MAX_QUEUED_FRAMES_EMBEDDED, MAX_QUEUED_FRAMES>,
+    /// Number of frames at the front of `frames` that have already been sent.
     written: usize,
 }
 
 impl<M: Memory> Outbox<M> {
-    /// Returns false, and drops the frame, if too many wait.
-    pub(crate) fn push(&mut self, intent: Intent) -> bool {
+    /// Queues a frame. If the queue is full, drops the frame and returns `false`.
+    pub(crate) fn push(&mut self, frame: QueuedFrame) -> bool {
         if self.frames.is_full() {
-            self.forget_written();
+            self.remove_sent_frames();
         }
-        self.frames.push(intent).is_ok()
+        self.frames.push(frame).is_ok()
     }
 
-    /// The receiver of the next packet.
-    pub(crate) fn receiver(&self) -> Option<NodeId> {
+    /// Returns the recipient of the next packet.
+    pub(crate) fn next_recipient(&self) -> Option<NodeId> {
         self.frames.as_slice().get(self.written).map(|next| next.to)
     }
 
-    /// The next frame, if it is for this member.
-    pub(crate) fn next_for(&self, to: NodeId) -> Option<Content> {
+    /// Returns the frame at the head of the queue if it is addressed to `to`.
+    pub(crate) fn peek_for(&self, to: NodeId) -> Option<UnencodedFrame> {
         let next = self.frames.as_slice().get(self.written).filter(|next| next.to == to);
         next.map(|next| next.content)
     }
 
-    /// The next frame has left.
+    /// Removes the frame at the head of the queue.
     pub(crate) fn pop(&mut self) {
         self.written = self.written.saturating_add(1);
         if self.written >= self.frames.len() {
-            self.forget_written();
+            self.remove_sent_frames();
         }
     }
 
-    /// A part of the next frame has left, and this is the rest.
-    pub(crate) fn keep(&mut self, rest: Content) {
+    /// Replaces the partially sent frame at the head of the queue with its remainder.
+    pub(crate) fn replace_head(&mut self, rest: UnencodedFrame) {
         if let Some(next) = self.frames.as_mut_slice().get_mut(self.written) {
             next.content = rest;
         }
     }
 
-    fn forget_written(&mut self) {
+    fn remove_sent_frames(&mut self) {
         let written = core::mem::take(&mut self.written).min(self.frames.len());
         self.frames.as_mut_slice().copy_within(written.., 0);
         for _ in 0..written {

@@ -1,37 +1,42 @@
-//! Counters.
+//! Counters for monitoring the messaging layer.
 
 swim_protocol::counters! {
-    /// What the layer has done, and what it has dropped, since it was created.
+    /// Counts what the layer has processed and dropped since it was created.
     #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
     #[non_exhaustive]
     pub struct Stats {
-        /// Messages of others that were delivered.
+        /// Messages from other members that were delivered to the application.
         pub delivered,
-        /// Frames that could not be read, or that name an impossible log.
+        /// Received frames that could not be decoded or that referred to an invalid log.
         pub malformed,
-        /// Frames about logs for which there is no room, or that no member can have.
+        /// Received frames that were ignored because their log exceeded a capacity limit or had no
+        /// known owner.
         pub ignored,
-        /// Logs that were not fetched, because too many were. Comparisons repair this.
-        pub unfetched,
-        /// Logs that were not announced, because too many had grown. Comparisons repair this.
-        pub unannounced,
-        /// Packets that may have waited for too long, because this process stood still.
-        pub waited,
-        /// Packets that had arrived before.
+        /// Log fetches that were skipped because too many were in progress. Anti-entropy recovers
+        /// the data later.
+        pub fetches_skipped,
+        /// Announcements that were skipped because too many were pending. Anti-entropy recovers the
+        /// data later.
+        pub announcements_skipped,
+        /// Received packets that were dropped because this process had stalled and they may have
+        /// been queued for too long.
+        pub packets_stalled,
+        /// Received packets that were dropped as duplicates or replays.
         pub replayed,
-        /// Bytes that arrived again.
+        /// Bytes of log data that were received more than once.
         pub duplicate_bytes,
-        /// Bytes that were sent to others.
+        /// Bytes of log data sent to other members.
         pub bytes_sent,
-        /// Requests for missing bytes.
+        /// Pull requests sent for missing log data.
         pub pulls,
-        /// Logs that were no longer fetched, because no missing bytes arrived.
-        pub given_up,
-        /// Frames that fit no packet.
-        pub unwritable,
-        /// Packets that were dropped because too many waited. Later ones repair this.
+        /// Log fetches that were abandoned because no peer supplied the missing data.
+        pub fetches_abandoned,
+        /// Outgoing frames that were dropped because they did not fit in an empty packet.
+        pub frames_too_long,
+        /// Outgoing frames that were dropped because the send queue was full. Later frames make up
+        /// for them.
         pub outbox_full,
-        /// Reports that were dropped because the driver did not poll them.
-        pub reports_dropped,
+        /// Delivery and loss events that were dropped because the driver did not poll them in time.
+        pub events_dropped,
     }
 }

@@ -1,4 +1,4 @@
-//! A cluster that has converged at its start.
+//! Preloads the member tables, so that a simulated cluster starts out converged.
 
 use swim_protocol::wire::{Header, PacketWriter, Update};
 use swim_protocol::{Member, Node, NodeInfo};
@@ -8,48 +8,54 @@ use super::oracle::Violation;
 use super::scenario::SimAddress;
 use super::storage::SimStorage;
 
-/// Pages are as long as those that nodes send, which end with a frame of at most this length.
-const PAGE_FRAME_LEN_MAX: usize = 24;
+/// Bytes reserved for the trailing frame of a sync page (one packet of a member table transfer), so
+/// that preloaded pages have the same length as real ones.
+const MAX_PAGE_FRAME_LEN: usize = 24;
 
 impl Cluster {
-    /// Fills the member tables of all running nodes, as if they had synchronized long ago. Sends
-    /// nothing, and leaves nothing to gossip. Each small table gets a different part of the
-    /// cluster. The events are counted, but not stored in [`events`](Self::events). Nodes detect
-    /// that they have converged with their first digest: wait for some probe intervals before you
-    /// measure traffic.
+    /// Fills the member tables of all running nodes as if they had synchronized long ago, without
+    /// sending packets or queuing gossip. Tables that are too small for the cluster each get a
+    /// different subset of the members. The resulting events are counted but not stored in
+    /// [`events`](Self::events). Wait a few probe intervals before measuring traffic, because a
+    /// node only learns that the cluster has converged when it first compares table digests with a
+    /// peer.
     pub fn fill_tables(&mut self) {
         let members: Vec<_> = self.live_nodes().collect();
         let Some(&writer) = members.first() else { return };
-        let pages = self.pages(writer, &members);
-        for (turn, &node) in members.iter().enumerate() {
-            let outcome = self.fill(node, &pages, turn);
-            self.record_outcome(node, outcome);
+        let pages = self.encode_member_pages(writer, &members);
+        for (first_page, &node) in members.iter().enumerate() {
+            let outcome = self.preload_table(node, &pages, first_page);
+            self.record_first_violation(node, outcome);
         }
     }
 
-    /// The records of all `members`, in packets of `writer`. No packet has more than a table can
-    /// store.
-    fn pages(&self, writer: usize, members: &[usize]) -> Vec<Vec<u8>> {
+    /// Encodes the records of all `members` into packets that appear to come from `writer`. No
+    /// packet holds more records than the smallest table can store.
+    fn encode_member_pages(&self, writer: usize, members: &[usize]) -> Vec<Vec<u8>> {
         let mut pages = Vec::new();
         let Some(node) = self.node(writer) else { return pages };
-        let updates = members.iter().filter_map(|&member| update(self.node(member)?.local()));
+        let updates = members.iter().filter_map(|&member| alive_update(self.node(member)?.local()));
         let mut updates = updates.peekable();
-        // Every table also has its own node.
-        let room =
-            members.iter().map(|&member| self.processes[member].rows_max.saturating_sub(1)).min();
-        let room = room.unwrap_or(0).max(1);
+        // Each table needs one row for the local node.
+        let max_records =
+            members.iter().map(|&member| self.processes[member].max_rows.saturating_sub(1)).min();
+        let max_records = max_records.unwrap_or(0).max(1);
         while updates.peek().is_some() {
             let mut page = self.buffer.clone();
-            let Some(mut writer) = PacketWriter::new(&mut page, &header(node)) else { break };
-            if writer.reserve(PAGE_FRAME_LEN_MAX).is_none() {
+            let Some(mut writer) = PacketWriter::new(&mut page, &packet_header(node)) else {
+                break;
+            };
+            if writer.reserve(MAX_PAGE_FRAME_LEN).is_none() {
                 break;
             }
             let mut rows = 0;
-            while rows < room && updates.next_if(|update| writer.update(update)).is_some() {
+            while rows < max_records
+                && updates.next_if(|update| writer.write_update(update)).is_some()
+            {
                 rows += 1;
             }
             if rows == 0 {
-                // Too long for a page.
+                // Skip a record that is too long to fit in a page.
                 updates.next();
             }
             let len = writer.finish();
@@ -59,30 +65,35 @@ impl Cluster {
         pages
     }
 
-    /// Adds the members on all `pages` to the table of `index`, starting with another page for each
-    /// `turn`.
-    fn fill(&mut self, index: usize, pages: &[Vec<u8>], turn: usize) -> Result<(), Violation> {
+    /// Loads the members from all `pages` into the table of node `index`. `first_page` selects the
+    /// page to start with, wrapping around.
+    fn preload_table(
+        &mut self,
+        index: usize,
+        pages: &[Vec<u8>],
+        first_page: usize,
+    ) -> Result<(), Violation> {
         let process = &mut self.processes[index];
-        let now = process.clock.local(self.now);
+        let now = process.clock.to_local_time(self.now);
         let Some(node) = &mut process.node else { return Ok(()) };
-        for page in pages.iter().cycle().skip(turn % pages.len()).take(pages.len()) {
-            node.fill(page, now);
+        for page in pages.iter().cycle().skip(first_page % pages.len()).take(pages.len()) {
+            node.preload_members(page, now);
             self.recorder.counts.inputs += 1;
         }
         let events = self.recorder.events.len();
-        self.drain(index)?;
+        self.drain_output(index)?;
         self.recorder.events.truncate(events);
-        self.inspect(index)?;
-        self.settle(index)
+        self.check_member_table(index)?;
+        self.check_and_schedule_deadline(index)
     }
 }
 
-fn header(node: &Node<SimAddress, SimStorage>) -> Header {
+fn packet_header(node: &Node<SimAddress, SimStorage>) -> Header {
     let (sender, incarnation) = (node.id(), node.incarnation());
     Header { label: node.config().label, sender, incarnation, period: 0 }
 }
 
-fn update(member: Member<'_, SimAddress>) -> Option<Update<'_, SimAddress>> {
+fn alive_update(member: Member<'_, SimAddress>) -> Option<Update<'_, SimAddress>> {
     let Member { incarnation, generation, capabilities, metadata, .. } = member;
     let info = NodeInfo::new(incarnation, generation, member.address?);
     Some(Update::alive(member.id, NodeInfo { capabilities, metadata, ..info }))

@@ -1,35 +1,35 @@
-//! Latency and loss between two nodes.
+//! The latency and packet loss of a link between two nodes.
 
 use core::time::Duration;
 
 use swim_protocol::internals::Rng;
 
-use super::burst::{Burst, exponential};
+use super::burst_loss::{BurstLoss, sample_exponential};
 
-/// The properties of the link from one node to another.
+/// The properties of a one-way link between two nodes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Link {
     /// Minimum latency.
-    pub latency_min: Duration,
-    /// Maximum latency. Latencies are distributed evenly, so packets are reordered if the range is
-    /// wider than the time between them.
-    pub latency_max: Duration,
-    /// Mean of a further, exponentially distributed delay of each packet.
+    pub min_latency: Duration,
+    /// Maximum latency. Latencies are uniformly distributed, so packets are reordered if the range
+    /// is wider than the interval between packets.
+    pub max_latency: Duration,
+    /// The mean of an additional, exponentially distributed delay for each packet.
     pub jitter: Duration,
-    /// How many of 1 000 datagrams are lost, independently.
+    /// The probability that a datagram is lost, in permille. Losses are independent of each other.
     pub loss_permille: u16,
-    /// How many of 1 000 datagrams arrive twice.
+    /// The probability that a datagram is delivered twice, in permille.
     pub duplication_permille: u16,
-    /// Additional loss in bursts.
-    pub burst: Option<Burst>,
+    /// Additional bursty loss, if any.
+    pub burst: Option<BurstLoss>,
 }
 
 impl Link {
-    /// A network of servers: 0.5 to 2 ms, no loss.
+    /// Returns a data center link, with 0.5 to 2 ms of latency and no loss.
     pub const fn lan() -> Self {
         Self {
-            latency_min: Duration::from_micros(500),
-            latency_max: Duration::from_millis(2),
+            min_latency: Duration::from_micros(500),
+            max_latency: Duration::from_millis(2),
             jitter: Duration::ZERO,
             loss_permille: 0,
             duplication_permille: 0,
@@ -37,34 +37,34 @@ impl Link {
         }
     }
 
-    /// A radio network with one shared frequency: 20 to 500 ms, no loss.
+    /// Returns a link on a shared radio channel, with 20 to 500 ms of latency and no loss.
     pub const fn radio() -> Self {
-        let (latency_min, latency_max) = (Duration::from_millis(20), Duration::from_millis(500));
-        Self { latency_min, latency_max, ..Self::lan() }
+        let (min_latency, max_latency) = (Duration::from_millis(20), Duration::from_millis(500));
+        Self { min_latency, max_latency, ..Self::lan() }
     }
 
-    /// This link with this loss.
+    /// Returns this link with the given loss rate, in permille.
     #[must_use]
-    pub const fn losing(self, loss_permille: u16) -> Self {
+    pub const fn with_loss(self, loss_permille: u16) -> Self {
         Self { loss_permille, ..self }
     }
 
-    /// This link with loss in bursts.
+    /// Returns this link with the given bursty loss.
     #[must_use]
-    pub const fn bursting(self, burst: Burst) -> Self {
+    pub const fn with_burst_loss(self, burst: BurstLoss) -> Self {
         Self { burst: Some(burst), ..self }
     }
 
-    /// This link with up to `spread` more latency, which reorders packets.
+    /// Returns this link with up to `spread` of additional latency, which reorders packets.
     #[must_use]
-    pub const fn reordering(self, spread: Duration) -> Self {
-        Self { latency_max: self.latency_max.saturating_add(spread), ..self }
+    pub const fn with_reordering(self, spread: Duration) -> Self {
+        Self { max_latency: self.max_latency.saturating_add(spread), ..self }
     }
 
-    pub(super) fn latency(&self, rng: &mut Rng) -> Duration {
-        let latency =
-            self.latency_min + rng.up_to(self.latency_max.saturating_sub(self.latency_min));
-        if self.jitter.is_zero() { latency } else { latency + exponential(self.jitter, rng) }
+    pub(super) fn sample_latency(&self, rng: &mut Rng) -> Duration {
+        let latency = self.min_latency
+            + rng.duration_below(self.max_latency.saturating_sub(self.min_latency));
+        if self.jitter.is_zero() { latency } else { latency + sample_exponential(self.jitter, rng) }
     }
 
     pub(super) const fn is_lossless(&self) -> bool {

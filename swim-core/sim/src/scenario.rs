@@ -1,4 +1,4 @@
-//! The settings of a simulation.
+//! The configuration of a simulation run.
 
 use core::net::{Ipv4Addr, SocketAddrV4};
 
@@ -7,77 +7,82 @@ use swim_protocol::{Config, EncryptionMode, KeyRing};
 use swim_state::Limits;
 
 use super::link::Link;
-use super::messaging::Messaging;
+use super::messaging::MessagingConfigFn;
 use super::storage::SimStorage;
 use super::views::ViewScenario;
 use super::wan::Wan;
 
-/// Addresses of the simulated network: as long on the wire as those of a real IPv4 network.
+/// The address type of the simulated network. It has the same wire size as a real IPv4 address.
 pub type SimAddress = SocketAddrV4;
 
-const NETWORK: u32 = 0x0a00_0000;
+const BASE_ADDRESS: u32 = 0x0a00_0000;
 const PORT: u16 = 7_946;
 
-/// The address of the node that was added after `number` others, unless it has moved.
+/// Returns the simulated address with the given number. Nodes are numbered in the order in which
+/// they were added, unless they have changed address.
 pub const fn address(number: u32) -> SimAddress {
-    SocketAddrV4::new(Ipv4Addr::from_bits(NETWORK + number), PORT)
+    SocketAddrV4::new(Ipv4Addr::from_bits(BASE_ADDRESS + number), PORT)
 }
 
-/// The number of an address.
+/// Returns the number of a simulated address. This is the inverse of [`address`].
 pub(super) fn address_number(address: SimAddress) -> usize {
-    address.ip().to_bits().wrapping_sub(NETWORK) as usize
+    address.ip().to_bits().wrapping_sub(BASE_ADDRESS) as usize
 }
 
-/// How much the oracle checks.
+/// How thoroughly the oracle checks invariants.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Checks {
-    /// Every packet, every row that a packet or an event can change, and whole tables at a cost of
-    /// one row per input.
+pub enum CheckLevel {
+    /// Checks every packet, and every row that a packet or event can change. Also scans whole
+    /// tables, at an amortized cost of one row per input.
     Full,
-    /// One packet in 64, every row with an event, and whole tables less often. For large clusters
-    /// and long experiments.
+    /// Checks one packet in 64 and every row that has an event, and scans whole tables less often.
+    /// Intended for large clusters and long experiments.
     Light,
 }
 
-/// The settings of a simulation. Start with [`Scenario::new`], and change single fields.
+/// The configuration of a simulation run. Start with [`Scenario::new`] and override individual
+/// fields.
 #[derive(Clone, Copy, Debug)]
 pub struct Scenario {
-    /// The name of the test, for the command that replays a failure.
+    /// The name of the test, which appears in the command to replay a failure.
     pub name: &'static str,
-    /// The seed of all random numbers.
+    /// The seed for all random number generators.
     pub seed: u64,
-    /// The settings of every node.
+    /// The protocol configuration of every node.
     pub config: Config,
-    /// The storage of every node, unless it is [added with another one](super::Cluster::add_with).
+    /// The storage of every node, unless overridden with
+    /// [`add_node_with_storage`](super::Cluster::add_node_with_storage).
     pub storage: SimStorage,
-    /// The keys and the encryption mode of the node with the given index, at every start. Default:
-    /// no encryption.
+    /// Returns the keys and encryption mode for the node with the given index. Called each time the
+    /// node starts. Default: no encryption.
     pub keys: Option<fn(usize) -> (KeyRing, EncryptionMode)>,
-    /// The settings of the messages of the node with the given index. Default: no messages.
-    pub messaging: Option<Messaging>,
-    /// The maximum lengths of the state of each node. Default: no state.
+    /// Returns the messaging configuration for the node with the given index. Default: messaging is
+    /// disabled.
+    pub messaging: Option<MessagingConfigFn>,
+    /// The size limits for each node's replicated state. Default: the state layer is disabled.
     pub state: Option<Limits>,
-    /// Consistent views and leases. Default: none.
+    /// The configuration for consistent views and leases. Default: the views layer is disabled.
     pub views: Option<ViewScenario>,
     /// The default link between nodes.
     pub link: Link,
-    /// The regions of the nodes. They determine all latencies, and `link` the loss. Default: none.
+    /// The wide area network to spread the nodes over. If set, it determines all latencies, while
+    /// `link` still determines the loss. Default: none.
     pub wan: Option<Wan>,
-    /// Maximum drift of the clocks, in microseconds per second. Default: 0.
-    pub drift_ppm_max: u32,
-    /// How much the oracle checks. Default: [`Checks::Full`].
-    pub checks: Checks,
-    /// Whether a false death ends the run. Not from a packet loss, freeze or partition until
-    /// [the faults end](super::Cluster::run_until_converged). False deaths are always counted.
-    /// Default: true.
+    /// Maximum clock drift, in parts per million. Default: 0.
+    pub max_drift_ppm: u32,
+    /// How thoroughly the oracle checks invariants. Default: [`CheckLevel::Full`].
+    pub checks: CheckLevel,
+    /// Whether a false death fails the run. The check is suspended from the first packet loss,
+    /// freeze or partition until [the faults are cleared](super::Cluster::heal_and_converge).
+    /// False deaths are always counted. Default: `true`.
     pub false_deaths_forbidden: bool,
-    /// Whether a death is false also if the member has left. So it is if enough members run to pass
-    /// the news on. Default: false.
-    pub leaves_arrive: bool,
+    /// Whether declaring a member dead after it has left also counts as a false death. Enable this
+    /// only if enough members keep running to gossip the leave. Default: `false`.
+    pub death_after_leave_is_false: bool,
 }
 
 impl Scenario {
-    /// A local network without faults, [`Config::lan`], and all checks.
+    /// Creates a scenario with a fault-free LAN, [`Config::lan`], and all checks enabled.
     pub const fn new(name: &'static str, seed: u64, storage: SimStorage) -> Self {
         Self {
             name,
@@ -90,10 +95,10 @@ impl Scenario {
             views: None,
             link: Link::lan(),
             wan: None,
-            drift_ppm_max: 0,
-            checks: Checks::Full,
+            max_drift_ppm: 0,
+            checks: CheckLevel::Full,
             false_deaths_forbidden: true,
-            leaves_arrive: false,
+            death_after_leave_is_false: false,
         }
     }
 }

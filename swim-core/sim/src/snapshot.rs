@@ -1,7 +1,7 @@
-//! Snapshots of nodes, and restarts from them.
+//! Saves snapshots of simulated nodes, and restarts nodes from them.
 
 use swim_protocol::{
-    Address, Identity, Incarnation, NodeId, SNAPSHOT_RECORD_LEN_MAX, SavedPeers, SnapshotRecord,
+    Address, Identity, Incarnation, MAX_SNAPSHOT_RECORD_LEN, NodeId, SavedPeers, SnapshotRecord,
 };
 
 use super::cluster::Cluster;
@@ -10,14 +10,14 @@ use super::scenario::SimAddress;
 type Record = SnapshotRecord<SimAddress>;
 
 impl Cluster {
-    /// Saves a snapshot of a running node, like a driver does regularly: the node itself, its
-    /// members, and saved peers that it has not reached yet.
+    /// Saves a snapshot of a running node, as a driver does periodically. The snapshot contains the
+    /// node itself, its members, and any previously saved peers that it has not reached yet.
     pub fn save_snapshot(&mut self, node: usize) {
         let process = &mut self.processes[node];
         let Some(node) = &process.node else { return };
         let former = process.saved_peers.iter();
         let former = former.map(|(id, address)| Record::Member { id, address });
-        let mut buffer = [0; SNAPSHOT_RECORD_LEN_MAX];
+        let mut buffer = [0; MAX_SNAPSHOT_RECORD_LEN];
         process.disk.clear();
         for record in node.snapshot().chain(former) {
             if let Ok(bytes) = postcard::to_slice(&record, &mut buffer) {
@@ -27,13 +27,14 @@ impl Cluster {
     }
 
     /// Restarts a process from its last snapshot, with a higher incarnation and its saved peers.
-    /// Crashes it first if it is running. Without a snapshot this is [`restart`](Self::restart).
+    /// Crashes the process first if it is running. Without a snapshot, this is equivalent to
+    /// [`restart`](Self::restart).
     pub fn restart_from_snapshot(&mut self, node: usize) {
-        self.crash(node);
+        self.crash_host(node);
         let process = &self.processes[node];
         let mut identity = Identity::new(process.id, process.address);
         let mut members = Vec::new();
-        for record in records::<SimAddress>(&process.disk) {
+        for record in decode_records::<SimAddress>(&process.disk) {
             match record {
                 Record::Local { id: _, incarnation, grace_period } => {
                     (identity.incarnation, identity.grace_period) =
@@ -42,27 +43,27 @@ impl Cluster {
                 Record::Member { id, address } => members.push((id, address)),
             }
         }
-        self.start_as(node, identity);
+        self.start_with_identity(node, identity);
         let seed = self.rng.next_u64();
         let process = &mut self.processes[node];
-        let now = process.clock.local(self.now);
+        let now = process.clock.to_local_time(self.now);
         process.saved_peers = SavedPeers::new(members, seed, now);
-        let outcome = self.settle(node);
-        self.record_outcome(node, outcome);
+        let outcome = self.check_and_schedule_deadline(node);
+        self.record_first_violation(node, outcome);
     }
 
-    /// The incarnation in the last snapshot of a node.
+    /// Returns the incarnation in a node's last snapshot.
     pub fn saved_incarnation(&self, node: usize) -> Option<Incarnation> {
-        records::<SimAddress>(&self.processes[node].disk).find_map(|record| match record {
+        decode_records::<SimAddress>(&self.processes[node].disk).find_map(|record| match record {
             Record::Local { incarnation, .. } => Some(incarnation),
             Record::Member { .. } => None,
         })
     }
 
-    /// The members in the last snapshot of a node. One that it has saved and not reached yet can be
-    /// there twice.
+    /// Returns the members in a node's last snapshot. A peer can appear twice if it was restored
+    /// from an earlier snapshot and the node has not reached it yet.
     pub fn saved_members(&self, node: usize) -> Vec<NodeId> {
-        let records = records::<SimAddress>(&self.processes[node].disk);
+        let records = decode_records::<SimAddress>(&self.processes[node].disk);
         let members = records.filter_map(|record| match record {
             Record::Local { .. } => None,
             Record::Member { id, .. } => Some(id),
@@ -71,8 +72,10 @@ impl Cluster {
     }
 }
 
-/// The records of a snapshot, up to the first invalid one.
-pub(super) fn records<A: Address>(mut bytes: &[u8]) -> impl Iterator<Item = SnapshotRecord<A>> {
+/// Decodes the records of a snapshot, stopping at the first invalid record.
+pub(super) fn decode_records<A: Address>(
+    mut bytes: &[u8],
+) -> impl Iterator<Item = SnapshotRecord<A>> {
     core::iter::from_fn(move || {
         let (record, rest) = postcard::take_from_bytes(bytes).ok()?;
         bytes = rest;

@@ -1,50 +1,51 @@
-//! Addresses outside the table: seeds, lost members, members of the previous run, and id conflicts.
+//! State about nodes outside the member table: seeds, lost peers, peers from the previous run, and
+//! ID conflicts.
 
+pub(crate) mod address_validation;
 pub(crate) mod id_conflict;
+pub(crate) mod id_conflict_vote;
 pub(crate) mod lost_peers;
-pub(crate) mod newcomers;
-pub(crate) mod reconnect;
+pub(crate) mod new_member_limit;
+pub(crate) mod reconnect_schedule;
 pub(crate) mod seeds;
 pub(crate) mod snapshot;
-pub(crate) mod validation;
-pub(crate) mod vote;
 
 use crate::address::Address;
-use crate::allow::AddressPredicate;
-use crate::config::Settings;
+use crate::address_predicate::AddressPredicate;
+use crate::config::ValidatedConfig;
 use crate::member::NodeId;
-use crate::storage::Bounds;
+use crate::storage::Limits;
 use crate::time::Instant;
 
-use id_conflict::IdConflict;
+use address_validation::AddressValidations;
+use id_conflict::IdConflictTracker;
 use lost_peers::LostPeers;
-use newcomers::Newcomers;
-use reconnect::Reconnect;
+use new_member_limit::NewMemberLimiter;
+use reconnect_schedule::ReconnectSchedule;
 use seeds::Seeds;
-use validation::Validations;
 
-/// Nodes that are not regular members, or not yet, and the filter of addresses.
-pub(crate) struct Contacts<A: Address, B: Bounds> {
+/// Tracks nodes that are not, or not yet, regular members, and holds the address filter.
+pub(crate) struct Contacts<A: Address, B: Limits> {
     pub allowed: AddressPredicate<A>,
     pub seeds: Seeds<A, B>,
-    pub reconnect: Reconnect<A>,
+    pub reconnect: ReconnectSchedule<A>,
     pub lost_peers: LostPeers<A, B>,
-    pub newcomers: Newcomers,
-    pub validations: Validations<A, B>,
-    pub id_conflict: IdConflict<A>,
+    pub new_member_limiter: NewMemberLimiter,
+    pub validations: AddressValidations<A, B>,
+    pub id_conflict: IdConflictTracker<A>,
 }
 
-impl<A: Address, B: Bounds> Contacts<A, B> {
-    /// The contacts of the node `id`: none. All addresses are allowed.
-    pub(crate) fn new(id: NodeId, config: &Settings, bounds: &B, now: Instant) -> Self {
+impl<A: Address, B: Limits> Contacts<A, B> {
+    /// Creates empty contact state for the node `id`, with a filter that allows all addresses.
+    pub(crate) fn new(id: NodeId, config: &ValidatedConfig, limits: &B, now: Instant) -> Self {
         Self {
-            allowed: AddressPredicate::function(|_| true),
-            seeds: Seeds::new(bounds),
-            reconnect: Reconnect::new(now.after(config.reconnect_interval)),
-            lost_peers: LostPeers::new(id, bounds),
-            newcomers: Newcomers::new(config.newcomers_per_second_max),
-            validations: Validations::new(bounds),
-            id_conflict: IdConflict::new(),
+            allowed: AddressPredicate::from_fn(|_| true),
+            seeds: Seeds::new(limits),
+            reconnect: ReconnectSchedule::new(now.saturating_add(config.reconnect_interval)),
+            lost_peers: LostPeers::new(id, limits),
+            new_member_limiter: NewMemberLimiter::new(config.max_new_members_per_second),
+            validations: AddressValidations::new(limits),
+            id_conflict: IdConflictTracker::new(),
         }
     }
 }

@@ -1,120 +1,132 @@
-//! The state that a node saves for its next run, record by record, and the members it had saved.
+//! Snapshot records, which persist a node's state across restarts, and the queue of peers restored
+//! from a snapshot.
 
 use serde::{Deserialize, Serialize};
 
-use crate::address::ADDRESS_LEN_MAX;
+use crate::address::MAX_ADDRESS_LEN;
 use crate::member::{Incarnation, NodeId};
 #[cfg(feature = "alloc")]
 use crate::time::{Duration, Instant};
 
-/// Maximum length of a [`SnapshotRecord`] that postcard has encoded, in bytes.
-pub const SNAPSHOT_RECORD_LEN_MAX: usize = 11 + ADDRESS_LEN_MAX;
+/// Maximum length of a postcard-encoded [`SnapshotRecord`], in bytes.
+pub const MAX_SNAPSHOT_RECORD_LEN: usize = 11 + MAX_ADDRESS_LEN;
 
-/// One record of the state that a restarted node needs: see
-/// [`Node::snapshot`](crate::Node::snapshot). Each record fits into a small buffer.
+/// One record of the state that a node needs after a restart. Each record fits in a small buffer.
+/// See [`Node::snapshot`](crate::Node::snapshot).
 ///
-/// Records have no checksum: store one with them, and replace an old snapshot as a whole.
+/// Records have no checksum, so store a checksum alongside them. Always replace an old snapshot as
+/// a whole.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SnapshotRecord<A> {
-    /// The node itself: the first record.
+    /// The local node. This is the first record of a snapshot.
     Local {
-        /// Its id.
+        /// The node's ID.
         id: NodeId,
-        /// Its incarnation. The next run starts at the [`next`](Incarnation::next) one.
+        /// The node's incarnation. The next run starts at the [`next`](Incarnation::next)
+        /// incarnation.
         incarnation: Incarnation,
-        /// The grace period that it requests from others, for
+        /// The grace period that the node requests from other members. Restore it to
         /// [`Identity::grace_period`](crate::Identity::grace_period).
         grace_period: core::time::Duration,
     },
-    /// A member it knows, for [`Node::add_lost_peer`](crate::Node::add_lost_peer).
+    /// A member known to the node. Restore it with
+    /// [`Node::add_lost_peer`](crate::Node::add_lost_peer).
     Member {
-        /// Its id.
+        /// The member's ID.
         id: NodeId,
-        /// Its address.
+        /// The member's address.
         address: A,
     },
 }
 
-/// Members from a previous run that a node has not pinged yet.
+/// A queue of members from a previous run that the node has not pinged yet.
 ///
-/// The node pings at most [`LOST_PEERS_MAX`](crate::LOST_PEERS_MAX) at a time; pass this list to
-/// [`Node::add_saved_peers`](crate::Node::add_saved_peers) again and again until it is empty. Add
-/// the remaining members to each new snapshot: otherwise a node that crashes before it has found
-/// its cluster has lost them.
+/// A node pings at most [`MAX_LOST_PEERS`](crate::MAX_LOST_PEERS) lost peers at a time, so keep
+/// passing this list to [`Node::add_saved_peers`](crate::Node::add_saved_peers) until it is empty.
+/// Include the remaining members in every new snapshot. Otherwise they are lost if the node crashes
+/// before it has found its cluster.
 #[cfg(feature = "alloc")]
 #[derive(Clone, Debug)]
 pub struct SavedPeers<A> {
     waiting: alloc::collections::VecDeque<(NodeId, A)>,
-    since: Instant,
-    /// How many were removed in order to be pinged.
-    taken: usize,
+    created_at: Instant,
+    /// How many members have been removed from the queue to be pinged.
+    popped_count: usize,
 }
 
 #[cfg(feature = "alloc")]
 impl<A: Copy> SavedPeers<A> {
-    /// The empty list.
+    /// Creates an empty list.
     pub const fn none() -> Self {
-        Self { waiting: alloc::collections::VecDeque::new(), since: Instant::ZERO, taken: 0 }
+        Self {
+            waiting: alloc::collections::VecDeque::new(),
+            created_at: Instant::ZERO,
+            popped_count: 0,
+        }
     }
 
-    /// The members of a snapshot, in an order that follows from `seed`: use a different one on each
-    /// node, so that nodes which restart together do not all ping the same members.
+    /// Creates a list from the members of a snapshot, shuffled using the random `seed`. Use a
+    /// different seed on each node, so that nodes that restart together do not all ping the same
+    /// members.
     pub fn new(members: impl IntoIterator<Item = (NodeId, A)>, seed: u64, now: Instant) -> Self {
         let mut waiting: alloc::collections::VecDeque<_> = members.into_iter().collect();
         let mut rng = crate::rng::Rng::new(seed);
-        for place in 0..waiting.len() {
-            let ahead = rng.below(waiting.len().saturating_sub(place));
-            waiting.swap(place, place.saturating_add(ahead));
+        for index in 0..waiting.len() {
+            let offset = rng.below(waiting.len().saturating_sub(index));
+            waiting.swap(index, index.saturating_add(offset));
         }
-        Self { waiting, since: now, taken: 0 }
+        Self { waiting, created_at: now, popped_count: 0 }
     }
 
-    /// Whether no member is left.
+    /// Returns `true` if no members remain.
     pub fn is_empty(&self) -> bool {
         self.waiting.is_empty()
     }
 
-    /// Number of members left.
+    /// Returns the number of remaining members.
     pub fn len(&self) -> usize {
         self.waiting.len()
     }
 
-    /// The members left.
+    /// Iterates over the remaining members.
     pub fn iter(&self) -> impl Iterator<Item = (NodeId, A)> {
         self.waiting.iter().copied()
     }
 
     pub(crate) fn pop(&mut self) -> Option<(NodeId, A)> {
-        self.taken = self.taken.saturating_add(1);
+        self.popped_count = self.popped_count.saturating_add(1);
         self.waiting.pop_front()
     }
 
-    /// A list in its order, with the time from which it expires.
+    /// Restores a list without shuffling it. Its expiry is measured from `created_at`.
     #[cfg(feature = "internals")]
     #[doc(hidden)]
-    pub fn resumed(members: impl IntoIterator<Item = (NodeId, A)>, since: Instant) -> Self {
-        Self { waiting: members.into_iter().collect(), since, taken: 0 }
+    pub fn restore_unshuffled(
+        members: impl IntoIterator<Item = (NodeId, A)>,
+        created_at: Instant,
+    ) -> Self {
+        Self { waiting: members.into_iter().collect(), created_at, popped_count: 0 }
     }
 
     #[cfg(feature = "internals")]
     #[doc(hidden)]
-    pub fn since(&self) -> Instant {
-        self.since
+    pub fn created_at(&self) -> Instant {
+        self.created_at
     }
 
     #[cfg(feature = "internals")]
     #[doc(hidden)]
-    pub fn taken(&self) -> usize {
-        self.taken
+    pub fn popped_count(&self) -> usize {
+        self.popped_count
     }
 
     pub(crate) fn push(&mut self, id: NodeId, address: A) {
         self.waiting.push_back((id, address));
     }
 
-    /// Removes all members if the list is older than `time`.
-    pub(crate) fn expire(&mut self, time: Duration, now: Instant) {
-        if now.elapsed(self.since) >= time {
+    /// Removes all members if the list is at least `timeout` old.
+    pub(crate) fn clear_if_expired(&mut self, timeout: Duration, now: Instant) {
+        if now.duration_since(self.created_at) >= timeout {
             self.waiting.clear();
         }
     }
@@ -129,7 +141,7 @@ mod tests {
     type Record = SnapshotRecord<SocketAddr>;
 
     fn encoded(record: &Record) -> Vec<u8> {
-        let mut buffer = [0; SNAPSHOT_RECORD_LEN_MAX];
+        let mut buffer = [0; MAX_SNAPSHOT_RECORD_LEN];
         postcard::to_slice(record, &mut buffer).unwrap().to_vec()
     }
 

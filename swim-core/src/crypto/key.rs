@@ -1,4 +1,4 @@
-//! A key, and the cipher.
+//! The encryption key type and its XChaCha20-Poly1305 operations.
 
 use core::fmt;
 use core::hash::Hasher;
@@ -7,121 +7,125 @@ use chacha20poly1305::aead::inout::InOutBuf;
 use chacha20poly1305::{AeadInOut, KeyInit, XChaCha20Poly1305, XNonce};
 use zeroize::{Zeroize, ZeroizeOnDrop};
 
-use crate::crypto::secret::Secret;
+use crate::crypto::secret_hash::Secret;
 use crate::wire::{KeyId, TAG_LEN};
 
 /// Length of a [`Key`] in bytes.
 pub const KEY_LEN: usize = 32;
 
-/// Bytes of a nonce.
+/// Length of a nonce in bytes.
 pub(super) const NONCE_LEN: usize = 24;
 
-/// Bytes of the key of SipHash.
+/// Length of a SipHash key in bytes.
 const HASH_KEY_LEN: usize = 16;
 
-/// A nonce that no packet has: its timestamp is greater than the last valid one.
-const OWN_NONCE: [u8; NONCE_LEN] = [0xff; NONCE_LEN];
+/// The nonce used to derive the key ID and the hash key. No packet uses this nonce, because its
+/// timestamp field exceeds the last valid timestamp.
+const RESERVED_NONCE: [u8; NONCE_LEN] = [0xff; NONCE_LEN];
 
-/// A secret key that all members of a cluster share. It is overwritten when it is dropped, and
-/// never printed.
+/// A secret encryption key shared by all members of a cluster. The key is zeroized on drop and
+/// never appears in `Debug` output.
 ///
-/// Generate its 32 bytes with the random generator of the operating system. Do not derive them from
-/// a password.
+/// Generate the 32 key bytes with the operating system's random number generator. Do not derive
+/// them from a password.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Key {
-    secrets: Place,
+    material: KeyStorage,
     id: KeyId,
 }
 
-/// With a heap, secrets stay in place when a key is moved. A move would leave a copy that is never
-/// overwritten.
+/// With `alloc`, the key material is boxed so that it stays at one address when a [`Key`] is moved.
+/// Moving the bytes themselves would leave behind a copy that is never zeroized.
 #[cfg(feature = "alloc")]
-type Place = alloc::boxed::Box<Secrets>;
+type KeyStorage = alloc::boxed::Box<KeyMaterial>;
 #[cfg(not(feature = "alloc"))]
-type Place = Secrets;
+type KeyStorage = KeyMaterial;
 
 #[derive(Clone, Default, PartialEq, Eq)]
-struct Secrets {
+struct KeyMaterial {
     bytes: [u8; KEY_LEN],
-    /// The key of the hash for the synthetic bytes of nonces.
+    /// The key for the hash that computes the synthetic part of each nonce.
     hash_key: [u8; HASH_KEY_LEN],
 }
 
 impl Key {
-    /// The key with these bytes. Every value is accepted, even 32 zeros. Overwrite your copy of the
-    /// bytes when you no longer need it.
+    /// Creates a key from raw bytes. Any value is accepted, even all zeros. Zeroize your own copy
+    /// of the bytes once you no longer need it.
     pub fn new(mut bytes: [u8; KEY_LEN]) -> Self {
-        let mut key = Self { secrets: Place::default(), id: KeyId(0) };
-        key.secrets.bytes = bytes;
+        let mut key = Self { material: KeyStorage::default(), id: KeyId(0) };
+        key.material.bytes = bytes;
         bytes.zeroize();
-        // The tag of an empty text identifies the key and does not reveal it.
-        if let Some([a, b, c, d, ..]) = key.seal(&OWN_NONCE, b"key id", &mut []) {
+        // The authentication tag of an empty plaintext identifies the key without revealing it.
+        if let Some([a, b, c, d, ..]) = key.seal(&RESERVED_NONCE, b"key id", &mut []) {
             key.id = KeyId(u32::from_le_bytes([a, b, c, d]));
         }
-        // Encrypting zeros gives the key stream.
+        // Encrypting zeros yields the keystream.
         let mut hash_key = [0; HASH_KEY_LEN];
-        key.seal(&OWN_NONCE, &[], &mut hash_key);
-        key.secrets.hash_key = hash_key;
+        key.seal(&RESERVED_NONCE, &[], &mut hash_key);
+        key.material.hash_key = hash_key;
         hash_key.zeroize();
         key
     }
 
-    /// The id that names it in packets and messages. It does not reveal the key.
+    /// Returns the ID that identifies this key in packets and messages. The ID does not reveal the
+    /// key.
     ///
-    /// It consists of the first four bytes, little-endian, of the authentication tag of an empty
-    /// text with the associated data `key id` and a nonce of 24 bytes 255.
+    /// The ID is the first four bytes, read as little-endian, of the authentication tag for an
+    /// empty plaintext with the associated data `key id` and a nonce of 24 `0xff` bytes.
     pub const fn id(&self) -> KeyId {
         self.id
     }
 
-    /// The synthetic bytes of a nonce, as in RFC 5297: a keyed hash of the plaintext and of the
-    /// rest of the nonce. If a copied machine repeats salt and timestamp, different packets still
-    /// have different nonces.
-    pub(super) fn synthetic(&self, salt: u64, timestamp: u64, packet: &[u8]) -> u32 {
-        let mut hash = Secret::new(u128::from_le_bytes(self.secrets.hash_key)).hasher();
+    /// Computes the synthetic part of a nonce, as in RFC 5297 (SIV): a keyed hash of the plaintext,
+    /// the salt and the timestamp. Even if a cloned machine reuses a salt and timestamp, different
+    /// packets still get different nonces.
+    pub(super) fn synthetic_nonce_part(&self, salt: u64, timestamp: u64, packet: &[u8]) -> u32 {
+        let mut hash = Secret::new(u128::from_le_bytes(self.material.hash_key)).hasher();
         hash.write(&salt.to_le_bytes());
         hash.write(&timestamp.to_le_bytes());
         hash.write(packet);
         hash.finish() as u32
     }
 
-    /// Encrypts `text` in place and authenticates `clear` too. Returns the tag; `None` if the text
-    /// is longer than the cipher allows.
+    /// Encrypts `data` in place, and authenticates it together with `associated_data`. Returns the
+    /// authentication tag, or `None` if `data` is longer than the cipher allows.
     pub(super) fn seal(
         &self,
         nonce: &[u8; NONCE_LEN],
-        clear: &[u8],
-        text: &mut [u8],
+        associated_data: &[u8],
+        data: &mut [u8],
     ) -> Option<[u8; TAG_LEN]> {
-        let text = InOutBuf::from(text);
-        let tag = self.cipher().encrypt_inout_detached(&XNonce::from(*nonce), clear, text);
+        let data = InOutBuf::from(data);
+        let tag =
+            self.cipher().encrypt_inout_detached(&XNonce::from(*nonce), associated_data, data);
         tag.ok().map(Into::into)
     }
 
-    /// Decrypts `text` in place. If the tag does not match, returns false and leaves it unchanged.
+    /// Decrypts `data` in place. If the tag does not match, returns `false` and leaves `data`
+    /// unchanged.
     pub(super) fn open(
         &self,
         nonce: &[u8; NONCE_LEN],
-        clear: &[u8],
-        text: &mut [u8],
+        associated_data: &[u8],
+        data: &mut [u8],
         tag: [u8; TAG_LEN],
     ) -> bool {
         let (nonce, tag) = (XNonce::from(*nonce), tag.into());
-        self.cipher().decrypt_inout_detached(&nonce, clear, text.into(), &tag).is_ok()
+        self.cipher().decrypt_inout_detached(&nonce, associated_data, data.into(), &tag).is_ok()
     }
 
-    /// Decrypts the beginning of a text in place, without authentication.
-    pub(super) fn decrypt_unproven(&self, nonce: &[u8; NONCE_LEN], beginning: &mut [u8]) {
-        // A stream cipher: encrypting again decrypts.
-        self.seal(nonce, &[], beginning);
+    /// Decrypts a prefix of a ciphertext in place, without authenticating it.
+    pub(super) fn decrypt_unauthenticated(&self, nonce: &[u8; NONCE_LEN], prefix: &mut [u8]) {
+        // With a stream cipher, encrypting the ciphertext again decrypts it.
+        self.seal(nonce, &[], prefix);
     }
 
     fn cipher(&self) -> XChaCha20Poly1305 {
-        XChaCha20Poly1305::new((&self.secrets.bytes).into())
+        XChaCha20Poly1305::new((&self.material.bytes).into())
     }
 }
 
-impl Drop for Secrets {
+impl Drop for KeyMaterial {
     fn drop(&mut self) {
         self.bytes.zeroize();
         self.hash_key.zeroize();
@@ -158,13 +162,14 @@ mod tests {
     fn the_cipher_matches_the_draft() {
         let bytes = core::array::from_fn(|byte| 0x80 + byte as u8);
         let nonce = core::array::from_fn(|byte| 0x40 + byte as u8);
-        let clear = [0x50, 0x51, 0x52, 0x53, 0xc0, 0xc1, 0xc2, 0xc3, 0xc4, 0xc5, 0xc6, 0xc7];
-        let mut text = *b"Ladies and Gentlemen of the class of '99: If I could offer you only \
+        let associated_data =
+            [0x50, 0x51, 0x52, 0x53, 0xc0, 0xc1, 0xc2, 0xc3, 0xc4, 0xc5, 0xc6, 0xc7];
+        let mut data = *b"Ladies and Gentlemen of the class of '99: If I could offer you only \
             one tip for the future, sunscreen would be it.";
-        let plain = text;
+        let plain = data;
         let key = Key::new(bytes);
-        let tag = key.seal(&nonce, &clear, &mut text).unwrap();
-        assert_eq!(text[..4], [0xbd, 0x6d, 0x17, 0x9d]);
+        let tag = key.seal(&nonce, &associated_data, &mut data).unwrap();
+        assert_eq!(data[..4], [0xbd, 0x6d, 0x17, 0x9d]);
         assert_eq!(
             tag,
             [
@@ -172,10 +177,10 @@ mod tests {
                 0xcf, 0x49
             ]
         );
-        let encrypted = text;
-        assert!(!key.open(&nonce, &clear[1..], &mut text, tag), "other associated data");
-        assert_eq!(text, encrypted, "unchanged after a failure");
-        assert!(key.open(&nonce, &clear, &mut text, tag));
-        assert_eq!(text, plain);
+        let encrypted = data;
+        assert!(!key.open(&nonce, &associated_data[1..], &mut data, tag), "other associated data");
+        assert_eq!(data, encrypted, "unchanged after a failure");
+        assert!(key.open(&nonce, &associated_data, &mut data, tag));
+        assert_eq!(data, plain);
     }
 }

@@ -1,185 +1,204 @@
-//! The limits of hints and events about packets that cannot be decrypted, and events that wait.
+//! Rate limits for the key hints and events that undecryptable packets trigger, and the pending
+//! events.
 
 use crate::event::Event;
 use crate::member::NodeId;
 use crate::time::{Duration, Instant};
 use crate::wire::KeyId;
 
-/// Maximum number of hints per second to the senders of one share. A hint is an empty packet that
-/// tells the sender the time, or which key is in use.
+/// Maximum number of key hints per second for all senders in one bucket. A key hint is an empty
+/// packet that tells the sender the current time or which key is in use.
 ///
-/// Each kind of [`Sender`] has its own shares, so that no sender uses up the hints of others. A
-/// hint is shorter than the packet it answers: the limit saves computing time, not bandwidth.
-const HINTS_PER_SHARE_MAX: u8 = 8;
+/// Each [`SenderTrustLevel`] has its own buckets, so that senders at one level cannot use up the
+/// hints of another level. A hint is shorter than the packet that triggers it, so this limit saves
+/// CPU time rather than bandwidth.
+const MAX_HINTS_PER_BUCKET: u8 = 8;
 
-/// Number of shares. The source address selects one.
-const SHARES: usize = 32;
+/// Number of rate limit buckets. The source address determines the bucket.
+const BUCKETS: usize = 32;
 
-/// Minimum time between two equal events.
-const INTERVAL: Duration = Duration::from_secs(10);
+/// Minimum interval between two identical events.
+const EVENT_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Number of keys that are reported within [`INTERVAL`]. Further ones are not reported.
-const KEYS_REPORTED_MAX: usize = 4;
+/// Maximum number of unknown keys reported per [`EVENT_INTERVAL`]. Any further keys are not
+/// reported.
+const MAX_KEYS_REPORTED: usize = 4;
 
-/// Minimum time between two events about different keys.
-const KEY_INTERVAL: Duration = Duration::from_secs(1);
+/// Minimum interval between two events about different keys.
+const KEY_EVENT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// What is known about the sender of a rejected packet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Sender {
-    /// The sender has, or had, the key.
+pub(crate) enum SenderTrustLevel {
+    /// The sender has the key, or had it in the past.
     Keyholder,
-    /// The packet comes from the address of a known member, or of a seed that was asked. An
-    /// attacker must forge addresses to be taken for one.
+    /// The packet comes from the address of a known member, or of a seed with an outstanding join
+    /// request. An attacker would have to spoof its source address to be classified as known.
     Known,
     /// Any other node.
     Unknown,
 }
 
-/// The limits of hints and events about packets that cannot be decrypted, and pending events.
-pub(crate) struct KeyMismatch<A> {
-    keyholders: Hints,
-    known: ReportLimit<A>,
-    unknown: ReportLimit<A>,
-    /// The key of a node that cannot decrypt the packets of this one, and its address.
-    pub packets_rejected: Once<(KeyId, A)>,
-    /// The address of a node that sends unencrypted packets, which this node rejects.
-    pub cleartext_rejected: Once<A>,
-    /// By how many seconds a packet has set the shared time ahead of this node's clock, and its
-    /// sender.
-    pub clock_unreported: Option<(u32, NodeId)>,
+/// Rate-limits the key hints and events that undecryptable packets trigger, and holds the pending
+/// events.
+pub(crate) struct KeyMismatchTracker<A> {
+    keyholders: KeyHintRateLimiter,
+    known: SenderRateLimits<A>,
+    unknown: SenderRateLimits<A>,
+    /// The key ID and address of a peer that cannot decrypt the local node's packets.
+    pub packets_rejected: ThrottledEvent<(KeyId, A)>,
+    /// The address of a peer whose unencrypted packets the local node rejects.
+    pub cleartext_rejected: ThrottledEvent<A>,
+    /// The number of seconds by which a packet moved the shared time ahead of the local clock, and
+    /// the sender of that packet.
+    pub pending_clock_behind: Option<(u32, NodeId)>,
 }
 
-impl<A: Copy> KeyMismatch<A> {
+impl<A: Copy> KeyMismatchTracker<A> {
     pub(crate) fn new() -> Self {
         Self {
-            keyholders: Hints::default(),
-            known: ReportLimit::new(),
-            unknown: ReportLimit::new(),
-            packets_rejected: Once::new(),
-            cleartext_rejected: Once::new(),
-            clock_unreported: None,
+            keyholders: KeyHintRateLimiter::default(),
+            known: SenderRateLimits::new(),
+            unknown: SenderRateLimits::new(),
+            packets_rejected: ThrottledEvent::new(),
+            cleartext_rejected: ThrottledEvent::new(),
+            pending_clock_behind: None,
         }
     }
 
-    /// The node at `from` uses a key that this node does not have.
-    pub(crate) fn note_key(&mut self, key: KeyId, from: A, sender: Sender, now: Instant) {
+    /// Records that the node at `from` uses a key that the local node does not have.
+    pub(crate) fn record_unknown_key(
+        &mut self,
+        key: KeyId,
+        from: A,
+        sender: SenderTrustLevel,
+        now: Instant,
+    ) {
         let limit = match sender {
-            Sender::Known | Sender::Keyholder => &mut self.known,
-            Sender::Unknown => &mut self.unknown,
+            SenderTrustLevel::Known | SenderTrustLevel::Keyholder => &mut self.known,
+            SenderTrustLevel::Unknown => &mut self.unknown,
         };
-        limit.note(key, from, now);
+        limit.record_unknown_key(key, from, now);
     }
 
-    /// Whether one more hint is allowed. `share` selects the share.
-    pub(crate) fn take_hint(&mut self, sender: Sender, share: usize, now: Instant) -> bool {
+    /// Takes one key hint from the rate limit of `bucket`. Returns `false` if the limit has been
+    /// reached.
+    pub(crate) fn try_acquire_key_hint(
+        &mut self,
+        sender: SenderTrustLevel,
+        bucket: usize,
+        now: Instant,
+    ) -> bool {
         let hints = match sender {
-            Sender::Keyholder => &mut self.keyholders,
-            Sender::Known => &mut self.known.hints,
-            Sender::Unknown => &mut self.unknown.hints,
+            SenderTrustLevel::Keyholder => &mut self.keyholders,
+            SenderTrustLevel::Known => &mut self.known.hints,
+            SenderTrustLevel::Unknown => &mut self.unknown.hints,
         };
-        hints.take(share, now)
+        hints.try_acquire(bucket, now)
     }
 
     pub(crate) fn pop_event(&mut self) -> Option<Event<A>> {
-        let unknown_key = self.known.unreported.take().or_else(|| self.unknown.unreported.take());
+        let unknown_key =
+            self.known.pending_event.take().or_else(|| self.unknown.pending_event.take());
         if let Some((key_id, from)) = unknown_key {
             return Some(Event::UnknownKey { key_id, from });
         }
-        // Only a node with keys has the other events.
+        // The remaining events can only occur on a node that has keys.
         if !cfg!(feature = "crypto") {
             return None;
         }
-        if let Some((seconds, id)) = self.clock_unreported.take() {
+        if let Some((seconds, id)) = self.pending_clock_behind.take() {
             return Some(Event::ClockBehind { seconds, id });
         }
-        if let Some((key_id, from)) = self.packets_rejected.unreported.take() {
+        if let Some((key_id, from)) = self.packets_rejected.pending_event.take() {
             return Some(Event::PacketsRejected { key_id, from });
         }
-        self.cleartext_rejected.unreported.take().map(|from| Event::CleartextRejected { from })
+        self.cleartext_rejected.pending_event.take().map(|from| Event::CleartextRejected { from })
     }
 
     pub(crate) const fn has_event(&self) -> bool {
-        self.known.unreported.is_some()
-            || self.unknown.unreported.is_some()
+        self.known.pending_event.is_some()
+            || self.unknown.pending_event.is_some()
             || cfg!(feature = "crypto")
-                && (self.packets_rejected.unreported.is_some()
-                    || self.cleartext_rejected.unreported.is_some()
-                    || self.clock_unreported.is_some())
+                && (self.packets_rejected.pending_event.is_some()
+                    || self.cleartext_rejected.pending_event.is_some()
+                    || self.pending_clock_behind.is_some())
     }
 }
 
-/// The number of hints in the current second, for each share.
+/// Counts the key hints sent in the current second, per bucket.
 #[derive(Default)]
-struct Hints {
-    second: u32,
-    given: [u8; SHARES],
+struct KeyHintRateLimiter {
+    current_second: u32,
+    sent: [u8; BUCKETS],
 }
 
-impl Hints {
-    fn take(&mut self, share: usize, now: Instant) -> bool {
-        if self.second != second(now) {
-            (self.second, self.given) = (second(now), [0; SHARES]);
+impl KeyHintRateLimiter {
+    fn try_acquire(&mut self, bucket: usize, now: Instant) -> bool {
+        if self.current_second != whole_seconds(now) {
+            (self.current_second, self.sent) = (whole_seconds(now), [0; BUCKETS]);
         }
-        let Some(given) = self.given.get_mut(share % SHARES) else { return false };
-        let is_left = *given < HINTS_PER_SHARE_MAX;
-        *given = given.saturating_add(is_left.into());
-        is_left
+        let Some(sent) = self.sent.get_mut(bucket % BUCKETS) else { return false };
+        let is_allowed = *sent < MAX_HINTS_PER_BUCKET;
+        *sent = sent.saturating_add(is_allowed.into());
+        is_allowed
     }
 }
 
-/// The limits of hints and events for one kind of sender.
-struct ReportLimit<A> {
-    hints: Hints,
-    /// The last keys that were reported, and the second until which each is not reported again.
-    reported: [(KeyId, u32); KEYS_REPORTED_MAX],
+/// The rate limits on key hints and unknown-key events for one kind of sender.
+struct SenderRateLimits<A> {
+    hints: KeyHintRateLimiter,
+    /// The most recently reported keys, each with the time in seconds until which further reports
+    /// are suppressed.
+    reported: [(KeyId, u32); MAX_KEYS_REPORTED],
     quiet_until: Instant,
-    unreported: Option<(KeyId, A)>,
+    pending_event: Option<(KeyId, A)>,
 }
 
-impl<A> ReportLimit<A> {
+impl<A> SenderRateLimits<A> {
     fn new() -> Self {
         Self {
-            hints: Hints::default(),
-            reported: [(KeyId(0), 0); KEYS_REPORTED_MAX],
+            hints: KeyHintRateLimiter::default(),
+            reported: [(KeyId(0), 0); MAX_KEYS_REPORTED],
             quiet_until: Instant::ZERO,
-            unreported: None,
+            pending_event: None,
         }
     }
 
-    fn note(&mut self, key: KeyId, from: A, now: Instant) {
+    fn record_unknown_key(&mut self, key: KeyId, from: A, now: Instant) {
         let mut reported = self.reported.iter();
-        let is_reported = reported.any(|&(known, until)| known == key && second(now) < until);
-        if is_reported || now < self.quiet_until || self.unreported.is_some() {
+        let is_reported =
+            reported.any(|&(known, until)| known == key && whole_seconds(now) < until);
+        if is_reported || now < self.quiet_until || self.pending_event.is_some() {
             return;
         }
-        let free = self.reported.iter_mut().find(|(_, until)| *until <= second(now));
+        let free = self.reported.iter_mut().find(|(_, until)| *until <= whole_seconds(now));
         let Some(free) = free else { return };
-        *free = (key, second(now.after(INTERVAL)));
-        self.quiet_until = now.after(KEY_INTERVAL);
-        self.unreported = Some((key, from));
+        *free = (key, whole_seconds(now.saturating_add(EVENT_INTERVAL)));
+        self.quiet_until = now.saturating_add(KEY_EVENT_INTERVAL);
+        self.pending_event = Some((key, from));
     }
 }
 
-fn second(now: Instant) -> u32 {
-    u32::try_from(now.elapsed(Instant::ZERO).as_secs()).unwrap_or(u32::MAX)
+fn whole_seconds(now: Instant) -> u32 {
+    u32::try_from(now.duration_since(Instant::ZERO).as_secs()).unwrap_or(u32::MAX)
 }
 
-/// An event that is reported at most once in [`INTERVAL`].
-pub(crate) struct Once<T> {
+/// An event that is emitted at most once per [`EVENT_INTERVAL`].
+pub(crate) struct ThrottledEvent<T> {
     quiet_until: Instant,
-    unreported: Option<T>,
+    pending_event: Option<T>,
 }
 
-impl<T> Once<T> {
+impl<T> ThrottledEvent<T> {
     const fn new() -> Self {
-        Self { quiet_until: Instant::ZERO, unreported: None }
+        Self { quiet_until: Instant::ZERO, pending_event: None }
     }
 
-    pub(crate) fn note(&mut self, event: T, now: Instant) {
+    pub(crate) fn record(&mut self, event: T, now: Instant) {
         if now >= self.quiet_until {
-            self.unreported = Some(event);
-            self.quiet_until = now.after(INTERVAL);
+            self.pending_event = Some(event);
+            self.quiet_until = now.saturating_add(EVENT_INTERVAL);
         }
     }
 }
@@ -187,9 +206,9 @@ impl<T> Once<T> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use Sender::{Keyholder, Known, Unknown};
+    use SenderTrustLevel::{Keyholder, Known, Unknown};
 
-    fn reported_keys(key_mismatch: &mut KeyMismatch<u16>) -> Vec<(u32, u16)> {
+    fn reported_keys(key_mismatch: &mut KeyMismatchTracker<u16>) -> Vec<(u32, u16)> {
         std::iter::from_fn(|| key_mismatch.pop_event())
             .map(|event| match event {
                 Event::UnknownKey { key_id, from } => (key_id.0, from),
@@ -200,12 +219,12 @@ mod tests {
 
     #[test]
     fn a_key_is_reported_once_in_ten_seconds_and_does_not_hide_another() {
-        let mut key_mismatch = KeyMismatch::new();
+        let mut key_mismatch = KeyMismatchTracker::new();
         let at = |seconds: u64| Instant::from_secs(100 + seconds);
         let mut reported = Vec::new();
         for second in 0..20 {
             for key in [7, 8] {
-                key_mismatch.note_key(KeyId(key), 1u16, Unknown, at(second));
+                key_mismatch.record_unknown_key(KeyId(key), 1u16, Unknown, at(second));
             }
             let keys = reported_keys(&mut key_mismatch);
             reported.extend(keys.into_iter().map(|(key, _)| (second, key)));
@@ -214,43 +233,49 @@ mod tests {
     }
 
     #[test]
-    fn invented_keys_do_not_hide_those_of_known_members() {
-        let mut key_mismatch = KeyMismatch::new();
+    fn fake_keys_do_not_hide_those_of_known_members() {
+        let mut key_mismatch = KeyMismatchTracker::new();
         let start = Instant::from_secs(100);
-        let (mut invented, mut known) = (0, 0);
+        let (mut fake, mut known) = (0, 0);
         for tenth in 0..200 {
-            let now = start.after(Duration::from_millis(100).times(tenth));
-            key_mismatch.note_key(KeyId(1_000 + tenth), 66u16, Unknown, now);
-            key_mismatch.note_key(KeyId(5), 2, Known, now);
+            let now = start.saturating_add(Duration::from_millis(100).saturating_mul(tenth));
+            key_mismatch.record_unknown_key(KeyId(1_000 + tenth), 66u16, Unknown, now);
+            key_mismatch.record_unknown_key(KeyId(5), 2, Known, now);
             for (_, from) in reported_keys(&mut key_mismatch) {
-                *if from == 66 { &mut invented } else { &mut known } += 1;
+                *if from == 66 { &mut fake } else { &mut known } += 1;
             }
         }
-        assert_eq!((invented, known), (2 * KEYS_REPORTED_MAX, 2));
+        assert_eq!((fake, known), (2 * MAX_KEYS_REPORTED, 2));
     }
 
     #[test]
     fn each_kind_of_sender_has_its_own_hints() {
-        let mut key_mismatch = KeyMismatch::<u16>::new();
+        let mut key_mismatch = KeyMismatchTracker::<u16>::new();
         let now = Instant::from_secs(100);
         for sender in [Unknown, Known, Keyholder] {
-            for share in [3, 4, 4 + SHARES] {
-                let taken = (0..100).filter(|_| key_mismatch.take_hint(sender, share, now)).count();
-                let is_first = share < SHARES;
-                assert_eq!(taken, if is_first { 8 } else { 0 }, "{sender:?}, share {share}");
+            for bucket in [3, 4, 4 + BUCKETS] {
+                let taken = (0..100)
+                    .filter(|_| key_mismatch.try_acquire_key_hint(sender, bucket, now))
+                    .count();
+                let is_first = bucket < BUCKETS;
+                assert_eq!(taken, if is_first { 8 } else { 0 }, "{sender:?}, share {bucket}");
             }
         }
-        assert!(key_mismatch.take_hint(Unknown, 3, now.after(Duration::from_secs(1))));
+        assert!(key_mismatch.try_acquire_key_hint(
+            Unknown,
+            3,
+            now.saturating_add(Duration::from_secs(1))
+        ));
     }
 
     #[test]
     fn other_events_are_reported_once_in_ten_seconds() {
-        let mut key_mismatch = KeyMismatch::new();
+        let mut key_mismatch = KeyMismatchTracker::new();
         let mut reported = Vec::new();
         for second in 0..12 {
             let now = Instant::from_secs(100 + second);
-            key_mismatch.packets_rejected.note((KeyId(5), 2u16), now);
-            key_mismatch.cleartext_rejected.note(3, now);
+            key_mismatch.packets_rejected.record((KeyId(5), 2u16), now);
+            key_mismatch.cleartext_rejected.record(3, now);
             assert_eq!(key_mismatch.has_event(), second % 10 == 0);
             reported.extend(std::iter::from_fn(|| key_mismatch.pop_event()));
         }

@@ -1,84 +1,89 @@
-//! Encryption of packets with keys that all members share.
+//! Packet encryption with symmetric keys shared by all members.
 //!
-//! XChaCha20-Poly1305 (RFC 8439; draft-irtf-cfrg-xchacha) encrypts a packet in place. It encrypts
-//! everything after the header, and authenticates header and label too.
+//! Packets are encrypted in place with XChaCha20-Poly1305 (RFC 8439; draft-irtf-cfrg-xchacha).
+//! Everything after the header is encrypted, and the header and label are authenticated as well.
 //!
-//! No two packets may have the same nonce. It contains the sender's id, a salt that is different in
-//! each run, the timestamp (seconds with a counter), and a keyed hash of the packet, in case a
-//! copied machine repeats the rest: see `WIRE.md`. The timestamps follow a time that all members
-//! share, one for each key. So replayed packets are recognized without synchronized clocks.
+//! No two packets may use the same nonce. A nonce consists of the sender's ID, a salt that differs
+//! for each run, a timestamp (seconds plus a counter), and a keyed hash of the packet in case a
+//! cloned machine repeats the other fields (see `WIRE.md`). Timestamps follow a cluster-wide shared
+//! time, kept separately for each key, so replayed packets are detected without synchronized
+//! clocks.
 //!
-//! Without the feature `crypto`, packets are sent and received unencrypted.
+//! Without the `crypto` feature, packets are sent and received unencrypted.
 
 pub(crate) mod cookie;
 #[cfg(feature = "crypto")]
 mod key;
+#[cfg(feature = "crypto")]
+mod key_file;
 pub(crate) mod key_mismatch;
 #[cfg(feature = "crypto")]
-mod key_text;
+mod key_ring;
+#[cfg(feature = "crypto")]
+mod nonce_timestamps;
 #[cfg_attr(not(feature = "crypto"), path = "no_crypto.rs")]
 mod packet_crypto;
-#[cfg(feature = "crypto")]
-mod ring;
-pub(crate) mod secret;
-#[cfg(feature = "crypto")]
-mod timestamp;
+pub(crate) mod secret_hash;
 
 #[cfg(feature = "crypto")]
 pub use key::{KEY_LEN, Key};
 #[cfg(feature = "crypto")]
-pub use key_text::KeyTextError;
+pub use key_file::KeyTextError;
+#[cfg(feature = "crypto")]
+pub use key_ring::{KeyError, KeyRing, MAX_KEYS};
+#[cfg(feature = "crypto")]
+pub use nonce_timestamps::{NonceParams, REPLAY_WINDOW};
 #[cfg(feature = "crypto")]
 pub use packet_crypto::EncryptionMode;
 pub use packet_crypto::PacketCrypto;
-#[cfg(feature = "crypto")]
-pub use ring::{KEYS_MAX, KeyError, KeyRing};
-#[cfg(feature = "crypto")]
-pub use timestamp::{Nonces, REPLAY_WINDOW};
 
 use crate::member::NodeId;
 use crate::wire::{Header, KeyId, PacketNumber, ParseError};
 
-use key_mismatch::KeyMismatch;
-use secret::Secret;
+use key_mismatch::KeyMismatchTracker;
+use secret_hash::Secret;
 
-/// What keeps packets secret, and answers unpredictable.
-pub(crate) struct Crypto<A> {
+/// A node's cryptographic state: packet encryption, key mismatch tracking, and the secret behind
+/// cookies and sequence numbers.
+pub(crate) struct CryptoState<A> {
     pub packets: PacketCrypto,
-    pub mismatch: KeyMismatch<A>,
+    pub mismatch: KeyMismatchTracker<A>,
     pub secret: Secret,
 }
 
-impl<A: Copy + PartialEq> Crypto<A> {
-    /// Packets in clear, until there are keys.
+impl<A: Copy + PartialEq> CryptoState<A> {
+    /// Creates the state without keys. Packets are sent unencrypted until keys are set.
     pub(crate) fn new(secret: Secret) -> Self {
-        Self { packets: Default::default(), mismatch: KeyMismatch::new(), secret }
+        Self { packets: Default::default(), mismatch: KeyMismatchTracker::new(), secret }
     }
 }
 
 /// A decrypted packet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Decrypted<'b> {
+pub struct DecryptedPacket<'b> {
     /// The plaintext.
     pub packet: &'b [u8],
-    /// Its number and the key that encrypted it; `None` if it arrived unencrypted.
+    /// The packet number and the ID of the key that encrypted the packet, or `None` if it arrived
+    /// unencrypted.
     pub number: Option<PacketNumber>,
-    /// By how many seconds it has moved the shared time ahead of this node's clock, if that is new
-    /// and exceeds the replay window; and its sender.
-    pub ahead: Option<(u32, NodeId)>,
+    /// The number of seconds by which the packet moved the shared time ahead of the local clock,
+    /// and the packet's sender. Set only if the jump is new and exceeds the replay window.
+    pub clock_jump: Option<(u32, NodeId)>,
 }
 
-/// Why a packet was rejected. A [`Header`] here is not authenticated: any node can write it.
+/// The reason why a packet was rejected. Any [`Header`] in this error is unauthenticated and may be
+/// forged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[cfg_attr(not(feature = "crypto"), expect(dead_code, reason = "needs keys"))]
 pub enum DecryptionError {
-    /// The unencrypted part is malformed.
+    /// The unencrypted part of the packet is malformed.
     Malformed(ParseError),
     /// The packet is not encrypted.
     Cleartext(Header),
-    /// This node does not have the key.
+    /// The packet is encrypted with a key that the local node does not have.
     UnknownKey(KeyId, Header),
-    /// The authentication failed: it was changed, or not encrypted with that key.
+    /// Authentication failed: the packet was modified, or was not encrypted with the key that it
+    /// names.
     Forged,
     /// The packet is authentic, but older than the replay window.
     Stale(KeyId, Header),

@@ -1,37 +1,39 @@
-//! [`PacketCrypto`] without the feature `crypto`: packets are sent and received unencrypted.
+//! The [`PacketCrypto`] stub for builds without the `crypto` feature: packets are sent and received
+//! unencrypted.
 
 use crate::time::{Duration, Instant};
 use crate::wire::{KeyId, OuterHeader};
 
-use super::{Decrypted, DecryptionError};
+use super::{DecryptedPacket, DecryptionError};
 
-/// Leaves packets as they are.
+/// A no-op implementation that passes packets through unchanged.
 #[derive(Default)]
 pub struct PacketCrypto;
 
 impl PacketCrypto {
-    /// The key that encrypts packets: none.
-    pub const fn primary(&self) -> Option<KeyId> {
+    /// Always returns `None`, because no key is used to encrypt packets.
+    pub const fn primary_key_id(&self) -> Option<KeyId> {
         None
     }
 
-    /// Minimum time for which dead members are remembered: without encryption, recorded packets
-    /// cannot be recognized anyway.
-    pub const fn memory_min(&self) -> Duration {
+    /// Returns zero. Without encryption, replayed packets cannot be detected anyway, so tombstones
+    /// need no minimum lifetime.
+    pub const fn min_tombstone_timeout(&self) -> Duration {
         Duration::ZERO
     }
 
-    /// Whether unencrypted packets are rejected: never.
+    /// Always returns `false`, because unencrypted packets are accepted.
     pub const fn requires_encryption(&self) -> bool {
         false
     }
 
-    /// Returns the key that a packet needs.
+    /// Always fails. The error says whether the packet is malformed, is unencrypted, or needs a
+    /// key.
     pub fn decrypt<'b>(
         &mut self,
         bytes: &'b mut [u8],
         _: Instant,
-    ) -> Result<Decrypted<'b>, DecryptionError> {
+    ) -> Result<DecryptedPacket<'b>, DecryptionError> {
         Err(match OuterHeader::read(bytes)? {
             OuterHeader::Cleartext(header) => DecryptionError::Cleartext(header),
             OuterHeader::Encrypted { envelope, header, .. } => {
@@ -40,12 +42,12 @@ impl PacketCrypto {
         })
     }
 
-    /// The part of `buffer` for the unencrypted packet.
-    pub fn room<'b>(&self, buffer: &'b mut [u8]) -> Option<&'b mut [u8]> {
+    /// Returns all of `buffer`, because no space is needed for encryption.
+    pub fn plaintext_buffer<'b>(&self, buffer: &'b mut [u8]) -> Option<&'b mut [u8]> {
         Some(buffer)
     }
 
-    /// Does nothing.
+    /// Leaves the packet unchanged, and returns its length.
     pub fn encrypt(
         &mut self,
         _: &mut [u8],
@@ -56,12 +58,12 @@ impl PacketCrypto {
         Some(len)
     }
 
-    /// The beginning of a packet, if it is not encrypted.
-    pub fn decrypt_beginning<'b>(&self, beginning: &'b mut [u8]) -> Option<&'b [u8]> {
-        matches!(OuterHeader::read(beginning), Ok(OuterHeader::Cleartext(_))).then_some(beginning)
+    /// Returns the packet prefix unchanged if it is unencrypted, or `None` otherwise.
+    pub fn decrypt_truncated_packet<'b>(&self, prefix: &'b mut [u8]) -> Option<&'b [u8]> {
+        matches!(OuterHeader::read(prefix), Ok(OuterHeader::Cleartext(_))).then_some(prefix)
     }
 
-    /// Bytes that encryption adds.
+    /// Returns 0, because there is no encryption overhead.
     pub const fn overhead_len(&self) -> usize {
         0
     }

@@ -1,57 +1,65 @@
-//! Which member to probe in which protocol period (R1).
+//! The cluster-wide protocol period number, which determines the member to probe in each period
+//! (R1).
 //!
-//! All members are sorted by the hash of their id. In each period, every member probes the member
-//! at the same offset after itself. So every member is probed exactly once in every period: a
-//! cyclic shift is a permutation, whatever its length. With random targets, one crashed member in
-//! seven is not probed for more than two periods (SWIM section 3.1).
+//! Members are sorted by the hash of their ID. In each period, every member probes the member at
+//! the same offset from itself. A cyclic shift by any offset is a permutation, so every member is
+//! probed exactly once per period. With random targets, one in seven crashed members would go
+//! unprobed for more than two periods (SWIM section 3.1).
 //!
-//! Where member tables differ, or hold only part of the cluster, targets are as good as random.
+//! If member tables differ, or hold only part of the cluster, target selection is effectively
+//! random.
 //!
-//! An attacker that chooses the period numbers of nodes also chooses their targets, and could keep
-//! all probes away from a crashed member. So a node whose number was changed by others selects its
-//! targets at random for a while.
+//! An attacker who controls the nodes' period numbers also controls their probe targets, and could
+//! steer all probes away from a crashed member. As a defense, a node picks random targets for a
+//! while after other members have changed its period number.
 
 use crate::member::NodeId;
 
-/// A jump by more periods, which is more than an hour at one period a second, is reported. The node
-/// follows it all the same: the number itself does not matter, only that all members agree on it.
-const PERIODS_AHEAD_MAX: u16 = 4_096;
+/// A forward jump by more than this many periods (over an hour at one period per second) is
+/// reported. The node still follows the jump, because all that matters is that members agree on the
+/// number.
+const MAX_PERIODS_AHEAD: u16 = 4_096;
 
-/// Periods in which a node does not use the period number for its targets, after others have
-/// changed the number. Long enough that an attacker who changes the number of one node after the
-/// other leaves many nodes that select their own targets.
-const OWN_TARGETS_PERIODS: u8 = 32;
+/// Number of periods for which a node picks random targets after other members have changed its
+/// period number. This is long enough that, if an attacker changes the number on one node after
+/// another, many nodes are picking random targets at the same time.
+const RANDOM_TARGET_PERIODS: u8 = 32;
 
-/// Periods after a start or a stall in which a node still learns the number. The packets that it
-/// reads first have waited as long as the stall lasted, and two members must have reached a number.
+/// Number of periods after startup or a stall during which a node is still learning the period
+/// number. Learning takes time because the first packets read after a stall carry outdated numbers,
+/// and because two members must confirm a new number.
 const LEARNING_PERIODS: u8 = 16;
 
-/// The protocol period of the cluster: 1 to 65 535, then 1 again. 0 means none.
+/// The cluster-wide protocol period number. It counts from 1 to 65,535 and then wraps to 1. Zero
+/// means no period.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct PeriodNumber {
-    /// The period this node is in, for the header of packets; 0 before the first one.
+pub(crate) struct PeriodSynchronizer {
+    /// The local node's current period, which is sent in packet headers. Zero before the first
+    /// period.
     pub current: u16,
     /// The latest period that two members have reached.
     latest: u16,
-    /// A later one that only this member has announced.
+    /// A later period that so far only the member `claimed_by` has announced.
     claimed: u16,
     claimed_by: NodeId,
-    /// Periods left in which the node still learns the number.
-    learning: u8,
-    /// Periods left in which the number selects no target.
-    own_targets: u8,
+    /// How many more periods the node spends learning the period number.
+    learning_periods_left: u8,
+    /// How many more periods the node picks random targets instead of using the period number.
+    random_periods_left: u8,
 }
 
-impl PeriodNumber {
-    /// Before the first period: the node adopts any period it receives.
+impl PeriodSynchronizer {
+    /// Creates the state before the first period, in which the node adopts any period number it
+    /// receives.
     #[cfg_attr(target_pointer_width = "32", inline(never))]
     pub(crate) fn new() -> Self {
-        Self { learning: LEARNING_PERIODS, ..Self::default() }
+        Self { learning_periods_left: LEARNING_PERIODS, ..Self::default() }
     }
 
-    /// Takes in the period of another node, and the member that it is. The latest one that two
-    /// members have reached counts: otherwise a single one could choose the targets of all others.
-    /// Returns false if the period is more than [`PERIODS_AHEAD_MAX`] ahead.
+    /// Records a period number received from another node. `member` is the sender's ID, if the
+    /// sender is a member. A later period is adopted only once two members have reached it, so that
+    /// a single member cannot choose the targets of all the others. Returns `false` if the period
+    /// is more than [`MAX_PERIODS_AHEAD`] ahead.
     pub(crate) fn observe(&mut self, period: u16, member: Option<NodeId>) -> bool {
         if self.latest == 0 {
             self.latest = period;
@@ -60,7 +68,7 @@ impl PeriodNumber {
         let Some(by) = member.filter(|_| period != 0 && is_later(period, self.latest)) else {
             return true;
         };
-        let is_far = period.wrapping_sub(self.latest) > PERIODS_AHEAD_MAX;
+        let is_far = period.wrapping_sub(self.latest) > MAX_PERIODS_AHEAD;
         let is_claimed = is_later(self.claimed, self.latest);
         if is_claimed && by != self.claimed_by {
             let is_latest = is_later(period, self.claimed);
@@ -73,8 +81,9 @@ impl PeriodNumber {
         !is_far
     }
 
-    /// Begins the next period, or the latest one that others have begun. Clocks differ in phase, so
-    /// some members begin each period first; the others must not skip a period to keep up.
+    /// Advances to the next period, or to the latest period that other members have started.
+    /// Members start their periods at different moments, so a node that is only slightly behind
+    /// must not skip a period to catch up.
     pub(crate) const fn advance(&mut self) {
         let next = match self.current.wrapping_add(1) {
             0 => 1,
@@ -82,20 +91,21 @@ impl PeriodNumber {
         };
         let behind = self.latest.wrapping_sub(next);
         let follow = self.latest != 0 && (self.current == 0 || behind <= u16::MAX / 2);
-        let is_changed = follow && self.learning == 0 && behind != 0;
-        self.learning = self.learning.saturating_sub(1);
-        self.own_targets = match is_changed {
-            true => OWN_TARGETS_PERIODS,
-            false => self.own_targets.saturating_sub(1),
+        let is_changed = follow && self.learning_periods_left == 0 && behind != 0;
+        self.learning_periods_left = self.learning_periods_left.saturating_sub(1);
+        self.random_periods_left = match is_changed {
+            true => RANDOM_TARGET_PERIODS,
+            false => self.random_periods_left.saturating_sub(1),
         };
         self.current = if follow { self.latest } else { next };
         self.latest = self.current;
     }
 
-    /// The offset from each member to its target among `live` members: 1 to `live` - 1. `None` if
-    /// this node is alone, or if others have changed the number lately.
-    pub(crate) fn target_offset(self, live: usize) -> Option<usize> {
-        if self.own_targets > 0 {
+    /// Returns the offset from each member to its probe target, in the range `1..live`, where
+    /// `live` is the number of live members. Returns `None` if the local node is alone, or if other
+    /// members have recently changed the period number.
+    pub(crate) fn probe_target_offset(self, live: usize) -> Option<usize> {
+        if self.random_periods_left > 0 {
             return None;
         }
         let others = u64::try_from(live).ok()?.checked_sub(1)?;
@@ -105,7 +115,7 @@ impl PeriodNumber {
     }
 }
 
-/// Compares serial numbers.
+/// Returns whether `period` is later than `other` in serial number arithmetic.
 const fn is_later(period: u16, other: u16) -> bool {
     let ahead = period.wrapping_sub(other);
     ahead != 0 && ahead <= u16::MAX / 2
@@ -115,9 +125,10 @@ const fn is_later(period: u16, other: u16) -> bool {
 mod tests {
     use super::*;
 
-    /// The period that follows `current` if two members announce each of the `received`.
+    /// Returns the period that follows `current` if two members announce each period in `received`.
     fn next(current: u16, received: &[u16]) -> u16 {
-        let mut number = PeriodNumber { current, latest: current, ..PeriodNumber::new() };
+        let mut number =
+            PeriodSynchronizer { current, latest: current, ..PeriodSynchronizer::new() };
         for (&received, by) in received.iter().flat_map(|received| [(received, 1), (received, 2)]) {
             number.observe(received, Some(NodeId::new(by)));
         }
@@ -137,16 +148,16 @@ mod tests {
 
     #[test]
     fn a_jump_is_reported() {
-        let mut number = PeriodNumber { current: 5, latest: 5, ..PeriodNumber::new() };
+        let mut number = PeriodSynchronizer { current: 5, latest: 5, ..PeriodSynchronizer::new() };
         let by = Some(NodeId::new(1));
         assert!([6, 4, 4_101].iter().all(|&period| number.observe(period, by)));
         assert!(!number.observe(20_000, by));
-        assert!(PeriodNumber::new().observe(20_000, by), "no period to compare with");
+        assert!(PeriodSynchronizer::new().observe(20_000, by), "no period to compare with");
     }
 
     #[test]
     fn a_period_that_one_member_announces_moves_no_other() {
-        let mut number = PeriodNumber { current: 5, latest: 5, ..PeriodNumber::new() };
+        let mut number = PeriodSynchronizer { current: 5, latest: 5, ..PeriodSynchronizer::new() };
         for (expected, claims) in [(6, [9, 8]), (7, [7, 20]), (8, [60, 9])] {
             for period in claims {
                 number.observe(period, Some(NodeId::new(1)));
@@ -161,30 +172,30 @@ mod tests {
         assert_eq!(number.current, 10, "another one is there too");
     }
 
-    /// Two others announce a period, and the next one begins. Returns whether the period number
+    /// Lets two other members announce `period`, then advances. Returns whether the period number
     /// selects the target.
-    fn hear(number: &mut PeriodNumber, period: u16) -> bool {
+    fn announce_and_advance(number: &mut PeriodSynchronizer, period: u16) -> bool {
         (1..=2).for_each(|by| _ = number.observe(period, Some(NodeId::new(by))));
         number.advance();
-        number.target_offset(10).is_some()
+        number.probe_target_offset(10).is_some()
     }
 
     #[test]
     fn a_changed_number_selects_no_targets_for_a_while() {
-        let mut number = PeriodNumber::new();
-        assert!((500..520).all(|period| hear(&mut number, period)));
-        assert!(hear(&mut number, 520), "others are first in this period");
-        assert!(!hear(&mut number, 522), "a period was left out");
-        let own = (0..100).take_while(|_| !hear(&mut number, 0)).count();
-        assert_eq!(own, usize::from(OWN_TARGETS_PERIODS) - 1);
+        let mut number = PeriodSynchronizer::new();
+        assert!((500..520).all(|period| announce_and_advance(&mut number, period)));
+        assert!(announce_and_advance(&mut number, 520), "others are first in this period");
+        assert!(!announce_and_advance(&mut number, 522), "a period was left out");
+        let own = (0..100).take_while(|_| !announce_and_advance(&mut number, 0)).count();
+        assert_eq!(own, usize::from(RANDOM_TARGET_PERIODS) - 1);
     }
 
     #[test]
-    fn the_number_that_is_learnt_after_a_stall_selects_targets_at_once() {
-        let mut number = PeriodNumber::new();
+    fn the_number_learned_after_a_stall_selects_targets_at_once() {
+        let mut number = PeriodSynchronizer::new();
         number.advance();
         let waiting_and_new = [492, 500, 501, 503, 504];
-        assert!(waiting_and_new.iter().all(|&period| hear(&mut number, period)));
+        assert!(waiting_and_new.iter().all(|&period| announce_and_advance(&mut number, period)));
         assert_eq!(number.current, 504);
     }
 
@@ -197,12 +208,12 @@ mod tests {
 
     #[test]
     fn offsets_stay_in_range_and_spread_over_it() {
-        let mut number = PeriodNumber::new();
-        assert_eq!((number.target_offset(0), number.target_offset(1)), (None, None));
+        let mut number = PeriodSynchronizer::new();
+        assert_eq!((number.probe_target_offset(0), number.probe_target_offset(1)), (None, None));
         let mut seen = [0u32; 10];
         for _ in 0..9_000 {
             number.advance();
-            seen[number.target_offset(10).unwrap()] += 1;
+            seen[number.probe_target_offset(10).unwrap()] += 1;
         }
         assert_eq!(seen[0], 0, "no node probes itself");
         assert!(seen[1..].iter().all(|&count| (850..1_150).contains(&count)), "{seen:?}");

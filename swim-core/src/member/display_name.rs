@@ -1,26 +1,29 @@
-//! What a member is called in output, so that no member passes for another one.
+//! Unambiguous display names, which keep one member from impersonating another in output.
 //!
-//! Any member can put any name into its metadata. Only ids are unique among living members. So a
-//! name identifies a member only if the id of the member is the hash of that name.
+//! A member can put any name in its metadata, and only IDs are unique among live members. A name
+//! therefore identifies a member only if the member's ID is the hash of that name.
 
 use core::fmt::{self, Write};
 
 use super::NodeId;
 use crate::tags::Tags;
 
-/// Stands before the id. It has no meaning in a shell, and begins no comment, as `#` would.
+/// Separates the name from the ID. Unlike `#`, which starts a comment, `@` has no special meaning
+/// in a shell.
 const SEPARATOR: char = '@';
 
-/// A text that identifies a member: members with different ids never have the same one.
+/// A string that uniquely identifies a member: members with different IDs never have the same
+/// display name.
 ///
-/// | member | text |
+/// | Member | Display name |
 /// |---|---|
-/// | its id is the hash of its name | `db-1` |
-/// | it has another id | `pump-1@2000000000a` |
+/// | its ID is the hash of its name | `db-1` |
+/// | its ID is not the hash of its name | `pump-1@2000000000a` |
 /// | it has no name, or its name is not known | `@2000000000a` |
 ///
-/// A name that ends in `@` and a hexadecimal number imitates these forms, and gets the id too.
-/// Before an id, all characters but letters, digits, `-` and `.` are written as `_`.
+/// If a name itself ends in `@` and a hexadecimal number, it could be mistaken for one of these
+/// forms, so the ID is appended to it too. Whenever an ID is appended, each character of the name
+/// other than letters, digits, `-` and `.` is replaced by `_`.
 ///
 /// ```
 /// use swim_protocol::{DisplayName, NodeId, TagsBuf};
@@ -29,48 +32,49 @@ const SEPARATOR: char = '@';
 /// let real = DisplayName::new(NodeId::from_name("db-1"), tags.as_bytes());
 /// let other = DisplayName::new(NodeId::new(5), tags.as_bytes());
 /// assert_eq!(format!("{real} {other}"), "db-1 db-1@5");
-/// assert_eq!(DisplayName::id_of("db-1@5"), NodeId::new(5));
+/// assert_eq!(DisplayName::parse_id("db-1@5"), NodeId::new(5));
 /// # Ok::<(), swim_protocol::TagsError>(())
 /// ```
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DisplayName<'a> {
     id: NodeId,
-    /// The name in the metadata.
-    claimed: Option<&'a str>,
+    /// The name that the member claims in its metadata.
+    claimed_name: Option<&'a str>,
 }
 
 impl<'a> DisplayName<'a> {
-    /// That of the member with this id and this metadata.
+    /// Creates the display name of the member with the given ID and metadata.
     pub fn new(id: NodeId, metadata: &'a [u8]) -> Self {
-        Self { id, claimed: Tags::decode(metadata).map(Tags::name) }
+        Self { id, claimed_name: Tags::decode(metadata).map(Tags::name) }
     }
 
-    /// That of a member of which only the id is known.
+    /// Creates the display name of a member for which only the ID is known.
     pub const fn unnamed(id: NodeId) -> Self {
-        Self { id, claimed: None }
+        Self { id, claimed_name: None }
     }
 
-    /// The id of the member that is shown as `text`. ASCII upper and lower case count as equal.
-    pub fn id_of(text: &str) -> NodeId {
-        id_at_end(text).unwrap_or_else(|| NodeId::from_name(text))
+    /// Returns the ID of the member whose display name is `text`, ignoring ASCII case.
+    pub fn parse_id(text: &str) -> NodeId {
+        parse_id_suffix(text).unwrap_or_else(|| NodeId::from_name(text))
     }
 
-    /// The name of the member, only if its id is the hash of that name.
+    /// Returns the member's name, but only if its ID is the hash of that name.
     pub fn name(self) -> Option<&'a str> {
-        let claimed = self.claimed?;
-        (NodeId::from_name(claimed) == self.id).then_some(claimed)
+        let claimed_name = self.claimed_name?;
+        (NodeId::from_name(claimed_name) == self.id).then_some(claimed_name)
     }
 }
 
 impl fmt::Display for DisplayName<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if let Some(name) = self.name()
-            && id_at_end(name).is_none()
+            && parse_id_suffix(name).is_none()
         {
             return f.write_str(name);
         }
-        // The id must stay with the name, wherever a script splits a line or a list.
-        for letter in self.claimed.unwrap_or_default().chars() {
+        // Replace separator characters, so that the ID stays attached to the name when a script
+        // splits a line or a list.
+        for letter in self.claimed_name.unwrap_or_default().chars() {
             let is_plain = letter.is_alphanumeric() || matches!(letter, '-' | '.');
             f.write_char(if is_plain { letter } else { '_' })?;
         }
@@ -78,7 +82,7 @@ impl fmt::Display for DisplayName<'_> {
     }
 }
 
-fn id_at_end(text: &str) -> Option<NodeId> {
+fn parse_id_suffix(text: &str) -> Option<NodeId> {
     let (_, digits) = text.rsplit_once(SEPARATOR)?;
     u64::from_str_radix(digits, 16).ok().map(NodeId::new)
 }
@@ -91,7 +95,7 @@ mod tests {
     fn shown(id: NodeId, name: &str) -> String {
         let tags = TagsBuf::<64>::new(name).unwrap();
         let text = DisplayName::new(id, tags.as_bytes()).to_string();
-        assert_eq!(DisplayName::id_of(&text), id, "{text}");
+        assert_eq!(DisplayName::parse_id(&text), id, "{text}");
         text
     }
 
@@ -106,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn no_name_passes_for_the_text_of_another_member() {
+    fn no_name_can_impersonate_another_member() {
         for (name, before_id) in [("db-1@5", "db-1_5"), ("@5", "_5")] {
             let id = NodeId::from_name(name);
             assert_eq!(shown(id, name), format!("{before_id}@{id}"));
@@ -114,11 +118,11 @@ mod tests {
     }
 
     #[test]
-    fn no_id_passes_for_a_name() {
+    fn an_id_is_never_mistaken_for_a_name() {
         let id = NodeId::new(0xdb);
         assert_eq!(DisplayName::new(id, b"other metadata").to_string(), "@db");
         assert_eq!(DisplayName::unnamed(id).to_string(), "@db");
-        assert_eq!(DisplayName::id_of("@db"), id);
-        assert_eq!(DisplayName::id_of("db"), NodeId::from_name("db"));
+        assert_eq!(DisplayName::parse_id("@db"), id);
+        assert_eq!(DisplayName::parse_id("db"), NodeId::from_name("db"));
     }
 }

@@ -1,87 +1,92 @@
-//! The order of probes, which also serves for random selection.
+//! The randomized round-robin probe order, which is also used to pick random members.
 
 use crate::rng::Rng;
 use crate::storage::{List, RowIndex, Storage};
 
-use super::positions::Positions;
+use super::position_index::PositionIndex;
 
-/// All rows except the local one, as a permutation in three sections:
+/// A permutation of all rows except the local node's, divided into three sections:
 ///
 /// ```text
 /// probed in this rotation | still to be probed | tombstones
 /// 0                       cursor               live        len
 /// ```
 ///
-/// SWIM, section 4.3: round robin over a list that is shuffled after each rotation. Here each
-/// probe does one step of the shuffle (Fisher-Yates), so no step costs O(N). A new member gets a
-/// random position among those still to be probed. Two probes of a member are at most 2n - 1 probes
-/// apart.
+/// SWIM (section 4.3) probes round-robin over a list that is shuffled after each rotation. This
+/// implementation performs one step of a Fisher-Yates shuffle per probe, so no probe costs O(N). A
+/// new member gets a random position among the members not yet probed in this rotation. Two probes
+/// of the same member are at most 2n - 1 probes apart.
 pub(super) struct ProbeList<S: Storage> {
     order: S::List<S::RowIndex>,
     /// The position of each row in `order`.
-    positions: Positions<S>,
+    positions: PositionIndex<S>,
     live: usize,
     cursor: usize,
 }
 
 impl<S: Storage> ProbeList<S> {
     pub(super) fn new(storage: &S) -> Self {
-        Self { order: storage.list(), positions: Positions::new(storage), live: 0, cursor: 0 }
+        Self {
+            order: storage.new_list(),
+            positions: PositionIndex::new(storage),
+            live: 0,
+            cursor: 0,
+        }
     }
 
-    /// Makes room for one more row.
-    pub(super) fn grow(&mut self) -> bool {
-        self.positions.grow()
+    /// Adds capacity for one more row.
+    pub(super) fn add_row_capacity(&mut self) -> bool {
+        self.positions.add_slot()
     }
 
-    /// The live rows.
+    /// Returns the rows of live members.
     pub(super) fn live(&self) -> &[S::RowIndex] {
         self.order.as_slice().get(..self.live).unwrap_or_default()
     }
 
-    /// The number of live rows.
+    /// Returns the number of live rows.
     pub(super) const fn live_len(&self) -> usize {
         self.live
     }
 
-    /// The rows of dead and left members.
+    /// Returns the rows of dead and left members.
     pub(super) fn tombstones(&self) -> &[S::RowIndex] {
         self.order.as_slice().get(self.live..).unwrap_or_default()
     }
 
-    /// All rows, live ones first.
+    /// Returns all rows, with the live rows first.
     pub(super) fn all(&self) -> &[S::RowIndex] {
         self.order.as_slice()
     }
 
-    /// Whether a row is live.
+    /// Returns `true` if `row` is in one of the live sections.
     pub(super) fn is_live(&self, row: u32) -> bool {
-        self.positions.find(row).is_some_and(|position| position < self.live)
+        self.positions.position_of(row).is_some_and(|position| position < self.live)
     }
 
-    /// Adds a row as a tombstone. False if the storage is full.
-    pub(super) fn insert(&mut self, row: u32) -> bool {
+    /// Adds a row to the tombstone section. Returns `false` if the storage is full.
+    pub(super) fn insert_as_tombstone(&mut self, row: u32) -> bool {
         let last = self.order.len();
         if self.order.push(S::RowIndex::new(row)).is_err() {
             return false;
         }
-        self.record(last);
+        self.update_position_index(last);
         true
     }
 
     /// Removes a row.
     pub(super) fn remove(&mut self, row: u32) {
         self.set_live(row, false);
-        let Some(position) = self.positions.find(row) else { return };
+        let Some(position) = self.positions.position_of(row) else { return };
         self.swap(position, self.order.len().saturating_sub(1));
         self.order.pop();
         self.positions.clear(row);
     }
 
-    /// Moves a row to the live section or out of it. A row that becomes live is probed within this
-    /// rotation.
+    /// Moves a row into or out of the live sections. A row that becomes live is probed within the
+    /// current rotation.
     pub(super) fn set_live(&mut self, row: u32, live: bool) {
-        let Some(position) = self.positions.find(row) else { return };
+        let Some(position) = self.positions.position_of(row) else { return };
         match (position < self.live, live) {
             (false, true) => {
                 self.swap(position, self.live);
@@ -101,8 +106,8 @@ impl<S: Storage> ProbeList<S> {
         }
     }
 
-    /// The next row to probe: each live row once per rotation.
-    pub(super) fn next_probe(&mut self, rng: &mut Rng) -> Option<u32> {
+    /// Returns the next row to probe. Each live row is returned once per rotation.
+    pub(super) fn next_probe_target(&mut self, rng: &mut Rng) -> Option<u32> {
         if self.cursor >= self.live {
             self.cursor = 0;
         }
@@ -117,14 +122,14 @@ impl<S: Storage> ProbeList<S> {
         let order = self.order.as_mut_slice();
         if a < order.len() && b < order.len() {
             order.swap(a, b);
-            self.record(a);
-            self.record(b);
+            self.update_position_index(a);
+            self.update_position_index(b);
         }
     }
 
-    fn record(&mut self, position: usize) {
+    fn update_position_index(&mut self, position: usize) {
         if let Some(row) = self.order.as_slice().get(position) {
-            self.positions.put(row.get(), position);
+            self.positions.set(row.get(), position);
         }
     }
 }
@@ -139,9 +144,9 @@ mod tests {
     fn probe_list(live: u32) -> Rows {
         let mut probe_list = Rows::new(&Fixed::new());
         for row in 0..64 {
-            assert!(probe_list.grow());
+            assert!(probe_list.add_row_capacity());
             if row < live {
-                probe_list.insert(row);
+                probe_list.insert_as_tombstone(row);
                 probe_list.set_live(row, true);
             }
         }
@@ -153,7 +158,7 @@ mod tests {
         let mut rng = Rng::new(3);
         let mut probe_list = probe_list(20);
         let rotations: Vec<Vec<u32>> = (0..3)
-            .map(|_| (0..20).map(|_| probe_list.next_probe(&mut rng).unwrap()).collect())
+            .map(|_| (0..20).map(|_| probe_list.next_probe_target(&mut rng).unwrap()).collect())
             .collect();
         for rotation in &rotations {
             let mut sorted = rotation.clone();
@@ -171,7 +176,7 @@ mod tests {
         let mut last = [None; 10];
         let mut widest = 0;
         for step in 0..10_000usize {
-            let row = probe_list.next_probe(&mut rng).unwrap() as usize;
+            let row = probe_list.next_probe_target(&mut rng).unwrap() as usize;
             if let Some(before) = last[row].replace(step) {
                 widest = widest.max(step - before);
             }
@@ -184,11 +189,12 @@ mod tests {
         let mut rng = Rng::new(5);
         let mut probe_list = probe_list(10);
         for _ in 0..7 {
-            probe_list.next_probe(&mut rng);
+            probe_list.next_probe_target(&mut rng);
         }
-        probe_list.insert(40);
+        probe_list.insert_as_tombstone(40);
         probe_list.set_live(40, true);
-        let rest: Vec<u32> = (0..4).map(|_| probe_list.next_probe(&mut rng).unwrap()).collect();
+        let rest: Vec<u32> =
+            (0..4).map(|_| probe_list.next_probe_target(&mut rng).unwrap()).collect();
         assert!(rest.contains(&40), "{rest:?}");
     }
 
@@ -201,7 +207,7 @@ mod tests {
             let row = rng.below(64);
             match (rng.below(4), model[row]) {
                 (0, None) => {
-                    probe_list.insert(row as u32);
+                    probe_list.insert_as_tombstone(row as u32);
                     model[row] = Some(false);
                 }
                 (1, Some(_)) => {
@@ -214,7 +220,7 @@ mod tests {
                     model[row] = None;
                 }
                 _ => {
-                    let probed = probe_list.next_probe(&mut rng);
+                    let probed = probe_list.next_probe_target(&mut rng);
                     assert!(probed.is_none_or(|row| model[row as usize] == Some(true)));
                 }
             }
@@ -233,9 +239,9 @@ mod tests {
             let mut rng = Rng::new(seed);
             let mut probe_list = probe_list(10);
             let mut probed: Vec<u32> =
-                (0..5).map(|_| probe_list.next_probe(&mut rng).unwrap()).collect();
+                (0..5).map(|_| probe_list.next_probe_target(&mut rng).unwrap()).collect();
             probe_list.set_live(probed[1], false);
-            probed.extend((0..5).map(|_| probe_list.next_probe(&mut rng).unwrap()));
+            probed.extend((0..5).map(|_| probe_list.next_probe_target(&mut rng).unwrap()));
             probed.sort_unstable();
             assert_eq!(probed, (0..10).collect::<Vec<_>>(), "seed {seed}");
         }

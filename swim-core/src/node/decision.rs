@@ -1,80 +1,81 @@
-//! Decisions of a node with their reasons, for logs.
+//! Protocol decisions and their reasons, for logging.
 
 use core::time::Duration;
 
 use crate::member::{Incarnation, NodeId, Status};
-use crate::merge::ACCUSERS_MAX;
+use crate::merge::MAX_ACCUSERS;
 use crate::wire::RejectReason;
 
-/// The members behind a decision, as far as the node knows them.
-pub type AccuserIds = [Option<NodeId>; ACCUSERS_MAX];
+/// The IDs of the members whose reports led to a decision, as far as the node knows them.
+pub type AccuserIds = [Option<NodeId>; MAX_ACCUSERS];
 
-/// A decision and its reason.
+/// A protocol decision made by a node, together with the reason for it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Decision<A> {
-    /// A member did not answer a probe of this node, neither directly nor through relays.
+    /// A probe sent by this node got no ack, either directly or through relays.
     ProbeFailed {
-        /// The member that did not answer.
+        /// The target of the probe.
         member: NodeId,
-        /// Relays that were asked to ping it as well.
+        /// The number of relays that were asked to ping the target.
         relays: u8,
-        /// Relays among them that reported no answer either.
+        /// The number of relays that responded with a nack.
         nacks: u8,
-        /// Some of the relays that reported it.
+        /// Some of the relays that sent a nack.
         nacked_by: AccuserIds,
-        /// Whether the host of the member answers, so that its process has paused.
-        host_answers: bool,
-        /// Whether this node suspects the member now. It does not while no relay answers: then
-        /// this node itself may be cut off.
+        /// Whether the member's host responded, which indicates that only the process is paused.
+        host_responded: bool,
+        /// Whether this node now suspects the member. This is `false` if no relay responded,
+        /// because this node itself may then be partitioned.
         suspects: bool,
     },
     /// A packet from another member changed the status of a member in this node's table.
     StatusChanged {
-        /// The member with another status.
+        /// The member whose status changed.
         member: NodeId,
-        /// Its former status.
+        /// The previous status.
         before: Status,
-        /// Its status now.
+        /// The new status.
         after: Status,
         /// The incarnation that the new status belongs to.
         incarnation: Incarnation,
-        /// The members that suspect it, or to which its host reported "port unreachable".
+        /// The members that suspect this member, or that got "port unreachable" from its host.
         accusers: AccuserIds,
-        /// Of a suspect: whether its host answers, so that its process has paused.
-        host_answers: bool,
+        /// For a suspect, whether its host responded, which indicates that only the process is
+        /// paused.
+        host_responded: bool,
         /// The sender of the packet.
         by: NodeId,
     },
-    /// Another member reports a death, and this node takes it for a suspicion: the member had no
-    /// time to refute it.
-    DeathDoubted {
+    /// This node downgraded a reported death to a suspicion, because the member had not had time to
+    /// refute it.
+    DeathDowngraded {
         /// The member that is reported dead.
         member: NodeId,
         /// The sender of the report.
         by: NodeId,
     },
-    /// This node declares a suspect dead: the suspicion timed out, and the last pings were not
-    /// answered.
+    /// This node declared a suspect dead, because the suspicion timed out and the final
+    /// verification pings got no ack.
     SuspicionExpired {
         /// The member that is declared dead.
         member: NodeId,
-        /// How long it was suspected.
+        /// How long the member was suspected.
         after: Duration,
         /// Pings sent to verify the suspicion.
         pings: u8,
         /// The members that suspected it.
         accusers: AccuserIds,
     },
-    /// This node declares a member dead: the host of the member reports "port unreachable".
+    /// This node declared a member dead, because the member's host reported "port unreachable".
     PortUnreachable {
         /// The member that is declared dead.
         member: NodeId,
         /// The members that have received this error.
         by: AccuserIds,
     },
-    /// Another member reported this node as suspect, dead or departed, or confused it with its
-    /// former run, and this node refuted that.
+    /// This node refuted a report that it was suspect, dead or departed, or that confused it with
+    /// its previous process.
     Refuted {
         /// The status that was reported.
         claimed: Status,
@@ -85,66 +86,67 @@ pub enum Decision<A> {
         /// The sender of the report.
         by: NodeId,
     },
-    /// This process stood still: it was stopped, or had no processor time. Other members may have
-    /// declared it dead meanwhile.
+    /// This process stalled, because it was suspended or starved of CPU time. Other members may
+    /// have declared it dead in the meantime.
     Stalled {
-        /// By how much a timer was late.
+        /// How late the overdue timer fired.
         lateness: Duration,
     },
-    /// This node did not admit a newcomer.
+    /// This node rejected a join request.
     JoinRejected {
-        /// The newcomer.
+        /// The node that tried to join.
         joiner: NodeId,
-        /// The source address of its request.
+        /// The source address of the join request.
         from: A,
-        /// Why.
+        /// The reason for the rejection.
         reason: RejectReason,
     },
-    /// The digest of another member differs, and this node asks it for what is missing here.
+    /// This node started an anti-entropy sync, because another member's digest differs from its
+    /// own.
     SyncStarted {
         /// The address of the other member.
         with: A,
     },
-    /// This many decisions are missing here, because they were not polled in time.
+    /// The number of decisions that were dropped because they were not polled in time.
     #[cfg(feature = "alloc")]
     Dropped(u32),
 }
 
 #[cfg(feature = "alloc")]
-pub(crate) use kept::Decisions;
+pub(crate) use queue::DecisionQueue;
 
 #[cfg(feature = "alloc")]
-mod kept {
+mod queue {
     use alloc::collections::VecDeque;
 
     use super::Decision;
 
-    /// Decisions that wait to be polled; further ones are dropped and counted.
-    const WAITING_MAX: usize = 256;
+    /// The capacity of the queue. Further decisions are dropped and counted.
+    const MAX_QUEUED_DECISIONS: usize = 256;
 
-    /// The decisions since the last poll.
+    /// A bounded queue of decisions that have not been polled yet.
     #[derive(Debug)]
-    pub(crate) struct Decisions<A> {
-        waiting: VecDeque<Decision<A>>,
+    pub(crate) struct DecisionQueue<A> {
+        queue: VecDeque<Decision<A>>,
         dropped: u32,
     }
 
-    impl<A> Default for Decisions<A> {
+    impl<A> Default for DecisionQueue<A> {
         fn default() -> Self {
-            Self { waiting: VecDeque::new(), dropped: 0 }
+            Self { queue: VecDeque::new(), dropped: 0 }
         }
     }
 
-    impl<A> Decisions<A> {
+    impl<A> DecisionQueue<A> {
         pub(crate) fn push(&mut self, decision: Decision<A>) {
-            match self.waiting.len() < WAITING_MAX && self.dropped == 0 {
-                true => self.waiting.push_back(decision),
+            match self.queue.len() < MAX_QUEUED_DECISIONS && self.dropped == 0 {
+                true => self.queue.push_back(decision),
                 false => self.dropped = self.dropped.saturating_add(1),
             }
         }
 
         pub(crate) fn pop(&mut self) -> Option<Decision<A>> {
-            self.waiting.pop_front().or_else(|| {
+            self.queue.pop_front().or_else(|| {
                 let dropped = core::mem::take(&mut self.dropped);
                 (dropped > 0).then_some(Decision::Dropped(dropped))
             })
@@ -157,11 +159,11 @@ mod kept {
 
         #[test]
         fn decisions_that_are_not_polled_are_counted() {
-            let mut decisions = Decisions::default();
-            for with in 0..WAITING_MAX + 3 {
+            let mut decisions = DecisionQueue::default();
+            for with in 0..MAX_QUEUED_DECISIONS + 3 {
                 decisions.push(Decision::SyncStarted { with });
             }
-            for with in 0..WAITING_MAX {
+            for with in 0..MAX_QUEUED_DECISIONS {
                 assert_eq!(decisions.pop(), Some(Decision::SyncStarted { with }));
             }
             assert_eq!(decisions.pop(), Some(Decision::Dropped(3)));

@@ -1,9 +1,9 @@
-//! Packets to send. They are written when the driver asks for them.
+//! Queued outgoing packets, which are encoded only when the driver polls for them.
 
 use crate::member::NodeId;
-use crate::wire::{Binding, KeyId, Message};
+use crate::wire::{KeyId, Message, ReceiverBinding};
 
-/// A datagram to send: the first `len` bytes of the buffer.
+/// A datagram to send, which occupies the first `len` bytes of the caller's buffer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "defmt", derive(defmt::Format))]
 #[non_exhaustive]
@@ -12,78 +12,82 @@ pub struct Transmit<A> {
     pub to: A,
     /// Length of the packet in bytes.
     pub len: usize,
-    /// Whether the packet asks a seed to admit this node. It may be sent from another address than
-    /// all others: the seed answers to the one that this node announces.
+    /// Whether the packet is a join request. Unlike all other packets, a join request may be sent
+    /// from a different source address, because the seed responds to the address that this node
+    /// announces.
     pub is_join: bool,
 }
 
 impl<A> Transmit<A> {
-    /// A packet of `len` bytes that is no join: for other protocols with the same loop.
+    /// Creates a `Transmit` of `len` bytes that is not a join request. This is for other protocols
+    /// that share the node's event loop.
     pub const fn new(to: A, len: usize) -> Self {
         Self { to, len, is_join: false }
     }
 }
 
-/// A packet that is not written yet.
+/// An outgoing packet that has been queued but not yet encoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Intent<A> {
+pub(crate) struct OutgoingPacket<A> {
     pub to: A,
     pub message: Option<Message<A>>,
-    /// The member whose record goes first. In a hint, the key.
-    pub about: Option<NodeId>,
-    /// The only member that may read the packet.
-    pub receiver: Binding,
-    /// Maximum length in bytes, if it is less than that of all datagrams.
-    pub len_max: u16,
-    pub options: PacketOptions,
+    /// The member whose record is written first. For a key hint, this holds the key ID instead.
+    pub subject: Option<NodeId>,
+    /// The only member that may accept the packet.
+    pub receiver: ReceiverBinding,
+    /// An additional limit on the packet's length in bytes, on top of the configured datagram size.
+    pub max_len: u16,
+    pub contents: PacketContentKind,
 }
 
-/// What a packet consists of.
+/// Determines what an outgoing packet contains.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum PacketOptions {
-    /// Message, record, and as much gossip as fits.
-    Full,
-    /// Message and record. No piggybacked gossip: the destination was chosen by a peer.
-    Bare,
-    /// As `Bare`, padded to its maximum length, so that a reply of that length is allowed.
+pub(crate) enum PacketContentKind {
+    /// The message, the subject's record, and as much gossip as fits.
+    WithGossip,
+    /// Only the message and the subject's record. No gossip is piggybacked, because a peer chose
+    /// the destination.
+    NoGossip,
+    /// Like `NoGossip`, but padded to the maximum length, because the reply may be no longer than
+    /// this packet.
     Padded,
-    /// As `Bare`, but the packet is not sent if the record does not fit.
-    ForRival,
-    /// The page that answers the message, which is a pull.
-    Answer,
-    /// An empty packet, which only shows its key and time: see `send_hint`.
-    Hint,
+    /// Like `NoGossip`, but addressed to a conflicting node. Dropped if the record does not fit.
+    IdConflict,
+    /// The page of the member table that responds to the pull request in `message`.
+    PullResponse,
+    /// A key hint: an empty packet that reveals only its key and timestamp. See `send_key_hint`.
+    KeyHint,
 }
 
-impl<A> Intent<A> {
-    /// A packet of any length, with gossip and without a record.
+impl<A> OutgoingPacket<A> {
+    /// Creates a packet with gossip, no subject record and no additional length limit.
     pub(crate) const fn new(to: A, message: Option<Message<A>>) -> Self {
-        let (receiver, options) = (Binding::NONE, PacketOptions::Full);
-        Self { to, message, about: None, receiver, len_max: u16::MAX, options }
+        let (receiver, contents) = (ReceiverBinding::NONE, PacketContentKind::WithGossip);
+        Self { to, message, subject: None, receiver, max_len: u16::MAX, contents }
     }
 
-    /// An empty packet, encrypted with this key.
-    pub(crate) fn hint(to: A, key: KeyId) -> Self {
-        let about = Some(NodeId::new(key.0.into()));
-        Self { options: PacketOptions::Hint, about, ..Self::new(to, None) }
+    /// Creates a key hint, which is an empty packet encrypted with `key`.
+    pub(crate) fn key_hint(to: A, key: KeyId) -> Self {
+        let subject = Some(NodeId::new(key.0.into()));
+        Self { contents: PacketContentKind::KeyHint, subject, ..Self::new(to, None) }
     }
 
-    /// The key of a hint; `None` for other packets.
+    /// Returns the key of a key hint, or `None` for any other packet.
     pub(crate) fn hint_key(&self) -> Option<KeyId> {
-        let key = self.about.filter(|_| self.options == PacketOptions::Hint)?;
+        let key = self.subject.filter(|_| self.contents == PacketContentKind::KeyHint)?;
         Some(KeyId(key.number() as u32))
     }
 
-    /// Gossip for the member `id`: another node at its address refuses the packet.
+    /// Creates a gossip packet bound to the member `id`. Any other node at that address rejects it.
     pub(crate) fn gossip(to: A, id: NodeId) -> Self {
-        Self { receiver: Binding::member(id), ..Self::new(to, None) }
+        Self { receiver: ReceiverBinding::for_member(id), ..Self::new(to, None) }
     }
 
-    /// Whether the packet is without gossip.
-    pub(crate) fn is_bare(&self) -> bool {
+    /// Returns whether the packet carries no gossip.
+    pub(crate) fn omits_gossip(&self) -> bool {
         matches!(
-            self.options,
-            PacketOptions::Bare | PacketOptions::Padded | PacketOptions::ForRival
+            self.contents,
+            PacketContentKind::NoGossip | PacketContentKind::Padded | PacketContentKind::IdConflict
         )
     }
 }

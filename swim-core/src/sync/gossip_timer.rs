@@ -1,8 +1,10 @@
-//! The timer for gossip packets (an addition of memberlist). `node/tick.rs` has its interval.
+//! The timer for dedicated gossip packets, which memberlist added to SWIM. The interval is computed
+//! in `node/timers.rs`.
 
 use crate::time::{Duration, Instant};
 
-/// A periodic timer. Ticks pass unused while there is nothing to gossip.
+/// A periodic timer that triggers gossip rounds. A tick has no effect if there is nothing to
+/// gossip.
 #[derive(Debug)]
 pub(crate) struct GossipTimer {
     /// The time of the next tick.
@@ -10,25 +12,26 @@ pub(crate) struct GossipTimer {
 }
 
 impl GossipTimer {
-    /// A timer with its first tick at `first_at`.
+    /// Creates a timer whose first tick is at `first_at`.
     pub(crate) const fn new(first_at: Instant) -> Self {
         Self { next_at: first_at }
     }
 
-    /// Whether a tick is due. If so, schedules the next one.
-    pub(crate) fn due(&mut self, interval: Duration, now: Instant) -> bool {
+    /// Returns `true` if a tick is due, and in that case schedules the next tick.
+    pub(crate) fn poll_tick(&mut self, interval: Duration, now: Instant) -> bool {
         let due = now >= self.next_at;
         if due {
-            self.skip(interval, now);
+            self.skip_missed_ticks(interval, now);
         }
         due
     }
 
-    /// A tick is due: skips those up to `now`. Later ticks keep the phase.
-    pub(crate) fn skip(&mut self, interval: Duration, now: Instant) {
-        let late = now.elapsed(self.next_at).as_micros();
-        let into = late.checked_rem(interval.as_micros()).unwrap_or(0);
-        self.next_at = now.after(interval.saturating_sub(Duration::from_micros(into)));
+    /// Skips all ticks up to `now` while preserving the timer's phase. Call this only when a tick
+    /// is due.
+    pub(crate) fn skip_missed_ticks(&mut self, interval: Duration, now: Instant) {
+        let late = now.duration_since(self.next_at).as_micros();
+        let phase = late.checked_rem(interval.as_micros()).unwrap_or(0);
+        self.next_at = now.saturating_add(interval.saturating_sub(Duration::from_micros(phase)));
     }
 }
 
@@ -40,10 +43,10 @@ mod tests {
     fn skipped_ticks_keep_the_phase() {
         let interval = Duration::from_millis(200);
         let mut tick = GossipTimer::new(Instant::from_millis(30));
-        assert!(!tick.due(interval, Instant::from_millis(29)));
-        assert!(tick.due(interval, Instant::from_millis(30)));
+        assert!(!tick.poll_tick(interval, Instant::from_millis(29)));
+        assert!(tick.poll_tick(interval, Instant::from_millis(30)));
         assert_eq!(tick.next_at, Instant::from_millis(230));
-        tick.skip(interval, Instant::from_millis(10_000));
+        tick.skip_missed_ticks(interval, Instant::from_millis(10_000));
         assert_eq!(tick.next_at, Instant::from_millis(10_030));
     }
 }

@@ -1,52 +1,55 @@
-//! Anti-entropy: finds differences between member tables and removes them.
+//! Anti-entropy: detects and repairs differences between member tables.
 
 mod gossip_timer;
 pub(crate) mod reconcile;
 pub(crate) mod session;
 
 use crate::address::Address;
-use crate::config::Settings;
-use crate::rate_limit::Quota;
+use crate::config::ValidatedConfig;
+use crate::rate_limit::RateLimiter;
 use crate::storage::Storage;
 use crate::time::Instant;
 
 use gossip_timer::GossipTimer;
 use reconcile::ReplyBuilder;
-use session::{STEPS_MAX, SyncSessions};
+use session::{MAX_STEPS, SyncScheduler};
 
-/// Burst size of the rate limits for answered pages and reconciliation steps.
-const PAGES_BURST_MAX: u16 = 50;
+/// Burst size of the rate limit on responses to pull requests and reconciliations.
+const MAX_PAGES_BURST: u16 = 50;
 
-/// Maximum number of steps that this node answers in one reconciliation: every second one.
-const STEPS_PER_PAGE: u16 = STEPS_MAX as u16 / 2;
+/// Maximum number of steps that a responder handles in one reconciliation. The initiator handles
+/// the other half of the steps.
+const MAX_RESPONDER_STEPS: u16 = MAX_STEPS as u16 / 2;
 
-/// Distribution of updates: by gossip, and by anti-entropy for what gossip misses.
-pub(crate) struct Dissemination<A: Address, S: Storage> {
+/// The state for disseminating updates, by gossip and by anti-entropy for any updates that gossip
+/// misses.
+pub(crate) struct DisseminationState<A: Address, S: Storage> {
     pub gossip_timer: GossipTimer,
-    pub sessions: SyncSessions<A, S::Bounds>,
+    pub sessions: SyncScheduler<A, S::Limits>,
     pub reply: ReplyBuilder<S>,
-    /// Limits the answers to pulls and to first steps of reconciliations.
-    pub pages: Quota,
-    /// Limits the answers to later steps.
-    pub steps: Quota,
+    /// Rate-limits responses to pull requests and to the first step of each reconciliation.
+    pub page_limiter: RateLimiter,
+    /// Rate-limits responses to the later steps of reconciliations.
+    pub step_limiter: RateLimiter,
 }
 
-impl<A: Address, S: Storage> Dissemination<A, S> {
-    /// Without sessions. The first gossip tick is at `first_gossip_at`.
+impl<A: Address, S: Storage> DisseminationState<A, S> {
+    /// Creates the dissemination state with no sync sessions. The first gossip tick is at
+    /// `first_gossip_at`.
     pub(crate) fn new(
-        config: &Settings,
+        config: &ValidatedConfig,
         storage: &S,
         first_gossip_at: Instant,
         now: Instant,
     ) -> Self {
         Self {
             gossip_timer: GossipTimer::new(first_gossip_at),
-            sessions: SyncSessions::new(now, config.sync_delay_min, &storage.bounds()),
+            sessions: SyncScheduler::new(now, config.min_sync_delay, &storage.limits()),
             reply: ReplyBuilder::new(storage),
-            pages: Quota::new(config.pages_per_second_max, PAGES_BURST_MAX),
-            steps: Quota::new(
-                config.pages_per_second_max.saturating_mul(STEPS_PER_PAGE),
-                PAGES_BURST_MAX.saturating_mul(STEPS_PER_PAGE),
+            page_limiter: RateLimiter::new(config.max_pages_per_second, MAX_PAGES_BURST),
+            step_limiter: RateLimiter::new(
+                config.max_pages_per_second.saturating_mul(MAX_RESPONDER_STEPS),
+                MAX_PAGES_BURST.saturating_mul(MAX_RESPONDER_STEPS),
             ),
         }
     }

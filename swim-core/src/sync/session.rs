@@ -1,385 +1,414 @@
-//! Decides when to compare tables, and tracks the sessions.
+//! Decides when to run anti-entropy with a peer, and tracks the running sync sessions.
 //!
-//! Every ping and ack contains a digest of the sender's table. Gossip in transit makes tables
-//! differ for a short time. A reconciliation starts if a difference persists: three digests in a
-//! row differ over two seconds, or the same difference is seen again after two seconds, even if
-//! other tables were equal meanwhile.
+//! Every ping and ack carries a digest of the sender's member table. Tables differ briefly whenever
+//! gossip is in flight, so a reconciliation starts only if a difference persists. A difference
+//! persists if three consecutive digests mismatch over at least two seconds, or if the same
+//! difference is seen again after two seconds, even if other digests matched in between.
 //!
-//! A node that has just started or received many rows counts as diverged. It reconciles after the
-//! first difference, and then again and again with other members, until several sessions in a row
-//! transferred few rows.
+//! A node that has just started, or has just received many rows, is considered diverged. It
+//! reconciles after the first mismatch, and keeps reconciling with other members until several
+//! consecutive sessions have transferred only a few rows.
 
-mod lasting;
-mod request;
+mod divergence;
+mod state;
 
-use crate::config::SHORT_DATAGRAM_LEN;
+use crate::config::SAFE_DATAGRAM_LEN;
 use crate::rng::Rng;
-use crate::storage::{Board, Bounds, List, SYNC_SESSIONS_MAX};
+use crate::storage::{EmbeddedLimits, Limits, List, MAX_SYNC_SESSIONS};
 use crate::time::{Duration, Instant};
 
-pub(crate) use lasting::Difference;
-use lasting::Lasting;
-pub(crate) use request::{PageStep, Session, SyncKind, SyncPeer};
+pub(crate) use divergence::DigestDifference;
+use divergence::DivergenceTracker;
+pub(crate) use state::{PageOutcome, SyncKind, SyncPeer, SyncSession};
 
-/// Maximum number of steps of a reconciliation, of both sides together. The next one finds what
-/// still differs.
-pub const STEPS_MAX: u8 = 64;
+/// Maximum number of steps in one reconciliation, counting both peers. Any remaining differences
+/// are left to the next reconciliation.
+pub const MAX_STEPS: u8 = 64;
 
-/// Maximum number of attempts for each request of a session.
-pub(crate) const TRIES_MAX: u8 = 6;
+/// Maximum number of attempts for each request in a sync session.
+pub(crate) const MAX_ATTEMPTS: u8 = 6;
 
-/// Attempts for each request with packets of any length. Further ones, and the rest of the session,
-/// use short packets: the path may drop long ones.
-const LONG_TRIES_MAX: u8 = 2;
+/// Number of attempts per request that may use full-size packets. Later attempts and the rest of
+/// the session use short packets, because the network path may be dropping long ones.
+const MAX_FULL_SIZE_ATTEMPTS: u8 = 2;
 
-/// Number of differing digests in a row that make a difference persistent.
-pub const STREAK_MIN: u8 = 3;
+/// Number of consecutive digest mismatches after which a difference counts as persistent.
+pub const MIN_MISMATCH_STREAK: u8 = 3;
 
-/// For this multiple of the persistence time after it diverged, a node accepts two differing
-/// digests in a row. It may have converged by comparing with a table that is equally outdated.
-const FRESH_FACTOR: u32 = 5;
-const STREAK_MIN_FRESH: u8 = 2;
+/// How long a node counts as recently diverged, as a multiple of the time for which a difference
+/// must persist. During that period, two consecutive digest mismatches are enough to trigger a
+/// session. The node may have seemed to converge only because its peer's table was equally
+/// outdated.
+const RECENTLY_DIVERGED_FACTOR: u32 = 5;
+const MIN_STREAK_IF_RECENTLY_DIVERGED: u8 = 2;
 
-/// Number of rows, received at once, that make a node diverged: more are likely to be missing.
-pub(crate) const MOVED_MIN: usize = 8;
+/// A node that receives at least this many rows at once is considered diverged, because it is
+/// probably missing more.
+pub(crate) const MIN_ROWS_TO_DIVERGE: usize = 8;
 
-/// A node has converged when its delay has reached this multiple of the minimum. A single equal
-/// table is not enough, because it may lack the same rows.
+/// A node is considered converged once its backoff has grown to this multiple of the minimum delay.
+/// A single matching table is not enough evidence, because that table may lack the same rows.
 const CONVERGED_DELAY_FACTOR: u32 = 32;
 
-/// Number of failed sessions in a row after which the next one must be triggered by a digest.
-const LOST_IN_A_ROW_MAX: u8 = 30;
+/// After this many consecutive failed sessions, the node stops retrying until a digest mismatch
+/// triggers a new session.
+const MAX_CONSECUTIVE_FAILURES: u8 = 30;
 
-/// Maximum delay after failed sessions, as a multiple of the minimum delay. It is short, because a
-/// failed session says nothing about the tables.
-const LOST_DELAY_FACTOR: u32 = 20;
+/// Maximum backoff after failed sessions, as a multiple of the minimum delay. The limit is low
+/// because a failed session is no evidence that the tables agree.
+const FAILURE_DELAY_FACTOR: u32 = 20;
 
-/// The running sessions, and the state that decides about the next one.
-pub(crate) struct SyncSessions<A, B: Bounds> {
-    sessions: B::List<Session<A>, { Board::SYNC_SESSIONS_MAX }, SYNC_SESSIONS_MAX>,
-    /// This node has received few rows lately.
+/// Tracks the running sync sessions, and decides when to start the next one.
+pub(crate) struct SyncScheduler<A, B: Limits> {
+    sessions: B::List<SyncSession<A>, { EmbeddedLimits::MAX_SYNC_SESSIONS }, MAX_SYNC_SESSIONS>,
+    /// Whether the table is considered converged, because recent sessions brought few new rows.
     pub is_converged: bool,
-    /// The last time this node started or received many rows.
+    /// When the local node last started up or received many rows at once.
     diverged_at: Option<Instant>,
-    streak: u8,
-    streak_since: Instant,
-    lasting: Lasting,
-    /// Digests trigger no session before this time.
+    mismatch_streak: u8,
+    streak_started_at: Instant,
+    divergence: DivergenceTracker,
+    /// Digest mismatches do not trigger a session before this time.
     not_before: Instant,
-    /// The start of the next session that needs no digest.
+    /// When the next scheduled session starts, regardless of digests.
     next_at: Option<Instant>,
     backoff: Duration,
-    lost_in_a_row: u8,
-    /// The last session was a pull that transferred few rows, so the tables have different sizes
-    /// for another reason. Only a reconciliation finds it.
+    consecutive_failures: u8,
+    /// Whether the last session was a pull that transferred only a few rows. Another pull would not
+    /// help, so only a reconciliation can find out why the table sizes differ.
     pull_failed: bool,
     progress: SyncProgress,
 }
 
-/// The results of the running sessions.
+/// The accumulated results of the running sync sessions.
 #[derive(Clone, Copy, Debug, Default)]
 struct SyncProgress {
-    rows: usize,
-    given: usize,
-    lost: bool,
+    rows_received: usize,
+    rows_sent: usize,
+    failed: bool,
     pulled: bool,
 }
 
-/// What the node must do now.
+/// An action that the node must take for its sync sessions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum SyncStep<A> {
+pub(crate) enum SyncAction<A> {
     /// Start a reconciliation with a random member.
     Start,
-    /// Repeat the request of this session.
-    Repeat(Session<A>),
-    /// A session failed: no answer after all attempts.
-    Lost,
+    /// Retransmit this session's request.
+    Retransmit(SyncSession<A>),
+    /// A session timed out because none of its attempts received a response.
+    TimedOut,
 }
 
-/// The result after a session ended.
+/// The combined outcome of the sync sessions, determined when one of them finishes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Ended {
+pub(crate) enum SyncOutcome {
     /// Other sessions are still running.
     StillRunning,
     /// Rows were transferred.
-    Useful,
-    /// No rows were transferred.
-    Useless,
-    /// No rows were transferred, because a peer did not answer.
-    Lost,
+    RowsTransferred,
+    /// No rows were transferred, although the peers responded.
+    Empty,
+    /// No rows were transferred, and a peer did not respond.
+    Failed,
 }
 
-/// Timeouts and delays.
+/// The response timeout and backoff limits for sync sessions.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct SyncBackoff {
-    /// Time to wait for one answer.
+    /// How long to wait for each response.
     pub timeout: Duration,
-    /// Delay after a session that transferred many rows.
-    pub delay_min: Duration,
-    /// Maximum delay, after many sessions without a result.
-    pub delay_max: Duration,
+    /// The delay before the next session after one that transferred many rows.
+    pub min_delay: Duration,
+    /// The maximum delay between sessions, reached after many sessions that transferred few or no
+    /// rows.
+    pub max_delay: Duration,
 }
 
-impl<A: Copy + PartialEq, B: Bounds> SyncSessions<A, B> {
-    /// A diverged node without sessions.
-    pub(crate) fn new(now: Instant, delay: Duration, bounds: &B) -> Self {
+impl<A: Copy + PartialEq, B: Limits> SyncScheduler<A, B> {
+    /// Creates the state for a newly started node, which is considered diverged and has no
+    /// sessions.
+    pub(crate) fn new(now: Instant, delay: Duration, limits: &B) -> Self {
         Self {
-            sessions: bounds.list(),
+            sessions: limits.new_short_list(),
             is_converged: false,
             diverged_at: Some(now),
-            streak: 0,
-            streak_since: now,
-            lasting: Lasting::default(),
+            mismatch_streak: 0,
+            streak_started_at: now,
+            divergence: DivergenceTracker::default(),
             not_before: now,
             next_at: None,
             backoff: (delay),
-            lost_in_a_row: 0,
+            consecutive_failures: 0,
             pull_failed: false,
-            progress: SyncProgress { rows: 0, given: 0, lost: false, pulled: false },
+            progress: SyncProgress { rows_received: 0, rows_sent: 0, failed: false, pulled: false },
         }
     }
 
-    /// The time of the next [`step`](Self::step); [`Instant::MAX`] if there is none.
+    /// Returns when [`poll_action`](Self::poll_action) must be called next, or [`Instant::MAX`] if
+    /// nothing is scheduled.
     pub(crate) fn deadline(&self) -> Instant {
         let sessions = self.sessions.as_slice().iter().map(|session| session.deadline);
-        // A planned session waits for those that run, so its time counts only without them.
+        // A scheduled session waits for the running sessions, so its start time only matters when
+        // none are running.
         sessions.min().or(self.next_at).unwrap_or(Instant::MAX)
     }
 
-    /// Whether to pull pages if this table is much smaller than the peer's.
-    pub(crate) fn may_pull(&self) -> bool {
+    /// Returns `true` if the node may pull pages when its table is much smaller than the peer's.
+    pub(crate) fn may_pull_pages(&self) -> bool {
         !self.pull_failed
     }
 
-    /// Another table is equal to this one. A node without planned sessions has converged by that,
-    /// for example the first node of a cluster.
-    pub(crate) fn note_equal(&mut self, delay_min: Duration) {
-        self.streak = 0;
+    /// Records that a peer's digest matches the local table. If no session is running or scheduled,
+    /// as on the first node of a cluster, this marks the node as converged.
+    pub(crate) fn record_digest_match(&mut self, min_delay: Duration) {
+        self.mismatch_streak = 0;
         self.is_converged = self.is_converged || self.deadline() == Instant::MAX;
         if self.is_converged {
-            self.backoff = delay_min;
+            self.backoff = min_delay;
         }
     }
 
-    /// Another table differs from this one. Returns whether the difference persists.
-    pub(crate) fn note_difference(
+    /// Records that a peer's digest differs from the local table. Returns `true` if the difference
+    /// is persistent.
+    pub(crate) fn record_digest_mismatch(
         &mut self,
-        difference: Difference,
-        lasting: Duration,
+        difference: DigestDifference,
+        persistence_time: Duration,
         now: Instant,
     ) -> bool {
-        if self.streak == 0 {
-            self.streak_since = now;
+        if self.mismatch_streak == 0 {
+            self.streak_started_at = now;
         }
-        self.streak = self.streak.saturating_add(1);
-        // Gossip in transit hardly ever makes three digests in a row differ (decision 24).
-        let fresh = lasting.times(FRESH_FACTOR);
-        let is_streak = match self.diverged_at.is_some_and(|at| now.elapsed(at) < fresh) {
-            true => self.streak >= STREAK_MIN_FRESH,
-            false => self.streak >= STREAK_MIN && now.elapsed(self.streak_since) >= lasting,
-        };
-        self.lasting.note(difference, lasting, now) || is_streak
+        self.mismatch_streak = self.mismatch_streak.saturating_add(1);
+        // In-flight gossip hardly ever causes three consecutive digest mismatches (decision 24).
+        let recent_window = persistence_time.saturating_mul(RECENTLY_DIVERGED_FACTOR);
+        let is_streak =
+            match self.diverged_at.is_some_and(|at| now.duration_since(at) < recent_window) {
+                true => self.mismatch_streak >= MIN_STREAK_IF_RECENTLY_DIVERGED,
+                false => {
+                    self.mismatch_streak >= MIN_MISMATCH_STREAK
+                        && now.duration_since(self.streak_started_at) >= persistence_time
+                }
+            };
+        self.divergence.record_and_check_persistent(difference, persistence_time, now) || is_streak
     }
 
-    /// Whether the tables of other members are equal to this one, as far as known.
+    /// Returns `true` if the local table agrees with the other members' tables, as far as the node
+    /// can tell.
     pub(crate) fn is_in_sync(&self) -> bool {
-        self.is_converged && self.streak < STREAK_MIN
+        self.is_converged && self.mismatch_streak < MIN_MISMATCH_STREAK
     }
 
-    /// Whether a digest may trigger a session.
-    pub(crate) fn may_start(&self, now: Instant) -> bool {
+    /// Returns `true` if a digest mismatch may trigger a session at `now`.
+    pub(crate) fn may_start_session(&self, now: Instant) -> bool {
         self.sessions.is_empty() && now >= self.not_before
     }
 
-    /// Plans a session that needs no digest, as soon as the delay is over.
-    pub(crate) fn schedule(&mut self, now: Instant) {
+    /// Schedules a session to start as soon as the backoff has expired, without waiting for a
+    /// digest mismatch.
+    pub(crate) fn schedule_session(&mut self, now: Instant) {
         self.next_at = self.next_at.or(Some(now.max(self.not_before)));
     }
 
-    /// A peer's session transferred `rows` to this node. If they are many, marks the node as
-    /// diverged and plans a session.
-    pub(crate) fn mark_diverged(
+    /// Records that a session started by a peer brought `rows` new rows. If there are at least
+    /// [`MIN_ROWS_TO_DIVERGE`], marks the node as diverged and schedules a session.
+    pub(crate) fn record_rows_from_peer_session(
         &mut self,
         rows: usize,
         backoff: SyncBackoff,
         rng: &mut Rng,
         now: Instant,
     ) {
-        if rows >= MOVED_MIN {
+        if rows >= MIN_ROWS_TO_DIVERGE {
             self.is_converged = false;
             self.diverged_at = Some(now);
             self.pull_failed = false;
-            self.backoff = backoff.delay_min;
+            self.backoff = backoff.min_delay;
             if self.next_at.is_none() {
-                self.next_at = Some(now.after(rng.jittered(self.backoff)));
+                self.next_at = Some(now.saturating_add(rng.jittered(self.backoff)));
             }
         }
     }
 
-    /// The action that is due at `now`, if there is one.
-    pub(crate) fn step(
+    /// Returns the action that is due at `now`, if any.
+    pub(crate) fn poll_action(
         &mut self,
         backoff: SyncBackoff,
         rng: &mut Rng,
         now: Instant,
-    ) -> Option<SyncStep<A>> {
+    ) -> Option<SyncAction<A>> {
         let due = self.sessions.as_slice().iter().position(|session| session.deadline <= now);
         let Some(position) = due else {
             let is_idle = self.sessions.is_empty();
-            return self.next_at.take_if(|at| is_idle && *at <= now).map(|_| SyncStep::Start);
+            return self.next_at.take_if(|at| is_idle && *at <= now).map(|_| SyncAction::Start);
         };
         let session = self.sessions.as_mut_slice().get_mut(position)?;
-        if session.tries < TRIES_MAX {
-            if session.tries >= LONG_TRIES_MAX {
-                session.len_max = session.len_max.min(SHORT_DATAGRAM_LEN);
+        if session.attempts < MAX_ATTEMPTS {
+            if session.attempts >= MAX_FULL_SIZE_ATTEMPTS {
+                session.max_len = session.max_len.min(SAFE_DATAGRAM_LEN);
             }
-            session.tries = session.tries.saturating_add(1);
-            session.deadline = now.after(backoff.timeout);
-            return Some(SyncStep::Repeat(*session));
+            session.attempts = session.attempts.saturating_add(1);
+            session.deadline = now.saturating_add(backoff.timeout);
+            return Some(SyncAction::Retransmit(*session));
         }
         self.sessions.swap_remove(position);
-        self.progress.lost = true;
-        self.end(backoff, rng, now);
-        Some(SyncStep::Lost)
+        self.progress.failed = true;
+        self.evaluate_and_reschedule(backoff, rng, now);
+        Some(SyncAction::TimedOut)
     }
 
-    /// Starts a session with `(number, peer, cookie)`. `None` if all sessions are in use.
-    pub(crate) fn start(
+    /// Starts a session with `peer` under sequence number `seq`. Returns `None` if all session
+    /// slots are in use.
+    pub(crate) fn start_session(
         &mut self,
-        (number, peer): (u32, SyncPeer<A>),
+        (seq, peer): (u32, SyncPeer<A>),
         kind: SyncKind,
         timeout: Duration,
         now: Instant,
-    ) -> Option<Session<A>> {
-        let deadline = now.after(timeout);
-        let len_max = u16::MAX;
-        let session = Session { number, peer, len_max, kind, deadline, tries: 1 };
+    ) -> Option<SyncSession<A>> {
+        let deadline = now.saturating_add(timeout);
+        let max_len = u16::MAX;
+        let session = SyncSession { seq, peer, max_len, kind, deadline, attempts: 1 };
         self.progress.pulled |= matches!(kind, SyncKind::Pull { from, last, .. } if from != last);
         self.sessions.push(session).is_ok().then_some(session)
     }
 
-    /// Maximum number of sessions at once.
-    pub(crate) fn sessions_max(&self) -> usize {
-        self.sessions.len_max()
+    /// Returns the maximum number of concurrent sessions.
+    pub(crate) fn max_sessions(&self) -> usize {
+        self.sessions.max_len()
     }
 
-    /// Ends all sessions.
-    pub(crate) fn clear(&mut self) {
+    /// Cancels all running and scheduled sessions.
+    pub(crate) fn cancel_all(&mut self) {
         self.sessions.reset();
         self.progress = SyncProgress::default();
         self.next_at = None;
     }
 
-    /// The session with this number.
-    pub(crate) fn find(&self, number: u32) -> Option<Session<A>> {
-        self.sessions.as_slice().iter().find(|session| session.number == number).copied()
+    /// Returns the session with sequence number `seq`.
+    pub(crate) fn find(&self, seq: u32) -> Option<SyncSession<A>> {
+        self.sessions.as_slice().iter().find(|session| session.seq == seq).copied()
     }
 
-    fn find_mut(&mut self, number: u32) -> Option<&mut Session<A>> {
-        self.sessions.as_mut_slice().iter_mut().find(|session| session.number == number)
+    fn find_mut(&mut self, seq: u32) -> Option<&mut SyncSession<A>> {
+        self.sessions.as_mut_slice().iter_mut().find(|session| session.seq == seq)
     }
 
-    /// Changes a session.
-    pub(crate) fn change(
+    /// Applies `change` to the session with sequence number `seq`, and returns the updated session.
+    pub(crate) fn update_session(
         &mut self,
-        number: u32,
-        change: impl FnOnce(&mut Session<A>),
-    ) -> Option<Session<A>> {
-        let session = self.find_mut(number)?;
+        seq: u32,
+        change: impl FnOnce(&mut SyncSession<A>),
+    ) -> Option<SyncSession<A>> {
+        let session = self.find_mut(seq)?;
         change(session);
         Some(*session)
     }
 
-    /// Records an answer, and starts the timeout of the next one.
-    pub(crate) fn answered(
+    /// Records a response, which resets the session's attempt count and restarts its timeout.
+    pub(crate) fn record_response(
         &mut self,
-        number: u32,
+        seq: u32,
         timeout: Duration,
         now: Instant,
-    ) -> Option<Session<A>> {
-        self.change(number, |session| {
-            session.tries = 1;
-            session.deadline = now.after(timeout);
+    ) -> Option<SyncSession<A>> {
+        self.update_session(seq, |session| {
+            session.attempts = 1;
+            session.deadline = now.saturating_add(timeout);
         })
     }
 
-    /// Records that the peer declined. Returns the session if it may try again.
-    pub(crate) fn declined(&mut self, number: u32) -> Option<Session<A>> {
-        self.change(number, |session| session.tries = session.tries.saturating_add(1))
-            .filter(|session| session.tries <= TRIES_MAX)
+    /// Records that the peer declined a request. Returns the session if it has attempts left.
+    pub(crate) fn record_declined_request(&mut self, seq: u32) -> Option<SyncSession<A>> {
+        self.update_session(seq, |session| session.attempts = session.attempts.saturating_add(1))
+            .filter(|session| session.attempts <= MAX_ATTEMPTS)
     }
 
-    /// Records a page that is complete up to `next`; 0 for the last page.
-    pub(crate) fn page(&mut self, number: u32, next: u64) -> PageStep {
-        self.find_mut(number).map_or(PageStep::Stale, |session| session.page(next))
+    /// Records a received page that covers the keys before `next`. A `next` of 0 marks the last
+    /// page.
+    pub(crate) fn record_page(&mut self, seq: u32, next: u64) -> PageOutcome {
+        self.find_mut(seq).map_or(PageOutcome::Stale, |session| session.record_page(next))
     }
 
-    /// Adds to the number of rows received from peers, and given to them.
-    pub(crate) fn note_rows(&mut self, rows: usize, given: usize) {
-        self.progress.rows = self.progress.rows.saturating_add(rows);
-        self.progress.given = self.progress.given.saturating_add(given);
+    /// Adds to the counts of rows received from peers and rows sent to peers.
+    pub(crate) fn record_transferred_rows(&mut self, rows: usize, given: usize) {
+        self.progress.rows_received = self.progress.rows_received.saturating_add(rows);
+        self.progress.rows_sent = self.progress.rows_sent.saturating_add(given);
     }
 
-    /// Marks the running sessions as failed, which says nothing about the tables.
-    pub(crate) fn note_failure(&mut self) {
-        self.progress.lost = true;
+    /// Marks the running sessions as failed, so that they do not count as evidence that the tables
+    /// agree.
+    pub(crate) fn record_failure(&mut self) {
+        self.progress.failed = true;
     }
 
-    /// Removes a session that is replaced by another.
-    pub(crate) fn remove(&mut self, number: u32) {
-        self.sessions.remove_first(|session| session.number == number);
+    /// Removes a session without evaluating it, because another session replaces it.
+    pub(crate) fn remove(&mut self, seq: u32) {
+        self.sessions.remove_first_matching(|session| session.seq == seq);
     }
 
-    /// Ends a session.
-    pub(crate) fn close(
+    /// Finishes a session and returns the outcome.
+    pub(crate) fn finish_session(
         &mut self,
-        number: u32,
+        seq: u32,
         backoff: SyncBackoff,
         rng: &mut Rng,
         now: Instant,
-    ) -> Ended {
-        self.remove(number);
-        self.end(backoff, rng, now)
+    ) -> SyncOutcome {
+        self.remove(seq);
+        self.evaluate_and_reschedule(backoff, rng, now)
     }
 
-    /// Evaluates all sessions after the last one has ended, and schedules the next.
-    fn end(&mut self, backoff: SyncBackoff, rng: &mut Rng, now: Instant) -> Ended {
+    /// Once the last running session has finished, evaluates the combined results, updates the
+    /// backoff, and schedules the next session.
+    fn evaluate_and_reschedule(
+        &mut self,
+        backoff: SyncBackoff,
+        rng: &mut Rng,
+        now: Instant,
+    ) -> SyncOutcome {
         if !self.sessions.is_empty() {
-            return Ended::StillRunning;
+            return SyncOutcome::StillRunning;
         }
-        let SyncProgress { rows, given, lost, pulled } = core::mem::take(&mut self.progress);
-        let doubled = self.backoff.times(2);
-        let has_diverged = rows >= MOVED_MIN;
-        // Pages have live members only. If they brought little, the next session compares ranges.
-        self.pull_failed = pulled && !lost && !has_diverged;
+        let SyncProgress { rows_received, rows_sent, failed, pulled } =
+            core::mem::take(&mut self.progress);
+        let doubled = self.backoff.saturating_mul(2);
+        let has_diverged = rows_received >= MIN_ROWS_TO_DIVERGE;
+        // Pages contain only live members, so if a pull brought few rows, the next session compares
+        // ranges instead.
+        self.pull_failed = pulled && !failed && !has_diverged;
         if has_diverged {
             self.is_converged = false;
             self.diverged_at = Some(now);
-            self.backoff = backoff.delay_min;
-        } else if lost {
-            let delay_max = backoff.delay_min.times(LOST_DELAY_FACTOR);
-            self.backoff = doubled.min(delay_max);
+            self.backoff = backoff.min_delay;
+        } else if failed {
+            let max_delay = backoff.min_delay.saturating_mul(FAILURE_DELAY_FACTOR);
+            self.backoff = doubled.min(max_delay);
         } else {
-            self.is_converged |= self.backoff >= backoff.delay_min.times(CONVERGED_DELAY_FACTOR);
-            self.backoff = doubled.min(backoff.delay_max);
+            self.is_converged |=
+                self.backoff >= backoff.min_delay.saturating_mul(CONVERGED_DELAY_FACTOR);
+            self.backoff = doubled.min(backoff.max_delay);
         }
-        self.lost_in_a_row = if lost { self.lost_in_a_row.saturating_add(1) } else { 0 };
-        self.not_before = now.after(rng.jittered(self.backoff));
-        // A failed session is repeated, although the node has converged: its cause is still there.
-        let goes_on = match lost {
-            true => self.lost_in_a_row <= LOST_IN_A_ROW_MAX,
+        self.consecutive_failures =
+            if failed { self.consecutive_failures.saturating_add(1) } else { 0 };
+        self.not_before = now.saturating_add(rng.jittered(self.backoff));
+        // Retry a failed session even if the node has converged, because the difference that
+        // triggered the session still exists.
+        let should_continue = match failed {
+            true => self.consecutive_failures <= MAX_CONSECUTIVE_FAILURES,
             false => !self.is_converged,
         };
-        if goes_on || self.next_at.is_some() {
+        if should_continue || self.next_at.is_some() {
             self.next_at = Some(self.not_before);
         }
-        self.streak = 0;
-        // The differences that were seen so far are older than this session.
-        self.lasting = Lasting::default();
-        match (rows > 0 || given > 0, lost) {
-            (true, _) => Ended::Useful,
-            (false, true) => Ended::Lost,
-            (false, false) => Ended::Useless,
+        self.mismatch_streak = 0;
+        // Forget the differences seen so far, because they predate this session.
+        self.divergence = DivergenceTracker::default();
+        match (rows_received > 0 || rows_sent > 0, failed) {
+            (true, _) => SyncOutcome::RowsTransferred,
+            (false, true) => SyncOutcome::Failed,
+            (false, false) => SyncOutcome::Empty,
         }
     }
 }

@@ -6,20 +6,21 @@ use serde::de::{Error, SeqAccess, Visitor};
 use serde::ser::SerializeTuple;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-/// A summary of the live members in a table.
+/// A summary of the live members in a member table.
 ///
-/// Equal digests mean equal tables, with an error probability of 2^-32. The next digest uses the
-/// other half of the hash sum.
+/// Two tables with equal digests are equal, except for a collision probability of 2^-32.
+/// Consecutive digests alternate between the two halves of the 64-bit hash sum.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Digest {
     /// Number of members that are alive or suspect, including the sender; never 0.
     pub members: u32,
-    /// One half of the sum of the row hashes, see [`HashHalf`].
+    /// The low or high 32 bits of the sum of all row hashes; see [`HashHalf`].
     pub fingerprint: u32,
 }
 
-/// A half of a 64-bit hash. Messages with an even number use the low half, those with an odd number
-/// the high half, so a collision in one half is found by the other.
+/// Selects the low or high 32 bits of a 64-bit hash. Messages with an even sequence number use the
+/// low half and those with an odd one use the high half, so a difference hidden by a collision in
+/// one half still shows up in the other.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum HashHalf {
     /// Bits 0 to 31.
@@ -29,13 +30,13 @@ pub enum HashHalf {
 }
 
 impl HashHalf {
-    /// The half that belongs to a message with this number.
-    pub const fn of_number(number: u32) -> Self {
-        if number & 1 == 0 { Self::Low } else { Self::High }
+    /// Returns the half used by a message with sequence number `seq`.
+    pub const fn from_seq(seq: u32) -> Self {
+        if seq & 1 == 0 { Self::Low } else { Self::High }
     }
 
-    /// Returns this half of `hash`.
-    pub const fn take(self, hash: u64) -> u32 {
+    /// Returns the selected 32 bits of `hash`.
+    pub const fn extract(self, hash: u64) -> u32 {
         match self {
             Self::Low => hash as u32,
             Self::High => (hash >> 32) as u32,
@@ -43,8 +44,8 @@ impl HashHalf {
     }
 }
 
-/// Encodes an optional field: the number of members as a varint, 0 for `None`, then four bytes of
-/// fingerprint.
+/// Encodes an optional digest as the member count (a varint, 0 for `None`), followed by the
+/// four-byte fingerprint if there is a digest.
 pub(super) fn serialize<S: Serializer>(
     digest: &Option<Digest>,
     serializer: S,
@@ -74,7 +75,7 @@ impl Serialize for Digest {
 
 impl<'de> Deserialize<'de> for Digest {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        deserialize(deserializer)?.ok_or_else(|| D::Error::custom("a digest without members"))
+        deserialize(deserializer)?.ok_or_else(|| D::Error::custom("digest has zero members"))
     }
 }
 

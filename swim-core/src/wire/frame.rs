@@ -1,44 +1,46 @@
-//! Frames: `length varint | kind u8 | body`.
+//! Frame encoding: `length varint | kind u8 | body`.
 
 use serde::{Deserialize, Serialize};
 
 use super::error::ParseError;
 
-/// Maximum length of a body: a varint of two bytes.
-pub(super) const BODY_LEN_MAX: usize = (1 << 14) - 1;
-/// Maximum length of a body with a one-byte length.
-const SHORT_LEN_MAX: usize = 127;
+/// Maximum length of a frame body: the largest value of a two-byte varint.
+pub(super) const MAX_BODY_LEN: usize = (1 << 14) - 1;
+/// Maximum length of a frame body whose length prefix fits in one byte.
+const MAX_SHORT_BODY_LEN: usize = 127;
 
 /// One frame of a packet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Frame<'a> {
-    /// What the frame is.
+    /// The frame kind, which determines how the body is decoded.
     pub kind: u8,
-    /// Its content.
+    /// The encoded body.
     pub body: &'a [u8],
 }
 
 impl<'a> Frame<'a> {
-    /// Removes the first frame from `bytes`. `None` if it is incomplete.
+    /// Parses the first frame in `bytes`, and returns it with the remaining bytes. Returns `None`
+    /// if the frame is truncated.
     pub(crate) fn split_first(bytes: &'a [u8]) -> Option<(Self, &'a [u8])> {
-        let (len, rest) = split_length(bytes)?;
+        let (len, rest) = split_length_prefix(bytes)?;
         let (&kind, rest) = rest.split_first()?;
         let (body, rest) = rest.split_at_checked(len)?;
         Some((Self { kind, body }, rest))
     }
 
-    /// Decodes the body. Surplus bytes are ignored, so that later releases can append fields.
+    /// Decodes the frame body. Trailing bytes are ignored, so that later releases can append
+    /// fields.
     ///
     /// # Errors
     ///
-    /// The body is no `T`.
+    /// Returns [`ParseError::InvalidBody`] if the body is not a valid encoding of `T`.
     pub fn read<T: Deserialize<'a>>(self) -> Result<T, ParseError> {
-        postcard::from_bytes(self.body).map_err(|_| ParseError::Body { kind: self.kind })
+        postcard::from_bytes(self.body).map_err(|_| ParseError::InvalidBody { kind: self.kind })
     }
 }
 
-/// Reads the length of a body at the beginning of a frame.
-pub(super) fn split_length(bytes: &[u8]) -> Option<(usize, &[u8])> {
+/// Parses the length prefix of a frame, and returns the body length with the remaining bytes.
+pub(super) fn split_length_prefix(bytes: &[u8]) -> Option<(usize, &[u8])> {
     match bytes {
         [low @ 0..=0x7f, rest @ ..] => Some((usize::from(*low), rest)),
         [low, high @ 1..=0x7f, rest @ ..] => {
@@ -48,23 +50,25 @@ pub(super) fn split_length(bytes: &[u8]) -> Option<(usize, &[u8])> {
     }
 }
 
-/// Writes a frame at the beginning of `buffer`. Returns its length, or `None` if it does not fit.
+/// Writes a frame at the start of `buffer`. Returns the frame length, or `None` if the frame does
+/// not fit.
 pub(super) fn write_frame(buffer: &mut [u8], kind: u8, body: &impl Serialize) -> Option<usize> {
     let len = postcard::to_slice(body, buffer.get_mut(2..)?).ok()?.len();
-    close_frame(buffer, kind, len)
+    prepend_frame_header(buffer, kind, len)
 }
 
-/// Writes length and kind in front of a body of `len` bytes, which starts at the third byte.
-pub(super) fn close_frame(buffer: &mut [u8], kind: u8, len: usize) -> Option<usize> {
-    if len <= SHORT_LEN_MAX {
+/// Completes a frame whose body of `len` bytes is already at offset 2 in `buffer`, by writing the
+/// length prefix and kind in front of the body.
+pub(super) fn prepend_frame_header(buffer: &mut [u8], kind: u8, len: usize) -> Option<usize> {
+    if len <= MAX_SHORT_BODY_LEN {
         *buffer.first_mut()? = len as u8;
         *buffer.get_mut(1)? = kind;
         return len.checked_add(2);
     }
-    let frame_len = len.checked_add(3).filter(|&end| end <= buffer.len() && len <= BODY_LEN_MAX)?;
+    let frame_len = len.checked_add(3).filter(|&end| end <= buffer.len() && len <= MAX_BODY_LEN)?;
     buffer.copy_within(2..frame_len.saturating_sub(1), 3);
-    let [low, high, place_of_kind, ..] = buffer else { return None };
-    (*low, *high, *place_of_kind) = (len as u8 | 0x80, (len >> 7) as u8, kind);
+    let [low, high, kind_byte, ..] = buffer else { return None };
+    (*low, *high, *kind_byte) = (len as u8 | 0x80, (len >> 7) as u8, kind);
     Some(frame_len)
 }
 
@@ -77,7 +81,7 @@ mod tests {
         let mut buffer = [0u8; 600];
         for len in [0usize, 1, 60, 126, 127, 128, 129, 500] {
             let body = vec![7u8; len];
-            // Postcard writes the length of a byte string in front of it: one byte up to 127.
+            // Postcard prefixes a byte string with its length, which takes one byte up to 127.
             let written = write_frame(&mut buffer, 9, &body).unwrap();
             let (frame, rest) = Frame::split_first(&buffer[..written]).unwrap();
             assert_eq!((frame.kind, rest.len()), (9, 0));

@@ -1,11 +1,12 @@
-//! The header of every packet.
+//! The packet header, and the binding of a packet to its receiver.
 //!
-//! A packet of a layer is meant for one member, and for one run of its process. A recorded packet
-//! must have no effect elsewhere. So its label also contains a hash of the id and the run of the
-//! receiver, which takes no further bytes. Encryption authenticates the label.
+//! A packet sent by a layer is addressed to one generation (process instance) of one member, and
+//! must have no effect if it is replayed to any other. The packet's cluster label is therefore
+//! XORed with a hash of the receiver's ID and generation, which costs no extra bytes. Encryption
+//! authenticates the label.
 //!
-//! Gossip to a member that may have failed is bound to its id: at its address may be a member of
-//! another cluster by now.
+//! Gossip to a member that may have failed is bound to that member's ID, because a member of
+//! another cluster may have taken over the address.
 
 use crate::config::Label;
 use crate::member::{Incarnation, NodeId};
@@ -18,30 +19,32 @@ pub const VERSION: u8 = 1;
 /// Flag: an envelope follows the label, and the frames are encrypted.
 pub(super) const ENCRYPTED: u8 = 1;
 
-/// Flag: the label is bound to one run of the receiver.
+/// Flag: the label is bound to one generation of the receiver.
 pub(super) const BOUND: u8 = 2;
 
-/// Flag: the label is bound to the receiver, whatever its run.
+/// Flag: the label is bound to the receiver's ID, regardless of its generation.
 pub(super) const ADDRESSED: u8 = 4;
 
 /// Maximum header length: version, flags, label, sender, incarnation, period number.
-const HEADER_LEN_MAX: usize = 6 + 10 + 5 + 2;
+const MAX_HEADER_LEN: usize = 6 + 10 + 5 + 2;
 
-/// The first fields of every packet.
+/// The header at the start of every packet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Header {
-    /// The cluster of the sender.
+    /// The label of the sender's cluster.
     pub label: Label,
-    /// The node that wrote the packet.
+    /// The ID of the node that sent the packet.
     pub sender: NodeId,
     /// The incarnation of the sender.
     pub incarnation: Incarnation,
-    /// The sender's probe period (rule R1); 0 if it does not know the number yet.
+    /// The number of the sender's current protocol period (rule R1), or 0 if the sender does not
+    /// know it yet.
     pub period: u16,
 }
 
 impl Header {
-    /// Reads the part of the header that follows the label. Returns the rest as well.
+    /// Parses the header fields that follow the label, and returns the header with the remaining
+    /// bytes.
     pub(super) fn split_first(label: Label, bytes: &[u8]) -> Result<(Self, &[u8]), ParseError> {
         let ((sender, incarnation), rest) =
             postcard::take_from_bytes(bytes).map_err(|_| ParseError::TooShort)?;
@@ -49,8 +52,8 @@ impl Header {
         Ok((Self { label, sender, incarnation, period: u16::from_le_bytes(period) }, rest))
     }
 
-    /// Writes the header at the beginning of `buffer`. Returns its length, or `None` if it does not
-    /// fit.
+    /// Writes the header at the start of `buffer`. Returns the header length, or `None` if the
+    /// header does not fit.
     pub(super) fn write(&self, buffer: &mut [u8]) -> Option<usize> {
         let [a, b, c, d] = self.label.0.to_le_bytes();
         let (fixed, rest) = buffer.split_first_chunk_mut()?;
@@ -60,72 +63,74 @@ impl Header {
         sender_len.checked_add(fixed.len())?.checked_add(size_of_val(&self.period))
     }
 
-    /// Length of the encoded header, in bytes.
+    /// Returns the length of the encoded header, in bytes.
     pub fn encoded_len(&self) -> usize {
-        self.write(&mut [0; HEADER_LEN_MAX]).unwrap_or(HEADER_LEN_MAX)
+        self.write(&mut [0; MAX_HEADER_LEN]).unwrap_or(MAX_HEADER_LEN)
     }
 }
 
-/// The beginning of every packet: version, flags and label.
+/// The fixed-size prefix of every packet: version, flags and label.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Preamble {
-    /// If the packet is bound, the label for its receiver: see [`Binding`].
+    /// The cluster label. In a bound packet it is masked with the receiver's [`ReceiverBinding`].
     pub label: Label,
-    /// An envelope follows the label, and the frames are encrypted.
+    /// Whether an envelope follows the label and the frames are encrypted.
     pub is_encrypted: bool,
-    /// For which processes the packet is; `None` for any node of the cluster.
-    pub bound_to: Option<BoundTo>,
+    /// How the packet is bound to its receiver, or `None` if any node in the cluster may accept it.
+    pub bound_to: Option<BindingScope>,
 }
 
 impl Preamble {
-    /// Reads the preamble at the beginning of `bytes`. Returns the rest as well.
+    /// Parses the preamble at the start of `bytes`, and returns it with the remaining bytes.
     pub(crate) fn split_first(bytes: &[u8]) -> Result<(Self, &[u8]), ParseError> {
         let (&[version, flags, a, b, c, d], rest) =
             bytes.split_first_chunk().ok_or(ParseError::TooShort)?;
         if version != VERSION {
-            return Err(ParseError::Version(version));
+            return Err(ParseError::UnsupportedVersion(version));
         }
         let label = Label(u32::from_le_bytes([a, b, c, d]));
         let bound_to = match flags & (BOUND | ADDRESSED) {
             0 => None,
-            ADDRESSED => Some(BoundTo::Member),
-            _ => Some(BoundTo::Run),
+            ADDRESSED => Some(BindingScope::Member),
+            _ => Some(BindingScope::Generation),
         };
         Ok((Self { label, is_encrypted: flags & ENCRYPTED != 0, bound_to }, rest))
     }
 }
 
-/// The receiver to which packets are bound.
+/// A hash of a packet's intended receiver. It is XORed into the cluster label so that other nodes
+/// reject the packet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Binding(u32);
+pub struct ReceiverBinding(u32);
 
-impl Binding {
-    /// Any node of the cluster.
+impl ReceiverBinding {
+    /// No binding: any node in the cluster accepts the packet.
     pub const NONE: Self = Self(0);
 
-    /// Any run of the member `id`.
-    pub const fn member(id: NodeId) -> Self {
+    /// Creates a binding to member `id`, regardless of its generation.
+    pub const fn for_member(id: NodeId) -> Self {
         Self(id.sort_key() as u32)
     }
 
-    /// The run of the member `id` with this [`generation`](crate::Member::generation).
+    /// Creates a binding to one [`generation`](crate::Member::generation) of member `id`.
     pub const fn new(id: NodeId, generation: u16) -> Self {
         Self(NodeId::new(id.sort_key() ^ generation as u64).sort_key() as u32)
     }
 
-    /// Turns the label of the cluster into that of a packet for this run, and back.
+    /// XORs the binding into `label`. This converts the cluster label to the label of a bound
+    /// packet, and vice versa.
     #[must_use]
-    pub const fn apply(self, label: Label) -> Label {
+    pub const fn xor_into_label(self, label: Label) -> Label {
         Label(label.0 ^ self.0)
     }
 }
 
-/// For which processes a bound packet is.
+/// Specifies whether a bound packet is addressed to a member, or to only one generation of it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum BoundTo {
-    /// One run of one member: see [`Binding::new`].
-    Run,
-    /// Any run of one member: see [`Binding::member`].
+pub enum BindingScope {
+    /// One generation of one member; see [`ReceiverBinding::new`].
+    Generation,
+    /// Any generation of one member; see [`ReceiverBinding::for_member`].
     Member,
 }
 
@@ -134,12 +139,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_run_of_each_member_has_a_label_of_its_own() {
+    fn each_generation_of_each_member_has_its_own_label() {
         let label = Label(7);
-        let run = Binding::new(NodeId::new(1), 2);
-        assert_eq!(run.apply(run.apply(label)), label);
-        for other in [(1, 3), (2, 2), (3, 1)].map(|(id, run)| Binding::new(NodeId::new(id), run)) {
-            assert_ne!(other.apply(run.apply(label)), label);
+        let run = ReceiverBinding::new(NodeId::new(1), 2);
+        assert_eq!(run.xor_into_label(run.xor_into_label(label)), label);
+        for other in
+            [(1, 3), (2, 2), (3, 1)].map(|(id, run)| ReceiverBinding::new(NodeId::new(id), run))
+        {
+            assert_ne!(other.xor_into_label(run.xor_into_label(label)), label);
         }
     }
 }

@@ -1,53 +1,55 @@
-//! The wire format: encoding and decoding of packets, without any state.
+//! The wire format: stateless encoding and decoding of packets.
 //!
-//! A packet is a header, at most one message, and updates about members:
+//! A packet consists of a header, at most one message, and any number of membership updates:
 //!
 //! ```text
 //! version u8 | flags u8 | label u32 | sender varint | incarnation varint | period u16 | frames
 //! ```
 //!
-//! A frame is `length varint | kind u8 | body`, with the length of the body. Bodies use the
-//! encoding of [postcard](https://postcard.jamesmunns.com/wire-format). Receivers skip frames of
-//! unknown kind and ignore surplus bytes at the end of a body, so later releases can add both.
-//! `WIRE.md` in the package specifies every field and has test vectors.
+//! Each frame is encoded as `length varint | kind u8 | body`, where `length` counts only the body.
+//! Bodies are encoded with [postcard](https://postcard.jamesmunns.com/wire-format). Receivers skip
+//! frames of unknown kind and ignore trailing bytes in a body, so later releases can add both frame
+//! kinds and fields. The crate's `WIRE.md` specifies every field and contains test vectors.
 //!
-//! [`Packet::parse`] checks a whole packet; reading it afterwards cannot fail.
+//! [`Packet::parse`] validates a whole packet up front, so reading its frames afterwards cannot
+//! fail.
 
 mod digest;
-mod entry;
-mod envelope;
+mod encryption_envelope;
 mod error;
 mod frame;
 mod header;
 mod message;
 mod packet;
-mod range;
+mod sort_key_range;
+mod sync_range_frame;
 mod update;
 
 pub use digest::{Digest, HashHalf};
-pub use entry::{ENTRY_VALUES_MAX, SyncEntry, Values};
-pub use envelope::{
-    ENCRYPTION_LEN, ENVELOPE_LEN, Envelope, KeyId, OuterHeader, PREAMBLE_LEN, PacketNumber, TAG_LEN,
+pub use encryption_envelope::{
+    ENCRYPTION_OVERHEAD, ENVELOPE_LEN, EncryptionEnvelope, KeyId, OuterHeader, PREAMBLE_LEN,
+    PacketNumber, TAG_LEN,
 };
 pub use error::ParseError;
 pub use frame::Frame;
 pub(crate) use header::Preamble;
-pub use header::{Binding, BoundTo, Header, VERSION};
+pub use header::{BindingScope, Header, ReceiverBinding, VERSION};
 pub use message::{
-    Ack, Busy, Cookie, DigestResult, Join, JoinReject, KnownState, Message, Nack, ObservedAddress,
-    Page, Ping, PingRequest, Pull, RejectReason, Sync, SyncReply, Welcome,
+    Ack, Busy, Cookie, DigestComparison, Join, JoinReject, KnownTargetState, Message, Nack,
+    ObservedAddress, Page, Ping, PingRequest, Pull, RejectReason, Sync, SyncReply, Welcome,
 };
-pub(crate) use packet::{HINT_FRAME_LEN, split_frames};
-pub use packet::{Packet, PacketWriter, rewrite};
+pub(crate) use packet::{KEY_HINT_FRAME_LEN, split_frames};
+pub use packet::{Packet, PacketWriter, reencode};
+pub use sync_range_frame::{HashList, MAX_ENTRY_VALUES, SyncEntry};
 pub use update::Update;
 
-pub use range::{IdRange, SubRanges};
+pub use sort_key_range::{SortKeyRange, SubrangeSet};
 
-/// The kinds of frames from here on belong to layers: protocols that use this one, such as messages
-/// between members. The core passes them on, and does not read them.
-pub const LAYER_KIND_MIN: u8 = 40;
+/// The lowest frame kind reserved for layers, which are protocols built on top of membership, such
+/// as member-to-member messaging. The core hands such frames to the layers without parsing them.
+pub const MIN_LAYER_KIND: u8 = 40;
 
-/// The kinds of frames. Never reuse a number.
+/// Frame kinds. A number must never be reused for a different kind.
 mod kind {
     pub(super) const PING: u8 = 1;
     pub(super) const ACK: u8 = 2;

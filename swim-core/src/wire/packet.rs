@@ -1,42 +1,42 @@
-//! Parsing and writing of whole packets.
+//! Packet parsing and serialization.
 
 use serde::Serialize;
 
 use crate::address::Address;
 
-use super::entry::SyncEntry;
 use super::error::ParseError;
-use super::frame::{Frame, close_frame, split_length, write_frame};
-use super::header::{ADDRESSED, BOUND, BoundTo, Header, Preamble};
+use super::frame::{Frame, prepend_frame_header, split_length_prefix, write_frame};
+use super::header::{ADDRESSED, BOUND, BindingScope, Header, Preamble};
 use super::message::Message;
+use super::sync_range_frame::SyncEntry;
 use super::update::Update;
-use super::{LAYER_KIND_MIN, kind};
+use super::{MIN_LAYER_KIND, kind};
 
-/// The only frame of a hint: padding with an empty body.
-const HINT_FRAME: [u8; HINT_FRAME_LEN] = [0, kind::PADDING];
-/// Its length, in bytes.
-pub(crate) const HINT_FRAME_LEN: usize = 2;
+/// The only frame in a key hint packet: a padding frame with an empty body.
+const KEY_HINT_FRAME: [u8; KEY_HINT_FRAME_LEN] = [0, kind::PADDING];
+/// Length of the padding frame that marks a key hint, in bytes.
+pub(crate) const KEY_HINT_FRAME_LEN: usize = 2;
 
-/// A packet that was checked completely.
+/// A received packet whose header and frames have been validated.
 #[derive(Clone, Copy, Debug)]
 pub struct Packet<'a, A> {
-    /// The header.
+    /// The packet header.
     pub header: Header,
-    /// The request or the answer, if there is one.
+    /// The request or response, if the packet contains one.
     pub message: Option<Message<A>>,
-    /// For which processes it is; `None` for any node of the cluster.
-    pub bound_to: Option<BoundTo>,
+    /// How the packet is bound to its receiver, or `None` if any node in the cluster may accept it.
+    pub bound_to: Option<BindingScope>,
     /// The number of [`updates`](Self::updates).
     pub update_count: usize,
     frames: &'a [u8],
 }
 
 impl<'a, A: Address> Packet<'a, A> {
-    /// Checks a whole packet.
+    /// Parses and validates a whole packet.
     ///
     /// # Errors
     ///
-    /// The first error in the packet.
+    /// Returns a [`ParseError`] for the first problem found in the packet.
     pub fn parse(bytes: &'a [u8]) -> Result<Self, ParseError> {
         let (Preamble { label, is_encrypted, bound_to }, rest) = Preamble::split_first(bytes)?;
         if is_encrypted {
@@ -46,16 +46,16 @@ impl<'a, A: Address> Packet<'a, A> {
         let (mut message, mut update_count) = (None, 0usize);
         let mut rest = frames;
         while !rest.is_empty() {
-            let (frame, tail) = Frame::split_first(rest).ok_or(ParseError::Frame)?;
+            let (frame, tail) = Frame::split_first(rest).ok_or(ParseError::TruncatedFrame)?;
             rest = tail;
             match frame.kind {
                 kind::ALIVE..=kind::ASLEEP => {
-                    Update::<A>::check(frame)?;
+                    Update::<A>::validate(frame)?;
                     update_count = update_count.saturating_add(1);
                 }
                 kind::FINGERPRINTS..=kind::DIFFERING => _ = SyncEntry::read(frame)?,
                 _ => match Message::read(frame)? {
-                    Some(_) if message.is_some() => return Err(ParseError::TwoMessages),
+                    Some(_) if message.is_some() => return Err(ParseError::MultipleMessages),
                     Some(found) => message = Some(found),
                     None => {}
                 },
@@ -64,42 +64,43 @@ impl<'a, A: Address> Packet<'a, A> {
         Ok(Self { header, message, bound_to, update_count, frames })
     }
 
-    /// The number of the ping or ping request at the beginning of a packet, which may be truncated.
-    /// `None` for other packets.
+    /// Returns the sequence number of the ping or ping-req at the start of a possibly truncated
+    /// packet, or `None` if the packet starts with any other frame.
     ///
-    /// Used for ICMP errors, which quote the beginning of the packet that caused them.
-    pub fn quoted_ping(beginning: &[u8]) -> Option<u32> {
-        let (preamble, rest) = Preamble::split_first(beginning).ok()?;
+    /// Use this function for ICMP errors, which quote the start of the packet that caused them.
+    pub fn quoted_ping_seq(prefix: &[u8]) -> Option<u32> {
+        let (preamble, rest) = Preamble::split_first(prefix).ok()?;
         let (_, frames) = Header::split_first(preamble.label, rest).ok()?;
-        let (_, frame) = split_length(frames)?;
+        let (_, frame) = split_length_prefix(frames)?;
         let (&kind, body) = frame.split_first()?;
-        let number = body.first_chunk().map(|number| u32::from_le_bytes(*number));
-        number.filter(|_| matches!(kind, kind::PING | kind::PING_REQUEST))
+        let seq = body.first_chunk().map(|seq| u32::from_le_bytes(*seq));
+        seq.filter(|_| matches!(kind, kind::PING | kind::PING_REQUEST))
     }
 
-    /// Whether the packet is a hint: no message and no updates, marked by an empty padding frame. A
-    /// plain packet without content has no frame.
-    pub(crate) fn is_hint(&self) -> bool {
-        self.frames == HINT_FRAME
+    /// Returns `true` if the packet is a key hint, which contains nothing but an empty padding
+    /// frame. An ordinary empty packet has no frames at all.
+    pub(crate) fn is_key_hint(&self) -> bool {
+        self.frames == KEY_HINT_FRAME
     }
 
-    /// The updates, in order.
+    /// Returns the membership updates in packet order.
     pub fn updates(&self) -> impl Iterator<Item = Update<'a, A>> + use<'a, A> {
         split_frames(self.frames).filter_map(|frame| Update::read(frame).ok().flatten())
     }
 
-    /// The reconciliation entries, in order.
-    pub fn entries(&self) -> impl Iterator<Item = SyncEntry<'a>> + use<'a, A> {
+    /// Returns the reconciliation entries in packet order.
+    pub fn sync_entries(&self) -> impl Iterator<Item = SyncEntry<'a>> + use<'a, A> {
         split_frames(self.frames).filter_map(|frame| SyncEntry::read(frame).ok().flatten())
     }
 
-    /// The bytes of all frames, if the packet is meant for this run of the receiver.
-    pub(crate) fn bound_frames(&self) -> &'a [u8] {
-        if self.bound_to == Some(BoundTo::Run) { self.frames } else { &[] }
+    /// Returns the encoded frames if the packet is bound to one generation of its receiver, and an
+    /// empty slice otherwise.
+    pub(crate) fn generation_bound_frames(&self) -> &'a [u8] {
+        if self.bound_to == Some(BindingScope::Generation) { self.frames } else { &[] }
     }
 }
 
-/// The frames in `bytes`.
+/// Returns an iterator over the frames in `bytes`.
 pub(crate) fn split_frames(mut bytes: &[u8]) -> impl Iterator<Item = Frame<'_>> {
     core::iter::from_fn(move || {
         let (frame, tail) = Frame::split_first(bytes)?;
@@ -120,89 +121,91 @@ pub struct PacketWriter<'b> {
 }
 
 impl<'b> PacketWriter<'b> {
-    /// Starts a packet. `None` if the header does not fit.
+    /// Starts a packet by writing `header` to `buffer`. Returns `None` if the header does not fit.
     #[inline]
     pub fn new(buffer: &'b mut [u8], header: &Header) -> Option<Self> {
         let header_len = header.write(buffer)?;
         Some(Self { buffer, header_len, len: header_len, reserved: 0, cookie: 0 })
     }
 
-    /// Marks the packet as bound to one run of its receiver. The address of the receiver has this
-    /// cookie.
+    /// Marks the packet as bound to one generation of its receiver. `cookie` is the address
+    /// verification cookie for the receiver's address.
     #[must_use]
-    pub fn bound(mut self, cookie: u32) -> Self {
+    pub fn bind_to_generation(mut self, cookie: u32) -> Self {
         self.cookie = cookie;
-        self.flag(BOUND);
+        self.set_flag(BOUND);
         self
     }
 
-    /// Marks the packet as bound to any run of its receiver.
-    pub fn address(&mut self) {
-        self.flag(ADDRESSED);
+    /// Marks the packet as bound to the receiver's ID, regardless of its generation.
+    pub fn bind_to_member(&mut self) {
+        self.set_flag(ADDRESSED);
     }
 
-    fn flag(&mut self, flag: u8) {
+    fn set_flag(&mut self, flag: u8) {
         if let Some(flags) = self.buffer.get_mut(1) {
             *flags |= flag;
         }
     }
 
-    /// A cookie for the address to which the packet of a layer goes; never 0. The receiver proves
-    /// with it that it gets packets there: see
+    /// Returns the cookie for the destination address of a layer's packet, which is never 0. The
+    /// receiver echoes the cookie to prove that it receives packets at that address; see
     /// [`Members::check_cookie`](crate::Members::check_cookie).
     pub fn cookie(&self) -> u32 {
         self.cookie
     }
 
-    /// Appends a message. Returns false, and writes nothing, if it does not fit.
-    pub fn message<A: Address>(&mut self, message: &Message<A>) -> bool {
-        self.append(|room| message.write(room))
+    /// Appends a message. Returns `false` and writes nothing if the message does not fit.
+    pub fn write_message<A: Address>(&mut self, message: &Message<A>) -> bool {
+        self.append(|free| message.write(free))
     }
 
-    /// Appends an update. Returns false, and writes nothing, if it does not fit.
-    pub fn update<A: Address>(&mut self, update: &Update<'_, A>) -> bool {
-        self.append(|room| update.write(room))
+    /// Appends an update. Returns `false` and writes nothing if the update does not fit.
+    pub fn write_update<A: Address>(&mut self, update: &Update<'_, A>) -> bool {
+        self.append(|free| update.write(free))
     }
 
-    /// Appends an entry. Returns false, and writes nothing, if it does not fit.
-    pub fn entry(&mut self, entry: SyncEntry<'_>) -> bool {
-        self.append(|room| entry.write(room))
+    /// Appends a reconciliation entry. Returns `false` and writes nothing if the entry does not
+    /// fit.
+    pub fn write_sync_entry(&mut self, entry: SyncEntry<'_>) -> bool {
+        self.append(|free| entry.write(free))
     }
 
-    /// Appends the frame of a layer. Returns false, and writes nothing, if it does not fit, or if
-    /// the kind is below [`LAYER_KIND_MIN`].
-    pub fn frame(&mut self, kind: u8, body: &impl Serialize) -> bool {
-        kind >= LAYER_KIND_MIN && self.append(|room| write_frame(room, kind, body))
+    /// Appends a layer's frame. Returns `false` and writes nothing if the frame does not fit or
+    /// `kind` is below [`MIN_LAYER_KIND`].
+    pub fn write_frame(&mut self, kind: u8, body: &impl Serialize) -> bool {
+        kind >= MIN_LAYER_KIND && self.append(|free| write_frame(free, kind, body))
     }
 
-    /// Appends frames that were written before. Returns false, and writes nothing, if they do not
-    /// fit. For replays.
-    pub fn copy_frames(&mut self, frames: &[u8]) -> bool {
-        self.append(|room| {
-            room.get_mut(..frames.len())?.copy_from_slice(frames);
+    /// Appends frames that are already encoded, for example when a trace is replayed. Returns
+    /// `false` and writes nothing if the frames do not fit.
+    pub fn write_encoded_frames(&mut self, frames: &[u8]) -> bool {
+        self.append(|free| {
+            free.get_mut(..frames.len())?.copy_from_slice(frames);
             Some(frames.len())
         })
     }
 
-    /// The bytes of all frames so far.
+    /// Returns the encoded frames written so far.
     pub fn frames(&self) -> &[u8] {
         self.buffer.get(self.header_len..self.len).unwrap_or_default()
     }
 
-    /// Pads the packet to `len` bytes, as far as there is room. One missing byte, or 130, cannot be
-    /// padded.
+    /// Pads the packet to `len` bytes, or to the end of the buffer if that is shorter. A gap of
+    /// exactly 1 or 130 bytes cannot be filled, because no padding frame has that length.
     pub fn pad(&mut self, len: usize) {
         let missing = len.min(self.buffer.len()).saturating_sub(self.len);
-        // A padding frame has a header of two bytes for up to 127 zeros, and of three for more.
-        let head = if missing > 129 { 3 } else { 2 };
-        if let Some(zeros) = missing.checked_sub(head) {
-            self.zeros(zeros);
+        // The header of a padding frame takes two bytes for up to 127 zeros, and three bytes for
+        // more.
+        let header_len = if missing > 129 { 3 } else { 2 };
+        if let Some(zeros) = missing.checked_sub(header_len) {
+            self.write_padding(zeros);
         }
     }
 
-    /// Pads the packet to at least `len` bytes, as far as there is room. The result is up to two
-    /// bytes longer if no padding frame has the exact length.
-    pub(crate) fn lengthen(&mut self, len: usize) {
+    /// Pads the packet to at least `len` bytes, as far as the buffer allows. If no padding frame
+    /// fills the gap exactly, the packet ends up to two bytes longer than `len`.
+    pub(crate) fn pad_to_at_least(&mut self, len: usize) {
         match len.saturating_sub(self.len) {
             0 => {}
             1 => self.pad(len.saturating_add(1)),
@@ -211,58 +214,61 @@ impl<'b> PacketWriter<'b> {
         }
     }
 
-    /// Length in bytes of what `append` would append; 0 if it does not fit.
-    pub(crate) fn measure(&mut self, append: impl FnOnce(&mut Self) -> bool) -> usize {
+    /// Returns the number of bytes that `append` would add to the packet, or 0 if they do not fit.
+    /// The packet is left unchanged.
+    pub(crate) fn measure_appended_len(&mut self, append: impl FnOnce(&mut Self) -> bool) -> usize {
         let len = self.len;
         append(self);
         core::mem::replace(&mut self.len, len).saturating_sub(len)
     }
 
-    /// Marks an empty packet as a hint. Returns false if there is no room.
-    pub(crate) fn hint(&mut self) -> bool {
-        self.zeros(0)
+    /// Turns an empty packet into a key hint. Returns `false` if the buffer is full.
+    pub(crate) fn write_key_hint(&mut self) -> bool {
+        self.write_padding(0)
     }
 
-    fn zeros(&mut self, count: usize) -> bool {
-        self.append(|room| {
-            room.get_mut(2..)?.get_mut(..count)?.fill(0);
-            close_frame(room, kind::PADDING, count)
+    fn write_padding(&mut self, count: usize) -> bool {
+        self.append(|free| {
+            free.get_mut(2..)?.get_mut(..count)?.fill(0);
+            prepend_frame_header(free, kind::PADDING, count)
         })
     }
 
-    /// Maximum length of the packet, in bytes.
+    /// Returns the maximum length of the packet, in bytes.
     pub fn capacity(&self) -> usize {
         self.buffer.len()
     }
 
-    /// Bytes written so far.
+    /// Returns the number of bytes written so far.
     pub(crate) fn len(&self) -> usize {
         self.len
     }
 
-    /// Free bytes, without the reserved ones.
-    pub fn room_len(&self) -> usize {
+    /// Returns the number of free bytes, excluding reserved bytes.
+    pub fn remaining(&self) -> usize {
         self.buffer.len().saturating_sub(self.len).saturating_sub(self.reserved)
     }
 
-    /// Reserves `len` bytes for frames that must come last. `None` if there is no room for them.
+    /// Reserves `len` bytes for frames that must come last. Returns `None` if fewer than `len`
+    /// bytes are free.
     pub fn reserve(&mut self, len: usize) -> Option<()> {
         self.buffer.len().checked_sub(self.len)?.checked_sub(len)?;
         self.reserved = len;
         Some(())
     }
 
-    /// Makes the reserved bytes available.
-    pub fn release(&mut self) {
+    /// Makes the bytes held back by [`reserve`](Self::reserve) available again.
+    pub fn release_reserved(&mut self) {
         self.reserved = 0;
     }
 
-    /// Ends the packet and returns its length, in bytes.
+    /// Finishes the packet and returns its length, in bytes.
     pub fn finish(self) -> usize {
         self.len
     }
 
-    /// Appends what `write` writes into the free bytes. Returns false if it returns no length.
+    /// Calls `write` with the free part of the buffer, and advances by the length that it returns.
+    /// Returns `false` if `write` returns `None`.
     fn append(&mut self, write: impl FnOnce(&mut [u8]) -> Option<usize>) -> bool {
         let end = self.buffer.len().saturating_sub(self.reserved);
         let written = self.buffer.get_mut(self.len..end).and_then(write);
@@ -271,31 +277,32 @@ impl<'b> PacketWriter<'b> {
     }
 }
 
-/// Parses `packet` and encodes it again. The result is identical for packets of this release;
-/// unknown frames are lost. For tests and fuzzers.
+/// Parses `packet` and encodes it again into `buffer`, for use in tests and fuzzers. A packet
+/// written by this release is reproduced byte for byte; frames of unknown kind are dropped.
 ///
 /// # Errors
 ///
-/// As [`Packet::parse`]; [`ParseError::TooShort`] if `buffer` is shorter than the packet.
-pub fn rewrite<A: Address>(packet: &[u8], buffer: &mut [u8]) -> Result<usize, ParseError> {
+/// Returns the errors of [`Packet::parse`], or [`ParseError::TooShort`] if `buffer` is shorter than
+/// the packet.
+pub fn reencode<A: Address>(packet: &[u8], buffer: &mut [u8]) -> Result<usize, ParseError> {
     let packet = Packet::<A>::parse(packet)?;
     let mut writer = PacketWriter::new(buffer, &packet.header).ok_or(ParseError::TooShort)?;
     match packet.bound_to {
-        Some(BoundTo::Run) => writer = writer.bound(0),
-        Some(BoundTo::Member) => writer.address(),
+        Some(BindingScope::Generation) => writer = writer.bind_to_generation(0),
+        Some(BindingScope::Member) => writer.bind_to_member(),
         None => {}
     }
     let mut rest = packet.frames;
     while let Some((frame, tail)) = Frame::split_first(rest) {
         rest = tail;
         let fits = if let Some(update) = Update::<A>::read(frame)? {
-            writer.update(&update)
+            writer.write_update(&update)
         } else if let Some(entry) = SyncEntry::read(frame)? {
-            writer.entry(entry)
+            writer.write_sync_entry(entry)
         } else if let Some(message) = Message::<A>::read(frame)? {
-            writer.message(&message)
+            writer.write_message(&message)
         } else {
-            frame.kind != kind::PADDING || writer.zeros(frame.body.len())
+            frame.kind != kind::PADDING || writer.write_padding(frame.body.len())
         };
         if !fits {
             return Err(ParseError::TooShort);

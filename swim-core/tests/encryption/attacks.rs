@@ -1,22 +1,22 @@
-//! Attacks with recorded packets, with copies of a member's state, and with a leaked key.
+//! Attacks that use recorded packets, cloned member state, or a leaked key.
 
 use std::collections::HashMap;
 use std::time::Duration;
 
-use swim_protocol::wire::{Envelope, OuterHeader};
-use swim_protocol::{Config, EncryptionMode, Event, NodeId, Rejected};
+use swim_protocol::wire::{EncryptionEnvelope, OuterHeader};
+use swim_protocol::{Config, EncryptionMode, Event, NodeId, PacketError};
 use swim_test_node::TestNode;
 
+use crate::harness::{Sent, World, id, key, ring};
 use crate::nonces;
-use crate::world::{Sent, World, id, key, ring};
 
 const OUTSIDER: u16 = 66;
 
-/// An attacker replays one packet to all members, twenty times a second.
-fn run_while_repeated(world: &mut World, recording: &[u8], seconds: u64) {
+/// Runs the cluster while an attacker replays one packet to all members twenty times per second.
+fn run_with_replays(world: &mut World, recording: &[u8], seconds: u64) {
     for _ in 0..seconds * 20 {
         for member in 1..=3 {
-            let _ = world.hand(member, OUTSIDER, recording);
+            let _ = world.inject(member, OUTSIDER, recording);
         }
         world.run_millis(50);
     }
@@ -27,22 +27,22 @@ fn an_old_replayed_packet_does_not_lock_out_members_without_a_clock() {
     let mut world = World::encrypted(3);
     let recording = world.recorded.iter().rfind(|sent| sent.bytes.len() > 90).unwrap().clone();
     world.run(600);
-    run_while_repeated(&mut world, &recording.bytes, 5);
+    run_with_replays(&mut world, &recording.bytes, 5);
     assert!(world.stats(1).rejected_stale >= 100);
-    for board in 4..9 {
-        world.start_encrypted(board, &[1], 0);
-        world.join(board, 1);
-        run_while_repeated(&mut world, &recording.bytes, 10);
-        assert_eq!(world.nodes[&board].live_count(), usize::from(board), "board {board}");
+    for device in 4..9 {
+        world.start_encrypted(device, &[1], 0);
+        world.join(device, 1);
+        run_with_replays(&mut world, &recording.bytes, 10);
+        assert_eq!(world.nodes[&device].live_count(), usize::from(device), "device {device}");
     }
 }
 
-/// All packets that were encrypted with one nonce must be equal.
+/// Tracks nonces, to check that all packets encrypted with the same nonce are identical.
 #[derive(Default)]
-struct Nonces(HashMap<(NodeId, Envelope), Vec<u8>>);
+struct Nonces(HashMap<(NodeId, EncryptionEnvelope), Vec<u8>>);
 
 impl Nonces {
-    fn note_all(&mut self, world: &mut World) {
+    fn record_all(&mut self, world: &mut World) {
         for Sent { bytes, .. } in world.recorded.drain(..) {
             let Ok(OuterHeader::Encrypted { envelope, header, .. }) = OuterHeader::read(&bytes)
             else {
@@ -53,7 +53,7 @@ impl Nonces {
         }
     }
 
-    /// The number of reused pairs of salt and timestamp.
+    /// Returns the number of salt and timestamp pairs that were reused.
     fn repeated(&self) -> usize {
         let mut uses = HashMap::new();
         for (sender, envelope) in self.0.keys() {
@@ -63,9 +63,10 @@ impl Nonces {
     }
 }
 
-/// Two networks of members that continue from the same state, as if a snapshot was started twice.
-/// They have the same salts and clocks, and different inputs.
-fn copies_encrypt_no_two_packets_with_one_nonce(seconds: u64) -> usize {
+/// Runs two clusters that continue from the same state, as if a snapshot had been started twice,
+/// and checks that no nonce is reused. The clusters have the same salts and clocks but different
+/// inputs. Returns the number of nonces.
+fn check_nonces_of_cloned_clusters(seconds: u64) -> usize {
     let mut worlds = [World::encrypted(4), World::encrypted(4)];
     let mut nonces = Nonces::default();
     for second in 0..seconds {
@@ -75,7 +76,7 @@ fn copies_encrypt_no_two_packets_with_one_nonce(seconds: u64) -> usize {
             world.node(1).set_metadata(metadata.as_bytes(), now).unwrap();
             world.run(1);
             world.events.clear();
-            nonces.note_all(world);
+            nonces.record_all(world);
         }
     }
     assert!(nonces.repeated() > nonces.0.len() / 10, "salt and timestamp do come twice");
@@ -84,7 +85,7 @@ fn copies_encrypt_no_two_packets_with_one_nonce(seconds: u64) -> usize {
 
 #[test]
 fn copies_of_running_members_never_reuse_a_nonce() {
-    copies_encrypt_no_two_packets_with_one_nonce(200);
+    check_nonces_of_cloned_clusters(200);
 }
 
 #[test]
@@ -92,12 +93,12 @@ fn copies_of_running_members_never_reuse_a_nonce() {
 fn a_million_packets_of_copied_members_have_distinct_nonces() {
     let mut packets = 0;
     while packets < 1_000_000 {
-        packets += copies_encrypt_no_two_packets_with_one_nonce(20_000);
+        packets += check_nonces_of_cloned_clusters(20_000);
     }
     println!("{packets} packets");
 }
 
-/// Two devices that count their starts, and got the same id by mistake.
+/// Two devices use a boot counter, and were given the same ID by mistake.
 #[test]
 fn two_devices_with_one_id_and_one_counter_never_reuse_a_nonce() {
     let mut nonces = Nonces::default();
@@ -108,37 +109,38 @@ fn two_devices_with_one_id_and_one_counter_never_reuse_a_nonce() {
         }
         world.join(other, 1);
         world.run(60);
-        nonces.note_all(&mut world);
+        nonces.record_all(&mut world);
     }
     assert!(nonces.repeated() > 10, "{}", nonces.repeated());
 }
 
-/// The answers of the target are recorded, and replayed from another address after it has crashed.
+/// The target's acks are recorded, then replayed from another address after it has crashed.
 #[test]
 fn replayed_acks_hide_no_crash() {
     const CRASHED: u16 = 3;
     let mut world = World::encrypted(4);
-    world.hush();
+    world.clear_traffic();
     world.run(60);
-    let answers = |sent: &Sent| (sent.from, sent.to) == (CRASHED, 1);
-    let recorded: Vec<_> = world.recorded.iter().filter(|sent| answers(sent)).cloned().collect();
+    let is_from_target = |sent: &Sent| (sent.from, sent.to) == (CRASHED, 1);
+    let recorded: Vec<_> =
+        world.recorded.iter().filter(|sent| is_from_target(sent)).cloned().collect();
     world.nodes.remove(&CRASHED);
-    world.hush();
+    world.clear_traffic();
     let crashed_at = world.now;
     for sent in recorded.iter().cycle().take(4_000) {
-        let _ = world.hand(1, OUTSIDER, &sent.bytes);
+        let _ = world.inject(1, OUTSIDER, &sent.bytes);
         world.run_millis(5);
         if world.events.contains(&(1, Event::MemberDead(id(CRASHED)))) {
             break;
         }
     }
     assert!(world.events.contains(&(1, Event::MemberDead(id(CRASHED)))));
-    let noticed_after = world.now.since(crashed_at);
+    let noticed_after = world.now.saturating_duration_since(crashed_at);
     assert!(noticed_after < Duration::from_secs(6), "noticed after {noticed_after:?}");
 }
 
-/// An attacker with a leaked key sets the time of the cluster to the maximum, so that replays never
-/// get too old. Then the key is changed.
+/// An attacker with a leaked key sets the cluster time to the maximum, so that replayed packets
+/// never become stale. The key is then rotated.
 #[test]
 fn a_new_key_starts_with_the_current_time_of_the_members() {
     let mut world = World::encrypted(3);
@@ -162,16 +164,16 @@ fn a_new_key_starts_with_the_current_time_of_the_members() {
         world.node(member).keys_mut().unwrap().remove(key(1).id()).unwrap();
     }
     world.run(120);
-    world.hush();
+    world.clear_traffic();
     world.run(5);
     let recorded: Vec<_> = world.recorded.iter().filter(|sent| sent.to < 9).cloned().collect();
     world.run(3_600);
-    let rejected = recorded.iter().map(|sent| world.hand(sent.to, sent.from, &sent.bytes));
-    assert!(rejected.into_iter().all(|outcome| outcome == Err(Rejected::Stale)));
+    let rejected = recorded.iter().map(|sent| world.inject(sent.to, sent.from, &sent.bytes));
+    assert!(rejected.into_iter().all(|outcome| outcome == Err(PacketError::Stale)));
 }
 
-/// Some servers have the right time, one is an hour behind, one a minute ahead, and a device has no
-/// clock. The keys are changed in each order.
+/// Some servers have the correct time, one is an hour behind, one is a minute ahead, and a device
+/// has no clock. The key is rotated in every order.
 #[test]
 fn a_key_change_loses_no_member_with_a_wrong_clock() {
     const CLOCKS: [u32; 5] = [1_000_000, 1_000_000, 996_400, 1_000_060, 0];
@@ -182,7 +184,7 @@ fn a_key_change_loses_no_member_with_a_wrong_clock() {
             let node = world.start(member);
             node.set_keys(ring(&[1]), EncryptionMode::Require, nonces(seconds), now).unwrap();
         }
-        world.gather();
+        world.join_all();
         let mut step = |change: fn(&mut swim_protocol::KeyRing)| {
             for member in order {
                 change(world.node(member).keys_mut().unwrap());
@@ -200,14 +202,14 @@ fn a_key_change_loses_no_member_with_a_wrong_clock() {
     }
 }
 
-/// All but one member have removed the former key. This member restarts without a clock, and gets a
-/// replay with this key first.
+/// All members but one have removed the old key. The remaining member restarts without a clock, and
+/// first receives a replayed packet encrypted with the old key.
 #[test]
 fn packets_replayed_from_the_former_key_lock_out_no_member() {
-    for hints_to_unknown_nodes in [true, false] {
-        let mut world = World::with(Config { hints_to_unknown_nodes, ..Config::lan() });
+    for key_hints_to_unknown_nodes in [true, false] {
+        let mut world = World::with(Config { key_hints_to_unknown_nodes, ..Config::lan() });
         (1..=3).for_each(|member| world.start_encrypted(member, &[1], 1_000_000));
-        world.gather();
+        world.join_all();
         let recording = world.recorded.last().unwrap().clone();
         world.run(600);
         for member in 1..=3 {
@@ -217,14 +219,14 @@ fn packets_replayed_from_the_former_key_lock_out_no_member() {
             keys.remove(key(1).id()).unwrap();
         }
         world.start_encrypted(4, &[2, 1], 0);
-        assert_eq!(world.hand(4, OUTSIDER, &recording.bytes), Ok(()));
+        assert_eq!(world.inject(4, OUTSIDER, &recording.bytes), Ok(()));
         world.join(4, 1);
         world.run(30);
         world.expect_all_alive();
     }
 }
 
-/// Replays from a thousand addresses, a thousand a second, use up most of the hints.
+/// A thousand replays per second from a thousand addresses use up most of the key hint budget.
 #[test]
 fn a_steady_flood_from_many_addresses_locks_out_no_member_without_a_clock() {
     let mut world = World::encrypted(3);
@@ -236,7 +238,7 @@ fn a_steady_flood_from_many_addresses_locks_out_no_member_without_a_clock() {
             world.join(4, 1);
         }
         for member in 1..=3 {
-            let _ = world.hand(member, 1_000 + turn % 1_000, &recording.bytes);
+            let _ = world.inject(member, 1_000 + turn % 1_000, &recording.bytes);
         }
         world.run_millis(1);
         if world.nodes[&4].live_count() == 4 {
@@ -246,63 +248,63 @@ fn a_steady_flood_from_many_addresses_locks_out_no_member_without_a_clock() {
     panic!("not let in within a minute");
 }
 
-/// A member dies and is replaced by another process at another address. All packets of the former
-/// process and about its death are replayed, from the original and other addresses, while the new
-/// one joins.
+/// A member dies and is replaced by a new process at another address. While the new process joins,
+/// all packets from the former process and about its death are replayed, both from the original
+/// address and from others.
 #[test]
 fn packets_replayed_from_a_former_process_do_not_lock_out_its_successor() {
     const FORMER: u16 = 3;
-    const LATTER: u16 = 13;
+    const SUCCESSOR: u16 = 13;
     let mut world = World::encrypted(5);
     world.run(30);
     world.nodes.remove(&FORMER);
     world.run(15);
     assert_eq!(world.nodes[&1].live_count(), 4);
     let recorded = std::mem::take(&mut world.recorded);
-    world.hush();
+    world.clear_traffic();
     let now = world.now;
-    let node = world.start_at(FORMER, LATTER);
+    let node = world.start_at(FORMER, SUCCESSOR);
     node.set_keys(ring(&[1]), EncryptionMode::Require, nonces(1_000_100), now).unwrap();
-    world.join(LATTER, 1);
+    world.join(SUCCESSOR, 1);
     let mut recordings = recorded.iter().cycle();
     for turn in 0..6_000 {
         let sent = recordings.next().unwrap();
-        for to in [1, 2, LATTER, 4, 5] {
-            let _ = world.hand(to, if turn % 2 == 0 { FORMER } else { OUTSIDER }, &sent.bytes);
+        for to in [1, 2, SUCCESSOR, 4, 5] {
+            let _ = world.inject(to, if turn % 2 == 0 { FORMER } else { OUTSIDER }, &sent.bytes);
         }
         world.run_millis(10);
         let knows = |node: &TestNode| {
             node.member(id(FORMER))
-                .is_some_and(|row| row.address == Some(LATTER) && row.status.is_live())
+                .is_some_and(|row| row.address == Some(SUCCESSOR) && row.status.is_live())
         };
         assert!(turn < 1_500 || world.nodes.values().all(knows), "after {turn}0 ms");
     }
     world.expect_all_alive();
 }
 
-/// The time until all members know of a crash, while all packets of the crashed member are
-/// replayed.
-fn detection_time(is_disturbed: bool) -> Duration {
+/// Returns the time until all members detect a crash. With `is_attacked`, all packets of the
+/// crashed member are replayed in the meantime.
+fn detection_time(is_attacked: bool) -> Duration {
     const CRASHED: u16 = 5;
     let mut world = World::encrypted(5);
     world.run(30);
     let said = |sent: &&Sent| sent.from == CRASHED;
     let recorded: Vec<_> = world.recorded.iter().filter(said).cloned().collect();
     world.nodes.remove(&CRASHED);
-    world.hush();
+    world.clear_traffic();
     let crashed_at = world.now;
     let mut latest_first = recorded.iter().rev().cycle();
     let holds_dead =
         |node: &TestNode| !node.member(id(CRASHED)).is_some_and(|row| row.status.is_live());
     while !world.nodes.values().all(holds_dead) {
         let sent = latest_first.next().unwrap();
-        for to in (1..CRASHED).filter(|_| is_disturbed) {
-            let _ = world.hand(to, CRASHED, &sent.bytes);
+        for to in (1..CRASHED).filter(|_| is_attacked) {
+            let _ = world.inject(to, CRASHED, &sent.bytes);
         }
         world.run_millis(5);
-        assert!(world.now.since(crashed_at) < Duration::from_secs(60));
+        assert!(world.now.saturating_duration_since(crashed_at) < Duration::from_secs(60));
     }
-    world.now.since(crashed_at)
+    world.now.saturating_duration_since(crashed_at)
 }
 
 #[test]
@@ -312,14 +314,14 @@ fn replayed_packets_of_a_member_do_not_hide_its_crash() {
     assert!(disturbed < quiet + Duration::from_secs(2), "{quiet:?}, {disturbed:?}");
 }
 
-/// The attacker is faster than the network: each packet arrives from its address first, then from
-/// the address of the member.
+/// The attacker is faster than the network, so each packet arrives first from the attacker's
+/// address and then from the member's.
 #[test]
 fn members_join_although_each_packet_is_replayed_from_another_address_first() {
     let mut world = World::new();
     world.relayed_by = Some(OUTSIDER);
     (1..=6).for_each(|member| world.start_encrypted(member, &[1], 1_000_000));
-    world.gather();
+    world.join_all();
     let now = world.now;
     world.node(2).set_metadata(b"moved", now).unwrap();
     world.run(60);
@@ -333,9 +335,9 @@ fn members_join_although_each_packet_is_replayed_from_another_address_first() {
     assert_eq!(other, None);
 }
 
-/// The attacker sees each packet to `victim`, and at once forges an ICMP message "port
-/// unreachable". Returns how many were accepted.
-fn run_while_unreachable(world: &mut World, victim: u16, millis: u64) -> usize {
+/// Runs the cluster while an attacker immediately forges an ICMP port unreachable message for every
+/// packet to `victim`. Returns how many of these messages were accepted.
+fn run_with_forged_icmp(world: &mut World, victim: u16, millis: u64) -> usize {
     let mut accepted = 0;
     for _ in 0..millis {
         for sent in std::mem::take(&mut world.recorded) {
@@ -355,15 +357,15 @@ fn was_declared_dead(world: &World, member: u16) -> bool {
     world.events.iter().any(|(_, event)| *event == Event::MemberDead(id(member)))
 }
 
-/// The member is distant, so its answers take longer than the forged messages.
+/// The member is distant, so its acks arrive later than the forged messages.
 #[test]
-fn forged_port_unreachable_messages_evict_no_member_that_answers() {
+fn forged_port_unreachable_messages_evict_no_responsive_member() {
     const DISTANT: u16 = 5;
     let mut world = World::encrypted(5);
     world.far = Some(DISTANT);
     world.run(60);
-    world.hush();
-    let accepted = run_while_unreachable(&mut world, DISTANT, 60_000);
+    world.clear_traffic();
+    let accepted = run_with_forged_icmp(&mut world, DISTANT, 60_000);
     assert!(accepted > 100, "{accepted}");
     assert!(!was_declared_dead(&world, DISTANT));
     world.expect_no_suspicion();
@@ -375,10 +377,10 @@ fn forged_errors_evict_a_paused_member_unless_icmp_is_distrusted() {
     for distrust_icmp in [false, true] {
         let mut world = World::encrypted_with(Config { distrust_icmp, ..Config::lan() }, 5);
         let paused = world.nodes.remove(&PAUSED).unwrap();
-        world.hush();
-        assert!(run_while_unreachable(&mut world, PAUSED, 1_500) > 0);
+        world.clear_traffic();
+        assert!(run_with_forged_icmp(&mut world, PAUSED, 1_500) > 0);
         world.nodes.insert(PAUSED, paused);
-        run_while_unreachable(&mut world, PAUSED, 10_000);
+        run_with_forged_icmp(&mut world, PAUSED, 10_000);
         assert_eq!(was_declared_dead(&world, PAUSED), !distrust_icmp);
         world.expect_all_alive();
     }
@@ -391,21 +393,22 @@ fn forged_errors_evict_a_member_under_loss_unless_icmp_is_distrusted() {
         let mut world = World::encrypted_with(Config { distrust_icmp, ..Config::lan() }, 5);
         world.far = Some(DISTANT);
         world.loss_percent = 30;
-        world.hush();
-        assert!(run_while_unreachable(&mut world, DISTANT, 120_000) > 100);
+        world.clear_traffic();
+        assert!(run_with_forged_icmp(&mut world, DISTANT, 120_000) > 100);
         assert_eq!(was_declared_dead(&world, DISTANT), !distrust_icmp);
     }
 }
 
 /// The attacker sees all packets, is faster than the network, and forges port unreachable messages.
-/// It tries to make a distant node advertise the address of the attacker, to get all its packets.
+/// It tries to make a distant node advertise the attacker's address, in order to receive all of
+/// that node's packets.
 #[test]
 fn an_eavesdropper_cannot_redirect_the_packets_of_a_member() {
     const DISTANT: u16 = 5;
     let mut world = World::encrypted(4);
     world.start_encrypted(DISTANT, &[1], 1_000_100);
     (world.far, world.relayed_by) = (Some(DISTANT), Some(OUTSIDER));
-    world.hush();
+    world.clear_traffic();
     world.join(DISTANT, 1);
     for _ in 0..30_000 {
         for sent in std::mem::take(&mut world.recorded) {
@@ -423,16 +426,17 @@ fn an_eavesdropper_cannot_redirect_the_packets_of_a_member() {
     world.expect_no_suspicion();
 }
 
-/// The attacker forwards the packet of a member with a wrong clock from the address of another one.
+/// The attacker takes a packet from a member with a wrong clock and forwards it from another
+/// member's address.
 #[test]
 fn a_clock_difference_is_reported_with_the_member_that_is_ahead() {
     let mut world = World::encrypted(3);
     world.start_encrypted(9, &[1], 2_000_000);
-    world.hush();
+    world.clear_traffic();
     world.join(9, 60);
     world.run_millis(1);
     let join = world.recorded.iter().find(|sent| sent.from == 9).unwrap().clone();
-    let _ = world.hand(1, 2, &join.bytes);
+    let _ = world.inject(1, 2, &join.bytes);
     let seconds = 1_000_000 - 20;
     assert_eq!(world.events, [(1, Event::ClockBehind { seconds, id: id(9) })]);
 }

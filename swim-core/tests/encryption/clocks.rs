@@ -1,16 +1,16 @@
-//! Members with different clocks, or without a clock.
+//! Encryption between members whose clocks differ or that have no clock.
 
-use swim_protocol::{EncryptionMode, Event, Rejected};
+use swim_protocol::{EncryptionMode, Event, PacketError};
 
+use crate::harness::{World, cleartext_packet, id, ring};
 use crate::nonces;
-use crate::world::{World, id, in_clear, ring};
 
-/// Servers have a clock, and a device has none. The device is the first one that encrypts.
+/// The servers have clocks. The device has none, and is the first node to encrypt.
 #[test]
-fn the_first_node_that_encrypts_can_be_without_a_clock() {
+fn the_first_node_that_encrypts_needs_no_clock() {
     let mut world = World::new();
-    (1..=5).for_each(|member| world.start_clear(member));
-    world.gather();
+    (1..=5).for_each(|member| world.start_unencrypted(member));
+    world.join_all();
     let now = world.now;
     for member in 1..=5 {
         let seconds = if member == 5 { 0 } else { 1_000_000 };
@@ -29,14 +29,14 @@ fn the_first_node_that_encrypts_can_be_without_a_clock() {
     world.expect_all_alive();
 }
 
-/// The change to encryption, while one member has the right time, one is a year ahead, and three
-/// have no clock.
+/// Enables encryption while one member has the correct time, one is a year ahead, and three have no
+/// clock.
 #[test]
 fn a_cluster_with_different_clocks_changes_to_encryption_without_a_suspicion() {
     for order in [[1, 2, 3, 4, 5], [5, 4, 3, 2, 1], [3, 1, 5, 2, 4]] {
         let mut world = World::new();
-        (1..=5).for_each(|member| world.start_clear(member));
-        world.gather();
+        (1..=5).for_each(|member| world.start_unencrypted(member));
+        world.join_all();
         let now = world.now;
         for (member, seconds) in (1..=5).zip([1_000_000, 32_536_000, 0, 0, 0]) {
             world
@@ -62,12 +62,12 @@ fn a_cluster_with_different_clocks_changes_to_encryption_without_a_suspicion() {
     }
 }
 
-/// A cleartext packet with the right label, long enough for an answer.
+/// Returns a cleartext packet with the correct label that is long enough to elicit a response.
 fn junk() -> Vec<u8> {
-    in_clear(|writer| writer.pad(100))
+    cleartext_packet(|writer| writer.pad(100))
 }
 
-/// Twenty invalid packets a second, while a member with a clock that is behind joins.
+/// Twenty invalid packets per second arrive while a member whose clock is behind joins.
 #[test]
 fn invalid_packets_do_not_lock_out_a_key_holder_without_a_clock() {
     let mut world = World::encrypted(3);
@@ -77,7 +77,7 @@ fn invalid_packets_do_not_lock_out_a_key_holder_without_a_clock() {
         for _ in 0..40 {
             if flooded {
                 for to in 1..=3 {
-                    assert_eq!(world.hand(to, 66, &junk), Err(Rejected::Cleartext));
+                    assert_eq!(world.inject(to, 66, &junk), Err(PacketError::Cleartext));
                 }
             }
             world.run_millis(50);
@@ -87,7 +87,7 @@ fn invalid_packets_do_not_lock_out_a_key_holder_without_a_clock() {
         for _ in 0..60 * 20 {
             if flooded {
                 for to in 1..=3 {
-                    let _ = world.hand(to, 66, &junk);
+                    let _ = world.inject(to, 66, &junk);
                 }
             }
             world.run_millis(50);

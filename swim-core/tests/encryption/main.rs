@@ -1,20 +1,20 @@
-//! Encryption between nodes: key changes, replays and clocks.
+//! Encryption between nodes: key rotation, replays and clocks.
 
 mod attacks;
+mod cleartext;
 mod clocks;
-mod in_clear;
+mod harness;
+mod key_mismatch;
 mod missed_keys;
-mod misunderstood;
-mod recordings;
-mod world;
+mod replays;
 
 use std::collections::HashSet;
 use std::time::Duration;
 
-use swim_protocol::wire::{ENCRYPTION_LEN, OuterHeader, Packet};
-use swim_protocol::{Config, EncryptionMode, Event, Nonces, REPLAY_WINDOW, Rejected};
+use swim_protocol::wire::{ENCRYPTION_OVERHEAD, OuterHeader, Packet};
+use swim_protocol::{Config, EncryptionMode, Event, NonceParams, PacketError, REPLAY_WINDOW};
 
-use world::{Sent, World, id, key, ring};
+use harness::{Sent, World, id, key, ring};
 
 fn is_encrypted(sent: &Sent) -> bool {
     matches!(OuterHeader::read(&sent.bytes), Ok(OuterHeader::Encrypted { .. }))
@@ -39,18 +39,20 @@ fn encryption_adds_36_bytes_to_each_packet() {
     for member in 1..=3 {
         plain.start(member);
     }
-    plain.gather();
+    plain.join_all();
     let encrypted = World::encrypted(3);
     let lens = |world: &World| -> Vec<_> {
         world.recorded.iter().map(|sent| (sent.from, sent.to, sent.bytes.len())).collect()
     };
-    let longer: Vec<_> =
-        lens(&plain).into_iter().map(|(from, to, len)| (from, to, len + ENCRYPTION_LEN)).collect();
-    assert_eq!((lens(&encrypted), ENCRYPTION_LEN), (longer, 36));
+    let longer: Vec<_> = lens(&plain)
+        .into_iter()
+        .map(|(from, to, len)| (from, to, len + ENCRYPTION_OVERHEAD))
+        .collect();
+    assert_eq!((lens(&encrypted), ENCRYPTION_OVERHEAD), (longer, 36));
 }
 
-fn nonces(seconds: u32) -> Nonces {
-    Nonces { salt: 77, seconds }
+fn nonces(seconds: u32) -> NonceParams {
+    NonceParams { salt: 77, seconds }
 }
 
 #[test]
@@ -59,7 +61,7 @@ fn no_nonce_is_used_twice_across_restarts() {
     for life in 0..5 {
         world.nodes.remove(&4);
         world.run(3);
-        // The clock of a device starts at zero.
+        // A device's clock starts at zero.
         world.start_encrypted(4, &[1], 7 * life % 3);
         world.join(4, 1);
         world.run(20);
@@ -79,17 +81,17 @@ fn no_nonce_is_used_twice_across_restarts() {
 fn every_modified_packet_is_rejected_without_effect() {
     let mut world = World::encrypted(2);
     let sent = world.recorded.iter().rev().find(|sent| sent.to == 1).unwrap().clone();
-    world.hush();
+    world.clear_traffic();
     let (before, forged) = (world.state(1), world.stats(1).rejected_forged);
     let mut rejected = 0;
     for bit in 0..sent.bytes.len() * 8 {
         let mut bytes = sent.bytes.clone();
         bytes[bit / 8] ^= 1 << (bit % 8);
-        assert!(world.hand(1, 2, &bytes).is_err(), "bit {bit}");
+        assert!(world.inject(1, 2, &bytes).is_err(), "bit {bit}");
         rejected += 1;
     }
     for len in 0..sent.bytes.len() {
-        assert!(world.hand(1, 2, &sent.bytes[..len]).is_err(), "{len} bytes");
+        assert!(world.inject(1, 2, &sent.bytes[..len]).is_err(), "{len} bytes");
         rejected += 1;
     }
     assert_eq!(world.state(1), before);
@@ -103,7 +105,7 @@ fn every_modified_packet_is_rejected_without_effect() {
         + stats.rejected_unknown_key;
     assert_eq!(stats.rejected_forged - forged + otherwise, rejected);
     // The original packet is still valid.
-    assert_eq!(world.hand(1, 2, &sent.bytes), Ok(()));
+    assert_eq!(world.inject(1, 2, &sent.bytes), Ok(()));
 }
 
 #[test]
@@ -115,19 +117,19 @@ fn cleartext_is_rejected_once_encryption_is_required() {
     assert!(world.stats(1).rejected_cleartext >= 3);
     assert_eq!(world.nodes[&9].live_count(), 1);
     assert_eq!(world.nodes[&1].live_count(), 3);
-    // A join is long enough for a hint as answer, so both sides learn the reason.
+    // A join request is long enough to elicit a key hint, so both sides learn the reason.
     let key_id = key(1).id();
     assert!(world.events.contains(&(9, Event::UnknownKey { key_id, from: 1 })));
 }
 
-/// EncryptedGossipTransition of memberlist, with one more step.
+/// Based on memberlist's `EncryptedGossipTransition` test, with one more step.
 #[test]
 fn a_running_cluster_changes_to_encryption_and_back_without_a_suspicion() {
     let mut world = World::new();
     for member in 1..=5 {
         world.start(member);
     }
-    world.gather();
+    world.join_all();
     assert!(!world.recorded.iter().any(is_encrypted));
     let now = world.now;
     for member in 1..=5 {
@@ -206,7 +208,7 @@ fn a_member_that_missed_a_key_change_is_reported_on_both_sides() {
     };
     assert!(told(4, key(2).id()), "{:?}", world.events);
     assert!((1..=3).any(|member| told(member, key(1).id())));
-    // It returns as soon as it has the key.
+    // The member returns as soon as it has the key.
     let keys = world.node(4).keys_mut().unwrap();
     keys.add(key(2)).unwrap();
     keys.use_key(key(2).id()).unwrap();
@@ -219,14 +221,14 @@ fn at_most_four_unknown_keys_are_reported_in_ten_seconds() {
     let mut world = World::encrypted(2);
     let mut bytes = world.recorded.last().unwrap().bytes.clone();
     let start = world.now;
-    world.hush();
+    world.clear_traffic();
     let node = world.node(1);
     let mut told = 0;
     for step in 0..1_000u32 {
         bytes[6..10].copy_from_slice(&step.to_le_bytes());
-        let now = start.after(Duration::from_millis((step * 40).into()));
+        let now = start.saturating_add(Duration::from_millis((step * 40).into()));
         let rejected = node.handle_datagram(2, &mut bytes, now).unwrap_err();
-        assert!(matches!(rejected, Rejected::UnknownKey(_)));
+        assert!(matches!(rejected, PacketError::UnknownKey(_)));
         while let Some(event) = node.poll_event() {
             told += u32::from(matches!(event, Event::UnknownKey { .. }));
         }
@@ -235,8 +237,8 @@ fn at_most_four_unknown_keys_are_reported_in_ten_seconds() {
     assert_eq!((told, node.stats().rejected_unknown_key), (16, 1_000));
 }
 
-/// Two nodes with different keys do not answer the hints of each other forever, and a node sends no
-/// more than it has received.
+/// Two nodes with different keys must not respond to each other's hints forever, and a node must
+/// not send more bytes than it has received.
 #[test]
 fn key_hints_are_short_and_rare_and_get_no_reply() {
     let mut world = World::new();
@@ -257,8 +259,8 @@ fn key_hints_are_short_and_rare_and_get_no_reply() {
     flood.bytes[6] ^= 1;
     let before = world.stats(flood.to).hints_sent;
     for number in 0..10_000 {
-        world.now = start.after(Duration::from_millis(number));
-        let _ = world.hand(flood.to, 7, &flood.bytes);
+        world.now = start.saturating_add(Duration::from_millis(number));
+        let _ = world.inject(flood.to, 7, &flood.bytes);
     }
     assert!(world.stats(flood.to).hints_sent - before <= 110);
 }
@@ -271,19 +273,24 @@ fn replays_older_than_the_window_are_rejected_without_effect() {
     assert_eq!(world.nodes[&1].live_count(), 2);
     let old = std::mem::take(&mut world.recorded);
     world.run(REPLAY_WINDOW.as_secs() + 1);
-    world.hush();
+    world.clear_traffic();
     let before = world.state(1);
     for sent in &old {
-        if sent.at.after(REPLAY_WINDOW).after(Duration::from_secs(1)) < world.now {
-            let result = world.hand(1, sent.from, &sent.bytes);
-            assert!(matches!(result, Err(Rejected::Stale | Rejected::OtherReceiver)), "{result:?}");
+        if sent.at.saturating_add(REPLAY_WINDOW).saturating_add(Duration::from_secs(1)) < world.now
+        {
+            let result = world.inject(1, sent.from, &sent.bytes);
+            assert!(
+                matches!(result, Err(PacketError::Stale | PacketError::WrongReceiver)),
+                "{result:?}"
+            );
         }
     }
     assert_eq!(world.state(1), before);
     assert!(world.stats(1).rejected_stale > 50);
 }
 
-/// Within the window, replays are limited by their content: incarnations, numbers, cookies.
+/// Within the replay window, the effect of a replay is limited by its content: incarnations,
+/// sequence numbers and cookies.
 #[test]
 fn replays_within_the_window_change_no_member_table() {
     let mut world = World::encrypted(4);
@@ -295,17 +302,17 @@ fn replays_within_the_window_change_no_member_table() {
     world.run(25);
     let recorded = std::mem::take(&mut world.recorded);
     let before: Vec<_> = (1..=4).map(|member| world.state(member)).collect();
-    world.hush();
+    world.clear_traffic();
     for sent in &recorded {
-        // To all members, from the original and from other addresses.
+        // Replay to all members, from the original address and from others.
         for to in 1..=4 {
-            let _ = world.hand(to, sent.from, &sent.bytes);
-            let _ = world.hand(to, 77, &sent.bytes);
+            let _ = world.inject(to, sent.from, &sent.bytes);
+            let _ = world.inject(to, 77, &sent.bytes);
         }
     }
     let after: Vec<_> = (1..=4).map(|member| world.state(member)).collect();
     assert_eq!(before, after);
-    world.hush();
+    world.clear_traffic();
     world.run(30);
     world.expect_no_suspicion();
     world.expect_all_alive();
@@ -341,25 +348,25 @@ fn a_member_whose_clock_is_ahead_moves_the_time_of_the_cluster() {
 }
 
 #[test]
-fn metadata_without_room_for_the_encryption_overhead_is_rejected() {
-    let config = Config { datagram_len_max: 127, ..Config::lan() };
+fn metadata_that_leaves_no_space_for_the_encryption_overhead_is_rejected() {
+    let config = Config { max_datagram_len: 127, ..Config::lan() };
     let mut world = World::with(config);
     let now = world.now;
     let node = world.start(1);
     node.set_metadata(&[5; 39], now).unwrap();
     let refused = node.set_keys(ring(&[1]), EncryptionMode::Send, nonces(0), now);
-    assert_eq!(refused.map_err(|error| (error.len, error.len_max)), Err((39, 3)));
+    assert_eq!(refused.map_err(|error| (error.len, error.max_len)), Err((39, 3)));
     assert_eq!(node.set_keys(ring(&[1]), EncryptionMode::Accept, nonces(0), now), Ok(()));
     assert_eq!(node.set_encryption_mode(EncryptionMode::Require).map(drop), refused);
     assert_eq!(node.encryption_mode(), Some(EncryptionMode::Accept));
     node.set_metadata(&[5; 3], now).unwrap();
     assert_eq!(node.set_encryption_mode(EncryptionMode::Require), Ok(true));
-    assert_eq!(node.set_metadata(&[5; 4], now).map_err(|error| error.len_max), Err(3));
+    assert_eq!(node.set_metadata(&[5; 4], now).map_err(|error| error.max_len), Err(3));
 }
 
 #[test]
 fn a_cluster_works_with_short_encrypted_datagrams() {
-    let config = Config { datagram_len_max: 127, ..Config::lan() };
+    let config = Config { max_datagram_len: 127, ..Config::lan() };
     let mut world = World::with(config);
     (1..=20).for_each(|member| world.start_encrypted(member, &[1], 0));
     for member in 2..=20 {
@@ -368,7 +375,7 @@ fn a_cluster_works_with_short_encrypted_datagrams() {
     world.run(60);
     world.expect_all_alive();
     assert!(world.recorded.iter().all(|sent| sent.bytes.len() <= 127));
-    // A lost row is restored by anti-entropy, whose packets fit as well.
+    // Anti-entropy restores a lost row, and its packets also fit.
     for forgotten in [5, 6, 7] {
         assert!(world.node(2).forget(id(forgotten)));
     }
@@ -383,7 +390,7 @@ fn encrypted_packets_cannot_be_read_without_the_key() {
     assert!(Packet::<u16>::parse(&sent.bytes).is_err());
 }
 
-/// The bytes of a removed key.
+/// Scans the key ring's memory for the bytes of a removed key.
 #[test]
 fn a_removed_key_is_wiped_from_memory() {
     let mut ring = Box::new(ring(&[0x11, 0x22, 0x33]));

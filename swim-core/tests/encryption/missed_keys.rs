@@ -1,12 +1,12 @@
-//! A node that missed a key change gets a hint about the missing key, also during a flood of other
-//! packets.
+//! A node that missed a key rotation receives a hint about the missing key, even during a flood of
+//! other packets.
 
 use std::time::Duration;
 
 use swim_protocol::storage::Growable;
 use swim_protocol::{
     Config, EncryptionMode, Event, Identity, Instant, KEY_LEN, Key, KeyId, KeyRing, Node, NodeId,
-    Nonces,
+    NonceParams,
 };
 use swim_test_node::TestNode;
 
@@ -14,12 +14,13 @@ fn member(number: u16, key: u8, now: Instant) -> TestNode {
     let identity = Identity::new(NodeId::new(number.into()), number);
     let mut node = Node::new(identity, Config::lan(), Growable::new(64, 0), 1, now).unwrap();
     let ring = KeyRing::new(Key::new([key; KEY_LEN]));
-    let nonces = Nonces { salt: number.into(), seconds: 1_700_000_000 };
+    let nonces = NonceParams { salt: number.into(), seconds: 1_700_000_000 };
     node.set_keys(ring, EncryptionMode::Require, nonces, now).unwrap();
     node
 }
 
-/// The version, the flag of encrypted packets, no label, an unknown key, and zeros.
+/// Returns a packet with a valid version, the encrypted flag, no label and an unknown key ID,
+/// padded with zeros.
 fn forged() -> Vec<u8> {
     let mut packet = vec![1, 1, 0, 0, 0, 0];
     packet.extend(0xdead_beef_u32.to_le_bytes());
@@ -28,16 +29,16 @@ fn forged() -> Vec<u8> {
     packet
 }
 
-fn heard(is_disturbed: bool) -> (usize, usize) {
+fn count_unknown_key_events(is_flooded: bool) -> (usize, usize) {
     let key_of = |key: u8| -> KeyId { Key::new([key; KEY_LEN]).id() };
     let mut now = Instant::from_secs(100);
-    // One member has key 1, and the cluster has changed to key 2.
+    // One member still has key 1, while the cluster has rotated to key 2.
     let (mut sleeper, mut other) = (member(1, 1, now), member(2, 2, now));
     let (mut told_sleeper, mut told_other) = (0, 0);
     let mut buffer = [0; 1_400];
     for step in 0..12_000 {
-        now = now.after(Duration::from_millis(10));
-        if is_disturbed && step % 5 == 0 {
+        now = now.saturating_add(Duration::from_millis(10));
+        if is_flooded && step % 5 == 0 {
             let _ = sleeper.handle_datagram(77, &mut forged(), now);
             let _ = other.handle_datagram(77, &mut forged(), now);
         }
@@ -57,25 +58,27 @@ fn heard(is_disturbed: bool) -> (usize, usize) {
             }
         }
         while let Some(event) = sleeper.poll_event() {
-            let is_it = matches!(event, Event::UnknownKey { key_id, .. } if key_id == key_of(2));
-            told_sleeper += usize::from(is_it);
+            let is_expected =
+                matches!(event, Event::UnknownKey { key_id, .. } if key_id == key_of(2));
+            told_sleeper += usize::from(is_expected);
         }
         while let Some(event) = other.poll_event() {
-            let is_it = matches!(event, Event::UnknownKey { key_id, .. } if key_id == key_of(1));
-            told_other += usize::from(is_it);
+            let is_expected =
+                matches!(event, Event::UnknownKey { key_id, .. } if key_id == key_of(1));
+            told_other += usize::from(is_expected);
         }
     }
     (told_sleeper, told_other)
 }
 
 #[test]
-fn a_member_that_missed_a_key_change_is_told() {
-    let (sleeper, other) = heard(false);
+fn a_member_that_missed_a_key_change_is_notified() {
+    let (sleeper, other) = count_unknown_key_events(false);
     assert!(sleeper > 0 && other > 0, "told {sleeper} and {other} times in two minutes");
 }
 
 #[test]
-fn a_member_that_missed_a_key_change_is_told_during_a_flood_of_20_packets_a_second() {
-    let (sleeper, other) = heard(true);
+fn a_member_that_missed_a_key_change_is_notified_during_a_flood() {
+    let (sleeper, other) = count_unknown_key_events(true);
     assert!(sleeper > 0 && other > 0, "told {sleeper} and {other} times in two minutes");
 }

@@ -1,9 +1,9 @@
-//! The node that most tests use, compiled once and with optimisation.
+//! The node type that most tests use, compiled once and with optimizations.
 //!
-//! `Node` is generic, so each program would compile all of the protocol again: slowly if it is
-//! optimised, and to slow code if it is not. The compiler takes a generic function from a
-//! dependency only if that function is never inlined. The feature `internals` marks the inputs and
-//! outputs of `Node` in this way.
+//! `Node` is generic, so every test binary would otherwise compile the whole protocol again, which
+//! takes a long time with optimizations and produces slow code without them. The compiler only
+//! reuses a dependency's instance of a generic function if that function is never inlined, so the
+//! `internals` feature marks the input and output methods of `Node` accordingly.
 
 #![no_std]
 #![forbid(unsafe_code)]
@@ -11,11 +11,11 @@
 use swim_protocol::storage::Growable;
 use swim_protocol::{Instant, Node};
 
-/// A node whose addresses are numbers, with a table on the heap.
+/// A node with numeric addresses and a heap-allocated member table.
 pub type TestNode = Node<u16, Growable>;
 
-/// Makes the compiler put the inputs and outputs of [`TestNode`] into this library. It is not
-/// called.
+/// Forces the compiler to instantiate the input and output methods of [`TestNode`] in this library.
+/// This function is never called.
 pub fn instantiate(node: &mut TestNode, now: Instant, buffer: &mut [u8]) {
     let _ = node.handle_datagram(0, buffer, now);
     node.handle_timeout(now);

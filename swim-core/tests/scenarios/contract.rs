@@ -1,14 +1,14 @@
-//! The guarantees for drivers: deadlines, buffers, bounds, errors.
+//! The guarantees that a node gives its driver: deadlines, buffers, bounds and errors.
 
 use std::time::Duration;
 
 use swim_protocol::wire::RejectReason;
-use swim_protocol::{Config, Event, Identity, Instant, NewError, Status};
+use swim_protocol::{Config, Event, Identity, InitError, Instant, Status};
 
 use crate::harness::*;
 
-/// The harness checks after every timer that no deadline is overdue. This test checks it after
-/// packets and commands.
+/// The harness checks after every timer that no deadline is overdue. This test makes the same check
+/// after packets and commands.
 #[test]
 fn after_draining_the_deadline_is_not_in_the_past() {
     let mut world = cluster(Config::lan(), &[A, B, C]);
@@ -33,7 +33,7 @@ fn after_draining_the_deadline_is_not_in_the_past() {
 
 #[test]
 fn an_accuser_that_shortens_a_suspicion_into_the_past_makes_it_due_now() {
-    let mut world = alone_with(still(), &[B, C, D, E]);
+    let mut world = alone_with(passive(), &[B, C, D, E]);
     world.gossip(A, &[suspect(B, 0, C)]);
     world.run(100_000);
     world.gossip(A, &[suspect(B, 0, D)]);
@@ -57,34 +57,36 @@ fn a_timeout_handled_early_changes_nothing() {
     }
 }
 
-/// A driver reads packets, handles a command, and then handles timers. An answer can arrive after
-/// the read, and must not count as missing.
+/// A driver reads packets, handles a command, and then handles timers. An ack that arrives after
+/// the read must not count as missing.
 #[test]
 fn timers_fire_as_of_the_time_they_are_given() {
     let mut world = alone_with(quiet(), &[B, C]);
     let ping = world.next(|sent| sent.ping().is_some());
     let due = world.node(A).poll_timeout().expect("the wait for the ack ends");
-    let (read_until, late) =
-        (due.before(Duration::from_millis(1)), due.after(Duration::from_millis(100)));
+    let (read_until, late) = (
+        due.saturating_sub(Duration::from_millis(1)),
+        due.saturating_add(Duration::from_millis(100)),
+    );
     world.sent();
     world.act(A, |twin, _| {
         twin.wake(late);
         twin.handle_timeout(read_until);
     });
-    assert_eq!(world.sent().len(), 0, "the answer may not have been read yet");
-    let number = ping.ping().expect("a ping").number;
-    world.tell(A, ping.to, ack(number), &[]).expect("an ack");
+    assert_eq!(world.sent().len(), 0, "the ack may not have been read yet");
+    let number = ping.ping().expect("a ping").seq;
+    world.inject(A, ping.to, ack(number), &[]).expect("an ack");
     world.act(A, |twin, _| twin.handle_timeout(due));
     assert_eq!((world.stats(A).probes_acked, world.stats(A).probes_indirect), (1, 0));
 }
 
 #[test]
-fn waiting_output_makes_the_deadline_immediate() {
+fn pending_output_makes_the_deadline_immediate() {
     let now = Instant::from_secs(5);
-    let mut twin = Twin::<4, 0>::new(Identity::new(id(A), A), still(), 1, now).unwrap();
+    let mut twin = Twin::<4, 0>::new(Identity::new(id(A), A), passive(), 1, now).unwrap();
     let rest = twin.poll_timeout().unwrap();
     assert!(rest > now);
-    let header = world(still()).header(B);
+    let header = world(passive()).header(B);
     twin.handle_datagram(B, &forge(&header, ping(1, A), &[]), now).unwrap();
     assert_eq!(twin.poll_timeout(), Some(now), "an ack waits");
     let mut buffer = [0; 1_400];
@@ -100,13 +102,13 @@ fn waiting_output_makes_the_deadline_immediate() {
 #[test]
 fn a_packet_that_does_not_fit_the_buffer_is_dropped_and_counted() {
     let now = Instant::from_secs(5);
-    let mut twin = Twin::<4, 0>::new(Identity::new(id(A), A), still(), 1, now).unwrap();
-    let header = world(still()).header(B);
+    let mut twin = Twin::<4, 0>::new(Identity::new(id(A), A), passive(), 1, now).unwrap();
+    let header = world(passive()).header(B);
     for len in 0..12 {
         twin.handle_datagram(B, &forge(&header, ping(1, A), &[]), now).unwrap();
         let mut buffer = vec![0; len];
         assert_eq!(twin.poll_transmit(now, &mut buffer), None, "{len}");
-        assert_eq!(twin.stats().unwritable, len as u64 + 1);
+        assert_eq!(twin.stats().send_buffer_too_small, len as u64 + 1);
         assert!(twin.poll_timeout().unwrap() > now);
     }
     twin.handle_datagram(B, &forge(&header, ping(1, A), &[]), now).unwrap();
@@ -116,8 +118,8 @@ fn a_packet_that_does_not_fit_the_buffer_is_dropped_and_counted() {
 #[test]
 fn a_driver_that_does_not_drain_loses_the_newest_packets_and_they_are_counted() {
     let now = Instant::from_secs(5);
-    let mut twin = Twin::<4, 0>::new(Identity::new(id(A), A), still(), 1, now).unwrap();
-    let header = world(still()).header(B);
+    let mut twin = Twin::<4, 0>::new(Identity::new(id(A), A), passive(), 1, now).unwrap();
+    let header = world(passive()).header(B);
     for number in 0..60 {
         twin.handle_datagram(B, &forge(&header, ping(number, A), &[]), now).unwrap();
     }
@@ -136,22 +138,30 @@ fn every_setting_out_of_range_is_named_with_its_rule() {
     let timeout = "must be above 0 and below probe_interval";
     let length = "must be from 127 to 65507";
     let tick = ms(1);
-    let sync_delay_max = base.tuning_values().sync_delay_max;
+    let max_sync_delay = base.tuning_values().max_sync_delay;
     let cases = [
         ("probe_interval", short, Config { probe_interval: Duration::from_micros(999), ..base }),
         ("probe_interval", longer, Config { probe_interval: hour + tick, ..base }),
         ("probe_timeout", timeout, Config { probe_timeout: Duration::ZERO, ..base }),
         ("probe_timeout", timeout, Config { probe_timeout: base.probe_interval, ..base }),
-        ("indirect_probes", more, base.tuned(|tuning| tuning.indirect_probes = 9)),
+        ("indirect_probes", more, base.with_tuning(|tuning| tuning.indirect_probes = 9)),
         ("pause_tolerance", short, Config { pause_tolerance: Duration::ZERO, ..base }),
         ("pause_tolerance", longer, Config { pause_tolerance: hour + tick, ..base }),
         (
-            "probe_timeout_min",
+            "min_probe_timeout",
             short,
-            base.tuned(|tuning| tuning.probe_timeout_min = Duration::ZERO),
+            base.with_tuning(|tuning| tuning.min_probe_timeout = Duration::ZERO),
         ),
-        ("probe_timeout_min", longer, base.tuned(|tuning| tuning.probe_timeout_min = hour + tick)),
-        ("grace_period_max", longer, base.tuned(|tuning| tuning.grace_period_max = hour + tick)),
+        (
+            "min_probe_timeout",
+            longer,
+            base.with_tuning(|tuning| tuning.min_probe_timeout = hour + tick),
+        ),
+        (
+            "max_grace_period",
+            longer,
+            base.with_tuning(|tuning| tuning.max_grace_period = hour + tick),
+        ),
         ("gossip_interval", short, Config { gossip_interval: Duration::from_micros(999), ..base }),
         ("gossip_interval", longer, Config { gossip_interval: hour + tick, ..base }),
         ("gossip_nodes", less, Config { gossip_nodes: 0, ..base }),
@@ -159,75 +169,91 @@ fn every_setting_out_of_range_is_named_with_its_rule() {
         (
             "gossip_to_dead_time",
             longer,
-            base.tuned(|tuning| tuning.gossip_to_dead_time = day + tick),
+            base.with_tuning(|tuning| tuning.gossip_to_dead_time = day + tick),
         ),
-        ("sync_delay_max", short, base.tuned(|tuning| tuning.sync_delay_max = Duration::ZERO)),
-        ("sync_delay_max", longer, base.tuned(|tuning| tuning.sync_delay_max = day + tick)),
-        ("sync_delay_min", short, base.tuned(|tuning| tuning.sync_delay_min = Duration::ZERO)),
         (
-            "sync_delay_min",
+            "max_sync_delay",
+            short,
+            base.with_tuning(|tuning| tuning.max_sync_delay = Duration::ZERO),
+        ),
+        ("max_sync_delay", longer, base.with_tuning(|tuning| tuning.max_sync_delay = day + tick)),
+        (
+            "min_sync_delay",
+            short,
+            base.with_tuning(|tuning| tuning.min_sync_delay = Duration::ZERO),
+        ),
+        (
+            "min_sync_delay",
             longer,
-            base.tuned(|tuning| tuning.sync_delay_min = sync_delay_max + tick),
+            base.with_tuning(|tuning| tuning.min_sync_delay = max_sync_delay + tick),
         ),
         (
-            "pages_per_second_max",
+            "max_pages_per_second",
             "must be at least 1",
-            base.tuned(|tuning| tuning.pages_per_second_max = 0),
+            base.with_tuning(|tuning| tuning.max_pages_per_second = 0),
         ),
-        ("sync_timeout", short, base.tuned(|tuning| tuning.sync_timeout = Duration::ZERO)),
-        ("sync_timeout", longer, base.tuned(|tuning| tuning.sync_timeout = hour + tick)),
-        ("tombstone_time", short, Config { tombstone_time: ms(999), ..base }),
-        ("tombstone_time", longer, Config { tombstone_time: day * 30 + tick, ..base }),
-        ("join_retry_max", short, base.tuned(|tuning| tuning.join_retry_max = Duration::ZERO)),
-        ("join_retry_max", longer, base.tuned(|tuning| tuning.join_retry_max = day + tick)),
-        ("join_retry_min", short, base.tuned(|tuning| tuning.join_retry_min = Duration::ZERO)),
+        ("sync_timeout", short, base.with_tuning(|tuning| tuning.sync_timeout = Duration::ZERO)),
+        ("sync_timeout", longer, base.with_tuning(|tuning| tuning.sync_timeout = hour + tick)),
+        ("tombstone_timeout", short, Config { tombstone_timeout: ms(999), ..base }),
+        ("tombstone_timeout", longer, Config { tombstone_timeout: day * 30 + tick, ..base }),
         (
-            "join_retry_min",
-            longer,
-            base.tuned(|tuning| tuning.join_retry_min = base.join_retry_max() + tick),
+            "max_join_retry",
+            short,
+            base.with_tuning(|tuning| tuning.max_join_retry = Duration::ZERO),
         ),
-        ("leave_timeout", short, base.tuned(|tuning| tuning.leave_timeout = Duration::ZERO)),
-        ("leave_timeout", longer, base.tuned(|tuning| tuning.leave_timeout = hour + tick)),
-        ("datagram_len_max", length, Config { datagram_len_max: 126, ..base }),
-        ("datagram_len_max", length, Config { datagram_len_max: 65_508, ..base }),
+        ("max_join_retry", longer, base.with_tuning(|tuning| tuning.max_join_retry = day + tick)),
+        (
+            "min_join_retry",
+            short,
+            base.with_tuning(|tuning| tuning.min_join_retry = Duration::ZERO),
+        ),
+        (
+            "min_join_retry",
+            longer,
+            base.with_tuning(|tuning| tuning.min_join_retry = base.max_join_retry() + tick),
+        ),
+        ("leave_timeout", short, base.with_tuning(|tuning| tuning.leave_timeout = Duration::ZERO)),
+        ("leave_timeout", longer, base.with_tuning(|tuning| tuning.leave_timeout = hour + tick)),
+        ("max_datagram_len", length, Config { max_datagram_len: 126, ..base }),
+        ("max_datagram_len", length, Config { max_datagram_len: 65_508, ..base }),
     ];
     for (field, rule, config) in cases {
         let error = config.validate().expect_err(field);
         assert_eq!((error.field, error.rule), (field, rule));
         let made = Twin::<4, 4>::new(Identity::new(id(A), A), config, 1, Instant::ZERO);
-        assert_eq!(made.err(), Some(NewError::Config(error)));
+        assert_eq!(made.err(), Some(InitError::Config(error)));
         assert_eq!(error.to_string(), format!("invalid configuration: {field} {rule}"));
     }
-    assert_eq!(long(base).validate(), Ok(()));
+    assert_eq!(long(base).validate().err(), None);
 }
 
 #[test]
 fn metadata_that_is_too_long_is_rejected_without_effect() {
     let now = Instant::from_secs(5);
     let identity = Identity { metadata: &[1; 33], ..Identity::new(id(A), A) };
-    let made = Twin::<16, 32>::new(identity, still(), 1, now);
-    let Err(NewError::Metadata(too_long)) = made else { panic!("{:?}", made.err()) };
-    assert_eq!((too_long.len, too_long.len_max), (33, 32));
+    let made = Twin::<16, 32>::new(identity, passive(), 1, now);
+    let Err(InitError::Metadata(too_long)) = made else { panic!("{:?}", made.err()) };
+    assert_eq!((too_long.len, too_long.max_len), (33, 32));
     let identity = Identity { metadata: &[1; 32], ..Identity::new(id(A), A) };
-    let mut twin = Twin::<16, 32>::new(identity, still(), 1, now).unwrap();
+    let mut twin = Twin::<16, 32>::new(identity, passive(), 1, now).unwrap();
     assert_eq!(twin.set_metadata(&[2; 33], now), Err(too_long));
     assert_eq!((twin.local().metadata, twin.incarnation()), (&[1; 32][..], 0));
-    // Metadata that would not fit into a datagram is rejected as well.
-    let config = Config { datagram_len_max: 127, ..still() };
+    // Metadata that would not fit in a datagram is also rejected.
+    let config = Config { max_datagram_len: 127, ..passive() };
     let identity = Identity { metadata: &[1; 42], ..Identity::new(id(A), A) };
     let made = Twin::<16, 64>::new(identity, config, 1, now);
-    let Err(NewError::Metadata(too_long)) = made else { panic!("{:?}", made.err()) };
-    assert_eq!((too_long.len, too_long.len_max), (42, 39));
+    let Err(InitError::Metadata(too_long)) = made else { panic!("{:?}", made.err()) };
+    assert_eq!((too_long.len, too_long.max_len), (42, 39));
 }
 
 #[test]
-fn a_storage_without_room_for_the_node_itself_is_rejected() {
-    let made = Twin::<0, 0>::new(Identity::new(id(A), A), still(), 1, Instant::ZERO);
-    assert_eq!(made.err(), Some(NewError::Storage));
+fn storage_too_small_for_the_local_node_is_rejected() {
+    let made = Twin::<0, 0>::new(Identity::new(id(A), A), passive(), 1, Instant::ZERO);
+    assert_eq!(made.err(), Some(InitError::Storage));
 }
 
 #[test]
-fn a_node_with_room_for_itself_only_reports_a_full_table() {
+fn a_node_whose_table_only_fits_itself_reports_a_full_table() {
     let mut world: World<1, 0> = World::empty(quiet());
     world.start(A);
     world.start(B);
@@ -236,7 +262,7 @@ fn a_node_with_room_for_itself_only_reports_a_full_table() {
     assert_eq!(world.events(A), [Event::TableFull]);
     let refused = Event::JoinRejected { seed: A, reason: RejectReason::TableFull };
     assert_eq!(world.events(B), [refused]);
-    assert_eq!(world.ask(A).ack().map(|ack| ack.unknown_node), Some(true));
+    assert_eq!(world.poll_gossip(A).ack().map(|ack| ack.unknown_node), Some(true));
     world.run(60_000);
     assert_eq!((world.node(A).members().len(), world.node(B).members().len()), (1, 1));
     assert_eq!(world.events(A), []);
@@ -244,7 +270,7 @@ fn a_node_with_room_for_itself_only_reports_a_full_table() {
 
 #[test]
 fn a_full_table_replaces_the_oldest_tombstone() {
-    let mut world = World::<5, 0>::empty(still());
+    let mut world = World::<5, 0>::empty(passive());
     world.start(A);
     world.introduce(A, &[B, C, D, E]);
     for member in [B, C] {
@@ -262,7 +288,7 @@ fn a_full_table_replaces_the_oldest_tombstone() {
 
 #[test]
 fn a_full_table_replaces_tombstones_first() {
-    let mut world: World<4, 0> = World::empty(still());
+    let mut world: World<4, 0> = World::empty(passive());
     world.start(A);
     world.introduce(A, &[B, C, D]);
     world.report_dead(A, &[B]);
@@ -280,24 +306,25 @@ fn a_full_table_replaces_tombstones_first() {
     assert_eq!(known, [A, C, D, E].map(id));
 }
 
-/// `TableFull` is for new members, not for dead ones.
+/// `TableFull` is only reported for new members, not for dead ones.
 #[test]
 fn deaths_of_unknown_nodes_do_not_fill_a_table() {
-    let mut world: World<3, 0> = World::empty(still());
+    let mut world: World<3, 0> = World::empty(passive());
     world.start(A);
     world.introduce(A, &[B, C]);
     world.gossip(A, &[dead(78, 0), left(79, 0)]);
     assert_eq!((world.events(A), world.stats(A).table_full), (vec![], 0));
 }
 
-/// A leaf is a full member: nodes that join through it learn of other members, which store them.
+/// A leaf can act as a seed: nodes that join through it learn of other members, which do have space
+/// to store them.
 #[test]
-fn a_leaf_admits_a_node_without_room_in_its_table() {
+fn a_leaf_admits_a_node_although_its_table_is_full() {
     let mut world: World<3, 0> = World::empty(quiet());
     world.start(A);
     world.introduce(A, &[C, D]);
-    world.puppet(C);
-    world.puppet(D);
+    world.add_stub(C);
+    world.add_stub(D);
     world.start(B);
     world.join(B, A);
     world.run(0);
@@ -310,7 +337,7 @@ fn a_leaf_admits_a_node_without_room_in_its_table() {
 }
 
 #[test]
-fn a_clock_that_stands_still_or_steps_back_breaks_nothing() {
+fn a_clock_that_stops_or_steps_back_breaks_nothing() {
     let mut world = cluster(quiet(), &[A, B]);
     world.run(5_000);
     let due = world.node(A).poll_timeout();

@@ -1,36 +1,35 @@
-//! Corrections of outdated state: an accuser without support asks others before a
-//! death, and relays correct the state of the requester.
+//! Correction of outdated state. An accuser without enough confirmations consults other members
+//! before it declares a death, and relays correct a requester's outdated state.
 
-use swim_protocol::wire::{KnownState, Message, PingRequest, Update};
+use swim_protocol::wire::{KnownTargetState, Message, PingRequest, Update};
 use swim_protocol::{Event, Identity, NodeInfo, Status};
 
 use crate::harness::*;
-use crate::probes::*;
+use crate::probe_fixtures::*;
 
 /// The new address of `C`.
-const NEW_HOME: u16 = 50;
+const NEW_ADDRESS: u16 = 50;
 
-/// The times and numbers of the pings to `B`, and of the requests about it.
+/// Returns the times and sequence numbers of the pings to `B`, and of the ping requests about `B`.
 fn verification(sent: &[Sent]) -> [Vec<(u64, u32)>; 2] {
     let pings = sent
         .iter()
         .filter(|sent| sent.to == B)
-        .filter_map(|sent| Some((sent.at.as_micros(), sent.ping()?.number)));
-    let requests =
-        sent.iter().filter_map(|sent| Some((sent.at.as_micros(), sent.request()?.number)));
+        .filter_map(|sent| Some((sent.at.as_micros(), sent.ping()?.seq)));
+    let requests = sent.iter().filter_map(|sent| Some((sent.at.as_micros(), sent.request()?.seq)));
     [pings.collect(), requests.collect()]
 }
 
-/// R8: these requests need no nack.
+/// R8: these ping requests do not ask for a nack.
 #[test]
-fn an_accuser_without_support_asks_another_member_with_each_ping() {
+fn an_unconfirmed_accuser_asks_another_member_with_each_ping() {
     let mut world = alone_with(idle(), &others(5));
     world.gossip(A, &[accused(B, 0, &[C, D])]);
     world.until(A, Event::MemberDead(id(B)));
     let sent = world.sent();
     let [pings, requests] = verification(&sent);
     assert_eq!((pings.len(), &requests), (10, &pings));
-    let known_state = Some(KnownState { incarnation: at(0), status: Status::Suspect });
+    let known_state = Some(KnownTargetState { incarnation: at(0), status: Status::Suspect });
     let mut asked = vec![];
     for request in sent.iter().filter(|sent| sent.request().is_some()) {
         let PingRequest { target, address, known_state: told, nack_after_ms, .. } =
@@ -46,7 +45,7 @@ fn an_accuser_without_support_asks_another_member_with_each_ping() {
     );
 }
 
-/// R8: an accuser has asked relays before it suspected.
+/// R8: a node that raised the suspicion has already asked relays during its probe.
 #[test]
 fn other_accusers_are_not_asked_again() {
     let mut world = alone_with(idle(), &others(5));
@@ -56,7 +55,7 @@ fn other_accusers_are_not_asked_again() {
     assert_eq!((pings.len(), requests.len()), (10, 0));
 }
 
-/// R8: other suspects may be unable to answer, and without other members there is no request.
+/// R8: other suspects may be unable to respond. If there are no other members, no request is sent.
 #[test]
 fn only_members_that_are_not_suspected_are_asked() {
     for (members, asked) in [(&[B, C, D][..], 10), (&[B, C], 0)] {
@@ -70,15 +69,15 @@ fn only_members_that_are_not_suspected_are_asked() {
     }
 }
 
-/// R8 in a cluster: an accuser that `B` cannot reach, and that receives only answers of others.
-/// Without them, it would declare `B` dead.
+/// R8 in a cluster: `B` cannot reach the accuser, which only receives the acks that other members
+/// forward. Without them it would declare `B` dead.
 #[test]
-fn an_accuser_without_support_accepts_the_answers_of_others() {
+fn an_unconfirmed_accuser_accepts_acks_forwarded_by_others() {
     for helped in [false, true] {
         let mut world = cluster(idle(), &first(6));
         world.lose(move |sent| {
-            let answer = sent.ack().is_some() && sent.from != B;
-            sent.to == A && !(helped && answer) || sent.from == A && sent.to == B
+            let reply = sent.ack().is_some() && sent.from != B;
+            sent.to == A && !(helped && reply) || sent.from == A && sent.to == B
         });
         world.gossip(A, &[accused(B, 0, &[C, D])]);
         world.run(60_000);
@@ -89,117 +88,119 @@ fn an_accuser_without_support_accepts_the_answers_of_others() {
     }
 }
 
-/// A relay that knows `C` at incarnation 2 and at another address, without pending gossip about it.
-fn relay_that_knows_better() -> World {
+/// Creates a relay that knows `C` at incarnation 2 and at a new address, with no pending gossip
+/// about it.
+fn relay_with_newer_state() -> World {
     let mut world = alone_with(idle(), &[B, C]);
-    let info = NodeInfo::new(at(2), C, NEW_HOME);
+    let info = NodeInfo::new(at(2), C, NEW_ADDRESS);
     world.gossip(A, &[Update::alive(id(C), info)]);
     world.run(5_000);
-    assert_eq!(world.ask(A).updates(), []);
+    assert_eq!(world.poll_gossip(A).updates(), []);
     world.sent();
     world
 }
 
-/// `B` requests a ping of `C` at its former address, with this known state.
-fn ask_relay(world: &mut World, known_state: Option<KnownState>) -> Vec<Sent> {
+/// Makes `B` request a ping of `C` at its former address, with the given known state.
+fn ask_relay(world: &mut World, known_state: Option<KnownTargetState>) -> Vec<Sent> {
     ask_relay_at(world, C, known_state)
 }
 
-fn ask_relay_at(world: &mut World, address: u16, known_state: Option<KnownState>) -> Vec<Sent> {
-    let request = PingRequest { number: 77, target: id(C), address, known_state, nack_after_ms: 0 };
-    world.tell(A, B, Some(Message::PingRequest(request)), &[]).unwrap();
+fn ask_relay_at(
+    world: &mut World,
+    address: u16,
+    known_state: Option<KnownTargetState>,
+) -> Vec<Sent> {
+    let request = PingRequest { seq: 77, target: id(C), address, known_state, nack_after_ms: 0 };
+    world.inject(A, B, Some(Message::PingRequest(request)), &[]).unwrap();
     world.sent()
 }
 
-fn known_alive(incarnation: u32) -> Option<KnownState> {
-    Some(KnownState { incarnation: at(incarnation), status: Status::Alive })
+fn known_alive(incarnation: u32) -> Option<KnownTargetState> {
+    Some(KnownTargetState { incarnation: at(incarnation), status: Status::Alive })
 }
 
 #[test]
 fn a_relay_corrects_the_known_state_and_pings_the_current_address() {
-    // The second relay knows a suspicion of `C`, but not its new address.
+    // In the second case, the request shows that `B` knows the incarnation of `C` but not its new
+    // address.
     for known_state in [known_alive(1), known_alive(2)] {
-        let mut world = relay_that_knows_better();
+        let mut world = relay_with_newer_state();
         let sent = ask_relay(&mut world, known_state);
         let [correction, ping] = &sent[..] else { panic!("{sent:?}") };
         assert_eq!((correction.to, correction.message()), (B, None));
-        let words = correction.about(C).expect("what it knows");
-        assert_eq!((words.state.status, words.state.incarnation), (Status::Alive, at(2)));
-        assert_eq!(words.info.map(|info| info.address), Some(NEW_HOME));
+        let update = correction.about(C).expect("what it knows");
+        assert_eq!((update.state.status, update.state.incarnation), (Status::Alive, at(2)));
+        assert_eq!(update.info.map(|info| info.address), Some(NEW_ADDRESS));
         assert_eq!(
             (ping.to, ping.ping().unwrap().known_state),
-            (NEW_HOME, known_state),
+            (NEW_ADDRESS, known_state),
             "as asked"
         );
     }
 }
 
-/// The correction can be lost, and the target can refute between request and answer.
+/// The correction can be lost, and the target can refute between the request and the ack.
 #[test]
 fn a_forwarded_ack_carries_the_latest_state_of_the_target() {
     for known_before in [false, true] {
         let mut world = match known_before {
-            true => relay_that_knows_better(),
+            true => relay_with_newer_state(),
             false => alone_with(idle(), &[B, C]),
         };
         let sent = ask_relay(&mut world, known_alive(0));
         let ping = sent.iter().find_map(Sent::ping).expect("a ping for the requester");
         let news = [alive(C, 2)];
-        let answer =
-            forge(&world.header(C), ack(ping.number), if known_before { &[] } else { &news });
-        world.hand(A, NEW_HOME, &answer).unwrap();
-        let passed = world.sent().into_iter().find(|sent| sent.to == B).expect("an answer");
-        assert_eq!(passed.ack().map(|ack| ack.number), Some(77));
-        let words = passed.about(C).expect("what the target has said");
-        assert_eq!(words.state.incarnation, at(2));
+        let reply = forge(&world.header(C), ack(ping.seq), if known_before { &[] } else { &news });
+        world.inject_bytes(A, NEW_ADDRESS, &reply).unwrap();
+        let passed = world.sent().into_iter().find(|sent| sent.to == B).expect("an ack");
+        assert_eq!(passed.ack().map(|ack| ack.seq), Some(77));
+        let update = passed.about(C).expect("what the target has said");
+        assert_eq!(update.state.incarnation, at(2));
     }
 }
 
-/// A requester with the same or a newer state, or without one, gets only the answer. A death is no
-/// state that the member itself has sent.
+/// A requester with an equal or newer state, or with none, receives only the ack. A death does not
+/// count as newer, because it does not come from the member itself.
 #[test]
 fn a_relay_without_newer_state_pings_the_requested_address() {
-    let end = Some(dead(C, 2));
+    let death = Some(dead(C, 2));
     let cases = [
-        (NEW_HOME, known_alive(2), None),
+        (NEW_ADDRESS, known_alive(2), None),
         (C, known_alive(3), None),
         (C, None, None),
-        (C, known_alive(0), end),
+        (C, known_alive(0), death),
     ];
-    for (address, known_state, end) in cases {
-        let mut world = relay_that_knows_better();
-        if let Some(end) = end {
-            world.gossip(A, &[end]);
+    for (address, known_state, death) in cases {
+        let mut world = relay_with_newer_state();
+        if let Some(death) = death {
+            world.gossip(A, &[death]);
             world.run(5_000);
             world.sent();
         }
         let sent = ask_relay_at(&mut world, address, known_state);
         let [ping] = &sent[..] else { panic!("{sent:?}") };
         assert_eq!((ping.to, ping.ping().unwrap().known_state), (address, known_state));
-        world.tell(A, C, ack(ping.ping().unwrap().number), &[]).unwrap();
+        world.inject(A, C, ack(ping.ping().unwrap().seq), &[]).unwrap();
         let passed = world.sent();
         assert_eq!(passed.len(), 1);
-        assert_eq!(
-            (passed[0].ack().map(|ack| ack.number), passed[0].updates()),
-            (Some(77), vec![])
-        );
+        assert_eq!((passed[0].ack().map(|ack| ack.seq), passed[0].updates()), (Some(77), vec![]));
     }
 }
 
-/// All corrections together: `A` missed that `F` restarted at another address, and receives no
-/// packets of `F`.
+/// Combines all corrections: `A` missed the restart of `F` at another address, and receives no
+/// packets from `F`.
 #[test]
 fn a_member_that_moved_is_found_through_the_relays() {
     let mut world = cluster(exact(), &first(5));
-    let elsewhere = Identity { incarnation: at(1), ..Identity::new(id(F), NEW_HOME) };
-    world.start_as(NEW_HOME, elsewhere);
-    world.acquaint(&[B, C, D, E, NEW_HOME]);
+    let elsewhere = Identity { incarnation: at(1), ..Identity::new(id(F), NEW_ADDRESS) };
+    world.start_as(NEW_ADDRESS, elsewhere);
+    world.fill_tables(&[B, C, D, E, NEW_ADDRESS]);
     world.introduce(A, &[F]);
-    world.lose(|sent| sent.from == NEW_HOME && sent.to == A);
+    world.lose(|sent| sent.from == NEW_ADDRESS && sent.to == A);
     world.next(|sent| sent.from == A && sent.to == F && sent.ping().is_some());
     world.run(20_000);
     assert_eq!(world.known(A, F), Some((Status::Alive, 1)));
-    assert_eq!(world.node(A).member(F).unwrap().address, Some(NEW_HOME));
+    assert_eq!(world.node(A).member(F).unwrap().address, Some(NEW_ADDRESS));
     assert_eq!(world.events(A), [Event::MemberRestarted(id(F))]);
     for member in first(5) {
         assert_eq!(world.stats(member).suspected, 0, "at {member}");

@@ -1,4 +1,4 @@
-//! Gossip: its limits, and which members it reaches.
+//! Gossip dissemination: its limits, and which members it reaches.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,7 +14,10 @@ fn a_new_member_becomes_known_by_gossip_alone() {
     let told = world.now;
     world.gossip(A, &[alive(C, 0)]);
     let heard = world.until(B, Event::MemberJoined(id(C)));
-    assert!(heard.since(told) <= Duration::from_millis(200), "one gossip interval");
+    assert!(
+        heard.saturating_duration_since(told) <= Duration::from_millis(200),
+        "one gossip interval"
+    );
     let carrier = world.sent().into_iter().find(|sent| sent.about(C).is_some()).unwrap();
     assert!(carrier.is_gossip());
     assert_eq!((world.stats(A).syncs, world.stats(B).syncs), (0, 0));
@@ -23,8 +26,9 @@ fn a_new_member_becomes_known_by_gossip_alone() {
 /// Scenario 40 (GossipToDead)
 #[test]
 fn gossip_goes_to_members_that_died_recently() {
-    let config = Config { gossip_interval: Duration::from_millis(10), gossip_nodes: 8, ..still() }
-        .tuned(|tuning| tuning.gossip_to_dead_time = Duration::from_millis(100));
+    let config =
+        Config { gossip_interval: Duration::from_millis(10), gossip_nodes: 8, ..passive() }
+            .with_tuning(|tuning| tuning.gossip_to_dead_time = Duration::from_millis(100));
     let mut world = alone_with(config, &[B, C, D, E]);
     world.gossip(A, &[suspect(C, 0, E)]);
     world.report_dead(A, &[B]);
@@ -41,16 +45,16 @@ fn gossip_goes_to_members_that_died_recently() {
     assert!(!told.contains(&D), "left: {told:?}");
 }
 
-/// Scenario 40: the purpose of this rule.
+/// Scenario 40: shows why gossip is sent to recently dead members.
 #[test]
 fn a_node_falsely_declared_dead_is_notified_and_returns() {
     let mut world = cluster(quiet(), &[A, B, C]);
-    world.hold(B);
+    world.suspend(B);
     world.until(A, Event::MemberDead(id(B)));
-    world.release(B);
+    world.resume(B);
     let returned = world.now;
     world.until(A, Event::MemberJoined(id(B)));
-    assert!(world.now.since(returned) < Duration::from_secs(1));
+    assert!(world.now.saturating_duration_since(returned) < Duration::from_secs(1));
     world.run(1_000);
     for node in [A, B, C] {
         assert_eq!(world.status(node, B), Some(Status::Alive));
@@ -61,22 +65,22 @@ fn a_node_falsely_declared_dead_is_notified_and_returns() {
 #[test]
 fn anti_entropy_repairs_lost_gossip() {
     let config = Config { gossip_interval: Duration::ZERO, ..quiet() }
-        .tuned(|tuning| tuning.anti_entropy = true);
+        .with_tuning(|tuning| tuning.anti_entropy = true);
     let mut world = cluster(config, &[A, B]);
-    [C, D, E, F].iter().for_each(|&member| world.puppet(member));
+    [C, D, E, F].iter().for_each(|&member| world.add_stub(member));
     [A, B].iter().for_each(|&node| world.introduce(node, &[C, D, E]));
     world.run(15_000);
     world.introduce(B, &[F]);
     let start = world.now;
     world.until(A, Event::MemberJoined(id(F)));
     assert_eq!(world.node(A).live_count(), 6);
-    let waited = world.now.since(start);
+    let waited = world.now.saturating_duration_since(start);
     let lasting = Duration::from_secs(2)..Duration::from_secs(10);
     assert!(lasting.contains(&waited), "{waited:?}");
     assert!(world.stats(A).syncs + world.stats(B).syncs <= 2, "one may have gone to a puppet");
 }
 
-/// Counts how often `node` sends an update about each member until it has no more gossip.
+/// Counts how often `node` sends an update about each member until its gossip queue is empty.
 fn transmissions(world: &mut World, node: u16) -> BTreeMap<u64, usize> {
     world.sent();
     world.run(60_000);
@@ -89,12 +93,12 @@ fn transmissions(world: &mut World, node: u16) -> BTreeMap<u64, usize> {
     counts
 }
 
-/// Scenarios 43 and 48 (TransmitLimited, RetransmitLimit). The logarithm counts as at least 2:
-/// otherwise, some updates would miss a member in a small cluster.
+/// Scenarios 43 and 48 (TransmitLimited, RetransmitLimit). The logarithm is clamped to at least 2,
+/// because some updates would otherwise miss a member in a small cluster.
 #[test]
 fn each_update_is_sent_lambda_log_n_times() {
     for (members, times) in [(2, 8), (9, 8), (14, 8)] {
-        let config = Config { gossip_interval: Duration::from_millis(200), ..still() };
+        let config = Config { gossip_interval: Duration::from_millis(200), ..passive() };
         let others: Vec<u16> = (100..100 + members).collect();
         let mut world = alone_with(config, &others);
         // The death of an unknown node does not change the number of live members.
@@ -104,27 +108,27 @@ fn each_update_is_sent_lambda_log_n_times() {
     }
 }
 
-/// Scenario 43 (TransmitLimited): the updates with the fewest transmissions first, the newest of
-/// them first. A new update of the same member starts again.
+/// Scenario 43 (TransmitLimited): updates with the fewest transmissions are sent first, and ties go
+/// to the newest. A new update about the same member resets its count.
 #[test]
 fn the_newest_updates_are_sent_first() {
-    // Eight transmissions.
-    let mut world = alone_with(still(), &[B, C, D]);
+    // Each update is transmitted eight times.
+    let mut world = alone_with(passive(), &[B, C, D]);
     world.gossip(A, &[alive(B, 1)]);
     world.gossip(A, &[alive(C, 1)]);
-    assert_eq!(world.ask(A).updates(), [alive(C, 1), alive(B, 1)]);
+    assert_eq!(world.poll_gossip(A).updates(), [alive(C, 1), alive(B, 1)]);
     world.gossip(A, &[alive(D, 1)]);
-    assert_eq!(world.ask(A).updates(), [alive(D, 1), alive(C, 1), alive(B, 1)]);
+    assert_eq!(world.poll_gossip(A).updates(), [alive(D, 1), alive(C, 1), alive(B, 1)]);
     world.gossip(A, &[alive(B, 2)]);
-    assert_eq!(world.ask(A).updates()[0], alive(B, 2), "the newer replaces the older");
-    let rest: Vec<usize> = (0..8).map(|_| world.ask(A).updates().len()).collect();
+    assert_eq!(world.poll_gossip(A).updates()[0], alive(B, 2), "the newer replaces the older");
+    let rest: Vec<usize> = (0..8).map(|_| world.poll_gossip(A).updates().len()).collect();
     assert_eq!(rest, [3, 3, 3, 3, 3, 2, 1, 0]);
 }
 
 /// Scenario 43 (TransmitLimited): the byte limit.
 #[test]
 fn packets_respect_the_maximum_length_without_losing_updates() {
-    let config = Config { datagram_len_max: 127, ..still() };
+    let config = Config { max_datagram_len: 127, ..passive() };
     let members: Vec<u16> = (100..114).collect();
     let mut world = world(config);
     world.start(A);
@@ -134,7 +138,7 @@ fn packets_respect_the_maximum_length_without_losing_updates() {
     }
     let mut counts = BTreeMap::<u64, usize>::new();
     for _ in 0..100 {
-        let told = world.ask(A);
+        let told = world.poll_gossip(A);
         assert!(told.bytes.len() <= 127);
         for update in told.updates() {
             *counts.entry(update.id.number()).or_default() += 1;
@@ -171,7 +175,7 @@ fn metadata_and_its_changes_are_visible_on_both_sides() {
 #[test]
 fn a_new_address_is_gossiped_and_used() {
     let mut world = cluster(quiet(), &[A, B]);
-    world.listen_at(50, A);
+    world.add_alias(50, A);
     world.act(A, |twin, now| twin.set_address(50, now));
     world.run(200);
     assert_eq!(world.node(B).member(A).unwrap().address, Some(50));
@@ -180,14 +184,14 @@ fn a_new_address_is_gossiped_and_used() {
     assert_eq!(ping.to, 50);
 }
 
-/// SWIM section 3.2: dissemination by piggybacking alone.
+/// SWIM, section 3.2: dissemination by piggybacking alone.
 #[test]
 fn without_gossip_packets_updates_spread_by_probes() {
     let config = Config { gossip_interval: Duration::ZERO, ..quiet() };
     let members = [A, B, C, D, E];
     let mut world = cluster(config, &members);
     world.gossip(A, &[alive(F, 0)]);
-    world.puppet(F);
+    world.add_stub(F);
     world.run(10_000);
     for node in members {
         assert_eq!(world.status(node, F), Some(Status::Alive), "{node}");
@@ -205,11 +209,11 @@ fn a_converged_cluster_sends_no_gossip() {
     world.run(10_000);
     let sent = world.sent();
     assert!(sent.iter().all(|sent| !sent.is_gossip() && sent.updates().is_empty()));
-    // Each probe of three nodes is one ping and one ack.
+    // Three nodes send ten probes each, and every probe is one ping and one ack.
     assert_eq!(sent.len(), 3 * 10 * 2);
 }
 
-/// Some paths drop long packets. That must not make a probe fail.
+/// Some paths drop large packets, which must not make a probe fail.
 #[test]
 fn only_packets_without_a_message_are_filled_with_gossip() {
     let mut world = World::<128, 32>::empty(quiet());
@@ -217,7 +221,7 @@ fn only_packets_without_a_message_are_filled_with_gossip() {
     world.introduce(A, &[B]);
     let news: Vec<_> = (100..160).map(|member| alive_with(member, 0, &[9; 32])).collect();
     world.gossip_from(B, A, &news);
-    assert!(world.ask(A).bytes.len() <= 548);
+    assert!(world.poll_gossip(A).bytes.len() <= 548);
     let gossip = world.next(|sent| sent.is_gossip());
     assert!(gossip.bytes.len() > 1_000, "{}", gossip.bytes.len());
 }

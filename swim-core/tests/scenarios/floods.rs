@@ -1,4 +1,4 @@
-//! Forged answers, floods and wrong clocks: counted, without effect.
+//! Forged responses, floods and faulty clocks, which must be counted but have no effect.
 
 use std::time::Duration;
 
@@ -7,10 +7,10 @@ use swim_protocol::wire::Header;
 use swim_protocol::{Event, Identity, Incarnation, Instant, Lifecycle, Member, Status};
 
 use crate::harness::*;
-use crate::probes::*;
+use crate::probe_fixtures::*;
 use crate::random_cases::random_cases;
 
-/// The state that harmless input must not change.
+/// Returns the state that harmless input must not change.
 fn state(world: &World) -> (Vec<String>, u32, Option<Instant>, u8, u128) {
     let node = world.node(A);
     let rows = node.members().iter().map(|row: &Member<'_, u16>| format!("{row:?}")).collect();
@@ -23,25 +23,25 @@ fn a_relay_that_contradicts_itself_counts_once() {
     let mut world = alone_with(exact(), &others(12));
     next_probe(&mut world);
     let requests = next_stage(&mut world);
-    let (relay, number) = (requests[0].to, requests[0].request().unwrap().number);
+    let (relay, number) = (requests[0].to, requests[0].request().unwrap().seq);
     for message in [nack(number), port_unreachable(number), nack(number), port_unreachable(number)]
     {
-        world.tell(A, relay, message, &[]).unwrap();
+        world.inject(A, relay, message, &[]).unwrap();
     }
     assert_eq!((world.stats(A).nacks_received, world.stats(A).acks_unexpected), (1, 3));
     for _ in 0..2 {
-        world.tell(A, relay, ack(number), &[]).unwrap();
+        world.inject(A, relay, ack(number), &[]).unwrap();
     }
     assert_eq!((world.stats(A).probes_acked, world.stats(A).acks_unexpected), (1, 4));
     for message in [nack(number), port_unreachable(number)] {
-        world.tell(A, relay, message, &[]).unwrap();
+        world.inject(A, relay, message, &[]).unwrap();
     }
     assert_eq!((world.stats(A).nacks_received, world.stats(A).acks_unexpected), (1, 6));
     world.run(700);
     assert_eq!(world.events(A), []);
 }
 
-/// A nack does not become a port unreachable report when it is repeated.
+/// Repeating a nack cannot turn it into a port unreachable report.
 #[test]
 fn a_nack_does_not_turn_into_port_unreachable() {
     let mut world = alone_with(exact(), &others(12));
@@ -50,15 +50,15 @@ fn a_nack_does_not_turn_into_port_unreachable() {
     let requests = next_stage(&mut world);
     world.unreachable(A, ping.to);
     for request in &requests[..2] {
-        let number = request.request().unwrap().number;
+        let number = request.request().unwrap().seq;
         for message in [nack(number), port_unreachable(number), port_unreachable(number)] {
-            world.tell(A, request.to, message, &[]).unwrap();
+            world.inject(A, request.to, message, &[]).unwrap();
         }
     }
     assert_eq!((world.status(A, ping.to), world.stats(A).died), (Some(Status::Alive), 0));
 }
 
-/// Three reports by one relay, and reports by members that were not asked.
+/// Neither three reports from one relay nor reports from members that were not asked are enough.
 #[test]
 fn a_death_needs_reports_from_different_relays_that_were_asked() {
     let mut world = alone_with(exact(), &others(12));
@@ -66,57 +66,58 @@ fn a_death_needs_reports_from_different_relays_that_were_asked() {
     world.unreachable(A, ping.to);
     let requests = next_stage(&mut world);
     world.unreachable(A, ping.to);
-    let number = requests[0].request().unwrap().number;
+    let number = requests[0].request().unwrap().seq;
     let asked: Vec<_> = requests.iter().map(|request| request.to).collect();
     for _ in 0..5 {
-        world.tell(A, asked[0], port_unreachable(number), &[]).unwrap();
+        world.inject(A, asked[0], port_unreachable(number), &[]).unwrap();
     }
     for member in others(12).into_iter().filter(|member| !asked.contains(member)) {
-        world.tell(A, member, port_unreachable(number), &[]).unwrap();
+        world.inject(A, member, port_unreachable(number), &[]).unwrap();
     }
     assert_eq!((world.stats(A).nacks_received, world.stats(A).died), (1, 0));
-    world.tell(A, asked[1], port_unreachable(number), &[]).unwrap();
+    world.inject(A, asked[1], port_unreachable(number), &[]).unwrap();
     assert_eq!(world.stats(A).died, 1);
 }
 
 #[test]
-fn a_flood_of_unrequested_answers_has_no_effect() {
+fn a_flood_of_unsolicited_responses_has_no_effect() {
     let mut world = alone_with(idle(), &others(5));
     let before = state(&world);
     for number in 0..3_000 {
         for message in [ack(number), nack(number), port_unreachable(number)] {
-            world.tell(A, B + number as u16 % 7, message, &[]).unwrap();
+            world.inject(A, B + number as u16 % 7, message, &[]).unwrap();
         }
     }
     assert_eq!((state(&world), world.events(A), world.sent().len()), (before, vec![], 0));
     assert_eq!(world.stats(A).acks_unexpected, 9_000);
 }
 
-/// An answer is matched by id and number. The address can differ, because hosts can have several.
+/// An ack is matched by ID and sequence number. Its source address may differ, because a host can
+/// have several.
 #[test]
-fn an_ack_under_another_id_or_number_does_not_count() {
+fn an_ack_with_another_id_or_seq_does_not_count() {
     let mut world = alone_with(exact(), &others(12));
     let ping = next_probe(&mut world);
-    let (target, number) = (ping.to, ping.ping().unwrap().number);
+    let (target, number) = (ping.to, ping.ping().unwrap().seq);
     let other = if target == B { C } else { B };
-    world.tell(A, other, ack(number), &[]).unwrap();
-    world.tell(A, UNKNOWN_NODE, ack(number), &[]).unwrap();
-    world.tell(A, target, ack(number ^ 4), &[]).unwrap();
+    world.inject(A, other, ack(number), &[]).unwrap();
+    world.inject(A, UNKNOWN_NODE, ack(number), &[]).unwrap();
+    world.inject(A, target, ack(number ^ 4), &[]).unwrap();
     assert_eq!((world.stats(A).acks_unexpected, world.stats(A).probes_acked), (3, 0));
     let elsewhere = forge(&world.header(target), ack(number), &[]);
-    world.hand(A, 500, &elsewhere).unwrap();
+    world.inject_bytes(A, 500, &elsewhere).unwrap();
     assert_eq!(world.stats(A).probes_acked, 1);
     assert_eq!(world.node(A).member(target).unwrap().address, Some(target), "it has not moved");
 }
 
-/// An ack for a ping that was never sent, because its stage has not started.
+/// The ack is for a ping that was never sent, because its probe stage has not started.
 #[test]
 fn an_ack_before_its_ping_does_not_affect_the_round_trip_time() {
     let mut world = alone_with(exact(), &others(12));
     for _ in 0..8 {
         let ping = next_probe(&mut world);
-        let number = ping.ping().unwrap().number | 3;
-        world.tell(A, ping.to, ack(number), &[]).unwrap();
+        let number = ping.ping().unwrap().seq | 3;
+        world.inject(A, ping.to, ack(number), &[]).unwrap();
     }
     let ping = next_probe(&mut world);
     let request = world.next(|sent| sent.request().is_some());
@@ -124,32 +125,32 @@ fn an_ack_before_its_ping_does_not_affect_the_round_trip_time() {
 }
 
 #[test]
-fn a_verification_number_extends_a_suspicion_once() {
+fn a_verification_seq_extends_a_suspicion_once() {
     let mut world = alone_with(idle(), &others(5));
     world.gossip(A, &[accused(B, 0, &[A, C, D, E])]);
-    let first = next_verification(&mut world, B).ping().unwrap().number;
-    world.tell(A, C, ack(first), &[]).unwrap();
-    world.tell(A, B, ack(first.wrapping_add(1)), &[]).unwrap();
+    let first = next_verification(&mut world, B).ping().unwrap().seq;
+    world.inject(A, C, ack(first), &[]).unwrap();
+    world.inject(A, B, ack(first.wrapping_add(1)), &[]).unwrap();
     assert_eq!((world.stats(A).suspicions_extended, world.stats(A).acks_unexpected), (0, 2));
     world.run(100);
-    world.tell(A, B, ack(first), &[]).unwrap();
+    world.inject(A, B, ack(first), &[]).unwrap();
     let extended = world.now;
     assert_eq!(world.stats(A).suspicions_extended, 1);
     for _ in 0..100 {
-        world.tell(A, B, ack(first), &[]).unwrap();
+        world.inject(A, B, ack(first), &[]).unwrap();
         world.run(10);
     }
-    let second = next_verification(&mut world, B).ping().unwrap().number;
+    let second = next_verification(&mut world, B).ping().unwrap().seq;
     assert_ne!(first, second);
-    world.tell(A, B, ack(first), &[]).unwrap();
+    world.inject(A, B, ack(first), &[]).unwrap();
     assert_eq!((world.stats(A).suspicions_extended, world.stats(A).acks_unexpected), (1, 103));
     let died = world.until(A, Event::MemberDead(id(B)));
     assert_eq!(millis(extended, died), 10_000);
 }
 
-/// The numbers do not reveal the row of a member, or the number of the probe.
+/// The sequence numbers reveal neither the member's row nor the sequence number of the probe.
 #[test]
-fn verification_numbers_differ_between_observers_and_suspects() {
+fn verification_seqs_differ_between_observers_and_suspects() {
     let mut numbers = Vec::new();
     for observer in [A, D] {
         let mut world = cluster(idle(), &first(6));
@@ -157,7 +158,7 @@ fn verification_numbers_differ_between_observers_and_suspects() {
         for suspected in [B, C] {
             world.gossip(observer, &[accused(suspected, 0, &[A, D, E, F])]);
             let ping = world.next(|s| s.to == suspected && s.ping().is_some());
-            numbers.push(ping.ping().unwrap().number);
+            numbers.push(ping.ping().unwrap().seq);
         }
     }
     numbers.sort_unstable();
@@ -168,11 +169,11 @@ fn verification_numbers_differ_between_observers_and_suspects() {
 #[test]
 fn future_period_numbers_are_counted_and_adopted() {
     let mut world = alone_with(exact(), &[B, C]);
-    [B, C].iter().for_each(|&member| world.puppet(member));
+    [B, C].iter().for_each(|&member| world.add_stub(member));
     next_probe(&mut world);
     let mut period = 1;
     for (told, jumps, next) in [
-        // An older one, none, and the current one.
+        // No period, an older one, and the current one.
         (0, 0, 2),
         (1, 0, 3),
         (60_000, 0, 4),
@@ -180,36 +181,36 @@ fn future_period_numbers_are_counted_and_adopted() {
         (1_000, 0, 1_000),
         (30_000, 2, 30_000),
         (62_000, 4, 62_000),
-        // Beyond the maximum. 0 is skipped.
+        // The period wraps around at the maximum, skipping 0.
         (u16::MAX, 4, u16::MAX),
         (u16::MAX, 4, 1),
         (5, 4, 5),
     ] {
-        tell_period(&mut world, A, told);
+        inject_period(&mut world, A, told);
         let ping = next_probe(&mut world);
         period = ping.packet().header.period;
-        assert_eq!((period, world.stats(A).periods_jumped), (next, jumps), "after {told}");
+        assert_eq!((period, world.stats(A).period_jumps), (next, jumps), "after {told}");
     }
     assert_eq!(period, 5);
     assert_eq!(world.stats(A).probes_failed, 0);
 }
 
-/// R1: otherwise that member could hide the crash of another one, whose turn would never come.
+/// R1: otherwise one member could hide another's crash by making sure that it is never probed.
 #[test]
 fn one_member_does_not_choose_the_periods_of_others() {
     let mut world = alone_with(exact(), &others(8));
-    others(8).iter().for_each(|&member| world.puppet(member));
+    others(8).iter().for_each(|&member| world.add_stub(member));
     let first = next_probe(&mut world).packet().header.period;
     for period in 1..60 {
         for sender in [C, UNKNOWN_NODE] {
-            tell_period_of(&mut world, A, sender, (first + period).wrapping_mul(7));
+            inject_period_from(&mut world, A, sender, (first + period).wrapping_mul(7));
         }
         let ping = next_probe(&mut world);
         assert_eq!(ping.packet().header.period, first + period);
     }
 }
 
-/// Forged period numbers can disturb the order, but not stop the probes.
+/// Forged period numbers can disturb the probe order, but cannot stop the probes.
 #[test]
 fn forged_period_numbers_cannot_stop_probing() {
     let members = first(8);
@@ -219,7 +220,7 @@ fn forged_period_numbers_cannot_stop_probing() {
     world.sent();
     for lie in 0..600u16 {
         let victim = members[usize::from(lie) % members.len()];
-        tell_period(&mut world, victim, lie.wrapping_mul(40_503));
+        inject_period(&mut world, victim, lie.wrapping_mul(40_503));
         world.run(100);
     }
     let sent = world.sent();
@@ -262,7 +263,7 @@ fn a_flood_of_port_unreachable_messages_shortens_one_stage_only() {
     assert_eq!((world.status(A, ping.to), world.stats(A).died), (Some(Status::Alive), 0));
 }
 
-/// Nodes that left, and nodes that lost their id, ignore these messages.
+/// Nodes that have left or lost their ID ignore these messages.
 #[test]
 fn a_node_that_left_ignores_port_unreachable_messages() {
     let mut world = alone_with(exact(), &others(5));
@@ -277,13 +278,13 @@ fn a_node_that_left_ignores_port_unreachable_messages() {
     assert_eq!(state(&world), before);
 }
 
-/// A new firewall rejects packets to a live member. It refutes, because it can send.
+/// A new firewall rejects packets to a live member. The member can still send, so it refutes.
 #[test]
 fn a_member_behind_a_new_firewall_returns_if_it_can_send() {
     let mut world = cluster(exact(), &first(5));
     world.run(10_000);
     let twin_words = world.node(B).incarnation();
-    world.gossip(A, &[condemned(B, twin_words, &[C, D, E])]);
+    world.gossip(A, &[reported_dead(B, twin_words, &[C, D, E])]);
     world.run(5_000);
     for member in [A, C, D, E] {
         assert_eq!(world.status(member, B), Some(Status::Alive), "{member}");
@@ -291,7 +292,7 @@ fn a_member_behind_a_new_firewall_returns_if_it_can_send() {
 }
 
 #[test]
-fn a_clock_that_stands_still_stops_the_timers_and_nothing_else() {
+fn a_frozen_clock_stops_the_timers_and_nothing_else() {
     let mut world = alone_with(exact(), &others(5));
     next_probe(&mut world);
     world.gossip(A, &[accused(B, 0, &[A, C, D, E])]);
@@ -302,7 +303,7 @@ fn a_clock_that_stands_still_stops_the_timers_and_nothing_else() {
     }
     assert_eq!(world.sent().len(), 0);
     assert_eq!((world.status(A, B), world.stats(A).stalls), (Some(Status::Suspect), 0));
-    assert!(world.ask(A).ack().is_some());
+    assert!(world.poll_gossip(A).ack().is_some());
 }
 
 #[test]
@@ -314,28 +315,29 @@ fn a_clock_that_steps_back_causes_no_error() {
     for _ in 0..1_000 {
         world.act(A, |twin, now| twin.handle_timeout(now));
     }
-    world.tell(A, B, ack(1), &[]).unwrap();
+    world.inject(A, B, ack(1), &[]).unwrap();
     assert_eq!((state(&world), world.stats(A).stalls), (before, 0));
     world.now = now;
     world.run(1_400);
     assert_eq!(world.stats(A).probes_failed, 1);
 }
 
-/// A driver without timers: packets are answered, and the grace period stays within its maximum.
+/// With a driver that never handles timers, the node still responds to packets and its grace period
+/// stays within the maximum.
 #[test]
 fn timers_that_are_never_handled_cause_no_suspicion() {
     let mut world = alone_with(exact(), &others(5));
     let twin = others(5);
     for step in 0..2_000u64 {
-        world.now = world.now.after(Duration::from_millis(100 + step));
+        world.now = world.now.saturating_add(Duration::from_millis(100 + step));
         let from = twin[step as usize % twin.len()];
-        let answers = world.sent().len();
-        assert!(answers <= 2, "{answers}");
-        world.tell(A, from, ping(step as u32, A), &[]).unwrap();
+        let replies = world.sent().len();
+        assert!(replies <= 2, "{replies}");
+        world.inject(A, from, ping(step as u32, A), &[]).unwrap();
     }
     let node = world.node(A);
     assert_eq!((node.health_score(), world.stats(A).suspected, world.stats(A).died), (8, 0, 0));
-    assert!(node.grace_period() <= world.config.grace_period_max());
+    assert!(node.grace_period() <= world.config.max_grace_period());
     assert!(
         node.incarnation() <= 150,
         "at most one for each tenth of a second of the grace period: {}",
@@ -343,13 +345,13 @@ fn timers_that_are_never_handled_cause_no_suspicion() {
     );
 }
 
-/// Probes that last longer than the interval run in parallel, up to a limit.
+/// Probes that outlast the probe interval run concurrently, up to a limit.
 #[test]
 fn a_period_is_skipped_while_too_many_probes_are_in_flight() {
     let config = swim_protocol::Config { probe_timeout: Duration::from_millis(900), ..exact() }
-        .tuned(|tuning| tuning.probe_timeout_min = Duration::from_millis(900));
+        .with_tuning(|tuning| tuning.min_probe_timeout = Duration::from_millis(900));
     let mut world = alone_with(config, &others(12));
-    world.murmur();
+    world.start_keepalives();
     world.run(120_000);
     let stats = world.stats(A);
     assert!(stats.probes_skipped > 0);
@@ -374,19 +376,20 @@ fn the_maximum_time_causes_no_error() {
 const FAILURES: &str =
     concat!(env!("CARGO_MANIFEST_DIR"), "/../../proptest-regressions/scenarios.txt");
 
-/// One step with a few nodes. Nodes have the numbers 1 to `NODES`, members up to `MEMBERS`.
+/// One random step in a small cluster. Running nodes are numbered 1 to `NODES`, and members up to
+/// `MEMBERS`.
 #[derive(Clone, Debug)]
-enum Happening {
+enum Step {
     Run(u16),
-    /// All clocks advance, and no timer is handled.
+    /// All clocks advance without any timer being handled.
     Jump(u32),
-    /// The timers of one node are handled with a time in the past.
+    /// One node handles its timers with a time in the past.
     Back(u16, u32),
     Timeout(u16),
     Unreachable(u16, u16),
-    /// An earlier packet arrives, maybe again, maybe at another node.
+    /// An earlier packet is delivered, possibly for a second time or to a different node.
     Replay(u16, prop::sample::Index),
-    /// Packets in flight are lost.
+    /// All packets in flight are lost.
     Lose,
     Pause(u16, u16),
     Restart(u16),
@@ -403,54 +406,54 @@ enum Happening {
 const NODES: u16 = 4;
 const MEMBERS: u16 = 20;
 
-fn happening() -> impl Strategy<Value = Happening> {
+fn any_step() -> impl Strategy<Value = Step> {
     let node = || A..A + NODES;
     let member = || A..A + MEMBERS;
     let incarnation = prop_oneof![4 => 0u32..4, 1 => any::<u32>()];
     let about = prop::collection::vec((0u8..7, member(), incarnation), 0..4);
     let forged = (node(), member(), any::<u16>(), 0u8..6, any::<u32>(), about);
     prop_oneof![
-        8 => (1u16..4_000).prop_map(Happening::Run),
-        2 => (1u32..100_000).prop_map(Happening::Jump),
-        1 => (node(), any::<u32>()).prop_map(|(node, millis)| Happening::Back(node, millis)),
-        1 => node().prop_map(Happening::Timeout),
-        4 => (node(), member()).prop_map(|(node, at)| Happening::Unreachable(node, at)),
-        4 => (node(), any::<prop::sample::Index>()).prop_map(|(n, i)| Happening::Replay(n, i)),
-        2 => Just(Happening::Lose),
-        1 => (node(), 1u16..20_000).prop_map(|(node, millis)| Happening::Pause(node, millis)),
-        1 => node().prop_map(Happening::Restart),
+        8 => (1u16..4_000).prop_map(Step::Run),
+        2 => (1u32..100_000).prop_map(Step::Jump),
+        1 => (node(), any::<u32>()).prop_map(|(node, millis)| Step::Back(node, millis)),
+        1 => node().prop_map(Step::Timeout),
+        4 => (node(), member()).prop_map(|(node, at)| Step::Unreachable(node, at)),
+        4 => (node(), any::<prop::sample::Index>()).prop_map(|(n, i)| Step::Replay(n, i)),
+        2 => Just(Step::Lose),
+        1 => (node(), 1u16..20_000).prop_map(|(node, millis)| Step::Pause(node, millis)),
+        1 => node().prop_map(Step::Restart),
         8 => forged.prop_map(|(to, from, period, kind, number, about)| {
-            Happening::Forge { to, from, period, kind, number, about }
+            Step::Forge { to, from, period, kind, number, about }
         }),
     ]
 }
 
-fn happen(world: &mut World, history: &mut [Sent], happening: Happening) {
-    match happening {
-        Happening::Run(millis) => world.run(millis.into()),
-        Happening::Jump(millis) => {
-            world.now = world.now.after(Duration::from_millis(millis.into()))
+fn apply_step(world: &mut World, history: &mut [Sent], step: Step) {
+    match step {
+        Step::Run(millis) => world.run(millis.into()),
+        Step::Jump(millis) => {
+            world.now = world.now.saturating_add(Duration::from_millis(millis.into()))
         }
-        Happening::Back(node, millis) => {
-            let then = world.now.before(Duration::from_millis(millis.into()));
+        Step::Back(node, millis) => {
+            let then = world.now.saturating_sub(Duration::from_millis(millis.into()));
             world.act(node, |twin, _| twin.handle_timeout(then));
         }
-        Happening::Timeout(node) => world.act(node, |twin, now| twin.handle_timeout(now)),
-        Happening::Unreachable(node, address) => world.unreachable(node, address),
-        Happening::Replay(node, index) => {
+        Step::Timeout(node) => world.act(node, |twin, now| twin.handle_timeout(now)),
+        Step::Unreachable(node, address) => world.unreachable(node, address),
+        Step::Replay(node, index) => {
             if !history.is_empty() {
                 let sent = history[index.index(history.len())].clone();
-                let _ = world.hand(node, sent.from, &sent.bytes);
+                let _ = world.inject_bytes(node, sent.from, &sent.bytes);
             }
         }
-        Happening::Lose => drop(world.intercept()),
-        Happening::Pause(node, millis) => world.pause(node, millis.into()),
-        Happening::Restart(node) => {
+        Step::Lose => drop(world.intercept()),
+        Step::Pause(node, millis) => world.pause(node, millis.into()),
+        Step::Restart(node) => {
             let incarnation = Incarnation::new(world.node(node).incarnation());
             world.start_as(node, Identity { incarnation, ..Identity::new(id(node), node) });
             world.join(node, if node == A { B } else { A });
         }
-        Happening::Forge { to, from, period, kind, number, about } => {
+        Step::Forge { to, from, period, kind, number, about } => {
             let message = match kind {
                 0 => ping(number, to),
                 1 => ack(number),
@@ -466,52 +469,53 @@ fn happen(world: &mut World, history: &mut [Sent], happening: Happening) {
                     1 => suspect(member, incarnation, from),
                     2 => accused(member, incarnation, &[A, B, C, from]),
                     3 => dead(member, incarnation),
-                    4 => condemned(member, incarnation, &[B, C, from]),
+                    4 => reported_dead(member, incarnation, &[B, C, from]),
                     5 => with_grace_period(member, incarnation, Duration::from_secs(number.into())),
                     _ => left(member, incarnation),
                 })
                 .collect();
             let header = Header { period, ..world.header(from) };
-            let _ = world.hand(to, from, &forge(&header, message, &updates));
+            let _ = world.inject_bytes(to, from, &forge(&header, message, &updates));
         }
     }
 }
 
-/// Maximum number of packets that one node sends within a second, and for each step: probes,
-/// gossip, verifications and answers.
-const PACKETS_PER_SECOND_MAX: usize = 120;
+/// The maximum number of packets that one node may send per second and per step, including probes,
+/// gossip, verifications and responses.
+const MAX_PACKETS_PER_SECOND: usize = 120;
 
 proptest! {
     #![proptest_config(random_cases(50, FAILURES))]
 
     #[test]
     fn random_inputs_keep_the_invariants_of_several_nodes(
-        happenings in prop::collection::vec(happening(), 1..80),
+        steps in prop::collection::vec(any_step(), 1..80),
     ) {
         let members = first(NODES);
         let mut world = cluster(exact(), &members);
         let (mut history, start) = (Vec::new(), world.now);
-        let things = happenings.len();
-        for happening in happenings {
-            happen(&mut world, &mut history, happening);
+        let step_count = steps.len();
+        for step in steps {
+            apply_step(&mut world, &mut history, step);
             history.extend(world.sent());
             for &member in &members {
                 let twin = world.node(member);
                 prop_assert!(twin.health_score() <= 8);
-                prop_assert!(twin.grace_period() <= world.config.grace_period_max());
+                prop_assert!(twin.grace_period() <= world.config.max_grace_period());
                 prop_assert!(twin.members().len() <= 16);
                 prop_assert_eq!(twin.local().status, Status::Alive);
             }
         }
-        // After the timers were handled, no deadline is overdue. `run` ensures that.
+        // `run` asserts that no deadline is overdue after the timers have been handled.
         world.run(0);
         for &member in &members {
             let due = world.node(member).poll_timeout();
             prop_assert!(due.is_some_and(|due| due > world.now), "{:?} at {:?}", due, world.now);
         }
         history.extend(world.sent());
-        let seconds = world.now.since(start).as_secs() as usize + 1 + things;
-        let bound = seconds * usize::from(NODES) * PACKETS_PER_SECOND_MAX;
+        let elapsed = world.now.saturating_duration_since(start);
+        let seconds = elapsed.as_secs() as usize + 1 + step_count;
+        let bound = seconds * usize::from(NODES) * MAX_PACKETS_PER_SECOND;
         prop_assert!(history.len() <= bound, "{} packets in {} s", history.len(), seconds);
     }
 }

@@ -1,4 +1,4 @@
-//! Effects of forged packets.
+//! The effects of forged packets: traffic amplification and forged records.
 
 use swim_protocol::Config;
 use swim_protocol::wire::Message;
@@ -6,88 +6,89 @@ use swim_protocol::wire::Message;
 use crate::harness::*;
 
 const VICTIM: u16 = 77;
-/// No node listens here.
+/// An address at which no node listens.
 const NOWHERE: u16 = 88;
 
 fn bytes_to(sent: &[Sent], to: u16) -> usize {
     sent.iter().filter(|sent| sent.to == to).map(|sent| sent.bytes.len()).sum()
 }
 
-/// The source address is that of a member. The victim sends nothing.
+/// The forged source address is a member's. The victim never sends anything.
 #[test]
-fn a_forged_request_sends_no_more_bytes_to_third_parties_than_it_has() {
+fn a_forged_request_is_not_amplified_toward_third_parties() {
     let mut world = World::<64, 32>::empty(Config::lan());
     world.start(A);
     world.introduce(A, &[B, C, D]);
-    [B, C, D].iter().for_each(|&member| world.puppet(member));
+    [B, C, D].iter().for_each(|&member| world.add_stub(member));
     world.run(10_000);
     world.sent();
-    let (mut asked, mut sent) = (0, 0);
+    let (mut received, mut sent) = (0, 0);
     for number in 0..2_000 {
         let mut message = request(number, VICTIM, 300);
         if let Some(Message::PingRequest(request)) = &mut message {
             request.address = VICTIM;
         }
-        // Something to gossip.
+        // Give the node something to gossip.
         let news = (number % 5 == 0).then(|| alive(200 + (number / 5 % 30) as u16, number));
         let bytes = forge(&world.header(B), message, news.as_slice());
-        asked += bytes.len();
-        world.hand(A, B, &bytes).unwrap();
+        received += bytes.len();
+        world.inject_bytes(A, B, &bytes).unwrap();
         world.run(100);
         sent += bytes_to(&world.sent(), VICTIM);
     }
-    assert!(sent <= asked, "{sent} bytes to the victim for {asked}");
+    assert!(sent <= received, "{sent} bytes to the victim for {received}");
 }
 
 #[test]
-fn a_forged_ping_sends_no_more_bytes_to_its_victim_than_it_has() {
+fn a_forged_ping_is_not_amplified_toward_its_victim() {
     let mut world = World::<64, 32>::empty(Config::lan());
     world.start(A);
     world.introduce(A, &[B, C, D]);
-    [C, D].iter().for_each(|&member| world.puppet(member));
+    [C, D].iter().for_each(|&member| world.add_stub(member));
     world.sent();
-    let (mut asked, mut sent) = (0, 0);
+    let (mut received, mut sent) = (0, 0);
     for number in 0..1_000 {
         let news = (number % 20 == 0).then(|| {
             let accused = world.node(A).incarnation();
             vec![suspect(A, accused, B), alive(200 + (number / 20 % 30) as u16, number)]
         });
         let bytes = forge(&world.header(B), ping(number, A), &news.unwrap_or_default());
-        asked += bytes.len();
-        world.hand(A, B, &bytes).unwrap();
+        received += bytes.len();
+        world.inject_bytes(A, B, &bytes).unwrap();
         sent += bytes_to(&world.sent(), B);
-        world.now = world.now.after(std::time::Duration::from_micros(10));
+        world.now = world.now.saturating_add(std::time::Duration::from_micros(10));
     }
-    assert!(sent <= asked, "{sent} bytes to the member for {asked}");
+    assert!(sent <= received, "{sent} bytes to the member for {received}");
 }
 
-/// The member is known at an implausible incarnation, alive or dead, so the node asks it.
+/// The table lists an alive or dead member at an implausible incarnation, so the node pings it to
+/// check.
 #[test]
-fn a_forged_table_sends_no_more_bytes_to_its_victim_than_it_has() {
+fn a_forged_table_is_not_amplified_toward_its_victim() {
     for known in [alive(B, 0), dead(B, 0)] {
-        let mut world = alone_with(still(), &[B, C, D]);
+        let mut world = alone_with(passive(), &[B, C, D]);
         world.gossip(A, &[known]);
         world.act(A, |twin, now| twin.set_metadata(&[7; 30], now)).unwrap();
-        let (mut asked, mut sent) = (0, 0);
+        let (mut received, mut sent) = (0, 0);
         for number in 0..1_000 {
             let mut forged = alive(B, (1 << 30) + 1 + number);
             forged.info.as_mut().unwrap().address = VICTIM;
             let news = (number % 20 == 0).then(|| alive(200 + (number / 20) as u16, number));
             world.gossip(A, news.as_slice());
             let bytes = forge(&world.header(C), last_page(number), &[forged]);
-            asked += bytes.len();
+            received += bytes.len();
             world.sent();
-            world.hand(A, C, &bytes).unwrap();
+            world.inject_bytes(A, C, &bytes).unwrap();
             sent += bytes_to(&world.sent(), VICTIM);
             world.run(100);
         }
-        assert!(sent > 0 && sent <= asked, "{sent} bytes to the victim for {asked}");
+        assert!(sent > 0 && sent <= received, "{sent} bytes to the victim for {received}");
     }
 }
 
-/// Each update names another process of a member, at the address of the victim.
+/// Each update claims that a member has a new process at the victim's address.
 #[test]
-fn a_list_of_forged_addresses_sends_their_owner_few_more_bytes_than_it_has() {
+fn a_list_of_forged_addresses_is_amplified_at_most_fourfold() {
     let strangers = |generation: u16, address: Option<u16>| {
         let update = |number: u16| {
             let mut update = alive(100 + number, u32::from(generation > 0));
@@ -103,7 +104,7 @@ fn a_list_of_forged_addresses_sends_their_owner_few_more_bytes_than_it_has() {
     world.gossip(A, &strangers(0, None));
     world.sent();
     let bytes = forge(&world.header(B), None, &strangers(999, Some(VICTIM)));
-    world.hand(A, B, &bytes).unwrap();
+    world.inject_bytes(A, B, &bytes).unwrap();
     world.run(3_000);
     let sent = bytes_to(&world.sent(), VICTIM);
     assert!(
@@ -114,8 +115,8 @@ fn a_list_of_forged_addresses_sends_their_owner_few_more_bytes_than_it_has() {
 }
 
 #[test]
-fn a_table_of_impossible_records_sends_one_address_no_more_bytes_than_it_has() {
-    let mut world = alone_with(still(), &[B, C, D, E, F]);
+fn a_table_of_implausible_records_is_not_amplified_toward_one_address() {
+    let mut world = alone_with(passive(), &[B, C, D, E, F]);
     let forged: Vec<_> = [B, D, E, F]
         .into_iter()
         .map(|member| {
@@ -126,18 +127,18 @@ fn a_table_of_impossible_records_sends_one_address_no_more_bytes_than_it_has() {
         .collect();
     let bytes = forge(&world.header(C), last_page(1), &forged);
     world.sent();
-    world.hand(A, C, &bytes).unwrap();
+    world.inject_bytes(A, C, &bytes).unwrap();
     let sent = bytes_to(&world.sent(), VICTIM);
     assert!((1..=bytes.len()).contains(&sent), "{sent} bytes to the victim for {}", bytes.len());
 }
 
-/// The check for an id conflict has no metadata.
+/// An ID conflict check carries no metadata.
 #[test]
 fn id_conflict_checks_send_few_bytes() {
     let mut world = World::<16, 1_024>::empty(Config::lan());
     world.start(A);
     world.introduce(A, &[B, C]);
-    [B, C].iter().for_each(|&member| world.puppet(member));
+    [B, C].iter().for_each(|&member| world.add_stub(member));
     world.act(A, |twin, now| twin.set_metadata(&[7; 1_000], now)).unwrap();
     world.run(10_000);
     world.sent();
@@ -147,53 +148,53 @@ fn id_conflict_checks_send_few_bytes() {
         let info = update.info.as_mut().unwrap();
         (info.address, info.generation) = (VICTIM, 999);
         let bytes = forge(&world.header(100), None, &[update]);
-        world.hand(A, VICTIM, &bytes).unwrap();
+        world.inject_bytes(A, VICTIM, &bytes).unwrap();
         world.run(2_000);
-        let question = bytes_to(&world.sent(), VICTIM);
-        assert!(question <= 96, "{question} bytes to the victim for {}", bytes.len());
-        sent += question;
+        let check_bytes = bytes_to(&world.sent(), VICTIM);
+        assert!(check_bytes <= 96, "{check_bytes} bytes to the victim for {}", bytes.len());
+        sent += check_bytes;
     }
     assert!(sent > 0, "it sends no check");
 }
 
-/// Three forged addresses, and members get no relay any more.
+/// Otherwise, three spoofed addresses could leave no relay slots for members.
 #[test]
 fn unknown_nodes_leave_relay_slots_to_members() {
-    let mut world = alone_with(still(), &[B, C]);
+    let mut world = alone_with(passive(), &[B, C]);
     for number in 0..100 {
-        world.tell(A, 300 + number as u16, request(number, C, 300), &[]).unwrap();
+        world.inject(A, 300 + number as u16, request(number, C, 300), &[]).unwrap();
     }
     let before = world.stats(A).relays_refused;
-    world.tell(A, B, request(7, C, 300), &[]).unwrap();
+    world.inject(A, B, request(7, C, 300), &[]).unwrap();
     assert_eq!(world.stats(A).relays_refused, before, "the member was refused");
 }
 
-/// Deaths of unknown nodes are no new members.
+/// The death of an unknown node does not count as a new member.
 #[test]
 fn reported_deaths_of_unknown_nodes_do_not_use_the_limit_for_new_members() {
-    let mut world = alone_with(still(), &[B, C]);
+    let mut world = alone_with(passive(), &[B, C]);
     for packet in 0..40u16 {
         let dead: Vec<_> = (0..60).map(|number| dead(1_000 + packet * 60 + number, 0)).collect();
         world.gossip(A, &dead);
     }
     world.gossip(A, &[alive(D, 0)]);
-    assert!(world.known(A, D).is_some(), "{:?}", world.stats(A).ignored_newcomers);
+    assert!(world.known(A, D).is_some(), "{:?}", world.stats(A).ignored_new_members);
 }
 
-/// Neither of them can reach the other, and the records that a third member has of them may be
-/// implausible to both. At most incarnations, nothing tells that these records are forged.
+/// Neither member can reach the other, and a third member's records of them may look implausible to
+/// both. At most incarnations, there is no way to tell that the records are forged.
 #[test]
 fn members_with_forged_records_of_each_other_are_reunited() {
     for sixteenth in 0..16 {
         let incarnation = (sixteenth << 28) + (1 << 27);
         let mut world = world(Config::lan());
         [A, B, C].iter().for_each(|&member| world.start(member));
-        world.acquaint(&[A, C]);
-        world.acquaint(&[B, C]);
+        world.fill_tables(&[A, C]);
+        world.fill_tables(&[B, C]);
         for (node, member) in [(A, B), (B, A)] {
             let mut forged = alive(member, incarnation);
             forged.info.as_mut().unwrap().address = NOWHERE;
-            world.tell(node, UNKNOWN_NODE, last_page(0), &[forged]).unwrap();
+            world.inject(node, UNKNOWN_NODE, last_page(0), &[forged]).unwrap();
             assert_eq!(address_of(&world, node, member), Some(NOWHERE));
         }
         world.run(60_000);
@@ -204,7 +205,8 @@ fn members_with_forged_records_of_each_other_are_reunited() {
     }
 }
 
-/// All records on both sides are forged, so no table has an address at which the two sides meet.
+/// All records on both sides are forged, so no table holds an address through which the two sides
+/// could meet.
 #[test]
 fn a_member_with_forged_records_of_all_others_finds_them_again() {
     let others = [B, C, D];
@@ -213,10 +215,11 @@ fn a_member_with_forged_records_of_all_others_finds_them_again() {
     for (node, member) in others.into_iter().flat_map(|other| [(A, other), (other, A)]) {
         let generation = world.node(member).local().generation;
         let mut forged = alive(member, 1);
-        // Of the same process: before a member accepts another one, it asks the known one.
+        // Keep the generation, because a member pings the known process before it accepts a
+        // different one.
         let info = forged.info.as_mut().unwrap();
         (info.generation, info.address) = (generation, NOWHERE);
-        world.tell(node, UNKNOWN_NODE, last_page(0), &[forged]).unwrap();
+        world.inject(node, UNKNOWN_NODE, last_page(0), &[forged]).unwrap();
         assert_eq!(address_of(&world, node, member), Some(NOWHERE));
     }
     world.run(60_000);

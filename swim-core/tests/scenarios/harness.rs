@@ -1,46 +1,48 @@
-//! A few nodes in virtual time. Tests can inspect and forge their packets.
+//! Test harness: a few nodes in virtual time, whose packets tests can inspect and forge.
 //!
-//! Each node runs twice, with [`Fixed`] and [`Growable`] storage of the same capacity and the
-//! bounds of a server. Every call must have the same result on both, including all bytes. Packets
-//! arrive at once. Packets to an address without a node are only recorded.
+//! Each node runs twice, with [`Fixed`] and [`Growable`] storage of the same capacity and with
+//! server limits. Every call must give the same result on both, byte for byte. Packets arrive
+//! instantly. Packets to an address without a node are only recorded.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
-use swim_protocol::storage::{Fixed, Growable, Server, WithBounds};
-use swim_protocol::wire::{Header, KnownState, Message, Ping, Update};
+use swim_protocol::storage::{Fixed, Growable, ServerLimits, WithLimits};
+use swim_protocol::wire::{Header, KnownTargetState, Message, Ping, Update};
 use swim_protocol::{
-    AddressPredicate, Config, Event, Identity, Instant, JoinError, Lifecycle, Member,
-    MetadataTooLong, NewError, Node, NodeId, NodeInfo, OUTBOX_LEN_MAX, Rejected, RemoveError,
+    AddressPredicate, Config, Event, Identity, InitError, Instant, JoinError, Lifecycle,
+    MAX_OUTBOX_LEN, Member, MetadataTooLong, Node, NodeId, NodeInfo, PacketError, RemoveError,
     SleepError, SnapshotRecord, Stats, Status, Transmit,
 };
 use swim_test_node::TestNode;
 
 pub use crate::packets::*;
 
-/// Longer than the gossip of any update, and longer than any event waits.
-const EVENTS_PER_DRAIN_MAX: usize = 10_000;
-const STEPS_PER_MOMENT_MAX: usize = 10_000;
-/// Maximum wait for an expected event.
-const SEARCH_MAX: Duration = Duration::from_secs(86_000);
+/// More events than a node can have pending. Reaching this limit means that draining never
+/// finishes.
+const MAX_EVENTS_PER_DRAIN: usize = 10_000;
+const MAX_STEPS_PER_INSTANT: usize = 10_000;
+/// The maximum time to wait for an expected packet or event.
+const MAX_WAIT: Duration = Duration::from_secs(86_000);
 
-/// Servers without anti-entropy.
+/// Returns the LAN configuration without anti-entropy.
 pub fn quiet() -> Config {
-    Config::lan().tuned(|tuning| tuning.anti_entropy = false)
+    Config::lan().with_tuning(|tuning| tuning.anti_entropy = false)
 }
 
-/// One probe an hour, no gossip except in answers, and no ping to a suspect for half a minute.
-pub fn still() -> Config {
+/// Returns a configuration with one probe per hour, gossip only in responses, and no ping to a
+/// suspect for half a minute.
+pub fn passive() -> Config {
     Config {
         pause_tolerance: Duration::from_secs(60),
         probe_interval: Duration::from_secs(3_600),
-        probe_timeout: Config::lan().tuning_values().probe_timeout_min,
+        probe_timeout: Config::lan().tuning_values().min_probe_timeout,
         gossip_interval: Duration::ZERO,
         ..quiet()
     }
 }
 
-/// Calls a method on both nodes of a twin. The results must be equal.
+/// Calls a method on both nodes of a twin and asserts that the results are equal.
 macro_rules! both {
     ($twin:expr, $method:ident($($argument:expr),*)) => {{
         let fixed = $twin.fixed.$method($($argument),*);
@@ -50,12 +52,12 @@ macro_rules! both {
     }};
 }
 
-/// The target of a packet, and its bytes.
-type Packed = (Transmit<u16>, Vec<u8>);
+/// A packet's destination and bytes.
+type OutgoingPacket = (Transmit<u16>, Vec<u8>);
 
-/// One node with both storages.
+/// One logical node that runs on both kinds of storage.
 pub struct Twin<const MEMBERS: usize, const METADATA: usize> {
-    fixed: Node<u16, WithBounds<Fixed<MEMBERS, METADATA>, Server>>,
+    fixed: Node<u16, WithLimits<Fixed<MEMBERS, METADATA>, ServerLimits>>,
     growable: TestNode,
 }
 
@@ -65,8 +67,8 @@ impl<const MEMBERS: usize, const METADATA: usize> Twin<MEMBERS, METADATA> {
         config: Config,
         secret: u128,
         now: Instant,
-    ) -> Result<Self, NewError> {
-        let fixed = WithBounds::new(Fixed::new(), Server);
+    ) -> Result<Self, InitError> {
+        let fixed = WithLimits::new(Fixed::new(), ServerLimits);
         let growable = Growable::new(MEMBERS, METADATA);
         match (
             Node::new(identity, config, fixed, secret, now),
@@ -86,7 +88,7 @@ impl<const MEMBERS: usize, const METADATA: usize> Twin<MEMBERS, METADATA> {
         from: u16,
         bytes: &[u8],
         now: Instant,
-    ) -> Result<(), Rejected> {
+    ) -> Result<(), PacketError> {
         let [mut first, mut second] = [bytes.to_vec(), bytes.to_vec()];
         let fixed = self.fixed.handle_datagram(from, &mut first, now);
         let growable = self.growable.handle_datagram(from, &mut second, now);
@@ -95,8 +97,8 @@ impl<const MEMBERS: usize, const METADATA: usize> Twin<MEMBERS, METADATA> {
     }
 
     pub fn allow(&mut self, allowed: fn(&u16) -> bool) {
-        self.fixed.allow(AddressPredicate::function(allowed));
-        self.growable.allow(AddressPredicate::closure(allowed));
+        self.fixed.set_address_filter(AddressPredicate::from_fn(allowed));
+        self.growable.set_address_filter(AddressPredicate::from_closure(allowed));
     }
 
     pub fn handle_timeout(&mut self, now: Instant) {
@@ -181,8 +183,8 @@ impl<const MEMBERS: usize, const METADATA: usize> Twin<MEMBERS, METADATA> {
         both!(self, live_count())
     }
 
-    pub fn round_trip(&self, id: NodeId) -> Option<Duration> {
-        both!(self, round_trip(id))
+    pub fn rtt(&self, id: NodeId) -> Option<Duration> {
+        both!(self, rtt(id))
     }
 
     pub fn add_lost_peer(&mut self, member: u16, now: Instant) -> bool {
@@ -220,7 +222,7 @@ impl<const MEMBERS: usize, const METADATA: usize> Twin<MEMBERS, METADATA> {
     }
 
     pub fn announced_by(&self, node: u16) -> Option<u16> {
-        both!(self, announced_by(id(node)))
+        both!(self, announced_address(id(node)))
     }
 
     pub fn member(&self, member: u16) -> Option<Member<'_, u16>> {
@@ -233,55 +235,57 @@ impl<const MEMBERS: usize, const METADATA: usize> Twin<MEMBERS, METADATA> {
         members
     }
 
-    /// All waiting packets and events. There are never more than the outbox holds.
-    pub fn drain(&mut self, now: Instant) -> (Vec<Packed>, Vec<Event<u16>>) {
-        let mut buffer = vec![0; usize::from(self.fixed.config().datagram_len_max)];
+    /// Returns all pending packets and events, and asserts that the packets do not exceed the
+    /// outbox capacity.
+    pub fn drain(&mut self, now: Instant) -> (Vec<OutgoingPacket>, Vec<Event<u16>>) {
+        let mut buffer = vec![0; usize::from(self.fixed.config().max_datagram_len)];
         let mut packets = Vec::new();
         while let Some(transmit) = self.poll_transmit(now, &mut buffer) {
             packets.push((transmit, buffer[..transmit.len].to_vec()));
-            assert!(packets.len() <= OUTBOX_LEN_MAX, "the packets do not end");
+            assert!(packets.len() <= MAX_OUTBOX_LEN, "the packets do not end");
         }
         let mut events = Vec::new();
         while let Some(event) = self.poll_event() {
             events.push(event);
-            assert!(events.len() <= EVENTS_PER_DRAIN_MAX, "the events do not end");
+            assert!(events.len() <= MAX_EVENTS_PER_DRAIN, "the events do not end");
         }
         assert_eq!(self.poll_transmit(now, &mut buffer), None);
         (packets, events)
     }
 }
 
-/// Selects the packets that are lost.
-type Loss = Box<dyn FnMut(&Sent) -> bool>;
+/// A predicate that selects the packets to drop.
+type LossFilter = Box<dyn FnMut(&Sent) -> bool>;
 
-/// Some nodes, the packets between them, and a clock.
+/// A set of nodes, the packets between them, and a virtual clock.
 pub struct World<const MEMBERS: usize = 16, const METADATA: usize = 32> {
     pub config: Config,
     pub now: Instant,
     nodes: BTreeMap<u16, Twin<MEMBERS, METADATA>>,
-    /// Nodes with stalled processes.
-    held: BTreeMap<u16, Twin<MEMBERS, METADATA>>,
-    /// Further addresses of nodes.
+    /// Nodes whose processes are suspended.
+    suspended: BTreeMap<u16, Twin<MEMBERS, METADATA>>,
+    /// Additional addresses of nodes.
     aliases: BTreeMap<u16, u16>,
-    /// Addresses at which only pings are answered.
-    puppets: BTreeSet<u16>,
-    /// Addresses whose host answers with port unreachable.
-    refusing: BTreeSet<u16>,
-    losses: Vec<Loss>,
-    /// When the next empty packet of `B` arrives, if there are such packets.
-    murmur_at: Option<Instant>,
-    flight: VecDeque<Sent>,
+    /// Addresses of stub members, which only ack pings.
+    stubs: BTreeSet<u16>,
+    /// Addresses whose host responds with port unreachable.
+    closed_ports: BTreeSet<u16>,
+    losses: Vec<LossFilter>,
+    /// The time of the next empty keepalive packet from `B`, if keepalives are enabled.
+    keepalive_at: Option<Instant>,
+    in_flight: VecDeque<Sent>,
     sent: Vec<Sent>,
     events: BTreeMap<u16, Vec<Event<u16>>>,
     seed: u64,
 }
 
-/// A world of the usual size, without nodes.
+/// Creates an empty world with the default table size.
 pub fn world(config: Config) -> World {
     World::empty(config)
 }
 
-/// The node `A`, and members in its table at incarnation 0 that do not exist.
+/// Creates a world with only node `A`, whose table lists the nonexistent `members` at
+/// incarnation 0.
 pub fn alone_with(config: Config, members: &[u16]) -> World {
     let mut world = world(config);
     world.start(A);
@@ -289,11 +293,11 @@ pub fn alone_with(config: Config, members: &[u16]) -> World {
     world
 }
 
-/// Nodes that know each other.
+/// Creates a cluster of nodes that know each other.
 pub fn cluster(config: Config, members: &[u16]) -> World {
     let mut world = world(config);
     members.iter().for_each(|&member| world.start(member));
-    world.acquaint(members);
+    world.fill_tables(members);
     world
 }
 
@@ -303,20 +307,20 @@ impl<const MEMBERS: usize, const METADATA: usize> World<MEMBERS, METADATA> {
             config,
             now: Instant::from_secs(1_000),
             nodes: BTreeMap::new(),
-            held: BTreeMap::new(),
+            suspended: BTreeMap::new(),
             aliases: BTreeMap::new(),
-            puppets: BTreeSet::new(),
-            refusing: BTreeSet::new(),
+            stubs: BTreeSet::new(),
+            closed_ports: BTreeSet::new(),
             losses: Vec::new(),
-            murmur_at: None,
-            flight: VecDeque::new(),
+            keepalive_at: None,
+            in_flight: VecDeque::new(),
             sent: Vec::new(),
             events: BTreeMap::new(),
             seed: 1,
         }
     }
 
-    /// Starts or restarts the process of `member`, at the address with the same number.
+    /// Starts or restarts the process of `member` at the address with the same number.
     pub fn start(&mut self, member: u16) {
         self.start_as(member, Identity::new(id(member), member));
     }
@@ -331,44 +335,44 @@ impl<const MEMBERS: usize, const METADATA: usize> World<MEMBERS, METADATA> {
         self.nodes.remove(&address);
     }
 
-    /// Answers pings at this address from now on.
-    pub fn puppet(&mut self, address: u16) {
-        self.puppets.insert(address);
+    /// Adds a stub member that acks every ping to `address`.
+    pub fn add_stub(&mut self, address: u16) {
+        self.stubs.insert(address);
     }
 
-    /// Stalls the process of `member` for a time. Packets to it are lost.
+    /// Suspends the process of `member` for `millis`. Packets to it are lost.
     pub fn pause(&mut self, member: u16, millis: u64) {
-        self.hold(member);
+        self.suspend(member);
         self.run(millis);
-        self.release(member);
+        self.resume(member);
     }
 
-    /// Stalls the process of `member` from now on.
-    pub fn hold(&mut self, member: u16) {
-        let twin = self.nodes.remove(&member).expect("a living node");
-        self.held.insert(member, twin);
+    /// Suspends the process of `member` until `resume` is called.
+    pub fn suspend(&mut self, member: u16) {
+        let twin = self.nodes.remove(&member).expect("a running node");
+        self.suspended.insert(member, twin);
     }
 
-    /// Ends the stall of `member`.
-    pub fn release(&mut self, member: u16) {
-        let twin = self.held.remove(&member).expect("a node that stands still");
+    /// Resumes the suspended process of `member`.
+    pub fn resume(&mut self, member: u16) {
+        let twin = self.suspended.remove(&member).expect("a suspended node");
         self.nodes.insert(member, twin);
     }
 
-    /// From now on, packets to `address` arrive at `node`, whose own packets have another source.
-    pub fn listen_at(&mut self, address: u16, node: u16) {
+    /// Delivers future packets for `address` to `node`, which keeps its own source address.
+    pub fn add_alias(&mut self, address: u16, node: u16) {
         self.aliases.insert(address, node);
     }
 
-    /// From now on, packets to `address` are lost.
-    pub fn listen_nowhere(&mut self, address: u16) {
+    /// Removes the alias `address`, so that future packets to it are lost.
+    pub fn remove_alias(&mut self, address: u16) {
         self.aliases.remove(&address);
     }
 
-    /// From now on, packets to this address are answered with port unreachable, unless a node
-    /// listens there.
-    pub fn refuse(&mut self, address: u16) {
-        self.refusing.insert(address);
+    /// Makes future packets to `address` cause a port unreachable message, unless a node listens
+    /// there.
+    pub fn close_port(&mut self, address: u16) {
+        self.closed_ports.insert(address);
     }
 
     /// Tells `node` that the port at `address` is unreachable.
@@ -376,24 +380,24 @@ impl<const MEMBERS: usize, const METADATA: usize> World<MEMBERS, METADATA> {
         self.act(node, |twin, now| twin.handle_port_unreachable(address, now));
     }
 
-    /// Adds members to the table of `node`, without anything to gossip.
+    /// Adds members to the table of `node` without queuing any gossip.
     pub fn introduce(&mut self, node: u16, members: &[u16]) {
         let updates: Vec<_> = members.iter().map(|&member| alive(member, 0)).collect();
         for some in updates.chunks(64) {
-            self.tell(node, UNKNOWN_NODE, last_page(0), some).expect("a page");
+            self.inject(node, UNKNOWN_NODE, last_page(0), some).expect("a page");
         }
         self.events(node);
     }
 
-    /// Adds nodes to the tables of each other, without anything to gossip.
-    pub fn acquaint(&mut self, members: &[u16]) {
+    /// Adds the nodes to each other's tables without queuing any gossip.
+    pub fn fill_tables(&mut self, members: &[u16]) {
         for &node in members {
             for &other in members.iter().filter(|&&other| other != node) {
                 let info = self.nodes[&other].local();
                 let Member { id, incarnation, generation, capabilities, address, metadata, .. } =
                     info;
                 let metadata = metadata.to_vec();
-                let address = address.expect("an address of one's own");
+                let address = address.expect("a local address");
                 let info = NodeInfo {
                     metadata: &metadata,
                     capabilities,
@@ -401,7 +405,7 @@ impl<const MEMBERS: usize, const METADATA: usize> World<MEMBERS, METADATA> {
                 };
                 let header = self.header(UNKNOWN_NODE);
                 let bytes = forge(&header, last_page(0), &[Update::alive(id, info)]);
-                self.hand_trusted(node, UNKNOWN_NODE, &bytes).expect("a page");
+                self.inject_trusted(node, UNKNOWN_NODE, &bytes).expect("a page");
             }
             self.events(node);
         }
@@ -411,44 +415,50 @@ impl<const MEMBERS: usize, const METADATA: usize> World<MEMBERS, METADATA> {
         Header { label: self.config.label, sender: id(sender), incarnation: at(0), period: 0 }
     }
 
-    /// Delivers a forged datagram of `from` to `node`.
-    pub fn tell(
+    /// Delivers a forged datagram from `from` to `node`.
+    pub fn inject(
         &mut self,
         node: u16,
         from: u16,
         message: Option<Message<u16>>,
         updates: &[Update<'_, u16>],
-    ) -> Result<(), Rejected> {
+    ) -> Result<(), PacketError> {
         let bytes = forge(&self.header(from), message, updates);
-        self.hand_trusted(node, from, &bytes)
+        self.inject_trusted(node, from, &bytes)
     }
 
-    /// Delivers gossip of an unknown node to `node`.
+    /// Delivers gossip from an unknown node to `node`.
     pub fn gossip(&mut self, node: u16, updates: &[Update<'_, u16>]) {
-        self.tell(node, UNKNOWN_NODE, None, updates).expect("gossip");
+        self.inject(node, UNKNOWN_NODE, None, updates).expect("gossip");
     }
 
-    /// Delivers gossip of a member to `node`.
+    /// Delivers gossip from the member `from` to `node`.
     pub fn gossip_from(&mut self, from: u16, node: u16, updates: &[Update<'_, u16>]) {
-        self.tell(node, from, None, updates).expect("gossip");
+        self.inject(node, from, None, updates).expect("gossip");
     }
 
-    /// Delivers a packet whose members `node` admits without a ping: most of them do not exist.
-    pub fn hand_trusted(&mut self, node: u16, from: u16, bytes: &[u8]) -> Result<(), Rejected> {
+    /// Delivers a packet whose members `node` admits without verifying them, because most of them
+    /// do not exist.
+    pub fn inject_trusted(
+        &mut self,
+        node: u16,
+        from: u16,
+        bytes: &[u8],
+    ) -> Result<(), PacketError> {
         self.act(node, |twin, now| {
-            both!(twin, trust_hearsay(true));
+            both!(twin, trust_unverified_addresses(true));
             let outcome = twin.handle_datagram(from, bytes, now);
-            both!(twin, trust_hearsay(false));
+            both!(twin, trust_unverified_addresses(false));
             outcome
         })
     }
 
-    pub fn hand(&mut self, node: u16, from: u16, bytes: &[u8]) -> Result<(), Rejected> {
+    pub fn inject_bytes(&mut self, node: u16, from: u16, bytes: &[u8]) -> Result<(), PacketError> {
         self.act(node, |twin, now| twin.handle_datagram(from, bytes, now))
     }
 
-    /// Reports the deaths of `members` to `node`, after they were suspect for as long as it takes
-    /// until such a report is accepted.
+    /// Reports the deaths of `members` to `node`, after first making them suspect for long enough
+    /// that the reports are accepted.
     pub fn report_dead(&mut self, node: u16, members: &[u16]) {
         let known = |&member: &u16| self.known(node, member).expect("a member").1;
         let incarnations: Vec<_> = members.iter().map(known).collect();
@@ -457,35 +467,35 @@ impl<const MEMBERS: usize, const METADATA: usize> World<MEMBERS, METADATA> {
             reported().map(|(&m, &at)| suspect(m, at, UNKNOWN_NODE)).collect();
         self.gossip(node, &accusations);
         let Config { pause_tolerance, probe_timeout, .. } = self.config;
-        let probe_timeout_min = self.config.tuning_values().probe_timeout_min;
-        let wait = pause_tolerance / 3 + probe_timeout - probe_timeout_min;
+        let min_probe_timeout = self.config.tuning_values().min_probe_timeout;
+        let wait = pause_tolerance / 3 + probe_timeout - min_probe_timeout;
         self.run(wait.as_millis() as u64 + 1);
         let deaths: Vec<_> = reported().map(|(&member, &at)| dead(member, at)).collect();
         self.gossip(node, &deaths);
         assert!(members.iter().all(|&member| self.status(node, member) == Some(Status::Dead)));
     }
 
-    /// An unknown node pings `node`. Returns the ack, with all pending gossip.
-    pub fn ask(&mut self, node: u16) -> Sent {
+    /// Pings `node` from an unknown node and returns the ack, which carries all pending gossip.
+    pub fn poll_gossip(&mut self, node: u16) -> Sent {
         let start = self.sent.len();
         let local = self.nodes[&node].local();
         let known_state =
-            Some(KnownState { incarnation: local.incarnation, status: Status::Alive });
-        let ping = Ping { number: 4_711, target: local.id, known_state, digest: None };
-        // An unknown node gets no more bytes than it sends.
-        let bytes = forge_long(&self.header(UNKNOWN_NODE), Some(Message::Ping(ping)));
-        self.hand(node, UNKNOWN_NODE, &bytes).expect("a ping");
+            Some(KnownTargetState { incarnation: local.incarnation, status: Status::Alive });
+        let ping = Ping { seq: 4_711, target: local.id, known_state, digest: None };
+        // Pad the ping, because an unknown node receives no more bytes than it sends.
+        let bytes = forge_padded(&self.header(UNKNOWN_NODE), Some(Message::Ping(ping)));
+        self.inject_bytes(node, UNKNOWN_NODE, &bytes).expect("a ping");
         let ack = self.sent[start..].iter().find(|sent| sent.to == UNKNOWN_NODE).cloned();
-        ack.expect("an answer")
+        ack.expect("an ack")
     }
 
-    /// Calls a method of a node, and polls all output.
+    /// Calls a method on a node and drains its output.
     pub fn act<T>(
         &mut self,
         node: u16,
         call: impl FnOnce(&mut Twin<MEMBERS, METADATA>, Instant) -> T,
     ) -> T {
-        let twin = self.nodes.get_mut(&node).expect("a living node");
+        let twin = self.nodes.get_mut(&node).expect("a running node");
         let outcome = call(twin, self.now);
         self.drain(node);
         outcome
@@ -495,19 +505,19 @@ impl<const MEMBERS: usize, const METADATA: usize> World<MEMBERS, METADATA> {
         self.act(node, |twin, now| twin.join(seed, now)).expect("a seed");
     }
 
-    /// From now on, packets for which `loss` returns true are lost.
+    /// Drops all future packets for which `loss` returns `true`.
     pub fn lose(&mut self, loss: impl FnMut(&Sent) -> bool + 'static) {
         self.losses.push(Box::new(loss));
     }
 
-    /// From now on, all nodes get an empty packet of the member `B` every second.
-    pub fn murmur(&mut self) {
-        self.murmur_at = Some(self.now);
+    /// Starts delivering an empty packet from member `B` to all nodes every second.
+    pub fn start_keepalives(&mut self) {
+        self.keepalive_at = Some(self.now);
     }
 
-    /// Delivers packets in flight, and lets time pass.
+    /// Delivers the packets in flight and advances virtual time by `millis`.
     pub fn run(&mut self, millis: u64) {
-        let end = self.now.after(Duration::from_millis(millis));
+        let end = self.now.saturating_add(Duration::from_millis(millis));
         self.run_to(end);
     }
 
@@ -516,9 +526,9 @@ impl<const MEMBERS: usize, const METADATA: usize> World<MEMBERS, METADATA> {
         self.now = end;
     }
 
-    /// Lets time pass until a matching packet is sent. It is still in flight then.
+    /// Runs until a matching packet is sent, and returns it while it is still in flight.
     pub fn next(&mut self, wanted: impl Fn(&Sent) -> bool) -> Sent {
-        let end = self.now.after(SEARCH_MAX);
+        let end = self.now.saturating_add(MAX_WAIT);
         let mut seen = self.sent.len();
         loop {
             while let Some(sent) = self.sent.get(seen) {
@@ -531,26 +541,26 @@ impl<const MEMBERS: usize, const METADATA: usize> World<MEMBERS, METADATA> {
         }
     }
 
-    /// Lets time pass until `node` reports this event. Returns the time.
+    /// Runs until `node` reports `event`, and returns the time.
     pub fn until(&mut self, node: u16, event: Event<u16>) -> Instant {
-        let end = self.now.after(SEARCH_MAX);
+        let end = self.now.saturating_add(MAX_WAIT);
         while !self.events.get(&node).is_some_and(|events| events.contains(&event)) {
             assert!(self.step(end), "no {event:?} in a day");
         }
         self.now
     }
 
-    /// All packets since the last call.
+    /// Returns all packets sent since the last call.
     pub fn sent(&mut self) -> Vec<Sent> {
         std::mem::take(&mut self.sent)
     }
 
-    /// Takes all packets in flight. They do not arrive unless they are delivered by hand.
+    /// Takes all packets in flight. They only arrive if the test delivers them.
     pub fn intercept(&mut self) -> Vec<Sent> {
-        self.flight.drain(..).collect()
+        self.in_flight.drain(..).collect()
     }
 
-    /// All events of `node` since the last call.
+    /// Returns all events of `node` since the last call.
     pub fn events(&mut self, node: u16) -> Vec<Event<u16>> {
         self.events.remove(&node).unwrap_or_default()
     }
@@ -567,36 +577,37 @@ impl<const MEMBERS: usize, const METADATA: usize> World<MEMBERS, METADATA> {
         self.nodes[&node].member(member).map(|member| member.status)
     }
 
-    /// The status and the incarnation of `member` at `node`.
+    /// Returns the status and incarnation of `member` in the table of `node`.
     pub fn known(&self, node: u16, member: u16) -> Option<(Status, u32)> {
         let member = self.nodes[&node].member(member)?;
         Some((member.status, member.incarnation.number()))
     }
 
-    /// Delivers one packet, or handles the next timers. False if there is neither.
+    /// Delivers one packet or handles the next timers. Returns `false` if there is nothing to do
+    /// before `end`.
     fn step(&mut self, end: Instant) -> bool {
-        if let Some(sent) = self.flight.pop_front() {
+        if let Some(sent) = self.in_flight.pop_front() {
             self.deliver(&sent);
             return true;
         }
         let timers = self.nodes.values().filter_map(|twin| twin.poll_timeout());
-        let next = timers.chain(self.murmur_at).min();
+        let next = timers.chain(self.keepalive_at).min();
         let Some(due) = next.filter(|&due| due <= end) else { return false };
         self.now = self.now.max(due);
         let nodes: Vec<u16> = self.nodes.keys().copied().collect();
-        if self.murmur_at.is_some_and(|at| at <= self.now) {
-            self.murmur_at = Some(self.now.after(Duration::from_secs(1)));
+        if self.keepalive_at.is_some_and(|at| at <= self.now) {
+            self.keepalive_at = Some(self.now.saturating_add(Duration::from_secs(1)));
             nodes.iter().for_each(|&node| self.gossip_from(B, node, &[]));
         }
         for node in nodes {
-            self.fire(node);
+            self.fire_timers(node);
         }
         true
     }
 
-    /// After timers were handled and outputs were polled, no deadline is overdue.
-    fn fire(&mut self, node: u16) {
-        for _ in 0..STEPS_PER_MOMENT_MAX {
+    /// Handles the due timers of `node` and drains its output. Panics if a deadline stays overdue.
+    fn fire_timers(&mut self, node: u16) {
+        for _ in 0..MAX_STEPS_PER_INSTANT {
             if self.nodes[&node].poll_timeout().is_none_or(|due| due > self.now) {
                 return;
             }
@@ -611,13 +622,13 @@ impl<const MEMBERS: usize, const METADATA: usize> World<MEMBERS, METADATA> {
         }
         let listener = self.aliases.get(&sent.to).copied().unwrap_or(sent.to);
         if self.nodes.contains_key(&listener) {
-            // Rejections are counted by the node. Most tests ignore them.
-            let _ = self.hand(listener, sent.from, &sent.bytes);
-        } else if self.puppets.contains(&sent.to)
+            // The node counts rejected packets, and most tests ignore them.
+            let _ = self.inject_bytes(listener, sent.from, &sent.bytes);
+        } else if self.stubs.contains(&sent.to)
             && let Some(ping) = sent.ping().filter(|ping| ping.target == id(sent.to))
         {
-            self.tell(sent.from, sent.to, ack(ping.number), &[]).expect("an ack");
-        } else if self.refusing.contains(&sent.to) && self.nodes.contains_key(&sent.from) {
+            self.inject(sent.from, sent.to, ack(ping.seq), &[]).expect("an ack");
+        } else if self.closed_ports.contains(&sent.to) && self.nodes.contains_key(&sent.from) {
             self.unreachable(sent.from, sent.to);
         }
     }
@@ -627,7 +638,7 @@ impl<const MEMBERS: usize, const METADATA: usize> World<MEMBERS, METADATA> {
         for (Transmit { to, .. }, bytes) in packets {
             let sent = Sent { at: self.now, from: node, to, bytes };
             self.sent.push(sent.clone());
-            self.flight.push_back(sent);
+            self.in_flight.push_back(sent);
         }
         self.events.entry(node).or_default().extend(events);
     }

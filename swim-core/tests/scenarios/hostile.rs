@@ -5,7 +5,7 @@ use swim_protocol::wire::{
     Busy, Cookie, Digest, Header, Join, Message, Nack, ObservedAddress, Page, Ping, Pull, Sync,
     SyncReply, VERSION, Welcome,
 };
-use swim_protocol::{Config, Event, Identity, Instant, KeyId, Member, Rejected, Stats};
+use swim_protocol::{Config, Event, Identity, Instant, KeyId, Member, PacketError, Stats};
 
 use crate::harness::*;
 use crate::random_cases::random_cases;
@@ -13,7 +13,7 @@ use crate::random_cases::random_cases;
 const FAILURES: &str =
     concat!(env!("CARGO_MANIFEST_DIR"), "/../../proptest-regressions/scenarios.txt");
 
-/// The state that a rejected packet must not change.
+/// Returns the state that a rejected packet must not change.
 fn state(world: &World) -> (Vec<String>, u32, Option<Instant>, u8) {
     let node = world.node(A);
     let rows = node.members().iter().map(|row: &Member<'_, u16>| format!("{row:?}")).collect();
@@ -26,18 +26,19 @@ fn rejections(stats: &Stats) -> u64 {
         + stats.rejected_unknown_key
         + stats.rejected_label
         + stats.rejected_receiver
-        + stats.rejected_own_id
+        + stats.rejected_local_id
 }
 
-/// Delivers bytes. If they are rejected, this is counted once and nothing else changes.
-fn reject(world: &mut World, bytes: &[u8]) -> Result<(), Rejected> {
+/// Delivers `bytes`. If they are rejected, asserts that the rejection is counted once and that
+/// nothing else changes.
+fn reject(world: &mut World, bytes: &[u8]) -> Result<(), PacketError> {
     let (before, counted) = (state(world), rejections(&world.stats(A)));
     world.sent();
-    let outcome = world.hand(A, B, bytes);
+    let outcome = world.inject_bytes(A, B, bytes);
     if outcome.is_err() {
         assert_eq!(state(world), before, "{bytes:x?}");
         assert_eq!(rejections(&world.stats(A)), counted + 1);
-        assert!(world.sent().is_empty() || outcome == Err(Rejected::OtherCluster));
+        assert!(world.sent().is_empty() || outcome == Err(PacketError::OtherCluster));
     } else {
         assert_eq!(rejections(&world.stats(A)), counted);
     }
@@ -52,18 +53,18 @@ proptest! {
     fn random_bytes_are_rejected_and_counted_without_effect(
         bytes in prop::collection::vec(any::<u8>(), 0..200),
     ) {
-        let mut world = alone_with(still(), &[B, C]);
-        // Random bytes do not have the version, flags and label.
+        let mut world = alone_with(passive(), &[B, C]);
+        // Random bytes do not match the version, flags and label.
         prop_assert!(reject(&mut world, &bytes).is_err());
     }
 
-    /// Scenario 63 (DecodeCompound): after a valid header.
+    /// Scenario 63 (DecodeCompound): random bytes after a valid header.
     #[test]
     fn random_frames_after_a_valid_header_are_rejected_or_harmless(
         frames in prop::collection::vec(any::<u8>(), 0..100),
         kinds in prop::collection::vec((0u8..40, 0usize..20), 0..6),
     ) {
-        let mut world = alone_with(still(), &[B, C]);
+        let mut world = alone_with(passive(), &[B, C]);
         let mut bytes = forge(&world.header(B), None, &[]);
         let mut rest = &frames[..];
         for (kind, len) in kinds {
@@ -77,14 +78,14 @@ proptest! {
         prop_assert!(world.node(A).members().len() <= 16);
     }
 
-    /// Scenario 63 (DecodeCompound): a valid packet with changed bytes, or truncated.
+    /// Scenario 63 (DecodeCompound): a valid packet that is modified or truncated.
     #[test]
     fn a_damaged_packet_is_rejected_or_harmless(
         flips in prop::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 0..4),
         keep in any::<prop::sample::Index>(),
         kind in 0usize..6,
     ) {
-        let mut world = alone_with(still(), &[B, C]);
+        let mut world = alone_with(passive(), &[B, C]);
         let message = [ping(1, A), ack(2), nack(3), request(4, C, 5), last_page(6), None][kind];
         let updates = [suspect(C, 0, D), alive_with(D, 1, b"metadata"), left(B, 0)];
         let mut bytes = forge(&world.header(B), message, &updates);
@@ -102,7 +103,7 @@ proptest! {
 /// Scenario 54 (VerifyProtocol), with one version byte instead of a vector.
 #[test]
 fn another_wire_version_is_rejected_and_counted() {
-    let mut world = alone_with(still(), &[B]);
+    let mut world = alone_with(passive(), &[B]);
     let mut bytes = forge(&world.header(B), ping(1, A), &[]);
     for version in (0..=u8::MAX).filter(|&version| version != VERSION) {
         bytes[0] = version;
@@ -111,43 +112,44 @@ fn another_wire_version_is_rejected_and_counted() {
     assert_eq!(world.stats(A).rejected_version, 255);
 }
 
-/// Scenario 54: frames of later releases are skipped.
+/// Scenario 54: frames from later releases are skipped.
 #[test]
 fn frames_of_unknown_kind_and_surplus_bytes_are_skipped() {
-    let mut world = alone_with(still(), &[B]);
+    let mut world = alone_with(passive(), &[B]);
     let mut bytes = forge(&world.header(B), None, &[]);
     bytes.extend([3, 200, 1, 2, 3]);
-    // A ping with two bytes more than this release knows.
+    // A ping with two more bytes than this release understands.
     let ping = forge(&world.header(B), ping(7, A), &[]);
     let mut frame = ping[bytes.len() - 5..].to_vec();
     frame[0] += 2;
     frame.extend([8, 9]);
     bytes.extend(frame);
-    world.hand(A, B, &bytes).unwrap();
-    assert_eq!(world.sent()[0].ack().unwrap().number, 7);
+    world.inject_bytes(A, B, &bytes).unwrap();
+    assert_eq!(world.sent()[0].ack().unwrap().seq, 7);
 }
 
 #[test]
 fn a_node_without_a_key_rejects_encrypted_packets() {
-    let mut world = alone_with(still(), &[B]);
+    let mut world = alone_with(passive(), &[B]);
     let mut bytes = forge(&world.header(B), ping(1, A), &[]);
     bytes[1] |= 1;
-    // Key id, salt and timestamp.
+    // Key ID, salt and timestamp.
     bytes.splice(6..6, [7; 16]);
     let key = KeyId(0x0707_0707);
-    assert_eq!(world.hand(A, B, &bytes), Err(Rejected::UnknownKey(key)));
+    assert_eq!(world.inject_bytes(A, B, &bytes), Err(PacketError::UnknownKey(key)));
     assert_eq!(world.events(A), [Event::UnknownKey { key_id: key, from: B }]);
     assert_eq!(world.stats(A).rejected_unknown_key, 1);
 }
 
-/// Scenario 62 (HandleCompoundPing): a packet carries one message; three pings are three packets.
+/// Scenario 62 (HandleCompoundPing): a packet carries one message, so three pings take three
+/// packets.
 #[test]
 fn three_pings_get_three_acks_and_two_in_one_packet_get_none() {
-    let mut world = alone_with(still(), &[B]);
+    let mut world = alone_with(passive(), &[B]);
     for number in [1, 2, 3] {
-        world.tell(A, B, ping(number, A), &[]).unwrap();
+        world.inject(A, B, ping(number, A), &[]).unwrap();
     }
-    let acks: Vec<_> = world.sent().iter().map(|sent| sent.ack().unwrap().number).collect();
+    let acks: Vec<_> = world.sent().iter().map(|sent| sent.ack().unwrap().seq).collect();
     assert_eq!(acks, [1, 2, 3]);
     let one = forge(&world.header(B), ping(1, A), &[]);
     let header_len = forge(&world.header(B), None, &[]).len();
@@ -159,14 +161,14 @@ fn three_pings_get_three_acks_and_two_in_one_packet_get_none() {
 /// Scenario 64 (ReadRemoteState_Limits)
 #[test]
 fn lengths_beyond_the_end_are_rejected() {
-    let mut world = alone_with(still(), &[B]);
+    let mut world = alone_with(passive(), &[B]);
     let header = forge(&world.header(B), None, &[]);
     let frames: [&[u8]; 6] = [
         &[5, 32],
         &[0xff, 0x7f, 32, 1],
         &[0xff, 0xff, 0x7f, 32],
         &[0x80, 0x00, 32],
-        // An Alive whose metadata claims 2^32 bytes, and as many accusers.
+        // An Alive update that claims 2^32 bytes of metadata, and an update with as many accusers.
         &[11, 32, 3, 0, 1, 0, 2, 0xff, 0xff, 0xff, 0xff, 0x0f, 0],
         &[7, 33, 3, 0, 0xff, 0xff, 0xff, 0xff, 0x0f],
     ];
@@ -180,7 +182,7 @@ fn lengths_beyond_the_end_are_rejected() {
 
 #[test]
 fn a_packet_with_one_invalid_frame_is_rejected_completely() {
-    let mut world = alone_with(still(), &[B, C]);
+    let mut world = alone_with(passive(), &[B, C]);
     let mut bytes = forge(&world.header(B), ping(1, A), &[dead(C, 0)]);
     bytes.extend([9, 34, 1]);
     assert!(reject(&mut world, &bytes).is_err());
@@ -188,23 +190,23 @@ fn a_packet_with_one_invalid_frame_is_rejected_completely() {
 }
 
 #[test]
-fn unrequested_answers_have_no_effect() {
-    let mut world = alone_with(still(), &[B]);
+fn unsolicited_responses_have_no_effect() {
+    let mut world = alone_with(passive(), &[B]);
     let before = state(&world);
-    let welcome = Message::Welcome(Welcome { number: 1, members: 9, cookie: 0 });
+    let welcome = Message::Welcome(Welcome { seq: 1, members: 9, cookie: 0 });
     let refuse =
-        swim_protocol::wire::JoinReject { number: 1, reason: swim_protocol::RejectReason::IdInUse };
-    let page = Message::Page(Page { number: 1, next: 5 });
+        swim_protocol::wire::JoinReject { seq: 1, reason: swim_protocol::RejectReason::IdInUse };
+    let page = Message::Page(Page { seq: 1, next: 5 });
     for message in [welcome, Message::JoinReject(refuse), page] {
-        world.tell(A, B, Some(message), &[]).unwrap();
+        world.inject(A, B, Some(message), &[]).unwrap();
     }
-    world.tell(A, B, ack(1), &[]).unwrap();
-    world.tell(A, B, nack(1), &[]).unwrap();
+    world.inject(A, B, ack(1), &[]).unwrap();
+    world.inject(A, B, nack(1), &[]).unwrap();
     assert_eq!((state(&world), world.events(A), world.sent().len()), (before, vec![], 0));
     assert_eq!(world.stats(A).acks_unexpected, 2);
 }
 
-/// One random call by a driver or the network.
+/// One random input from a driver or the network.
 #[derive(Clone, Debug)]
 enum Call {
     Timeout,
@@ -215,7 +217,13 @@ enum Call {
     Rejoin,
     Metadata(Vec<u8>),
     Address(u16),
-    Told { from: u16, period: u16, message: Option<Message<u16>>, updates: Vec<(u8, u16, u32)> },
+    Datagram {
+        from: u16,
+        period: u16,
+        message: Option<Message<u16>>,
+        /// The status, member and incarnation of each update.
+        updates: Vec<(u8, u16, u32)>,
+    },
     Transmit(usize),
     Event,
     Drain,
@@ -232,40 +240,35 @@ fn incarnation() -> impl Strategy<Value = u32> {
 fn message() -> impl Strategy<Value = Option<Message<u16>>> {
     (0u8..14, 0u32..4, any::<u32>(), member(), any::<u64>()).prop_map(
         |(kind, small, random, member, from)| {
-            let number = if small == 0 { random } else { small };
+            let seq = if small == 0 { random } else { small };
             match kind {
                 0 => {
-                    let digest = Some(Digest { members: random, fingerprint: number });
-                    Some(Message::Ping(Ping {
-                        number,
-                        target: id(member),
-                        known_state: None,
-                        digest,
-                    }))
+                    let digest = Some(Digest { members: random, fingerprint: seq });
+                    Some(Message::Ping(Ping { seq, target: id(member), known_state: None, digest }))
                 }
-                1 => ack(number),
-                2 => Some(Message::Nack(Nack { number, port_unreachable: random % 2 == 0 })),
-                3 => request(number, member, random),
-                4 => Some(Message::Join(Join { number })),
-                5 => Some(Message::Welcome(Welcome { number, members: random, cookie: number })),
+                1 => ack(seq),
+                2 => Some(Message::Nack(Nack { seq, port_unreachable: random % 2 == 0 })),
+                3 => request(seq, member, random),
+                4 => Some(Message::Join(Join { seq })),
+                5 => Some(Message::Welcome(Welcome { seq, members: random, cookie: seq })),
                 6 => {
-                    let (last, len_max) = (u64::MAX, random as u16);
-                    Some(Message::Pull(Pull { number, cookie: random, from, last, len_max }))
+                    let (last, max_len) = (u64::MAX, random as u16);
+                    Some(Message::Pull(Pull { seq, cookie: random, from, last, max_len }))
                 }
-                7 => Some(Message::Page(Page { number, next: from })),
+                7 => Some(Message::Page(Page { seq, next: from })),
                 8 => {
-                    let (step, len_max) = (from as u8, random as u16);
-                    Some(Message::Sync(Sync { number, cookie: random, step, len_max }))
+                    let (step, max_len) = (from as u8, random as u16);
+                    Some(Message::Sync(Sync { seq, cookie: random, step, max_len }))
                 }
                 9 => {
-                    let (step, len_max) = (from as u8, random as u16);
-                    Some(Message::SyncReply(SyncReply { number, step, members: random, len_max }))
+                    let (step, max_len) = (from as u8, random as u16);
+                    Some(Message::SyncReply(SyncReply { seq, step, members: random, max_len }))
                 }
-                10 => Some(Message::Cookie(Cookie { number, cookie: random })),
-                11 => Some(Message::Busy(Busy { number })),
+                10 => Some(Message::Cookie(Cookie { seq, cookie: random })),
+                11 => Some(Message::Busy(Busy { seq })),
                 12 => {
                     let address = from as u16;
-                    Some(Message::ObservedAddress(ObservedAddress { number, address }))
+                    Some(Message::ObservedAddress(ObservedAddress { seq, address }))
                 }
                 _ => None,
             }
@@ -284,7 +287,7 @@ fn call() -> impl Strategy<Value = Call> {
         1 => prop::collection::vec(any::<u8>(), 0..40).prop_map(Call::Metadata),
         1 => member().prop_map(Call::Address),
         8 => (member(), any::<u16>(), message(), updates).prop_map(
-            |(from, period, message, updates)| Call::Told { from, period, message, updates }
+            |(from, period, message, updates)| Call::Datagram { from, period, message, updates }
         ),
         2 => member().prop_map(Call::Unreachable),
         2 => (0usize..200).prop_map(Call::Transmit),
@@ -293,7 +296,7 @@ fn call() -> impl Strategy<Value = Call> {
     ]
 }
 
-/// Changes the clock: not at all, back, a little, to the deadline, or late by an hour.
+/// Returns the next time: unchanged, earlier, slightly later, at the deadline, or an hour later.
 fn tick(clock: u8, now: Instant, due: Option<Instant>) -> Instant {
     let micros = now.as_micros();
     match clock % 6 {
@@ -306,7 +309,7 @@ fn tick(clock: u8, now: Instant, due: Option<Instant>) -> Instant {
     }
 }
 
-fn make(twin: &mut Twin<16, 32>, call: &Call, now: Instant) {
+fn apply_call(twin: &mut Twin<16, 32>, call: &Call, now: Instant) {
     match call {
         Call::Timeout => twin.handle_timeout(now),
         Call::Unreachable(address) => twin.handle_port_unreachable(*address, now),
@@ -316,7 +319,7 @@ fn make(twin: &mut Twin<16, 32>, call: &Call, now: Instant) {
         Call::Rejoin => twin.rejoin(now),
         Call::Metadata(metadata) => drop(twin.set_metadata(metadata, now)),
         Call::Address(address) => twin.set_address(*address, now),
-        Call::Told { from, period, message, updates } => {
+        Call::Datagram { from, period, message, updates } => {
             let updates: Vec<_> = updates
                 .iter()
                 .map(|&(kind, member, incarnation)| match kind {
@@ -349,7 +352,7 @@ proptest! {
         let mut incarnation = at(0);
         for (call, clock) in &calls {
             now = tick(*clock, now, twin.poll_timeout());
-            make(&mut twin, call, now);
+            apply_call(&mut twin, call, now);
             let members = twin.members();
             prop_assert!(members.len() <= 16);
             let live = members.iter().filter(|row| row.status.is_live()).count();
@@ -361,7 +364,8 @@ proptest! {
             ids.dedup();
             prop_assert_eq!(ids.len(), members.len());
             let next = at(twin.incarnation());
-            prop_assert!(next.order(incarnation).is_ge(), "{:?} after {:?}", next, incarnation);
+            let is_monotonic = next.serial_cmp(incarnation).is_ge();
+            prop_assert!(is_monotonic, "{:?} after {:?}", next, incarnation);
             incarnation = next;
         }
         twin.drain(now);

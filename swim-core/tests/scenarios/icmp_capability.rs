@@ -1,10 +1,10 @@
-//! R11 in clusters in which only some members read "port unreachable".
+//! R11 in clusters where only some members can read ICMP port unreachable messages.
 
 use swim_protocol::{Config, Event, ICMP_CAPABILITY, Identity, Status};
 
 use crate::harness::*;
 
-/// Members that know each other. Only `readers` announce the capability.
+/// Creates members that know each other. Only `readers` announce the ICMP capability.
 fn mixed(config: Config, readers: &[u16], others: &[u16]) -> World {
     let mut world = world(config);
     for &member in readers {
@@ -14,18 +14,18 @@ fn mixed(config: Config, readers: &[u16], others: &[u16]) -> World {
     for &member in others {
         world.start(member);
     }
-    world.acquaint(&[readers, others].concat());
+    world.fill_tables(&[readers, others].concat());
     world
 }
 
-/// Kills `victim`. Its host answers the packets of `readers`.
+/// Kills `victim`. Its host responds with port unreachable to packets from `readers`.
 fn kill(world: &mut World, victim: u16, readers: &'static [u16]) {
     world.kill(victim);
-    world.refuse(victim);
+    world.close_port(victim);
     world.lose(move |sent| sent.to == victim && !readers.contains(&sent.from));
 }
 
-/// Whichever member probes first, the death is known within one answer timeout after its ping.
+/// Whichever member probes first, the death is detected within one probe timeout of its ping.
 #[test]
 fn two_members_that_read_errors_suffice_among_others_that_do_not() {
     for others in [&[D][..], &[D, E, F, 7, 8, 9, 10, 11]] {
@@ -33,7 +33,8 @@ fn two_members_that_read_errors_suffice_among_others_that_do_not() {
             let mut world = mixed(quiet(), &[A, B, C], others);
             world.run(start);
             kill(&mut world, C, &[A, B]);
-            // In the larger cluster, a member that reads no errors may choose no relay that does.
+            // In the larger cluster, a member that cannot read ICMP errors may pick no relay that
+            // can.
             let ping = world.next(|sent| {
                 let counts = others.len() == 1 || [A, B].contains(&sent.from);
                 counts && sent.to == C && sent.ping().is_some()
@@ -43,19 +44,23 @@ fn two_members_that_read_errors_suffice_among_others_that_do_not() {
             assert!(is_known, "{start} ms, {} others, probed by {}", others.len(), ping.from);
             for node in [A, B, D] {
                 let known_at = world.until(node, Event::MemberDead(id(C)));
-                assert!(known_at.since(ping.at).as_millis() < 2_000, "{start} ms, at {node}");
+                assert!(
+                    known_at.saturating_duration_since(ping.at).as_millis() < 2_000,
+                    "{start} ms, at {node}"
+                );
             }
         }
     }
 }
 
 #[test]
-fn a_member_is_not_dead_at_once_without_a_second_reader_or_against_a_third() {
+fn a_death_is_not_immediate_unless_enough_readers_confirm_it() {
     for readers in [&[A, C][..], &[A, B, C, E]] {
         let others: Vec<_> = [B, D, E].into_iter().filter(|it| !readers.contains(it)).collect();
         let mut world = mixed(quiet(), readers, &others);
         world.run(10_000);
-        // In the first cluster, only `A` gets errors. In the second one, `E` could get some too.
+        // In the first cluster only `A` can receive errors. In the second, `E` could too, but does
+        // not.
         kill(&mut world, C, if readers.contains(&B) { &[A, B] } else { &[A] });
         world.next(|sent| [A, B].contains(&sent.from) && sent.to == C && sent.ping().is_some());
         world.run(1_000);

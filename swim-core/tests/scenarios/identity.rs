@@ -1,4 +1,4 @@
-//! Incarnations, restarts, and two nodes with one id.
+//! Incarnations, restarts, and ID conflicts between two nodes.
 
 use std::time::Duration;
 
@@ -6,7 +6,7 @@ use swim_protocol::wire::{
     Header, Join, JoinReject, Message, Page, Pull, RejectReason, Update, Welcome,
 };
 use swim_protocol::{
-    Config, Event, INCARNATION_SKEW_MAX, Identity, Label, Lifecycle, NodeInfo, Rejected, Status,
+    Config, Event, Identity, Label, Lifecycle, MAX_INCARNATION_SKEW, NodeInfo, PacketError, Status,
 };
 
 use crate::harness::*;
@@ -58,8 +58,9 @@ fn a_restart_at_another_address_is_no_conflict() {
     assert!(!world.events(50).iter().any(|event| matches!(event, Event::Conflict { .. })));
 }
 
-/// The member `C`, and two nodes with the id of `A` at 50 and 51, which know each other.
-fn rivals() -> World {
+/// Creates member `C` and two nodes with the ID of `A`, at addresses 50 and 51, and runs until
+/// their conflict is resolved.
+fn resolved_conflict() -> World {
     let mut world = world(Config::lan());
     for address in [50, 51] {
         world.start_as(address, Identity::new(id(A), address));
@@ -72,26 +73,26 @@ fn rivals() -> World {
     world
 }
 
-/// The winner and the loser.
-fn verdict(world: &World) -> (u16, u16) {
+/// Returns the addresses of the winner and the loser.
+fn winner_and_loser(world: &World) -> (u16, u16) {
     match [50, 51].map(|address| world.node(address).lifecycle()) {
-        [Lifecycle::Alive, Lifecycle::Silenced] => (50, 51),
-        [Lifecycle::Silenced, Lifecycle::Alive] => (51, 50),
+        [Lifecycle::Alive, Lifecycle::IdLost] => (50, 51),
+        [Lifecycle::IdLost, Lifecycle::Alive] => (51, 50),
         standings => panic!("{standings:?}"),
     }
 }
 
 #[test]
 fn an_id_conflict_is_reported_on_both_sides() {
-    let mut world = rivals();
-    let (winner, loser) = verdict(&world);
+    let mut world = resolved_conflict();
+    let (winner, loser) = winner_and_loser(&world);
     let conflicts = |events: Vec<Event<u16>>| -> Vec<_> {
         events.into_iter().filter(|event| matches!(event, Event::Conflict { .. })).collect()
     };
     let of_winner = conflicts(world.events(winner));
     let of_loser = conflicts(world.events(loser));
-    assert_eq!(of_winner, [Event::Conflict { rival: loser, won: true }]);
-    assert_eq!(of_loser, [Event::Conflict { rival: winner, won: false }]);
+    assert_eq!(of_winner, [Event::Conflict { other_address: loser, won: true }]);
+    assert_eq!(of_loser, [Event::Conflict { other_address: winner, won: false }]);
     assert!(world.node(winner).incarnation() <= 8, "{}", world.node(winner).incarnation());
     assert_eq!(world.node(C).member(A).unwrap().address, Some(winner));
     assert_eq!(world.status(C, A), Some(Status::Alive));
@@ -99,8 +100,8 @@ fn an_id_conflict_is_reported_on_both_sides() {
 
 #[test]
 fn a_resolved_id_conflict_stays_resolved() {
-    let mut world = rivals();
-    let (winner, _) = verdict(&world);
+    let mut world = resolved_conflict();
+    let (winner, _) = winner_and_loser(&world);
     let incarnation = world.node(winner).incarnation();
     world.events(winner);
     world.run(300_000);
@@ -110,46 +111,46 @@ fn a_resolved_id_conflict_stays_resolved() {
 }
 
 #[test]
-fn the_loser_of_an_id_conflict_only_answers_with_the_winner() {
-    let mut world = rivals();
-    let (winner, loser) = verdict(&world);
+fn the_loser_of_an_id_conflict_only_refers_peers_to_the_winner() {
+    let mut world = resolved_conflict();
+    let (winner, loser) = winner_and_loser(&world);
     world.sent();
     world.run(60_000);
-    let number = world.stats(loser).packets_received as u32;
+    let seq = world.stats(loser).packets_received as u32;
     for message in [ping(1, A), ack(1), nack(1), request(1, A, 5), request(1, C, 5), last_page(1)] {
-        world.tell(loser, C, message, &[suspect(A, 9, C)]).unwrap();
+        world.inject(loser, C, message, &[suspect(A, 9, C)]).unwrap();
     }
-    let join = Message::Join(Join { number });
-    world.tell(loser, D, Some(join), &[alive(D, 0)]).unwrap();
-    let pull = Message::Pull(Pull { number, cookie: 0, from: 0, last: u64::MAX, len_max: 127 });
-    world.tell(loser, C, Some(pull), &[]).unwrap();
+    let join = Message::Join(Join { seq });
+    world.inject(loser, D, Some(join), &[alive(D, 0)]).unwrap();
+    let pull = Message::Pull(Pull { seq, cookie: 0, from: 0, last: u64::MAX, max_len: 127 });
+    world.inject(loser, C, Some(pull), &[]).unwrap();
     let mut header = world.header(D);
     header.label = Label::new("other");
-    assert!(world.hand(loser, D, &forge(&header, Some(join), &[])).is_err());
-    assert!(world.tell(loser, 60, Some(join), &[alive(A, 0)]).is_ok());
+    assert!(world.inject_bytes(loser, D, &forge(&header, Some(join), &[])).is_err());
+    assert!(world.inject(loser, 60, Some(join), &[alive(A, 0)]).is_ok());
     let header = world.header(A);
-    assert!(world.hand(loser, 60, &forge(&header, Some(join), &[alive(A, 0)])).is_err());
+    assert!(world.inject_bytes(loser, 60, &forge(&header, Some(join), &[alive(A, 0)])).is_err());
     world.run(60_000);
-    // It regularly checks whether the winner is still there.
+    // The loser periodically checks whether the winner is still there.
     let spoken = world.sent().into_iter().filter(|sent| sent.from == loser);
-    let (questions, referrals): (Vec<_>, Vec<_>) = spoken.partition(|sent| sent.to == winner);
-    assert!((10..=13).contains(&questions.len()), "{}", questions.len());
-    let question = |sent: &Sent| sent.ping().is_some_and(|ping| ping.target == id(A));
-    assert!(questions.iter().all(question));
-    // Its answers to pings and joins only name the winner.
+    let (checks, referrals): (Vec<_>, Vec<_>) = spoken.partition(|sent| sent.to == winner);
+    assert!((10..=13).contains(&checks.len()), "{}", checks.len());
+    let is_check = |sent: &Sent| sent.ping().is_some_and(|ping| ping.target == id(A));
+    assert!(checks.iter().all(is_check));
+    // The loser's responses to pings and joins only refer to the winner.
     assert!((1..=4).contains(&referrals.len()), "{}", referrals.len());
     for sent in referrals {
         let info = sent.about(A).and_then(|update| update.info);
-        // A third node with the same id is rejected too.
+        // A third node with the same ID is rejected too.
         let reason = RejectReason::IdInUse;
-        let refuse = (sent.to == 60).then_some(Message::JoinReject(JoinReject { number, reason }));
+        let refuse = (sent.to == 60).then_some(Message::JoinReject(JoinReject { seq, reason }));
         assert!(sent.message().is_none() || sent.message() == refuse, "{:?}", sent.message());
         assert_eq!((info.map(|info| info.address), sent.updates().len()), (Some(winner), 1));
     }
-    assert_eq!(world.node(loser).lifecycle(), Lifecycle::Silenced);
+    assert_eq!(world.node(loser).lifecycle(), Lifecycle::IdLost);
 }
 
-/// Whichever of them has the greater generation.
+/// This holds regardless of which node has the greater generation.
 #[test]
 fn a_new_node_does_not_take_the_id_of_a_member() {
     for seed in 0..8 {
@@ -162,21 +163,25 @@ fn a_new_node_does_not_take_the_id_of_a_member() {
         world.start_as(51, Identity::new(id(A), 51));
         world.join(51, C);
         world.run(30_000);
-        assert_eq!(verdict(&world), (50, 51), "{seed}");
+        assert_eq!(winner_and_loser(&world), (50, 51), "{seed}");
         assert_eq!(world.node(C).member(A).unwrap().address, Some(50));
     }
 }
 
-/// The id is not lost when the winner crashes.
+/// The ID does not stay unused when the winner crashes.
 #[test]
 fn the_loser_of_an_id_conflict_rejoins_when_the_winner_is_gone() {
-    let mut world = rivals();
-    let (winner, loser) = verdict(&world);
+    let mut world = resolved_conflict();
+    let (winner, loser) = winner_and_loser(&world);
     world.kill(winner);
     world.events(loser);
     let gone = world.now;
-    world.until(loser, Event::Conflict { rival: winner, won: true });
-    assert!(world.now.since(gone) <= Duration::from_secs(41), "{:?}", world.now.since(gone));
+    world.until(loser, Event::Conflict { other_address: winner, won: true });
+    assert!(
+        world.now.saturating_duration_since(gone) <= Duration::from_secs(41),
+        "{:?}",
+        world.now.saturating_duration_since(gone)
+    );
     world.run(5_000);
     assert_eq!(world.node(loser).lifecycle(), Lifecycle::Alive);
     let known = world.node(C).member(A).unwrap();
@@ -185,67 +190,69 @@ fn the_loser_of_an_id_conflict_rejoins_when_the_winner_is_gone() {
 
 #[test]
 fn a_conflict_is_resolved_again_after_the_loser_has_taken_the_id_of_a_paused_winner() {
-    let mut world = rivals();
-    let (winner, loser) = verdict(&world);
-    // A late record of the loser makes the winner ask it. It replies that it has given up the id.
+    let mut world = resolved_conflict();
+    let (winner, loser) = winner_and_loser(&world);
+    // A delayed record of the loser makes the winner ping it. The loser replies that it has given
+    // up the ID.
     let incarnation = at(world.node(winner).incarnation());
     let info = NodeInfo::new(incarnation, world.node(loser).local().generation, loser);
     let header = world.header(C);
     let updates = [Update::alive(id(A), NodeInfo { metadata: &[0; 32], ..info })];
-    world.hand(winner, C, &forge(&header, None, &updates)).unwrap();
+    world.inject_bytes(winner, C, &forge(&header, None, &updates)).unwrap();
     world.run(1_000);
     world.pause(winner, 60_000);
     assert_eq!(world.node(loser).lifecycle(), Lifecycle::Alive);
     world.run(30_000);
-    let (winner, _) = verdict(&world);
+    let (winner, _) = winner_and_loser(&world);
     assert_eq!(world.node(C).member(A).unwrap().address, Some(winner));
 }
 
-/// Each announcement of one of them replaces that of the other one.
+/// Each node's announcement replaces the other's.
 #[test]
 fn one_of_two_nodes_that_join_in_turn_gets_the_id_of_a_crashed_member() {
-    let mut world = alone_with(still(), &[B]);
-    let join = Some(Message::Join(Join { number: 7 }));
+    let mut world = alone_with(passive(), &[B]);
+    let join = Some(Message::Join(Join { seq: 7 }));
     for address in [50, 51] {
         world.start_as(address, Identity::new(id(B), address));
     }
     for address in [50, 51].repeat(10) {
         let info = NodeInfo::new(at(0), world.node(address).local().generation, address);
         let update = Update::alive(id(B), NodeInfo { metadata: &[0; 32], ..info });
-        world.hand(A, address, &forge(&world.header(B), join, &[update])).unwrap();
+        world.inject_bytes(A, address, &forge(&world.header(B), join, &[update])).unwrap();
         world.run(100);
     }
     assert!(matches!(world.node(A).member(B).unwrap().address, Some(50 | 51)));
 }
 
-/// After a temporary partition, the two meet again, and one of them goes silent again.
+/// The two nodes meet again after a temporary partition, and one of them goes silent again.
 #[test]
 fn an_id_does_not_alternate_when_the_winner_was_only_unreachable() {
-    let mut world = rivals();
-    let (winner, loser) = verdict(&world);
-    let until = world.now.after(Duration::from_secs(45));
+    let mut world = resolved_conflict();
+    let (winner, loser) = winner_and_loser(&world);
+    let until = world.now.saturating_add(Duration::from_secs(45));
     world.lose(move |sent| {
         sent.at < until && [sent.from, sent.to].iter().all(|&at| at == winner || at == loser)
     });
     world.run(60_000);
     world.run(60_000);
-    let (winner, _) = verdict(&world);
+    let (winner, _) = winner_and_loser(&world);
     [50, 51].iter().for_each(|&node| drop(world.events(node)));
     world.run(120_000);
-    assert_eq!(verdict(&world).0, winner);
+    assert_eq!(winner_and_loser(&world).0, winner);
     for node in [50, 51] {
         let events = world.events(node);
         assert!(!events.iter().any(|event| matches!(event, Event::Conflict { .. })), "{events:?}");
     }
 }
 
-/// All members that `node` asks work with another node with the id of `A`, which answers too.
+/// Makes `node` lose its ID: every member that it asks names another node with the ID of `A`, and
+/// that node also acks.
 fn lose_id(world: &mut World, node: u16) {
-    let mut rival = alive(A, 3);
-    let info = rival.info.as_mut().unwrap();
+    let mut duplicate = alive(A, 3);
+    let info = duplicate.info.as_mut().unwrap();
     (info.generation, info.address) = (u16::MAX, 51);
     world.sent();
-    world.gossip(node, &[rival, alive(B, 0)]);
+    world.gossip(node, &[duplicate, alive(B, 0)]);
     for _ in 0..3 {
         for sent in world.sent() {
             let Some(ping) = sent.ping() else { continue };
@@ -253,15 +260,17 @@ fn lose_id(world: &mut World, node: u16) {
                 51 => Header { period: u16::MAX, ..world.header(A) },
                 member => world.header(member),
             };
-            world.hand(node, sent.to, &forge(&header, ack(ping.number), &[rival])).unwrap();
+            world
+                .inject_bytes(node, sent.to, &forge(&header, ack(ping.seq), &[duplicate]))
+                .unwrap();
         }
         world.run(0);
     }
-    assert_eq!(world.node(node).lifecycle(), Lifecycle::Silenced);
+    assert_eq!(world.node(node).lifecycle(), Lifecycle::IdLost);
     world.sent();
 }
 
-/// A node that goes silent during probes, relays and transfers.
+/// The node goes silent in the middle of probes, relayed pings and table transfers.
 #[test]
 fn the_loser_of_an_id_conflict_drops_its_pending_work() {
     let mut world = world(quiet());
@@ -271,34 +280,34 @@ fn the_loser_of_an_id_conflict_drops_its_pending_work() {
     let joined = world.next(|sent| sent.to == B);
     world.intercept();
     let Some(Message::Join(join)) = joined.message() else { panic!("a join") };
-    let welcome = Welcome { number: join.number, members: 9, cookie: 0 };
-    world.tell(50, B, Some(Message::Welcome(welcome)), &[]).unwrap();
+    let welcome = Welcome { seq: join.seq, members: 9, cookie: 0 };
+    world.inject(50, B, Some(Message::Welcome(welcome)), &[]).unwrap();
     let pull = world.intercept().pop().unwrap().pull().unwrap();
-    world.tell(50, B, request(7, C, 400), &[]).unwrap();
+    world.inject(50, B, request(7, C, 400), &[]).unwrap();
     let relayed = world.intercept().pop().unwrap().ping().unwrap();
     lose_id(&mut world, 50);
-    world.tell(50, C, ack(relayed.number), &[]).unwrap();
-    let page = Page { number: pull.number, next: u64::MAX / 2 };
-    world.tell(50, B, Some(Message::Page(page)), &[alive(D, 0)]).unwrap();
+    world.inject(50, C, ack(relayed.seq), &[]).unwrap();
+    let page = Page { seq: pull.seq, next: u64::MAX / 2 };
+    world.inject(50, B, Some(Message::Page(page)), &[alive(D, 0)]).unwrap();
     let spoken = world.sent();
     assert_eq!(spoken.len(), 0, "{:?}", spoken[0].message());
 }
 
-/// If both yielded, no node would have the id.
+/// If both nodes yielded, neither would have the ID.
 #[test]
 fn a_node_that_left_no_longer_owns_its_id() {
-    let mut world = alone_with(still(), &[B]);
-    let mut rival = alive(A, 3);
-    rival.info.as_mut().unwrap().generation = u16::MAX;
-    rival.info.as_mut().unwrap().address = 51;
+    let mut world = alone_with(passive(), &[B]);
+    let mut duplicate = alive(A, 3);
+    duplicate.info.as_mut().unwrap().generation = u16::MAX;
+    duplicate.info.as_mut().unwrap().address = 51;
     world.act(A, |twin, now| twin.leave(now));
     for lifecycle in [Lifecycle::Leaving, Lifecycle::Left] {
         assert_eq!(world.node(A).lifecycle(), lifecycle);
         world.sent();
         let header = world.header(A);
-        world.hand(A, 51, &forge(&header, ping(7, A), &[rival])).unwrap();
-        let answer = world.sent().into_iter().find(|sent| sent.to == 51).unwrap();
-        let Some(Message::Ack(ack)) = answer.message() else { panic!("an ack") };
+        world.inject_bytes(A, 51, &forge(&header, ping(7, A), &[duplicate])).unwrap();
+        let reply = world.sent().into_iter().find(|sent| sent.to == 51).unwrap();
+        let Some(Message::Ack(ack)) = reply.message() else { panic!("an ack") };
         assert!(ack.unknown_node, "{lifecycle:?}");
         world.run(10_000);
     }
@@ -306,8 +315,8 @@ fn a_node_that_left_no_longer_owns_its_id() {
 
 #[test]
 fn the_application_can_rejoin_the_loser_when_the_winner_is_gone() {
-    let mut world = rivals();
-    let (winner, loser) = verdict(&world);
+    let mut world = resolved_conflict();
+    let (winner, loser) = winner_and_loser(&world);
     world.kill(winner);
     world.until(C, Event::MemberDead(id(A)));
     world.events(loser);
@@ -323,14 +332,14 @@ fn the_application_can_rejoin_the_loser_when_the_winner_is_gone() {
 
 #[test]
 fn the_loser_that_returns_too_early_loses_again() {
-    let mut world = rivals();
-    let (winner, loser) = verdict(&world);
+    let mut world = resolved_conflict();
+    let (winner, loser) = winner_and_loser(&world);
     world.act(loser, |twin, now| twin.rejoin(now));
     world.run(30_000);
-    assert_eq!(verdict(&world), (winner, loser));
+    assert_eq!(winner_and_loser(&world), (winner, loser));
 }
 
-/// Incarnations are serial numbers: 0 follows the largest one.
+/// Incarnations use serial number arithmetic, so 0 follows the largest value.
 #[test]
 fn a_refutation_wraps_around_at_the_largest_incarnation() {
     let mut world = world(quiet());
@@ -351,7 +360,7 @@ fn a_refutation_wraps_around_at_the_largest_incarnation() {
     assert_eq!(world.known(B, A), Some((Status::Alive, 0)));
 }
 
-/// Issue 358 of memberlist: one forged record must not remove a member from the cluster.
+/// memberlist issue 358: one forged record must not remove a member from the cluster.
 #[test]
 fn a_forged_death_at_the_largest_incarnation_has_no_lasting_effect() {
     let mut world = cluster(quiet(), &[A, B, C]);
@@ -364,7 +373,7 @@ fn a_forged_death_at_the_largest_incarnation_has_no_lasting_effect() {
     }
 }
 
-/// The same for a node that is not known yet. It must still be admitted.
+/// A node that is not known yet must still be admitted after such a record.
 #[test]
 fn a_forged_record_of_an_unknown_node_does_not_lock_it_out() {
     let far = [1 << 24, 1 << 30, 1 << 31, (1 << 31) + 1, u32::MAX];
@@ -385,8 +394,8 @@ fn a_forged_record_of_an_unknown_node_does_not_lock_it_out() {
 
 #[test]
 fn an_update_with_an_implausible_incarnation_is_rejected_and_counted() {
-    let config = still();
-    let skew = INCARNATION_SKEW_MAX;
+    let config = passive();
+    let skew = MAX_INCARNATION_SKEW;
     let jump = 1 << 30;
     for rumour in
         [alive(B, jump + 1), suspect(B, skew + 1, C), dead(B, skew + 1), left(B, skew + 1)]
@@ -397,7 +406,7 @@ fn an_update_with_an_implausible_incarnation_is_rejected_and_counted() {
             (world.known(A, B), world.stats(A).rejected_skew),
             (Some((Status::Alive, 0)), 1)
         );
-        assert_eq!((world.events(A), world.ask(A).updates()), (vec![], vec![]));
+        assert_eq!((world.events(A), world.poll_gossip(A).updates()), (vec![], vec![]));
     }
     for rumour in [alive(B, jump), suspect(B, skew, C), dead(B, skew), left(B, skew)] {
         let mut world = alone_with(config, &[B]);
@@ -410,8 +419,8 @@ fn an_update_with_an_implausible_incarnation_is_rejected_and_counted() {
 
 #[test]
 fn a_node_does_not_refute_an_implausible_incarnation() {
-    let config = still();
-    let skew = INCARNATION_SKEW_MAX;
+    let config = passive();
+    let skew = MAX_INCARNATION_SKEW;
     let mut world = alone_with(config, &[B]);
     world.gossip(A, &[dead(A, skew + 1)]);
     assert_eq!((world.node(A).incarnation(), world.stats(A).rejected_skew), (0, 1));
@@ -424,8 +433,8 @@ fn an_echoed_packet_is_counted_without_effect() {
     let mut world = cluster(quiet(), &[A, B]);
     let ping = world.next(|sent| sent.from == A && sent.ping().is_some());
     let before = world.node(A).poll_timeout();
-    assert!(world.hand(A, A, &ping.bytes).is_err());
-    assert_eq!((world.stats(A).rejected_own_id, world.node(A).poll_timeout()), (1, before));
+    assert!(world.inject_bytes(A, A, &ping.bytes).is_err());
+    assert_eq!((world.stats(A).rejected_local_id, world.node(A).poll_timeout()), (1, before));
     assert_eq!(world.node(A).incarnation(), 0);
 }
 
@@ -437,8 +446,8 @@ fn a_join_with_the_local_id_is_an_echo_only_if_this_process_has_sent_it() {
         world.join(address, B);
         world.next(|sent| sent.from == address).bytes
     });
-    assert_eq!(world.hand(50, B, &own), Err(Rejected::Echo));
-    assert_eq!(world.hand(50, 51, &of_rival), Err(Rejected::OwnId));
+    assert_eq!(world.inject_bytes(50, B, &own), Err(PacketError::SentBySelf));
+    assert_eq!(world.inject_bytes(50, 51, &of_rival), Err(PacketError::LocalId));
 }
 
 #[test]
@@ -453,68 +462,69 @@ fn a_suspect_that_moves_is_pinged_at_its_new_address() {
     assert_eq!(ping.ping().unwrap().known_state.unwrap().status, Status::Alive);
 }
 
-/// Otherwise, the death of one node would count for the other one. The digests of a leaf do not
-/// reveal the difference, because a leaf sends none.
+/// Otherwise the death of one process would count against the other. Digests cannot reveal the
+/// difference for a leaf, because a leaf sends none.
 #[test]
 fn a_process_restarted_at_its_former_incarnation_has_to_raise_it() {
     let life = |generation| Update::alive(id(B), NodeInfo::new(at(0), generation, B));
     for (former, later) in [(9, 3), (3, 9)] {
-        let mut world = alone_with(still(), &[B]);
+        let mut world = alone_with(passive(), &[B]);
         world.gossip(A, &[life(former)]);
         world.sent();
-        world.tell(A, B, None, &[life(later)]).expect("a packet");
+        world.inject(A, B, None, &[life(later)]).expect("a packet");
         let record = |sent: &Sent| sent.to == B && sent.updates().contains(&life(former));
         assert!(world.sent().iter().any(record), "{former} {later}");
         assert_eq!(world.node(A).member(B).unwrap().generation, former);
     }
 }
 
-/// A node that lost its id only sends packets to the winner.
+/// A node that has lost its ID only sends packets to the winner.
 #[test]
 fn the_loser_of_an_id_conflict_pings_no_member() {
-    let mut world = alone_with(still(), &[B, C]);
+    let mut world = alone_with(passive(), &[B, C]);
     lose_id(&mut world, A);
-    world.tell(A, C, last_page(1), &[suspect(B, 1 << 29, C)]).unwrap();
+    world.inject(A, C, last_page(1), &[suspect(B, 1 << 29, C)]).unwrap();
     let said = world.sent();
     assert!(said.is_empty(), "{:?} to {}", said[0].message(), said[0].to);
 }
 
 #[test]
 fn a_node_that_left_pings_no_member() {
-    let mut world = alone_with(still(), &[B, C]);
+    let mut world = alone_with(passive(), &[B, C]);
     world.act(A, |twin, now| twin.leave(now));
     world.run(120_000);
     assert_eq!(world.node(A).lifecycle(), Lifecycle::Left);
     world.sent();
-    world.tell(A, C, last_page(1), &[suspect(B, 1 << 29, C)]).unwrap();
+    world.inject(A, C, last_page(1), &[suspect(B, 1 << 29, C)]).unwrap();
     let said = world.sent();
     assert!(said.is_empty(), "{:?} to {}", said[0].message(), said[0].to);
 }
 
 #[test]
-fn a_rival_that_announces_a_forbidden_address_is_not_pinged() {
-    // An unknown standing starts a vote. The highest one makes the node ask the rival at once.
+fn a_duplicate_that_announces_a_forbidden_address_is_not_pinged() {
+    // An unknown standing starts a vote. The highest standing makes the node ping the duplicate
+    // immediately.
     for standing in [0, u16::MAX] {
         let mut world = cluster(quiet(), &[A, B, C]);
         world.act(A, |twin, _| twin.allow(|&address| address < 100));
         let header = Header { period: standing, ..world.header(A) };
         let generation = !world.node(A).local().generation;
-        let rival = Update::alive(id(A), NodeInfo::new(at(0), generation, 200));
-        world.hand(A, 50, &forge(&header, ping(7, A), &[rival])).unwrap();
+        let duplicate = Update::alive(id(A), NodeInfo::new(at(0), generation, 200));
+        world.inject_bytes(A, 50, &forge(&header, ping(7, A), &[duplicate])).unwrap();
         world.run(10_000);
         assert!(world.sent().iter().all(|sent| sent.to != 200), "standing {standing}");
     }
 }
 
 #[test]
-fn a_third_node_with_the_same_id_is_pinged_when_a_rival_names_it() {
+fn a_third_node_with_the_same_id_is_pinged_when_a_duplicate_names_it() {
     let mut world = cluster(quiet(), &[A, B, C]);
     let header = Header { period: 1, ..world.header(A) };
     let generation = world.node(A).local().generation;
-    let [rival, third] = [50, 51].map(|address| {
+    let [duplicate, third] = [50, 51].map(|address| {
         Update::alive(id(A), NodeInfo::new(at(0), generation.wrapping_add(address), address))
     });
-    world.hand(A, 50, &forge(&header, ping(7, A), &[rival, third])).unwrap();
+    world.inject_bytes(A, 50, &forge(&header, ping(7, A), &[duplicate, third])).unwrap();
     world.run(100);
     assert!(world.sent().iter().any(|sent| sent.to == 51));
 }

@@ -1,17 +1,17 @@
-//! Joining, leaving, crashing, returning.
+//! Joining, leaving, crashing and rejoining.
 
 use std::time::Duration;
 
 use swim_protocol::wire::{Join, Message, RejectReason};
 use swim_protocol::{
-    Config, Event, Identity, JoinError, Label, Lifecycle, RemoveError, SEEDS_MAX, Status,
+    Config, Event, Identity, JoinError, Label, Lifecycle, MAX_SEEDS, RemoveError, Status,
 };
 
 use crate::harness::*;
 
-/// Scenario 38 (Join_DeadNode): joins do not fail, they are retried.
+/// Scenario 38 (Join_DeadNode): a join never fails, but is retried.
 #[test]
-fn a_seed_that_does_not_answer_is_retried_forever() {
+fn an_unresponsive_seed_is_retried_forever() {
     let mut world = world(quiet());
     world.start(A);
     world.start(B);
@@ -22,10 +22,10 @@ fn a_seed_that_does_not_answer_is_retried_forever() {
     world.sent();
     world.run(120_000);
     let asked: Vec<_> = world.sent().into_iter().filter(|sent| sent.to == 77).collect();
-    // 0.4, 0.8, .. up to 10 s, each +-50 %.
+    // The backoff doubles from 0.4 s up to 10 s, with a jitter of ±50 %.
     assert!((8..=40).contains(&asked.len()), "{}", asked.len());
     for pair in asked.windows(2) {
-        let delay = pair[1].at.since(pair[0].at);
+        let delay = pair[1].at.saturating_duration_since(pair[0].at);
         assert!(delay <= Duration::from_secs(15), "{delay:?}");
     }
     assert_eq!(world.node(B).live_count(), 2);
@@ -75,15 +75,15 @@ fn a_join_from_another_cluster_is_rejected_with_the_reason() {
     assert_eq!((world.node(A).live_count(), world.node(B).live_count()), (2, 2));
 }
 
-/// Scenario 50: all other packets of another cluster are dropped.
+/// Scenario 50: all other packets from another cluster are dropped.
 #[test]
-fn packets_of_another_cluster_are_rejected_without_an_answer() {
-    let mut world = alone_with(still(), &[B]);
+fn packets_from_another_cluster_are_rejected_without_a_response() {
+    let mut world = alone_with(passive(), &[B]);
     let mut header = world.header(B);
     header.label = Label::new("other");
     for message in [None, ping(1, A), ack(1), nack(1), request(1, B, 1), last_page(1)] {
         let bytes = forge(&header, message, &[dead(B, 9)]);
-        assert!(world.hand(A, B, &bytes).is_err());
+        assert!(world.inject_bytes(A, B, &bytes).is_err());
     }
     assert_eq!((world.stats(A).rejected_label, world.known(A, B)), (6, Some((Status::Alive, 0))));
     assert!(world.sent().is_empty());
@@ -109,11 +109,14 @@ fn a_crashed_member_is_suspected_first() {
     let suspected = world.until(A, Event::MemberSuspected(id(C)));
     let died = world.until(A, Event::MemberDead(id(C)));
     assert_eq!(world.events(A), [Event::MemberSuspected(id(C)), Event::MemberDead(id(C))]);
-    assert!(died.since(suspected) >= Duration::from_secs(2), "the tolerance, less gossip");
+    assert!(
+        died.saturating_duration_since(suspected) >= Duration::from_secs(2),
+        "the tolerance, less gossip"
+    );
     assert_eq!(world.node(A).live_count(), 2);
 }
 
-/// Scenario 57 (Integ), without the encryption.
+/// Scenario 57 (Integ), without encryption.
 #[test]
 fn sixteen_nodes_chained_by_their_joins_all_see_sixteen() {
     let mut world = world(Config::lan());
@@ -139,8 +142,8 @@ fn a_seed_with_the_same_id_rejects_the_join() {
     world.join(50, A);
     world.run(0);
     let refused = Event::JoinRejected { seed: A, reason: RejectReason::IdInUse };
-    assert_eq!(world.events(50), [refused, Event::Conflict { rival: A, won: false }]);
-    assert_eq!((world.node(A).live_count(), world.stats(A).rejected_own_id), (1, 1));
+    assert_eq!(world.events(50), [refused, Event::Conflict { other_address: A, won: false }]);
+    assert_eq!((world.node(A).live_count(), world.stats(A).rejected_local_id), (1, 1));
 }
 
 #[test]
@@ -160,12 +163,12 @@ fn a_seed_that_is_leaving_or_has_left_rejects_joins() {
 }
 
 #[test]
-fn the_own_address_and_too_many_seeds_are_rejected() {
-    let mut world = world(still());
+fn the_local_address_and_too_many_seeds_are_rejected() {
+    let mut world = world(passive());
     world.start(A);
     let own = world.act(A, |twin, now| twin.join(A, now));
-    assert_eq!(own, Err(JoinError::OwnAddress));
-    for seed in 0..SEEDS_MAX as u16 {
+    assert_eq!(own, Err(JoinError::LocalAddress));
+    for seed in 0..MAX_SEEDS as u16 {
         world.join(A, 100 + seed);
     }
     let many = world.act(A, |twin, now| twin.join(99, now));
@@ -189,7 +192,7 @@ fn a_leaving_node_cannot_join() {
 }
 
 #[test]
-fn a_cancelled_join_stops_and_ignores_a_late_answer() {
+fn a_cancelled_join_stops_and_ignores_a_late_response() {
     let mut world = world(quiet());
     world.start(A);
     world.start(B);
@@ -198,7 +201,7 @@ fn a_cancelled_join_stops_and_ignores_a_late_answer() {
     assert!(world.act(B, |twin, _| twin.cancel_join(A)));
     world.intercept();
     assert!(matches!(asked.message(), Some(Message::Join(Join { .. }))));
-    world.hand(A, B, &asked.bytes).unwrap();
+    world.inject_bytes(A, B, &asked.bytes).unwrap();
     world.run(0);
     let events = world.events(B);
     assert!(!events.iter().any(|event| matches!(event, Event::Joined { .. })), "{events:?}");
@@ -217,21 +220,23 @@ fn a_leave_is_complete_when_it_was_sent_as_often_as_any_update() {
     let departed = world.until(A, Event::LeftCluster);
     let sent = world.sent();
     let goodbyes = sent.iter().filter(|s| s.from == A && s.about(A) == Some(left(A, 0))).count();
-    // Two at once and two per gossip tick.
+    // Two packets are sent immediately, and two on each gossip tick.
     assert_eq!(goodbyes, 8);
-    let waited = departed.since(start);
+    let waited = departed.saturating_duration_since(start);
     assert!(waited <= Duration::from_millis(800), "{waited:?}");
 }
 
 #[test]
 fn a_leave_is_complete_after_the_timeout() {
     let leave_timeout = Duration::from_millis(300);
-    let mut world = cluster(quiet().tuned(|tuning| tuning.leave_timeout = leave_timeout), &[A, B]);
+    let mut world =
+        cluster(quiet().with_tuning(|tuning| tuning.leave_timeout = leave_timeout), &[A, B]);
     world.act(A, |twin, now| twin.leave(now));
     let start = world.now;
     let departed = world.until(A, Event::LeftCluster);
-    assert!(departed.since(start) <= leave_timeout);
-    let mut world = cluster(still().tuned(|tuning| tuning.leave_timeout = leave_timeout), &[A, B]);
+    assert!(departed.saturating_duration_since(start) <= leave_timeout);
+    let mut world =
+        cluster(passive().with_tuning(|tuning| tuning.leave_timeout = leave_timeout), &[A, B]);
     world.act(A, |twin, now| twin.leave(now));
     let start = world.now;
     assert_eq!(millis(start, world.until(A, Event::LeftCluster)), 300, "no gossip, no ticks");
@@ -247,11 +252,11 @@ fn a_node_that_is_alone_leaves_at_once() {
 }
 
 #[test]
-fn a_dead_member_is_removed_at_all_members_and_a_living_one_nowhere() {
+fn a_dead_member_can_be_removed_everywhere_but_a_live_one_cannot() {
     let mut world = cluster(Config::lan(), &[A, B, C]);
     let remove = |world: &mut World, removed| world.act(A, |twin, now| twin.remove(removed, now));
-    for living in [A, B] {
-        assert_eq!(remove(&mut world, living), Err(RemoveError::Alive));
+    for live_member in [A, B] {
+        assert_eq!(remove(&mut world, live_member), Err(RemoveError::Alive));
     }
     assert_eq!(remove(&mut world, D), Err(RemoveError::NoSuchMember));
     world.kill(C);
@@ -262,9 +267,9 @@ fn a_dead_member_is_removed_at_all_members_and_a_living_one_nowhere() {
 }
 
 #[test]
-fn a_removed_member_that_runs_returns() {
+fn a_removed_member_that_is_still_running_returns() {
     let mut world = cluster(Config::lan(), &[A, B, C]);
-    let cut_until = world.now.after(Duration::from_secs(30));
+    let cut_until = world.now.saturating_add(Duration::from_secs(30));
     world.lose(move |sent| (sent.from == C || sent.to == C) && sent.at < cut_until);
     world.until(A, Event::MemberDead(id(C)));
     world.act(A, |twin, now| twin.remove(C, now)).unwrap();
@@ -274,7 +279,7 @@ fn a_removed_member_that_runs_returns() {
 }
 
 #[test]
-fn a_node_that_left_only_answers_that_it_left() {
+fn a_node_that_left_only_responds_that_it_left() {
     let mut world = cluster(quiet(), &[A, B]);
     world.act(A, |twin, now| twin.leave(now));
     world.run(6_000);
@@ -282,7 +287,7 @@ fn a_node_that_left_only_answers_that_it_left() {
     world.run(60_000);
     assert!(world.sent().iter().all(|sent| sent.from != A));
     for _ in 0..20 {
-        assert_eq!(world.ask(A).about(A), Some(left(A, 0)));
+        assert_eq!(world.poll_gossip(A).about(A), Some(left(A, 0)));
     }
     world.start(C);
     world.introduce(C, &[A]);
@@ -296,10 +301,10 @@ fn a_node_that_left_refutes_updates_without_returning() {
     world.run(6_000);
     world.gossip(A, &[dead(A, 5)]);
     assert_eq!((world.node(A).incarnation(), world.node(A).lifecycle()), (6, Lifecycle::Left));
-    assert_eq!(world.ask(A).about(A), Some(left(A, 6)));
+    assert_eq!(world.poll_gossip(A).about(A), Some(left(A, 6)));
 }
 
-/// It leaves before it knows the state of its former process.
+/// The node leaves before it has learned the state of its former process.
 #[test]
 fn the_leave_of_a_node_that_just_restarted_is_accepted() {
     let mut world = cluster(quiet(), &[A, B, C]);

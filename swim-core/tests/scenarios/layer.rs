@@ -1,15 +1,15 @@
-//! Packets of layers: protocols that use membership.
+//! Packets for layers, which are protocols built on top of membership.
 
 use swim_protocol::storage::Fixed;
-use swim_protocol::wire::LAYER_KIND_MIN;
-use swim_protocol::{Config, Identity, Instant, Node, NodeId, Rejected};
+use swim_protocol::wire::MIN_LAYER_KIND;
+use swim_protocol::{Config, Identity, Instant, Node, NodeId, PacketError};
 
-type Board = Node<u16, Fixed<32, 16>>;
+type Device = Node<u16, Fixed<32, 16>>;
 
 const NOW: Instant = Instant::from_secs(1);
 
-/// Two members that know each other. The first announces a layer.
-fn members() -> [Board; 2] {
+/// Creates two members that know each other and announce a layer.
+fn members() -> [Device; 2] {
     let mut members = [1, 2].map(|address| {
         let id = NodeId::new(address.into());
         let identity = Identity { capabilities: 0b100, ..Identity::new(id, address) };
@@ -36,9 +36,9 @@ fn a_layer_exchanges_frames_with_members_that_announce_it() {
     assert_eq!(peer.capabilities, 0b100);
 
     let mut buffer = [0; 1_400];
-    let transmit = sender.write_to(receiver.id(), NOW, &mut buffer, |writer| {
-        assert!(writer.frame(LAYER_KIND_MIN, &7u32) && writer.frame(u8::MAX, &"eight"));
-        assert!(!writer.frame(LAYER_KIND_MIN - 1, &9u8), "a kind of the core");
+    let transmit = sender.write_layer_packet(receiver.id(), NOW, &mut buffer, |writer| {
+        assert!(writer.write_frame(MIN_LAYER_KIND, &7u32) && writer.write_frame(u8::MAX, &"eight"));
+        assert!(!writer.write_frame(MIN_LAYER_KIND - 1, &9u8), "a kind of the core");
     });
     let transmit = transmit.unwrap();
     assert_eq!(transmit.to, 2);
@@ -53,23 +53,32 @@ fn a_layer_exchanges_frames_with_members_that_announce_it() {
 fn a_layer_sends_only_to_live_members() {
     let [mut sender, mut receiver] = members();
     let mut buffer = [0; 1_400];
-    let fill = |writer: &mut swim_protocol::wire::PacketWriter<'_>| assert!(writer.frame(40, &1u8));
+    let fill =
+        |writer: &mut swim_protocol::wire::PacketWriter<'_>| assert!(writer.write_frame(40, &1u8));
     for id in [sender.id(), NodeId::new(99)] {
-        assert_eq!(sender.write_to(id, NOW, &mut buffer, fill), None);
+        assert_eq!(sender.write_layer_packet(id, NOW, &mut buffer, fill), None);
     }
-    assert_eq!(sender.write_to(receiver.id(), NOW, &mut buffer, |_| {}), None, "nothing written");
-    assert!(sender.write_to(receiver.id(), NOW, &mut buffer, fill).is_some());
+    assert_eq!(
+        sender.write_layer_packet(receiver.id(), NOW, &mut buffer, |_| {}),
+        None,
+        "nothing written"
+    );
+    assert!(sender.write_layer_packet(receiver.id(), NOW, &mut buffer, fill).is_some());
     receiver.leave(NOW);
-    assert_eq!(receiver.write_to(sender.id(), NOW, &mut buffer, fill), None, "it leaves");
+    assert_eq!(receiver.write_layer_packet(sender.id(), NOW, &mut buffer, fill), None, "it leaves");
     while let Some(transmit) = receiver.poll_transmit(NOW, &mut buffer) {
         sender.handle_datagram(2, &mut buffer[..transmit.len], NOW).unwrap();
     }
-    assert_eq!(sender.write_to(receiver.id(), NOW, &mut buffer, fill), None, "it has left");
+    assert_eq!(
+        sender.write_layer_packet(receiver.id(), NOW, &mut buffer, fill),
+        None,
+        "it has left"
+    );
 }
 
 #[test]
 fn packets_that_are_rejected_have_no_frames_for_layers() {
     let [mut sender, _] = members();
     let mut foreign = [1, 0, 9, 9, 9, 9, 1, 0, 0, 0, 1, 40, 5];
-    assert_eq!(sender.handle_datagram(2, &mut foreign, NOW).err(), Some(Rejected::OtherCluster));
+    assert_eq!(sender.handle_datagram(2, &mut foreign, NOW).err(), Some(PacketError::OtherCluster));
 }

@@ -1,4 +1,4 @@
-//! Tables that are smaller than the cluster: their members are replaced.
+//! Leaves, whose table is smaller than the cluster and rotates through its members.
 
 use std::time::Duration;
 
@@ -8,13 +8,14 @@ use swim_protocol::{Event, Status};
 use crate::harness::*;
 
 /// How long a leaf keeps each member, in milliseconds.
-const TURN: u64 = 4_000;
+const ROTATION_INTERVAL: u64 = 4_000;
 
-/// A leaf with four rows. It knows `B`, `C` and `D`, which answer, and had no room for `E`.
+/// Creates a leaf with four rows. It knows `B`, `C` and `D`, which ack pings, and had no space for
+/// `E`.
 fn leaf() -> World<4, 8> {
-    let mut world = World::empty(quiet().tuned(|tuning| tuning.anti_entropy = true));
+    let mut world = World::empty(quiet().with_tuning(|tuning| tuning.anti_entropy = true));
     world.start(A);
-    [B, C, D, E, F].iter().for_each(|&member| world.puppet(member));
+    [B, C, D, E, F].iter().for_each(|&member| world.add_stub(member));
     world.introduce(A, &[B, C, D]);
     world.gossip(A, &[alive(E, 0)]);
     assert_eq!(world.events(A), [Event::TableFull]);
@@ -29,9 +30,9 @@ fn members(world: &World<4, 8>) -> Vec<u16> {
 }
 
 #[test]
-fn one_member_at_a_time_makes_room_for_another() {
+fn a_leaf_replaces_one_member_at_a_time() {
     let mut world = leaf();
-    world.run(TURN);
+    world.run(ROTATION_INTERVAL);
     world.gossip(A, &[alive(E, 0), alive(F, 0)]);
     let events = world.events(A);
     assert_eq!(events.len(), 2, "{events:?}");
@@ -39,7 +40,7 @@ fn one_member_at_a_time_makes_room_for_another() {
     assert_eq!(events[1], Event::MemberJoined(id(E)));
     assert!([B, C, D].map(id).contains(&gone));
     assert_eq!((members(&world).len(), world.stats(A).members_replaced), (3, 1));
-    world.run(TURN);
+    world.run(ROTATION_INTERVAL);
     world.gossip(A, &[alive(F, 0)]);
     assert!(members(&world).contains(&F));
 }
@@ -75,20 +76,21 @@ fn a_leaf_with_free_rows_becomes_a_full_member() {
     assert!(!world.events(A).contains(&Event::TableFull), "reported once");
 }
 
-/// Otherwise, a leaf would fill up with members that are never replaced.
+/// Otherwise a leaf would fill up with members that are never replaced.
 #[test]
 fn sleeping_and_recovered_members_can_be_replaced_in_a_leaf() {
     let nap = Duration::from_secs(80_000);
     let sleepers = [B, C, D].map(|member| alive(member, 1).asleep(nap));
     for updates in [sleepers, [B, C, D].map(|member| alive(member, 1))] {
-        let mut world = World::<4, 8>::empty(quiet().tuned(|tuning| tuning.anti_entropy = true));
+        let mut world =
+            World::<4, 8>::empty(quiet().with_tuning(|tuning| tuning.anti_entropy = true));
         world.start(A);
-        [B, C, D, E, F].iter().for_each(|&member| world.puppet(member));
+        [B, C, D, E, F].iter().for_each(|&member| world.add_stub(member));
         world.introduce(A, &[B, C, D]);
         world.gossip(A, &[B, C, D].map(|member| suspect(member, 0, F)));
         world.gossip(A, &updates);
         for _ in 0..10 {
-            world.run(2 * TURN);
+            world.run(2 * ROTATION_INTERVAL);
             world.gossip(A, &[alive(E, 0), alive(F, 0)]);
         }
         assert!(world.stats(A).members_replaced > 0, "{:?}", world.node(A).members());
@@ -99,15 +101,15 @@ fn sleeping_and_recovered_members_can_be_replaced_in_a_leaf() {
 fn a_leaf_serves_no_part_of_its_table() {
     let mut world = leaf();
     let pull = |cookie| {
-        Some(Message::Pull(Pull { number: 9, cookie, from: 0, last: u64::MAX, len_max: 1_400 }))
+        Some(Message::Pull(Pull { seq: 9, cookie, from: 0, last: u64::MAX, max_len: 1_400 }))
     };
-    world.tell(A, B, pull(0), &[]).expect("a pull");
+    world.inject(A, B, pull(0), &[]).expect("a pull");
     let cookie = world.sent().iter().find_map(|sent| match sent.message() {
         Some(Message::Cookie(cookie)) => Some(cookie.cookie),
         _ => None,
     });
     let cookie = cookie.expect("a cookie");
-    world.tell(A, B, pull(cookie), &[]).expect("a pull");
+    world.inject(A, B, pull(cookie), &[]).expect("a pull");
     let sent = world.sent();
     assert!(sent.iter().all(|sent| sent.page().is_none()));
     assert!(sent.iter().any(|sent| matches!(sent.message(), Some(Message::Busy(_)))));

@@ -1,14 +1,14 @@
-//! Scenarios from the tests of memberlist and Serf, replayed packet by packet in virtual time, and
-//! further tests of this core.
+//! Scenarios from the memberlist and Serf test suites, replayed packet by packet in virtual time,
+//! plus further tests of the core.
 //!
-//! For each scenario number: its tests, or the reason why there is none. `-` is a gap in the
-//! numbering.
+//! The following list gives the tests for each scenario number, or the reason why there are none.
+//! `-` marks a gap in the numbering.
 //!
-//! - 1 ProbeNode: `detection::a_live_member_is_probed_with_one_number_and_stays_alive`
+//! - 1 ProbeNode: `detection::a_live_member_is_probed_with_one_seq_and_stays_alive`
 //! - 2 Probe: `probing::every_member_is_probed_once_in_every_period`
 //! - 3: -
 //! - 4 Suspect_Dogpile:
-//!   `suspicion::more_accusers_shorten_a_suspicion_from_four_minimum_times_to_one`
+//!   `suspicion::more_accusers_shorten_a_suspicion_from_four_times_the_minimum`
 //! - 5 to 8 FallbackTCP: left out: all packets are datagrams
 //! - 9: -
 //! - 10 Awareness_Improved, 12 Awareness_OldProtocol:
@@ -17,14 +17,14 @@
 //! - 13 Wrong_VSN: left out: an Alive carries no versions, see 54
 //! - 14 ProbeNode_Buddy: `detection::a_ping_carries_the_suspicion_and_its_ack_the_refutation`
 //! - 15 Ping: left out: there is no ping for applications yet
-//! - 16 HandlePing_WrongNode: `detection::a_ping_for_another_target_is_not_answered`
+//! - 16 HandlePing_WrongNode: `detection::a_ping_for_another_target_is_not_acked`
 //! - 17 HandleIndirectPing:
-//!   `detection::a_relay_asked_about_itself_answers_with_the_number_of_the_request`
+//!   `detection::a_relay_asked_about_itself_acks_with_the_request_seq`
 //! - 18 invokeAckHandler: `detection::an_ack_after_the_end_of_a_probe_does_not_undo_it`,
 //!   `floods::a_relay_that_contradicts_itself_counts_once`
 //! - 19: -
-//! - 20 FailedRemote: left out: the core is not told of send errors, so all of them are lost
-//!   packets; swim-tokio `hostile::datagrams_to_closed_ports_do_not_end_the_member`
+//! - 20 FailedRemote: left out: the core never sees send errors, so they all count as lost
+//!   packets; swim-tokio `hostile::datagrams_to_closed_ports_do_not_stop_the_member`
 //! - 21 AliveNode_NewNode: `merge::a_new_live_member_is_reported_and_gossiped`
 //! - 22 AliveNode_SuspectNode:
 //!   `merge::only_a_higher_incarnation_refutes_a_suspicion`
@@ -41,12 +41,12 @@
 //! - 32 Refute: `merge::a_node_refutes_a_suspicion_once`
 //! - 33 DeadNode: `merge::a_death_is_one_event_and_one_broadcast`
 //! - 34 DeadNode_Double:
-//!   `merge::a_repeated_death_is_no_second_event_and_keeps_the_highest_incarnation`
+//!   `merge::a_repeated_death_is_reported_once_and_keeps_the_highest_incarnation`
 //! - 35 DeadNode_AliveReplay:
 //!   `merge::an_alive_update_at_the_same_incarnation_revives_no_dead_member`
 //! - 36 MergeState: `merge::dead_members_of_a_received_table_become_suspects`
 //! - 37: -
-//! - 38 Join_DeadNode: `join_leave::a_seed_that_does_not_answer_is_retried_forever`
+//! - 38 Join_DeadNode: `join_leave::an_unresponsive_seed_is_retried_forever`
 //! - 39 Gossip: `dissemination::a_new_member_becomes_known_by_gossip_alone`
 //! - 40 GossipToDead:
 //!   `dissemination::gossip_goes_to_members_that_died_recently`
@@ -55,20 +55,20 @@
 //! - 43 TransmitLimited: `dissemination::the_newest_updates_are_sent_first`,
 //!   `dissemination::each_update_is_sent_lambda_log_n_times`,
 //!   `dissemination::packets_respect_the_maximum_length_without_losing_updates`; unit tests of
-//!   `members/queue.rs`
+//!   `members/gossip_queue.rs`
 //! - 44 UserData, 45 SendTo: the tests of swim-messages
 //! - 46 delegateMeta:
 //!   `dissemination::metadata_and_its_changes_are_visible_on_both_sides`
-//! - 47 PingDelegate: left out: acks carry nothing of the application's
+//! - 47 PingDelegate: left out: acks carry no application payload
 //! - 48 tables: `dissemination::each_update_is_sent_lambda_log_n_times`; the length of a suspicion
 //!   does not depend on the size of the cluster
 //! - 49 Join: `join_leave::two_nodes_see_each_other_after_one_round_trip`; IPv6: swim-tokio
 //!   `addresses::members_join_over_ipv6`
 //! - 50 Join_with_Labels: `join_leave::a_join_from_another_cluster_is_rejected_with_the_reason`
 //! - 51: -
-//! - 52 Join_Cancel: left out: applications have no veto on members
-//! - 53 Join_Cancel_Passive: left out, as 52; a joiner that finds no room hears so:
-//!   `contract::a_node_with_room_for_itself_only_reports_a_full_table`
+//! - 52 Join_Cancel: left out: applications cannot veto members
+//! - 53 Join_Cancel_Passive: left out, like 52; a full table rejects a join:
+//!   `contract::a_node_whose_table_only_fits_itself_reports_a_full_table`
 //! - 54 VerifyProtocol: no version vector, one wire version byte:
 //!   `hostile::another_wire_version_is_rejected_and_counted`,
 //!   `hostile::frames_of_unknown_kind_and_surplus_bytes_are_skipped`
@@ -92,21 +92,23 @@
 //!   `addresses::a_dual_stack_member_joins_both_families`,
 //!   `command::a_seed_that_does_not_resolve_is_reported_and_the_agent_continues`
 //!
-//! Table synchronization with full and small tables: `tables`
+//! Table synchronization with full and small tables is tested in `tables`.
 //!
-//! Devices with fixed tables: `memory`, and on a radio `short_addresses`
+//! Devices with fixed-size tables are tested in `memory`, and over a radio link in
+//! `short_addresses`.
 //!
-//! Contact to lost and saved peers, and snapshots: `reconnecting`
+//! Reconnecting to lost and saved peers, and snapshots, are tested in `reconnecting`.
 //!
-//! The rules of the failure detector; whole clusters: the simulator's `detection`:
+//! The following modules test the failure detector's rules. The simulator's `detection` module
+//! tests them in whole clusters.
 //!
-//! - R1 rotation, R2 answer timeout, R3 stages, R4 witnesses, R5 nacks as accusers, R11 port
+//! - R1 rotation, R2 probe timeout, R3 stages, R4 witnesses, R5 nacks as accusers, R11 port
 //!   unreachable: `probing`
 //! - R6 timeouts, R7 notification, R8 verification, R9 reported deaths: `suspicion`
 //! - R12 stalls and grace periods: `stalls`
-//! - where R4 ends, isolation: `isolation`
-//! - how who is behind is corrected, by those it asks and by relays: `corrections`
-//! - forged answers, floods and broken clocks: `floods`
+//! - isolation, the exception to R4: `isolation`
+//! - how relays and other members correct a node with outdated state: `corrections`
+//! - forged responses, floods and faulty clocks: `floods`
 
 mod addresses;
 mod bounds;
@@ -119,7 +121,6 @@ mod early_leave;
 mod floods;
 mod forged;
 mod harness;
-mod hearsay;
 mod hostile;
 mod icmp_capability;
 mod identity;
@@ -135,7 +136,7 @@ mod monitor;
 mod other_clusters;
 mod packets;
 mod pages;
-mod probes;
+mod probe_fixtures;
 mod probing;
 #[path = "../random_cases.rs"]
 mod random_cases;
@@ -147,3 +148,4 @@ mod sleep;
 mod stalls;
 mod suspicion;
 mod tables;
+mod unverified;

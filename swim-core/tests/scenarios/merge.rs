@@ -7,43 +7,43 @@ use crate::harness::*;
 /// Scenario 21 (AliveNode_NewNode)
 #[test]
 fn a_new_live_member_is_reported_and_gossiped() {
-    let mut world = world(still());
+    let mut world = world(passive());
     world.start(A);
     world.run(70);
     world.gossip(A, &[alive(B, 0)]);
     assert_eq!(world.events(A), [Event::MemberJoined(id(B))]);
     assert_eq!(world.node(A).member(B).unwrap().since, world.now);
-    assert_eq!(world.ask(A).updates(), [alive(B, 0)]);
+    assert_eq!(world.poll_gossip(A).updates(), [alive(B, 0)]);
 }
 
 /// Scenario 22 (AliveNode_SuspectNode)
 #[test]
 fn only_a_higher_incarnation_refutes_a_suspicion() {
-    let mut world = alone_with(still(), &[B, C, D]);
+    let mut world = alone_with(passive(), &[B, C, D]);
     world.gossip(A, &[suspect(B, 1, C)]);
     assert_eq!(world.events(A), [Event::MemberSuspected(id(B))]);
     world.gossip(A, &[alive(B, 1)]);
     assert_eq!(world.known(A, B), Some((Status::Suspect, 1)));
-    assert_eq!(world.ask(A).updates(), [suspect(B, 1, C)]);
+    assert_eq!(world.poll_gossip(A).updates(), [suspect(B, 1, C)]);
     world.gossip(A, &[alive(B, 2)]);
     assert_eq!(world.known(A, B), Some((Status::Alive, 2)));
     assert_eq!(world.events(A), [Event::MemberRecovered(id(B))]);
-    assert_eq!(world.ask(A).updates(), [alive(B, 2)]);
+    assert_eq!(world.poll_gossip(A).updates(), [alive(B, 2)]);
     assert_eq!(world.stats(A).recovered, 1);
 }
 
 /// Scenario 23 (AliveNode_Idempotent)
 #[test]
 fn the_same_alive_twice_is_one_event_and_one_broadcast() {
-    let mut world = world(still());
+    let mut world = world(passive());
     world.start(A);
     world.gossip(A, &[alive(B, 3)]);
-    // Use up the transmissions of the first broadcast. A second one would start again.
+    // Use up the transmissions of the first broadcast. A second broadcast would reset the count.
     for _ in 0..8 {
-        assert_eq!(world.ask(A).updates(), [alive(B, 3)]);
+        assert_eq!(world.poll_gossip(A).updates(), [alive(B, 3)]);
     }
     world.gossip(A, &[alive(B, 3)]);
-    assert_eq!(world.ask(A).updates(), []);
+    assert_eq!(world.poll_gossip(A).updates(), []);
     assert_eq!(world.events(A), [Event::MemberJoined(id(B))]);
     assert_eq!(world.stats(A).updates_applied, 1);
 }
@@ -51,44 +51,45 @@ fn the_same_alive_twice_is_one_event_and_one_broadcast() {
 /// Scenario 24 (AliveNode_ChangeMeta)
 #[test]
 fn new_metadata_is_visible_when_the_update_is_reported() {
-    let mut world = alone_with(still(), &[B]);
+    let mut world = alone_with(passive(), &[B]);
     world.gossip(A, &[alive_with(B, 2, b"new")]);
     assert_eq!(world.events(A), [Event::MemberUpdated(id(B))]);
     assert_eq!(world.node(A).member(B).unwrap().metadata, b"new");
-    assert_eq!(world.ask(A).updates(), [alive_with(B, 2, b"new")]);
+    assert_eq!(world.poll_gossip(A).updates(), [alive_with(B, 2, b"new")]);
 }
 
 /// Scenario 25 (AliveNode_Refute)
 #[test]
 fn a_node_refutes_forged_updates_about_itself() {
-    let mut world = world(still());
+    let mut world = world(passive());
     world.start(A);
     world.act(A, |twin, now| twin.set_metadata(b"mine", now)).unwrap();
     let forged = alive_with(A, 2, b"forged");
     world.gossip(A, &[forged]);
     assert_eq!((world.node(A).local().metadata, world.node(A).incarnation()), (&b"mine"[..], 3));
-    let told = world.ask(A);
+    let told = world.poll_gossip(A);
     let mine = told.about(A).unwrap();
     assert_eq!((mine.state.incarnation, mine.info.unwrap().metadata), (at(3), &b"mine"[..]));
     assert_eq!(told.updates().len(), 1);
     assert_eq!(world.events(A), []);
 }
 
-/// Scenario 25: an echo of its own update is no suspicion.
+/// Scenario 25: an echo of the node's own update is not a suspicion.
 #[test]
 fn an_echo_of_its_own_update_is_not_refuted() {
-    let mut world = world(still());
+    let mut world = world(passive());
     world.start(A);
     world.act(A, |twin, now| twin.set_metadata(b"mine", now)).unwrap();
-    let echo = world.ask(A);
+    let echo = world.poll_gossip(A);
     world.gossip(A, &[echo.about(A).unwrap()]);
     assert_eq!((world.node(A).incarnation(), world.stats(A).refutations), (1, 0));
 }
 
-/// Scenario 27 (DeadNodeLeft): with a higher incarnation, because merging is a lattice.
+/// Scenario 27 (DeadNodeLeft): the member needs a higher incarnation, because updates are merged as
+/// a lattice.
 #[test]
 fn a_member_that_left_returns_at_another_address_without_delay() {
-    let mut world = alone_with(still(), &[B]);
+    let mut world = alone_with(passive(), &[B]);
     world.gossip(A, &[left(B, 5)]);
     assert_eq!(world.events(A), [Event::MemberLeft(id(B))]);
     let mut elsewhere = alive(B, 1);
@@ -106,19 +107,19 @@ fn a_member_that_left_returns_at_another_address_without_delay() {
 /// Scenario 28 (SuspectNode_NoNode)
 #[test]
 fn a_suspicion_of_an_unknown_node_is_ignored() {
-    let mut world = world(still());
+    let mut world = world(passive());
     world.start(A);
     world.gossip(A, &[suspect(B, 4, C)]);
     assert_eq!((world.node(A).members().len(), world.stats(A).ignored_unknown_members), (1, 1));
-    assert_eq!((world.events(A), world.ask(A).updates()), (vec![], vec![]));
+    assert_eq!((world.events(A), world.poll_gossip(A).updates()), (vec![], vec![]));
 }
 
-/// Scenario 28 (DeadNode_NoNode): stored, so that a late Alive does not revive the node, but not
-/// reported.
+/// Scenario 28 (DeadNode_NoNode): the death is not reported, but is stored so that a late Alive
+/// update cannot revive the node.
 #[test]
 fn the_death_of_an_unknown_node_is_stored_and_not_reported() {
     for end in [dead(B, 4), left(B, 4)] {
-        let mut world = world(still());
+        let mut world = world(passive());
         world.start(A);
         world.gossip(A, &[end]);
         assert_eq!(world.known(A, B), Some((end.state.status, 4)));
@@ -137,29 +138,29 @@ fn the_death_of_an_unknown_node_is_stored_and_not_reported() {
 /// Scenario 29 (SuspectNode)
 #[test]
 fn a_suspicion_is_gossiped_and_replaced_by_the_death_after_the_timeout() {
-    let mut world = alone_with(still(), &[B]);
+    let mut world = alone_with(passive(), &[B]);
     world.gossip(A, &[suspect(B, 0, A)]);
     let suspected = world.node(A).member(B).unwrap().since;
-    assert_eq!(world.ask(A).updates(), [suspect(B, 0, A)]);
+    assert_eq!(world.poll_gossip(A).updates(), [suspect(B, 0, A)]);
     let died = world.until(A, Event::MemberDead(id(B)));
-    assert_eq!(died.since(suspected), world.config.pause_tolerance);
+    assert_eq!(died.saturating_duration_since(suspected), world.config.pause_tolerance);
     assert_eq!(world.node(A).member(B).unwrap().since, died);
-    assert_eq!(world.ask(A).updates(), [dead(B, 0)]);
+    assert_eq!(world.poll_gossip(A).updates(), [dead(B, 0)]);
     assert_eq!((world.stats(A).deaths_declared, world.stats(A).died), (1, 1));
 }
 
 /// Scenario 30 (SuspectNode_DoubleSuspect)
 #[test]
 fn the_same_accuser_twice_changes_nothing() {
-    let mut world = alone_with(still(), &[B, C, D, E]);
+    let mut world = alone_with(passive(), &[B, C, D, E]);
     world.gossip(A, &[suspect(B, 0, C)]);
     for _ in 0..8 {
-        assert_eq!(world.ask(A).updates().len(), 1);
+        assert_eq!(world.poll_gossip(A).updates().len(), 1);
     }
     let (since, due) = (world.node(A).member(B).unwrap().since, world.node(A).poll_timeout());
     world.run(10);
     world.gossip(A, &[suspect(B, 0, C)]);
-    assert_eq!(world.ask(A).updates(), []);
+    assert_eq!(world.poll_gossip(A).updates(), []);
     assert_eq!(
         (world.node(A).member(B).unwrap().since, world.node(A).poll_timeout()),
         (since, due)
@@ -170,11 +171,11 @@ fn the_same_accuser_twice_changes_nothing() {
 #[test]
 fn a_node_refutes_a_suspicion_once() {
     for accusation in [suspect(A, 0, B), dead(A, 0), left(A, 0)] {
-        let mut world = alone_with(still(), &[B]);
+        let mut world = alone_with(passive(), &[B]);
         world.gossip(A, &[accusation]);
         assert_eq!(world.node(A).incarnation(), 1);
         assert_eq!(world.known(A, A), Some((Status::Alive, 1)));
-        let told = world.ask(A);
+        let told = world.poll_gossip(A);
         assert_eq!(told.updates().len(), 1);
         assert_eq!(told.about(A).unwrap().state.incarnation, at(1));
         world.gossip(A, &[accusation]);
@@ -186,25 +187,25 @@ fn a_node_refutes_a_suspicion_once() {
 /// Scenario 33 (DeadNode)
 #[test]
 fn a_death_is_one_event_and_one_broadcast() {
-    let mut world = alone_with(still(), &[B, C]);
+    let mut world = alone_with(passive(), &[B, C]);
     world.report_dead(A, &[B]);
     assert_eq!(world.events(A), [Event::MemberSuspected(id(B)), Event::MemberDead(id(B))]);
-    assert_eq!(world.ask(A).updates(), [dead(B, 0)]);
+    assert_eq!(world.poll_gossip(A).updates(), [dead(B, 0)]);
     assert_eq!((world.node(A).live_count(), world.stats(A).died), (2, 1));
 }
 
-/// Scenario 34 (DeadNode_Double): unlike memberlist, a higher incarnation is stored. Otherwise, an
-/// Alive between the two would revive the node.
+/// Scenario 34 (DeadNode_Double): unlike memberlist, the node stores the higher incarnation.
+/// Otherwise an Alive update between the two incarnations would revive the member.
 #[test]
-fn a_repeated_death_is_no_second_event_and_keeps_the_highest_incarnation() {
-    let mut world = alone_with(still(), &[B, C]);
+fn a_repeated_death_is_reported_once_and_keeps_the_highest_incarnation() {
+    let mut world = alone_with(passive(), &[B, C]);
     world.report_dead(A, &[B]);
     world.events(A);
     for _ in 0..8 {
-        world.ask(A);
+        world.poll_gossip(A);
     }
     world.gossip(A, &[dead(B, 0)]);
-    assert_eq!(world.ask(A).updates(), []);
+    assert_eq!(world.poll_gossip(A).updates(), []);
     let since = world.node(A).member(B).unwrap().since;
     world.run(10);
     world.gossip(A, &[dead(B, 10)]);
@@ -217,7 +218,7 @@ fn a_repeated_death_is_no_second_event_and_keeps_the_highest_incarnation() {
 /// Scenario 35 (DeadNode_AliveReplay)
 #[test]
 fn an_alive_update_at_the_same_incarnation_revives_no_dead_member() {
-    let mut world = alone_with(still(), &[B]);
+    let mut world = alone_with(passive(), &[B]);
     world.report_dead(A, &[B]);
     world.events(A);
     world.gossip(A, &[alive(B, 0)]);
@@ -228,11 +229,11 @@ fn an_alive_update_at_the_same_incarnation_revives_no_dead_member() {
 /// Scenario 36 (MergeState)
 #[test]
 fn dead_members_of_a_received_table_become_suspects() {
-    let mut world = alone_with(still(), &[B, C, D]);
+    let mut world = alone_with(passive(), &[B, C, D]);
     world.gossip(A, &[suspect(B, 1, C)]);
     world.events(A);
     let rows = [alive(B, 2), suspect(C, 0, E), dead(D, 0), alive(E, 1), dead(F, 3)];
-    world.tell(A, UNKNOWN_NODE, last_page(9), &rows).unwrap();
+    world.inject(A, UNKNOWN_NODE, last_page(9), &rows).unwrap();
     assert_eq!(world.known(A, B), Some((Status::Alive, 2)));
     assert_eq!(world.known(A, C), Some((Status::Suspect, 0)));
     assert_eq!(world.known(A, D), Some((Status::Suspect, 0)), "it can refute");
@@ -244,11 +245,11 @@ fn dead_members_of_a_received_table_become_suspects() {
     assert!(events.contains(&Event::MemberJoined(id(E))));
 }
 
-/// Scenario 36: a member that left is listed as left, whatever the source.
+/// Scenario 36: a member that has left is listed as left, regardless of the source.
 #[test]
 fn a_received_table_is_merged_with_members_that_left() {
-    let mut world = alone_with(still(), &[B]);
-    world.tell(A, UNKNOWN_NODE, last_page(9), &[left(B, 0)]).unwrap();
+    let mut world = alone_with(passive(), &[B]);
+    world.inject(A, UNKNOWN_NODE, last_page(9), &[left(B, 0)]).unwrap();
     assert_eq!(world.events(A), [Event::MemberLeft(id(B))]);
 }
 
@@ -256,7 +257,7 @@ fn a_received_table_is_merged_with_members_that_left() {
 fn different_records_at_one_incarnation_converge() {
     let contents = [alive_with(B, 3, b"one"), alive_with(B, 3, b"two")];
     for order in [[0, 1], [1, 0]] {
-        let mut world = alone_with(still(), &[B]);
+        let mut world = alone_with(passive(), &[B]);
         order.iter().for_each(|&n| world.gossip(A, &[contents[n]]));
         assert_eq!(world.node(A).member(B).unwrap().metadata, b"two");
     }
@@ -265,8 +266,8 @@ fn different_records_at_one_incarnation_converge() {
 #[test]
 fn left_outranks_dead_and_nothing_outranks_left() {
     for order in [[dead(B, 1), left(B, 1)], [left(B, 1), dead(B, 1)]] {
-        // Of an unknown node, a death is accepted at once.
-        let mut world = alone_with(still(), &[C]);
+        // The death of an unknown node is accepted immediately.
+        let mut world = alone_with(passive(), &[C]);
         for update in order {
             world.gossip(A, &[update]);
         }
@@ -276,24 +277,24 @@ fn left_outranks_dead_and_nothing_outranks_left() {
 }
 
 #[test]
-fn metadata_longer_than_the_table_holds_is_left_out_and_not_passed_on() {
-    let mut world: World<16, 4> = World::empty(still());
+fn metadata_too_long_for_the_table_is_dropped_and_not_forwarded() {
+    let mut world: World<16, 4> = World::empty(passive());
     world.start(A);
     world.gossip(A, &[alive_with(B, 1, b"too long")]);
     assert_eq!(world.events(A), [Event::MemberJoined(id(B))]);
     assert_eq!(world.node(A).member(B).unwrap().metadata, b"");
-    assert_eq!((world.stats(A).metadata_too_long, world.ask(A).updates()), (1, vec![]));
+    assert_eq!((world.stats(A).metadata_too_long, world.poll_gossip(A).updates()), (1, vec![]));
     world.gossip(A, &[alive_with(B, 1, b"too long")]);
     assert_eq!(world.stats(A).metadata_too_long, 1, "not compared");
     world.gossip(A, &[alive_with(B, 2, b"fits")]);
     assert_eq!(world.node(A).member(B).unwrap().metadata, b"fits");
-    assert_eq!(world.ask(A).updates(), [alive_with(B, 2, b"fits")]);
+    assert_eq!(world.poll_gossip(A).updates(), [alive_with(B, 2, b"fits")]);
 }
 
 #[test]
 fn tombstones_expire() {
     let mut world = alone_with(quiet(), &[B, C]);
-    world.puppet(B);
+    world.add_stub(B);
     world.gossip(A, &[left(C, 0)]);
     world.run(599_999);
     assert_eq!(world.known(A, C), Some((Status::Left, 0)));

@@ -1,4 +1,5 @@
-//! The φ-accrual monitor, packet by packet. Whole clusters: the simulator's `monitors`.
+//! Packet-level tests of the φ-accrual monitor. The simulator's `monitors` module tests whole
+//! clusters.
 
 use std::time::Duration;
 
@@ -19,13 +20,13 @@ const FAILURES: &str =
 #[test]
 fn phi_rises_by_one_for_each_quarter_interval_and_an_ack_resets_it() {
     let mut pair = Pair::new();
-    pair.fall_silent();
+    pair.disconnect();
     assert_eq!(pair.phi(), Phi::ZERO);
     pair.run(110);
     assert_eq!(pair.phi(), Phi::from_hundredths(440));
     pair.run(90);
     assert_eq!(pair.phi(), EIGHT);
-    assert_eq!(pair.monitor.timeout(EIGHT), 2 * INTERVAL);
+    assert_eq!(pair.monitor.timeout_for_phi(EIGHT), 2 * INTERVAL);
     pair.is_connected = true;
     pair.run(25);
     assert_eq!(pair.phi(), Phi::ZERO);
@@ -36,7 +37,7 @@ fn silence_accuses_no_member_and_acks_are_not_unexpected() {
     let mut pair = Pair::new();
     let before = *pair.observer.stats();
     pair.run(1_000);
-    pair.fall_silent();
+    pair.disconnect();
     pair.run(10_000);
     assert_eq!(pair.phi(), Phi::MAX);
     assert_eq!(pair.observer.member(id(B)).unwrap().status, Status::Alive);
@@ -47,7 +48,7 @@ fn silence_accuses_no_member_and_acks_are_not_unexpected() {
 #[test]
 fn pings_back_off_to_one_per_second_in_a_long_silence() {
     let mut pair = Pair::new();
-    pair.fall_silent();
+    pair.disconnect();
     pair.run(20_000);
     pair.pings.clear();
     pair.run(10_000);
@@ -58,7 +59,7 @@ fn pings_back_off_to_one_per_second_in_a_long_silence() {
 fn an_outage_at_most_doubles_the_timeout_and_recurring_pauses_are_learned() {
     let mut pair = Pair::new();
     assert!(pair.pause(2_000) > EIGHT);
-    assert!(pair.monitor.timeout(EIGHT) <= 4 * INTERVAL + Duration::from_millis(1));
+    assert!(pair.monitor.timeout_for_phi(EIGHT) <= 4 * INTERVAL + Duration::from_millis(1));
     let peaks: Vec<_> = (0..5).map(|_| pair.pause(2_000)).collect();
     assert!(peaks[0] > EIGHT && peaks[4] < Phi::new(4), "{peaks:?}");
 }
@@ -66,12 +67,12 @@ fn an_outage_at_most_doubles_the_timeout_and_recurring_pauses_are_learned() {
 #[test]
 fn forged_replayed_and_misattributed_acks_are_ignored() {
     let mut pair = Pair::new();
-    let answered = pair.last_number();
-    pair.fall_silent();
+    let acked = pair.last_seq();
+    pair.disconnect();
     pair.run(200);
-    let awaited = pair.last_number();
+    let awaited = pair.last_seq();
     for (sender, message) in [
-        (B, ack(answered)),
+        (B, ack(acked)),
         (B, ack(awaited ^ 1)),
         (B, ack(awaited ^ 1 << 31)),
         (C, ack(awaited)),
@@ -89,21 +90,21 @@ fn forged_replayed_and_misattributed_acks_are_ignored() {
 fn a_stall_of_the_observer_counts_as_one_step_at_most() {
     for stall in [Duration::from_secs(1), Duration::from_secs(1 << 40)] {
         let mut pair = Pair::new();
-        pair.fall_silent();
-        pair.now = pair.now.after(stall);
+        pair.disconnect();
+        pair.now = pair.now.saturating_add(stall);
         assert_eq!(pair.phi(), Phi::new(1));
         pair.monitor.handle_timeout(&mut pair.observer, pair.now);
         assert_eq!(pair.phi(), Phi::new(1));
-        assert!(pair.forge(B, ack(pair.last_number()), &[]));
-        assert!(pair.monitor.timeout(EIGHT) < 2 * INTERVAL + Duration::from_millis(1));
+        assert!(pair.forge(B, ack(pair.last_seq()), &[]));
+        assert!(pair.monitor.timeout_for_phi(EIGHT) < 2 * INTERVAL + Duration::from_millis(1));
     }
 }
 
 #[test]
-fn phi_stands_still_while_the_observer_has_left_or_sleeps() {
+fn phi_is_frozen_while_the_observer_has_left_or_sleeps() {
     for has_left in [true, false] {
         let mut pair = Pair::new();
-        pair.fall_silent();
+        pair.disconnect();
         if has_left {
             pair.observer.leave(pair.now);
         } else {
@@ -120,7 +121,7 @@ fn phi_stands_still_while_the_observer_has_left_or_sleeps() {
 }
 
 #[test]
-fn unknown_members_and_the_own_id_have_the_highest_phi() {
+fn unknown_members_and_the_local_id_have_the_highest_phi() {
     let mut pair = Pair::new();
     for member in [A, UNKNOWN_NODE] {
         pair.monitor = Monitor::new(id(member), INTERVAL, pair.now).unwrap();
@@ -148,14 +149,14 @@ fn a_member_that_sleeps_or_has_left_has_the_highest_phi_until_it_is_back() {
     pair.run(1_000);
     assert_eq!(pair.observer.member(id(B)).unwrap().status, Status::Alive);
     assert_eq!(pair.phi(), Phi::MAX, "gossip is not a response");
-    assert!(pair.forge(B, ack(pair.last_number()), &[]));
-    assert_eq!(pair.monitor.timeout(EIGHT), 2 * INTERVAL, "an absence teaches nothing");
+    assert!(pair.forge(B, ack(pair.last_seq()), &[]));
+    assert_eq!(pair.monitor.timeout_for_phi(EIGHT), 2 * INTERVAL, "an absence teaches nothing");
 }
 
 #[test]
 fn an_interval_out_of_range_is_rejected() {
     let tick = Duration::from_nanos(1);
-    let (min, max) = (Monitor::INTERVAL_MIN, Monitor::INTERVAL_MAX);
+    let (min, max) = (Monitor::MIN_INTERVAL, Monitor::MAX_INTERVAL);
     for interval in [Duration::ZERO, min - tick, max + tick, Duration::MAX] {
         assert_eq!(Monitor::new(id(B), interval, Instant::MAX).err(), Some(InvalidInterval));
     }
@@ -168,14 +169,14 @@ fn an_interval_out_of_range_is_rejected() {
 fn port_unreachable_starts_a_probe_at_most_once_per_second() {
     let mut pair = Pair::new();
     assert!(!pair.port_unreachable(B), "no ping is unanswered");
-    pair.fall_silent();
+    pair.disconnect();
     assert!(!pair.port_unreachable(C));
     assert!(pair.port_unreachable(B));
     assert_eq!(pair.observer.stats().probes_unscheduled, 1);
-    // The error was forged: the member acks the probe.
+    // The error was forged, so the member acks the probe.
     pair.is_connected = true;
     pair.run(100);
-    pair.fall_silent();
+    pair.disconnect();
     assert!(!pair.port_unreachable(B));
     pair.run(1_000);
     assert!(pair.port_unreachable(B));
@@ -195,30 +196,30 @@ fn pings_do_not_fill_an_outbox_that_is_not_drained() {
 
 #[test]
 fn acks_to_a_monitor_use_up_no_gossip() {
-    let mut world = alone_with(still(), &[B, C]);
+    let mut world = alone_with(passive(), &[B, C]);
     world.gossip(A, &[suspect(C, 0, B)]);
-    let ping = forge_long(&world.header(B), ping(9, A));
+    let ping = forge_padded(&world.header(B), ping(9, A));
     world.sent();
     for _ in 0..50 {
-        world.hand(A, B, &ping).unwrap();
+        world.inject_bytes(A, B, &ping).unwrap();
     }
     let acks = world.sent();
     assert_eq!(acks.iter().filter(|it| it.ack().is_some() && it.updates().is_empty()).count(), 50);
-    assert!(world.ask(A).about(C).is_some());
+    assert!(world.poll_gossip(A).about(C).is_some());
 }
 
 #[test]
-fn a_refutation_goes_along_with_every_ack_to_a_monitor_and_is_still_gossiped() {
-    let mut world = alone_with(still(), &[B, C]);
+fn a_refutation_piggybacks_on_every_ack_to_a_monitor_and_is_still_gossiped() {
+    let mut world = alone_with(passive(), &[B, C]);
     world.gossip(A, &[suspect(A, 0, C)]);
-    let ping = forge_long(&world.header(B), ping(9, A));
+    let ping = forge_padded(&world.header(B), ping(9, A));
     world.sent();
     for _ in 0..50 {
-        world.hand(A, B, &ping).unwrap();
+        world.inject_bytes(A, B, &ping).unwrap();
     }
     let acks = world.sent();
     assert_eq!(acks.iter().filter(|it| it.ack().is_some() && it.about(A).is_some()).count(), 50);
-    assert!(world.ask(A).about(A).is_some());
+    assert!(world.poll_gossip(A).about(A).is_some());
 }
 
 #[test]
@@ -260,7 +261,7 @@ fn input() -> impl Strategy<Value = Input> {
 proptest! {
     #![proptest_config(random_cases(64, FAILURES))]
 
-    /// The accrual property (Hayashibara et al., section 3), and the bounds of the monitor.
+    /// Checks the accrual property (Hayashibara et al., section 3) and the monitor's bounds.
     #[test]
     fn phi_accrues_until_an_ack_for_any_inputs(
         interval_ms in 20..=60_000u64,
@@ -276,18 +277,18 @@ proptest! {
             let step_before = pair.step();
             match input {
                 Input::Wait { micros } => {
-                    pair.now = pair.now.after(Duration::from_micros(micros));
+                    pair.now = pair.now.saturating_add(Duration::from_micros(micros));
                     prop_assert!(pair.phi() >= before);
                 }
                 Input::ClockBack { micros } => {
-                    pair.now = pair.now.before(Duration::from_micros(micros));
+                    pair.now = pair.now.saturating_sub(Duration::from_micros(micros));
                     prop_assert!(pair.phi() <= before);
                 }
                 Input::Timeout => {
                     if pair.monitor.handle_timeout(&mut pair.observer, pair.now) {
                         let sent = drain(&mut pair.observer, A, pair.now);
-                        number = sent.iter().rev().find_map(Sent::ping).unwrap().number;
-                        let gap = last_ping_at.map(|at| pair.now.since(at));
+                        number = sent.iter().rev().find_map(Sent::ping).unwrap().seq;
+                        let gap = last_ping_at.map(|at| pair.now.saturating_duration_since(at));
                         prop_assert!(gap.is_none_or(|gap| gap >= interval / 4), "{gap:?}");
                         last_ping_at = Some(pair.now);
                     }
@@ -313,22 +314,22 @@ proptest! {
     }
 }
 
-/// `A` monitors `B`. They probe once an hour, and packets arrive at once.
+/// Two nodes, where `A` monitors `B`. They probe once per hour, and packets arrive instantly.
 struct Pair {
     observer: TestNode,
     subject: TestNode,
     monitor: Monitor,
     now: Instant,
     is_connected: bool,
-    /// The numbers of the observer's pings.
+    /// The sequence numbers of the observer's pings.
     pings: Vec<u32>,
 }
 
 impl Pair {
-    /// Returns just after an ack.
+    /// Creates the pair and runs it until just after an ack.
     fn new() -> Self {
         let now = Instant::from_secs(1_000);
-        let config = swim_protocol::Config { gossip_interval: INTERVAL, ..still() };
+        let config = swim_protocol::Config { gossip_interval: INTERVAL, ..passive() };
         let [observer, subject] = [A, B].map(|member| {
             let identity = Identity::new(id(member), member);
             Node::new(identity, config, Growable::new(4, 0), member.into(), now).unwrap()
@@ -339,7 +340,7 @@ impl Pair {
         pair.subject.join(A, now).unwrap();
         pair.run(2_000);
         assert_eq!((pair.phi(), pair.monitor.awaited_ack()), (Phi::ZERO, None));
-        pair.observer.trust_hearsay(true);
+        pair.observer.trust_unverified_addresses(true);
         pair
     }
 
@@ -347,26 +348,26 @@ impl Pair {
         self.monitor.phi(self.now)
     }
 
-    /// The delay that raises φ by one.
+    /// Returns the delay that raises φ by one.
     fn step(&self) -> Duration {
-        self.monitor.timeout(Phi::new(1)) - self.monitor.timeout(Phi::ZERO)
+        self.monitor.timeout_for_phi(Phi::new(1)) - self.monitor.timeout_for_phi(Phi::ZERO)
     }
 
-    fn last_number(&self) -> u32 {
+    fn last_seq(&self) -> u32 {
         *self.pings.last().expect("a ping")
     }
 
-    /// Drops all packets from now on, and returns at the first unanswered ping.
-    fn fall_silent(&mut self) {
+    /// Starts dropping all packets, and runs until the first unacked ping.
+    fn disconnect(&mut self) {
         self.is_connected = false;
         while self.monitor.awaited_ack().is_none() {
             self.run(1);
         }
     }
 
-    /// A silence that ends. Returns φ before its end.
+    /// Runs a temporary silence of `millis`, and returns φ just before it is over.
     fn pause(&mut self, millis: u64) -> Phi {
-        self.fall_silent();
+        self.disconnect();
         self.run(millis);
         let peak = self.phi();
         self.is_connected = true;
@@ -376,7 +377,7 @@ impl Pair {
 
     fn run(&mut self, millis: u64) {
         for _ in 0..millis {
-            self.now = self.now.after(Duration::from_millis(1));
+            self.now = self.now.saturating_add(Duration::from_millis(1));
             self.observer.handle_timeout(self.now);
             self.subject.handle_timeout(self.now);
             self.monitor.handle_timeout(&mut self.observer, self.now);
@@ -386,7 +387,7 @@ impl Pair {
 
     fn exchange(&mut self) {
         for mut sent in drain(&mut self.observer, A, self.now) {
-            self.pings.extend(sent.ping().map(|ping| ping.number));
+            self.pings.extend(sent.ping().map(|ping| ping.seq));
             if self.is_connected && sent.to == B {
                 let _ = self.subject.handle_datagram(A, &mut sent.bytes, self.now);
             }
@@ -398,7 +399,7 @@ impl Pair {
         }
     }
 
-    /// Returns whether the monitor took the packet as its ack.
+    /// Delivers a forged packet. Returns `true` if the monitor accepted it as its ack.
     fn forge(
         &mut self,
         from: u16,
@@ -419,7 +420,7 @@ impl Pair {
 }
 
 fn header(sender: u16) -> Header {
-    Header { label: still().label, sender: id(sender), incarnation: at(0), period: 0 }
+    Header { label: passive().label, sender: id(sender), incarnation: at(0), period: 0 }
 }
 
 fn drain(node: &mut TestNode, from: u16, now: Instant) -> Vec<Sent> {

@@ -1,4 +1,5 @@
-//! The address of a dead member belongs to a node of another cluster, without keys and labels.
+//! A node of another cluster takes over a dead member's address, and there are no keys or labels to
+//! tell the clusters apart.
 
 use std::time::Duration;
 
@@ -8,18 +9,18 @@ use crate::harness::*;
 
 const MINUTE: u64 = 60_000;
 
-/// The name of a node at the address of `C`.
+/// The ID of the node that takes over the address of `C`.
 const SUCCESSOR: u16 = 50;
 
-/// Two clusters: `A`, `B` and `C`, and `D` and `E`.
+/// Creates two clusters, one of `A`, `B` and `C` and one of `D` and `E`.
 fn two_clusters() -> World {
     let mut world = cluster(Config::lan(), &[A, B, C]);
     [D, E].into_iter().for_each(|node| world.start(node));
-    world.acquaint(&[D, E]);
+    world.fill_tables(&[D, E]);
     world
 }
 
-/// Replaces `C` by another node.
+/// Kills `C` and starts a different node at its address `after` milliseconds later.
 fn replace(world: &mut World, after: u64) {
     world.kill(C);
     world.run(after);
@@ -31,7 +32,7 @@ fn live_counts<const NODES: usize>(world: &World, nodes: [u16; NODES]) -> [usize
 }
 
 #[test]
-fn two_clusters_stay_two_if_one_inherits_an_address_of_the_other() {
+fn two_clusters_stay_separate_if_one_inherits_an_address_of_the_other() {
     for after in [0, 1_000, 5_000, 20 * MINUTE] {
         let mut world = two_clusters();
         world.run(2_000);
@@ -42,7 +43,7 @@ fn two_clusters_stay_two_if_one_inherits_an_address_of_the_other() {
     }
 }
 
-/// The seed has a name that is looked up, or does not answer yet.
+/// The seed's host name is still being resolved, or the seed does not respond yet.
 #[test]
 fn a_new_node_waits_for_its_seed() {
     for is_known in [false, true] {
@@ -70,12 +71,12 @@ fn a_member_that_was_replaced_under_another_name_is_found_without_seeds() {
     }
 }
 
-/// It has lost its whole cluster, whose members were replaced one after the other.
+/// The node has lost its whole cluster, whose members were replaced one by one.
 #[test]
 fn a_single_node_without_a_seed_is_found_by_any_cluster() {
     let mut world = cluster(Config::lan(), &[A, C]);
     [D, E].into_iter().for_each(|node| world.start(node));
-    world.acquaint(&[D, E]);
+    world.fill_tables(&[D, E]);
     replace(&mut world, MINUTE);
     world.lose(|sent| {
         sent.at < swim_protocol::Instant::from_secs(1_100) && (sent.from == A || sent.to == A)
@@ -85,11 +86,11 @@ fn a_single_node_without_a_seed_is_found_by_any_cluster() {
     assert_eq!(live_counts(&world, [A, C, D, E]), [4; 4]);
 }
 
-/// During the partition, the members of one half have exchanged their addresses.
+/// During the partition, the members of one half swap their addresses.
 #[test]
-fn halves_of_a_cluster_find_each_other_at_exchanged_addresses() {
+fn halves_of_a_cluster_find_each_other_at_swapped_addresses() {
     let mut world = cluster(Config::lan(), &[A, B, C, D]);
-    let end = world.now.after(Duration::from_secs(1_800));
+    let end = world.now.saturating_add(Duration::from_secs(1_800));
     world.lose(move |sent| sent.at < end && (sent.from < C) != (sent.to < C));
     world.run(MINUTE);
     for (address, name) in [(C, D), (D, C)] {
@@ -103,9 +104,9 @@ fn halves_of_a_cluster_find_each_other_at_exchanged_addresses() {
     assert_eq!(live_counts(&world, [A, B, C, D]), [4; 4]);
 }
 
-/// `C` is back at the address of `B`, in a cluster where it does not know its former one.
+/// `C` returns at the address of `B`, in a new cluster and with no knowledge of its former one.
 #[test]
-fn a_member_that_only_one_side_knows_joins_both() {
+fn a_member_known_to_only_one_side_merges_both_clusters() {
     let mut world = cluster(Config::lan(), &[A, B, C, D]);
     [B, C].into_iter().for_each(|dead| world.kill(dead));
     world.run(MINUTE);
@@ -116,9 +117,9 @@ fn a_member_that_only_one_side_knows_joins_both() {
     assert_eq!(live_counts(&world, [A, B, D, E]), [4; 4]);
 }
 
-/// All have restarted with saved members, and none has its old address.
+/// All nodes have restarted with saved peers, and none has its old address.
 #[test]
-fn a_cluster_that_restarted_at_exchanged_addresses_is_one_again() {
+fn a_cluster_that_restarted_at_swapped_addresses_reconverges() {
     for (count, distance) in (3..9).flat_map(|count| (1..count).map(move |it| (count, it))) {
         let mut world = world(Config::lan());
         let names = 1..=count;

@@ -1,11 +1,11 @@
-//! Forges packets, and inspects sent ones.
+//! Functions that forge packets and inspect sent ones.
 
 use std::time::Duration;
 
 use swim_protocol::wire::{
     Ack, Header, Message, Nack, Packet, PacketWriter, Page, Ping, PingRequest,
 };
-use swim_protocol::wire::{DigestResult, Pull, Update};
+use swim_protocol::wire::{DigestComparison, Pull, Update};
 use swim_protocol::{
     Accuser, Accusers, GracePeriod, Incarnation, Instant, MemberState, NodeId, NodeInfo, Status,
 };
@@ -16,7 +16,7 @@ pub const C: u16 = 3;
 pub const D: u16 = 4;
 pub const E: u16 = 5;
 pub const F: u16 = 6;
-/// An unknown node.
+/// A node that is not in any member table.
 pub const UNKNOWN_NODE: u16 = 999;
 
 pub fn id(member: u16) -> NodeId {
@@ -28,13 +28,14 @@ pub fn at(incarnation: u32) -> Incarnation {
 }
 
 pub fn millis(from: Instant, to: Instant) -> u128 {
-    let passed = to.since(from);
+    let passed = to.saturating_duration_since(from);
     assert_eq!(passed.subsec_micros() % 1_000, 0, "{passed:?} is not whole milliseconds");
     passed.as_millis()
 }
 
-/// Whether two pings or requests belong to one probe: they differ in the two lowest bits only.
-pub fn is_one_probe(number: u32, other: u32) -> bool {
+/// Returns `true` if two pings or ping requests belong to the same probe, in which case their
+/// sequence numbers differ only in the two lowest bits.
+pub fn is_same_probe(number: u32, other: u32) -> bool {
     (number ^ other) < 4
 }
 
@@ -48,7 +49,7 @@ pub fn alive_with(member: u16, incarnation: u32, metadata: &[u8]) -> Update<'_, 
 }
 
 pub fn suspect(member: u16, incarnation: u32, accuser: u16) -> Update<'static, u16> {
-    let accusers = Accusers::one(Accuser::from(id(accuser)));
+    let accusers = Accusers::single(Accuser::from(id(accuser)));
     state(member, MemberState { incarnation: at(incarnation), status: Status::Suspect, accusers })
 }
 
@@ -60,22 +61,22 @@ pub fn left(member: u16, incarnation: u32) -> Update<'static, u16> {
     state(member, MemberState::new(at(incarnation), Status::Left))
 }
 
-/// A suspicion with these accusers.
+/// Returns a suspect update with the given accusers.
 pub fn accused(member: u16, incarnation: u32, accusers: &[u16]) -> Update<'static, u16> {
     let accusers = accusers_of(accusers);
     state(member, MemberState { incarnation: at(incarnation), status: Status::Suspect, accusers })
 }
 
-/// A death reported by these nodes.
-pub fn condemned(member: u16, incarnation: u32, judges: &[u16]) -> Update<'static, u16> {
-    let accusers = accusers_of(judges);
+/// Returns a dead update with the given reporters.
+pub fn reported_dead(member: u16, incarnation: u32, reporters: &[u16]) -> Update<'static, u16> {
+    let accusers = accusers_of(reporters);
     state(member, MemberState { incarnation: at(incarnation), status: Status::Dead, accusers })
 }
 
-/// A live member with a grace period.
+/// Returns an alive update that requests a grace period.
 pub fn with_grace_period(member: u16, incarnation: u32, wanted: Duration) -> Update<'static, u16> {
     let info = NodeInfo {
-        grace_period: GracePeriod::covering(wanted),
+        grace_period: GracePeriod::at_least(wanted),
         ..NodeInfo::new(at(incarnation), member, member)
     };
     Update::alive(id(member), info)
@@ -91,58 +92,58 @@ fn state(member: u16, state: MemberState) -> Update<'static, u16> {
     Update::state(id(member), state)
 }
 
-pub fn ping(number: u32, target: u16) -> Option<Message<u16>> {
-    Some(Message::Ping(Ping { number, target: id(target), known_state: None, digest: None }))
+pub fn ping(seq: u32, target: u16) -> Option<Message<u16>> {
+    Some(Message::Ping(Ping { seq, target: id(target), known_state: None, digest: None }))
 }
 
-pub fn ack(number: u32) -> Option<Message<u16>> {
+pub fn ack(seq: u32) -> Option<Message<u16>> {
     Some(Message::Ack(Ack {
-        number,
+        seq,
         unknown_node: false,
-        digest_result: DigestResult::NotCompared,
+        digest_result: DigestComparison::NotCompared,
     }))
 }
 
-pub fn nack(number: u32) -> Option<Message<u16>> {
-    Some(Message::Nack(Nack { number, port_unreachable: false }))
+pub fn nack(seq: u32) -> Option<Message<u16>> {
+    Some(Message::Nack(Nack { seq, port_unreachable: false }))
 }
 
-/// The nack of a relay that got port unreachable.
-pub fn port_unreachable(number: u32) -> Option<Message<u16>> {
-    Some(Message::Nack(Nack { number, port_unreachable: true }))
+/// Returns the nack of a relay that received a port unreachable message.
+pub fn port_unreachable(seq: u32) -> Option<Message<u16>> {
+    Some(Message::Nack(Nack { seq, port_unreachable: true }))
 }
 
-/// A request with a nack after `nack_after_ms`.
-pub fn request(number: u32, target: u16, nack_after_ms: u32) -> Option<Message<u16>> {
+/// Returns a ping request that asks for a nack after `nack_after_ms`.
+pub fn request(seq: u32, target: u16, nack_after_ms: u32) -> Option<Message<u16>> {
     let (target, address) = (id(target), target);
-    let request = PingRequest { number, target, address, known_state: None, nack_after_ms };
+    let request = PingRequest { seq, target, address, known_state: None, nack_after_ms };
     Some(Message::PingRequest(request))
 }
 
-pub fn last_page(number: u32) -> Option<Message<u16>> {
-    Some(Message::Page(Page { number, next: 0 }))
+pub fn last_page(seq: u32) -> Option<Message<u16>> {
+    Some(Message::Page(Page { seq, next: 0 }))
 }
 
-/// Writes a packet with this header.
+/// Encodes a packet with the given header, message and updates.
 pub fn forge(
     header: &Header,
     message: Option<Message<u16>>,
     updates: &[Update<'_, u16>],
 ) -> Vec<u8> {
     let mut buffer = vec![0; 65_507];
-    let mut writer = PacketWriter::new(&mut buffer, header).expect("room for a header");
-    assert!(message.is_none_or(|message| writer.message(&message)));
-    assert!(updates.iter().all(|update| writer.update(update)));
+    let mut writer = PacketWriter::new(&mut buffer, header).expect("space for a header");
+    assert!(message.is_none_or(|message| writer.write_message(&message)));
+    assert!(updates.iter().all(|update| writer.write_update(update)));
     let len = writer.finish();
     buffer.truncate(len);
     buffer
 }
 
-/// The same, padded to the maximum length of a datagram.
-pub fn forge_long(header: &Header, message: Option<Message<u16>>) -> Vec<u8> {
+/// Like `forge`, but pads the packet to the maximum datagram length.
+pub fn forge_padded(header: &Header, message: Option<Message<u16>>) -> Vec<u8> {
     let mut buffer = vec![0; 1_400];
-    let mut writer = PacketWriter::new(&mut buffer, header).expect("room for a header");
-    assert!(message.is_none_or(|message| writer.message(&message)));
+    let mut writer = PacketWriter::new(&mut buffer, header).expect("space for a header");
+    assert!(message.is_none_or(|message| writer.write_message(&message)));
     writer.pad(1_400);
     let len = writer.finish();
     buffer.truncate(len);
@@ -171,7 +172,7 @@ impl Sent {
         self.packet().updates().collect()
     }
 
-    /// The update about `member`, at most one.
+    /// Returns the update about `member`. A packet carries at most one.
     pub fn about(&self, member: u16) -> Option<Update<'_, u16>> {
         let updates = self.updates();
         let mut found = updates.into_iter().filter(|update| update.id == id(member));
@@ -222,7 +223,7 @@ impl Sent {
         })
     }
 
-    /// Whether it has no message.
+    /// Returns `true` if the packet carries no message.
     pub fn is_gossip(&self) -> bool {
         self.message().is_none()
     }

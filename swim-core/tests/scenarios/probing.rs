@@ -1,5 +1,4 @@
-//! Probes: their targets (R1), timeouts (R2) and stages (R3), and their results (R4,
-//! R5, R11).
+//! Probes: their targets (R1), timeouts (R2), stages (R3) and results (R4, R5, R11).
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -7,22 +6,23 @@ use std::time::Duration;
 use swim_protocol::{Config, Event, Identity, Incarnation, Status};
 
 use crate::harness::*;
-use crate::probes::*;
+use crate::probe_fixtures::*;
 
-/// The probe targets by period, from the first pings among `sent`.
+/// Returns the probe targets by period, taken from the first ping of each probe in `sent`.
 fn periods(sent: &[Sent]) -> BTreeMap<u16, Vec<u16>> {
     let mut periods: BTreeMap<u16, Vec<u16>> = BTreeMap::new();
-    for sent in sent.iter().filter(|sent| sent.ping().is_some_and(|ping| ping.number & 3 == 0)) {
+    for sent in sent.iter().filter(|sent| sent.ping().is_some_and(|ping| ping.seq & 3 == 0)) {
         periods.entry(sent.packet().header.period).or_default().push(sent.to);
     }
     periods.values_mut().for_each(|targets| targets.sort_unstable());
     periods
 }
 
-/// All periods except the first two and the last two, which can be incomplete.
-fn assert_everybody_once(sent: &[Sent], members: &[u16], periods_min: usize) {
+/// Asserts that each member is probed once per period. Skips the first two and last two periods,
+/// which can be incomplete.
+fn assert_each_probed_once(sent: &[Sent], members: &[u16], min_periods: usize) {
     let periods = periods(sent);
-    assert!(periods.len() >= periods_min + 4, "{} periods", periods.len());
+    assert!(periods.len() >= min_periods + 4, "{} periods", periods.len());
     let inner = periods.iter().skip(2).take(periods.len() - 4);
     inner.for_each(|(period, targets)| assert_eq!(targets, members, "period {period}"));
 }
@@ -35,17 +35,21 @@ fn every_member_is_probed_once_in_every_period() {
         let mut world = cluster(exact(), &members);
         world.run(60_000);
         let sent = world.sent();
-        assert_everybody_once(&sent, &members, 50);
+        assert_each_probed_once(&sent, &members, 50);
         for &member in &members {
             let pings = sent.iter().filter(|sent| sent.to == member && sent.ping().is_some());
             let times: Vec<_> = pings.map(|ping| ping.at).collect();
-            let longest = times.windows(2).map(|pair| pair[1].since(pair[0])).max().unwrap();
+            let longest = times
+                .windows(2)
+                .map(|pair| pair[1].saturating_duration_since(pair[0]))
+                .max()
+                .unwrap();
             assert!(longest < Duration::from_secs(2), "{member} waited {longest:?}");
         }
     }
 }
 
-/// R1: targets vary. Otherwise, the same few members would always probe each other.
+/// R1: targets must vary, or the same few members would always probe each other.
 #[test]
 fn no_node_always_probes_the_same_member() {
     let members = first(8);
@@ -61,7 +65,7 @@ fn no_node_always_probes_the_same_member() {
     }
 }
 
-/// R1: joins, leaves and crashes are soon part of the order.
+/// R1: the probe order quickly adapts to joins, leaves and crashes.
 #[test]
 fn the_rotation_survives_joins_leaves_and_crashes() {
     let mut members = first(9);
@@ -73,7 +77,7 @@ fn the_rotation_survives_joins_leaves_and_crashes() {
     world.run(3_000);
     world.sent();
     world.run(20_000);
-    assert_everybody_once(&world.sent(), &members, 15);
+    assert_each_probed_once(&world.sent(), &members, 15);
 
     world.act(B, |twin, now| twin.leave(now));
     members.retain(|&member| member != B);
@@ -81,7 +85,7 @@ fn the_rotation_survives_joins_leaves_and_crashes() {
     world.kill(B);
     world.sent();
     world.run(20_000);
-    assert_everybody_once(&world.sent(), &members, 15);
+    assert_each_probed_once(&world.sent(), &members, 15);
 
     world.kill(C);
     members.retain(|&member| member != C);
@@ -89,10 +93,10 @@ fn the_rotation_survives_joins_leaves_and_crashes() {
     assert_eq!(world.status(A, C), Some(Status::Dead));
     world.sent();
     world.run(20_000);
-    assert_everybody_once(&world.sent(), &members, 15);
+    assert_each_probed_once(&world.sent(), &members, 15);
 }
 
-/// R1: live members are probed while only some nodes know of a crash.
+/// R1: live members are still probed while only some nodes know of a crash.
 #[test]
 fn no_member_is_left_out_for_long_while_member_tables_differ() {
     let members = first(12);
@@ -126,23 +130,24 @@ fn a_restarted_node_adopts_the_period_of_the_others() {
     world.run(6_000);
     world.sent();
     world.run(20_000);
-    assert_everybody_once(&world.sent(), &members, 15);
+    assert_each_probed_once(&world.sent(), &members, 15);
 }
 
-/// `A` with its own `seed`, and seven others that answer.
-fn world_of_seed<const TABLE: usize>(seed: u16) -> World<TABLE, 32> {
+/// Creates `A` with a random seed selected by `seed`, and seven other members that ack pings.
+fn world_with_seed<const TABLE: usize>(seed: u16) -> World<TABLE, 32> {
     let mut world = World::empty(exact());
-    // Starting another process first changes the seed of the next one.
+    // Starting another process first changes the random seed of the next one.
     (0..seed).for_each(|_| world.start(100));
     world.kill(100);
     world.start(A);
-    others(7).into_iter().for_each(|member| world.puppet(member));
+    others(7).into_iter().for_each(|member| world.add_stub(member));
     world
 }
 
-/// The first pings of `A`, in a table with seven others and `more`.
+/// Returns the first `count` ping targets of `A`, whose table holds seven other members plus
+/// `more`.
 fn targets_of<const TABLE: usize>(seed: u16, more: &[u16], count: usize) -> Vec<u16> {
-    let mut world = world_of_seed::<TABLE>(seed);
+    let mut world = world_with_seed::<TABLE>(seed);
     world.introduce(A, &others(7));
     world.introduce(A, more);
     let mut targets = Vec::new();
@@ -152,7 +157,8 @@ fn targets_of<const TABLE: usize>(seed: u16, more: &[u16], count: usize) -> Vec<
     targets
 }
 
-/// R1: a full table has other members than the next one, so it cannot follow the order.
+/// R1: a partial view holds different members than other tables, so the node cannot follow the
+/// shared probe order.
 #[test]
 fn a_node_with_a_partial_view_probes_at_random() {
     let whole = [1, 2].map(|seed| targets_of::<8>(seed, &[], 70));
@@ -168,9 +174,9 @@ fn a_node_with_a_partial_view_probes_at_random() {
     }
 }
 
-/// The number of periods in both worlds in this time, and in how many of them `A` probed the same
-/// member in both.
-fn periods_alike<const TABLE: usize>(
+/// Runs both worlds for `seconds`. Returns the number of periods that they have in common, and the
+/// number of those in which `A` probed the same member in both.
+fn count_matching_periods<const TABLE: usize>(
     worlds: &mut [World<TABLE, 32>; 2],
     seconds: u64,
 ) -> (usize, usize) {
@@ -183,27 +189,27 @@ fn periods_alike<const TABLE: usize>(
     (common().count(), common().filter(|(targets, others)| targets == others).count())
 }
 
-/// R1: until there is room again, and the table is complete.
+/// R1: a node probes at random only until its table has space again and is complete.
 #[test]
 fn a_node_follows_the_probe_order_once_its_table_is_complete() {
     let mut worlds = [1, 2].map(|seed| {
-        let mut world = world_of_seed::<8>(seed);
+        let mut world = world_with_seed::<8>(seed);
         world.introduce(A, &others(8));
         assert_eq!(world.stats(A).table_full, 1);
         world
     });
-    let (common, alike) = periods_alike(&mut worlds, 60);
+    let (common, alike) = count_matching_periods(&mut worlds, 60);
     assert!(common > 55 && alike < 30, "by chance while it is full: {alike} of {common}");
     for world in &mut worlds {
         world.gossip(A, &[left(B, 0), left(C, 0), left(D, 0)]);
         world.run(605_000);
         assert_eq!(world.status(A, B), None, "its tombstone is gone");
     }
-    let (common, alike) = periods_alike(&mut worlds, 60);
+    let (common, alike) = count_matching_periods(&mut worlds, 60);
     assert!(common > 55 && alike == common, "by the period alone: {alike} of {common}");
 }
 
-/// The answer timeout of `A` after four answers with a round trip of `rtt` milliseconds.
+/// Returns the probe timeout of `A` after four acks with an RTT of `rtt` milliseconds.
 fn timeout_after(rtt: u64) -> u128 {
     let config = Config {
         probe_interval: Duration::from_secs(60),
@@ -215,7 +221,7 @@ fn timeout_after(rtt: u64) -> u128 {
         let ping = next_probe(&mut world);
         world.gossip(A, &[]);
         world.run(rtt);
-        world.tell(A, ping.to, ack(ping.ping().unwrap().number), &[]).unwrap();
+        world.inject(A, ping.to, ack(ping.ping().unwrap().seq), &[]).unwrap();
     }
     let ping = next_probe(&mut world);
     let request = world.next(|sent| sent.request().is_some());
@@ -224,22 +230,22 @@ fn timeout_after(rtt: u64) -> u128 {
 
 /// R2
 #[test]
-fn the_timeout_is_a_little_longer_than_the_path_within_its_range() {
+fn the_timeout_slightly_exceeds_the_rtt_within_its_limits() {
     for (rtt, timeout) in [(0, 200), (80, 200), (160, 280), (800, 1_000), (8_000, 3_000)] {
         assert_eq!(timeout_after(rtt), timeout, "{rtt}");
     }
 }
 
-/// R2: an answer to the second ping is not matched with the first one.
+/// R2: an ack to the second ping is not matched with the first ping.
 #[test]
-fn the_round_trip_is_measured_for_each_ping() {
+fn the_rtt_is_measured_for_each_ping() {
     let mut world = alone_with(exact(), &[B, C, D]);
     let first = next_probe(&mut world);
     world.next(|sent| sent.to == first.to && sent.ping().is_some());
     world.run(160);
-    let second = first.ping().unwrap().number | 1;
-    world.tell(A, first.to, ack(second), &[]).unwrap();
-    let of = |member| world.node(A).round_trip(id(member));
+    let second = first.ping().unwrap().seq | 1;
+    world.inject(A, first.to, ack(second), &[]).unwrap();
+    let of = |member| world.node(A).rtt(id(member));
     assert_eq!(of(first.to), Some(Duration::from_millis(160)));
     assert_eq!([B, C, D].map(of), [of(first.to); 3], "all are in one subnet");
     assert_eq!(of(UNKNOWN_NODE), None);
@@ -251,14 +257,14 @@ fn each_of_three_probe_stages_uses_three_new_relays() {
     let mut world = alone_with(exact(), &others(12));
     let first = next_probe(&mut world);
     world.run(1_400);
-    let number = first.ping().unwrap().number;
+    let number = first.ping().unwrap().seq;
     let sent = world.sent();
-    let pings = sent.iter().filter(|s| s.ping().is_some_and(|ping| ping.number & !3 == number));
+    let pings = sent.iter().filter(|s| s.ping().is_some_and(|ping| ping.seq & !3 == number));
     let pings: Vec<_> = pings.map(|s| (millis(first.at, s.at), s.to)).collect();
     assert_eq!(pings, [0, 200, 600, 1_000].map(|at| (at, first.to)));
     let requests: Vec<_> = sent
         .iter()
-        .filter(|s| s.request().is_some_and(|request| request.number & !3 == number))
+        .filter(|s| s.request().is_some_and(|request| request.seq & !3 == number))
         .collect();
     let times: Vec<_> = requests.iter().map(|s| millis(first.at, s.at)).collect();
     assert_eq!(times, [200, 200, 200, 600, 600, 600, 1_000, 1_000, 1_000]);
@@ -286,9 +292,9 @@ fn the_next_stage_starts_when_all_relays_have_sent_a_nack() {
     assert_eq!(millis(ping.at, world.now), 200, "a suspicion without a wait");
 }
 
-/// R3: a single silent relay is waited for.
+/// R3: the prober waits for a single silent relay.
 #[test]
-fn one_silent_relay_is_waited_for_twice_the_timeout() {
+fn the_prober_waits_twice_the_timeout_for_one_silent_relay() {
     let mut world = alone_with(exact(), &others(12));
     let ping = next_probe(&mut world);
     let requests = next_stage(&mut world);
@@ -302,29 +308,29 @@ fn one_silent_relay_is_waited_for_twice_the_timeout() {
 
 /// R3
 #[test]
-fn an_ack_of_any_stage_ends_the_probe() {
+fn an_ack_in_any_stage_completes_the_probe() {
     for stage in 0..=3 {
         let mut world = alone_with(exact(), &others(12));
         let ping = next_probe(&mut world);
         world.run([0, 300, 700, 1_300][stage]);
-        let number = ping.ping().unwrap().number | stage as u32;
-        world.tell(A, ping.to, ack(number), &[]).unwrap();
+        let number = ping.ping().unwrap().seq | stage as u32;
+        world.inject(A, ping.to, ack(number), &[]).unwrap();
         world.sent();
         world.run(600);
-        let late = |sent: &Sent| sent.request().is_some_and(|r| r.number & !3 == number & !3);
+        let late = |sent: &Sent| sent.request().is_some_and(|r| r.seq & !3 == number & !3);
         assert!(!world.sent().iter().any(late), "stage {stage}");
         assert_eq!(world.stats(A).probes_acked, 1);
         assert_eq!((world.status(A, ping.to), world.events(A)), (Some(Status::Alive), vec![]));
     }
 }
 
-/// R3: the relay. Its own timeout is 200 ms.
+/// R3 from the relay's side. The relay's own timeout is 200 ms.
 #[test]
 fn a_relay_pings_twice_and_nacks_at_its_own_timeout_or_later() {
     for (wanted, nacks) in [(100, Some(200)), (200, Some(200)), (400, Some(400)), (0, None)] {
         let mut world = alone_with(idle(), &[B, C]);
         let start = world.now;
-        world.tell(A, B, request(77, C, wanted), &[]).unwrap();
+        world.inject(A, B, request(77, C, wanted), &[]).unwrap();
         world.run(2_000);
         let sent = world.sent();
         let pings = sent.iter().filter(|sent| sent.to == C && sent.ping().is_some());
@@ -334,20 +340,20 @@ fn a_relay_pings_twice_and_nacks_at_its_own_timeout_or_later() {
         assert_eq!(nack.map(|sent| millis(start, sent.at)), nacks);
         if let Some(sent) = nack {
             let nack = sent.nack().unwrap();
-            assert_eq!((sent.to, nack.number, nack.port_unreachable), (B, 77, false));
+            assert_eq!((sent.to, nack.seq, nack.port_unreachable), (B, 77, false));
         }
     }
 }
 
-/// R3: the first and the second ping have the same number, so both can be answered.
+/// R3: the first and second pings share a sequence number, so an ack to either counts.
 #[test]
-fn a_relay_that_was_answered_pings_no_second_time() {
+fn a_relay_that_receives_an_ack_sends_no_second_ping() {
     let mut world = alone_with(idle(), &[B, C]);
-    world.tell(A, B, request(77, C, 200), &[]).unwrap();
-    let number = world.sent().pop().unwrap().ping().unwrap().number;
+    world.inject(A, B, request(77, C, 200), &[]).unwrap();
+    let number = world.sent().pop().unwrap().ping().unwrap().seq;
     world.run(50);
-    world.tell(A, C, ack(number), &[]).unwrap();
-    assert_eq!(world.sent().pop().unwrap().ack().unwrap().number, 77);
+    world.inject(A, C, ack(number), &[]).unwrap();
+    assert_eq!(world.sent().pop().unwrap().ack().unwrap().seq, 77);
     world.run(2_000);
     assert_eq!(world.sent().len(), 0);
 }
@@ -360,34 +366,35 @@ fn without_a_nack_no_member_is_suspected_and_local_health_gets_worse() {
     world.run(1_400);
     let stats = world.stats(A);
     assert_eq!(
-        (stats.probes_failed, stats.accusations_withheld, stats.suspicions_raised),
+        (stats.probes_failed, stats.suspicions_withheld, stats.suspicions_raised),
         (1, 1, 0)
     );
     assert_eq!((world.node(A).health_score(), world.events(A)), (1, vec![]));
 }
 
-/// R4: never, as long as a member sends packets, and health does not get worse than 8. The
-/// event repeats every five minutes.
+/// R4: as long as some member sends packets, the node never suspects anyone, and its health score
+/// is capped at 8. The event repeats every five minutes.
 #[test]
-fn a_node_that_receives_no_answers_suspects_no_member() {
+fn a_node_that_receives_no_responses_suspects_no_member() {
     let mut world = alone_with(exact(), &others(12));
-    world.murmur();
+    world.start_keepalives();
     world.run(600_000);
-    assert_eq!(world.events(A), [Event::NoWitness; 2]);
+    assert_eq!(world.events(A), [Event::AllProbesFailing; 2]);
     assert_eq!((world.stats(A).suspected, world.node(A).health_score()), (0, 8));
 }
 
-/// R4: without relays, there are no nacks.
+/// R4: without relays, there can be no nacks.
 #[test]
 fn without_relays_the_prober_alone_can_suspect() {
     let mut world = alone_with(exact(), &[B]);
     let ping = next_probe(&mut world);
     let suspected = world.until(A, Event::MemberSuspected(id(B)));
     assert_eq!(millis(ping.at, suspected), 800, "four pings");
-    assert_eq!((world.node(A).health_score(), world.stats(A).accusations_withheld), (0, 0));
+    assert_eq!((world.node(A).health_score(), world.stats(A).suspicions_withheld), (0, 0));
 }
 
-/// R4: each probe without a nack lowers health by one point, and each success raises it.
+/// R4: each failed probe without a nack worsens local health by one point, and each successful
+/// probe improves it.
 #[test]
 fn nacks_keep_local_health_and_acks_improve_it() {
     let mut world = alone_with(exact(), &others(12));
@@ -401,7 +408,7 @@ fn nacks_keep_local_health_and_acks_improve_it() {
     next_probe(&mut world);
     world.run(1_400);
     assert_eq!(world.node(A).health_score(), 1);
-    others(12).into_iter().for_each(|member| world.puppet(member));
+    others(12).into_iter().for_each(|member| world.add_stub(member));
     next_probe(&mut world);
     world.run(0);
     assert_eq!(world.node(A).health_score(), 0);
@@ -422,14 +429,15 @@ fn the_first_three_nacks_count_as_accusers() {
         }
         world.until(A, Event::MemberSuspected(id(ping.to)));
         accusers.truncate(4);
-        let told = world.ask(A);
+        let told = world.poll_gossip(A);
         let accusation = told.about(ping.to).expect("the accusation");
         assert_eq!(accusation.state.status, Status::Suspect);
         assert_eq!(accusation.state.accusers, accusers_of(&accusers), "{nacks} nacks");
     }
 }
 
-/// R5 with R3 and R6. Real relays need 200 ms each: two stages with relays, and one without.
+/// R5 with R3 and R6. With real relays, each stage takes 200 ms: two stages with relays and one
+/// without.
 #[test]
 fn a_crash_is_declared_one_minimum_suspicion_after_the_failed_probe() {
     let mut world = cluster(exact(), &first(6));
@@ -447,8 +455,8 @@ fn a_crash_is_declared_one_minimum_suspicion_after_the_failed_probe() {
     }
 }
 
-/// A probe of `A` whose target's port is unreachable: the target, and the requests that are sent to
-/// relays at once.
+/// Starts a probe by `A` whose target's port is unreachable. Returns the target and the ping
+/// requests that are immediately sent to relays.
 fn unreachable_probe(world: &mut World) -> (u16, Vec<Sent>) {
     let ping = next_probe(world);
     world.unreachable(A, ping.to);
@@ -457,9 +465,9 @@ fn unreachable_probe(world: &mut World) -> (u16, Vec<Sent>) {
     (ping.to, requests)
 }
 
-/// R11: relays whose processes have ended as well cannot confirm it.
+/// R11: relays whose processes have also exited cannot confirm the death.
 #[test]
-fn members_that_end_together_are_dead_at_once() {
+fn members_that_exit_together_are_dead_at_once() {
     let mut world = alone_with(exact(), &[B, C, D]);
     let (target, requests) = unreachable_probe(&mut world);
     world.unreachable(A, target);
@@ -478,7 +486,7 @@ fn members_that_end_together_are_dead_at_once() {
 }
 
 fn nack_port_unreachable(world: &mut World, request: &Sent) {
-    world.tell(A, request.to, port_unreachable(request.request().unwrap().number), &[]).unwrap();
+    world.inject(A, request.to, port_unreachable(request.request().unwrap().seq), &[]).unwrap();
 }
 
 /// R11
@@ -491,29 +499,29 @@ fn a_member_whose_port_is_unreachable_for_three_nodes_is_dead_at_once() {
     assert_eq!(world.status(A, target), Some(Status::Alive), "the second ping is on its way");
     world.unreachable(A, target);
     assert_eq!(world.events(A), [Event::MemberDead(id(target))]);
-    let told = world.ask(A);
+    let told = world.poll_gossip(A);
     let verdict = told.about(target).expect("the verdict");
     let judges = accusers_of(&[A, requests[0].to, requests[1].to]);
     assert_eq!((verdict.state.status, verdict.state.accusers), (Status::Dead, judges));
     assert_eq!((world.stats(A).deaths_declared, world.stats(A).port_unreachable_received), (1, 2));
 }
 
-/// R11: the port of a restarting process is unreachable for a moment. One message at the prober is
+/// R11: the port of a restarting process is briefly unreachable, so one message at the prober is
 /// not enough, whatever the relays report.
 #[test]
-fn one_port_unreachable_message_is_no_death() {
+fn one_port_unreachable_message_causes_no_death() {
     let mut world = alone_with(exact(), &others(12));
     let (target, requests) = unreachable_probe(&mut world);
     requests.iter().for_each(|request| nack_port_unreachable(&mut world, request));
     assert_eq!(world.status(A, target), Some(Status::Alive));
     let requests = next_stage(&mut world);
-    let number = requests[0].request().unwrap().number;
-    world.tell(A, target, ack(number), &[]).unwrap();
+    let number = requests[0].request().unwrap().seq;
+    world.inject(A, target, ack(number), &[]).unwrap();
     world.run(500);
     assert_eq!((world.status(A, target), world.stats(A).suspected), (Some(Status::Alive), 0));
 }
 
-/// R11: this node alone, or with one relay.
+/// R11: reports from the prober alone, or from the prober and one relay, are not enough.
 #[test]
 fn a_member_whose_port_is_unreachable_for_two_nodes_is_not_dead_at_once() {
     for agreeing in [0, 1] {
@@ -528,9 +536,9 @@ fn a_member_whose_port_is_unreachable_for_two_nodes_is_not_dead_at_once() {
     }
 }
 
-/// R11: relays alone are not enough.
+/// R11: reports from relays alone are not enough.
 #[test]
-fn port_unreachable_reports_of_relays_need_one_of_the_prober_itself() {
+fn port_unreachable_reports_from_relays_count_only_if_the_prober_got_one_too() {
     let mut world = alone_with(exact(), &others(12));
     let ping = next_probe(&mut world);
     for _ in 0..3 {
@@ -542,20 +550,22 @@ fn port_unreachable_reports_of_relays_need_one_of_the_prober_itself() {
     assert_eq!(world.stats(A).deaths_declared, 0);
 }
 
-/// R11: the relay.
+/// R11 from the relay's side.
 #[test]
 fn a_relay_forwards_port_unreachable_at_once() {
     let mut world = alone_with(idle(), &[B, C, D]);
-    world.tell(A, B, request(77, C, 200), &[]).unwrap();
-    world.tell(A, D, request(78, C, 200), &[]).unwrap();
+    world.inject(A, B, request(77, C, 200), &[]).unwrap();
+    world.inject(A, D, request(78, C, 200), &[]).unwrap();
     world.sent();
     world.unreachable(A, C);
-    let answers: Vec<_> = world.sent().iter().map(|s| (s.to, s.nack().unwrap())).collect();
-    assert_eq!(answers.len(), 2);
+    let nacks: Vec<_> = world.sent().iter().map(|s| (s.to, s.nack().unwrap())).collect();
+    assert_eq!(nacks.len(), 2);
     for (asker, number) in [(B, 77), (D, 78)] {
-        assert!(answers.iter().any(|(to, nack)| {
-            (*to, nack.number, nack.port_unreachable) == (asker, number, true)
-        }));
+        assert!(
+            nacks.iter().any(|(to, nack)| {
+                (*to, nack.seq, nack.port_unreachable) == (asker, number, true)
+            })
+        );
     }
     world.run(2_000);
     assert_eq!(world.sent().len(), 0, "no second ping and no second nack");
@@ -565,8 +575,8 @@ fn a_relay_forwards_port_unreachable_at_once() {
     );
 }
 
-/// R11 in a cluster: no time passes between the first probe and the death, and the other members
-/// accept it.
+/// R11 in a cluster: the death is declared without delay after the first probe, and the other
+/// members accept it.
 #[test]
 fn a_dead_process_on_a_live_host_is_detected_at_once() {
     for count in [2, 3, 4, 8] {
@@ -574,7 +584,7 @@ fn a_dead_process_on_a_live_host_is_detected_at_once() {
         world.run(10_000);
         first(count).into_iter().for_each(|member| drop(world.events(member)));
         world.kill(B);
-        world.refuse(B);
+        world.close_port(B);
         let ping = world.next(|sent| sent.to == B && sent.ping().is_some());
         let died = world.until(ping.from, Event::MemberDead(id(B)));
         assert_eq!(millis(ping.at, died), 0, "{count} members");
@@ -591,7 +601,7 @@ fn a_process_that_restarts_between_two_probes_is_not_declared_dead() {
     let mut world = cluster(exact(), &first(4));
     world.run(10_000);
     world.kill(B);
-    world.refuse(B);
+    world.close_port(B);
     let again = Identity { incarnation: Incarnation::new(1), ..Identity::new(id(B), B) };
     let ping = world.next(|sent| sent.to == B && sent.ping().is_some());
     world.intercept();

@@ -1,31 +1,33 @@
-//! Members that restarted, moved or refuted: earlier results about them no longer count.
+//! Checks that earlier probe results no longer count once a member has restarted, moved or refuted.
 
 use swim_protocol::wire::Update;
 use swim_protocol::{NodeInfo, Status};
 
 use crate::harness::*;
-use crate::probes::*;
+use crate::probe_fixtures::*;
 
 /// The new address of a restarted member.
 const NEW_PORT: u16 = 50;
 
-/// Restarts `member` with its next incarnation, or without any state.
+/// Returns the alive update of a new process of `member`.
 fn restarted(member: u16, address: u16, incarnation: u32) -> Update<'static, u16> {
     let info = NodeInfo { generation: 500, address, ..alive(member, incarnation).info.unwrap() };
     Update::alive(id(member), info)
 }
 
-/// The processes that can follow `member` at incarnation 0: on the same port and on another one.
-fn next_lives(member: u16) -> [Update<'static, u16>; 4] {
+/// Returns the updates of all processes that can succeed `member` at incarnation 0: on the same or
+/// another port, and with the next incarnation or without saved state.
+fn successors(member: u16) -> [Update<'static, u16>; 4] {
     [(member, 0), (member, 1), (NEW_PORT, 0), (NEW_PORT, 1)]
         .map(|(address, incarnation)| restarted(member, address, incarnation))
 }
 
 fn nack_port_unreachable(world: &mut World, request: &Sent) {
-    world.tell(A, request.to, port_unreachable(request.request().unwrap().number), &[]).unwrap();
+    world.inject(A, request.to, port_unreachable(request.request().unwrap().seq), &[]).unwrap();
 }
 
-/// R11: the prober learns of the new process while relays get port unreachable for the old one.
+/// R11: the prober learns of the new process while relays receive port unreachable messages for the
+/// old one.
 #[test]
 fn port_unreachable_messages_about_a_former_process_do_not_count_for_the_current_one() {
     for (life, heard_after) in (0..4).flat_map(|life| (0..3).map(move |after| (life, after))) {
@@ -35,7 +37,7 @@ fn port_unreachable_messages_about_a_former_process_do_not_count_for_the_current
         let requests = next_stage(&mut world);
         for (errors, request) in requests.iter().take(3).enumerate() {
             if errors == heard_after {
-                world.gossip(A, &[next_lives(target)[life]]);
+                world.gossip(A, &[successors(target)[life]]);
             }
             match errors {
                 0 => world.unreachable(A, target),
@@ -47,14 +49,14 @@ fn port_unreachable_messages_about_a_former_process_do_not_count_for_the_current
     }
 }
 
-/// R3: a failed probe counts for the process with which it started.
+/// R3: a failed probe only counts against the process that it started with.
 #[test]
 fn a_probe_of_a_former_process_is_dropped_and_the_current_one_is_probed() {
     for (life, stage) in (0..4).flat_map(|life| (0..3).map(move |stage| (life, stage))) {
         let mut world = alone_with(exact(), &others(12));
         let first = next_probe(&mut world);
         let target = first.to;
-        let next = next_lives(target)[life];
+        let next = successors(target)[life];
         for number in 0..=stage {
             let requests = next_stage(&mut world);
             if number == stage {
@@ -64,42 +66,42 @@ fn a_probe_of_a_former_process_is_dropped_and_the_current_one_is_probed() {
         }
         let address = next.info.unwrap().address;
         let anew = world.next(|sent| sent.to == address && sent.ping().is_some());
-        let number = anew.ping().unwrap().number;
-        assert!(!is_one_probe(number, first.ping().unwrap().number), "a probe of its own");
+        let number = anew.ping().unwrap().seq;
+        assert!(!is_same_probe(number, first.ping().unwrap().seq), "a probe of its own");
         assert_eq!(millis(first.at, anew.at), 200, "life {life}, stage {stage}: at once");
-        world.tell(A, target, ack(number), &[]).unwrap();
+        world.inject(A, target, ack(number), &[]).unwrap();
         world.run(700);
         assert_eq!(world.stats(A).suspected, 0, "life {life}, stage {stage}");
         assert_eq!(world.status(A, target), Some(Status::Alive), "life {life}, stage {stage}");
     }
 }
 
-/// R8: a relay has reached the former process, and the current one is suspect.
+/// R8: a relay reached the former process, while the current one is suspect.
 #[test]
-fn an_answer_of_a_former_process_does_not_extend_the_suspicion_of_the_current_one() {
+fn an_ack_from_a_former_process_does_not_extend_the_suspicion_of_the_current_one() {
     for (life, suspicions_extended) in [(None, 1), (Some(1), 0), (Some(3), 0)] {
         let mut world = alone_with(exact(), &others(12));
         let target = next_probe(&mut world).to;
         let requests = next_stage(&mut world);
         if let Some(life) = life {
-            world.gossip(A, &[next_lives(target)[life]]);
+            world.gossip(A, &[successors(target)[life]]);
         }
         let incarnation = world.known(A, target).unwrap().1;
         let accuser = requests[1].to;
         world.gossip(A, &[suspect(target, incarnation, accuser)]);
-        let number = requests[0].request().unwrap().number;
-        world.tell(A, requests[0].to, ack(number), &[]).unwrap();
+        let number = requests[0].request().unwrap().seq;
+        world.inject(A, requests[0].to, ack(number), &[]).unwrap();
         assert_eq!(world.stats(A).suspicions_extended, suspicions_extended, "{life:?}");
     }
 }
 
-/// Incarnations wrap around, so forged updates can leave a member alive at another incarnation than
-/// its record. An invented member must still be detected as dead.
+/// Incarnations wrap around, so forged updates can leave a member alive at an incarnation that
+/// differs from its record's. A fake member must still be detected as dead.
 #[test]
 fn a_member_that_is_alive_at_another_incarnation_than_its_record_can_be_suspected() {
     let mut world = alone_with(exact(), &others(12));
     for words in [left(B, 0x6000_0000), alive(B, 0x9000_0000)] {
-        world.tell(A, B, None, &[words]).unwrap();
+        world.inject(A, B, None, &[words]).unwrap();
     }
     assert_eq!(world.known(A, B), Some((Status::Alive, 0x9000_0000)));
     loop {
@@ -107,7 +109,7 @@ fn a_member_that_is_alive_at_another_incarnation_than_its_record_can_be_suspecte
         if probe.to == B {
             break;
         }
-        world.tell(A, probe.to, ack(probe.ping().unwrap().number), &[]).unwrap();
+        world.inject(A, probe.to, ack(probe.ping().unwrap().seq), &[]).unwrap();
     }
     for _ in 0..3 {
         let requests = next_stage(&mut world);

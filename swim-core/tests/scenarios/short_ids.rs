@@ -1,4 +1,4 @@
-//! Members whose ids have different lengths on the wire.
+//! Members whose IDs have different lengths on the wire.
 
 use core::time::Duration;
 
@@ -6,7 +6,8 @@ use swim_protocol::storage::Growable;
 use swim_protocol::{Config, Identity, Instant, NodeId, Status};
 use swim_test_node::TestNode;
 
-/// The ack to an unverified address is no longer than the ping, and the leaver has the longer id.
+/// An ack to an unverified address is no larger than the ping, and the leaving member has the
+/// longer ID.
 #[test]
 fn a_prober_with_a_short_id_learns_of_a_leave_from_the_ack() {
     let mut now = Instant::ZERO;
@@ -17,7 +18,7 @@ fn a_prober_with_a_short_id_learns_of_a_leave_from_the_ack() {
     prober.join(2, now).unwrap();
     let mut buffer = [0; 1_400];
     for step in 0..300 {
-        now = now.after(Duration::from_millis(100));
+        now = now.saturating_add(Duration::from_millis(100));
         if step == 200 {
             leaver.leave(now);
         }

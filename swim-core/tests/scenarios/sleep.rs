@@ -1,22 +1,22 @@
-//! Planned sleep: a member that announces its sleep is not suspected during this time.
+//! Planned sleep: a member that announces a sleep is not suspected while it lasts.
 
 use std::time::Duration;
 
-use swim_protocol::wire::{KnownState, Message, PingRequest};
-use swim_protocol::{Config, Event, Identity, Instant, Lifecycle, SLEEP_MAX, SleepError, Status};
+use swim_protocol::wire::{KnownTargetState, Message, PingRequest};
+use swim_protocol::{Config, Event, Identity, Instant, Lifecycle, MAX_SLEEP, SleepError, Status};
 
 use crate::harness::*;
-use crate::probes::*;
+use crate::probe_fixtures::*;
 
-const NAP: Duration = Duration::from_secs(30);
+const SLEEP_TIME: Duration = Duration::from_secs(30);
 
-/// Five nodes, of which `A` has just started a sleep of 30 s. Returns the world and the end of the
-/// sleep.
-fn napping() -> (World, Instant) {
+/// Creates five nodes, where `A` has just started a 30 s sleep. Returns the world and the wake
+/// time.
+fn cluster_with_sleeper() -> (World, Instant) {
     let mut world = cluster(exact(), &[A, B, C, D, E]);
     world.run(2_000);
-    world.act(A, |twin, now| twin.sleep(NAP, now)).expect("awake, and not for too long");
-    let until = world.now.after(NAP);
+    world.act(A, |twin, now| twin.sleep(SLEEP_TIME, now)).expect("awake, and not for too long");
+    let until = world.now.saturating_add(SLEEP_TIME);
     world.until(A, Event::Asleep);
     world.run(500);
     for member in [A, B, C, D, E] {
@@ -26,9 +26,9 @@ fn napping() -> (World, Instant) {
     (world, until)
 }
 
-/// The end of the tolerance for the sleep of `A`.
-fn overdue(world: &World, until: Instant) -> Instant {
-    until.after(world.config.sleep_margin())
+/// Returns the time at which the margin after the sleep of `A` expires.
+fn margin_deadline(world: &World, until: Instant) -> Instant {
+    until.saturating_add(world.config.sleep_margin())
 }
 
 fn asleep(world: &World, node: u16, member: u16) -> Option<bool> {
@@ -42,14 +42,14 @@ fn pings(world: &mut World, target: u16) -> usize {
 
 #[test]
 fn a_member_that_wakes_in_time_is_not_probed_and_not_suspected() {
-    let (mut world, until) = napping();
+    let (mut world, until) = cluster_with_sleeper();
     for node in [B, C, D, E] {
         assert_eq!(
             (asleep(&world, node, A), world.status(node, A)),
             (Some(true), Some(Status::Alive))
         );
     }
-    let left = until.since(world.now).as_millis() as u64;
+    let left = until.saturating_duration_since(world.now).as_millis() as u64;
     world.pause(A, left);
     assert!(world.sent().iter().all(|sent| sent.to != A && sent.from != A), "silence both ways");
     world.act(A, |twin, now| twin.handle_timeout(now));
@@ -67,59 +67,62 @@ fn a_member_that_wakes_in_time_is_not_probed_and_not_suspected() {
 
 #[test]
 fn a_member_that_dies_asleep_is_declared_dead_within_the_bound() {
-    let (mut world, until) = napping();
+    let (mut world, until) = cluster_with_sleeper();
     world.kill(A);
-    let overdue = overdue(&world, until);
-    world.run_to(overdue);
+    let margin_deadline = margin_deadline(&world, until);
+    world.run_to(margin_deadline);
     for node in [B, C, D, E] {
         assert!(!world.events(node).contains(&Event::MemberSuspected(id(A))));
     }
     let ends = [B, C, D, E].map(|node| world.until(node, Event::MemberDead(id(A))));
-    let latest = ends.into_iter().max().expect("four of them").since(overdue);
-    // One period of all four, the minimum suspicion, and the pings before a death.
+    let latest =
+        ends.into_iter().max().expect("four of them").saturating_duration_since(margin_deadline);
+    // The bound is one probe round of all four members, the minimum suspicion timeout, and the
+    // verification pings.
     assert!(latest < Duration::from_secs(10), "{latest:?}");
 }
 
 #[test]
 fn gossip_carries_the_remaining_time_of_a_sleep() {
-    let (mut world, until) = napping();
+    let (mut world, until) = cluster_with_sleeper();
     world.kill(A);
-    let most = until.before(Duration::from_secs(10));
+    let most = until.saturating_sub(Duration::from_secs(10));
     world.run_to(most);
     world.start(F);
     world.join(F, B);
     world.until(F, Event::MemberJoined(id(A)));
     assert_eq!(asleep(&world, F, A), Some(true));
-    let due = overdue(&world, until).after(Duration::from_millis(300));
+    let due = margin_deadline(&world, until).saturating_add(Duration::from_millis(300));
     world.run_to(due);
     assert_eq!(asleep(&world, F, A), Some(false), "the same end as at the others");
 }
 
 #[test]
-fn a_sleeping_node_answers_and_sends_nothing_else() {
-    let (mut world, until) = napping();
+fn a_sleeping_node_only_sends_responses() {
+    let (mut world, until) = cluster_with_sleeper();
     let before = world.stats(A).packets_sent;
-    world.run_to(until.before(Duration::from_secs(1)));
+    world.run_to(until.saturating_sub(Duration::from_secs(1)));
     assert_eq!(world.stats(A).packets_sent, before);
     let due = world.node(A).poll_timeout();
     assert_eq!(due, Some(until));
-    assert!(world.ask(A).ack().is_some());
+    assert!(world.poll_gossip(A).ack().is_some());
     assert_eq!((world.node(A).poll_timeout(), asleep(&world, B, A)), (Some(until), Some(true)));
 }
 
 #[test]
-fn a_sleep_is_accepted_up_to_the_receiver_s_maximum() {
+fn a_sleep_is_accepted_up_to_the_receivers_maximum() {
     let mut world =
         alone_with(Config { probe_interval: Duration::from_secs(600), ..exact() }, &[B]);
-    [B, C].iter().for_each(|&member| world.puppet(member));
-    world.gossip(A, &[alive(C, 1).asleep(SLEEP_MAX * 2)]);
+    [B, C].iter().for_each(|&member| world.add_stub(member));
+    world.gossip(A, &[alive(C, 1).asleep(MAX_SLEEP * 2)]);
     assert_eq!((world.stats(A).sleeps_received, asleep(&world, A, C)), (1, Some(true)));
-    let overdue = world.now.after(SLEEP_MAX).after(world.config.sleep_margin());
-    world.run_to(overdue.before(Duration::from_millis(1)));
+    let margin_deadline =
+        world.now.saturating_add(MAX_SLEEP).saturating_add(world.config.sleep_margin());
+    world.run_to(margin_deadline.saturating_sub(Duration::from_millis(1)));
     assert_eq!(asleep(&world, A, C), Some(true));
     world.run(1_000);
     assert_eq!(asleep(&world, A, C), Some(false));
-    world.gossip(A, &[alive(C, 1).asleep(NAP)]);
+    world.gossip(A, &[alive(C, 1).asleep(SLEEP_TIME)]);
     assert_eq!(asleep(&world, A, C), Some(false), "a repeated update is not another sleep");
 }
 
@@ -127,7 +130,7 @@ fn a_sleep_is_accepted_up_to_the_receiver_s_maximum() {
 fn an_update_at_a_later_incarnation_ends_a_sleep() {
     for (later, status) in [(alive(C, 2), Status::Alive), (suspect(C, 1, B), Status::Suspect)] {
         let mut world = alone_with(exact(), &[B]);
-        world.gossip(A, &[alive(C, 1).asleep(NAP)]);
+        world.gossip(A, &[alive(C, 1).asleep(SLEEP_TIME)]);
         world.gossip(A, &[suspect(C, 0, B)]);
         assert_eq!((asleep(&world, A, C), world.status(A, C)), (Some(true), Some(Status::Alive)));
         world.gossip(A, &[later]);
@@ -137,7 +140,7 @@ fn an_update_at_a_later_incarnation_ends_a_sleep() {
 
 #[test]
 fn wake_ends_a_sleep_early() {
-    let (mut world, _) = napping();
+    let (mut world, _) = cluster_with_sleeper();
     world.act(A, |twin, now| twin.wake(now));
     world.run(1_000);
     assert_eq!(asleep(&world, B, A), Some(false));
@@ -148,19 +151,19 @@ fn wake_ends_a_sleep_early() {
 #[test]
 fn a_sleep_is_rejected_after_a_leave_and_above_the_maximum() {
     let mut world = cluster(exact(), &[A, B]);
-    let sleep_max = SLEEP_MAX;
-    let long = sleep_max + Duration::from_millis(1);
+    let max_sleep = MAX_SLEEP;
+    let long = max_sleep + Duration::from_millis(1);
     let refused = world.act(A, |twin, now| twin.sleep(long, now));
-    assert_eq!(refused, Err(SleepError::TooLong { sleep_max }));
+    assert_eq!(refused, Err(SleepError::TooLong { max_sleep }));
     assert_eq!(world.node(A).incarnation(), 0, "nothing was announced");
     world.act(A, |twin, now| twin.leave(now));
-    let refused = world.act(A, |twin, now| twin.sleep(NAP, now));
+    let refused = world.act(A, |twin, now| twin.sleep(SLEEP_TIME, now));
     assert_eq!(refused, Err(SleepError::NotAlive));
 }
 
 #[test]
 fn a_sleeping_node_can_leave() {
-    let (mut world, _) = napping();
+    let (mut world, _) = cluster_with_sleeper();
     world.act(A, |twin, now| twin.leave(now));
     world.run(3_000);
     assert_eq!(world.node(A).lifecycle(), Lifecycle::Left);
@@ -171,13 +174,13 @@ fn a_sleeping_node_can_leave() {
 fn a_node_that_is_alone_sleeps_at_once() {
     let mut world = world(exact());
     world.start(A);
-    world.act(A, |twin, now| twin.sleep(NAP, now)).expect("a sleep");
+    world.act(A, |twin, now| twin.sleep(SLEEP_TIME, now)).expect("a sleep");
     assert_eq!(world.events(A), [Event::Asleep]);
-    let mut world = cluster(Config { gossip_interval: Duration::ZERO, ..still() }, &[A, B]);
+    let mut world = cluster(Config { gossip_interval: Duration::ZERO, ..passive() }, &[A, B]);
     let began = world.now;
-    world.act(A, |twin, now| twin.sleep(NAP, now)).expect("a sleep");
+    world.act(A, |twin, now| twin.sleep(SLEEP_TIME, now)).expect("a sleep");
     let asleep_at = world.until(A, Event::Asleep);
-    assert_eq!(asleep_at, began.after(world.config.leave_timeout()));
+    assert_eq!(asleep_at, began.saturating_add(world.config.leave_timeout()));
 }
 
 #[test]
@@ -185,22 +188,22 @@ fn a_probe_ends_without_a_suspicion_when_its_target_falls_asleep() {
     let mut world = alone_with(exact(), &[B]);
     let ping = world.next(|sent| matches!(sent.message(), Some(Message::Ping(_))));
     assert_eq!(ping.to, B);
-    world.gossip(A, &[alive(B, 1).asleep(NAP)]);
+    world.gossip(A, &[alive(B, 1).asleep(SLEEP_TIME)]);
     world.run(20_000);
     assert_eq!(world.status(A, B), Some(Status::Alive));
     assert_eq!(world.stats(A).probes_failed, 0);
 }
 
-/// Otherwise, a lost correction would leave a nack, which counts as an accuser.
+/// Otherwise, if the correction were lost, the remaining nack would count as an accusation.
 #[test]
-fn a_relay_answers_with_the_sleep_of_the_target_instead_of_a_nack() {
+fn a_relay_reports_the_sleep_of_the_target_instead_of_a_nack() {
     let mut world = alone_with(exact(), &[B]);
-    world.gossip(A, &[alive(C, 1).asleep(NAP)]);
+    world.gossip(A, &[alive(C, 1).asleep(SLEEP_TIME)]);
     world.sent();
     let (known_state, nack_after_ms) =
-        (Some(KnownState { incarnation: at(0), status: Status::Alive }), 200);
-    let request = PingRequest { number: 8, target: id(C), address: C, known_state, nack_after_ms };
-    world.tell(A, B, Some(Message::PingRequest(request)), &[]).expect("a request");
+        (Some(KnownTargetState { incarnation: at(0), status: Status::Alive }), 200);
+    let request = PingRequest { seq: 8, target: id(C), address: C, known_state, nack_after_ms };
+    world.inject(A, B, Some(Message::PingRequest(request)), &[]).expect("a request");
     world.run(3_000);
     let sent = world.sent();
     assert!(sent.iter().any(|sent| sent.to == B && sent.updates().iter().any(|u| u.id == id(C))));
@@ -215,11 +218,11 @@ fn a_sleep_includes_its_last_microsecond() {
     assert_eq!(asleep(&world, A, C), Some(true));
 }
 
-/// The new process knows the same incarnation from its snapshot, and is awake.
+/// The new process restores the same incarnation from its snapshot, but is awake.
 #[test]
 fn a_restarted_process_at_the_same_incarnation_is_awake() {
     let mut world = alone_with(exact(), &[B]);
-    world.gossip(A, &[alive(C, 1).asleep(NAP)]);
+    world.gossip(A, &[alive(C, 1).asleep(SLEEP_TIME)]);
     let mut again = alive(C, 1);
     again.info.as_mut().expect("a card").generation = C + 1;
     world.gossip(A, &[again]);
@@ -230,17 +233,17 @@ fn a_restarted_process_at_the_same_incarnation_is_awake() {
     assert!(pings(&mut world, C) > 0, "probed normally");
 }
 
-/// The node may have missed their refutations.
+/// The node may have missed the other members' refutations.
 #[test]
 fn a_node_that_oversleeps_declares_no_member_dead() {
     let mut world = alone_with(exact(), &[B]);
-    world.puppet(C);
+    world.add_stub(C);
     world.introduce(A, &[C]);
-    world.act(A, |twin, now| twin.sleep(NAP, now)).expect("a sleep");
+    world.act(A, |twin, now| twin.sleep(SLEEP_TIME, now)).expect("a sleep");
     world.until(A, Event::Asleep);
     world.gossip(A, &[suspect(C, 0, B)]);
     world.pause(A, 25_000);
-    world.act(A, |twin, now| twin.sleep(NAP, now)).expect("another");
+    world.act(A, |twin, now| twin.sleep(SLEEP_TIME, now)).expect("another");
     world.act(A, |twin, now| twin.handle_timeout(now));
     assert_eq!(world.status(A, C), Some(Status::Suspect));
 }
@@ -255,14 +258,14 @@ fn a_node_that_lost_its_id_asleep_is_awake_after_rejoining() {
     world.act(50, |twin, now| twin.sleep(Duration::from_secs(3_000), now)).expect("a sleep");
     world.until(50, Event::Asleep);
     world.sent();
-    let mut rival = alive(A, world.node(50).incarnation());
-    let info = rival.info.as_mut().expect("a card");
+    let mut duplicate = alive(A, world.node(50).incarnation());
+    let info = duplicate.info.as_mut().expect("a card");
     (info.generation, info.address) = (u16::MAX, 51);
-    world.gossip(50, &[rival, alive(C, 0)]);
-    let asked = world.sent().into_iter().find(|sent| sent.to == 51).expect("a question");
-    let answer = forge(&world.header(A), ack(asked.ping().expect("a ping").number), &[rival]);
-    world.hand(50, 51, &answer).expect("an answer");
-    assert_eq!(world.node(50).lifecycle(), Lifecycle::Silenced);
+    world.gossip(50, &[duplicate, alive(C, 0)]);
+    let asked = world.sent().into_iter().find(|sent| sent.to == 51).expect("a conflict check");
+    let reply = forge(&world.header(A), ack(asked.ping().expect("a ping").seq), &[duplicate]);
+    world.inject_bytes(50, 51, &reply).expect("an ack");
+    assert_eq!(world.node(50).lifecycle(), Lifecycle::IdLost);
     world.act(50, |twin, now| twin.rejoin(now));
     world.sent();
     world.run(30_000);
@@ -280,24 +283,27 @@ fn every_sleep_is_reported_to_the_application() {
     assert!(world.events(A).contains(&Event::Asleep), "over before it was announced");
     let incarnation = world.node(A).incarnation();
     let refused = world.act(A, |twin, now| twin.sleep(Duration::ZERO, now));
-    assert_eq!((refused, world.node(A).incarnation()), (Err(SleepError::Zero), incarnation));
+    assert_eq!(
+        (refused, world.node(A).incarnation()),
+        (Err(SleepError::ZeroDuration), incarnation)
+    );
 }
 
-/// A node that learns of the sleep within the margin gets the end of it.
+/// A node that learns of the sleep during the margin still receives the time at which it expires.
 #[test]
 fn a_late_sleeper_is_not_suspected_within_the_margin() {
-    let config = exact().tuned(|tuning| tuning.sleep_margin = NAP);
+    let config = exact().with_tuning(|tuning| tuning.sleep_margin = SLEEP_TIME);
     let mut world = cluster(config, &[A, B, C, D, E]);
     world.run(2_000);
-    world.act(A, |twin, now| twin.sleep(NAP, now)).expect("a sleep");
-    let until = world.now.after(NAP);
+    world.act(A, |twin, now| twin.sleep(SLEEP_TIME, now)).expect("a sleep");
+    let until = world.now.saturating_add(SLEEP_TIME);
     world.until(A, Event::Asleep);
     world.run(500);
     world.kill(A);
-    world.run_to(until.after(Duration::from_millis(100)));
+    world.run_to(until.saturating_add(Duration::from_millis(100)));
     world.start(F);
     world.join(F, B);
-    world.run_to(until.after(Duration::from_secs(29)));
+    world.run_to(until.saturating_add(Duration::from_secs(29)));
     for node in [B, C, D, E, F] {
         assert_eq!((node, world.status(node, A)), (node, Some(Status::Alive)));
     }
@@ -306,23 +312,23 @@ fn a_late_sleeper_is_not_suspected_within_the_margin() {
 #[test]
 fn a_relay_sends_no_nack_about_a_sleeping_member() {
     let mut world = alone_with(exact(), &[B]);
-    world.gossip(A, &[alive(C, 1).asleep(NAP)]);
+    world.gossip(A, &[alive(C, 1).asleep(SLEEP_TIME)]);
     world.sent();
     let (known_state, nack_after_ms) =
-        (Some(KnownState { incarnation: at(1), status: Status::Alive }), 200);
-    let request = PingRequest { number: 8, target: id(C), address: C, known_state, nack_after_ms };
-    world.tell(A, B, Some(Message::PingRequest(request)), &[]).expect("a request");
+        (Some(KnownTargetState { incarnation: at(1), status: Status::Alive }), 200);
+    let request = PingRequest { seq: 8, target: id(C), address: C, known_state, nack_after_ms };
+    world.inject(A, B, Some(Message::PingRequest(request)), &[]).expect("a request");
     world.run(3_000);
     assert!(!world.sent().iter().any(|sent| sent.nack().is_some()));
 }
 
 #[test]
-fn a_sleeping_node_is_no_relay() {
-    let (mut world, _) = napping();
+fn a_sleeping_node_does_not_act_as_a_relay() {
+    let (mut world, _) = cluster_with_sleeper();
     let request =
-        PingRequest { number: 8, target: id(C), address: C, known_state: None, nack_after_ms: 200 };
+        PingRequest { seq: 8, target: id(C), address: C, known_state: None, nack_after_ms: 200 };
     for _ in 0..40 {
-        world.tell(A, B, Some(Message::PingRequest(request)), &[]).expect("a request");
+        world.inject(A, B, Some(Message::PingRequest(request)), &[]).expect("a request");
     }
     assert!(!world.sent().iter().any(|sent| sent.to == C));
     assert_eq!((world.stats(A).relays, world.stats(A).relays_refused), (0, 40));

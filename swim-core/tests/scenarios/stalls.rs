@@ -5,16 +5,16 @@ use std::time::Duration;
 use swim_protocol::{Accuser, Config, Event, Identity, Status};
 
 use crate::harness::*;
-use crate::probes::*;
+use crate::probe_fixtures::*;
 
-/// Stalls `A` until `lateness` after its next timer.
+/// Stalls `A` until `lateness` milliseconds after its next timer.
 fn stall(world: &mut World, lateness: u64) {
     let due = world.node(A).poll_timeout().expect("a timer");
-    world.now = due.after(Duration::from_millis(lateness));
+    world.now = due.saturating_add(Duration::from_millis(lateness));
     world.act(A, |twin, now| twin.handle_timeout(now));
 }
 
-/// Stalls `A` as [`stall`] does. Another member has suspected it meanwhile.
+/// Like [`stall`], but another member suspects `A` during the stall.
 fn stall_as_suspect(world: &mut World, lateness: u64) {
     stall(world, lateness);
     let incarnation = world.node(A).incarnation();
@@ -27,23 +27,22 @@ fn grace_period(world: &World) -> u128 {
 
 /// R12
 #[test]
-fn a_timer_that_fires_in_time_is_no_stall() {
+fn a_timer_that_fires_on_time_is_not_a_stall() {
     for (lateness, stalls) in [(0, 0), (250, 0), (251, 1)] {
         let mut world = alone_with(exact(), &others(5));
         next_probe(&mut world);
         stall(&mut world, lateness);
         let stats = world.stats(A);
-        assert_eq!((stats.stalls, stats.probes_void), (stalls, stalls), "{lateness} ms late");
+        assert_eq!((stats.stalls, stats.probes_discarded), (stalls, stalls), "{lateness} ms late");
         assert_eq!(u64::from(world.node(A).health_score()), stalls);
         assert_eq!(world.node(A).incarnation(), 0, "such a short stall is not announced");
     }
 }
 
-/// R12: a grace period within the normal tolerance is not requested.
+/// R12: a node does not request a grace period that the normal tolerance already covers.
 #[test]
 fn a_grace_period_is_requested_only_if_it_has_an_effect() {
-    // A quarter more than the stall, compared with half of the minimum suspicion, which is 1 250
-    // ms.
+    // The stall plus a quarter is compared with half of the minimum suspicion timeout (1 250 ms).
     for (lateness, requested) in [(950, 0), (1_050, 1_400)] {
         let mut world = alone_with(exact(), &others(5));
         next_probe(&mut world);
@@ -56,7 +55,7 @@ fn a_grace_period_is_requested_only_if_it_has_an_effect() {
 #[test]
 fn a_stall_needs_no_grace_period_unless_others_took_it_for_a_crash() {
     let mut paused = suspect(A, 0, B);
-    paused.state.accusers.insert(Accuser::HOST);
+    paused.state.accusers.insert(Accuser::HOST_RESPONDED);
     let (unknown, pinged) = (suspect(A, 0, B), accused(A, 0, &[]));
     for (reports, requested) in [
         (&[][..], 0),
@@ -76,7 +75,7 @@ fn a_stall_needs_no_grace_period_unless_others_took_it_for_a_crash() {
     }
 }
 
-/// R12: a suspicion restarts once only. A node with repeated stalls still declares deaths.
+/// R12: a suspicion restarts only once, so a node with repeated stalls still declares deaths.
 #[test]
 fn a_node_with_repeated_stalls_still_declares_deaths() {
     let mut world = alone_with(idle(), &others(5));
@@ -90,7 +89,7 @@ fn a_node_with_repeated_stalls_still_declares_deaths() {
     assert!(world.events(A).contains(&Event::MemberDead(id(B))));
 }
 
-/// R12: without other members, a slow start is no stall.
+/// R12: without other members, a slow start does not count as a stall.
 #[test]
 fn a_node_that_is_alone_requests_no_grace_period() {
     let mut world = alone_with(exact(), &[]);
@@ -107,17 +106,18 @@ fn a_stalled_node_suspects_no_member_because_of_its_stall() {
     world.sent();
     stall(&mut world, 60_000);
     let stats = world.stats(A);
-    assert_eq!((stats.stalls, stats.probes_void, stats.probes_failed), (1, 1, 0));
+    assert_eq!((stats.stalls, stats.probes_discarded, stats.probes_failed), (1, 1, 0));
     assert_eq!(world.events(A), []);
     assert!(world.sent().iter().all(|sent| sent.request().is_none()), "a void probe has no stages");
 }
 
-/// R12: packets are read before timers, so a packet can detect the stall. Its content counts.
+/// R12: packets are read before timers, so a packet can reveal the stall. Its content is still
+/// applied.
 #[test]
 fn a_packet_can_end_a_stall() {
     let mut world = six_with_accused_b();
     world.run(1_000);
-    world.now = world.now.after(Duration::from_secs(30));
+    world.now = world.now.saturating_add(Duration::from_secs(30));
     world.gossip(A, &[alive(B, 1)]);
     assert_eq!(world.stats(A).stalls, 1);
     world.run(20_000);
@@ -125,16 +125,16 @@ fn a_packet_can_end_a_stall() {
     assert_eq!(world.stats(A).died, 0);
 }
 
-/// R12: the order of the first calls does not matter, as long as packets precede timers.
+/// R12: the order of the first calls does not matter, as long as packets are handled before timers.
 #[test]
 fn a_stall_is_detected_after_outputs_were_polled() {
     let mut world = alone_with(exact(), &others(5));
     next_probe(&mut world);
     let due = world.node(A).poll_timeout().expect("a timer");
-    world.now = due.after(Duration::from_secs(5));
+    world.now = due.saturating_add(Duration::from_secs(5));
     world.act(A, |twin, now| assert_eq!(twin.drain(now), (vec![], vec![])));
     world.act(A, |twin, now| twin.handle_timeout(now));
-    assert_eq!((world.stats(A).stalls, world.stats(A).probes_void), (1, 1));
+    assert_eq!((world.stats(A).stalls, world.stats(A).probes_discarded), (1, 1));
 }
 
 fn six_with_accused_b() -> World {
@@ -143,10 +143,10 @@ fn six_with_accused_b() -> World {
     world
 }
 
-/// R12: suspects from before the stall get their whole time again.
+/// R12: suspicions from before the stall get their full timeout again.
 #[test]
 fn suspicions_restart_after_a_stall() {
-    // Before its verification, during it, and just before its end.
+    // Stall before the verification, during it, and just before it completes.
     for before in [100, 1_500, 2_400] {
         let mut world = six_with_accused_b();
         world.run(before);
@@ -162,20 +162,21 @@ fn suspicions_restart_after_a_stall() {
     }
 }
 
-/// R12: a stalled relay does not answer requests that have expired.
+/// R12: a stalled relay does not respond to requests that have expired.
 #[test]
 fn a_relay_drops_its_requests_after_a_stall() {
     let mut world = alone_with(idle(), &[B, C]);
-    world.tell(A, B, request(77, C, 200), &[]).unwrap();
-    let number = world.sent().pop().unwrap().ping().unwrap().number;
+    world.inject(A, B, request(77, C, 200), &[]).unwrap();
+    let number = world.sent().pop().unwrap().ping().unwrap().seq;
     stall(&mut world, 5_000);
     assert!(world.sent().iter().all(|sent| sent.nack().is_none()));
-    world.tell(A, C, ack(number), &[]).unwrap();
+    world.inject(A, C, ack(number), &[]).unwrap();
     assert!(world.sent().iter().all(|sent| sent.ack().is_none()));
     assert_eq!(world.stats(A).acks_unexpected, 1);
 }
 
-/// R12: a quarter more than the length of the stall, announced with a new incarnation.
+/// R12: the grace period is a quarter longer than the stall, and is announced with a new
+/// incarnation.
 #[test]
 fn a_stalled_node_requests_a_grace_period() {
     let mut world = alone_with(exact(), &others(5));
@@ -189,7 +190,7 @@ fn a_stalled_node_requests_a_grace_period() {
     assert_eq!(words.state.incarnation, at(1));
 }
 
-/// R12: only a longer stall than before raises it, up to the maximum.
+/// R12: only a stall longer than any before raises the grace period, up to the maximum.
 #[test]
 fn a_grace_period_grows_with_each_longer_stall_up_to_a_maximum() {
     let mut world = alone_with(exact(), &others(5));
@@ -203,17 +204,19 @@ fn a_grace_period_grows_with_each_longer_stall_up_to_a_maximum() {
     assert_eq!(world.node(A).health_score(), 7);
 }
 
-/// R12: a node does not request what no other member would grant.
+/// R12: a node does not request a grace period that no other member would grant.
 #[test]
 fn with_a_maximum_of_zero_no_grace_period_is_requested() {
-    let mut world =
-        alone_with(exact().tuned(|tuning| tuning.grace_period_max = Duration::ZERO), &others(5));
+    let mut world = alone_with(
+        exact().with_tuning(|tuning| tuning.max_grace_period = Duration::ZERO),
+        &others(5),
+    );
     next_probe(&mut world);
     stall_as_suspect(&mut world, 4_000);
     assert_eq!((grace_period(&world), world.stats(A).stalls), (0, 1));
 }
 
-/// R12: from the former process.
+/// R12: the grace period is inherited from the former process.
 #[test]
 fn a_saved_grace_period_survives_a_restart_up_to_the_maximum() {
     for (kept, asked) in [(0, 0), (7_000, 7_000), (7_010, 7_100), (u64::MAX, 15_000)] {
@@ -229,9 +232,9 @@ fn a_saved_grace_period_survives_a_restart_up_to_the_maximum() {
     }
 }
 
-/// The length of the suspicion of `B`, which has a grace period, after all members have suspected
-/// it.
-fn lasts_with(wanted: Duration, config: Config) -> u128 {
+/// Returns how long the suspicion of `B` lasts when `B` has requested the grace period `wanted` and
+/// all members suspect it.
+fn suspicion_duration_with(wanted: Duration, config: Config) -> u128 {
     let mut world = alone_with(config, &others(5));
     world.gossip(A, &[with_grace_period(B, 1, wanted)]);
     let start = world.now;
@@ -239,11 +242,11 @@ fn lasts_with(wanted: Duration, config: Config) -> u128 {
     millis(start, world.until(A, Event::MemberDead(id(B))))
 }
 
-/// R12: granted up to the maximum, so that no member can avoid its death forever.
+/// R12: the grace period is capped, so that no member can postpone its death forever.
 #[test]
 fn a_grace_period_is_granted_up_to_the_maximum() {
     let forever = Duration::from_millis(u64::from(u16::MAX) * 100);
-    let none = idle().tuned(|tuning| tuning.grace_period_max = Duration::ZERO);
+    let none = idle().with_tuning(|tuning| tuning.max_grace_period = Duration::ZERO);
     for (wanted, config, lasts) in [
         (Duration::ZERO, idle(), 2_500),
         (Duration::from_secs(2), idle(), 2_500),
@@ -251,11 +254,11 @@ fn a_grace_period_is_granted_up_to_the_maximum() {
         (forever, idle(), 15_000),
         (forever, none, 2_500),
     ] {
-        assert_eq!(lasts_with(wanted, config), lasts, "{wanted:?}");
+        assert_eq!(suspicion_duration_with(wanted, config), lasts, "{wanted:?}");
     }
 }
 
-/// R12, R6: the accusers still declare deaths first.
+/// R12, R6: the accusers are still the first to declare a death.
 #[test]
 fn a_node_that_is_not_an_accuser_grants_a_longer_grace_period() {
     let mut world = alone_with(idle(), &others(5));
@@ -267,7 +270,7 @@ fn a_node_that_is_not_an_accuser_grants_a_longer_grace_period() {
 
 /// R12
 #[test]
-fn a_reported_death_is_a_suspicion_until_the_grace_period_is_over() {
+fn a_reported_death_is_a_suspicion_until_the_grace_period_expires() {
     for (age, status) in [(7_999, Status::Suspect), (8_000, Status::Dead)] {
         let mut world = alone_with(idle(), &others(5));
         world.gossip(A, &[with_grace_period(B, 1, Duration::from_secs(8))]);
@@ -278,7 +281,7 @@ fn a_reported_death_is_a_suspicion_until_the_grace_period_is_over() {
     }
 }
 
-/// R12 in a cluster: the first long pause can cause a false death, the second one does not.
+/// R12 in a cluster: the first long pause can cause a false death, but the second does not.
 #[test]
 fn a_member_with_repeated_pauses_stays_alive() {
     let mut world = cluster(exact(), &first(6));

@@ -1,34 +1,34 @@
-//! Suspicions: their length (R6), notifications (R7), the verification before a death
-//! (R8), and reported deaths (R9).
+//! Suspicions: their timeout (R6), notifications (R7), the verification before a death (R8), and
+//! reported deaths (R9).
 
 use std::time::Duration;
 
-use swim_protocol::wire::{KnownState, Message, Nack};
+use swim_protocol::wire::{KnownTargetState, Message, Nack};
 use swim_protocol::{Accuser, Config, Event, Status};
 
 use crate::harness::*;
-use crate::probes::*;
+use crate::probe_fixtures::*;
 
-/// The minimum suspicion with the test settings.
-const FLOOR: u128 = 2_500;
-/// The additional time of nodes that are no accusers, among six members: three gossip ticks.
-const LEAD: u128 = 600;
-/// From the first ping of a verification to the death: nine intervals, and the answer timeout.
-const VERIFICATION: u128 = 9 * SPACING + 200;
-/// Between two of its pings.
-const SPACING: u128 = 105;
-/// The suspicion of a process whose host answers.
-const PAUSED: u128 = 10_000;
-/// For this time after a member was met, reported deaths of it are suspicions.
-const JUST_MET: u64 = 3_000;
+/// The minimum suspicion timeout with the test configuration. All times are in milliseconds.
+const MIN_TIMEOUT: u128 = 2_500;
+/// The extra time that non-accusers wait in a cluster of six: three gossip ticks.
+const ACCUSER_LEAD: u128 = 600;
+/// The time from the first verification ping to the death: nine intervals plus the probe timeout.
+const VERIFICATION: u128 = 9 * PING_INTERVAL + 200;
+/// The interval between two verification pings.
+const PING_INTERVAL: u128 = 105;
+/// The suspicion timeout for a process whose host still responds.
+const PAUSED_TIMEOUT: u128 = 10_000;
+/// For this long after a member is first seen, reports of its death are downgraded to suspicions.
+const NEW_MEMBER_WINDOW: u64 = 3_000;
 
-/// `A` among six members.
-fn six() -> World {
+/// Creates `A` with a table of six members.
+fn six_members() -> World {
     alone_with(idle(), &others(5))
 }
 
-/// The length of the suspicion of `B` at `A` with these `accusers`.
-fn lasts(world: &mut World, accusers: &[u16]) -> u128 {
+/// Returns how long `A` suspects `B` with the given `accusers` before it declares the death.
+fn suspicion_duration(world: &mut World, accusers: &[u16]) -> u128 {
     let start = world.now;
     world.gossip(A, &[accused(B, 0, accusers)]);
     millis(start, world.until(A, Event::MemberDead(id(B))))
@@ -36,12 +36,12 @@ fn lasts(world: &mut World, accusers: &[u16]) -> u128 {
 
 /// R6
 #[test]
-fn more_accusers_shorten_a_suspicion_from_four_minimum_times_to_one() {
+fn more_accusers_shorten_a_suspicion_from_four_times_the_minimum() {
     let config = Config { pause_tolerance: Duration::from_millis(1_600), ..idle() };
     for (confirmations, wait) in [6_400, 4_000, 2_600, 1_600].into_iter().enumerate() {
         let mut world = alone_with(config, &others(5));
         let accusers = &[A, C, D, E][..=confirmations];
-        assert_eq!(lasts(&mut world, accusers), wait, "{confirmations} confirmations");
+        assert_eq!(suspicion_duration(&mut world, accusers), wait, "{confirmations} confirmations");
     }
 }
 
@@ -51,24 +51,27 @@ fn a_node_that_is_not_an_accuser_waits_longer() {
     for accusers in [&[C][..], &[C, D], &[C, D, E, F]] {
         let mut judge = accusers.to_vec();
         judge[0] = A;
-        let (first, later) = (lasts(&mut six(), &judge), lasts(&mut six(), accusers));
-        assert_eq!(later, first + LEAD);
+        let (first, later) = (
+            suspicion_duration(&mut six_members(), &judge),
+            suspicion_duration(&mut six_members(), accusers),
+        );
+        assert_eq!(later, first + ACCUSER_LEAD);
     }
 }
 
-/// R6: the additional time is that of gossip, which grows with the logarithm of the cluster.
+/// R6: the extra time allows for gossip, so it grows with the logarithm of the cluster size.
 #[test]
 fn the_lead_of_the_accusers_grows_with_the_cluster() {
     for (members, lead) in [(5, 600), (7, 600), (8, 800), (15, 800), (16, 1_000)] {
         let mut world = alone_with(idle(), &others(members - 1));
-        assert_eq!(lasts(&mut world, &[C, D, E, F]), FLOOR + lead, "{members}");
+        assert_eq!(suspicion_duration(&mut world, &[C, D, E, F]), MIN_TIMEOUT + lead, "{members}");
     }
 }
 
 /// R6
 #[test]
 fn new_accusers_shorten_a_suspicion_from_its_start() {
-    let mut world = six();
+    let mut world = six_members();
     let start = world.now;
     world.gossip(A, &[suspect(B, 0, C)]);
     world.run(500);
@@ -76,13 +79,13 @@ fn new_accusers_shorten_a_suspicion_from_its_start() {
     world.run(300);
     world.gossip(A, &[accused(B, 0, &[E, F])]);
     let died = world.until(A, Event::MemberDead(id(B)));
-    assert_eq!(millis(start, died), FLOOR + LEAD);
+    assert_eq!(millis(start, died), MIN_TIMEOUT + ACCUSER_LEAD);
 }
 
-/// R6, R8: the member is verified first, even if the shorter time is over already.
+/// R6, R8: the member is verified first, even if the shortened timeout has already expired.
 #[test]
 fn late_accusers_do_not_replace_the_verification() {
-    let mut world = six();
+    let mut world = six_members();
     world.gossip(A, &[suspect(B, 0, C)]);
     world.run(5_000);
     let told = world.now;
@@ -96,7 +99,7 @@ fn late_accusers_do_not_replace_the_verification() {
 /// R6, R8
 #[test]
 fn new_accusers_do_not_disturb_a_verification_in_progress() {
-    let mut world = six();
+    let mut world = six_members();
     let start = world.now;
     world.gossip(A, &[accused(B, 0, &[A, C])]);
     next_verification(&mut world, B);
@@ -104,11 +107,11 @@ fn new_accusers_do_not_disturb_a_verification_in_progress() {
     world.run(500);
     world.gossip(A, &[suspect(B, 0, E)]);
     let died = world.until(A, Event::MemberDead(id(B)));
-    assert_eq!(millis(start, died), FLOOR * 40 / 16);
+    assert_eq!(millis(start, died), MIN_TIMEOUT * 40 / 16);
     assert_eq!(world.stats(A).verification_pings, 10);
 }
 
-/// R6: only the four smallest accusers are stored, so the own one can be missing.
+/// R6: only the four smallest accusers are stored, so the local node may not be among them.
 #[test]
 fn an_accuser_that_is_not_stored_still_waits_the_shorter_time() {
     let least = first(13).into_iter().map(|member| Accuser::from(id(member))).min().unwrap();
@@ -120,30 +123,30 @@ fn an_accuser_that_is_not_stored_still_waits_the_shorter_time() {
     nack_all(&mut world, &requests[..1]);
     let suspected = world.until(A, Event::MemberSuspected(id(target)));
     world.gossip(A, &[accused(target, 0, &smaller)]);
-    let kept = world.ask(A).about(target).expect("the accusation").state.accusers;
+    let kept = world.poll_gossip(A).about(target).expect("the accusation").state.accusers;
     assert_eq!(kept, accusers_of(&smaller));
     world.sent();
     let died = world.until(A, Event::MemberDead(id(target)));
-    assert_eq!(millis(suspected, died), FLOOR);
+    assert_eq!(millis(suspected, died), MIN_TIMEOUT);
     assert!(world.sent().iter().all(|sent| sent.request().is_none()), "it has accusers already");
 
     let mut world = alone_with(idle(), &others(12));
-    assert_eq!(lasts(&mut world, &smaller), FLOOR + 800, "not an accuser");
+    assert_eq!(suspicion_duration(&mut world, &smaller), MIN_TIMEOUT + 800, "not an accuser");
 }
 
-/// R6: accusers are gossiped while their number grows. The smallest four are stored. A node that
-/// knows four others waits no longer.
+/// R6: accusers are only gossiped while their number grows. The four smallest are stored, and a
+/// node that knows of four does not wait for more.
 #[test]
 fn an_accuser_that_only_replaces_another_is_not_gossiped() {
     let mut by_accuser: Vec<u16> = (100..110).collect();
     by_accuser.sort_unstable_by_key(|&member| Accuser::from(id(member)));
     for (known, is_told) in [(&by_accuser[1..4], true), (&by_accuser[1..5], false)] {
-        let mut world = six();
+        let mut world = six_members();
         world.gossip(A, &[accused(B, 0, known)]);
         world.run(1_500);
-        assert_eq!(world.ask(A).updates(), [], "it was sent often enough");
+        assert_eq!(world.poll_gossip(A).updates(), [], "it was sent often enough");
         world.gossip(A, &[suspect(B, 0, by_accuser[0])]);
-        let told = world.ask(A).about(B).map(|update| update.state.accusers);
+        let told = world.poll_gossip(A).about(B).map(|update| update.state.accusers);
         assert_eq!(told, is_told.then(|| accusers_of(&by_accuser[..4])));
     }
 }
@@ -151,20 +154,21 @@ fn an_accuser_that_only_replaces_another_is_not_gossiped() {
 /// R6
 #[test]
 fn a_suspicion_at_a_later_incarnation_starts_anew() {
-    let mut world = six();
+    let mut world = six_members();
     world.gossip(A, &[accused(B, 0, &[A, C, D, E])]);
     world.run(2_000);
     let start = world.now;
     world.gossip(A, &[accused(B, 1, &[A, C, D, E])]);
-    assert_eq!(millis(start, world.until(A, Event::MemberDead(id(B)))), FLOOR);
+    assert_eq!(millis(start, world.until(A, Event::MemberDead(id(B)))), MIN_TIMEOUT);
 }
 
-/// R6: long round trips increase the minimum by three times the difference to the shortest timeout.
+/// R6: a high RTT raises the minimum by three times the amount by which the probe timeout exceeds
+/// its own minimum.
 #[test]
-fn long_round_trips_lengthen_every_suspicion() {
+fn a_high_rtt_lengthens_every_suspicion() {
     let config = Config { probe_timeout: Duration::from_millis(500), ..idle() };
     let mut world = alone_with(config, &others(5));
-    assert_eq!(lasts(&mut world, &[A, C, D, E]), FLOOR + 3 * 300);
+    assert_eq!(suspicion_duration(&mut world, &[A, C, D, E]), MIN_TIMEOUT + 3 * 300);
 }
 
 /// R7
@@ -187,17 +191,20 @@ fn a_suspected_member_is_notified_directly() {
 /// R7
 #[test]
 fn a_ping_to_a_suspect_carries_the_suspicion() {
-    let mut world = six();
+    let mut world = six_members();
     world.gossip(A, &[accused(B, 0, &[A, C, D, E])]);
     let ping = next_verification(&mut world, B).ping().unwrap();
-    assert_eq!(ping.known_state, Some(KnownState { incarnation: at(0), status: Status::Suspect }));
+    assert_eq!(
+        ping.known_state,
+        Some(KnownTargetState { incarnation: at(0), status: Status::Suspect })
+    );
 }
 
-/// R7: the ack refutes the suspicion from the ping, and each accuser gets its own packet.
+/// R7: the ack refutes the suspicion carried by the ping, and each accuser receives its own packet.
 #[test]
 fn the_refutation_goes_to_the_prober_and_to_the_accusers() {
-    let mut world = six();
-    world.tell(A, B, ping(9, A), &[accused(A, 0, &[C, D, 77])]).unwrap();
+    let mut world = six_members();
+    world.inject(A, B, ping(9, A), &[accused(A, 0, &[C, D, 77])]).unwrap();
     let sent = world.sent();
     let ack = sent.iter().find(|sent| sent.ack().is_some()).expect("an ack");
     for to in [B, C, D] {
@@ -214,7 +221,7 @@ fn the_refutation_goes_to_the_prober_and_to_the_accusers() {
 /// R7: the suspect does not notify itself.
 #[test]
 fn a_node_sends_no_refutation_to_itself() {
-    let mut world = six();
+    let mut world = six_members();
     world.gossip(A, &[accused(A, 0, &[A])]);
     assert_eq!(world.sent().len(), 0);
     assert_eq!(world.node(A).incarnation(), 1);
@@ -222,15 +229,16 @@ fn a_node_sends_no_refutation_to_itself() {
 
 /// R8
 #[test]
-fn ten_pings_precede_a_death_and_the_last_one_can_be_answered() {
-    let mut world = six();
+fn ten_pings_precede_a_death_and_the_last_one_can_be_acked() {
+    let mut world = six_members();
     let start = world.now;
     world.gossip(A, &[accused(B, 0, &[A, C, D, E])]);
     world.until(A, Event::MemberDead(id(B)));
     let sent = world.sent();
     let pings: Vec<_> = sent.iter().filter(|s| s.to == B && s.ping().is_some()).collect();
     let times: Vec<_> = pings.iter().map(|sent| millis(start, sent.at)).collect();
-    let expected: Vec<_> = (0..10).map(|n| FLOOR - VERIFICATION + n * SPACING).collect();
+    let expected: Vec<_> =
+        (0..10).map(|n| MIN_TIMEOUT - VERIFICATION + n * PING_INTERVAL).collect();
     assert_eq!(times, expected);
     let stats = world.stats(A);
     assert_eq!(
@@ -254,68 +262,68 @@ fn ten_pings_fit_into_a_short_suspicion() {
     assert_eq!(times, (0..10).map(|n| 320 + n * 20).collect::<Vec<_>>());
 }
 
-/// R8: an answer without a refutation. Afterwards four minimum times for one accuser, and the
-/// additional time of other nodes.
+/// R8: an ack without a refutation restarts the suspicion. It then lasts four times the minimum, as
+/// for a single accuser, plus the extra time of non-accusers.
 #[test]
-fn an_answer_to_a_verification_extends_the_suspicion() {
-    for answered in [0, 4, 9] {
-        let mut world = six();
+fn an_ack_to_a_verification_extends_the_suspicion() {
+    for acked in [0, 4, 9] {
+        let mut world = six_members();
         world.gossip(A, &[accused(B, 0, &[C, D])]);
         let ping = next_verification(&mut world, B);
-        world.run(answered * SPACING as u64 + 50);
-        world.tell(A, B, ack(ping.ping().unwrap().number), &[]).unwrap();
+        world.run(acked * PING_INTERVAL as u64 + 50);
+        world.inject(A, B, ack(ping.ping().unwrap().seq), &[]).unwrap();
         let extended = world.now;
         assert_eq!((world.stats(A).suspicions_extended, world.stats(A).acks_unexpected), (1, 0));
-        // The accusers from before, and those that follow, no longer count.
+        // Neither the earlier accusers nor later ones count any more.
         world.gossip(A, &[suspect(B, 0, E)]);
         let died = world.until(A, Event::MemberDead(id(B)));
-        assert_eq!(millis(extended, died), 4 * FLOOR + LEAD);
+        assert_eq!(millis(extended, died), 4 * MIN_TIMEOUT + ACCUSER_LEAD);
     }
 }
 
 /// R8
 #[test]
-fn a_reported_death_of_a_member_that_just_answered_is_a_suspicion_for_three_seconds() {
+fn a_reported_death_of_a_member_that_just_acked_is_a_suspicion_for_three_seconds() {
     for (after, status) in [(0, Status::Suspect), (2_999, Status::Suspect), (3_000, Status::Dead)] {
-        let mut world = six();
+        let mut world = six_members();
         world.gossip(A, &[accused(B, 0, &[A, C, D, E])]);
         let ping = next_verification(&mut world, B);
-        world.tell(A, B, ack(ping.ping().unwrap().number), &[]).unwrap();
+        world.inject(A, B, ack(ping.ping().unwrap().seq), &[]).unwrap();
         world.run(after);
         world.gossip(A, &[dead(B, 0)]);
         assert_eq!(world.status(A, B), Some(status), "{after} ms later");
-        assert_eq!(world.stats(A).deaths_doubted, u64::from(status == Status::Suspect));
+        assert_eq!(world.stats(A).deaths_downgraded, u64::from(status == Status::Suspect));
     }
 }
 
-/// R8: three reports do not count against an answer that just arrived.
+/// R8: a recent ack outweighs three reports.
 #[test]
 fn an_extended_suspicion_ignores_port_unreachable_reports_of_others() {
-    let mut world = six();
+    let mut world = six_members();
     world.gossip(A, &[accused(B, 0, &[A, C, D, E])]);
     let ping = next_verification(&mut world, B);
-    world.tell(A, B, ack(ping.ping().unwrap().number), &[]).unwrap();
-    world.gossip(A, &[condemned(B, 0, &[C, D, E])]);
+    world.inject(A, B, ack(ping.ping().unwrap().seq), &[]).unwrap();
+    world.gossip(A, &[reported_dead(B, 0, &[C, D, E])]);
     assert_eq!(world.status(A, B), Some(Status::Suspect));
 }
 
-/// R8: the ack of a normal probe counts as well.
+/// R8: an ack to a regular probe also counts.
 #[test]
-fn a_suspect_that_answers_a_probe_or_a_relay_gets_more_time() {
+fn a_suspect_that_acks_a_direct_or_indirect_probe_gets_more_time() {
     for relayed in [false, true] {
         let mut world = alone_with(exact(), &others(5));
         let ping = next_probe(&mut world);
         let requests = next_stage(&mut world);
         world.gossip(A, &[suspect(ping.to, 0, 77)]);
         let from = if relayed { requests[0].to } else { ping.to };
-        world.tell(A, from, ack(requests[0].request().unwrap().number), &[]).unwrap();
+        world.inject(A, from, ack(requests[0].request().unwrap().seq), &[]).unwrap();
         assert_eq!((world.stats(A).suspicions_extended, world.stats(A).probes_acked), (1, 1));
     }
 }
 
-/// R8 in a cluster: a live member that receives one of ten pings refutes.
+/// R8 in a cluster: a live member refutes if it receives just one of the ten pings.
 #[test]
-fn one_answered_ping_of_ten_prevents_a_death() {
+fn one_acked_ping_of_ten_prevents_a_death() {
     for arriving in [1, 5, 10] {
         let mut world = cluster(idle(), &first(6));
         let mut pings = 0;
@@ -333,12 +341,12 @@ fn one_answered_ping_of_ten_prevents_a_death() {
 /// R9
 #[test]
 fn a_reported_death_of_a_live_member_is_a_suspicion() {
-    let mut world = six();
+    let mut world = six_members();
     let start = world.now;
     world.gossip(A, &[dead(B, 0)]);
     assert_eq!(world.events(A), [Event::MemberSuspected(id(B))]);
-    assert_eq!(world.stats(A).deaths_doubted, 1);
-    let told = world.ask(A);
+    assert_eq!(world.stats(A).deaths_downgraded, 1);
+    let told = world.poll_gossip(A);
     let accusation = told.about(B).expect("what is passed on");
     assert_eq!(accusation.state.status, Status::Suspect);
     assert_eq!(
@@ -348,8 +356,8 @@ fn a_reported_death_of_a_live_member_is_a_suspicion() {
     );
     let died = world.until(A, Event::MemberDead(id(B)));
     assert_eq!(
-        died.since(start).as_millis(),
-        FLOOR / 3 + VERIFICATION,
+        died.saturating_duration_since(start).as_millis(),
+        MIN_TIMEOUT / 3 + VERIFICATION,
         "the other has verified it"
     );
 }
@@ -357,35 +365,35 @@ fn a_reported_death_of_a_live_member_is_a_suspicion() {
 /// R9
 #[test]
 fn a_further_accuser_does_not_delay_a_death_that_another_node_has_verified() {
-    let mut world = six();
+    let mut world = six_members();
     let start = world.now;
     world.gossip(A, &[dead(B, 0)]);
     world.run(300);
     world.gossip(A, &[suspect(B, 0, C)]);
     let died = world.until(A, Event::MemberDead(id(B)));
-    assert_eq!(died.since(start).as_millis(), FLOOR / 3 + VERIFICATION);
+    assert_eq!(died.saturating_duration_since(start).as_millis(), MIN_TIMEOUT / 3 + VERIFICATION);
     assert_eq!(world.stats(A).verification_pings, 10);
 }
 
 /// R9, R14
 #[test]
-fn the_answer_of_a_host_delays_a_death_that_another_node_has_verified() {
-    let mut world = six();
+fn a_host_response_delays_a_death_that_another_node_has_verified() {
+    let mut world = six_members();
     let start = world.now;
     world.gossip(A, &[dead(B, 0)]);
     world.run(300);
     let mut paused = suspect(B, 0, C);
-    paused.state.accusers.insert(Accuser::HOST);
+    paused.state.accusers.insert(Accuser::HOST_RESPONDED);
     world.gossip(A, &[paused]);
     let died = world.until(A, Event::MemberDead(id(B)));
-    assert_eq!(millis(start, died), PAUSED + LEAD);
+    assert_eq!(millis(start, died), PAUSED_TIMEOUT + ACCUSER_LEAD);
 }
 
 /// R9
 #[test]
 fn a_reported_death_is_accepted_after_a_third_of_the_minimum_suspicion() {
     for (age, status) in [(0, Status::Suspect), (833, Status::Suspect), (834, Status::Dead)] {
-        let mut world = six();
+        let mut world = six_members();
         world.gossip(A, &[suspect(B, 0, C)]);
         world.run(age);
         world.gossip(A, &[dead(B, 0)]);
@@ -393,20 +401,21 @@ fn a_reported_death_is_accepted_after_a_third_of_the_minimum_suspicion() {
     }
 }
 
-/// R14: some members do not know that the host has answered, and report the death too early.
+/// R14: some members do not know that the host has responded, and report the death too early.
 #[test]
 fn an_early_report_of_a_death_shortens_no_suspicion_of_a_paused_process() {
     for reports in [0, 1, 2] {
-        let mut world = six();
+        let mut world = six_members();
         let start = world.now;
         let mut paused = accused(B, 0, &[C, D]);
-        paused.state.accusers.insert(Accuser::HOST);
+        paused.state.accusers.insert(Accuser::HOST_RESPONDED);
         world.gossip(A, &[paused]);
         for report in 0..reports {
             world.run(4_000 - 2_000 * report);
             world.gossip(A, &[dead(B, 0)]);
         }
-        let died = world.until(A, Event::MemberDead(id(B))).since(start).as_secs();
+        let died =
+            world.until(A, Event::MemberDead(id(B))).saturating_duration_since(start).as_secs();
         assert!((9..=12).contains(&died), "{reports} reports: dead after {died} s");
     }
 }
@@ -414,30 +423,30 @@ fn an_early_report_of_a_death_shortens_no_suspicion_of_a_paused_process() {
 /// R9
 #[test]
 fn a_reported_death_at_another_incarnation_starts_another_suspicion() {
-    let mut world = six();
+    let mut world = six_members();
     world.gossip(A, &[accused(B, 0, &[A, C, D, E])]);
     world.run(2_000);
     let start = world.now;
     world.gossip(A, &[dead(B, 3)]);
     assert_eq!(world.known(A, B), Some((Status::Suspect, 3)));
     let died = world.until(A, Event::MemberDead(id(B)));
-    assert_eq!(died.since(start).as_millis(), FLOOR / 3 + VERIFICATION);
+    assert_eq!(died.saturating_duration_since(start).as_millis(), MIN_TIMEOUT / 3 + VERIFICATION);
 }
 
-/// R9: the death of a member that is dead, has left or is unknown is accepted.
+/// R9: a reported death is accepted for a member that is dead, has left or is unknown.
 #[test]
 fn a_reported_death_of_a_member_that_is_not_live_is_accepted() {
-    let mut world = six();
+    let mut world = six_members();
     world.gossip(A, &[left(C, 0)]);
     world.gossip(A, &[dead(C, 1), dead(50, 0)]);
     assert_eq!(world.status(A, C), Some(Status::Dead));
-    assert_eq!(world.stats(A).deaths_doubted, 0);
+    assert_eq!(world.stats(A).deaths_downgraded, 0);
 }
 
-/// R9: a leave comes from the member itself.
+/// R9: a leave originates from the member itself, so it needs no verification.
 #[test]
 fn a_leave_is_accepted_at_once() {
-    let mut world = six();
+    let mut world = six_members();
     world.gossip(A, &[left(B, 0)]);
     assert_eq!(world.events(A), [Event::MemberLeft(id(B))]);
 }
@@ -454,36 +463,36 @@ fn a_death_is_accepted_from_two_live_members_and_not_from_unknown_nodes() {
         (&[C, F], Status::Suspect),
     ];
     for (judges, status) in cases {
-        let mut world = six();
+        let mut world = six_members();
         world.gossip(A, &[suspect(F, 0, C)]);
         world.run(1_300);
         world.gossip(A, &[dead(F, 0)]);
         assert_eq!(world.status(A, F), Some(Status::Dead), "it no longer counts");
-        world.run(JUST_MET);
-        world.gossip(A, &[condemned(B, 0, judges)]);
+        world.run(NEW_MEMBER_WINDOW);
+        world.gossip(A, &[reported_dead(B, 0, judges)]);
         assert_eq!(world.status(A, B), Some(status), "{judges:?}");
     }
 }
 
-/// R11: a member that has missed the gossip does not wait for a suspicion either.
+/// R11: a member that missed the gossip does not have to wait out a suspicion either.
 #[test]
-fn a_copied_table_reports_a_death_as_such_if_several_members_confirm_it() {
-    let mut world = six();
-    world.run(JUST_MET);
-    let rows = [condemned(B, 0, &[C, D]), condemned(E, 0, &[C]), dead(F, 0)];
-    world.tell(A, C, last_page(9), &rows).unwrap();
+fn a_death_in_a_received_table_is_accepted_if_several_members_confirm_it() {
+    let mut world = six_members();
+    world.run(NEW_MEMBER_WINDOW);
+    let rows = [reported_dead(B, 0, &[C, D]), reported_dead(E, 0, &[C]), dead(F, 0)];
+    world.inject(A, C, last_page(9), &rows).unwrap();
     let statuses = [B, E, F].map(|member| world.status(A, member).unwrap());
     assert_eq!(statuses, [Status::Dead, Status::Suspect, Status::Suspect]);
 }
 
-/// R11: the members that report the death trust ICMP errors, this node does not.
+/// R11: the members that report the death trust ICMP errors, but this node does not.
 #[test]
 fn a_node_that_distrusts_icmp_waits_although_others_report_the_death() {
     for message in [None, last_page(9)] {
         let mut world = alone_with(Config { distrust_icmp: true, ..idle() }, &others(5));
-        world.run(JUST_MET);
+        world.run(NEW_MEMBER_WINDOW);
         for _ in 0..10 {
-            world.tell(A, C, message, &[condemned(B, 0, &[C, D, E])]).unwrap();
+            world.inject(A, C, message, &[reported_dead(B, 0, &[C, D, E])]).unwrap();
             world.run(1_000);
             assert_eq!(world.status(A, B), Some(Status::Suspect));
         }
@@ -492,7 +501,7 @@ fn a_node_that_distrusts_icmp_waits_although_others_report_the_death() {
     }
 }
 
-/// R11: the relays trust ICMP errors, this node does not.
+/// R11: the relays trust ICMP errors, but this node does not.
 #[test]
 fn a_node_that_distrusts_icmp_waits_although_its_relays_report_port_unreachable() {
     let mut world = alone_with(Config { distrust_icmp: true, ..idle() }, &others(5));
@@ -501,16 +510,16 @@ fn a_node_that_distrusts_icmp_waits_although_its_relays_report_port_unreachable(
     let requests = next_stage(&mut world);
     world.unreachable(A, target);
     for request in requests {
-        let nack = Nack { number: request.request().unwrap().number, port_unreachable: true };
-        world.tell(A, request.to, Some(Message::Nack(nack)), &[]).unwrap();
+        let nack = Nack { seq: request.request().unwrap().seq, port_unreachable: true };
+        world.inject(A, request.to, Some(Message::Nack(nack)), &[]).unwrap();
     }
     assert_eq!(world.status(A, target), Some(Status::Alive));
     let suspected = world.until(A, Event::MemberSuspected(id(target)));
     let died = world.until(A, Event::MemberDead(id(target)));
-    assert!(millis(suspected, died) >= PAUSED);
+    assert!(millis(suspected, died) >= PAUSED_TIMEOUT);
 }
 
-/// R6: a cluster with fewer than four possible accusers does not wait for them.
+/// R6: a cluster with fewer than four possible accusers does not wait for four.
 #[test]
 fn suspicions_in_small_clusters_are_no_longer_than_in_large_ones() {
     for others_count in 1..=4 {
@@ -519,41 +528,41 @@ fn suspicions_in_small_clusters_are_no_longer_than_in_large_ones() {
         let start = world.now;
         world.gossip(A, &[accused(B, 0, accusers)]);
         let died = world.until(A, Event::MemberDead(id(B)));
-        assert_eq!(millis(start, died), FLOOR, "{others_count} others");
+        assert_eq!(millis(start, died), MIN_TIMEOUT, "{others_count} others");
     }
 }
 
-/// R9, R11: the suspect and the receiver do not count, so an unknown node cannot cause a death with
-/// them.
+/// R9, R11: the suspect and the receiver do not count as reporters, so an unknown node cannot cause
+/// a death by naming them.
 #[test]
 fn the_suspect_and_the_receiver_do_not_count_as_reporters_of_a_death() {
-    let mut world = six();
-    world.run(JUST_MET);
-    world.gossip(A, &[condemned(B, 0, &[A, B])]);
+    let mut world = six_members();
+    world.run(NEW_MEMBER_WINDOW);
+    world.gossip(A, &[reported_dead(B, 0, &[A, B])]);
     assert_eq!(world.status(A, B), Some(Status::Suspect));
-    world.gossip(A, &[condemned(C, 0, &[A, D])]);
+    world.gossip(A, &[reported_dead(C, 0, &[A, D])]);
     assert_eq!(world.status(A, C), Some(Status::Suspect));
-    world.gossip(A, &[condemned(D, 0, &[E, F])]);
+    world.gossip(A, &[reported_dead(D, 0, &[E, F])]);
     assert_eq!(world.status(A, D), Some(Status::Dead));
 }
 
-/// R9, R11: reports count for the process that was unreachable, which may be a former one.
+/// R9, R11: reports only count against the process that was unreachable, which may be a former one.
 #[test]
 fn reporters_of_the_death_of_a_former_process_do_not_count_for_the_current_one() {
-    let mut world = six();
-    world.gossip(A, &[condemned(B, 0, &[C, D])]);
+    let mut world = six_members();
+    world.gossip(A, &[reported_dead(B, 0, &[C, D])]);
     assert_eq!(world.status(A, B), Some(Status::Suspect), "just met");
-    world.run(JUST_MET);
+    world.run(NEW_MEMBER_WINDOW);
     for _ in 0..2 {
-        world.gossip(A, &[condemned(C, 4, &[D, E])]);
+        world.gossip(A, &[reported_dead(C, 4, &[D, E])]);
         assert_eq!(world.status(A, C), Some(Status::Suspect), "never seen at that incarnation");
     }
 }
 
-/// A node that left only answers that it left.
+/// A node that has left only responds that it has left.
 #[test]
 fn a_node_that_left_verifies_no_suspicion() {
-    let mut world = six();
+    let mut world = six_members();
     world.gossip(A, &[accused(B, 0, &[A, 77, 78, 79])]);
     world.act(A, |twin, now| twin.leave(now));
     world.until(A, Event::LeftCluster);

@@ -1,4 +1,4 @@
-//! Table synchronization: nodes with small and full tables, and nodes that left.
+//! Table synchronization for nodes with small or full tables, and for nodes that have left.
 
 use std::time::Duration;
 
@@ -6,11 +6,11 @@ use swim_protocol::{Config, Event, Lifecycle};
 
 use crate::harness::*;
 
-fn comparing() -> Config {
-    still().tuned(|tuning| tuning.anti_entropy = true)
+fn with_anti_entropy() -> Config {
+    passive().with_tuning(|tuning| tuning.anti_entropy = true)
 }
 
-/// The digest of `A` in its next probe.
+/// Returns `true` if the next probe by `A` carries a digest.
 fn has_digest<const MEMBERS: usize>(world: &mut World<MEMBERS, 0>) -> bool {
     world.sent();
     let ping = world.next(|sent| sent.from == A && sent.ping().is_some());
@@ -18,46 +18,51 @@ fn has_digest<const MEMBERS: usize>(world: &mut World<MEMBERS, 0>) -> bool {
 }
 
 #[test]
-fn a_node_with_a_full_table_synchronizes_again_when_it_has_room() {
-    let tombstone_time = Duration::from_secs(86_400);
-    let config = Config { reconnect_interval: Duration::ZERO, tombstone_time, ..comparing() };
+fn a_node_with_a_full_table_synchronizes_again_once_it_has_space() {
+    let tombstone_timeout = Duration::from_secs(86_400);
+    let config =
+        Config { reconnect_interval: Duration::ZERO, tombstone_timeout, ..with_anti_entropy() };
     let mut world = World::<8, 0>::empty(config);
     world.start(A);
     world.introduce(A, &[2, 3, 4, 5, 6, 7, 8, 9]);
-    assert!(world.stats(A).table_full > 0, "a leaf: one found no room");
+    assert!(world.stats(A).table_full > 0, "a leaf: one member did not fit");
     assert!(!has_digest(&mut world));
     world.gossip(A, &[left(6, 0), left(7, 0), left(8, 0), left(9, 0)]);
     assert!(world.node(A).live_count() < 8);
-    assert!(has_digest(&mut world), "tombstones make room for new members");
+    assert!(has_digest(&mut world), "tombstones give way to new members");
 }
 
 #[test]
 fn deaths_are_sent_although_pages_have_live_members_only() {
     let reconnect_interval = Duration::ZERO;
     let config = Config { gossip_interval: Duration::ZERO, reconnect_interval, ..quiet() };
-    let mut world = world(config.tuned(|tuning| tuning.anti_entropy = true));
+    let mut world = world(config.with_tuning(|tuning| tuning.anti_entropy = true));
     let others: Vec<u16> = (10..16).collect();
-    others.iter().for_each(|&member| world.puppet(member));
+    others.iter().for_each(|&member| world.add_stub(member));
     for pair in [[A, B], [C, D]] {
         pair.into_iter().for_each(|node| world.start(node));
-        world.acquaint(&pair);
+        world.fill_tables(&pair);
         pair.into_iter().for_each(|node| world.introduce(node, &others));
     }
     world.lose(|sent| sent.from < C && sent.to >= 10);
     world.run(60_000);
     assert_eq!([A, C].map(|node| world.node(node).live_count()), [2, 8]);
-    world.acquaint(&[A, B, C, D]);
+    world.fill_tables(&[A, B, C, D]);
     let start = world.now;
     let told = world.until(C, Event::MemberSuspected(id(10)));
-    assert!(told.since(start) < Duration::from_secs(3), "{:?}", told.since(start));
+    assert!(
+        told.saturating_duration_since(start) < Duration::from_secs(3),
+        "{:?}",
+        told.saturating_duration_since(start)
+    );
 }
 
 #[test]
 fn a_node_that_left_requests_no_more_pages() {
-    let mut world = World::<16, 32>::empty(Config { datagram_len_max: 127, ..comparing() });
+    let mut world = World::<16, 32>::empty(Config { max_datagram_len: 127, ..with_anti_entropy() });
     world.start(A);
     let rows: Vec<_> = (100..114).map(|member| alive_with(member, 1, &[9; 32])).collect();
-    world.tell(A, UNKNOWN_NODE, last_page(0), &rows).unwrap();
+    world.inject(A, UNKNOWN_NODE, last_page(0), &rows).unwrap();
     world.start(B);
     world.join(B, A);
     let page = world.next(|sent| sent.page().is_some_and(|page| page.next != 0));
@@ -66,6 +71,6 @@ fn a_node_that_left_requests_no_more_pages() {
     world.run(10_000);
     assert_eq!(world.node(B).lifecycle(), Lifecycle::Left);
     world.sent();
-    world.hand(B, page.from, &page.bytes).unwrap();
+    world.inject_bytes(B, page.from, &page.bytes).unwrap();
     assert!(world.sent().iter().all(|sent| sent.pull().is_none()));
 }

@@ -1,4 +1,4 @@
-//! The datagrams of discovery in `WIRE.md`.
+//! Tests the discovery datagrams against `WIRE.md`.
 
 use std::net::SocketAddr;
 
@@ -15,7 +15,7 @@ fn node(number: u8) -> Node<SocketAddr, Growable> {
 
 #[test]
 fn requests_and_offers_are_as_specified() {
-    let vectors = vectors("### Datagrams of discovery");
+    let vectors = vectors("### Discovery datagrams");
     let mut buffer = [0; 64];
 
     let mut discovery = Discovery::new(Instant::ZERO);

@@ -8,8 +8,8 @@ use chacha20poly1305::{AeadInOut, KeyInit, XChaCha20Poly1305};
 use swim_protocol::storage::Growable;
 use swim_protocol::wire::Packet;
 use swim_protocol::{
-    Config, EncryptionMode, Identity, Instant, Key, KeyId, KeyRing, Label, Node, NodeId, Nonces,
-    Rejected,
+    Config, EncryptionMode, Identity, Instant, Key, KeyId, KeyRing, Label, Node, NodeId,
+    NonceParams, PacketError,
 };
 
 use super::specification::{hex, table_rows, text_of, vectors};
@@ -18,7 +18,7 @@ use super::vectors::v4;
 const SALT: u64 = 0x1122_3344_5566;
 /// Version, flags, label.
 const PREAMBLE_LEN: usize = 6;
-/// Key id, salt, timestamp, synthetic IV.
+/// Key ID, salt, timestamp, synthetic IV.
 const ENVELOPE_LEN: usize = 20;
 const TAG_LEN: usize = 16;
 
@@ -37,7 +37,7 @@ fn cipher() -> XChaCha20Poly1305 {
 }
 
 /// The length of sender, incarnation and period.
-fn speaker_len(bytes: &[u8]) -> usize {
+fn sender_fields_len(bytes: &[u8]) -> usize {
     let mut len = 0;
     for _ in 0..2 {
         len += bytes[len..].iter().position(|byte| byte & 0x80 == 0).unwrap() + 1;
@@ -68,7 +68,7 @@ fn synthetic(bytes: &[u8]) -> [u8; 4] {
 
 fn encrypted(plain: &[u8], timestamp: u64) -> Vec<u8> {
     let (preamble, rest) = plain.split_at(PREAMBLE_LEN);
-    let (speaker, frames) = rest.split_at(speaker_len(rest));
+    let (speaker, frames) = rest.split_at(sender_fields_len(rest));
     let (salt, timestamp) = (SALT.to_le_bytes(), timestamp.to_le_bytes());
     let synthetic = synthetic(&[&salt[..], &timestamp, plain].concat());
     let envelope = [&key_id().to_le_bytes()[..], &salt[..6], &timestamp[..6], &synthetic].concat();
@@ -84,7 +84,7 @@ fn encrypted(plain: &[u8], timestamp: u64) -> Vec<u8> {
 fn decrypted(encrypted: &[u8]) -> Option<Vec<u8>> {
     let (preamble, rest) = encrypted.split_at(PREAMBLE_LEN);
     let (envelope, rest) = rest.split_at(ENVELOPE_LEN);
-    let (speaker, rest) = rest.split_at(speaker_len(rest));
+    let (speaker, rest) = rest.split_at(sender_fields_len(rest));
     let (frames, tag) = rest.split_at(rest.len() - TAG_LEN);
     let mut frames = frames.to_vec();
     let nonce = nonce(sender(speaker), envelope).into();
@@ -101,7 +101,7 @@ fn node(byte: u8) -> Node<SocketAddr, Growable> {
     let config = Config { label: Label::new("prod"), ..Config::lan() };
     let mut node = Node::new(identity, config, Growable::default(), 1, Instant::ZERO).unwrap();
     let keys = KeyRing::new(Key::new(key().map(|key| key ^ byte)));
-    let nonces = Nonces { salt: SALT, seconds: 0x6553_f100 };
+    let nonces = NonceParams { salt: SALT, seconds: 0x6553_f100 };
     node.set_keys(keys, EncryptionMode::Require, nonces, Instant::ZERO).unwrap();
     node
 }
@@ -116,7 +116,7 @@ fn encrypted_vectors_match_the_specification() {
         let bytes = encrypted(&golden[row[0]], timestamp);
         assert_eq!(hex(&bytes), row[2], "{}", row[0]);
         assert!(node(0).handle_datagram(v4(), &mut bytes.clone(), Instant::ZERO).is_ok());
-        let unknown = Err(Rejected::UnknownKey(KeyId(key_id())));
+        let unknown = Err(PacketError::UnknownKey(KeyId(key_id())));
         assert_eq!(node(1).handle_datagram(v4(), &mut bytes.clone(), Instant::ZERO), unknown);
     }
     assert_eq!(Key::new(key()).id(), KeyId(key_id()));

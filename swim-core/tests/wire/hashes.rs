@@ -1,15 +1,16 @@
-//! Hashes of ids, names and rows.
+//! Hashes of IDs, names and rows.
 
 use swim_protocol::storage::Growable;
 use swim_protocol::wire::{
-    Ack, Binding, Digest, DigestResult, Header, IdRange, KnownState, Message, Packet, Ping,
+    Ack, Digest, DigestComparison, Header, KnownTargetState, Message, Packet, Ping,
+    ReceiverBinding, SortKeyRange,
 };
 use swim_protocol::{Config, Identity, Incarnation, Instant, Label, Node, NodeId, Status};
 use swim_test_node::TestNode;
 
-use super::cut::HEADER_FIXED_LEN;
-use super::draft::{Draft, Fact, alive, radio_header, state};
+use super::draft::{Draft, OwnedUpdate, alive, radio_header, state};
 use super::specification::{hex, table_rows};
+use super::split::HEADER_FIXED_LEN;
 
 /// An independent implementation of `mix` in the specification.
 pub fn mix(number: u64) -> u64 {
@@ -26,7 +27,7 @@ pub fn row_hash(id: NodeId, incarnation: u32, generation: u16) -> u64 {
     mix(mix(id.number()) ^ incarnation ^ generation)
 }
 
-/// The hash of a name, from which ids and labels are taken.
+/// The hash of a name, from which IDs and labels are taken.
 fn name_hash(name: &str) -> u64 {
     mix(name.bytes().fold(0xcbf2_9ce4_8422_2325, |hash, byte| {
         (hash ^ u64::from(byte)).wrapping_mul(0x0000_0100_0000_01b3)
@@ -35,13 +36,13 @@ fn name_hash(name: &str) -> u64 {
 
 #[test]
 fn accusers_are_the_upper_half_of_the_sort_key() {
-    let rows = table_rows("### Mixed ids of some members");
+    let rows = table_rows("### Sort key vectors");
     assert!(rows.len() >= 4, "{rows:?}");
     for row in rows {
         let id = row[0].parse().expect("an id");
         assert_eq!(format!("{:016x}", mix(id)), row[1], "{id}");
-        let fact = state::<u16>(NodeId::new(1), 0, Status::Suspect, &[NodeId::new(id)]);
-        let bytes = Draft::new(radio_header()).tells(vec![fact]).bytes();
+        let update = state::<u16>(NodeId::new(1), 0, Status::Suspect, &[NodeId::new(id)]);
+        let bytes = Draft::new(radio_header()).with_updates(vec![update]).bytes();
         assert_eq!(hex(&bytes[bytes.len() - 4..]), row[2], "{id}");
         assert_eq!(bytes[bytes.len() - 4..], ((mix(id) >> 32) as u32).to_le_bytes());
     }
@@ -49,20 +50,21 @@ fn accusers_are_the_upper_half_of_the_sort_key() {
 
 #[test]
 fn labels_of_bound_packets_are_those_of_the_specification() {
-    let rows = table_rows("### Labels of some bound packets");
+    let rows = table_rows("### Bound label vectors");
     assert!(rows.len() >= 3, "{rows:?}");
     for row in rows {
         let [id, generation, label] = [0, 1, 2].map(|cell| row[cell].parse::<u64>().unwrap());
         let run = mix(mix(id) ^ generation) as u32;
         assert_eq!(format!("{}", label as u32 ^ run), row[3]);
-        let bound = Binding::new(NodeId::new(id), generation as u16).apply(Label(label as u32));
+        let bound = ReceiverBinding::new(NodeId::new(id), generation as u16)
+            .xor_into_label(Label(label as u32));
         assert_eq!(bound.0.to_string(), row[3]);
     }
 }
 
 #[test]
 fn ids_and_labels_of_names_are_those_of_the_specification() {
-    let rows = table_rows("### Ids and labels of some names");
+    let rows = table_rows("### Id and label vectors");
     assert!(rows.len() >= 3, "{rows:?}");
     for row in rows {
         let name = row[0].trim_matches('"');
@@ -79,20 +81,20 @@ fn ids_and_labels_of_names_are_those_of_the_specification() {
 
 #[test]
 fn ranges_are_those_of_the_specification() {
-    let rows = table_rows("### Some ranges");
+    let rows = table_rows("### Range vectors");
     assert!(rows.len() >= 4, "{rows:?}");
     for row in rows {
-        let range = IdRange::new(row[0].parse().expect("a number")).expect("a range");
+        let range = SortKeyRange::new(row[0].parse().expect("a number")).expect("a range");
         assert_eq!(range.depth().to_string(), row[1], "{range:?}");
-        assert_eq!(format!("{:016x}", range.first()), row[2], "{range:?}");
-        assert_eq!(format!("{:016x}", range.last()), row[3], "{range:?}");
+        assert_eq!(format!("{:016x}", range.first_key()), row[2], "{range:?}");
+        assert_eq!(format!("{:016x}", range.last_key()), row[3], "{range:?}");
     }
 }
 
 /// The digest of a node with these rows.
 #[test]
 fn row_hashes_are_those_of_the_specification() {
-    let rows = table_rows("### Hashes of some rows");
+    let rows = table_rows("### Row hash vectors");
     assert!(rows.len() >= 4, "{rows:?}");
     for row in rows {
         let id = NodeId::new(row[0].parse().expect("an id"));
@@ -118,34 +120,34 @@ fn a_digest_covers_live_members_at_the_incarnations_of_their_records() {
 }
 
 /// Both halves of the fingerprint of a node that knows these members, itself and the requester.
-fn check_digests(known: &[Fact<u16>], sum: u64) {
+fn check_digests(known: &[OwnedUpdate<u16>], sum: u64) {
     let (asking, asked) = (NodeId::from_name("asking"), NodeId::from_name("asked"));
-    let mut asker = Asker::new(asking, asked);
+    let mut asker = DigestRequester::new(asking, asked);
     let local = alive(asking, 0, 0, 1, b"");
-    let facts: Vec<_> = [local].into_iter().chain(known.iter().cloned()).collect();
-    asker.tell(facts);
-    let own = asker.own_boot();
+    let updates: Vec<_> = [local].into_iter().chain(known.iter().cloned()).collect();
+    asker.send_updates(updates);
+    let own = asker.generation();
     let sum = sum.wrapping_add(row_hash(asking, 0, 0)).wrapping_add(row_hash(asked, 0, own));
     for (number, fingerprint) in [(10, sum as u32), (11, (sum >> 32) as u32)] {
         let equal = Digest { members: 3, fingerprint };
         let other = Digest { members: 3, fingerprint: !fingerprint };
-        assert_eq!(asker.ask(number, equal).digest_result, DigestResult::Equal);
-        let digest_result = asker.ask(number, other).digest_result;
+        assert_eq!(asker.ping(number, equal).digest_result, DigestComparison::Equal);
+        let digest_result = asker.ping(number, other).digest_result;
         assert!(
-            matches!(digest_result, DigestResult::Differs { digest, .. } if digest == equal),
+            matches!(digest_result, DigestComparison::Differs { digest, .. } if digest == equal),
             "{digest_result:?}"
         );
     }
 }
 
 /// A node that requests the digest of another one.
-struct Asker {
+struct DigestRequester {
     id: NodeId,
     target: NodeId,
     node: TestNode,
 }
 
-impl Asker {
+impl DigestRequester {
     fn new(id: NodeId, target: NodeId) -> Self {
         let identity = Identity::new(target, 2);
         let storage = Growable::new(10, 16);
@@ -157,31 +159,34 @@ impl Asker {
         Header { sender: self.id, incarnation: Incarnation::new(0), ..radio_header() }
     }
 
-    /// From the address in the first record.
-    fn tell(&mut self, facts: Vec<Fact<u16>>) {
-        let mut bytes = Draft::new(self.header()).tells(facts).bytes();
+    /// Sends the updates from the address in the first record.
+    fn send_updates(&mut self, updates: Vec<OwnedUpdate<u16>>) {
+        let mut bytes = Draft::new(self.header()).with_updates(updates).bytes();
         self.node.handle_datagram(1, &mut bytes, Instant::ZERO).expect("a packet it takes");
     }
 
-    /// The generation in the Alive of the node, which it sends to a node with outdated state.
-    fn own_boot(&mut self) -> u16 {
-        let known_state =
-            Some(KnownState { incarnation: Incarnation::new(u32::MAX), status: Status::Alive });
-        let (number, target) = (1, self.target);
-        let ping = Message::Ping(Ping { number, target, known_state, digest: None });
-        let answers = self.exchange(Draft::new(self.header()).says(ping));
-        let updates = answers.iter().flat_map(|answer| {
-            Packet::<u16>::parse(answer).expect("a packet").updates().collect::<Vec<_>>()
+    /// Returns the generation in the node's Alive update, which it sends to a peer with outdated
+    /// state.
+    fn generation(&mut self) -> u16 {
+        let known_state = Some(KnownTargetState {
+            incarnation: Incarnation::new(u32::MAX),
+            status: Status::Alive,
+        });
+        let (seq, target) = (1, self.target);
+        let ping = Message::Ping(Ping { seq, target, known_state, digest: None });
+        let responses = self.exchange(Draft::new(self.header()).with_message(ping));
+        let updates = responses.iter().flat_map(|response| {
+            Packet::<u16>::parse(response).expect("a packet").updates().collect::<Vec<_>>()
         });
         let own = updates.filter(|update| update.id == target).find_map(|update| update.info);
         own.expect("its own card").generation
     }
 
-    fn ask(&mut self, number: u32, digest: Digest) -> Ack {
-        let ping = Ping { number, target: self.target, known_state: None, digest: Some(digest) };
-        let answers = self.exchange(Draft::new(self.header()).says(Message::Ping(ping)));
-        let mut acks = answers.iter().filter_map(|answer| {
-            match Packet::<u16>::parse(answer).expect("a packet").message {
+    fn ping(&mut self, seq: u32, digest: Digest) -> Ack {
+        let ping = Ping { seq, target: self.target, known_state: None, digest: Some(digest) };
+        let responses = self.exchange(Draft::new(self.header()).with_message(Message::Ping(ping)));
+        let mut acks = responses.iter().filter_map(|response| {
+            match Packet::<u16>::parse(response).expect("a packet").message {
                 Some(Message::Ack(ack)) => Some(ack),
                 _ => None,
             }
@@ -189,7 +194,8 @@ impl Asker {
         acks.next().expect("an ack")
     }
 
-    /// All packets that the node sends after this one. It is long, because no answer may be longer.
+    /// Sends this packet and returns all packets that the node sends in response. The packet is
+    /// padded, because no response may be longer than its request.
     fn exchange(&mut self, draft: Draft<u16>) -> Vec<Vec<u8>> {
         let mut bytes = draft.padded(1_000).bytes();
         self.node.handle_datagram(1, &mut bytes, Instant::ZERO).expect("a packet it takes");

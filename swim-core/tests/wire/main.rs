@@ -1,7 +1,6 @@
-//! Tests the wire format against its specification. They read the vectors and sizes from `WIRE.md`.
+//! Tests the wire format against its specification, using the vectors and sizes in `WIRE.md`.
 //! Random packets check general properties.
 
-mod cut;
 mod discovery;
 mod draft;
 mod encrypted;
@@ -10,6 +9,7 @@ mod random;
 mod released;
 mod sizes;
 mod specification;
+mod split;
 mod vectors;
 
 #[path = "../random_cases.rs"]

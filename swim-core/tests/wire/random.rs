@@ -7,18 +7,18 @@ use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::sample::Index;
 use swim_protocol::wire::{
-    Ack, Busy, Cookie, Digest, DigestResult, ENTRY_VALUES_MAX, Header, Join, JoinReject,
-    KnownState, Message, Nack, ObservedAddress, Packet, PacketWriter, Page, ParseError, Ping,
+    Ack, Busy, Cookie, Digest, DigestComparison, Header, Join, JoinReject, KnownTargetState,
+    MAX_ENTRY_VALUES, Message, Nack, ObservedAddress, Packet, PacketWriter, Page, ParseError, Ping,
     PingRequest, Pull, RejectReason, Sync, SyncReply, Welcome,
 };
 use swim_protocol::{Address, Incarnation, Label, MemberState, NodeId, Status};
 
-use super::cut::{Cut, HEADER_FIXED_LEN, PERIOD_LEN, longer_varints};
 use super::draft::{
-    Draft, Fact, Statement, Words, accusers_of, differing, fingerprints, grace_period_of, hashes,
-    header, rewritten, tenths_of, wanted,
+    Draft, OwnedEntry, OwnedInfo, OwnedUpdate, accusers_of, differing, fingerprints,
+    grace_period_of, hashes, header, reencoded, tenths_of, wanted,
 };
 use super::random_cases::random_cases;
+use super::split::{HEADER_FIXED_LEN, PERIOD_LEN, SplitPacket, longer_varints};
 
 /// The kinds in the specification.
 const MESSAGE_KINDS: RangeInclusive<u8> = 1..=14;
@@ -53,10 +53,10 @@ fn any_header() -> impl Strategy<Value = Header> {
     })
 }
 
-fn known_state() -> impl Strategy<Value = Option<KnownState>> {
+fn known_state() -> impl Strategy<Value = Option<KnownTargetState>> {
     prop::option::of(
         (incarnation(), status())
-            .prop_map(|(incarnation, status)| KnownState { incarnation, status }),
+            .prop_map(|(incarnation, status)| KnownTargetState { incarnation, status }),
     )
 }
 
@@ -74,12 +74,12 @@ fn digest() -> impl Strategy<Value = Digest> {
         .prop_map(|(members, fingerprint)| Digest { members, fingerprint })
 }
 
-fn digest_result() -> impl Strategy<Value = DigestResult> {
+fn digest_result() -> impl Strategy<Value = DigestComparison> {
     prop_oneof![
-        Just(DigestResult::NotCompared),
-        Just(DigestResult::Equal),
+        Just(DigestComparison::NotCompared),
+        Just(DigestComparison::Equal),
         (digest(), any::<u32>())
-            .prop_map(|(digest, cookie)| DigestResult::Differs { digest, cookie }),
+            .prop_map(|(digest, cookie)| DigestComparison::Differs { digest, cookie }),
     ]
 }
 
@@ -95,42 +95,40 @@ fn probe_message<A: Address>(
     let number = any::<u32>;
     prop_oneof![
         (number(), id(), known_state(), prop::option::of(digest())).prop_map(
-            |(number, target, known_state, digest)| {
-                Message::Ping(Ping { number, target, known_state, digest })
+            |(seq, target, known_state, digest)| {
+                Message::Ping(Ping { seq, target, known_state, digest })
             }
         ),
         (number(), any::<bool>(), digest_result()).prop_map(
-            |(number, unknown_node, digest_result)| Message::Ack(Ack {
-                number,
+            |(seq, unknown_node, digest_result)| Message::Ack(Ack {
+                seq,
                 unknown_node,
                 digest_result
             })
         ),
-        (number(), address.clone()).prop_map(|(number, address)| {
-            Message::ObservedAddress(ObservedAddress { number, address })
+        (number(), address.clone()).prop_map(|(seq, address)| {
+            Message::ObservedAddress(ObservedAddress { seq, address })
         }),
         (number(), id(), address, known_state(), any::<u32>()).prop_map(
-            |(number, target, address, known_state, nack_after_ms)| {
-                let request = PingRequest { number, target, address, known_state, nack_after_ms };
+            |(seq, target, address, known_state, nack_after_ms)| {
+                let request = PingRequest { seq, target, address, known_state, nack_after_ms };
                 Message::PingRequest(request)
             }
         ),
-        (number(), any::<bool>()).prop_map(|(number, port_unreachable)| Message::Nack(Nack {
-            number,
-            port_unreachable
-        })),
+        (number(), any::<bool>())
+            .prop_map(|(seq, port_unreachable)| Message::Nack(Nack { seq, port_unreachable })),
     ]
 }
 
 fn join_message<A: Address>() -> impl Strategy<Value = Message<A>> {
     let number = any::<u32>;
     prop_oneof![
-        number().prop_map(|number| Message::Join(Join { number })),
-        (number(), any::<u32>(), any::<u32>()).prop_map(|(number, members, cookie)| {
-            Message::Welcome(Welcome { number, members, cookie })
+        number().prop_map(|seq| Message::Join(Join { seq })),
+        (number(), any::<u32>(), any::<u32>()).prop_map(|(seq, members, cookie)| {
+            Message::Welcome(Welcome { seq, members, cookie })
         }),
         (number(), reject_reason())
-            .prop_map(|(number, reason)| Message::JoinReject(JoinReject { number, reason })),
+            .prop_map(|(seq, reason)| Message::JoinReject(JoinReject { seq, reason })),
     ]
 }
 
@@ -138,24 +136,21 @@ fn anti_entropy_message<A: Address>() -> impl Strategy<Value = Message<A>> {
     let number = any::<u32>;
     prop_oneof![
         (number(), any::<u32>(), any::<u64>(), any::<u64>(), any::<u16>()).prop_map(
-            |(number, cookie, from, last, len_max)| {
-                Message::Pull(Pull { number, cookie, from, last, len_max })
+            |(seq, cookie, from, last, max_len)| {
+                Message::Pull(Pull { seq, cookie, from, last, max_len })
             }
         ),
-        (number(), any::<u64>()).prop_map(|(number, next)| Message::Page(Page { number, next })),
+        (number(), any::<u64>()).prop_map(|(seq, next)| Message::Page(Page { seq, next })),
         (number(), any::<u32>(), any::<u8>(), any::<u16>()).prop_map(
-            |(number, cookie, step, len_max)| {
-                Message::Sync(Sync { number, cookie, step, len_max })
-            }
+            |(seq, cookie, step, max_len)| { Message::Sync(Sync { seq, cookie, step, max_len }) }
         ),
         (number(), any::<u8>(), any::<u32>(), any::<u16>()).prop_map(
-            |(number, step, members, len_max)| {
-                Message::SyncReply(SyncReply { number, step, members, len_max })
+            |(seq, step, members, max_len)| {
+                Message::SyncReply(SyncReply { seq, step, members, max_len })
             }
         ),
-        (number(), any::<u32>())
-            .prop_map(|(number, cookie)| Message::Cookie(Cookie { number, cookie })),
-        number().prop_map(|number| Message::Busy(Busy { number })),
+        (number(), any::<u32>()).prop_map(|(seq, cookie)| Message::Cookie(Cookie { seq, cookie })),
+        number().prop_map(|seq| Message::Busy(Busy { seq })),
     ]
 }
 
@@ -163,10 +158,10 @@ fn range() -> impl Strategy<Value = u64> {
     prop_oneof![1..300u64, 1..1u64 << 24, 1..=u64::MAX]
 }
 
-fn statement() -> impl Strategy<Value = Statement> {
-    let values = || vec(any::<u32>(), 0..=ENTRY_VALUES_MAX);
+fn owned_entry() -> impl Strategy<Value = OwnedEntry> {
+    let values = || vec(any::<u32>(), 0..=MAX_ENTRY_VALUES);
     prop_oneof![
-        (range(), vec(any::<u32>(), ENTRY_VALUES_MAX), 0..=5u32).prop_map(
+        (range(), vec(any::<u32>(), MAX_ENTRY_VALUES), 0..=5u32).prop_map(
             |(range, values, halvings)| {
                 let deepest = range.leading_zeros();
                 fingerprints(range, &values[..1 << halvings.min(deepest)])
@@ -181,13 +176,15 @@ fn statement() -> impl Strategy<Value = Statement> {
     ]
 }
 
-fn fact<A: Address>(address: impl Strategy<Value = A>) -> impl Strategy<Value = Fact<A>> {
+fn owned_update<A: Address>(
+    address: impl Strategy<Value = A>,
+) -> impl Strategy<Value = OwnedUpdate<A>> {
     // Sometimes long metadata, for lengths of two bytes.
     let metadata = prop_oneof![9 => vec(any::<u8>(), 0..24), 1 => vec(any::<u8>(), 100..400)];
     let grace_period = any::<u16>().prop_map(grace_period_of);
     let asleep = prop_oneof![3 => Just(0), 1 => 1..1u32 << 28].prop_map(tenths_of);
     let said = (any::<u16>(), grace_period, any::<u8>(), address, metadata, asleep).prop_map(
-        |(generation, grace_period, capabilities, address, metadata, asleep)| Words {
+        |(generation, grace_period, capabilities, address, metadata, asleep)| OwnedInfo {
             generation,
             grace_period,
             capabilities,
@@ -202,7 +199,7 @@ fn fact<A: Address>(address: impl Strategy<Value = A>) -> impl Strategy<Value = 
             if matches!(status, Status::Suspect | Status::Dead) {
                 state.accusers = accusers_of(&accusers);
             }
-            Fact { id, state, said: (status == Status::Alive).then_some(said) }
+            OwnedUpdate { id, state, said: (status == Status::Alive).then_some(said) }
         },
     )
 }
@@ -211,10 +208,10 @@ fn draft<A: Address>(
     address: impl Strategy<Value = A> + Clone + 'static,
 ) -> impl Strategy<Value = Draft<A>> {
     let message = prop::option::weighted(0.8, message(address.clone()));
-    (any_header(), message, vec(statement(), 0..4), vec(fact(address), 0..6)).prop_map(
-        |(header, message, statements, facts)| Draft {
+    (any_header(), message, vec(owned_entry(), 0..4), vec(owned_update(address), 0..6)).prop_map(
+        |(header, message, entries, updates)| Draft {
             message,
-            ..Draft::new(header).compares(statements).tells(facts)
+            ..Draft::new(header).with_entries(entries).with_updates(updates)
         },
     )
 }
@@ -233,25 +230,25 @@ fn unknown_kind() -> impl Strategy<Value = u8> {
 fn survives<A: Address>(draft: &Draft<A>) -> Result<(), TestCaseError> {
     let bytes = draft.bytes();
     prop_assert!(draft.is_read_from(&bytes), "{:?}", Packet::<A>::parse(&bytes));
-    prop_assert_eq!(Cut::new(&bytes).bytes(), bytes.clone());
-    prop_assert_eq!(rewritten::<A>(&bytes), Ok(bytes));
+    prop_assert_eq!(SplitPacket::new(&bytes).bytes(), bytes.clone());
+    prop_assert_eq!(reencoded::<A>(&bytes), Ok(bytes));
     Ok(())
 }
 
 fn has_only_whole_prefixes<A: Address>(draft: &Draft<A>) -> Result<(), TestCaseError> {
     let bytes = draft.bytes();
-    let boundaries = Cut::new(&bytes).boundaries();
+    let boundaries = SplitPacket::new(&bytes).boundaries();
     for len in 0..=bytes.len() {
         let Ok(packet) = Packet::<A>::parse(&bytes[..len]) else {
             prop_assert!(!boundaries.contains(&len), "{} bytes are whole frames", len);
             continue;
         };
-        prop_assert!(boundaries.contains(&len), "{} bytes cut a frame", len);
+        prop_assert!(boundaries.contains(&len), "{} bytes truncate a frame", len);
         prop_assert_eq!(packet.header, draft.header);
         prop_assert!(packet.message.is_none() || packet.message == draft.message);
         let updates: Vec<_> = packet.updates().collect();
         prop_assert!(draft.updates().starts_with(&updates));
-        let entries: Vec<_> = packet.entries().collect();
+        let entries: Vec<_> = packet.sync_entries().collect();
         prop_assert!(draft.entries().starts_with(&entries));
     }
     Ok(())
@@ -260,10 +257,10 @@ fn has_only_whole_prefixes<A: Address>(draft: &Draft<A>) -> Result<(), TestCaseE
 /// In every buffer, the written frames are the first ones, and complete.
 fn is_written_frame_by_frame<A: Address>(draft: &Draft<A>) -> Result<(), TestCaseError> {
     let bytes = draft.bytes();
-    let boundaries = Cut::new(&bytes).boundaries();
-    for room in 0..=bytes.len() {
-        let mut buffer = vec![0xa5; room];
-        let fitting = boundaries.range(..=room).next_back().copied();
+    let boundaries = SplitPacket::new(&bytes).boundaries();
+    for capacity in 0..=bytes.len() {
+        let mut buffer = vec![0xa5; capacity];
+        let fitting = boundaries.range(..=capacity).next_back().copied();
         match draft.write(&mut buffer) {
             None => prop_assert_eq!(fitting, None),
             Some((len, complete)) => {
@@ -280,12 +277,12 @@ fn is_written_frame_by_frame<A: Address>(draft: &Draft<A>) -> Result<(), TestCas
 /// content.
 fn has_a_normal_form<A: Address>(bytes: &[u8]) -> Result<(), TestCaseError> {
     let Ok(packet) = Packet::<A>::parse(bytes) else { return Ok(()) };
-    let normal = rewritten::<A>(bytes).expect("what is read can be written");
+    let normal = reencoded::<A>(bytes).expect("what is read can be written");
     let again = Packet::<A>::parse(&normal).expect("what is written can be read");
     prop_assert_eq!((again.header, again.message), (packet.header, packet.message));
     prop_assert!(again.updates().eq(packet.updates()));
-    prop_assert!(again.entries().eq(packet.entries()));
-    prop_assert_eq!(rewritten::<A>(&normal), Ok(normal));
+    prop_assert!(again.sync_entries().eq(packet.sync_entries()));
+    prop_assert_eq!(reencoded::<A>(&normal), Ok(normal));
     Ok(())
 }
 
@@ -334,7 +331,7 @@ proptest! {
         frames in vec((known_kind(), vec(any::<u8>(), 0..40)), 0..6),
     ) {
         let header = Draft::<u16>::new(header).bytes();
-        let bytes = Cut { header, frames }.bytes();
+        let bytes = SplitPacket { header, frames }.bytes();
         has_a_normal_form::<SocketAddr>(&bytes)?;
         has_a_normal_form::<u16>(&bytes)?;
     }
@@ -345,9 +342,9 @@ proptest! {
         damage in vec((any::<Index>(), any::<u8>()), 1..4),
     ) {
         let mut bytes = draft.bytes();
-        for (place, byte) in damage {
-            let place = place.index(bytes.len());
-            bytes[place] = byte;
+        for (position, byte) in damage {
+            let position = position.index(bytes.len());
+            bytes[position] = byte;
         }
         has_a_normal_form::<SocketAddr>(&bytes)?;
         has_a_normal_form::<u16>(&bytes)?;
@@ -358,12 +355,12 @@ proptest! {
         draft in draft(socket_address()),
         unknown in vec((any::<Index>(), unknown_kind(), vec(any::<u8>(), 0..200)), 1..4),
     ) {
-        let mut cut = Cut::new(&draft.bytes());
-        for (place, kind, body) in unknown {
-            cut.insert(place, kind, body);
+        let mut split = SplitPacket::new(&draft.bytes());
+        for (position, kind, body) in unknown {
+            split.insert(position, kind, body);
         }
-        prop_assert!(draft.is_read_from(&cut.bytes()));
-        prop_assert_eq!(rewritten::<SocketAddr>(&cut.bytes()), Ok(draft.bytes()));
+        prop_assert!(draft.is_read_from(&split.bytes()));
+        prop_assert_eq!(reencoded::<SocketAddr>(&split.bytes()), Ok(draft.bytes()));
     }
 
     #[test]
@@ -371,45 +368,45 @@ proptest! {
         draft in draft(socket_address()),
         surplus in vec(vec(any::<u8>(), 0..130), 11),
     ) {
-        let mut cut = Cut::new(&draft.bytes());
-        for ((_, body), surplus) in cut.frames.iter_mut().zip(surplus) {
+        let mut split = SplitPacket::new(&draft.bytes());
+        for ((_, body), surplus) in split.frames.iter_mut().zip(surplus) {
             body.extend(surplus);
         }
-        prop_assert!(draft.is_read_from(&cut.bytes()));
-        prop_assert_eq!(rewritten::<SocketAddr>(&cut.bytes()), Ok(draft.bytes()));
+        prop_assert!(draft.is_read_from(&split.bytes()));
+        prop_assert_eq!(reencoded::<SocketAddr>(&split.bytes()), Ok(draft.bytes()));
     }
 
     #[test]
     fn non_canonical_encodings_are_read_as_the_same(
         header in any_header(),
-        (number, target, known_state) in (any::<u32>(), id(), known_state()),
+        (seq, target, known_state) in (any::<u32>(), id(), known_state()),
         (range, value) in (range(), any::<u32>()),
         (gone, incarnation) in (id(), incarnation()),
         lens in vec(0..=10usize, 8),
     ) {
-        let ping = Message::Ping(Ping { number, target, known_state, digest: None });
+        let ping = Message::Ping(Ping { seq, target, known_state, digest: None });
         let state = MemberState::new(incarnation, Status::Left);
-        let left = Fact { id: gone, state, said: None };
-        let draft = Draft::<u16>::new(header).says(ping).tells(vec![left]);
-        let draft = draft.compares(vec![wanted(range, &[value])]);
+        let left = OwnedUpdate { id: gone, state, said: None };
+        let draft = Draft::<u16>::new(header).with_message(ping).with_updates(vec![left]);
+        let draft = draft.with_entries(vec![wanted(range, &[value])]);
         let bytes = draft.bytes();
-        let mut cut = Cut::new(&bytes);
-        let speaker_end = cut.header.len() - PERIOD_LEN;
-        let speaker = &cut.header[HEADER_FIXED_LEN..speaker_end];
+        let mut split = SplitPacket::new(&bytes);
+        let speaker_end = split.header.len() - PERIOD_LEN;
+        let speaker = &split.header[HEADER_FIXED_LEN..speaker_end];
         let speaker = longer_varints(speaker, &[lens[0], lens[1].min(5)]);
-        cut.header.splice(HEADER_FIXED_LEN..speaker_end, speaker);
-        let [asked, stated, told] = [0, 1, 2].map(|frame| &cut.frames[frame].1);
-        let number_len = size_of_val(&number);
+        split.header.splice(HEADER_FIXED_LEN..speaker_end, speaker);
+        let [asked, stated, told] = [0, 1, 2].map(|frame| &split.frames[frame].1);
+        let number_len = size_of_val(&seq);
         let (number, rest) = asked.split_at(number_len);
         let asked = [number, &longer_varints(rest, &[lens[2], lens[3], lens[6].min(5)])].concat();
         let (numbers, value) = stated.split_at(stated.len() - size_of_val(&value));
         let stated = [&longer_varints(numbers, &[lens[7], lens[6].min(5)]), value].concat();
         let told = longer_varints(told, &[lens[4], lens[5].min(5)]);
-        for (frame, body) in cut.frames.iter_mut().zip([asked, stated, told]) {
+        for (frame, body) in split.frames.iter_mut().zip([asked, stated, told]) {
             frame.1 = body;
         }
-        prop_assert!(draft.is_read_from(&cut.bytes()));
-        prop_assert_eq!(rewritten::<u16>(&cut.bytes()), Ok(bytes));
+        prop_assert!(draft.is_read_from(&split.bytes()));
+        prop_assert_eq!(reencoded::<u16>(&split.bytes()), Ok(bytes));
     }
 
     #[test]
@@ -419,50 +416,50 @@ proptest! {
         second in (any::<Index>(), message(socket_address())),
     ) {
         let header = draft.header;
-        let mut cut = Cut::new(&Draft { message: None, ..draft.clone() }.bytes());
-        let mut insert = |(place, message)| {
-            let alone = Draft::new(header).says(message);
-            let (kind, body) = Cut::new(&alone.bytes()).frames.remove(0);
-            cut.insert(place, kind, body);
-            cut.bytes()
+        let mut split = SplitPacket::new(&Draft { message: None, ..draft.clone() }.bytes());
+        let mut insert = |(position, message)| {
+            let alone = Draft::new(header).with_message(message);
+            let (kind, body) = SplitPacket::new(&alone.bytes()).frames.remove(0);
+            split.insert(position, kind, body);
+            split.bytes()
         };
         let one = Draft { message: Some(first.1), ..draft.clone() };
         let bytes = insert(first);
         prop_assert!(one.is_read_from(&bytes));
-        prop_assert_eq!(rewritten::<SocketAddr>(&bytes), Ok(bytes));
+        prop_assert_eq!(reencoded::<SocketAddr>(&bytes), Ok(bytes));
         let refused = Packet::<SocketAddr>::parse(&insert(second)).err();
-        prop_assert_eq!(refused, Some(ParseError::TwoMessages));
+        prop_assert_eq!(refused, Some(ParseError::MultipleMessages));
     }
 
     /// Padding can be at any position and have any content. It is written as zeros.
     #[test]
-    fn padding_says_nothing(
+    fn padding_has_no_effect(
         draft in draft(socket_address()),
         padding in vec((any::<Index>(), vec(any::<u8>(), 0..200)), 1..4),
     ) {
-        let mut cut = Cut::new(&draft.bytes());
-        let mut zeros = cut.clone();
-        for (place, body) in padding {
-            zeros.insert(place, PADDING_KIND, vec![0; body.len()]);
-            cut.insert(place, PADDING_KIND, body);
+        let mut split = SplitPacket::new(&draft.bytes());
+        let mut zeros = split.clone();
+        for (position, body) in padding {
+            zeros.insert(position, PADDING_KIND, vec![0; body.len()]);
+            split.insert(position, PADDING_KIND, body);
         }
-        prop_assert!(draft.is_read_from(&cut.bytes()));
-        prop_assert_eq!(rewritten::<SocketAddr>(&cut.bytes()), Ok(zeros.bytes()));
+        prop_assert!(draft.is_read_from(&split.bytes()));
+        prop_assert_eq!(reencoded::<SocketAddr>(&split.bytes()), Ok(zeros.bytes()));
     }
 }
 
-/// A frame has at least two bytes, and none has 130.
+/// A frame takes at least two bytes, and no frame takes exactly 130.
 #[test]
 fn a_padded_packet_has_the_requested_length_or_one_byte_less() {
     let bare = Draft::<u16>::new(header()).bytes().len();
-    for room in bare..400 {
-        for len_min in 0..300 {
-            let mut buffer = vec![0xa5; room];
-            let mut writer = PacketWriter::new(&mut buffer, &header()).expect("room");
-            writer.pad(len_min);
+    for capacity in bare..400 {
+        for min_len in 0..300 {
+            let mut buffer = vec![0xa5; capacity];
+            let mut writer = PacketWriter::new(&mut buffer, &header()).expect("capacity");
+            writer.pad(min_len);
             let len = writer.finish();
-            let wanted = len_min.min(room).max(bare);
-            assert!(len == wanted || len + 1 == wanted, "{len} of {len_min}, room {room}");
+            let wanted = min_len.min(capacity).max(bare);
+            assert!(len == wanted || len + 1 == wanted, "{len} of {min_len}, capacity {capacity}");
             assert!(Packet::<u16>::parse(&buffer[..len]).is_ok());
         }
     }

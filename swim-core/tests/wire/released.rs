@@ -3,7 +3,7 @@
 use std::fs;
 use std::net::SocketAddr;
 
-use super::draft::rewritten;
+use super::draft::reencoded;
 use super::specification::{bytes_of_hex, rows_of};
 
 /// `released` has a file for each release, with the vectors of its `WIRE.md`.
@@ -17,7 +17,7 @@ fn packets_of_all_releases_are_read() {
         for row in rows_of(&text) {
             let bytes = bytes_of_hex(row[1]);
             let is_radio = row[0].starts_with("radio");
-            let read = if is_radio { rewritten::<u16> } else { rewritten::<SocketAddr> };
+            let read = if is_radio { reencoded::<u16> } else { reencoded::<SocketAddr> };
             assert!(read(&bytes).is_ok(), "{}: {} is refused", path.display(), row[0]);
             vectors += 1;
         }

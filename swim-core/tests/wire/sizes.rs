@@ -5,22 +5,22 @@ use std::net::SocketAddr;
 
 use swim_protocol::storage::Growable;
 use swim_protocol::wire::{
-    Ack, Busy, Cookie, Digest, DigestResult, ENTRY_VALUES_MAX, Join, JoinReject, KnownState,
-    Message, Nack, ObservedAddress, Page, Ping, PingRequest, Pull, RejectReason, Sync, SyncReply,
-    Welcome,
+    Ack, Busy, Cookie, Digest, DigestComparison, Join, JoinReject, KnownTargetState,
+    MAX_ENTRY_VALUES, Message, Nack, ObservedAddress, Page, Ping, PingRequest, Pull, RejectReason,
+    Sync, SyncReply, Welcome,
 };
 use swim_protocol::{
-    ACCUSERS_MAX, Config, DATAGRAM_LEN_MIN, Identity, Incarnation, Instant, Node, NodeId, Status,
+    Config, Identity, Incarnation, Instant, MAX_ACCUSERS, MIN_DATAGRAM_LEN, Node, NodeId, Status,
 };
 
 use super::draft::{
-    Draft, Fact, Statement, alive, differing, fingerprints, hashes, header, longest_header, state,
-    wanted,
+    Draft, OwnedEntry, OwnedUpdate, alive, differing, fingerprints, hashes, header, longest_header,
+    state, wanted,
 };
 use super::specification::table_rows;
 use super::vectors::v6;
 
-const NUMBER: u32 = u32::MAX;
+const SEQ: u32 = u32::MAX;
 const COOKIE: u32 = u32::MAX;
 
 /// A range with few of a million members.
@@ -38,18 +38,18 @@ fn frame_len(draft: &Draft<SocketAddr>) -> usize {
 }
 
 fn message_len(message: Message<SocketAddr>) -> usize {
-    frame_len(&Draft::new(header()).says(message))
+    frame_len(&Draft::new(header()).with_message(message))
 }
 
-fn update_len(fact: Fact<SocketAddr>) -> usize {
-    frame_len(&Draft::new(header()).tells(vec![fact]))
+fn update_len(fact: OwnedUpdate<SocketAddr>) -> usize {
+    frame_len(&Draft::new(header()).with_updates(vec![fact]))
 }
 
-fn entry_len(statement: Statement) -> usize {
-    frame_len(&Draft::new(header()).compares(vec![statement]))
+fn entry_len(statement: OwnedEntry) -> usize {
+    frame_len(&Draft::new(header()).with_entries(vec![statement]))
 }
 
-/// Sizes with a 56-bit id of eight bytes, incarnations below 32, two bytes of members, ports of
+/// Sizes with a 56-bit ID of eight bytes, incarnations below 32, two bytes of members, ports of
 /// three bytes and ranges of three.
 fn measured_sizes() -> BTreeMap<&'static str, usize> {
     let mut sizes = probe_sizes();
@@ -69,66 +69,66 @@ fn digest(members: u32) -> Digest {
 }
 
 fn probe_sizes() -> BTreeMap<&'static str, usize> {
-    let (number, target) = (NUMBER, id());
+    let (seq, target) = (SEQ, id());
     let v4 = SocketAddr::from(([192, 0, 2, 7], 50_000));
-    let known_state = Some(KnownState { incarnation: Incarnation::new(1), status: Status::Alive });
+    let known_state =
+        Some(KnownTargetState { incarnation: Incarnation::new(1), status: Status::Alive });
     let request = |address| {
         let nack_after_ms = 500;
         message_len(Message::PingRequest(PingRequest {
-            number,
+            seq,
             target,
             address,
             known_state,
             nack_after_ms,
         }))
     };
-    let ping = |digest| message_len(Message::Ping(Ping { number, target, known_state, digest }));
-    let ack = |digest_result| {
-        message_len(Message::Ack(Ack { number, unknown_node: false, digest_result }))
-    };
+    let ping = |digest| message_len(Message::Ping(Ping { seq, target, known_state, digest }));
+    let ack =
+        |digest_result| message_len(Message::Ack(Ack { seq, unknown_node: false, digest_result }));
     let header_len = Draft::<SocketAddr>::new(header()).bytes().len();
     let with_digest = ping(Some(digest(10_000)));
-    let differs = ack(DigestResult::Differs { digest: digest(10_000), cookie: COOKIE });
+    let differs = ack(DigestComparison::Differs { digest: digest(10_000), cookie: COOKIE });
     BTreeMap::from([
         ("header", header_len),
         ("quiet ping packet", header_len + with_digest),
         ("quiet ping packet, no digest", header_len + ping(None)),
-        ("quiet ack packet", header_len + ack(DigestResult::Equal)),
+        ("quiet ack packet", header_len + ack(DigestComparison::Equal)),
         ("quiet ack packet, differs", header_len + differs),
         ("Ping", with_digest),
         ("Ping, no digest", ping(None)),
-        ("Ack", ack(DigestResult::Equal)),
+        ("Ack", ack(DigestComparison::Equal)),
         ("Ack, differs", differs),
         ("PingRequest, IPv4", request(v4)),
         ("PingRequest, IPv6", request(v6())),
-        ("Nack", message_len(Message::Nack(Nack { number, port_unreachable: false }))),
+        ("Nack", message_len(Message::Nack(Nack { seq, port_unreachable: false }))),
     ])
 }
 
 fn anti_entropy_sizes() -> BTreeMap<&'static str, usize> {
-    let (number, cookie, members, len_max) = (NUMBER, COOKIE, 1_000, 1_400);
-    let pull = Pull { number, cookie, from: u64::MAX, last: u64::MAX, len_max };
-    let all = [u32::MAX; ENTRY_VALUES_MAX];
+    let (seq, cookie, members, max_len) = (SEQ, COOKIE, 1_000, 1_400);
+    let pull = Pull { seq, cookie, from: u64::MAX, last: u64::MAX, max_len };
+    let all = [u32::MAX; MAX_ENTRY_VALUES];
     let v4 = SocketAddr::from(([192, 0, 2, 7], 50_000));
     BTreeMap::from([
-        ("Join", message_len(Message::Join(Join { number }))),
-        ("Welcome", message_len(Message::Welcome(Welcome { number, members, cookie }))),
+        ("Join", message_len(Message::Join(Join { seq }))),
+        ("Welcome", message_len(Message::Welcome(Welcome { seq, members, cookie }))),
         (
             "JoinReject",
-            message_len(Message::JoinReject(JoinReject { number, reason: RejectReason::Leaving })),
+            message_len(Message::JoinReject(JoinReject { seq, reason: RejectReason::Leaving })),
         ),
         ("Pull", message_len(Message::Pull(pull))),
-        ("Page", message_len(Message::Page(Page { number, next: u64::MAX }))),
-        ("Sync", message_len(Message::Sync(Sync { number, cookie, step: 2, len_max }))),
+        ("Page", message_len(Message::Page(Page { seq, next: u64::MAX }))),
+        ("Sync", message_len(Message::Sync(Sync { seq, cookie, step: 2, max_len }))),
         (
             "SyncReply",
-            message_len(Message::SyncReply(SyncReply { number, step: 1, members, len_max })),
+            message_len(Message::SyncReply(SyncReply { seq, step: 1, members, max_len })),
         ),
-        ("Cookie", message_len(Message::Cookie(Cookie { number, cookie }))),
-        ("Busy", message_len(Message::Busy(Busy { number }))),
+        ("Cookie", message_len(Message::Cookie(Cookie { seq, cookie }))),
+        ("Busy", message_len(Message::Busy(Busy { seq }))),
         (
             "ObservedAddress, IPv4",
-            message_len(Message::ObservedAddress(ObservedAddress { number, address: v4 })),
+            message_len(Message::ObservedAddress(ObservedAddress { seq, address: v4 })),
         ),
         ("Fingerprints, 1", entry_len(fingerprints(RANGE, &all[..1]))),
         ("Fingerprints, 32 of everything", entry_len(fingerprints(1, &all))),
@@ -181,32 +181,33 @@ fn sizes_stay_within_the_budget() {
 
 /// All values with their maximum length, without metadata.
 fn longest(datagram_len: u16) -> Vec<Draft<SocketAddr>> {
-    let (number, cookie, members) = (NUMBER, COOKIE, u32::MAX);
+    let (seq, cookie, members) = (SEQ, COOKIE, u32::MAX);
     let (target, incarnation) = (longest_header().sender, longest_header().incarnation);
-    let known_state = Some(KnownState { incarnation, status: Status::Suspect });
+    let known_state = Some(KnownTargetState { incarnation, status: Status::Suspect });
     let nack_after_ms = u32::MAX;
-    let request = PingRequest { number, target, address: v6(), known_state, nack_after_ms };
-    let digest_result = DigestResult::Differs { digest: digest(u32::MAX), cookie };
-    let pull = Pull { number, cookie, from: u64::MAX, last: u64::MAX, len_max: datagram_len };
-    let accusers: Vec<_> = (0..ACCUSERS_MAX as u64).map(NodeId::new).collect();
+    let request = PingRequest { seq, target, address: v6(), known_state, nack_after_ms };
+    let digest_result = DigestComparison::Differs { digest: digest(u32::MAX), cookie };
+    let pull = Pull { seq, cookie, from: u64::MAX, last: u64::MAX, max_len: datagram_len };
+    let accusers: Vec<_> = (0..MAX_ACCUSERS as u64).map(NodeId::new).collect();
     let row = || {
         alive(target, u32::MAX, u16::MAX, v6(), b"").grace_period(u16::MAX).asleep((1 << 28) - 1)
     };
-    let says = |message| Draft::new(longest_header()).says(message);
+    let says = |message| Draft::new(longest_header()).with_message(message);
     vec![
-        says(Message::Ping(Ping { number, target, known_state, digest: Some(digest(u32::MAX)) }))
-            .tells(vec![row()]),
-        says(Message::Ack(Ack { number, unknown_node: true, digest_result })).tells(vec![row()]),
+        says(Message::Ping(Ping { seq, target, known_state, digest: Some(digest(u32::MAX)) }))
+            .with_updates(vec![row()]),
+        says(Message::Ack(Ack { seq, unknown_node: true, digest_result }))
+            .with_updates(vec![row()]),
         says(Message::PingRequest(request)),
-        says(Message::Join(Join { number })).tells(vec![row()]),
-        says(Message::Welcome(Welcome { number, members, cookie })).tells(vec![row()]),
+        says(Message::Join(Join { seq })).with_updates(vec![row()]),
+        says(Message::Welcome(Welcome { seq, members, cookie })).with_updates(vec![row()]),
         says(Message::Pull(pull)),
-        says(Message::Page(Page { number, next: u64::MAX })).tells(vec![row()]),
-        says(longest_sync(datagram_len)).tells(vec![row()]),
-        says(longest_sync_reply(datagram_len)).tells(vec![row()]),
-        says(Message::Cookie(Cookie { number, cookie })),
-        says(Message::Busy(Busy { number })).tells(vec![row()]),
-        Draft::new(longest_header()).tells(vec![state(
+        says(Message::Page(Page { seq, next: u64::MAX })).with_updates(vec![row()]),
+        says(longest_sync(datagram_len)).with_updates(vec![row()]),
+        says(longest_sync_reply(datagram_len)).with_updates(vec![row()]),
+        says(Message::Cookie(Cookie { seq, cookie })),
+        says(Message::Busy(Busy { seq })).with_updates(vec![row()]),
+        Draft::new(longest_header()).with_updates(vec![state(
             target,
             u32::MAX,
             Status::Suspect,
@@ -215,23 +216,23 @@ fn longest(datagram_len: u16) -> Vec<Draft<SocketAddr>> {
     ]
 }
 
-fn longest_sync(len_max: u16) -> Message<SocketAddr> {
-    Message::Sync(Sync { number: NUMBER, cookie: COOKIE, step: u8::MAX, len_max })
+fn longest_sync(max_len: u16) -> Message<SocketAddr> {
+    Message::Sync(Sync { seq: SEQ, cookie: COOKIE, step: u8::MAX, max_len })
 }
 
-fn longest_sync_reply(len_max: u16) -> Message<SocketAddr> {
-    let (number, step, members) = (NUMBER, u8::MAX, u32::MAX);
-    Message::SyncReply(SyncReply { number, step, members, len_max })
+fn longest_sync_reply(max_len: u16) -> Message<SocketAddr> {
+    let (seq, step, members) = (SEQ, u8::MAX, u32::MAX);
+    Message::SyncReply(SyncReply { seq, step, members, max_len })
 }
 
 /// No message without metadata is longer than the smallest allowed datagram.
 #[test]
 fn the_largest_messages_fit_the_smallest_datagram() {
     // A receiver limit above the default needs more bytes.
-    for len_max in [DATAGRAM_LEN_MIN as u16, u16::MAX] {
-        for draft in longest(len_max) {
+    for max_len in [MIN_DATAGRAM_LEN as u16, u16::MAX] {
+        for draft in longest(max_len) {
             let len = draft.bytes().len();
-            assert!(len <= DATAGRAM_LEN_MIN, "{len}: {draft:?}");
+            assert!(len <= MIN_DATAGRAM_LEN, "{len}: {draft:?}");
         }
     }
 }
@@ -239,14 +240,14 @@ fn the_largest_messages_fit_the_smallest_datagram() {
 /// Every synchronization step makes progress: the specified minimum fits for every range.
 #[test]
 fn the_first_range_of_a_step_fits_every_datagram() {
-    for datagram_len in DATAGRAM_LEN_MIN..=1_500 {
-        let count = ((datagram_len - 38) / 8).min(ENTRY_VALUES_MAX);
+    for datagram_len in MIN_DATAGRAM_LEN..=1_500 {
+        let count = ((datagram_len - 38) / 8).min(MAX_ENTRY_VALUES);
         let values = vec![u32::MAX; count];
         let powers = &values[..1 << count.ilog2()];
         let deep = NARROWEST >> powers.len().ilog2();
         for statement in [hashes(NARROWEST, &values), fingerprints(deep, powers)] {
-            let draft = Draft::new(longest_header()).says(longest_sync_reply(u16::MAX));
-            let len = draft.compares(vec![statement]).bytes().len();
+            let draft = Draft::new(longest_header()).with_message(longest_sync_reply(u16::MAX));
+            let len = draft.with_entries(vec![statement]).bytes().len();
             assert!(len <= datagram_len, "{count} values: {len} of {datagram_len} bytes");
         }
     }
@@ -272,21 +273,22 @@ fn the_list_of_differing_subranges_is_short_for_every_range() {
 #[test]
 fn the_longest_metadata_fits_a_page_with_the_largest_messages() {
     let id = longest_header().sender;
-    for datagram_len_max in [127, 1_232, 9_000] {
-        let config = Config { datagram_len_max, ..Config::lan() };
-        let storage = Growable::new(1, usize::from(datagram_len_max));
+    for max_datagram_len in [127, 1_232, 9_000] {
+        let config = Config { max_datagram_len, ..Config::lan() };
+        let storage = Growable::new(1, usize::from(max_datagram_len));
         let identity = Identity::new(id, v6());
         let mut node = Node::new(identity, config, storage, 1, Instant::ZERO).expect("a node");
-        let too_long = vec![0x61; usize::from(datagram_len_max)];
+        let too_long = vec![0x61; usize::from(max_datagram_len)];
         let error = node.set_metadata(&too_long, Instant::ZERO).expect_err("too long");
-        let metadata = &too_long[..error.len_max];
+        let metadata = &too_long[..error.max_len];
         let row = alive(id, u32::MAX, u16::MAX, v6(), metadata).grace_period(u16::MAX);
-        let page = Message::Page(Page { number: NUMBER, next: u64::MAX });
-        let len_max = datagram_len_max;
-        for message in [page, longest_sync(len_max), longest_sync_reply(len_max)] {
-            let draft = Draft::new(longest_header()).says(message).tells(vec![row.clone()]);
+        let page = Message::Page(Page { seq: SEQ, next: u64::MAX });
+        let max_len = max_datagram_len;
+        for message in [page, longest_sync(max_len), longest_sync_reply(max_len)] {
+            let draft =
+                Draft::new(longest_header()).with_message(message).with_updates(vec![row.clone()]);
             let len = draft.bytes().len();
-            assert!(len <= datagram_len_max.into(), "{len} of {datagram_len_max} bytes");
+            assert!(len <= max_datagram_len.into(), "{len} of {max_datagram_len} bytes");
         }
     }
 }

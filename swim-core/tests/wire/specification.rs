@@ -10,7 +10,7 @@ pub fn table_rows(heading: &str) -> Vec<Vec<&'static str>> {
     rows_of(text_of(heading))
 }
 
-/// The same of any text.
+/// Returns the table rows in `text` whose first cell is code.
 pub fn rows_of(text: &str) -> Vec<Vec<&str>> {
     text.lines()
         .filter_map(|line| line.strip_prefix("| `"))

@@ -4,22 +4,22 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV4, SocketAddrV6};
 
 use swim_protocol::wire::{
-    Ack, Busy, Cookie, Digest, DigestResult, HashHalf, Header, Join, JoinReject, KnownState,
-    Message, Nack, ObservedAddress, Packet, Page, ParseError, Ping, PingRequest, Pull,
-    RejectReason, Sync, SyncReply, Welcome,
+    Ack, Busy, Cookie, Digest, DigestComparison, HashHalf, Header, Join, JoinReject,
+    KnownTargetState, Message, Nack, ObservedAddress, Packet, Page, ParseError, Ping, PingRequest,
+    Pull, RejectReason, Sync, SyncReply, Welcome,
 };
 use swim_protocol::{Address, Incarnation, NodeId, Status};
 
-use super::cut::Cut;
 use super::draft::{
-    Draft, Fact, alive, differing, fingerprints, hashes, header, radio_header, rewritten, state,
-    wanted,
+    Draft, OwnedUpdate, alive, differing, fingerprints, hashes, header, radio_header, reencoded,
+    state, wanted,
 };
 use super::hashes::{mix, row_hash};
 use super::specification::{assigned_kinds, hex, vectors, write_vector};
+use super::split::SplitPacket;
 
-const NUMBER: u32 = 0x0123_4567;
-const RADIO_NUMBER: u32 = 0x89ab_cdef;
+const SEQ: u32 = 0x0123_4567;
+const RADIO_SEQ: u32 = 0x89ab_cdef;
 const COOKIE: u32 = 0x6b5a_4932;
 
 type Named<A> = (&'static str, Draft<A>);
@@ -47,38 +47,40 @@ fn check_vector<A: Address>(name: &str, draft: &Draft<A>, written: Option<&Vec<u
     }
     assert_eq!(Some(hex(&bytes)), written.map(|bytes| hex(bytes)), "{name}");
     assert!(draft.is_read_from(&bytes), "{name} is read as {:?}", Packet::<A>::parse(&bytes));
-    assert_eq!(rewritten::<A>(&bytes), Ok(bytes), "{name}");
+    assert_eq!(reencoded::<A>(&bytes), Ok(bytes), "{name}");
 }
 
 fn probe_drafts() -> Vec<Named<SocketAddr>> {
-    let number = NUMBER;
+    let seq = SEQ;
     let target = db_2();
     let ping =
-        |known_state, digest| says(Message::Ping(Ping { number, target, known_state, digest }));
+        |known_state, digest| draft_with(Message::Ping(Ping { seq, target, known_state, digest }));
     let ack = |unknown_node, digest_result| {
-        says(Message::Ack(Ack { number, unknown_node, digest_result }))
+        draft_with(Message::Ack(Ack { seq, unknown_node, digest_result }))
     };
-    let nack = |port_unreachable| says(Message::Nack(Nack { number, port_unreachable }));
+    let nack = |port_unreachable| draft_with(Message::Nack(Nack { seq, port_unreachable }));
     let asks = |address, known_state, nack_after_ms| {
-        let request = PingRequest { number, target, address, known_state, nack_after_ms };
-        says(Message::PingRequest(request))
+        let request = PingRequest { seq, target, address, known_state, nack_after_ms };
+        draft_with(Message::PingRequest(request))
     };
-    let suspect = Some(KnownState { incarnation: Incarnation::new(300), status: Status::Suspect });
-    let alive_at_2 = Some(KnownState { incarnation: Incarnation::new(2), status: Status::Alive });
-    let differs = DigestResult::Differs { digest: digest(&table()[..2]), cookie: COOKIE };
+    let suspect =
+        Some(KnownTargetState { incarnation: Incarnation::new(300), status: Status::Suspect });
+    let alive_at_2 =
+        Some(KnownTargetState { incarnation: Incarnation::new(2), status: Status::Alive });
+    let differs = DigestComparison::Differs { digest: digest(&table()[..2]), cookie: COOKIE };
     vec![
         ("empty", Draft::new(header())),
         ("empty-period", Draft::new(Header { period: 0xfffe, ..header() })),
         ("ping", ping(None, None)),
         ("ping-known-state", ping(suspect, None)),
         ("ping-digest", ping(alive_at_2, Some(digest(&table())))),
-        ("ack", ack(false, DigestResult::NotCompared)),
-        ("ack-unknown-node", ack(true, DigestResult::NotCompared)),
-        ("ack-equal", ack(false, DigestResult::Equal)),
+        ("ack", ack(false, DigestComparison::NotCompared)),
+        ("ack-unknown-node", ack(true, DigestComparison::NotCompared)),
+        ("ack-equal", ack(false, DigestComparison::Equal)),
         ("ack-differs", ack(false, differs)),
         (
             "ack-with-gossip",
-            ack(false, DigestResult::NotCompared).tells(vec![
+            ack(false, DigestComparison::NotCompared).with_updates(vec![
                 state(db_2(), 3, Status::Suspect, &accusers_of()[..1]),
                 alive(db_3(), 0, 7, v4(), b""),
             ]),
@@ -91,51 +93,56 @@ fn probe_drafts() -> Vec<Named<SocketAddr>> {
 }
 
 fn join_drafts() -> Vec<Named<SocketAddr>> {
-    let number = NUMBER;
-    let refuses = |reason| says(Message::JoinReject(JoinReject { number, reason }));
-    let welcome = Welcome { number, members: 1_000, cookie: COOKIE };
+    let seq = SEQ;
+    let refuses = |reason| draft_with(Message::JoinReject(JoinReject { seq, reason }));
+    let welcome = Welcome { seq, members: 1_000, cookie: COOKIE };
     vec![
-        ("join", says(Message::Join(Join { number })).tells(vec![local()]).padded(256)),
-        ("welcome", says(Message::Welcome(welcome))),
+        ("join", draft_with(Message::Join(Join { seq })).with_updates(vec![local()]).padded(256)),
+        ("welcome", draft_with(Message::Welcome(welcome))),
         ("join-reject-other-cluster", refuses(RejectReason::OtherCluster)),
         ("join-reject-id-in-use", refuses(RejectReason::IdInUse)),
         ("join-reject-leaving", refuses(RejectReason::Leaving)),
         ("join-reject-table-full", refuses(RejectReason::TableFull)),
-        ("join-reject-implausible", refuses(RejectReason::Implausible)),
+        ("join-reject-implausible", refuses(RejectReason::ImplausibleIncarnation)),
         ("join-reject-other-reason", refuses(RejectReason::Other)),
     ]
 }
 
 fn anti_entropy_drafts() -> Vec<Named<SocketAddr>> {
-    let (number, len_max) = (NUMBER, 1_400);
+    let (seq, max_len) = (SEQ, 1_400);
     let from = 0x0123_4567_89ab_cdef;
     let pull =
-        |cookie, from, last| says(Message::Pull(Pull { number, cookie, from, last, len_max }));
-    let page = |next| says(Message::Page(Page { number, next }));
-    let sync = |cookie, step| says(Message::Sync(Sync { number, cookie, step, len_max }));
-    let reply = |step| says(Message::SyncReply(SyncReply { number, step, members: 3, len_max }));
+        |cookie, from, last| draft_with(Message::Pull(Pull { seq, cookie, from, last, max_len }));
+    let page = |next| draft_with(Message::Page(Page { seq, next }));
+    let sync = |cookie, step| draft_with(Message::Sync(Sync { seq, cookie, step, max_len }));
+    let reply = |step| draft_with(Message::SyncReply(SyncReply { seq, step, members: 3, max_len }));
     let wanted_row = half(row_hash(db_2(), 2, 7));
     let older = alive(db_2(), 1, 7, v4(), b"");
     let newer = alive(db_2(), 2, 7, v4(), b"");
-    let states = |statement| Draft::new(header()).compares(vec![statement]);
+    let states = |statement| Draft::new(header()).with_entries(vec![statement]);
     vec![
         ("pull", pull(0, 0, (1 << 62) - 1)),
         ("pull-cookie", pull(COOKIE, from, u64::MAX)),
         (
             "page",
-            page(0)
-                .tells(vec![newer.clone(), state(db_2(), 3, Status::Suspect, &accusers_of()[..1])]),
+            page(0).with_updates(vec![
+                newer.clone(),
+                state(db_2(), 3, Status::Suspect, &accusers_of()[..1]),
+            ]),
         ),
         ("page-next", page(from)),
-        ("sync", sync(0, 0).compares(vec![hashes(1, &table().map(half))])),
-        ("sync-reply", reply(1).compares(vec![wanted(1, &[wanted_row])]).tells(vec![older])),
-        ("sync-rows", sync(COOKIE, 2).tells(vec![newer])),
+        ("sync", sync(0, 0).with_entries(vec![hashes(1, &table().map(half))])),
+        (
+            "sync-reply",
+            reply(1).with_entries(vec![wanted(1, &[wanted_row])]).with_updates(vec![older]),
+        ),
+        ("sync-rows", sync(COOKIE, 2).with_updates(vec![newer])),
         ("sync-reply-last", reply(3)),
-        ("cookie", says(Message::Cookie(Cookie { number, cookie: COOKIE }))),
-        ("busy", says(Message::Busy(Busy { number })).tells(vec![local()])),
+        ("cookie", draft_with(Message::Cookie(Cookie { seq, cookie: COOKIE }))),
+        ("busy", draft_with(Message::Busy(Busy { seq })).with_updates(vec![local()])),
         (
             "observed-address",
-            says(Message::ObservedAddress(ObservedAddress { number, address: v4() })),
+            draft_with(Message::ObservedAddress(ObservedAddress { seq, address: v4() })),
         ),
         ("fingerprints", states(fingerprints(5, &[1, 0, 3, u32::MAX]))),
         ("fingerprint", states(fingerprints(1 << 20, &[0x0102_0304]))),
@@ -151,14 +158,14 @@ fn anti_entropy_drafts() -> Vec<Named<SocketAddr>> {
 }
 
 fn update_drafts() -> Vec<Named<SocketAddr>> {
-    let tells = |fact| Draft::new(header()).tells(vec![fact]);
+    let tells = |fact| Draft::new(header()).with_updates(vec![fact]);
     let accusers = accusers_of();
     vec![
         ("alive-v4", tells(local())),
         ("alive-v6", tells(alive(db_2(), u32::MAX, 1, v6(), b""))),
         ("alive-long", tells(alive(db_2(), 0, 0, v4(), &[0x61; 120]))),
         ("alive-grace-period", tells(alive(db_2(), 4, 7, v4(), b"").grace_period(150))),
-        ("alive-capable", tells(alive(db_2(), 4, 7, v4(), b"").capable(0x81))),
+        ("alive-capable", tells(alive(db_2(), 4, 7, v4(), b"").with_capabilities(0x81))),
         ("asleep", tells(alive(db_2(), 5, 7, v4(), b"").asleep(300))),
         ("suspect", tells(state(db_2(), 3, Status::Suspect, &accusers[..1]))),
         ("suspect-2", tells(state(db_2(), 3, Status::Suspect, &accusers[..2]))),
@@ -170,20 +177,21 @@ fn update_drafts() -> Vec<Named<SocketAddr>> {
 }
 
 fn radio_drafts() -> Vec<Named<u16>> {
-    let number = RADIO_NUMBER;
+    let seq = RADIO_SEQ;
     let target = NodeId::new(9);
-    let says = |message| Draft::new(radio_header()).says(message);
-    let tells = |fact| Draft::new(radio_header()).tells(vec![fact]);
+    let draft_with = |message| Draft::new(radio_header()).with_message(message);
+    let tells = |fact| Draft::new(radio_header()).with_updates(vec![fact]);
     let request =
-        PingRequest { number, target, address: 0x1234, known_state: None, nack_after_ms: 4_000 };
-    let known_state = Some(KnownState { incarnation: Incarnation::new(0), status: Status::Alive });
-    let sync = Sync { number, cookie: COOKIE, step: 2, len_max: 127 };
+        PingRequest { seq, target, address: 0x1234, known_state: None, nack_after_ms: 4_000 };
+    let known_state =
+        Some(KnownTargetState { incarnation: Incarnation::new(0), status: Status::Alive });
+    let sync = Sync { seq, cookie: COOKIE, step: 2, max_len: 127 };
     vec![
-        ("radio-ping", says(Message::Ping(Ping { number, target, known_state, digest: None }))),
-        ("radio-ping-request", says(Message::PingRequest(request))),
+        ("radio-ping", draft_with(Message::Ping(Ping { seq, target, known_state, digest: None }))),
+        ("radio-ping-request", draft_with(Message::PingRequest(request))),
         (
             "radio-sync",
-            says(Message::Sync(sync)).compares(vec![
+            draft_with(Message::Sync(sync)).with_entries(vec![
                 wanted(4, &[0x0102_0304]),
                 fingerprints(5, &[0x0506_0708, 0x090a_0b0c]),
             ]),
@@ -193,8 +201,8 @@ fn radio_drafts() -> Vec<Named<u16>> {
     ]
 }
 
-fn says(message: Message<SocketAddr>) -> Draft<SocketAddr> {
-    Draft::new(header()).says(message)
+fn draft_with(message: Message<SocketAddr>) -> Draft<SocketAddr> {
+    Draft::new(header()).with_message(message)
 }
 
 fn db_2() -> NodeId {
@@ -209,7 +217,7 @@ fn accusers_of() -> [NodeId; 4] {
     ["a", "b", "d", "e"].map(NodeId::from_name)
 }
 
-fn local() -> Fact<SocketAddr> {
+fn local() -> OwnedUpdate<SocketAddr> {
     alive(header().sender, 3, 0xbeef, v4(), b"zone=a")
 }
 
@@ -233,9 +241,9 @@ fn digest(rows: &[u64]) -> Digest {
     Digest { members: rows.len() as u32, fingerprint: half(sum) }
 }
 
-/// The hash half that belongs to the number of the vectors.
+/// Returns the hash half selected by the sequence number of the vectors.
 fn half(hash: u64) -> u32 {
-    assert_eq!(HashHalf::of_number(NUMBER), HashHalf::High);
+    assert_eq!(HashHalf::from_seq(SEQ), HashHalf::High);
     (hash >> 32) as u32
 }
 
@@ -246,15 +254,15 @@ fn every_message_body_can_be_extended_at_its_end() {
     const PADDING: u8 = 16;
     let mut grown = BTreeSet::from([PADDING]);
     for (name, bytes) in vectors("### Packets") {
-        let rewritten =
-            if name.starts_with("radio") { rewritten::<u16> } else { rewritten::<SocketAddr> };
+        let reencoded =
+            if name.starts_with("radio") { reencoded::<u16> } else { reencoded::<SocketAddr> };
         for appended in [&[0][..], &[1; 4], &[0x7f, 0, 2, 0x80], &[u8::MAX; 140]] {
-            let mut cut = Cut::new(&bytes);
+            let mut cut = SplitPacket::new(&bytes);
             for (kind, body) in cut.frames.iter_mut().filter(|(kind, _)| *kind != PADDING) {
                 grown.insert(*kind);
                 body.extend(appended);
             }
-            assert_eq!(rewritten(&cut.bytes()), Ok(bytes.clone()), "{name} and {appended:?}");
+            assert_eq!(reencoded(&cut.bytes()), Ok(bytes.clone()), "{name} and {appended:?}");
         }
     }
     assert_eq!(grown, assigned_kinds(), "each kind of WIRE.md needs a vector");
@@ -263,7 +271,9 @@ fn every_message_body_can_be_extended_at_its_end() {
 /// Future fields of an Alive also appear in an Asleep.
 #[test]
 fn the_alive_part_of_an_asleep_update_can_be_extended() {
-    let body = |fact| Cut::new(&Draft::new(header()).tells(vec![fact]).bytes()).frames.remove(0).1;
+    let body = |fact| {
+        SplitPacket::new(&Draft::new(header()).with_updates(vec![fact]).bytes()).frames.remove(0).1
+    };
     let awake = body(local());
     assert!(body(local().asleep(300)).ends_with(&awake), "it stands last");
 }
@@ -273,8 +283,8 @@ fn the_alive_part_of_an_asleep_update_can_be_extended() {
 #[test]
 fn packets_of_other_versions_are_handled_as_specified() {
     let golden = vectors("### Packets");
-    let foreign = vectors("### Packets to be read or refused");
-    let body = |kind| Err(ParseError::Body { kind });
+    let foreign = vectors("### Non-canonical and invalid packets");
+    let body = |kind| Err(ParseError::InvalidBody { kind });
     let outcomes: BTreeMap<&str, Result<&str, ParseError>> = BTreeMap::from([
         ("unknown-kind", Ok("ping")),
         ("unknown-flag", Ok("ping")),
@@ -284,13 +294,13 @@ fn packets_of_other_versions_are_handled_as_specified() {
         ("accusers-unsorted", Ok("suspect-2")),
         ("accusers-repeated", Ok("suspect-2")),
         ("accusers-five", Ok("suspect-4")),
-        ("version-2", Err(ParseError::Version(2))),
+        ("version-2", Err(ParseError::UnsupportedVersion(2))),
         ("encrypted", Err(ParseError::Encrypted)),
         ("header-cut", Err(ParseError::TooShort)),
-        ("frame-cut", Err(ParseError::Frame)),
-        ("frame-length-long", Err(ParseError::Frame)),
-        ("frame-length-three-bytes", Err(ParseError::Frame)),
-        ("two-messages", Err(ParseError::TwoMessages)),
+        ("frame-cut", Err(ParseError::TruncatedFrame)),
+        ("frame-length-long", Err(ParseError::TruncatedFrame)),
+        ("frame-length-three-bytes", Err(ParseError::TruncatedFrame)),
+        ("two-messages", Err(ParseError::MultipleMessages)),
         ("body-short", body(4)),
         ("bool-2", body(2)),
         ("known-state-too-large", body(1)),
@@ -334,7 +344,7 @@ fn packets_of_other_versions_are_handled_as_specified() {
     ]);
     for (name, outcome) in &outcomes {
         let bytes = foreign.get(name).unwrap_or_else(|| panic!("{name} is not in WIRE.md"));
-        let normal = rewritten::<SocketAddr>(bytes).map(|bytes| hex(&bytes));
+        let normal = reencoded::<SocketAddr>(bytes).map(|bytes| hex(&bytes));
         assert_eq!(normal, outcome.map(|same| hex(&golden[same])), "{name}");
     }
     assert!(outcomes.keys().eq(foreign.keys()), "vectors of WIRE.md without an outcome here");
@@ -353,7 +363,7 @@ fn the_corpus_of_the_fuzzer_begins_with_the_vectors() {
             files.insert(name, hex(&std::fs::read(path).expect("a file")));
         }
     }
-    let sections = ["### Packets", "### Packets to be read or refused"];
+    let sections = ["### Packets", "### Non-canonical and invalid packets"];
     let vectors = sections.into_iter().flat_map(vectors);
     let vectors = vectors.map(|(name, bytes)| (name.to_owned(), hex(&bytes)));
     assert_eq!(files, vectors.collect());

@@ -1,4 +1,4 @@
-//! The file format of traces.
+//! The trace file format, and a reader for it.
 
 use std::io::{self, ErrorKind, Read};
 use std::string::{String, ToString};
@@ -8,28 +8,29 @@ use serde::{Deserialize, Serialize};
 
 use swim_protocol::Address;
 
-use super::record::Entry;
+use super::entry::Entry;
 
-/// The first bytes of every trace.
+/// The magic bytes at the start of every trace.
 const MAGIC: [u8; 8] = *b"swimtrac";
-/// The version of the format.
-const FORMAT: u8 = 1;
-/// Maximum length of an entry, in bytes: two packets of maximum length.
-const ENTRY_LEN_MAX: usize = 1 << 17;
-/// Length of the length before each entry.
-const LEN_LEN: usize = 4;
-/// The release of this library.
+/// The version of the trace format.
+const FORMAT_VERSION: u8 = 1;
+/// Maximum length of an entry, in bytes. This is twice the maximum packet length.
+const MAX_ENTRY_LEN: usize = 1 << 17;
+/// Size of the length prefix in front of each entry, in bytes.
+const LEN_PREFIX_SIZE: usize = 4;
+/// The version of this crate.
 const RELEASE: &str = env!("CARGO_PKG_VERSION");
 
-/// The encoding of the addresses in a trace. The address type of the reader must have the same.
+/// The address type used in a trace. A trace must be read with an address type that has the same
+/// encoding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum AddressKind {
-    /// [`SocketAddr`](core::net::SocketAddr), as agents use it.
+    /// [`SocketAddr`](core::net::SocketAddr), which the agent uses.
     Socket,
-    /// [`SocketAddrV4`](core::net::SocketAddrV4), as the simulator uses it.
+    /// [`SocketAddrV4`](core::net::SocketAddrV4), which the simulator uses.
     SocketV4,
-    /// Another type.
+    /// Any other address type.
     Other,
 }
 
@@ -40,86 +41,93 @@ struct Header<'a> {
     addresses: AddressKind,
 }
 
-/// The first bytes and the header of a trace.
-pub fn beginning(addresses: AddressKind) -> Vec<u8> {
+/// Returns the magic bytes and the header that every trace starts with.
+pub fn encode_header(addresses: AddressKind) -> Vec<u8> {
     let mut bytes = MAGIC.to_vec();
-    let header = Header { format: FORMAT, release: RELEASE, addresses };
-    let framed = frame(&mut Vec::new(), &header).map(<[u8]>::to_vec);
+    let header = Header { format: FORMAT_VERSION, release: RELEASE, addresses };
+    let framed = encode_entry(&mut Vec::new(), &header).map(<[u8]>::to_vec);
     bytes.extend(framed.unwrap_or_default());
     bytes
 }
 
-/// Writes an entry and its length to `buffer`, which is cleared before. `None` if the entry is too
-/// long.
-pub(super) fn frame<'b>(buffer: &'b mut Vec<u8>, entry: &impl Serialize) -> Option<&'b [u8]> {
+/// Clears `buffer` and encodes `entry` into it with a length prefix. Returns `None` if the entry is
+/// too long.
+pub(super) fn encode_entry<'b>(
+    buffer: &'b mut Vec<u8>,
+    entry: &impl Serialize,
+) -> Option<&'b [u8]> {
     buffer.clear();
-    buffer.extend([0; LEN_LEN]);
+    buffer.extend([0; LEN_PREFIX_SIZE]);
     *buffer = postcard::to_extend(entry, core::mem::take(buffer)).ok()?;
-    let len = buffer.len().checked_sub(LEN_LEN).filter(|len| *len <= ENTRY_LEN_MAX)?;
+    let len = buffer.len().checked_sub(LEN_PREFIX_SIZE).filter(|len| *len <= MAX_ENTRY_LEN)?;
     *buffer.first_chunk_mut()? = (len as u32).to_le_bytes();
     Some(buffer)
 }
 
-/// Reads a trace entry by entry.
+/// Reads a trace one entry at a time.
 #[derive(Debug)]
 pub struct Reader<R> {
     source: R,
     buffer: Vec<u8>,
-    addresses: AddressKind,
+    address_kind: AddressKind,
     entries: u64,
-    is_cut: bool,
+    is_truncated: bool,
 }
 
 impl<R: Read> Reader<R> {
-    /// Reads the header.
+    /// Creates a reader and reads the trace header from `source`.
     ///
     /// # Errors
     ///
-    /// The source is no trace, or was written by another release.
+    /// Returns a [`ReadError`] if `source` cannot be read, is not a trace, or was written by
+    /// another release.
     pub fn new(mut source: R) -> Result<Self, ReadError> {
         let mut magic = [0; MAGIC.len()];
-        source.read_exact(&mut magic).map_err(ReadError::beginning)?;
+        source.read_exact(&mut magic).map_err(ReadError::from_header_read_error)?;
         if magic != MAGIC {
             return Err(ReadError::NotATrace);
         }
         let mut reader = Self {
             source,
             buffer: Vec::new(),
-            addresses: AddressKind::Other,
+            address_kind: AddressKind::Other,
             entries: 0,
-            is_cut: false,
+            is_truncated: false,
         };
-        if !reader.fill()? {
+        if !reader.read_entry_bytes()? {
             return Err(ReadError::NotATrace);
         }
-        reader.addresses = checked(&reader.buffer)?;
+        reader.address_kind = parse_header(&reader.buffer)?;
         Ok(reader)
     }
 
-    /// The encoding of addresses: call [`next`](Self::next) with a type of this kind.
-    pub const fn addresses(&self) -> AddressKind {
-        self.addresses
+    /// Returns the kind of addresses in the trace. Call [`next`](Self::next) with a matching
+    /// address type.
+    pub const fn address_kind(&self) -> AddressKind {
+        self.address_kind
     }
 
-    /// Number of entries read.
+    /// Returns the number of entries read so far.
     pub const fn entries(&self) -> u64 {
         self.entries
     }
 
-    /// Whether the last entry is incomplete, as after a crash of the process.
-    pub const fn is_cut(&self) -> bool {
-        self.is_cut
+    /// Returns `true` if the trace ends in a truncated entry, for example because the recording
+    /// process crashed.
+    pub const fn is_truncated(&self) -> bool {
+        self.is_truncated
     }
 
-    /// The next entry; `None` at the end, or if the rest is incomplete.
+    /// Returns the next entry, or `None` at the end of the trace or if the last entry is truncated.
     ///
     /// # Errors
     ///
-    /// The source cannot be read, or the entry is malformed.
-    // Not an iterator, because an entry borrows from the reader.
+    /// Returns [`ReadError::Io`] if the source cannot be read, or [`ReadError::Malformed`] if the
+    /// entry cannot be decoded.
+    // `Reader` cannot implement `Iterator`, because each entry borrows from the reader.
     #[expect(clippy::should_implement_trait)]
     pub fn next<A: Address>(&mut self) -> Result<Option<Entry<'_, A>>, ReadError> {
-        if self.is_cut || !self.fill()? {
+        if self.is_truncated || !self.read_entry_bytes()? {
             return Ok(None);
         }
         self.entries = self.entries.saturating_add(1);
@@ -127,31 +135,32 @@ impl<R: Read> Reader<R> {
         entry.map(Some).map_err(|_| ReadError::Malformed { entry: self.entries })
     }
 
-    /// Reads a length and as many bytes. False at the end.
-    fn fill(&mut self) -> Result<bool, ReadError> {
-        let mut len = [0; LEN_LEN];
-        match read_whole(&mut self.source, &mut len)? {
+    /// Reads the next length-prefixed entry into the buffer. Returns `false` at the end of the
+    /// trace.
+    fn read_entry_bytes(&mut self) -> Result<bool, ReadError> {
+        let mut len = [0; LEN_PREFIX_SIZE];
+        match read_until_full(&mut self.source, &mut len)? {
             0 => return Ok(false),
-            LEN_LEN => {}
-            _ => return Ok(self.cut()),
+            LEN_PREFIX_SIZE => {}
+            _ => return Ok(self.mark_truncated()),
         }
         let len = u32::from_le_bytes(len) as usize;
-        if len > ENTRY_LEN_MAX {
+        if len > MAX_ENTRY_LEN {
             return Err(ReadError::Malformed { entry: self.entries.saturating_add(1) });
         }
         self.buffer.resize(len, 0);
-        let read = read_whole(&mut self.source, &mut self.buffer)?;
-        Ok(read == len || self.cut())
+        let read = read_until_full(&mut self.source, &mut self.buffer)?;
+        Ok(read == len || self.mark_truncated())
     }
 
-    fn cut(&mut self) -> bool {
-        self.is_cut = true;
+    fn mark_truncated(&mut self) -> bool {
+        self.is_truncated = true;
         false
     }
 }
 
-/// Reads until `buffer` is full or the source ends. Returns the number of bytes.
-fn read_whole(source: &mut impl Read, buffer: &mut [u8]) -> io::Result<usize> {
+/// Reads until `buffer` is full or the source reaches EOF. Returns the number of bytes read.
+fn read_until_full(source: &mut impl Read, buffer: &mut [u8]) -> io::Result<usize> {
     let mut read = 0;
     while let Some(rest) = buffer.get_mut(read..).filter(|rest| !rest.is_empty()) {
         match source.read(rest) {
@@ -164,48 +173,50 @@ fn read_whole(source: &mut impl Read, buffer: &mut [u8]) -> io::Result<usize> {
     Ok(read)
 }
 
-fn checked(bytes: &[u8]) -> Result<AddressKind, ReadError> {
+fn parse_header(bytes: &[u8]) -> Result<AddressKind, ReadError> {
     match bytes.first() {
-        Some(&FORMAT) => {}
-        Some(&other) => return Err(ReadError::OtherFormat(other)),
+        Some(&FORMAT_VERSION) => {}
+        Some(&other) => return Err(ReadError::UnsupportedFormat(other)),
         None => return Err(ReadError::NotATrace),
     }
     let header: Header<'_> = postcard::from_bytes(bytes).map_err(|_| ReadError::NotATrace)?;
     match header.release {
         RELEASE => Ok(header.addresses),
-        other => Err(ReadError::OtherRelease(other.to_string())),
+        other => Err(ReadError::ReleaseMismatch(other.to_string())),
     }
 }
 
-/// A trace cannot be read.
+/// An error that occurred while reading a trace.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum ReadError {
-    /// The source returned an error.
+    /// Reading from the source failed.
     #[error(transparent)]
     Io(#[from] io::Error),
-    /// The source is no trace.
+    /// The source is not a trace.
     #[error("not a trace")]
     NotATrace,
-    /// The trace has another version of the format.
-    #[error("the trace has format {0}, this release reads only {FORMAT}")]
-    OtherFormat(u8),
-    /// The trace was written by another release. Replay it with that release, because this one may
-    /// decide differently.
+    /// The trace uses an unsupported format version.
+    #[error(
+        "the trace has format version {0}, but this release reads only version {FORMAT_VERSION}"
+    )]
+    UnsupportedFormat(u8),
+    /// The trace was written by another release. Replay it with that release, because this release
+    /// may make different decisions.
     #[error(
         "the trace was recorded by release {0}; replay it with that release, not with {RELEASE}"
     )]
-    OtherRelease(String),
-    /// An entry is malformed: the trace is damaged.
+    ReleaseMismatch(String),
+    /// An entry cannot be decoded, so the trace is corrupt.
     #[error("entry {entry} of the trace is damaged")]
     Malformed {
-        /// The number of the entry, from 1.
+        /// The number of the entry, counting from 1.
         entry: u64,
     },
 }
 
 impl ReadError {
-    fn beginning(error: io::Error) -> Self {
+    fn from_header_read_error(error: io::Error) -> Self {
         match error.kind() {
             ErrorKind::UnexpectedEof => Self::NotATrace,
             _ => Self::Io(error),

@@ -1,9 +1,10 @@
-//! Errors of the layer's operations. None of them changes any state.
+//! The error types of the views layer. An operation that fails leaves the state unchanged.
 
-use crate::view::MAX_ROLE_LEN;
+use crate::membership_view::MAX_ROLE_LEN;
 use crate::views::{MAX_CANDIDACIES, MIN_DATAGRAM_LEN};
 
-/// The node or the settings are not suitable for [`Views::new`](crate::Views::new).
+/// The error returned by [`Views::new`](crate::Views::new) when the node or the configuration is
+/// unsuitable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum StartError {
@@ -17,14 +18,14 @@ pub enum StartError {
     #[error("the node does not announce the views layer; add `CAPABILITY` to its identity")]
     MissingCapability,
     /// A view change would not fit into a datagram.
-    #[error("views need datagrams of {MIN_DATAGRAM_LEN} bytes; raise `datagram_len_max`")]
+    #[error("views need datagrams of {MIN_DATAGRAM_LEN} bytes; raise `max_datagram_len`")]
     DatagramTooShort,
-    /// [`Settings::lease_duration`](crate::Settings::lease_duration) is out of range.
+    /// [`ViewsConfig::lease_duration`](crate::ViewsConfig::lease_duration) is out of range.
     #[error("the lease duration must be between 500 ms and one hour")]
     InvalidLeaseDuration,
 }
 
-/// [`Views::bootstrap`](crate::Views::bootstrap) was refused.
+/// The error returned when [`Views::bootstrap`](crate::Views::bootstrap) is rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum BootstrapError {
@@ -34,19 +35,19 @@ pub enum BootstrapError {
          permanently lost"
     )]
     ViewExists {
-        /// The number of that view.
+        /// The number of the existing view.
         number: u64,
     },
-    /// A seed is not a live member, or the peers have not said yet whether they have a view.
+    /// A seed is not a live member, or the peers have not reported yet whether they have a view.
     #[error(
         "cannot tell whether the cluster already has a view, because a seed or the other members \
          have not responded yet; start all seeds, and try again"
     )]
     PeersUnknown,
-    /// [`Settings::may_vote`](crate::Settings::may_vote) is off.
+    /// [`ViewsConfig::may_vote`](crate::ViewsConfig::may_vote) is `false`.
     #[error("this member may not vote; bootstrap on a member that may")]
     NotAVoter,
-    /// The member's state has not been saved.
+    /// The member has not been able to save its state to disk.
     #[error("this member cannot save its votes; check its disk, and try again")]
     DiskUnavailable,
     /// The member is leaving, or has left.
@@ -54,14 +55,14 @@ pub enum BootstrapError {
     Leaving,
 }
 
-/// [`Views::campaign`](crate::Views::campaign) was refused.
+/// The error returned when [`Views::campaign`](crate::Views::campaign) is rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum CampaignError {
     /// The name of the role is not valid.
     #[error("a role must have 1 to {MAX_ROLE_LEN} ASCII letters, digits, '-', '_', '.' or '/'")]
     InvalidRole,
-    /// The member has [`MAX_CANDIDACIES`] already.
+    /// The member already has [`MAX_CANDIDACIES`] candidacies.
     #[error(
         "a member can be a candidate at most {MAX_CANDIDACIES} times; resign from a role first"
     )]

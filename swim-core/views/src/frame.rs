@@ -1,4 +1,4 @@
-//! The wire format of the layer: one frame in a packet, encoded with postcard. See `WIRE.md`.
+//! The wire format of the views layer: one frame per packet, encoded with postcard. See `WIRE.md`.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -6,111 +6,115 @@ use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};
 use swim_protocol::NodeId;
 
-use crate::view::{Change, DiskId, View};
+use crate::membership_view::{DiskId, View, ViewChange};
 
-/// The kind of this layer's frames.
+/// The frame kind that identifies this layer's frames in a packet.
 pub const FRAME_KIND: u8 = 58;
 
-/// Bytes of a frame that the seats of a change or a page may take. The rest of the shortest
-/// supported datagram is for encryption, the header, the voters and two ballots.
+/// The maximum number of bytes that the seats (member and candidate entries) in a view change or a
+/// view page may use. The rest of the smallest supported datagram is reserved for encryption, the
+/// header, the voters and two ballots.
 pub(crate) const MAX_SEATS_LEN: usize = 864;
 
 #[derive(Clone, Debug, Hash, Serialize, Deserialize)]
 pub(crate) struct Frame {
-    /// The sender's view.
+    /// The lineage and number of the sender's view.
     #[serde(with = "postcard::fixint::le")]
     pub lineage: u32,
     pub number: u64,
-    pub body: Body,
+    pub body: FrameBody,
 }
 
 #[derive(Clone, Debug, Hash, Serialize, Deserialize)]
-pub(crate) enum Body {
-    /// Asks whether the sender's view is the latest, and says what it wants of the next one.
+pub(crate) enum FrameBody {
+    /// Asks a voter whether the sender's view is still the latest, and states what the sender wants
+    /// from the next view.
     Renew {
         #[serde(with = "postcard::fixint::le")]
-        stamp: u32,
+        timestamp: u32,
         #[serde(with = "postcard::fixint::le")]
         run: u32,
-        /// That of the sender's node, by which a voter recognizes late frames of a former process.
+        /// The generation of the sender's node, which lets a voter recognize delayed frames from a
+        /// previous process.
         #[serde(with = "postcard::fixint::le")]
         generation: u16,
-        intent: Intent,
+        intent: MembershipIntent,
     },
-    /// The view is the sender's too, and it has not accepted a successor.
+    /// Confirms that the voter has the same view and has not accepted a successor to it.
     Grant {
         #[serde(with = "postcard::fixint::le")]
-        stamp: u32,
-        /// The sender has the view on disk.
+        timestamp: u32,
+        /// Whether the sender has saved the view to disk.
         is_saved: bool,
     },
-    /// Only tells the receiver the sender's view, and the cookie to fetch it with.
+    /// Tells the receiver which view the sender has, and the cookie needed to fetch that view.
     Hint {
         cookie: u32,
     },
-    /// Requests what follows the sender's view. If it is loading a view in pages, `loading` has its
-    /// number and the count of seats received so far.
+    /// Requests the changes that follow the sender's view. While the sender is loading a view in
+    /// pages, `loading` holds that view's number and the number of seats received so far.
     Fetch {
         cookie: u32,
         loading: (u64, u16),
     },
-    /// The change that was chosen for the view `parent`.
+    /// Announces the change that Paxos chose to follow the view numbered `parent`.
     Chosen {
         parent: u64,
-        change: Change,
+        change: ViewChange,
     },
-    Page(Page),
-    Paxos(Paxos),
+    Page(ViewPage),
+    Paxos(PaxosMessage),
 }
 
-/// What a process wants of the next view.
+/// The change that a process requests for itself in the next view.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub(crate) enum Intent {
-    /// No change.
+pub(crate) enum MembershipIntent {
+    /// The process requests no change.
     Stay,
-    /// To be a member with exactly these candidacies.
-    Request(Request),
-    /// To be removed, because it reaches the voters badly.
+    /// The process wants to be a member with exactly these candidacies.
+    Request(CandidacyRequest),
+    /// The process wants to be removed because its connection to the voters is unreliable.
     Withdraw,
-    /// To be removed for good.
+    /// The process is leaving and wants to be removed permanently.
     Leave { is_released: bool },
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub(crate) struct Request {
+pub(crate) struct CandidacyRequest {
     pub disk: Option<DiskId>,
-    /// Tickets and roles.
+    /// The ticket number and role of each candidacy.
     pub candidacies: Vec<(u32, String)>,
-    /// The process has resigned from all unlisted tickets up to this one. Tickets are never reused,
-    /// so that stays true however late the request arrives.
+    /// The sequence number (ticket) of the process's latest candidacy. The process has resigned
+    /// from every ticket up to this one that is not in `candidacies`. Tickets are never reused, so
+    /// even a delayed request cannot cancel a newer candidacy.
     pub last_ticket: u32,
 }
 
-/// A view with the part of its seats that begins at `offset`.
+/// One page of a view, containing the view's seats from `offset` onward.
 #[derive(Clone, Debug, Hash, Serialize, Deserialize)]
-pub(crate) struct Page {
+pub(crate) struct ViewPage {
     pub offset: u16,
     pub total: u16,
     pub part: View,
 }
 
-/// A round number, and the proposer to break ties.
+/// A Paxos ballot: a round number, and the proposer's ID to break ties.
 pub(crate) type Ballot = (u32, NodeId);
 
 /// The messages of single-decree Paxos (Lamport, "Paxos Made Simple", section 2.2).
 #[derive(Clone, Debug, Hash, Serialize, Deserialize)]
-pub(crate) enum Paxos {
+pub(crate) enum PaxosMessage {
     Prepare(Ballot),
-    Promise(Ballot, Option<(Ballot, Change)>),
-    Accept(Ballot, Change),
+    Promise(Ballot, Option<(Ballot, ViewChange)>),
+    Accept(Ballot, ViewChange),
     Accepted(Ballot),
-    /// The sender has promised this higher ballot.
+    /// Rejects a ballot because the sender has already promised this higher one.
     Reject(Ballot),
 }
 
-/// What a voter has promised and accepted for the successor of its view.
+/// The ballot that a voter has promised, and the proposal that it has accepted, for the next view.
 #[derive(Clone, Debug, Default, Hash, Serialize, Deserialize)]
-pub(crate) struct Vote {
+pub(crate) struct AcceptorState {
     pub promised: Ballot,
-    pub accepted: Option<(Ballot, Change)>,
+    pub accepted: Option<(Ballot, ViewChange)>,
 }

@@ -1,4 +1,4 @@
-//! Links with the script of esp-hal.
+//! Passes the esp-hal linker script to the linker.
 
 fn main() {
     println!("cargo::rerun-if-changed=build.rs");

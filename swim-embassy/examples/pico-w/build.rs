@@ -1,4 +1,4 @@
-//! Links with the memory map, and takes the firmware of the radio chip from `cyw43-firmware`.
+//! Sets up the linker scripts and copies the radio chip's firmware from `cyw43-firmware`.
 
 use std::path::Path;
 use std::{env, fs};
@@ -12,7 +12,7 @@ fn main() {
         let path = Path::new("cyw43-firmware").join(file);
         let bytes = fs::read(&path).unwrap_or_else(|error| {
             println!("cargo::warning={}: {error}. See README.md", path.display());
-            println!("cargo::warning=The program compiles, but finds no radio.");
+            println!("cargo::warning=The build succeeds, but the radio will not work.");
             Vec::new()
         });
         fs::write(out.join(file), bytes).expect("a directory to write to");

@@ -3,12 +3,12 @@
 
 renode.py --renode PREFIX --swim PATH --firmware PATH [--key-file PATH]
 
-The board must join, stay a member when DHCP assigns another address, report an agent that was
+The device must join, stay a member when DHCP assigns another address, report an agent that was
 killed, and be declared dead when the emulator is stopped. If the firmware was built with SWIM_KEYS,
 pass the same keys with --key-file.
 
-PREFIX is a conda environment with the package renode-cli from conda-forge. Needs root, `ip` and
-`unshare`. Everything runs in a network namespace of its own.
+PREFIX is a conda environment with the package renode-cli from conda-forge. Requires root, `ip` and
+`unshare`. Everything runs in a private network namespace.
 """
 import argparse
 import json
@@ -26,17 +26,17 @@ from pathlib import Path
 # SEED and NAME in src/main.rs.
 HOST = '192.168.1.10'
 SEED_PORT = 7946
-BOARD = 'stm32-1'
+DEVICE = 'stm32-1'
 
 AGENTS = ['server-0', 'server-1', 'server-2']
 FIRST_ADDRESS = '192.168.1.77'
 SECOND_ADDRESS = '192.168.1.78'
 TAP = 'tap0'
-# Short, because the board only learns of another address when it renews its lease.
+# Short, because the device only learns of another address when it renews its lease.
 LEASE_SECONDS = 4
 # For each step. On a busy machine, the emulated clock can run ten times slower than the real one.
 TIMEOUT_SECONDS = 300
-# A board that slow responds late, and with the default timing the agents would declare it dead.
+# Such a slow device responds late, and with the default timing the agents would declare it dead.
 AGENT_TIMING = ['--probe-interval', '2s', '--pause-tolerance', '30s']
 # Longer than the agents take to suspect a member that does not respond.
 OBSERVATION_SECONDS = 20
@@ -162,7 +162,7 @@ sysbus SetHookBeforePeripheralWrite sysbus.ethernet "{TRANSMIT_RING_HOOK}"
 logLevel 3 sysbus.ethernet
 start
 ''')
-    # What `conda activate` would set.
+    # The variables that `conda activate` would set.
     environment = {
         **os.environ,
         'CONDA_PREFIX': str(prefix),
@@ -170,7 +170,7 @@ start
         'DOTNET_CLI_TELEMETRY_OPTOUT': '1',
     }
     command = [prefix / 'bin/renode', '--disable-gui', '--console', Path.cwd() / 'board.resc']
-    # Renode exits at the end of its input, so that stays open.
+    # Keep stdin open, because Renode exits at end of input.
     return start('renode', command, env=environment, stdin=subprocess.PIPE)
 
 
@@ -179,9 +179,9 @@ def serial_output():
     return path.read_text(errors='replace') if path.exists() else ''
 
 
-def board_status(agent, address):
-    """The status of the board in the agent's table, or None if it is not listed at this address."""
-    command = [arguments.swim, 'members', '--json', '--agent', agent, '--name', BOARD]
+def device_status(agent, address):
+    """Returns the device's status in the agent's table, or None if it is not at this address."""
+    command = [arguments.swim, 'members', '--json', '--agent', agent, '--name', DEVICE]
     # An agent that is still starting prints nothing.
     output = subprocess.run(command, capture_output=True, text=True, timeout=60).stdout
     if not output:
@@ -205,21 +205,21 @@ def expect(description, condition):
 
 def expect_status(agents, status, address):
     for agent in agents:
-        expect(f'{agent} lists the board as {status} at {address}',
-               lambda: board_status(agent, address) == status)
+        expect(f'{agent} lists the device as {status} at {address}',
+               lambda: device_status(agent, address) == status)
 
 
 def expect_stays_alive(agents, address):
-    """A slow board may be suspected, but it must refute that before it is declared dead."""
+    """A slow device may be suspected, but it must refute that before it is declared dead."""
     expect_status(agents, 'alive', address)
     deadline = time.monotonic() + OBSERVATION_SECONDS
     while time.monotonic() < deadline:
         for agent in agents:
-            status = board_status(agent, address)
+            status = device_status(agent, address)
             if status not in ('alive', 'suspect'):
-                fail(f'the status of the board at {address} has become {status} on {agent}')
+                fail(f'the status of the device at {address} has become {status} on {agent}')
         time.sleep(2)
-    expect('the board has stayed a member', lambda: board_status(agents[0], address) == 'alive')
+    expect('the device has stayed a member', lambda: device_status(agents[0], address) == 'alive')
 
 
 def kill(name):
@@ -244,7 +244,7 @@ def run_scenario():
     processes['renode'] = start_renode()
 
     expect_stays_alive(AGENTS, FIRST_ADDRESS)
-    expect('the board reports that all agents have joined',
+    expect('the device reports that all agents have joined',
            lambda: all(f'{name} joined' in serial_output() for name in AGENTS))
 
     dhcp.address = SECOND_ADDRESS
@@ -253,18 +253,18 @@ def run_scenario():
     *survivors, victim = AGENTS
     offset = len(serial_output())
     kill(victim)
-    expect(f'the board reports that {victim} is dead',
+    expect(f'the device reports that {victim} is dead',
            lambda: f'{victim} is dead' in serial_output()[offset:])
     expect_status(survivors, 'alive', SECOND_ADDRESS)
 
-    # A panic resets the board, which would then join with its new address and hide the fault.
+    # A panic resets the device, which would then join with its new address and hide the fault.
     starts = serial_output().count('waiting for DHCP')
     if starts != 1:
-        fail(f'the board has started {starts} times')
+        fail(f'the device has started {starts} times')
 
     kill('renode')
     expect_status(survivors, 'dead', SECOND_ADDRESS)
-    print(f'--- the serial port of the board\n{serial_output()}', end='')
+    print(f'--- serial output of the device\n{serial_output()}', end='')
 
 
 parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
@@ -277,7 +277,7 @@ for program in ['ip', 'unshare', f'{arguments.renode}/bin/renode', arguments.swi
     if not shutil.which(program):
         sys.exit(f'FAILED: cannot find {program}')
 if os.getpid() != 1:
-    # All interfaces and processes vanish with the first process in these namespaces.
+    # These namespaces and everything in them are destroyed when their first process exits.
     os.execvp('unshare', ['unshare', '--net', '--pid', '--mount-proc', '--kill-child',
                           sys.executable, *sys.argv])
 

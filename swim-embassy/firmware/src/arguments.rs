@@ -1,4 +1,4 @@
-//! The settings of this board: `key=value` words of the command line.
+//! Parses the firmware's command line, which consists of `key=value` options.
 
 use core::net::{Ipv4Addr, SocketAddrV4};
 use core::str::FromStr;
@@ -7,70 +7,73 @@ use embassy_time::Duration;
 use heapless::Vec;
 use swim_embassy::Endpoint;
 
-/// One seed that answers is enough.
-const SEEDS_MAX: usize = 4;
+/// Maximum number of `join=` options. One responding seed is enough to join.
+const MAX_SEEDS: usize = 4;
 
-/// The settings of this board.
+/// The parsed command-line options.
 #[derive(Clone)]
 pub struct Arguments {
-    /// `ip=10.0.0.2`; the prefix length of the network is `prefix=24` by default.
+    /// The local IP address (`ip=10.0.0.2`). The network's prefix length defaults to `prefix=24`.
     pub ip: Ipv4Addr,
     pub prefix: u8,
-    /// `port=7946` by default.
+    /// The UDP port. Defaults to `port=7946`.
     pub port: u16,
-    /// `name=kitchen`: the id follows from it. By default it follows from the hardware address.
+    /// The member's name (`name=kitchen`), from which its ID is derived. Without a name, the ID is
+    /// derived from the MAC address.
     pub name: Option<&'static str>,
-    /// `seed=7`: the seed of all random numbers. By default it follows from address and time.
-    pub seed: Option<u64>,
-    /// `join=10.0.0.1:7946`, up to four times: members to join.
-    pub seeds: Vec<Endpoint, SEEDS_MAX>,
-    /// `exit-after=60`: seconds after which the program ends.
+    /// The seed for all random numbers (`seed=7`). By default it is derived from the IP address
+    /// and the time.
+    pub rng_seed: Option<u64>,
+    /// The seed members to join (`join=10.0.0.1:7946`). The option can be given up to four times.
+    pub seeds: Vec<Endpoint, MAX_SEEDS>,
+    /// The time after which the firmware exits, given in seconds (`exit-after=60`).
     pub exit_after: Option<Duration>,
 }
 
 impl Arguments {
-    /// The error is the first invalid word.
+    /// Parses a command line. On failure, returns the first invalid option.
     pub fn parse(line: &'static str) -> Result<Self, &'static str> {
         let mut arguments = Self {
             ip: Ipv4Addr::UNSPECIFIED,
             prefix: 24,
             port: 7_946,
             name: None,
-            seed: None,
+            rng_seed: None,
             seeds: Vec::new(),
             exit_after: None,
         };
-        for word in line.split_ascii_whitespace() {
-            arguments.take(word).ok_or(word)?;
+        for option in line.split_ascii_whitespace() {
+            arguments.apply_option(option).ok_or(option)?;
         }
         Ok(arguments)
     }
 
-    fn take(&mut self, word: &'static str) -> Option<()> {
-        match word.split_once('=')? {
-            ("ip", value) => self.ip = parsed(value)?,
-            ("prefix", value) => self.prefix = parsed(value).filter(|prefix| *prefix <= 32)?,
-            ("port", value) => self.port = parsed(value).filter(|port| *port > 0)?,
+    fn apply_option(&mut self, option: &'static str) -> Option<()> {
+        match option.split_once('=')? {
+            ("ip", value) => self.ip = parse_value(value)?,
+            ("prefix", value) => self.prefix = parse_value(value).filter(|prefix| *prefix <= 32)?,
+            ("port", value) => self.port = parse_value(value).filter(|port| *port > 0)?,
             ("name", value) if !value.is_empty() => self.name = Some(value),
-            ("seed", value) => self.seed = Some(parsed(value)?),
-            ("join", value) => self.seeds.push(endpoint(value)?).ok()?,
-            ("exit-after", value) => self.exit_after = Some(seconds(value)?),
+            ("seed", value) => self.rng_seed = Some(parse_value(value)?),
+            ("join", value) => self.seeds.push(parse_endpoint(value)?).ok()?,
+            ("exit-after", value) => self.exit_after = Some(parse_seconds(value)?),
             _ => return None,
         }
         Some(())
     }
 }
 
-/// Seconds as text. Limited to 32 bits, so that the sum with the current time does not overflow.
-pub fn seconds(text: &str) -> Option<Duration> {
-    parsed::<u32>(text).map(|seconds| Duration::from_secs(seconds.into()))
+/// Parses a duration in seconds. The value is limited to 32 bits so that adding it to the current
+/// time cannot overflow.
+pub fn parse_seconds(text: &str) -> Option<Duration> {
+    parse_value::<u32>(text).map(|seconds| Duration::from_secs(seconds.into()))
 }
 
-/// An IPv4 address and a port.
-pub fn endpoint(text: &str) -> Option<Endpoint> {
-    parsed::<SocketAddrV4>(text).map(Endpoint::from)
+/// Parses an IPv4 address with a port.
+pub fn parse_endpoint(text: &str) -> Option<Endpoint> {
+    parse_value::<SocketAddrV4>(text).map(Endpoint::from)
 }
 
-pub fn parsed<T: FromStr>(text: &str) -> Option<T> {
+pub fn parse_value<T: FromStr>(text: &str) -> Option<T> {
     text.parse().ok()
 }

@@ -1,82 +1,84 @@
-//! Commands on the serial line.
+//! The command interpreter for the serial console.
 
 use embassy_time::{Duration, Instant, Timer};
 
-use crate::arguments::{endpoint, parsed, seconds};
-use crate::member::Swim;
+use crate::arguments::{parse_endpoint, parse_seconds, parse_value};
 use crate::semihosting::exit;
-use crate::uart::say;
-use crate::{report, uart};
+use crate::startup::Swim;
+use crate::uart::console_println;
+use crate::{status_output, uart};
 
 const EXIT_LEFT: u8 = 0;
 
 const HELP: &str = "\
 members             lists all known members and their status
 counters            prints counters, and the maximum stack depth
-broadcast TEXT      sends a word to all members
+broadcast TEXT      broadcasts one word to all members
 event NAME          sends an event to all members
-send ID             greets one member, and prints whether it has arrived
-join ADDRESS:PORT   joins the cluster of this member
+send ID             sends a greeting to one member, prints whether it was delivered
+join ADDRESS:PORT   joins a cluster through this seed
 leave               leaves the cluster, prints members and counters, exits with code 0
-rejoin              joins again after losing the id to another board
-sleep SECONDS       announces a sleep, and is silent for that time
+rejoin              rejoins after losing the id to another node
+sleep SECONDS       announces a sleep and stays silent for that long
 panic               panics: exits with code 102
 exit CODE           exits without leaving, as in a crash";
 
-/// Executes commands, one per line.
-pub async fn serve(swim: Swim) -> ! {
+/// Reads and executes commands from the console, one per line.
+pub async fn run_command_loop(swim: Swim) -> ! {
     loop {
-        let line = uart::line().await;
+        let line = uart::read_line().await;
         let mut words = line.split_ascii_whitespace();
         let command = (words.next().unwrap_or_default(), words.next().unwrap_or_default());
-        if execute(command, swim).await.is_none() {
-            say!("error command={line}");
+        if execute_command(command, swim).await.is_none() {
+            console_println!("error command={line}");
         }
     }
 }
 
-/// `None` if the command is unknown or its argument is invalid.
-async fn execute((verb, word): (&str, &str), swim: Swim) -> Option<()> {
+/// Executes one command. Returns `None` if the command is unknown or its argument is invalid.
+async fn execute_command((verb, argument): (&str, &str), swim: Swim) -> Option<()> {
     match verb {
-        "help" => say!("{HELP}"),
-        "members" => report::members(swim),
-        "counters" => report::counters(swim),
+        "help" => console_println!("{HELP}"),
+        "members" => status_output::print_members(swim),
+        "counters" => status_output::print_counters(swim),
         #[cfg(feature = "messages")]
-        "broadcast" | "event" | "send" => crate::messages::send(swim, verb, word).await?,
-        "join" => join(swim, word)?,
-        "leave" => leave(swim).await,
+        "broadcast" | "event" | "send" => {
+            crate::message_commands::execute_send_command(swim, verb, argument).await?
+        }
+        "join" => join(swim, argument)?,
+        "leave" => leave_and_exit(swim).await,
         "rejoin" => swim.rejoin(),
-        "sleep" => sleep(swim, seconds(word)?).await,
+        "sleep" => announce_and_sleep(swim, parse_seconds(argument)?).await,
         "panic" => panic!("requested on the console"),
-        "exit" => exit(parsed(word)?),
+        "exit" => exit(parse_value(argument)?),
         _ => return None,
     }
     Some(())
 }
 
 fn join(swim: Swim, seed: &str) -> Option<()> {
-    if let Err(error) = swim.join(endpoint(seed)?) {
-        say!("error join={error}");
+    if let Err(error) = swim.join(parse_endpoint(seed)?) {
+        console_println!("error join={error}");
     }
     Some(())
 }
 
-async fn leave(swim: Swim) {
+async fn leave_and_exit(swim: Swim) {
     swim.leave().await;
-    report::members(swim);
-    report::counters(swim);
-    say!("left");
+    status_output::print_members(swim);
+    status_output::print_counters(swim);
+    console_println!("left");
     exit(EXIT_LEFT)
 }
 
-/// Announces a sleep; prints when it begins and ends. The stack is idle meanwhile: only the clock
-/// and received frames wake the board.
-async fn sleep(swim: Swim, duration: Duration) {
+/// Announces a sleep to the cluster, and prints when the sleep begins and ends. The network stack
+/// is idle in the meantime, so only the clock and incoming frames wake the CPU.
+async fn announce_and_sleep(swim: Swim, duration: Duration) {
     let at = Instant::now() + duration;
     match swim.sleep_until(at).await {
-        Ok(()) => say!("asleep"),
-        Err(error) => return say!("error sleep={error}"),
+        Ok(()) => console_println!("asleep"),
+        Err(error) => return console_println!("error sleep={error}"),
     }
     Timer::at(at).await;
-    say!("awake");
+    console_println!("awake");
 }

@@ -1,5 +1,6 @@
-//! A member of a swim cluster on a microcontroller. It prints events on the serial line, and reads
-//! commands from there. All boards use the same image; the command line contains the settings.
+//! Firmware that runs a SWIM cluster member on a microcontroller. It prints events and reads
+//! commands on the serial console. All devices run the same image and take their settings from the
+//! command line.
 
 #![no_std]
 #![no_main]
@@ -8,13 +9,13 @@ mod arguments;
 mod board;
 mod console;
 mod lan9118;
-mod member;
 #[cfg(feature = "messages")]
-mod messages;
+mod message_commands;
 mod register;
-mod report;
 mod semihosting;
-mod stack;
+mod stack_usage;
+mod startup;
+mod status_output;
 mod time_driver;
 mod uart;
 
@@ -28,12 +29,12 @@ use static_cell::ConstStaticCell;
 
 use arguments::Arguments;
 use lan9118::Lan9118;
-use semihosting::{COMMAND_LINE_LEN_MAX, exit};
-use uart::say;
+use semihosting::{MAX_COMMAND_LINE_LEN, exit};
+use uart::console_println;
 
 const EXIT_ARGUMENTS: u8 = 2;
 const EXIT_NETWORK: u8 = 3;
-const EXIT_TIME_OVER: u8 = 4;
+const EXIT_TIMEOUT: u8 = 4;
 const EXIT_PANIC: u8 = 102;
 const EXIT_FAULT: u8 = 103;
 
@@ -44,59 +45,59 @@ fn main() -> ! {
     let has_network = network.start();
     let spawner = board::start();
     if !has_network {
-        fail(EXIT_NETWORK, "the network chip does not answer");
+        exit_with_error(EXIT_NETWORK, "the network chip does not respond");
     }
-    spawner.spawn(run(network).expect("it runs once"));
+    spawner.spawn(run_node_and_console(network).expect("it runs once"));
     loop {
         cortex_m::asm::wfi();
     }
 }
 
 #[embassy_executor::task]
-async fn run(network: &'static mut Lan9118) {
-    let arguments = arguments();
-    // SAFETY: this is a task of embassy's executor.
+async fn run_node_and_console(network: &'static mut Lan9118) {
+    let arguments = parse_arguments();
+    // SAFETY: this function runs as a task on an Embassy executor.
     let spawner = unsafe { Spawner::for_current_executor() }.await;
-    let (network, attachment) = member::start_stack(network, &arguments, spawner);
-    let swim = match member::start(network, attachment, &arguments, spawner) {
+    let (network, attachment) = startup::start_network_stack(network, &arguments, spawner);
+    let swim = match startup::start_node(network, attachment, &arguments, spawner) {
         Ok(swim) => swim,
-        Err(error) => fail(EXIT_ARGUMENTS, error),
+        Err(error) => exit_with_error(EXIT_ARGUMENTS, error),
     };
-    stack::started();
+    stack_usage::record_startup_peak();
     spawner.spawn(exit_after(arguments.exit_after).expect("it runs once"));
-    console::serve(swim).await;
+    console::run_command_loop(swim).await;
 }
 
-fn arguments() -> Arguments {
-    static LINE: ConstStaticCell<[u8; COMMAND_LINE_LEN_MAX]> =
-        ConstStaticCell::new([0; COMMAND_LINE_LEN_MAX]);
+fn parse_arguments() -> Arguments {
+    static LINE: ConstStaticCell<[u8; MAX_COMMAND_LINE_LEN]> =
+        ConstStaticCell::new([0; MAX_COMMAND_LINE_LEN]);
     match Arguments::parse(semihosting::command_line(LINE.take())) {
         Ok(arguments) => arguments,
-        Err(word) => fail(EXIT_ARGUMENTS, format_args!("invalid argument: {word}")),
+        Err(option) => exit_with_error(EXIT_ARGUMENTS, format_args!("invalid argument: {option}")),
     }
 }
 
-/// Ends the program after `time`, in case the test that started it has ended.
+/// Exits after `time`, so that the firmware does not outlive the test that started it.
 #[embassy_executor::task]
 async fn exit_after(time: Option<Duration>) {
     let Some(time) = time else { return };
     Timer::after(time).await;
-    fail(EXIT_TIME_OVER, "the time of `exit-after` is over");
+    exit_with_error(EXIT_TIMEOUT, "the `exit-after` timeout expired");
 }
 
-fn fail(code: u8, reason: impl Display) -> ! {
-    say!("failed code={code} reason={reason}");
+fn exit_with_error(code: u8, reason: impl Display) -> ! {
+    console_println!("failed code={code} reason={reason}");
     exit(code)
 }
 
 #[exception]
 unsafe fn HardFault(frame: &ExceptionFrame) -> ! {
-    say!("fault at={:#010x} called_from={:#010x}", frame.pc(), frame.lr());
+    console_println!("fault at={:#010x} called_from={:#010x}", frame.pc(), frame.lr());
     exit(EXIT_FAULT)
 }
 
 #[panic_handler]
 fn panic(info: &PanicInfo<'_>) -> ! {
-    say!("panic {info}");
+    console_println!("panic {info}");
     exit(EXIT_PANIC)
 }

@@ -1,5 +1,5 @@
-//! Time driver for embassy: a clock with microseconds, and a timer for the next waker. There is no
-//! periodic tick, so an idle board sleeps.
+//! A tickless embassy-time driver: a microsecond clock and a timer for the next wakeup. Without a
+//! periodic tick, the CPU can sleep while it is idle.
 
 use core::cell::RefCell;
 use core::task::Waker;
@@ -8,7 +8,7 @@ use critical_section::Mutex;
 use embassy_time_driver::{Driver, TICK_HZ};
 use embassy_time_queue_utils::Queue;
 
-use crate::board::{CLOCK_HZ, fpga, timer};
+use crate::board::{CLOCK_HZ, fpga_register, timer_register};
 
 const COUNTER: usize = 0x18;
 const PRESCALE: usize = 0x1c;
@@ -20,81 +20,83 @@ const INTERRUPT_CLEAR: usize = 0xc;
 const ENABLE_AND_INTERRUPT: u32 = 1 | 1 << 3;
 
 const CYCLES_PER_TICK: u32 = CLOCK_HZ / TICK_HZ as u32;
-/// Maximum time between two reads of the clock. It must be shorter than 71 minutes, when the
-/// counter wraps, and 171 s, the maximum of the timer.
-const SLEEP_MAX: u64 = 60 * TICK_HZ;
+/// Maximum time between two reads of the clock. It must be shorter than both the counter's
+/// wraparound period (71 minutes) and the timer's maximum delay (171 s).
+const MAX_SLEEP: u64 = 60 * TICK_HZ;
 
 embassy_time_driver::time_driver_impl!(static DRIVER: TimeDriver = TimeDriver::new());
 
 /// Starts the clock.
 pub fn start() {
-    fpga(PRESCALE).write(CYCLES_PER_TICK - 1);
+    fpga_register(PRESCALE).write(CYCLES_PER_TICK - 1);
     on_interrupt();
 }
 
 pub fn on_interrupt() {
-    timer(INTERRUPT_CLEAR).write(1);
-    DRIVER.with(State::wake_due);
+    timer_register(INTERRUPT_CLEAR).write(1);
+    DRIVER.with_state(TimerState::wake_expired_and_rearm);
 }
 
 struct TimeDriver {
-    state: Mutex<RefCell<State>>,
+    state: Mutex<RefCell<TimerState>>,
 }
 
 impl TimeDriver {
     const fn new() -> Self {
-        let clock = Clock { wraps: 0, last: 0 };
-        Self { state: Mutex::new(RefCell::new(State { clock, queue: Queue::new() })) }
+        let clock = ExtendedCounter { wraps: 0, last: 0 };
+        Self { state: Mutex::new(RefCell::new(TimerState { clock, queue: Queue::new() })) }
     }
 
-    fn with<R>(&self, f: impl FnOnce(&mut State) -> R) -> R {
+    fn with_state<R>(&self, f: impl FnOnce(&mut TimerState) -> R) -> R {
         critical_section::with(|token| f(&mut self.state.borrow_ref_mut(token)))
     }
 }
 
 impl Driver for TimeDriver {
     fn now(&self) -> u64 {
-        self.with(|state| state.clock.now())
+        self.with_state(|state| state.clock.now())
     }
 
     fn schedule_wake(&self, at: u64, waker: &Waker) {
-        self.with(|state| {
+        self.with_state(|state| {
             if state.queue.schedule_wake(at, waker) {
-                state.wake_due();
+                state.wake_expired_and_rearm();
             }
         });
     }
 }
 
-struct State {
-    clock: Clock,
+struct TimerState {
+    clock: ExtendedCounter,
     queue: Queue,
 }
 
-impl State {
-    /// Wakes the tasks that are due, and sets the timer for the next one.
-    fn wake_due(&mut self) {
+impl TimerState {
+    /// Wakes all tasks whose timers have expired, and arms the hardware timer for the next
+    /// deadline.
+    fn wake_expired_and_rearm(&mut self) {
         let now = self.clock.now();
         let next = self.queue.next_expiration(now);
-        let sleep = next.saturating_sub(now).clamp(1, SLEEP_MAX);
+        let sleep = next.saturating_sub(now).clamp(1, MAX_SLEEP);
         let cycles = sleep as u32 * CYCLES_PER_TICK;
-        timer(CONTROL).write(0);
-        timer(VALUE).write(cycles);
-        // The timer repeats until it is set again. With a reload value of 0, QEMU prints a warning.
-        timer(RELOAD).write(cycles);
-        timer(CONTROL).write(ENABLE_AND_INTERRUPT);
+        timer_register(CONTROL).write(0);
+        timer_register(VALUE).write(cycles);
+        // Give the timer a nonzero reload value, because QEMU prints a warning for 0. The timer
+        // therefore repeats until it is reprogrammed.
+        timer_register(RELOAD).write(cycles);
+        timer_register(CONTROL).write(ENABLE_AND_INTERRUPT);
     }
 }
 
-/// The 32-bit counter, extended by the number of its wraps.
-struct Clock {
+/// Extends the 32-bit hardware counter to 64 bits by counting wraparounds.
+struct ExtendedCounter {
     wraps: u32,
     last: u32,
 }
 
-impl Clock {
+impl ExtendedCounter {
     fn now(&mut self) -> u64 {
-        let count = fpga(COUNTER).read();
+        let count = fpga_register(COUNTER).read();
         if count < self.last {
             self.wraps += 1;
         }

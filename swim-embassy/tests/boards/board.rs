@@ -1,4 +1,4 @@
-//! A board: a process of QEMU, what it says, and what it is told.
+//! An emulated board: a QEMU process, its console output and its console commands.
 
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Write};
@@ -13,23 +13,22 @@ use swim_embassy::swim_protocol::NodeId;
 
 use crate::firmware::QEMU;
 use crate::lan::Port;
-use crate::watchdog::TEST_MAX;
+use crate::watchdog::MAX_TEST;
 
-/// A board that outlives this process, because that was killed, exits after so many seconds: no
-/// test lasts as long.
-const LIFE_MAX_SECONDS: u64 = TEST_MAX.as_secs() + 10;
-/// How long a board may take to answer, on a machine with other things to do.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(20);
+/// Lifetime limit for a board, in case the test process is killed. No test runs this long.
+const MAX_LIFE_SECONDS: u64 = MAX_TEST.as_secs() + 10;
+/// How long a board may take to respond on a busy machine.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
 const EXIT_POLL: Duration = Duration::from_millis(10);
 
-/// A running board; it is killed when this is dropped.
+/// A running board, which is killed on drop.
 pub struct Board {
     pub name: String,
     pub ip: Ipv4Addr,
     process: Child,
     console: ChildStdin,
     lines: Receiver<String>,
-    /// All it has said.
+    /// All of its console output so far.
     log: Vec<String>,
 }
 
@@ -37,13 +36,13 @@ pub struct Board {
 pub type View = BTreeMap<NodeId, String>;
 
 impl Board {
-    /// Switches on a board that looks for a cluster at `seeds`.
+    /// Boots a board that joins a cluster through `seeds`.
     pub fn start(image: &Path, name: &str, port: &Port, seeds: &[SocketAddrV4]) -> Self {
         let mut arguments = vec![
             format!("ip={}", port.address.ip()),
             format!("port={}", port.address.port()),
             format!("name={name}"),
-            format!("exit-after={LIFE_MAX_SECONDS}"),
+            format!("exit-after={MAX_LIFE_SECONDS}"),
         ];
         arguments.extend(seeds.iter().map(|seed| format!("join={seed}")));
         let arguments = arguments.iter().map(|argument| format!(",arg={argument}"));
@@ -70,33 +69,33 @@ impl Board {
         NodeId::from_name(&self.name)
     }
 
-    /// Types a command.
-    pub fn tell(&mut self, command: &str) {
+    /// Sends a console command.
+    pub fn send_command(&mut self, command: &str) {
         writeln!(self.console, "{command}").expect("the board runs");
     }
 
-    /// The states that it reports now.
+    /// Returns the member statuses that the board currently reports.
     pub fn view(&mut self) -> View {
         let before = self.log.len();
-        self.tell("members");
+        self.send_command("members");
         self.wait_for("members ");
         let members = self.log[before..].iter().filter(|line| line.starts_with("member "));
         members.map(|line| (id(line), value(line, "status").to_owned())).collect()
     }
 
-    /// The members that it has ever reported as dead.
+    /// Returns the members that the board has ever reported as dead.
     pub fn dead(&mut self) -> Vec<NodeId> {
-        self.told("dead")
+        self.members_with_event("dead")
     }
 
-    /// The members that it suspected, or that another member reported as suspect.
+    /// Returns the members that the board has suspected, or heard reported as suspect.
     pub fn suspected(&mut self) -> Vec<NodeId> {
-        self.told("suspected")
+        self.members_with_event("suspected")
     }
 
-    /// What members have sent: bytes, or the name of an event.
+    /// Returns the received messages: the bytes of a broadcast, or the name of an event.
     pub fn messages(&mut self) -> Vec<(NodeId, String)> {
-        self.listen();
+        self.read_pending_output();
         let messages = self.log.iter().filter_map(|line| line.strip_prefix("message from="));
         let messages = messages.filter_map(|line| line.split_once(' '));
         let content = |text: &str| {
@@ -106,20 +105,20 @@ impl Board {
         messages.filter_map(|(from, text)| Some((parsed(from)?, content(text)?))).collect()
     }
 
-    pub fn forget_what_it_said(&mut self) {
-        self.listen();
+    pub fn clear_log(&mut self) {
+        self.read_pending_output();
         self.log.clear();
     }
 
-    fn told(&mut self, event: &str) -> Vec<NodeId> {
-        self.listen();
+    fn members_with_event(&mut self, event: &str) -> Vec<NodeId> {
+        self.read_pending_output();
         let prefix = format!("event={event} ");
         self.log.iter().filter(|line| line.starts_with(&prefix)).map(|line| id(line)).collect()
     }
 
-    /// Waits for a line that begins with `prefix` and was not asked for before.
+    /// Waits for the next unconsumed line that starts with `prefix`.
     pub fn wait_for(&mut self, prefix: &str) -> String {
-        let deadline = Instant::now() + ANSWER_TIMEOUT;
+        let deadline = Instant::now() + RESPONSE_TIMEOUT;
         loop {
             let left = deadline.saturating_duration_since(Instant::now());
             let Ok(line) = self.lines.recv_timeout(left) else {
@@ -132,18 +131,18 @@ impl Board {
         }
     }
 
-    /// Power off, without a warning. (On SIGTERM QEMU would end with code 0.)
+    /// Powers the board off without warning. (On SIGTERM, QEMU would exit with code 0.)
     pub fn kill(mut self) {
         self.process.kill().expect("it runs");
         self.process.wait().expect("it was killed");
     }
 
-    /// Waits for the end of the program: its code, and all it has said.
-    pub fn end(mut self) -> (i32, Vec<String>) {
-        let deadline = Instant::now() + ANSWER_TIMEOUT;
+    /// Waits for the firmware to exit, and returns its exit code and console output.
+    pub fn wait_for_exit(mut self) -> (i32, Vec<String>) {
+        let deadline = Instant::now() + RESPONSE_TIMEOUT;
         loop {
             if let Some(status) = self.process.try_wait().expect("a child") {
-                self.listen_to_the_end();
+                self.read_remaining_output();
                 return (status.code().expect("not killed"), std::mem::take(&mut self.log));
             }
             assert!(
@@ -156,22 +155,22 @@ impl Board {
         }
     }
 
-    fn listen(&mut self) {
+    fn read_pending_output(&mut self) {
         self.log.extend(self.lines.try_iter());
     }
 
-    fn listen_to_the_end(&mut self) {
+    fn read_remaining_output(&mut self) {
         self.log.extend(self.lines.iter());
     }
 }
 
 impl Drop for Board {
     fn drop(&mut self) {
-        // It may have ended already.
+        // The process may have exited already.
         let _ = self.process.kill();
         let _ = self.process.wait();
         if thread::panicking() {
-            self.listen();
+            self.read_pending_output();
             self.log.retain(|line| !line.starts_with("member "));
             eprintln!("{} said:\n{}", self.name, self.log.join("\n"));
         }
@@ -190,7 +189,7 @@ fn read_lines(output: ChildStdout) -> Receiver<String> {
     lines
 }
 
-/// The value of `key` in a line of `key=value` pairs.
+/// Returns the value of `key` in a line of `key=value` pairs.
 pub fn value<'a>(line: &'a str, key: &str) -> &'a str {
     let mut pairs = line.split(' ').filter_map(|word| word.split_once('='));
     let pair = pairs.find(|(name, _)| *name == key);

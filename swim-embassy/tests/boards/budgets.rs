@@ -1,7 +1,8 @@
-//! The firmwares of `firmware/budgets.txt` fit their budgets, and work.
+//! Checks that the firmware images in `firmware/budgets.txt` fit their size budgets and run
+//! correctly.
 //!
-//! They have no console, so the test reads their memory through QEMU's monitor. The minimal ones
-//! are linked for 128 KB of flash and 16 KB of RAM.
+//! The images have no console, so the test reads their memory through the QEMU monitor. The minimal
+//! images are linked for 128 KB of flash and 16 KB of RAM.
 
 use std::io::Write;
 use std::net::{Ipv4Addr, SocketAddrV4};
@@ -26,7 +27,7 @@ const PORT: u16 = 7_946;
 
 const SERVERS: u8 = 3;
 const RAM_START: usize = 0x2000_0000;
-/// What `cortex-m-rt` fills the stack with.
+/// The pattern that `cortex-m-rt` paints the stack with.
 const STACK_PAINT: [u8; 4] = [0xcc; 4];
 /// Bytes of RAM that must be left for an application.
 const MIN_UNTOUCHED: usize = 1_024;
@@ -58,8 +59,8 @@ fn firmwares_fit_their_budgets() {
     });
 }
 
-/// Lets the board join, refute a suspicion and detect a crash. Returns the bytes of its stack that
-/// it has used, and those that it has not.
+/// Lets the board join, refute a suspicion and detect a crash. Returns the used and unused bytes of
+/// its stack.
 fn measure_stack(image: &Path, features: &str) -> (usize, usize) {
     let has = |feature| u8::from(features.contains(feature));
     let subnet = 200 + (has("minimal") | has("crypto") << 1 | has("messages") << 2);
@@ -89,7 +90,7 @@ fn measure_stack(image: &Path, features: &str) -> (usize, usize) {
         wait_until("echoed", || servers[1].messages().contains(&echo));
     }
 
-    addresses.iter().for_each(|server| lan.cut(*server.ip(), *at(BOARD_HOST).ip()));
+    addresses.iter().for_each(|server| lan.partition(*server.ip(), *at(BOARD_HOST).ip()));
     wait_until("dead", || is_listed_as(&servers, "dead"));
     lan.heal();
     wait_until("refuted", || is_listed_as(&servers, "alive") && board.live_members() == 4);
@@ -114,7 +115,7 @@ fn wait_until(what: &str, mut condition: impl FnMut() -> bool) {
     }
 }
 
-/// A process of QEMU with its monitor on standard input. Dropping it removes `directory`.
+/// A QEMU process with its monitor on standard input. Dropping it removes `directory`.
 struct Emulator {
     process: Child,
     /// The output of `nm`.

@@ -1,4 +1,4 @@
-//! Boards, servers, and the network between them.
+//! A test cluster of boards and servers, and the network between them.
 
 use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, SocketAddrV4};
@@ -17,20 +17,20 @@ const BOARDS: u8 = 6;
 const SERVERS: u8 = 3;
 const FIRST_BOARD: u8 = 11;
 const FIRST_SERVER: u8 = 101;
-/// No host has this address, and ARP requests for it stay unanswered.
+/// No host has this address, so ARP requests for it get no reply.
 const UNUSED_HOST: u8 = 250;
-/// Where the sockets are, followed by the number of the process.
+/// The name prefix of the socket directory. The process ID is appended.
 const DIRECTORY: &str = "swim-boards-";
 const PORT: u16 = 7_946;
-/// Networks tried until one is free of other tests.
-const NETWORKS_MAX: u32 = 20;
-/// What must happen, happens by then; nothing is said about how fast.
+/// How many subnets to try in order to find one that no other test is using.
+const MAX_NETWORKS: u32 = 20;
+/// A generous deadline for anything that must eventually happen. It does not test speed.
 const DEADLINE: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-/// The members that run.
+/// The running members.
 pub struct Cluster {
-    // First, since it is dropped first: the boards end before their network.
+    // Declared first so that the boards are dropped before their network.
     pub boards: Vec<Board>,
     pub servers: Vec<Server>,
     pub runtime: Runtime,
@@ -39,7 +39,7 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// Boards and servers that know one or two of each other, and of an unused address.
+    /// Starts boards and servers whose seeds are one or two other members and an unused address.
     pub fn start(image: &Path, seed: u64) -> Self {
         println!("seed {seed}");
         remove_orphans();
@@ -62,7 +62,7 @@ impl Cluster {
         let servers = (0..SERVERS).map(start_server).collect();
         let seeds = [at(UNUSED_HOST), at(FIRST_SERVER), at(FIRST_BOARD)];
         let start_board = |(number, port)| {
-            // The first board is no seed of its own.
+            // The first board must not use itself as a seed.
             let seeds = if number == 0 { &seeds[..2] } else { &seeds[..] };
             Board::start(image, &format!("board-{number}"), port, seeds)
         };
@@ -70,26 +70,26 @@ impl Cluster {
         Self { boards, servers, runtime, lan, directory }
     }
 
-    /// The running members.
+    /// Returns the IDs of the running members.
     pub fn ids(&self) -> BTreeSet<NodeId> {
         let servers = self.servers.iter().map(Server::id);
         self.boards.iter().map(Board::id).chain(servers).collect()
     }
 
-    /// Where they are.
+    /// Returns the addresses of the running members.
     pub fn addresses(&self) -> Vec<Ipv4Addr> {
         let servers = self.servers.iter().map(|server| *server.address.ip());
         self.boards.iter().map(|board| board.ip).chain(servers).collect()
     }
 
-    /// What each holds.
+    /// Returns each member's view of the cluster.
     pub fn views(&mut self) -> Vec<(String, View)> {
         let boards = self.boards.iter_mut().map(|board| (board.name.clone(), board.view()));
         let servers = self.servers.iter().map(|server| (server.name.clone(), server.view()));
         boards.chain(servers).collect()
     }
 
-    /// Waits until `holds` holds for every member.
+    /// Waits until `holds` is true for every member's view.
     pub fn wait_until(&mut self, what: &str, holds: impl Fn(&View) -> bool) {
         let start = Instant::now();
         loop {
@@ -103,14 +103,14 @@ impl Cluster {
         }
     }
 
-    /// Waits until every member lists exactly the running ones as alive.
+    /// Waits until every member lists exactly the running members as alive.
     pub fn wait_until_agreed(&mut self) {
         let ids = self.ids();
-        self.wait_until("agreed", |view| living(view).eq(ids.iter().copied()));
+        self.wait_until("agreed", |view| live_ids(view).eq(ids.iter().copied()));
     }
 
-    /// Waits until all report the same state of `id`.
-    pub fn wait_until_all_hold(&mut self, id: NodeId, status: &str) {
+    /// Waits until all members report `status` for `id`.
+    pub fn wait_until_all_report(&mut self, id: NodeId, status: &str) {
         let is = |view: &View| view.get(&id).is_some_and(|held| held == status);
         self.wait_until(&format!("{id} {status}"), is);
     }
@@ -145,47 +145,48 @@ impl Cluster {
         boards.chain(self.servers.iter().flat_map(Server::dead)).collect()
     }
 
-    /// From now on [`dead`](Self::dead) and [`suspected_of`](Self::suspected_of) begin anew.
-    pub fn forget_what_was_said(&mut self) {
-        self.boards.iter_mut().for_each(Board::forget_what_it_said);
-        self.servers.iter().for_each(Server::forget_what_it_heard);
+    /// Resets the history behind [`dead`](Self::dead) and
+    /// [`suspicion_count`](Self::suspicion_count).
+    pub fn clear_logs(&mut self) {
+        self.boards.iter_mut().for_each(Board::clear_log);
+        self.servers.iter().for_each(Server::clear_log);
     }
 
-    /// How often `id` was ever suspected, as the running members have heard.
-    pub fn suspected_of(&mut self, id: NodeId) -> usize {
+    /// Returns how many suspicions of `id` the running members have reported.
+    pub fn suspicion_count(&mut self, id: NodeId) -> usize {
         let boards = self.boards.iter_mut().flat_map(Board::suspected);
         let all = boards.chain(self.servers.iter().flat_map(Server::suspected));
         all.filter(|suspected| *suspected == id).count()
     }
 
-    /// Nothing passes between this board and the running members.
-    pub fn pull_plug(&self, board: Ipv4Addr) {
-        self.addresses().into_iter().for_each(|other| self.lan.cut(board, other));
+    /// Partitions this board from the running members.
+    pub fn isolate(&self, board: Ipv4Addr) {
+        self.addresses().into_iter().for_each(|other| self.lan.partition(board, other));
     }
 
-    /// Begins to measure how long boards send nothing to the running members.
+    /// Starts measuring how long boards go without sending to a running member.
     pub fn watch_gaps(&self) {
         self.lan.watch_gaps(&self.addresses());
     }
 
-    pub fn tell_boards(&mut self, command: &str) {
-        self.boards.iter_mut().for_each(|board| board.tell(command));
+    pub fn send_command_to_boards(&mut self, command: &str) {
+        self.boards.iter_mut().for_each(|board| board.send_command(command));
     }
 }
 
 impl Drop for Cluster {
     fn drop(&mut self) {
-        // Sockets that are no use any more.
+        // Remove the sockets, which are no longer needed.
         let _ = fs::remove_dir_all(&self.directory);
     }
 }
 
-fn living(view: &View) -> impl Iterator<Item = NodeId> {
+fn live_ids(view: &View) -> impl Iterator<Item = NodeId> {
     let lives = |status: &str| status == "alive" || status == "suspect";
     view.iter().filter(move |(_, status)| lives(status)).map(|(id, _)| *id)
 }
 
-/// What tests left that were killed.
+/// Removes the socket directories left behind by killed test processes.
 fn remove_orphans() {
     for entry in fs::read_dir(env::temp_dir()).into_iter().flatten().flatten() {
         let name = entry.file_name();
@@ -196,16 +197,16 @@ fn remove_orphans() {
     }
 }
 
-/// A network of this process alone, in 127.0.0.0/8, and its address.
+/// Creates a network in 127.0.0.0/8 that only this process uses, and returns it with its address.
 fn network(directory: &Path, seed: u64) -> (Lan, u32) {
-    for attempt in 0..NETWORKS_MAX {
-        // From 127.1.0.0 on, where nothing else listens.
+    for attempt in 0..MAX_NETWORKS {
+        // Start at 127.1.0.0, where nothing else listens.
         let number = process::id().wrapping_add(attempt * 7_919) % 0xfe_ff;
         let network = u32::from(Ipv4Addr::new(127, 1, 0, 0)) + (number << 8);
         let at = |host: u8| SocketAddrV4::new(Ipv4Addr::from(network | u32::from(host)), PORT);
         let boards: Vec<_> = (0..BOARDS).map(|number| at(FIRST_BOARD + number)).collect();
         let servers: Vec<_> = (0..SERVERS).map(|number| at(FIRST_SERVER + number)).collect();
-        // Sockets of an attempt that failed halfway.
+        // Remove the sockets of an attempt that failed halfway.
         let _ = fs::remove_dir_all(directory);
         match Lan::start(directory, &boards, &servers, seed) {
             Ok(lan) => return (lan, network),

@@ -1,27 +1,28 @@
-//! What the boards run, and whether boards can run here.
+//! Builds the firmware, and checks that the tools to build and emulate it are installed.
 
 use std::env;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 pub const QEMU: &str = "qemu-system-arm";
-/// Where rustup has this target, nothing of Debian's compiler is needed.
+/// If rustup has this target installed, Debian's compiler is not needed.
 const TARGET: &str = "thumbv7m-none-eabi";
-/// What else builds the firmware: a file, and the package of Debian that brings it.
+/// The fallback toolchain: each required file, and the Debian package that provides it.
 const TOOLS: [(&str, &str); 4] = [
     ("/usr/bin/cargo", "cargo-web"),
     ("/usr/bin/rustc", "rustc-web"),
     ("/usr/lib/rustlib/src/rust/library/core/Cargo.toml", "rust-web-src"),
     ("/usr/bin/ld.lld", "lld"),
 ];
-/// The second number of the oldest version that builds it, as the workspace says.
-const RUSTC_MINOR_MIN: u32 = 91;
-/// The netdev that speaks over Unix sockets came with QEMU 7.2.
+/// The minor version of the oldest Rust release that builds the firmware, as declared by its
+/// workspace.
+const MIN_RUSTC_MINOR: u32 = 91;
+/// The network backend for Unix sockets, which was added in QEMU 7.2.
 const NETDEV: &str = "dgram";
 
-/// The image of the firmware: the file that `SWIM_FIRMWARE` names, or else a new build.
+/// Returns the firmware image: the file named by `SWIM_FIRMWARE`, or else a fresh build.
 ///
-/// Panics if a tool is missing: the test runs only on request, so it must not pass without boards.
+/// Panics if a tool is missing. The test runs only on request, so it must not pass without boards.
 pub fn image() -> PathBuf {
     if let Some(missing) = missing() {
         panic!("cannot run emulated boards: {missing}");
@@ -29,7 +30,7 @@ pub fn image() -> PathBuf {
     env::var_os("SWIM_FIRMWARE").map_or_else(build, PathBuf::from)
 }
 
-/// Builds the firmwares of `budgets.txt`, checks their flash and static RAM, and returns their
+/// Builds the images in `budgets.txt`, checks their flash and static RAM, and returns their
 /// directory.
 pub fn budget_images() -> PathBuf {
     if let Some(missing) = missing_qemu().or_else(missing_compiler) {
@@ -68,11 +69,11 @@ fn missing_compiler() -> Option<String> {
     Some(format!("neither rustup's target {TARGET} is there nor Debian's packages {packages}"))
 }
 
-/// Debian has had others under this name.
+/// Checks the compiler's version, because Debian has shipped older ones under the same name.
 fn old_compiler() -> Option<String> {
     let version = output(Command::new("/usr/bin/rustc").arg("--version"))?;
     let minor = version.split('.').nth(1)?.parse::<u32>().ok()?;
-    (minor < RUSTC_MINOR_MIN).then(|| format!("/usr/bin/rustc is too old: {}", version.trim()))
+    (minor < MIN_RUSTC_MINOR).then(|| format!("/usr/bin/rustc is too old: {}", version.trim()))
 }
 
 fn output(command: &mut Command) -> Option<String> {
@@ -84,7 +85,7 @@ fn build() -> PathBuf {
     run_script("thumb.sh", &["build", TARGET, "--bin", "board"]).join("board")
 }
 
-/// Runs a script that builds firmware beside the tests, and returns the directory that it prints.
+/// Runs a script that builds firmware next to the tests, and returns the directory that it prints.
 fn run_script(name: &str, arguments: &[&str]) -> PathBuf {
     let target = Path::new(env!("CARGO_TARGET_TMPDIR")).parent().expect("it is a part of that");
     let built = Command::new(Path::new(env!("CARGO_MANIFEST_DIR")).join("firmware").join(name))

@@ -1,4 +1,4 @@
-//! Ethernet frames, read and written.
+//! Parses and builds Ethernet frames.
 
 use std::net::{Ipv4Addr, SocketAddrV4};
 
@@ -10,39 +10,39 @@ use smoltcp::wire::{
 
 pub use smoltcp::wire::EthernetAddress as Mac;
 
-/// More than any frame or datagram here.
-pub const FRAME_LEN_MAX: usize = 2_048;
+/// Larger than any frame or datagram in these tests.
+pub const MAX_FRAME_LEN: usize = 2_048;
 const HOP_LIMIT: u8 = 64;
 
-/// What the network has to understand.
+/// The frame contents that the test network has to handle.
 pub enum Content<'a> {
     WhoHas { asked: Ipv4Addr },
     Datagram { to: SocketAddrV4, payload: &'a [u8] },
 }
 
-/// The hardware address of each host here, derived from its IP address.
+/// Returns a host's MAC address, which is derived from its IP address.
 pub fn mac(ip: Ipv4Addr) -> Mac {
     let [a, b, c, d] = ip.octets();
     EthernetAddress([0x02, 0, a, b, c, d])
 }
 
-/// Source and destination. `None` if this is no frame.
+/// Returns the source and destination MAC addresses, or `None` if the frame is invalid.
 pub fn addresses(frame: &[u8]) -> Option<(Mac, Mac)> {
     let frame = EthernetFrame::new_checked(frame).ok()?;
     Some((frame.src_addr(), frame.dst_addr()))
 }
 
-/// `None` for everything else, and for what is damaged.
+/// Parses a frame. Returns `None` if it is corrupt or of another type.
 pub fn content(frame: &[u8]) -> Option<Content<'_>> {
     let frame = EthernetFrame::new_checked(frame).ok()?;
     match frame.ethertype() {
-        EthernetProtocol::Arp => who_has(frame.payload()),
+        EthernetProtocol::Arp => parse_arp_request(frame.payload()),
         EthernetProtocol::Ipv4 => udp(frame.payload()),
         _ => None,
     }
 }
 
-fn who_has(packet: &[u8]) -> Option<Content<'_>> {
+fn parse_arp_request(packet: &[u8]) -> Option<Content<'_>> {
     match ArpRepr::parse(&ArpPacket::new_checked(packet).ok()?).ok()? {
         ArpRepr::EthernetIpv4 {
             operation: ArpOperation::Request,
@@ -64,8 +64,8 @@ fn udp(packet: &[u8]) -> Option<Content<'_>> {
     Some(Content::Datagram { to, payload: datagram.payload() })
 }
 
-/// The answer to an ARP request: the hardware address of an IP address.
-pub fn is_at(asked: (Ipv4Addr, Mac), asker: (Ipv4Addr, Mac)) -> Vec<u8> {
+/// Builds an ARP reply with the MAC address of the requested IP address.
+pub fn arp_reply(asked: (Ipv4Addr, Mac), asker: (Ipv4Addr, Mac)) -> Vec<u8> {
     let answer = ArpRepr::EthernetIpv4 {
         operation: ArpOperation::Reply,
         source_hardware_addr: asked.1,
@@ -80,7 +80,7 @@ pub fn is_at(asked: (Ipv4Addr, Mac), asker: (Ipv4Addr, Mac)) -> Vec<u8> {
     })
 }
 
-/// A datagram of a server to a board.
+/// Builds the frame for a datagram from a server to a board.
 pub fn datagram(from: SocketAddrV4, to: (SocketAddrV4, Mac), payload: &[u8]) -> Vec<u8> {
     let (to, to_mac) = to;
     let checksums = ChecksumCapabilities::default();

@@ -1,31 +1,31 @@
-//! How long boards were mute.
+//! Measures how long boards go without sending.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 use std::time::{Duration, Instant};
 
-/// The longest time between two datagrams of each board to a living peer.
+/// The longest time between two datagrams from each board to a live peer.
 #[derive(Clone, Default)]
 pub struct Gaps {
-    living: BTreeSet<Ipv4Addr>,
+    live: BTreeSet<Ipv4Addr>,
     last: BTreeMap<Ipv4Addr, Instant>,
     longest: BTreeMap<Ipv4Addr, Duration>,
     pause: Duration,
 }
 
 impl Gaps {
-    /// Measures from now on; boards and others in `living` live.
-    pub fn begin(living: &[Ipv4Addr]) -> Self {
+    /// Starts measuring. `live` lists the addresses of the live members.
+    pub fn begin(live: &[Ipv4Addr]) -> Self {
         let now = Instant::now();
         Self {
-            living: living.iter().copied().collect(),
-            last: living.iter().map(|&ip| (ip, now)).collect(),
+            live: live.iter().copied().collect(),
+            last: live.iter().map(|&ip| (ip, now)).collect(),
             ..Self::default()
         }
     }
 
     pub fn sent(&mut self, from: Ipv4Addr, to: Ipv4Addr) {
-        if !self.living.contains(&to) {
+        if !self.live.contains(&to) {
             return;
         }
         if let Some(last) = self.last.get_mut(&from) {
@@ -36,18 +36,18 @@ impl Gaps {
         }
     }
 
-    /// The machine kept this process waiting for so long, and maybe the boards too.
+    /// Records that this process, and possibly the boards too, was stalled for `pause`.
     pub fn paused(&mut self, pause: Duration) {
         self.pause = pause.max(self.pause);
     }
 
-    /// The longest gap of a board, one that has not ended included.
-    pub fn of(&self, board: Ipv4Addr) -> Duration {
+    /// Returns a board's longest gap, including one that is still ongoing.
+    pub fn longest_gap(&self, board: Ipv4Addr) -> Duration {
         let ended = self.longest.get(&board).copied().unwrap_or_default();
         self.last.get(&board).map_or(ended, |last| last.elapsed().max(ended))
     }
 
-    /// The longest that this process was kept waiting.
+    /// Returns the longest stall of this process.
     pub fn pause(&self) -> Duration {
         self.pause
     }

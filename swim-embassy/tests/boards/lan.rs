@@ -1,7 +1,7 @@
-//! The network: a switch with a board at each port, and a router to the servers on loopback.
+//! The test network: a switch with a board on each port, and a router to the servers on loopback.
 //!
-//! Every board has an address in 127.0.0.0/8 and the switch opens a UDP socket there in its name,
-//! so servers and boards know each other by the same addresses.
+//! Every board has an address in 127.0.0.0/8, and the switch binds a UDP socket to that address on
+//! its behalf, so servers and boards know each other by the same addresses.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4, UdpSocket};
@@ -13,27 +13,27 @@ use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 use std::{fs, io};
 
-use crate::frame::{self, Content, FRAME_LEN_MAX, Mac};
+use crate::frame::{self, Content, MAX_FRAME_LEN, Mac};
 use crate::gaps::Gaps;
 
-/// How often threads look whether they shall end.
+/// How often threads check whether they should stop.
 const TICK: Duration = Duration::from_millis(50);
 
-/// A running network. Ends when it is dropped.
+/// A running network, which stops on drop.
 pub struct Lan {
     shared: Arc<Shared>,
     threads: Vec<JoinHandle<()>>,
 }
 
-/// Where a board is plugged in.
+/// A switch port that a board is plugged into.
 pub struct Port {
     pub address: SocketAddrV4,
     pub mac: Mac,
-    /// To and from QEMU, one frame a datagram.
+    /// The socket to QEMU, which carries one frame per datagram.
     frames: UnixDatagram,
     qemu: PathBuf,
     switch: PathBuf,
-    /// The board, as servers see it.
+    /// The socket that represents the board to the servers.
     datagrams: UdpSocket,
 }
 
@@ -45,22 +45,22 @@ struct Shared {
 
 struct State {
     random: fastrand::Rng,
-    /// Of a thousand frames, this many are lost.
+    /// Frame loss, per thousand frames.
     loss: u32,
-    /// Which port a hardware address was last seen at.
-    learnt: BTreeMap<Mac, usize>,
+    /// The port on which each MAC address was last seen.
+    mac_table: BTreeMap<Mac, usize>,
     servers: BTreeSet<Ipv4Addr>,
-    /// Pairs that do not hear each other, the smaller address first.
-    cut: BTreeSet<(Ipv4Addr, Ipv4Addr)>,
+    /// Partitioned pairs of hosts, with the smaller address first.
+    partitions: BTreeSet<(Ipv4Addr, Ipv4Addr)>,
     gaps: Gaps,
 }
 
 impl Lan {
-    /// A network with `boards` and `servers`; its sockets in `directory`.
+    /// Starts a network for `boards` and `servers`, with its Unix sockets in `directory`.
     ///
     /// # Errors
     ///
-    /// One of the addresses is not to be had.
+    /// Returns an error if one of the addresses is unavailable.
     pub fn start(
         directory: &Path,
         boards: &[SocketAddrV4],
@@ -73,9 +73,9 @@ impl Lan {
         let state = State {
             random: fastrand::Rng::with_seed(seed),
             loss: 0,
-            learnt: BTreeMap::new(),
+            mac_table: BTreeMap::new(),
             servers: servers.iter().map(|server| *server.ip()).collect(),
-            cut: BTreeSet::new(),
+            partitions: BTreeSet::new(),
             gaps: Gaps::default(),
         };
         let shared = Arc::new(Shared {
@@ -97,32 +97,32 @@ impl Lan {
         &self.shared.ports
     }
 
-    /// From now on, of a thousand frames `loss` are lost.
-    pub fn lose(&self, loss: u32) {
+    /// Starts dropping `loss` out of every thousand frames.
+    pub fn set_loss(&self, loss: u32) {
         self.shared.state().loss = loss;
     }
 
-    /// Nothing passes between the two any more. Servers always hear each other.
-    pub fn cut(&self, one: Ipv4Addr, other: Ipv4Addr) {
-        self.shared.state().cut.insert(pair(one, other));
+    /// Partitions two hosts from each other. Servers can always reach each other.
+    pub fn partition(&self, one: Ipv4Addr, other: Ipv4Addr) {
+        self.shared.state().partitions.insert(pair(one, other));
     }
 
-    /// Everything passes again.
+    /// Heals all partitions.
     pub fn heal(&self) {
-        self.shared.state().cut.clear();
+        self.shared.state().partitions.clear();
     }
 
-    /// A server has crashed with its host: nothing answers at its address.
+    /// Simulates a crash of a server's host, so that nothing responds at its address.
     pub fn unplug(&self, server: Ipv4Addr) {
         self.shared.state().servers.remove(&server);
     }
 
-    /// Begins to measure how long each board sends nothing to any of `living`.
-    pub fn watch_gaps(&self, living: &[Ipv4Addr]) {
-        self.shared.state().gaps = Gaps::begin(living);
+    /// Starts measuring how long each board goes without sending to any address in `live`.
+    pub fn watch_gaps(&self, live: &[Ipv4Addr]) {
+        self.shared.state().gaps = Gaps::begin(live);
     }
 
-    /// What was measured since.
+    /// Returns the gaps measured so far.
     pub fn gaps(&self) -> Gaps {
         self.shared.state().gaps.clone()
     }
@@ -132,7 +132,7 @@ impl Drop for Lan {
     fn drop(&mut self) {
         self.shared.stop.store(true, Ordering::Relaxed);
         for thread in self.threads.drain(..) {
-            // It has told why it panicked.
+            // A thread that panicked has already printed the reason.
             let _ = thread.join();
         }
     }
@@ -145,7 +145,7 @@ impl Port {
         let frames = UnixDatagram::bind(&switch)?;
         let datagrams = UdpSocket::bind(board)?;
         frames.set_read_timeout(Some(TICK))?;
-        // A board that stands still does not stop the others' switch.
+        // A stalled board must not block the switch for the others.
         frames.set_write_timeout(Some(TICK))?;
         datagrams.set_read_timeout(Some(TICK))?;
         let mac = frame::mac(*board.ip());
@@ -156,7 +156,7 @@ impl Port {
         *self.address.ip()
     }
 
-    /// What plugs a board in here, as an argument of QEMU.
+    /// Returns the QEMU argument that plugs a board into this port.
     pub fn netdev(&self, id: &str) -> String {
         let (local, remote) = (self.qemu.display(), self.switch.display());
         format!(
@@ -176,9 +176,9 @@ impl Shared {
         self.state.lock().unwrap()
     }
 
-    /// What the board at `port` sends goes to other boards, or to servers.
+    /// Forwards the frames from the board at `port` to other boards or to servers.
     fn serve(&self, port: usize) {
-        let mut buffer = [0; FRAME_LEN_MAX];
+        let mut buffer = [0; MAX_FRAME_LEN];
         while !self.stop.load(Ordering::Relaxed) {
             let Ok(len) = self.ports[port].frames.recv(&mut buffer) else { continue };
             self.switch(port, &buffer[..len]);
@@ -188,30 +188,30 @@ impl Shared {
     fn switch(&self, port: usize, frame: &[u8]) {
         let Some((source, destination)) = frame::addresses(frame) else { return };
         let content = frame::content(frame);
-        self.state().learnt.insert(source, port);
+        self.state().mac_table.insert(source, port);
         if let Some(Content::Datagram { to, .. }) = content {
             self.state().gaps.sent(self.ports[port].ip(), *to.ip());
         }
         match content {
             Some(Content::Datagram { to, payload, .. }) if self.is_server(to.ip()) => {
                 if self.passes(self.ports[port].ip(), *to.ip()) {
-                    // A server that was killed refuses; the board does not hear of it.
+                    // Sending to a killed server fails, but the board is not told.
                     let _ = self.ports[port].datagrams.send_to(payload, to);
                 }
             }
             Some(Content::WhoHas { asked, .. }) if self.is_server(&asked) => {
                 let asker = &self.ports[port];
                 if self.passes(asker.ip(), asked) {
-                    asker.send(&frame::is_at((asked, frame::mac(asked)), (asker.ip(), source)));
+                    asker.send(&frame::arp_reply((asked, frame::mac(asked)), (asker.ip(), source)));
                 }
             }
             _ => self.forward(port, destination, frame),
         }
     }
 
-    /// To the port where the address was seen, else to all.
+    /// Forwards a frame to the port where its destination was last seen, or else to all ports.
     fn forward(&self, from: usize, destination: Mac, frame: &[u8]) {
-        let known = self.state().learnt.get(&destination).copied();
+        let known = self.state().mac_table.get(&destination).copied();
         let all = 0..self.ports.len();
         for to in all.filter(|&to| to != from && known.is_none_or(|known| to == known)) {
             if self.passes(self.ports[from].ip(), self.ports[to].ip()) {
@@ -220,11 +220,11 @@ impl Shared {
         }
     }
 
-    /// What servers send to the board at `port`.
+    /// Delivers the datagrams that servers send to the board at `port`.
     fn route(&self, port: usize) {
         let port = &self.ports[port];
         let board = (port.address, port.mac);
-        let mut buffer = [0; FRAME_LEN_MAX];
+        let mut buffer = [0; MAX_FRAME_LEN];
         while !self.stop.load(Ordering::Relaxed) {
             let Ok((len, SocketAddr::V4(from))) = port.datagrams.recv_from(&mut buffer) else {
                 continue;
@@ -235,7 +235,7 @@ impl Shared {
         }
     }
 
-    /// The gaps that are this process's own fault.
+    /// Records stalls of this process, so that they are not blamed on the boards.
     fn notice_pauses(&self) {
         while !self.stop.load(Ordering::Relaxed) {
             let before = Instant::now();
@@ -251,7 +251,7 @@ impl Shared {
     fn passes(&self, from: Ipv4Addr, to: Ipv4Addr) -> bool {
         let mut state = self.state();
         let lost = state.random.u32(0..1_000) < state.loss;
-        !lost && !state.cut.contains(&pair(from, to))
+        !lost && !state.partitions.contains(&pair(from, to))
     }
 }
 

@@ -1,4 +1,4 @@
-//! A server: swim-tokio, in this process.
+//! A server: a swim-tokio member that runs in the test process.
 
 use std::net::{SocketAddr, SocketAddrV4};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -16,20 +16,20 @@ pub struct Server {
     pub name: String,
     pub address: SocketAddrV4,
     swim: Swim,
-    heard: Arc<Mutex<Heard>>,
+    heard: Arc<Mutex<EventLog>>,
 }
 
-/// What its events said, and how long after its start.
+/// The events that a server has received, with the time since its start.
 #[derive(Default)]
-struct Heard {
+struct EventLog {
     events: Vec<(Duration, Event<SocketAddr>)>,
-    /// What else: from then on the rest may be incomplete.
+    /// Any other update, after which the record may be incomplete.
     gap: Option<Update>,
     messages: Vec<(NodeId, String)>,
 }
 
 impl Server {
-    /// Starts one that looks for a cluster at `seeds`.
+    /// Starts a server that joins a cluster through `seeds`.
     pub fn start(
         runtime: &Runtime,
         name: &str,
@@ -46,7 +46,7 @@ impl Server {
         runtime.spawn(listen(swim.events(), Arc::clone(&heard)));
         runtime.spawn(receive(swim.messages(), Arc::clone(&heard)));
         runtime.spawn(runner.run());
-        runtime.block_on(swim.keep_joining(seeds.iter().map(|seed| seed.to_string())));
+        runtime.block_on(swim.join_in_background(seeds.iter().map(|seed| seed.to_string())));
         Self { name: name.to_owned(), address, swim, heard }
     }
 
@@ -54,25 +54,25 @@ impl Server {
         self.swim.id()
     }
 
-    /// The states that it reports now.
+    /// Returns the member statuses that the server currently reports.
     pub fn view(&self) -> View {
         let members = self.swim.members();
         members.into_iter().map(|member| (member.id, member.status.to_string())).collect()
     }
 
-    /// The members that it has ever reported as dead.
+    /// Returns the members that the server has ever reported as dead.
     pub fn dead(&self) -> Vec<NodeId> {
-        self.told(|event| matches!(event, Event::MemberDead(_)))
+        self.members_with_event(|event| matches!(event, Event::MemberDead(_)))
     }
 
-    /// The members that it suspected, or that another member reported as suspect.
+    /// Returns the members that the server has suspected, or heard reported as suspect.
     pub fn suspected(&self) -> Vec<NodeId> {
-        self.told(|event| matches!(event, Event::MemberSuspected(_)))
+        self.members_with_event(|event| matches!(event, Event::MemberSuspected(_)))
     }
 
     /// Sends an event to all members.
     pub fn send_event(&self, runtime: &Runtime, name: &str) {
-        runtime.block_on(self.swim.broadcast_event(name, "")).expect("there is room");
+        runtime.block_on(self.swim.broadcast_event(name, "")).expect("capacity");
     }
 
     /// Sends bytes to all members.
@@ -80,10 +80,10 @@ impl Server {
         runtime.block_on(self.swim.broadcast(bytes)).expect("the log has space");
     }
 
-    /// Asks all members, and returns those that have answered.
-    pub fn ask(&self, runtime: &Runtime, question: &str) -> Vec<NodeId> {
+    /// Queries all members, and returns those that responded.
+    pub fn query(&self, runtime: &Runtime, name: &str) -> Vec<NodeId> {
         runtime.block_on(async {
-            let mut query = self.swim.query("", question, "").await.expect("there is room");
+            let mut query = self.swim.query("", name, "").await.expect("capacity");
             let mut members = Vec::new();
             while let Some(answer) = query.next().await {
                 members.push(answer.from.id);
@@ -92,29 +92,29 @@ impl Server {
         })
     }
 
-    /// What members have sent: bytes, or the name of an event.
+    /// Returns the received messages: the bytes of a broadcast, or the name of an event.
     pub fn messages(&self) -> Vec<(NodeId, String)> {
         self.heard().messages.clone()
     }
 
-    fn told(&self, is_meant: impl Fn(&Event<SocketAddr>) -> bool) -> Vec<NodeId> {
+    fn members_with_event(&self, matches: impl Fn(&Event<SocketAddr>) -> bool) -> Vec<NodeId> {
         let heard = self.heard();
-        let meant = heard.events.iter().map(|(_, event)| event).filter(|event| is_meant(event));
+        let meant = heard.events.iter().map(|(_, event)| event).filter(|event| matches(event));
         meant.filter_map(Event::member).collect()
     }
 
-    pub fn forget_what_it_heard(&self) {
+    pub fn clear_log(&self) {
         self.heard.lock().unwrap().events.clear();
     }
 
-    /// All that was heard so far, without a gap.
-    fn heard(&self) -> MutexGuard<'_, Heard> {
+    /// Returns everything received so far, which must have no gaps.
+    fn heard(&self) -> MutexGuard<'_, EventLog> {
         let heard = self.heard.lock().unwrap();
         assert!(heard.gap.is_none(), "{} missed events: {:?}", self.name, heard.gap);
         heard
     }
 
-    /// Ends it without a goodbye.
+    /// Stops the server without leaving the cluster.
     pub fn kill(self, runtime: &Runtime) {
         runtime.block_on(self.swim.shutdown());
     }
@@ -133,7 +133,7 @@ impl Drop for Server {
     }
 }
 
-async fn listen(mut events: Events, heard: Arc<Mutex<Heard>>) {
+async fn listen(mut events: Events, heard: Arc<Mutex<EventLog>>) {
     let start = Instant::now();
     while let Some(update) = events.next().await {
         let mut heard = heard.lock().unwrap();
@@ -144,15 +144,15 @@ async fn listen(mut events: Events, heard: Arc<Mutex<Heard>>) {
     }
 }
 
-async fn receive(mut messages: Messages, heard: Arc<Mutex<Heard>>) {
+async fn receive(mut messages: Messages, heard: Arc<Mutex<EventLog>>) {
     while let Some(message) = messages.next().await {
         let message = match message {
             Message::Bytes { from, bytes } => (from.id, String::from_utf8_lossy(&bytes).into()),
             Message::Event { from, name, .. } | Message::Direct { from, name, .. } => {
                 (from.id, name.to_string())
             }
-            Message::Question(question) => {
-                question.reply("fine").await.expect("the asking member lives");
+            Message::Query(query_name) => {
+                query_name.reply("fine").await.expect("the asking member lives");
                 continue;
             }
             other => panic!("{other:?}"),

@@ -1,14 +1,14 @@
-//! The end of a test that does not end.
+//! A watchdog that terminates a hung test.
 
 use std::process;
 use std::sync::mpsc::{self, RecvTimeoutError, Sender};
 use std::thread;
 use std::time::Duration;
 
-/// More than any run took that ended, on a machine with other things to do.
-pub const TEST_MAX: Duration = Duration::from_secs(600);
+/// Longer than any completed run has taken, even on a busy machine.
+pub const MAX_TEST: Duration = Duration::from_secs(600);
 
-/// Ends the process after [`TEST_MAX`], unless it is dropped before.
+/// Terminates the process after [`MAX_TEST`], unless it is dropped first.
 pub struct Watchdog(
     #[expect(dead_code, reason = "held for the other end to see it go")] Sender<()>,
 );
@@ -17,9 +17,9 @@ impl Watchdog {
     pub fn start() -> Self {
         let (sender, dropped) = mpsc::channel();
         thread::spawn(move || {
-            if dropped.recv_timeout(TEST_MAX) == Err(RecvTimeoutError::Timeout) {
-                eprintln!("the test has not ended after {TEST_MAX:?}");
-                // Not a panic: whatever hangs would hang on.
+            if dropped.recv_timeout(MAX_TEST) == Err(RecvTimeoutError::Timeout) {
+                eprintln!("the test has not ended after {MAX_TEST:?}");
+                // A panic would not stop the thread that hangs.
                 process::exit(1);
             }
         });

@@ -10,7 +10,7 @@ thread_local! {
     static ALARMS: RefCell<Vec<(u64, Waker)>> = const { RefCell::new(Vec::new()) };
 }
 
-/// Begins anew.
+/// Resets the clock.
 pub fn reset() {
     NOW.set(0);
     ALARMS.with_borrow_mut(Vec::clear);
@@ -26,7 +26,7 @@ pub fn next_alarm() -> Option<u64> {
     ALARMS.with_borrow(|alarms| alarms.iter().map(|&(at, _)| at).min())
 }
 
-/// Moves on to `moment` and wakes the tasks whose timers are due.
+/// Advances the clock to `moment` and wakes the tasks whose timers are due.
 pub fn advance(moment: u64) {
     assert!(moment >= now());
     NOW.set(moment);

@@ -1,7 +1,7 @@
-//! Boards with keys.
+//! Encryption and key rotation.
 
 use swim_embassy::Options;
-use swim_embassy::swim_protocol::{EncryptionMode, Event, Key, KeyRing, Nonces};
+use swim_embassy::swim_protocol::{EncryptionMode, Event, Key, KeyRing, NonceParams};
 
 use crate::world::{Board, World, endpoint, id, secs};
 
@@ -10,7 +10,7 @@ fn key(byte: u8) -> Key {
 }
 
 fn set_key(board: &Board, key: Key) {
-    let nonces = Nonces { salt: board.number.into(), seconds: 0 };
+    let nonces = NonceParams { salt: board.number.into(), seconds: 0 };
     board.swim.set_keys(KeyRing::new(key), EncryptionMode::Require, nonces).unwrap();
 }
 
@@ -21,7 +21,7 @@ fn boards_with_one_key_find_each_other_and_change_it() {
         (1..=4).map(|number| world.board(number, Options::default())).collect();
     boards.iter().for_each(|board| set_key(board, key(1)));
     boards[1..].iter().for_each(|board| board.swim.join(endpoint(1)).unwrap());
-    world.run_until(secs(20), || boards.iter().all(|board| board.living() == [1, 2, 3, 4]));
+    world.run_until(secs(20), || boards.iter().all(|board| board.live() == [1, 2, 3, 4]));
     for board in &boards {
         board.swim.change_keys(|keys| keys.add(key(2))).unwrap().unwrap();
         world.run_for(secs(3));
@@ -37,7 +37,7 @@ fn boards_with_one_key_find_each_other_and_change_it() {
     }
     for board in &boards {
         let stats = board.swim.stats();
-        assert_eq!((board.living(), stats.suspected), (vec![1, 2, 3, 4], 0));
+        assert_eq!((board.live(), stats.suspected), (vec![1, 2, 3, 4], 0));
         assert_eq!((stats.rejected_unknown_key, stats.rejected_forged), (0, 0));
     }
 }
@@ -51,9 +51,9 @@ fn a_board_with_another_key_stays_outside_and_is_told_why() {
     boards.iter().zip(keys).for_each(|(board, key)| set_key(board, key));
     boards[1..].iter().for_each(|board| board.swim.join(endpoint(1)).unwrap());
     world.run_for(secs(30));
-    assert_eq!((boards[0].living(), boards[2].living()), (vec![1, 2], vec![3]));
+    assert_eq!((boards[0].live(), boards[2].live()), (vec![1, 2], vec![3]));
     assert!(boards[0].swim.member(id(3)).is_none());
     let unknown = Event::UnknownKey { key_id: key(1).id(), from: endpoint(1) };
-    assert!(boards[2].told().iter().any(|(_, event)| *event == Ok(unknown)));
+    assert!(boards[2].events().iter().any(|(_, event)| *event == Ok(unknown)));
     assert_eq!(boards[2].swim.set_encryption_mode(EncryptionMode::Send), Ok(true));
 }

@@ -1,4 +1,4 @@
-//! Polls futures in turns, as the executor of a board does.
+//! A round-robin executor, like the one on a microcontroller.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -6,8 +6,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Wake, Waker};
 
-/// Turns at one moment of the virtual clock after which something must be spinning.
-const TURNS_MAX: usize = 10_000;
+/// If tasks need more rounds than this at one instant of virtual time, one of them must be
+/// spinning.
+const MAX_TURNS: usize = 10_000;
 
 #[derive(Default)]
 pub struct Executor {
@@ -15,7 +16,7 @@ pub struct Executor {
 }
 
 struct Task {
-    /// Whose it is: a board that is halted does not run.
+    /// The board that owns the task. Tasks of a halted board do not run.
     board: u8,
     future: Option<Pin<Box<dyn Future<Output = ()>>>>,
     flag: Arc<Flag>,
@@ -40,9 +41,9 @@ impl Executor {
         self.tasks.retain(|task| task.board != board);
     }
 
-    /// Gives turns to the tasks of boards that run, until all of them wait.
+    /// Polls the tasks of all running boards until every task is waiting.
     pub fn run(&mut self, runs: impl Fn(u8) -> bool) {
-        for _ in 0..TURNS_MAX {
+        for _ in 0..MAX_TURNS {
             if !self.turn(&runs) {
                 return;
             }
@@ -50,8 +51,8 @@ impl Executor {
         panic!("a task never waits");
     }
 
-    /// Polls each task that is awake once. Returns false when there was none. The youngest come
-    /// first, so that a member does not owe it to the order that its stack has run before it.
+    /// Polls each woken task once, and returns `false` if there was none. The newest tasks go
+    /// first, so that a member cannot rely on its network stack being polled before it.
     fn turn(&mut self, runs: impl Fn(u8) -> bool) -> bool {
         let awake: Vec<usize> = (0..self.tasks.len())
             .rev()

@@ -1,4 +1,5 @@
-//! A board that stands still, in a debugger or in deep sleep, and finds that its clock has jumped.
+//! A board is halted by a debugger or deep sleep, and finds that its clock has jumped when it
+//! resumes.
 
 use std::time::Duration;
 
@@ -8,42 +9,42 @@ use swim_embassy::swim_protocol::Event;
 use crate::world::{Board, World, endpoint, now, secs};
 
 #[test]
-fn a_halted_board_accuses_nobody() {
+fn a_halted_board_suspects_no_member() {
     for (seed, pause) in [(1, 1), (2, 2), (3, 20), (4, 600)] {
         let mut world = World::new(seed);
         let boards = world.cluster(6, Options::default());
-        world.run_until(secs(10), || boards.iter().all(|board| board.living().len() == 6));
+        world.run_until(secs(10), || boards.iter().all(|board| board.live().len() == 6));
         world.run_for(Duration::from_millis(5_000 + seed * 77));
         let halted_at = now();
         world.halt(&boards[2], secs(pause));
         world.run_for(secs(pause + 60));
         assert_eq!(accusations(&boards[2], halted_at), [], "after {pause} s");
-        assert!(boards.iter().all(|board| board.living().len() == 6), "after {pause} s");
-        // After one second it may have missed nothing.
+        assert!(boards.iter().all(|board| board.live().len() == 6), "after {pause} s");
+        // A one-second pause may go unnoticed.
         assert!(pause == 1 || boards[2].swim.stats().stalls == 1, "after {pause} s");
     }
 }
 
 #[test]
-fn when_all_clocks_jump_nobody_is_accused() {
+fn no_member_is_suspected_when_all_clocks_jump() {
     let mut world = World::new(5);
     let boards = world.cluster(6, Options::default());
-    world.run_until(secs(10), || boards.iter().all(|board| board.living().len() == 6));
+    world.run_until(secs(10), || boards.iter().all(|board| board.live().len() == 6));
     let halted_at = now();
     boards.iter().for_each(|board| world.halt(board, secs(3_600)));
     world.run_for(secs(3_660));
     for board in &boards {
         assert_eq!(accusations(board, halted_at), []);
-        assert_eq!(board.living().len(), 6);
+        assert_eq!(board.live().len(), 6);
     }
 }
 
-/// A pause too short to be taken for a stall, but longer than a ping is waited for.
+/// The pause is too short to count as a stall, but longer than the ping timeout.
 #[test]
-fn an_answer_that_waits_is_read_before_its_time_is_up() {
+fn a_pending_ack_is_read_before_its_timeout_fires() {
     let mut world = World::new(6);
     let boards = world.cluster(6, Options::default());
-    world.run_until(secs(10), || boards.iter().all(|board| board.living().len() == 6));
+    world.run_until(secs(10), || boards.iter().all(|board| board.live().len() == 6));
     world.run_for(secs(20));
     let before = boards[2].swim.stats();
     for _ in 0..20 {
@@ -60,9 +61,9 @@ fn an_answer_that_waits_is_read_before_its_time_is_up() {
     assert_eq!(after.stalls, 0);
 }
 
-/// Halted right after it asked for a hardware address, for longer than a datagram waits for one.
+/// The board is halted right after sending an ARP request, for longer than the flush timeout.
 #[test]
-fn a_datagram_is_not_given_up_over_an_answer_that_waits() {
+fn a_datagram_is_not_dropped_while_its_arp_reply_is_pending() {
     for seed in 0..20 {
         let mut world = World::new(seed);
         let boards = [1, 2].map(|number| world.board(number, Options::default()));
@@ -72,14 +73,14 @@ fn a_datagram_is_not_given_up_over_an_answer_that_waits() {
         assert!(world.hub.datagrams.is_empty(), "seed {seed}: it need not ask");
         world.halt(&boards[0], Duration::from_millis(100));
         world.run_for(Duration::from_millis(110));
-        assert_eq!(boards[0].swim.counters().flushes_timed_out, 0, "seed {seed}");
+        assert_eq!(boards[0].swim.socket_stats().flushes_timed_out, 0, "seed {seed}");
         assert!(!world.hub.datagrams.is_empty(), "seed {seed}");
     }
 }
 
-/// The members that it has reported as suspect or dead since then.
+/// Returns the events in which the board reported a member as suspect or dead after `since`.
 fn accusations(board: &Board, since: Duration) -> Vec<Event<swim_embassy::Endpoint>> {
-    let told = board.told().into_iter().filter(|(at, _)| *at > since);
+    let told = board.events().into_iter().filter(|(at, _)| *at > since);
     told.map(|(_, event)| event.unwrap())
         .filter(|event| matches!(event, Event::MemberSuspected(_) | Event::MemberDead(_)))
         .collect()

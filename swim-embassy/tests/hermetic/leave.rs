@@ -1,4 +1,4 @@
-//! Boards that leave.
+//! Leaving the cluster gracefully.
 
 use std::cell::Cell;
 use std::future::{Future, poll_fn};
@@ -8,21 +8,21 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use swim_embassy::swim_protocol::Status;
-use swim_embassy::{Options, WAITERS_MAX};
+use swim_embassy::{MAX_WAITERS, Options};
 
 use crate::world::{Board, Handle, World, now, secs};
 
 const LEAVER: usize = 2;
 
-/// Firmware may switch the board off at once.
+/// Firmware may power the board off as soon as `leave` completes.
 #[test]
-fn nothing_is_under_way_any_more_when_it_has_left() {
+fn nothing_is_pending_when_leave_completes() {
     leave_with_each(0..10);
 }
 
 #[test]
 #[ignore = "slow"]
-fn nothing_is_under_way_any_more_when_it_has_left_with_more_seeds() {
+fn nothing_is_pending_when_leave_completes_with_more_seeds() {
     leave_with_each(10..40);
 }
 
@@ -30,8 +30,8 @@ fn leave_with_each(seeds: Range<u64>) {
     for seed in seeds {
         let mut world = World::new(seed);
         let boards = world.cluster(8, Options::default());
-        // Some members have been heard of, not talked to: their hardware addresses are unknown.
-        world.run_until(secs(20), || boards[LEAVER].living().len() == 8);
+        // Some members are known only from gossip, so their MAC addresses are unknown.
+        world.run_until(secs(20), || boards[LEAVER].live().len() == 8);
         let left = Rc::new(Cell::new(None));
         leave(&mut world, &boards[LEAVER], &left, |_| ());
         let mut written = 0;
@@ -42,7 +42,7 @@ fn leave_with_each(seeds: Range<u64>) {
             }
             written = boards[LEAVER].swim.stats().packets_sent;
         }
-        let counters = boards[LEAVER].swim.counters();
+        let counters = boards[LEAVER].swim.socket_stats();
         let given_up = counters.flushes_timed_out + counters.sends_unresolved;
         let sent = world.hub.datagrams.iter().filter(|sent| sent.from == 3).count();
         assert!(sent as u32 + given_up >= written, "seed {seed}: {sent}, {given_up}, {written}");
@@ -50,11 +50,11 @@ fn leave_with_each(seeds: Range<u64>) {
 }
 
 #[test]
-fn a_goodbye_waits_for_the_link() {
+fn a_leave_announcement_waits_for_the_link() {
     for seed in 0..5 {
         let mut world = World::new(seed);
         let boards = world.cluster(4, Options::default());
-        world.run_until(secs(10), || boards.iter().all(|board| board.living().len() == 4));
+        world.run_until(secs(10), || boards.iter().all(|board| board.live().len() == 4));
         world.run_for(secs(5) + Duration::from_millis(seed * 111));
         world.hub.set_link(3, false);
         world.run_for(Duration::from_millis(50));
@@ -72,14 +72,14 @@ fn a_goodbye_waits_for_the_link() {
     }
 }
 
-/// They do not keep waking each other.
+/// The waiting tasks must not keep waking each other.
 #[test]
-fn more_tasks_wait_than_have_a_place() {
+fn more_tasks_can_wait_than_there_are_waiter_slots() {
     let mut world = World::new(4);
     let boards = world.cluster(3, Options::default());
     world.run_for(secs(5));
     let polls = Rc::new(Cell::new(0));
-    let left: Vec<_> = (0..2 * WAITERS_MAX).map(|_| Rc::new(Cell::new(None))).collect();
+    let left: Vec<_> = (0..2 * MAX_WAITERS).map(|_| Rc::new(Cell::new(None))).collect();
     for note in &left {
         let (swim, polls, note) = (boards[LEAVER].swim, Rc::clone(&polls), Rc::clone(note));
         world.spawn(3, async move {
@@ -94,11 +94,11 @@ fn more_tasks_wait_than_have_a_place() {
     }
     world.run_for(secs(10));
     assert!(left.iter().all(|note| note.get().is_some()));
-    // Each of them looks after the others' commands, after events, and every 100 ms.
+    // Each task is polled after the others' commands, after events, and every 100 ms.
     assert!(polls.get() < 100 * left.len(), "{} polls", polls.get());
 }
 
-/// Has a board leave, and notes what is so at that moment.
+/// Makes a board leave, and records the state at the moment the leave completes.
 fn leave<T: 'static>(
     world: &mut World,
     board: &Board,

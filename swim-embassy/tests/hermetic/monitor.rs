@@ -5,14 +5,14 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use swim_embassy::swim_protocol::{Phi, Status};
-use swim_embassy::{MONITORS_MAX, MonitorError, Options};
+use swim_embassy::{MAX_MONITORS, MonitorError, Options};
 
 use crate::world::{Board, World, id, now, secs};
 
 const INTERVAL: Duration = Duration::from_millis(100);
 
 #[test]
-fn a_halted_board_is_detected_but_a_halt_of_the_observer_is_no_suspicion() {
+fn a_halted_board_is_detected_but_a_halted_observer_suspects_nothing() {
     let mut world = World::new(1);
     let boards = world.cluster(3, Options::default());
     world.run_for(secs(10));
@@ -39,12 +39,12 @@ fn a_halted_board_is_detected_but_a_halt_of_the_observer_is_no_suspicion() {
 fn monitors_are_limited_and_dropping_one_frees_its_slot() {
     let mut world = World::new(2);
     let swim = world.board(1, Options::default()).swim;
-    assert_eq!(swim.monitor(id(1), INTERVAL).unwrap_err(), MonitorError::OwnId);
+    assert_eq!(swim.monitor(id(1), INTERVAL).unwrap_err(), MonitorError::LocalId);
     assert!(matches!(swim.monitor(id(2), Duration::ZERO), Err(MonitorError::Interval(_))));
     let mut monitors: Vec<_> =
-        (0..MONITORS_MAX).map(|_| swim.monitor(id(2), INTERVAL).unwrap()).collect();
+        (0..MAX_MONITORS).map(|_| swim.monitor(id(2), INTERVAL).unwrap()).collect();
     assert_eq!(swim.monitor(id(3), INTERVAL).unwrap_err(), MonitorError::TooMany);
-    assert_eq!(swim.counters().monitors_rejected, 1);
+    assert_eq!(swim.socket_stats().monitors_rejected, 1);
     monitors.pop();
     assert!(swim.monitor(id(3), INTERVAL).is_ok());
 }

@@ -1,4 +1,4 @@
-//! Chance from a seed.
+//! A seeded random number generator.
 
 /// SplitMix64 (Steele, Lea, Flood 2014).
 pub struct Random(pub u64);

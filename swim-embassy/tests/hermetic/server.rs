@@ -1,4 +1,4 @@
-//! A server among the boards: the same protocol with the addresses of servers, IPv6 among them.
+//! Servers among the boards, which run the same protocol but also use IPv6 addresses.
 
 use std::cell::RefCell;
 use std::net::{Ipv6Addr, SocketAddr};
@@ -32,13 +32,13 @@ fn boards_and_servers_are_one_cluster_although_boards_do_not_reach_all() {
     let running = Rc::clone(&servers);
     world.spawn(SERVER, async move { serve(stack, running).await });
     let near = [1, 2, 3, 4, SERVER];
-    world.run_until(secs(20), || boards.iter().all(|board| board.living() == near));
+    world.run_until(secs(20), || boards.iter().all(|board| board.live() == near));
     world.run_for(secs(30));
     boards[3].swim.set_metadata(b"news").unwrap();
     world.run_for(secs(30));
     for board in &boards {
         let (number, stats) = (board.number, board.swim.stats());
-        assert_eq!(board.living(), near, "board {number}");
+        assert_eq!(board.live(), near, "board {number}");
         assert_eq!((stats.died, stats.rejected_malformed), (0, 0), "board {number}");
         assert!(stats.ignored_unreachable > 0, "board {number}");
         assert_eq!(board.swim.member(id(SERVER)).unwrap().address, Some(endpoint(SERVER)));
@@ -50,7 +50,7 @@ fn boards_and_servers_are_one_cluster_although_boards_do_not_reach_all() {
     }
 }
 
-/// One that joins through the first board, and two behind it.
+/// Creates one server that joins through the first board, and two more behind it.
 fn servers() -> Vec<Server> {
     let here = SocketAddr::from((ip(SERVER), PORT));
     let mut servers = vec![node(SERVER, here)];
@@ -63,7 +63,7 @@ fn servers() -> Vec<Server> {
     servers
 }
 
-/// Runs the first server at the socket, and the others on its other side.
+/// Runs the first server on the socket, and the other servers behind it.
 async fn serve(stack: Stack<'static>, servers: Rc<RefCell<Vec<Server>>>) {
     let rx = Box::leak(Box::new(([PacketMetadata::EMPTY; 16], [0; 9_000])));
     let tx = Box::leak(Box::new(([PacketMetadata::EMPTY; 16], [0; 9_000])));
@@ -79,14 +79,14 @@ async fn serve(stack: Stack<'static>, servers: Rc<RefCell<Vec<Server>>>) {
             servers.borrow_mut()[0].handle_datagram(from, &mut packet[..len], now()).unwrap();
         }
         for (to, bytes) in turn(&mut servers.borrow_mut()) {
-            // What does not fit into the socket is lost.
+            // Datagrams that do not fit into the socket are lost.
             let _ = poll_once(socket.send_to(&bytes, to));
         }
     }
 }
 
-/// Lets time pass for all, and hands over what they send to each other; returns what the first
-/// sends to boards. The others do not reach boards.
+/// Handles all servers' timers and delivers their datagrams to each other. Returns the first
+/// server's datagrams for the boards, which the other servers cannot reach.
 fn turn(servers: &mut [Server]) -> Vec<(IpEndpoint, Vec<u8>)> {
     let (mut packet, mut out) = ([0; 1_400], Vec::new());
     for number in 0..servers.len() {
@@ -94,8 +94,8 @@ fn turn(servers: &mut [Server]) -> Vec<(IpEndpoint, Vec<u8>)> {
         while servers[number].poll_event().is_some() {}
         while let Some(transmit) = servers[number].poll_transmit(now(), &mut packet) {
             let (from, bytes) = (servers[number].address(), &mut packet[..transmit.len]);
-            let neighbour = servers.iter_mut().find(|server| server.address() == transmit.to);
-            match (neighbour, transmit.to) {
+            let neighbor = servers.iter_mut().find(|server| server.address() == transmit.to);
+            match (neighbor, transmit.to) {
                 (Some(server), _) => _ = server.handle_datagram(from, bytes, now()).unwrap(),
                 (None, SocketAddr::V4(to)) if number == 0 => {
                     out.push((IpEndpoint::new((*to.ip()).into(), to.port()), bytes.to_vec()));
@@ -117,5 +117,5 @@ fn far_address(number: u8) -> SocketAddr {
 }
 
 fn now() -> Instant {
-    Instant::ZERO.after(Duration::from_micros(clock::now()))
+    Instant::ZERO.saturating_add(Duration::from_micros(clock::now()))
 }

@@ -1,4 +1,4 @@
-//! Planned sleep: a board says that it will be silent, and until when.
+//! Announced sleep: a board tells the cluster how long it will be silent.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -13,7 +13,7 @@ const NAP: Duration = Duration::from_secs(30);
 const SLEEPER: usize = 2;
 
 #[test]
-fn who_sleeps_as_announced_is_never_suspected() {
+fn a_member_in_an_announced_sleep_is_never_suspected() {
     for seed in 0..5 {
         let (mut world, boards) = settled(seed);
         let wakes_at = announce(&mut world, &boards);
@@ -26,8 +26,8 @@ fn who_sleeps_as_announced_is_never_suspected() {
         world.halt(&boards[SLEEPER], wakes_at - now());
         world.run_for(NAP + secs(30));
         for board in &boards {
-            assert!(!board.was_told(Event::MemberSuspected(id(3))), "seed {seed}");
-            assert_eq!(board.living().len(), boards.len(), "seed {seed}");
+            assert!(!board.has_event(Event::MemberSuspected(id(3))), "seed {seed}");
+            assert_eq!(board.live().len(), boards.len(), "seed {seed}");
             assert!(!board.swim.member(id(3)).unwrap().asleep, "seed {seed}");
         }
         assert_eq!(boards[SLEEPER].swim.stats().stalls, 0);
@@ -35,7 +35,7 @@ fn who_sleeps_as_announced_is_never_suspected() {
 }
 
 #[test]
-fn who_dies_asleep_is_missed_when_it_should_be_back() {
+fn a_member_that_dies_asleep_is_detected_after_its_wake_time() {
     for seed in 0..5 {
         let (mut world, mut boards) = settled(seed);
         let wakes_at = announce(&mut world, &boards);
@@ -43,15 +43,15 @@ fn who_dies_asleep_is_missed_when_it_should_be_back() {
         world.kill(&sleeper);
         world.run_for(wakes_at - now());
         assert!(boards.iter().all(|board| board.status(3) == Some(Status::Alive)));
-        // The margin of the preset, and what any death takes.
+        // The preset's sleep margin, plus the usual time to detect a death.
         world.run_for(secs(2) + secs(8));
         assert!(boards.iter().all(|board| board.status(3) == Some(Status::Dead)), "seed {seed}");
-        assert!(boards.iter().all(|board| board.living().len() == boards.len()));
+        assert!(boards.iter().all(|board| board.live().len() == boards.len()));
     }
 }
 
 #[test]
-fn a_sleep_may_be_refused_or_ended_early() {
+fn a_sleep_can_be_rejected_or_ended_early() {
     let (mut world, boards) = settled(9);
     let swim = boards[0].swim;
     let refused = Rc::new(Cell::new(false));
@@ -72,7 +72,7 @@ fn a_sleep_may_be_refused_or_ended_early() {
     assert_eq!(boards[SLEEPER].swim.lifecycle(), Lifecycle::Alive);
 }
 
-/// A member that did not receive the announcement would declare it dead.
+/// A member that did not receive the announcement would declare the sleeper dead.
 #[test]
 fn an_announcement_waits_for_the_link() {
     for seed in 0..5 {
@@ -80,7 +80,7 @@ fn an_announcement_waits_for_the_link() {
         world.hub.set_link(3, false);
         world.run_for(Duration::from_millis(50));
         let announced_at = now();
-        let (told, wakes_at) = say(&mut world, &boards);
+        let (told, wakes_at) = start_announcement(&mut world, &boards);
         world.run_for(Duration::from_millis(300));
         assert!(!told.get(), "seed {seed}: no member can have received it");
         world.hub.set_link(3, true);
@@ -89,18 +89,18 @@ fn an_announcement_waits_for_the_link() {
         world.halt(&boards[SLEEPER], wakes_at - now());
         world.run_for(NAP + secs(30));
         for board in &boards {
-            assert!(!board.was_told(Event::MemberSuspected(id(3))), "seed {seed}");
-            assert_eq!(board.living().len(), boards.len(), "seed {seed}");
+            assert!(!board.has_event(Event::MemberSuspected(id(3))), "seed {seed}");
+            assert_eq!(board.live().len(), boards.len(), "seed {seed}");
         }
     }
 }
 
-/// `leave_timeout` is all that is waited for a link.
+/// The announcement waits for the link no longer than `leave_timeout`.
 #[test]
 fn a_link_that_stays_down_is_not_waited_for_too_long() {
     let (mut world, boards) = settled(0);
     world.hub.set_link(3, false);
-    let (told, _) = say(&mut world, &boards);
+    let (told, _) = start_announcement(&mut world, &boards);
     world.run_for(Duration::from_millis(4_900));
     assert!(!told.get());
     world.run_for(Duration::from_millis(300));
@@ -110,20 +110,21 @@ fn a_link_that_stays_down_is_not_waited_for_too_long() {
 fn settled(seed: u64) -> (World, Vec<Board>) {
     let mut world = World::new(seed);
     let boards = world.cluster(6, Options::default());
-    world.run_until(secs(10), || boards.iter().all(|board| board.living().len() == 6));
+    world.run_until(secs(10), || boards.iter().all(|board| board.live().len() == 6));
     world.run_for(secs(5) + Duration::from_millis(seed * 111));
     (world, boards)
 }
 
-/// Has the sleeper announce its nap, until it may sleep; returns when it wants to be back.
+/// Announces the sleep and runs until the board may sleep. Returns the wake-up time.
 fn announce(world: &mut World, boards: &[Board]) -> Duration {
-    let (told, wakes_at) = say(world, boards);
+    let (told, wakes_at) = start_announcement(world, boards);
     world.run_until(secs(6), || told.get());
     wakes_at
 }
 
-/// Has the sleeper announce its nap; returns whether it may sleep, and when it wants to be back.
-fn say(world: &mut World, boards: &[Board]) -> (Rc<Cell<bool>>, Duration) {
+/// Starts announcing the sleep. Returns a flag that is set once the board may sleep, and the
+/// wake-up time.
+fn start_announcement(world: &mut World, boards: &[Board]) -> (Rc<Cell<bool>>, Duration) {
     let (swim, told) = (boards[SLEEPER].swim, Rc::new(Cell::new(false)));
     let noted = Rc::clone(&told);
     let wakes_at = now() + NAP;

@@ -1,12 +1,14 @@
-//! Keys in a file: one a line in Base64, the one that encrypts first. `#` starts a comment.
+//! Reads encryption keys from a key file. The file has one Base64 key per line, starting with the
+//! primary key, which is used to encrypt. `#` starts a comment.
 //!
-//! `swim keygen` writes such lines. Only the owner may read the file: the user of this process, or
-//! root. If root owns the file, a group of this user may read it too, as for a Kubernetes secret
-//! with `fsGroup`. A pipe is read to its end.
+//! `swim keygen` generates lines in this format. The file must be owned by the user of this process
+//! or by root, and only its owner may read it. If root owns the file, it may also be
+//! group-readable, like a Kubernetes secret with `fsGroup`. A pipe is read until EOF.
 //!
-//! To change the key of a running cluster, change the files of all members three times: append the
-//! new key, move it to the first line, remove the old one. After each change, all members read
-//! their files again ([`Swim::set_keys`](crate::Swim::set_keys); `swim agent` does so on SIGHUP).
+//! To rotate the key of a running cluster, update the key files of all members in three steps:
+//! append the new key, move it to the first line, and remove the old key. After each step, every
+//! member must reload its key file (see [`Swim::set_keys`](crate::Swim::set_keys); `swim agent`
+//! reloads on SIGHUP).
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Read};
@@ -18,62 +20,67 @@ use swim_protocol::{KeyRing, KeyTextError};
 use thiserror::Error;
 use zeroize::Zeroizing;
 
-/// The longest file, with comments.
-const FILE_LEN_MAX: usize = 64 << 10;
-/// How long to wait for the writer of a pipe.
-const PIPE_WAIT_MAX: Duration = Duration::from_secs(5);
-const PIPE_DELAY: Duration = Duration::from_millis(10);
+/// The maximum size of a key file in bytes, including comments.
+const MAX_FILE_LEN: usize = 64 << 10;
+/// How long to wait for the writer if the key file is a pipe.
+const MAX_PIPE_WAIT: Duration = Duration::from_secs(5);
+const PIPE_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-/// Reads a file of keys.
+/// Reads a key file and returns its keys.
 ///
 /// # Errors
 ///
-/// It cannot be read, other users may read or write it (on Unix), or a line is no key. Errors do
-/// not quote a line: a mistyped key is a secret too.
+/// Returns a [`KeyFileError`] if the file cannot be read, if other users can read or write it (on
+/// Unix), or if a line is not a valid key. Errors never quote a line, because a mistyped key is
+/// still a secret.
 pub fn read(path: &Path) -> Result<KeyRing, KeyFileError> {
-    parse(&text_of(path)?)
+    parse_key_ring(&read_secret(path)?)
 }
 
-/// The text of a file that has to be as private as a file of keys. For the command alone.
+/// Reads a file that contains a secret, with the same permission checks as for a key file. Intended
+/// only for the `swim` command.
 ///
 /// # Errors
 ///
-/// As [`read`], for any text.
+/// Returns the same errors as [`read`], except that the contents are not parsed as keys.
 #[doc(hidden)]
-pub fn text_of(path: &Path) -> Result<Zeroizing<String>, KeyFileError> {
-    text_for(Reader::Own, path)
+pub fn read_secret(path: &Path) -> Result<Zeroizing<String>, KeyFileError> {
+    read_secret_file(SecretConsumer::ThisProcess, path)
 }
 
-/// The same for a secret that a command sends to an agent. Root can use the file of the agent,
-/// which may run as another user.
+/// Like [`read_secret`], but for a secret that a command sends to an agent. Root may read the
+/// agent's file even if the agent runs as another user.
 ///
 /// # Errors
 ///
-/// As [`text_of`].
+/// Returns the same errors as [`read_secret`].
 #[doc(hidden)]
-pub fn text_for_agent(path: &Path) -> Result<Zeroizing<String>, KeyFileError> {
-    text_for(Reader::Agent, path)
+pub fn read_agent_secret(path: &Path) -> Result<Zeroizing<String>, KeyFileError> {
+    read_secret_file(SecretConsumer::Agent, path)
 }
 
-/// The process that uses a secret.
+/// The process that will use a secret, which determines the file permissions that are accepted.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Reader {
-    Own,
+enum SecretConsumer {
+    ThisProcess,
     Agent,
 }
 
-fn text_for(reader: Reader, path: &Path) -> Result<Zeroizing<String>, KeyFileError> {
-    let mut file = open(path)?;
-    refuse_exposed(&file, reader)?;
-    let mut bytes = Zeroizing::new(vec![0; FILE_LEN_MAX + 1]);
-    let len = fill(&mut file, &mut bytes)?;
-    let bytes = bytes.get(..len).filter(|text| text.len() <= FILE_LEN_MAX);
+fn read_secret_file(
+    reader: SecretConsumer,
+    path: &Path,
+) -> Result<Zeroizing<String>, KeyFileError> {
+    let mut file = open_nonblocking(path)?;
+    check_permissions(&file, reader)?;
+    let mut bytes = Zeroizing::new(vec![0; MAX_FILE_LEN + 1]);
+    let len = read_into_buffer(&mut file, &mut bytes)?;
+    let bytes = bytes.get(..len).filter(|text| text.len() <= MAX_FILE_LEN);
     let text = std::str::from_utf8(bytes.ok_or(KeyFileError::TooLong)?);
     Ok(Zeroizing::new(text.map_err(|_| KeyFileError::NotText)?.to_owned()))
 }
 
-/// Does not wait until a pipe has a writer.
-fn open(path: &Path) -> io::Result<File> {
+/// Opens the file in non-blocking mode, so that opening a pipe does not wait for a writer.
+fn open_nonblocking(path: &Path) -> io::Result<File> {
     let mut options = OpenOptions::new();
     options.read(true);
     #[cfg(unix)]
@@ -81,10 +88,10 @@ fn open(path: &Path) -> io::Result<File> {
     options.open(path)
 }
 
-/// Reads until the end, or until `text` is full. The buffer is never moved, so that no copy of a
-/// key remains. Returns the length.
-fn fill(file: &mut File, text: &mut [u8]) -> io::Result<usize> {
-    let begun = Instant::now();
+/// Reads until EOF or until `text` is full, and returns the number of bytes read. The buffer is
+/// never reallocated, so no stray copy of a key remains in memory.
+fn read_into_buffer(file: &mut File, text: &mut [u8]) -> io::Result<usize> {
+    let started_at = Instant::now();
     let mut len = 0;
     while let Some(rest) = text.get_mut(len..).filter(|rest| !rest.is_empty()) {
         match file.read(rest) {
@@ -92,10 +99,10 @@ fn fill(file: &mut File, text: &mut [u8]) -> io::Result<usize> {
             Ok(count) => len += count,
             Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
-                if begun.elapsed() > PIPE_WAIT_MAX {
+                if started_at.elapsed() > MAX_PIPE_WAIT {
                     return Err(io::ErrorKind::TimedOut.into());
                 }
-                thread::sleep(PIPE_DELAY);
+                thread::sleep(PIPE_POLL_INTERVAL);
             }
             Err(error) => return Err(error),
         }
@@ -103,29 +110,31 @@ fn fill(file: &mut File, text: &mut [u8]) -> io::Result<usize> {
     Ok(len)
 }
 
-fn parse(text: &str) -> Result<KeyRing, KeyFileError> {
+fn parse_key_ring(text: &str) -> Result<KeyRing, KeyFileError> {
     Ok(KeyRing::from_text(text)?)
 }
 
 #[cfg(unix)]
-fn refuse_exposed(file: &File, reader: Reader) -> Result<(), KeyFileError> {
+fn check_permissions(file: &File, reader: SecretConsumer) -> Result<(), KeyFileError> {
     use std::os::unix::fs::{FileTypeExt, MetadataExt};
     let metadata = file.metadata()?;
     if !metadata.is_file() && !metadata.file_type().is_fifo() {
         return Err(KeyFileError::NotAFile);
     }
-    let user = user_of(reader, nix::unistd::geteuid().as_raw(), metadata.uid());
-    check_access(metadata.uid(), user, metadata.mode() & 0o777)
+    let user = uid_for_permission_check(reader, nix::unistd::geteuid().as_raw(), metadata.uid());
+    check_owner_and_mode(metadata.uid(), user, metadata.mode() & 0o777)
 }
 
-/// The user that has to be able to trust a file of `owner`. Root could read the file as that user.
+/// Returns the user ID to use in the permission check of a file that belongs to `owner`. When root
+/// reads an agent's secret, the check uses the agent's user ID, because root could switch to that
+/// user anyway.
 #[cfg(unix)]
-fn user_of(reader: Reader, user: u32, owner: u32) -> u32 {
-    /// For a file of root, any user whose group may read the file.
-    const OF_A_SERVICE: u32 = u32::MAX;
+fn uid_for_permission_check(reader: SecretConsumer, user: u32, owner: u32) -> u32 {
+    /// A placeholder for any non-root user that may read a root-owned file through its group.
+    const ANY_SERVICE_USER: u32 = u32::MAX;
     match (reader, user, owner) {
-        (Reader::Agent, ROOT, ROOT) => OF_A_SERVICE,
-        (Reader::Agent, ROOT, owner) => owner,
+        (SecretConsumer::Agent, ROOT, ROOT) => ANY_SERVICE_USER,
+        (SecretConsumer::Agent, ROOT, owner) => owner,
         _ => user,
     }
 }
@@ -133,16 +142,20 @@ fn user_of(reader: Reader, user: u32, owner: u32) -> u32 {
 #[cfg(unix)]
 const ROOT: u32 = 0;
 
-/// Whether `user` may trust a file of `owner` with the permissions `mode`.
+/// Checks that `user` can trust a file that belongs to `owner` and has the permission bits `mode`.
 #[cfg(unix)]
-fn check_access(owner: u32, user: u32, mode: u32) -> Result<(), KeyFileError> {
-    /// Read and write permissions of the group and of all other users.
-    const OTHERS: u32 = 0o066;
-    const GROUP_READS: u32 = 0o040;
-    let is_handed_out = owner == ROOT && user != ROOT;
-    let forbidden = if is_handed_out { OTHERS & !GROUP_READS } else { OTHERS };
+fn check_owner_and_mode(owner: u32, user: u32, mode: u32) -> Result<(), KeyFileError> {
+    /// The read and write permission bits for the group and for other users.
+    const GROUP_OTHER_READ_WRITE: u32 = 0o066;
+    const GROUP_READ: u32 = 0o040;
+    let is_provided_by_root = owner == ROOT && user != ROOT;
+    let forbidden = if is_provided_by_root {
+        GROUP_OTHER_READ_WRITE & !GROUP_READ
+    } else {
+        GROUP_OTHER_READ_WRITE
+    };
     if ![user, ROOT].contains(&owner) {
-        Err(KeyFileError::Foreign { owner })
+        Err(KeyFileError::WrongOwner { owner })
     } else if mode & forbidden != 0 {
         Err(KeyFileError::Exposed { mode })
     } else {
@@ -151,39 +164,39 @@ fn check_access(owner: u32, user: u32, mode: u32) -> Result<(), KeyFileError> {
 }
 
 #[cfg(not(unix))]
-fn refuse_exposed(file: &File, _reader: Reader) -> Result<(), KeyFileError> {
+fn check_permissions(file: &File, _reader: SecretConsumer) -> Result<(), KeyFileError> {
     if file.metadata()?.is_dir() { Err(KeyFileError::NotAFile) } else { Ok(()) }
 }
 
-/// A file of keys cannot be used. The text includes the cause.
+/// An error returned when a key file cannot be used. The message includes the cause.
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum KeyFileError {
     /// The file cannot be read.
     #[error(transparent)]
     Io(#[from] io::Error),
-    /// The path is that of a directory or a device.
-    #[error("it is not a file")]
+    /// The path refers to a directory or a device.
+    #[error("it is not a regular file or a pipe")]
     NotAFile,
-    /// The file belongs to another user than that of this process or root.
-    #[error("it belongs to user {owner}: this user or root must own it")]
-    Foreign {
-        /// The number of its owner.
+    /// The file is owned by neither the user of this process nor root.
+    #[error("it is owned by user {owner}, but must be owned by the current user or root")]
+    WrongOwner {
+        /// The user ID of the file's owner.
         owner: u32,
     },
-    /// Other users may read or write it.
-    #[error("others may read or write it (mode {mode:03o}): chmod 600 is needed")]
+    /// Other users can read or write the file.
+    #[error("other users can read or write it (mode {mode:03o}); run chmod 600 on it")]
     Exposed {
-        /// Its permissions.
+        /// The permission bits of the file.
         mode: u32,
     },
-    /// The file is longer than 64 KiB.
-    #[error("it is longer than {FILE_LEN_MAX} bytes")]
+    /// The file is larger than 64 KiB.
+    #[error("it is longer than {MAX_FILE_LEN} bytes")]
     TooLong,
-    /// The file is not UTF-8.
-    #[error("it is no text")]
+    /// The file is not valid UTF-8.
+    #[error("it is not valid UTF-8 text")]
     NotText,
-    /// A line is no key, or the file has no key, or too many.
+    /// A line is not a valid key, or the file contains no keys or too many keys.
     #[error(transparent)]
     Text(#[from] KeyTextError),
 }
@@ -194,11 +207,11 @@ mod tests {
 
     use super::*;
 
-    /// The id and the line of a key that depends on `number`, which is below 26.
+    /// Returns the ID and the key file line of a key derived from `number`, which must be below 26.
     fn key(number: usize) -> (KeyId, String) {
         let line =
             format!("{}A=  # a key\n", char::from(b'A' + number as u8).to_string().repeat(42));
-        (parse(&line).unwrap().primary(), line)
+        (parse_key_ring(&line).unwrap().primary(), line)
     }
 
     fn ids(ring: &KeyRing) -> Vec<KeyId> {
@@ -209,7 +222,7 @@ mod tests {
     fn a_file_holds_the_primary_key_first_and_comments() {
         let [(one, first), (two, second)] = [0, 1].map(key);
         let text = format!("# of the cluster prod\n\n  {first}{second}");
-        assert_eq!(ids(&parse(&text).unwrap()), [one, two]);
+        assert_eq!(ids(&parse_key_ring(&text).unwrap()), [one, two]);
         assert_ne!(one, two);
     }
 
@@ -217,7 +230,7 @@ mod tests {
     fn an_invalid_key_is_reported_by_its_line_and_not_quoted() {
         let (_, good) = key(1);
         for bad in ["secret", &good[1..44], &"A".repeat(400)] {
-            let error = parse(&format!("{good}{bad}\n")).unwrap_err();
+            let error = parse_key_ring(&format!("{good}{bad}\n")).unwrap_err();
             assert!(
                 matches!(error, KeyFileError::Text(KeyTextError::Malformed { line: 2 })),
                 "{bad}: {error}"
@@ -225,17 +238,20 @@ mod tests {
             assert!(!format!("{error} {error:?}").contains(bad), "{error}");
         }
         for (bad, len) in [("AAAA", 3), ("//////////8=", 8), (&"A".repeat(32), 24)] {
-            let error = parse(&format!("{good}{bad}\n")).unwrap_err();
-            let expected = format!("line 2: 32 bytes are needed, this has {len}");
+            let error = parse_key_ring(&format!("{good}{bad}\n")).unwrap_err();
+            let expected = format!("line 2: expected a key of 32 bytes, found {len}");
             assert_eq!(error.to_string(), expected);
         }
-        assert!(matches!(parse("# nothing\n"), Err(KeyFileError::Text(KeyTextError::NoKey))));
+        assert!(matches!(
+            parse_key_ring("# nothing\n"),
+            Err(KeyFileError::Text(KeyTextError::NoKey))
+        ));
     }
 
     #[test]
-    fn more_keys_than_a_ring_holds_are_refused() {
-        let text: String = (0..=swim_protocol::KEYS_MAX).map(|number| key(number).1).collect();
-        let error = parse(&text).unwrap_err();
+    fn more_keys_than_a_ring_holds_are_rejected() {
+        let text: String = (0..=swim_protocol::MAX_KEYS).map(|number| key(number).1).collect();
+        let error = parse_key_ring(&text).unwrap_err();
         assert!(
             matches!(
                 error,
@@ -248,23 +264,26 @@ mod tests {
 
     #[cfg(unix)]
     #[test]
-    fn a_group_may_read_what_root_hands_to_it() {
+    fn a_file_owned_by_root_may_be_group_readable() {
         const ME: u32 = 1_000;
         for (owner, user, mode) in [(ME, ME, 0o600), (0, ME, 0o440), (0, ME, 0o640), (0, 0, 0o400)]
         {
-            assert!(check_access(owner, user, mode).is_ok(), "{owner} {user} {mode:o}");
+            assert!(check_owner_and_mode(owner, user, mode).is_ok(), "{owner} {user} {mode:o}");
         }
         for (owner, user, mode) in [(ME, ME, 0o640), (0, ME, 0o460), (0, ME, 0o444), (0, 0, 0o440)]
         {
-            let result = check_access(owner, user, mode);
+            let result = check_owner_and_mode(owner, user, mode);
             assert!(matches!(result, Err(KeyFileError::Exposed { .. })), "{owner} {user} {mode:o}");
         }
-        let foreign = check_access(ME, 0, 0o600);
+        let foreign = check_owner_and_mode(ME, 0, 0o600);
         assert!(
-            matches!(foreign, Err(KeyFileError::Foreign { owner: ME })),
+            matches!(foreign, Err(KeyFileError::WrongOwner { owner: ME })),
             "root trusts only its own files"
         );
-        assert!(matches!(check_access(7, ME, 0o600), Err(KeyFileError::Foreign { owner: 7 })));
+        assert!(matches!(
+            check_owner_and_mode(7, ME, 0o600),
+            Err(KeyFileError::WrongOwner { owner: 7 })
+        ));
     }
 
     #[cfg(unix)]
@@ -272,7 +291,12 @@ mod tests {
     fn commands_of_root_can_use_each_file_that_the_agent_can_use() {
         const SERVICE: u32 = 999;
         let check = |user, owner, mode| {
-            check_access(owner, user_of(Reader::Agent, user, owner), mode).is_ok()
+            check_owner_and_mode(
+                owner,
+                uid_for_permission_check(SecretConsumer::Agent, user, owner),
+                mode,
+            )
+            .is_ok()
         };
         for (owner, mode) in [(SERVICE, 0o600), (ROOT, 0o640), (ROOT, 0o600)] {
             assert!(check(ROOT, owner, mode), "{owner} {mode:o}");

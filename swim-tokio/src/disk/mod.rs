@@ -1,11 +1,11 @@
-//! Files: the saved state, keys and traces.
+//! File I/O: persistent state, key files and traces.
 
 #[cfg(feature = "crypto")]
 pub mod key_file;
-pub mod private_file;
-pub(crate) mod saved;
 #[cfg(feature = "state")]
-pub(crate) mod saved_values;
+pub(crate) mod kv_snapshot;
+pub mod private_file;
+pub(crate) mod state_file;
 #[cfg(feature = "trace")]
 pub mod trace;
 #[cfg(not(feature = "trace"))]

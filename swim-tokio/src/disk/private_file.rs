@@ -1,14 +1,14 @@
-//! Files that only their owner may read.
+//! Creates, opens and atomically replaces files that only their owner can read.
 
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{self, Write};
 use std::path::Path;
 
-/// Creates a file that only its owner may read, and opens it for writing.
+/// Creates a file that only its owner can read, and opens it for writing.
 ///
 /// # Errors
 ///
-/// The file exists, or cannot be created.
+/// Returns an error if the file already exists or cannot be created.
 pub fn create(path: &Path) -> io::Result<File> {
     let mut options = OpenOptions::new();
     options.write(true).create_new(true);
@@ -17,16 +17,17 @@ pub fn create(path: &Path) -> io::Result<File> {
     options.open(path)
 }
 
-/// Opens a file that [`replace`] has written, for reading.
+/// Opens a file written by [`replace`] for reading.
 ///
 /// # Errors
 ///
-/// There is no such file, or it cannot be opened. The kind of the error is `InvalidData` if it is
-/// no file of this user or of root: where other users can write, they could put their own there.
+/// Returns an error if the file does not exist or cannot be opened. The error kind is `InvalidData`
+/// unless the path is a regular file owned by the current user or root, because other users could
+/// plant a file in a directory that they can write to.
 pub fn open(path: &Path) -> io::Result<File> {
     let mut options = OpenOptions::new();
     options.read(true);
-    // Without this, a pipe in the place of the file would stop the process.
+    // Without `O_NONBLOCK`, opening would block if the file had been replaced with a pipe.
     #[cfg(unix)]
     std::os::unix::fs::OpenOptionsExt::custom_flags(
         &mut options,
@@ -35,44 +36,41 @@ pub fn open(path: &Path) -> io::Result<File> {
     let file = options.open(path);
     #[cfg(unix)]
     if file.as_ref().is_err_and(|error| error.raw_os_error() == Some(nix::libc::ELOOP)) {
-        return Err(refused("it is a symbolic link".to_owned()));
+        return Err(invalid_data_error("it is a symbolic link".to_owned()));
     }
     let file = file?;
     let metadata = file.metadata()?;
     if !metadata.is_file() {
-        return Err(refused("it is no regular file".to_owned()));
+        return Err(invalid_data_error("it is not a regular file".to_owned()));
     }
     #[cfg(unix)]
-    refuse_foreign(
-        std::os::unix::fs::MetadataExt::uid(&metadata),
-        nix::unistd::geteuid().as_raw(),
-    )?;
+    check_owner(std::os::unix::fs::MetadataExt::uid(&metadata), nix::unistd::geteuid().as_raw())?;
     Ok(file)
 }
 
-/// Whether the process of `user` can use a file of `owner`.
+/// Checks that the `owner` of a file is either `user` or root.
 #[cfg(unix)]
-fn refuse_foreign(owner: u32, user: u32) -> io::Result<()> {
+fn check_owner(owner: u32, user: u32) -> io::Result<()> {
     const ROOT: u32 = 0;
     if [user, ROOT].contains(&owner) {
         return Ok(());
     }
-    Err(refused(format!(
-        "it belongs to the user {owner}, and this process runs as the user {user}; if you trust \
+    Err(invalid_data_error(format!(
+        "it is owned by user {owner}, but this process runs as user {user}; if you trust \
          the file, change its owner with chown"
     )))
 }
 
-fn refused(reason: String) -> io::Error {
+fn invalid_data_error(reason: String) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, reason)
 }
 
-/// Creates a directory and those above it, as far as they are missing. Other users can neither read
-/// nor write them.
+/// Creates a directory and any missing parents. Other users cannot read or write the new
+/// directories.
 ///
 /// # Errors
 ///
-/// A directory cannot be created.
+/// Returns an error if a directory cannot be created.
 pub fn create_directory(path: &Path) -> io::Result<()> {
     let mut builder = DirBuilder::new();
     builder.recursive(true);
@@ -81,45 +79,45 @@ pub fn create_directory(path: &Path) -> io::Result<()> {
     builder.create(path)
 }
 
-/// Replaces a file, or creates it. After a crash or a power failure, it has either the old content
-/// or the new one.
+/// Atomically replaces or creates a file. After a crash or power failure, the file has either the
+/// old or the new contents.
 ///
 /// # Errors
 ///
-/// The file cannot be written. The old one is unchanged, unless only its directory cannot be
-/// synced.
+/// Returns an error if the file cannot be written. The old file is then unchanged, unless only the
+/// final sync of the directory failed.
 pub fn replace(path: &Path, content: impl AsRef<[u8]>) -> io::Result<()> {
-    let mut fresh = path.as_os_str().to_owned();
-    fresh.push(".new");
-    let fresh = Path::new(&fresh);
-    let replaced = write_synced(fresh, content.as_ref())
-        .and_then(|()| fs::rename(fresh, path))
-        .and_then(|()| sync_directory(path));
+    let mut temporary = path.as_os_str().to_owned();
+    temporary.push(".new");
+    let temporary = Path::new(&temporary);
+    let replaced = write_and_fsync(temporary, content.as_ref())
+        .and_then(|()| fs::rename(temporary, path))
+        .and_then(|()| sync_parent_directory(path));
     if replaced.is_err() {
-        // A partial file would occupy space on a full disk.
-        let _ = fs::remove_file(fresh);
+        // Remove the partially written file, which would waste space on a full disk.
+        let _ = fs::remove_file(temporary);
     }
     replaced
 }
 
-fn write_synced(path: &Path, content: &[u8]) -> io::Result<()> {
-    // Left by a killed process, or a link to another file.
+fn write_and_fsync(path: &Path, content: &[u8]) -> io::Result<()> {
+    // The path may be a leftover from a killed process, or a link to another file.
     let _ = fs::remove_file(path);
     let mut file = create(path)?;
     file.write_all(content)?;
     file.sync_all()
 }
 
-/// Makes the new name survive a power failure.
+/// Syncs the parent directory of `path`, so that a rename survives a power failure.
 #[cfg(unix)]
-pub(super) fn sync_directory(path: &Path) -> io::Result<()> {
+pub(super) fn sync_parent_directory(path: &Path) -> io::Result<()> {
     let directory = path.parent().filter(|path| !path.as_os_str().is_empty());
     File::open(directory.unwrap_or(Path::new(".")))?.sync_all()
 }
 
-/// Other systems cannot open a directory.
+/// Does nothing, because only Unix can open a directory in order to sync it.
 #[cfg(not(unix))]
-pub(super) fn sync_directory(_path: &Path) -> io::Result<()> {
+pub(super) fn sync_parent_directory(_path: &Path) -> io::Result<()> {
     Ok(())
 }
 
@@ -133,11 +131,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_file_of_another_user_is_refused() {
+    fn a_file_owned_by_another_user_is_rejected() {
         for (owner, user, is_used) in
             [(1000, 1000, true), (0, 1000, true), (0, 0, true), (65534, 0, false), (7, 8, false)]
         {
-            assert_eq!(refuse_foreign(owner, user).is_ok(), is_used, "{owner} {user}");
+            assert_eq!(check_owner(owner, user).is_ok(), is_used, "{owner} {user}");
         }
     }
 
@@ -157,11 +155,11 @@ mod tests {
         for path in [&link, &pipe, &directory] {
             assert_eq!(open(path).unwrap_err().kind(), io::ErrorKind::InvalidData, "{path:?}");
         }
-        // Only root can do this.
+        // Only root can change the owner of a file.
         if chown(&file, Some(65_534), None).is_ok() {
             let error = open(&file).unwrap_err();
             assert_eq!(error.kind(), io::ErrorKind::InvalidData);
-            assert!(error.to_string().contains("belongs to the user 65534"), "{error}");
+            assert!(error.to_string().contains("owned by user 65534"), "{error}");
         }
         fs::remove_dir_all(parent).unwrap();
     }

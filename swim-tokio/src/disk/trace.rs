@@ -1,7 +1,9 @@
-//! Records the inputs of a member to a file: [`Options::trace`](crate::Options::trace).
+//! Records all inputs of a member to a trace file. Enable it with
+//! [`Options::trace`](crate::Options::trace).
 //!
-//! Replayed, they produce the same packets, byte for byte. `swim replay` does this, and explains
-//! decisions of the member. [`swim_trace`] describes the file:
+//! Replaying the inputs reproduces the member's packets byte for byte. `swim replay` replays a
+//! trace and explains the decisions that the member made. To replay a trace in code, use
+//! [`swim_trace`], which also documents the file format:
 //!
 //! ```no_run
 //! use std::fs::File;
@@ -13,7 +15,7 @@
 //!
 //! # fn main() -> Result<(), Box<dyn std::error::Error>> {
 //! let mut entries = Reader::new(BufReader::new(File::open("db-1.trace")?))?;
-//! let mut replay = Replay::new(swim_tokio::trace::terms(Vec::new()));
+//! let mut replay = Replay::new(swim_tokio::trace::replay_options(Vec::new()));
 //! while let Some(entry) = entries.next::<SocketAddr>()? {
 //!     replay.step(&entry)?;
 //! }
@@ -22,13 +24,14 @@
 //! # }
 //! ```
 //!
-//! A thread writes the file, so the protocol does not wait for the disk. The trace ends if more
-//! than 4 MiB wait, if the disk is full, or at its [maximum length](crate::Options::trace_len_max).
-//! The member goes on: [`Diagnostics::trace_progress`](crate::Diagnostics::trace_progress) has the
-//! reason. If the process is killed, the last entries are missing: 8 KiB, or those of a tenth of a
-//! second.
+//! A background thread writes the file, so the protocol never waits for the disk. Recording stops
+//! if more than 4 MiB are queued, if the disk is full, or if the trace reaches its [maximum
+//! length](crate::Options::max_trace_len). The member keeps running, and
+//! [`Diagnostics::trace_progress`](crate::Diagnostics::trace_progress) reports why recording
+//! stopped. If the process is killed, the buffered entries are lost: up to 8 KiB, or the last
+//! 100 ms.
 //!
-//! Invalid packets are recorded too, so a flood fills the trace.
+//! Invalid packets are recorded too, so a packet flood can fill up the trace.
 
 use std::fs;
 use std::io::{self, BufWriter, Write};
@@ -44,85 +47,89 @@ use swim_protocol::Key;
 use swim_protocol::storage::Growable;
 use swim_trace::{AddressKind, ReplayOptions, Trace, Traced};
 
-pub(crate) use swim_trace::Recording;
+pub(crate) use swim_trace::NodeRecorder;
 
 use crate::blocking;
 use crate::disk::private_file;
-use crate::network::AllowList;
+use crate::network::IpAllowList;
 use crate::options::{BindError, Options};
 
-/// Bytes that wait for the disk. If there are more, the trace ends.
-const WAITING_LEN_MAX: usize = 4 << 20;
-/// After this time without an entry, all bytes are handed to the system.
+/// The maximum number of bytes queued for the writer thread. Recording stops if this limit is
+/// exceeded.
+const MAX_QUEUED_LEN: usize = 4 << 20;
+/// Buffered entries are flushed to the OS when no new entry has arrived for this long.
 const FLUSH_INTERVAL: Duration = Duration::from_millis(100);
-/// How long the end of a trace waits for the disk.
+/// How long closing a trace waits for the remaining entries to be written.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// What a replay needs besides the file: the keys of the member, if it had any.
-pub fn terms(keys: Vec<Key>) -> ReplayOptions<SocketAddr, Growable> {
-    let allow = |name: &str| AllowList::named(name)?.predicate();
-    ReplayOptions { storage: Growable::new, keys, allow }
+/// Returns the options for replaying a trace that this crate recorded. `keys` are the member's
+/// encryption keys, if it had any.
+pub fn replay_options(keys: Vec<Key>) -> ReplayOptions<SocketAddr, Growable> {
+    let address_filter = |name: &str| IpAllowList::from_trace_string(name)?.predicate();
+    ReplayOptions { storage: Growable::new, keys, address_filter }
 }
 
-/// The node of this member. Its inputs can be recorded.
+/// The local node, wrapped so that its inputs can be recorded.
 pub(crate) type Node = Traced<SocketAddr, Growable>;
 
-/// A trace, written by a thread.
+/// A trace that a background thread writes to a file.
 #[derive(Debug)]
 pub(crate) struct TraceFile {
     pub trace: Trace,
-    file: NewFile,
+    file: DeleteOnDrop,
 }
 
 impl TraceFile {
-    /// Creates the file of [`Options::trace`], if there is one.
+    /// Creates the file named by [`Options::trace`], or returns `None` if tracing is disabled.
     pub(crate) fn open(options: &Options) -> Result<Option<Self>, BindError> {
         let Some(path) = &options.trace else { return Ok(None) };
-        let file = Self::create(path, options.trace_len_max);
+        let file = Self::create(path, options.max_trace_len);
         file.map(Some).map_err(|source| BindError::Trace { path: path.clone(), source })
     }
 
-    /// Creates a file of at most `len_max` bytes that only its owner may read. It is removed again
-    /// when this is dropped, unless it is [kept](Self::keep).
-    fn create(path: &Path, len_max: u64) -> io::Result<Self> {
+    /// Creates a trace file of at most `max_len` bytes that only its owner can read. Dropping the
+    /// result deletes the file, unless [`keep_on_drop`](Self::keep_on_drop) was called.
+    fn create(path: &Path, max_len: u64) -> io::Result<Self> {
         let to_disk = private_file::create(path)?;
-        let file = NewFile(Some(path.into()));
-        let trace = Trace::new(Entries::start(to_disk)?, AddressKind::Socket, len_max)?;
+        let file = DeleteOnDrop(Some(path.into()));
+        let trace = Trace::new(BackgroundWriter::spawn(to_disk)?, AddressKind::Socket, max_len)?;
         Ok(Self { trace, file })
     }
 
-    pub(crate) fn recording(&self) -> Recording {
-        Recording::new(self.trace.clone(), 0)
+    pub(crate) fn node_recorder(&self) -> NodeRecorder {
+        NodeRecorder::new(self.trace.clone(), 0)
     }
 
-    pub(crate) fn keep(mut self) -> Self {
+    pub(crate) fn keep_on_drop(mut self) -> Self {
         self.file.0 = None;
         self
     }
 
-    /// Ends the trace, and waits until it is written, up to [`CLOSE_TIMEOUT`].
+    /// Finishes the trace and waits up to [`CLOSE_TIMEOUT`] for it to be written.
     pub(crate) async fn close(self) {
         let end = move || {
             drop(self);
             Ok(())
         };
-        // Without a free thread, the file is dropped here, and the runtime waits.
-        let _ = blocking::run(end).await;
+        // If no thread is available, the trace file is dropped on this thread, which blocks the
+        // runtime.
+        let _ = blocking::run_on_thread(end).await;
     }
 }
 
-/// The progress of the trace has its errors.
+/// Errors on close are ignored here, because `Diagnostics::trace_progress` reports them.
 impl Drop for TraceFile {
     fn drop(&mut self) {
         let _ = self.trace.close();
     }
 }
 
-/// A file that is removed again, unless it is [kept](TraceFile::keep): then its path is gone.
+/// A guard that deletes a file when dropped. [`TraceFile::keep_on_drop`] disarms it by clearing the
+/// path.
 #[derive(Debug)]
-struct NewFile(Option<PathBuf>);
+struct DeleteOnDrop(Option<PathBuf>);
 
-impl Drop for NewFile {
+impl Drop for DeleteOnDrop {
     fn drop(&mut self) {
         if let Some(path) = &self.0 {
             let _ = fs::remove_file(path);
@@ -130,68 +137,68 @@ impl Drop for NewFile {
     }
 }
 
-/// Passes entries from the member to the thread that writes them.
-struct Entries {
-    /// `None` at the end.
+/// A writer that queues trace entries for the thread that writes them to disk.
+struct BackgroundWriter {
+    /// The sending half of the queue, or `None` once the trace is closed.
     entries: Option<Sender<Vec<u8>>>,
-    /// Their length.
-    waiting: Arc<AtomicUsize>,
-    /// Whether all entries were written: after the end, or an error.
+    /// The total size of the queued entries in bytes.
+    queued_len: Arc<AtomicUsize>,
+    /// Receives the result of the writer thread when the trace is closed or a write fails.
     outcome: Receiver<io::Result<()>>,
 }
 
-impl Entries {
-    /// Starts the thread.
-    fn start(file: impl Write + Send + 'static) -> io::Result<Self> {
+impl BackgroundWriter {
+    /// Spawns the writer thread.
+    fn spawn(file: impl Write + Send + 'static) -> io::Result<Self> {
         let (entries, received) = mpsc::channel();
         let (sender, outcome) = mpsc::channel();
-        let waiting = Arc::<AtomicUsize>::default();
-        let written = Arc::clone(&waiting);
-        // An error if the member does not wait any more.
-        let write = move || drop(sender.send(write_all(file, &received, &written)));
+        let queued_len = Arc::<AtomicUsize>::default();
+        let written = Arc::clone(&queued_len);
+        // Sending the result fails if the member is no longer waiting for it.
+        let write = move || drop(sender.send(run_writer_thread(file, &received, &written)));
         thread::Builder::new().name("swim-trace".into()).spawn(write)?;
-        Ok(Self { entries: Some(entries), waiting, outcome })
+        Ok(Self { entries: Some(entries), queued_len, outcome })
     }
 
-    /// Waits until everything is written.
-    fn end(&mut self, timeout: Duration) -> io::Result<()> {
+    /// Closes the queue and waits up to `timeout` for the thread to write the remaining entries.
+    fn close(&mut self, timeout: Duration) -> io::Result<()> {
         self.entries = None;
         self.outcome.recv_timeout(timeout).unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
     }
 }
 
-/// The trace ends at the first error.
-impl Write for Entries {
+/// Recording stops at the first write error.
+impl Write for BackgroundWriter {
     fn write(&mut self, entry: &[u8]) -> io::Result<usize> {
-        let waiting = self.waiting.fetch_add(entry.len(), Ordering::Relaxed);
-        if waiting + entry.len() > WAITING_LEN_MAX {
+        let queued_len = self.queued_len.fetch_add(entry.len(), Ordering::Relaxed);
+        if queued_len + entry.len() > MAX_QUEUED_LEN {
             return Err(io::ErrorKind::TimedOut.into());
         }
         match self.entries.as_ref().map(|entries| entries.send(entry.to_vec())) {
             Some(Ok(())) => Ok(entry.len()),
-            // The thread has ended: the disk is full.
-            _ => self.end(CLOSE_TIMEOUT).map(|()| 0),
+            // The writer thread has exited, for example because the disk is full.
+            _ => self.close(CLOSE_TIMEOUT).map(|()| 0),
         }
     }
 
-    /// Called once, at the end.
+    /// Closes the writer. The trace calls `flush` only once, when it finishes.
     fn flush(&mut self) -> io::Result<()> {
-        self.end(CLOSE_TIMEOUT)
+        self.close(CLOSE_TIMEOUT)
     }
 }
 
-/// Writes until the end, or an error.
-fn write_all(
+/// Writes queued entries to `file` until the queue is closed or a write fails.
+fn run_writer_thread(
     file: impl Write,
     entries: &Receiver<Vec<u8>>,
-    waiting: &AtomicUsize,
+    queued_len: &AtomicUsize,
 ) -> io::Result<()> {
     let mut file = BufWriter::new(file);
     loop {
         match entries.recv_timeout(FLUSH_INTERVAL) {
             Ok(entry) => {
                 file.write_all(&entry)?;
-                waiting.fetch_sub(entry.len(), Ordering::Relaxed);
+                queued_len.fetch_sub(entry.len(), Ordering::Relaxed);
             }
             Err(RecvTimeoutError::Timeout) => file.flush()?,
             Err(RecvTimeoutError::Disconnected) => return file.flush(),
@@ -203,7 +210,7 @@ fn write_all(
 mod tests {
     use std::io::Read;
 
-    use swim_trace::Stopped;
+    use swim_trace::StopReason;
 
     use super::*;
 
@@ -219,10 +226,10 @@ mod tests {
         }
     }
 
-    /// More than one buffer.
+    /// Larger than the write buffer.
     const CHUNK_LEN: usize = 64 << 10;
 
-    /// A disk that writes nothing before this is dropped.
+    /// A disk that blocks all writes until the sender is dropped.
     struct Hanging(Receiver<()>);
 
     impl Write for Hanging {
@@ -236,43 +243,46 @@ mod tests {
         }
     }
 
-    fn kind<T>(refused: io::Result<T>) -> Option<io::ErrorKind> {
-        refused.err().map(|error| error.kind())
+    fn kind<T>(result: io::Result<T>) -> Option<io::ErrorKind> {
+        result.err().map(|error| error.kind())
     }
 
     #[test]
     fn a_disk_that_hangs_is_not_waited_for() {
         let (_disk, hanging) = mpsc::channel();
-        let mut entries = Entries::start(Hanging(hanging)).unwrap();
-        assert_eq!(entries.write(&vec![7; WAITING_LEN_MAX]).ok(), Some(WAITING_LEN_MAX));
+        let mut entries = BackgroundWriter::spawn(Hanging(hanging)).unwrap();
+        assert_eq!(entries.write(&vec![7; MAX_QUEUED_LEN]).ok(), Some(MAX_QUEUED_LEN));
         assert_eq!(kind(entries.write(&[7])), Some(io::ErrorKind::TimedOut));
-        assert_eq!(kind(entries.end(Duration::from_millis(1))), Some(io::ErrorKind::TimedOut));
+        assert_eq!(kind(entries.close(Duration::from_millis(1))), Some(io::ErrorKind::TimedOut));
     }
 
     #[test]
-    fn an_error_of_the_disk_is_passed_on() {
-        let mut entries = Entries::start(Full).unwrap();
+    fn a_disk_error_is_propagated() {
+        let mut entries = BackgroundWriter::spawn(Full).unwrap();
         assert!(entries.write(&[7; CHUNK_LEN]).is_ok(), "nothing is known of the disk yet");
-        let refused = std::iter::repeat_with(|| {
+        let result = std::iter::repeat_with(|| {
             thread::sleep(Duration::from_millis(1));
             entries.write(&[7])
         });
-        let refused = refused.take(WAITING_LEN_MAX - CHUNK_LEN).find_map(kind);
-        assert_eq!(refused, Some(io::ErrorKind::StorageFull));
+        let result = result.take(MAX_QUEUED_LEN - CHUNK_LEN).find_map(kind);
+        assert_eq!(result, Some(io::ErrorKind::StorageFull));
     }
 
     #[test]
-    fn the_last_error_of_the_disk_is_reported_too() {
-        let entries = Entries::start(Full).unwrap();
+    fn a_disk_error_on_close_is_reported_too() {
+        let entries = BackgroundWriter::spawn(Full).unwrap();
         let trace = Trace::new(entries, AddressKind::Socket, 1 << 20).unwrap();
         assert_eq!(kind(trace.close()), Some(io::ErrorKind::StorageFull));
-        assert_eq!(trace.progress().stopped, Some(Stopped::Failed(io::ErrorKind::StorageFull)));
+        assert_eq!(
+            trace.progress().stopped,
+            Some(StopReason::WriteFailed(io::ErrorKind::StorageFull))
+        );
     }
 
     #[test]
-    fn all_is_written_though_nothing_follows() {
+    fn buffered_entries_are_flushed_when_idle() {
         let (reader, writer) = io::pipe().unwrap();
-        let mut entries = Entries::start(writer).unwrap();
+        let mut entries = BackgroundWriter::spawn(writer).unwrap();
         entries.write_all(b"last").unwrap();
         let mut file = [0; 4];
         (&reader).read_exact(&mut file).unwrap();
@@ -283,11 +293,11 @@ mod tests {
     }
 
     #[test]
-    fn a_file_of_which_nothing_came_goes() {
+    fn a_trace_file_that_is_not_kept_is_deleted() {
         let path = std::env::temp_dir().join(format!("swim-unused-{}.trace", std::process::id()));
         drop(TraceFile::create(&path, 1 << 20).unwrap());
         assert!(!path.exists());
-        let kept = TraceFile::create(&path, 1 << 20).unwrap().keep();
+        let kept = TraceFile::create(&path, 1 << 20).unwrap().keep_on_drop();
         drop(kept);
         assert!(path.exists());
         fs::remove_file(path).unwrap();

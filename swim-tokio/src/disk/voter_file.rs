@@ -1,4 +1,5 @@
-//! The file in which a voter keeps its votes, and the lock that keeps a second process out.
+//! The file in which a voter persists its votes, and the lock that prevents a second process from
+//! using it.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Read};
@@ -9,8 +10,9 @@ use swim_protocol::NodeId;
 use super::private_file;
 use crate::options::BindError;
 
-/// Several times the length of the largest view. A longer file counts as damaged.
-const MAX_LEN: u64 = 1 << 20;
+/// The maximum file size, which is several times the size of the largest view. A larger file is
+/// treated as corrupt.
+const MAX_FILE_LEN: u64 = 1 << 20;
 
 #[cfg(unix)]
 type FileLock = nix::fcntl::Flock<File>;
@@ -21,18 +23,21 @@ type FileLock = File;
 #[derive(Debug)]
 pub(crate) struct VoterFile {
     path: PathBuf,
-    /// Two processes with one file would be the same voter, and could vote for different views.
+    /// Prevents two processes from sharing the file, since they would act as the same voter and
+    /// could vote for different views.
     _lock: FileLock,
 }
 
 impl VoterFile {
-    /// Locks the file of `id`, and returns it with its content if it exists. Blocks.
+    /// Locks the voter file of member `id`, and returns it together with its contents, if the file
+    /// exists. Blocks the thread.
     pub(crate) fn open(directory: &Path, id: NodeId) -> Result<(Self, Option<Vec<u8>>), BindError> {
-        let unusable = |source| BindError::Data { directory: directory.to_owned(), source };
+        let unusable = |source| BindError::DataDir { directory: directory.to_owned(), source };
         private_file::create_directory(directory).map_err(unusable)?;
-        // The file itself cannot carry the lock, because each save replaces it.
+        // Lock a separate file, because every save replaces the voter file itself.
         let lock = try_lock(&directory.join(format!("{id}.views.lock"))).map_err(unusable)?;
-        let lock = lock.ok_or_else(|| BindError::DataLocked { directory: directory.to_owned() })?;
+        let lock =
+            lock.ok_or_else(|| BindError::DataDirLocked { directory: directory.to_owned() })?;
         let path = directory.join(format!("{id}.views"));
         match read(&path) {
             Ok(content) => Ok((Self { path, _lock: lock }, content)),
@@ -40,13 +45,13 @@ impl VoterFile {
         }
     }
 
-    /// Replaces the content atomically and durably. Blocks.
+    /// Replaces the contents atomically and durably. Blocks the thread.
     pub(crate) fn save(&self, content: &[u8]) -> io::Result<()> {
         private_file::replace(&self.path, content)
     }
 }
 
-/// `None` if another process holds the lock.
+/// Tries to take an exclusive file lock. Returns `None` if another process holds the lock.
 #[cfg(unix)]
 fn try_lock(path: &Path) -> io::Result<Option<FileLock>> {
     use std::os::unix::fs::OpenOptionsExt;
@@ -81,9 +86,10 @@ fn read(path: &Path) -> io::Result<Option<Vec<u8>>> {
         opened => opened?,
     };
     let mut content = Vec::new();
-    file.take(MAX_LEN).read_to_end(&mut content)?;
-    // The previous process may have been killed between its rename and its sync. This one treats
-    // the content as durable, so a power failure must not bring the older file back.
-    private_file::sync_directory(path)?;
+    file.take(MAX_FILE_LEN).read_to_end(&mut content)?;
+    // The previous process may have been killed between renaming the file and syncing the
+    // directory. This process treats the contents as durable, so a power failure must not bring
+    // back the older file.
+    private_file::sync_parent_directory(path)?;
     Ok(Some(content))
 }

@@ -1,4 +1,4 @@
-//! The state of the members: entries that each member has set, at every other member.
+//! Per-node state: key-value entries that each member publishes to all other members.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,23 +9,23 @@ use tokio::time;
 use crate::shared::{Command, EntryError, MemberInfo};
 
 use super::Swim;
-use super::entry_watch::{ChangedMembers, EntryWatch, Selection};
-use super::watch::Scope;
+use super::entry_watch::{ChangedMembers, EntryWatch, EntryWatchFilter};
+use super::watch::MemberHealthScope;
 
-/// The time between two looks whether everything is here.
-const LOADING_INTERVAL: Duration = Duration::from_millis(10);
+/// How often to check whether the initial synchronization has completed.
+const SYNC_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-/// The entries of all members, also called their state: [`Swim::entries`].
+/// A handle to the per-node state of all members. Returned by [`Swim::entries`].
 ///
-/// Every member has entries, keys with values of any bytes, and a copy of those of all others. Only
-/// the member itself changes its entries.
+/// Each member publishes a set of entries, which map string keys to arbitrary bytes, and keeps a
+/// copy of every other member's entries. A member can only change its own entries.
 ///
 /// ```no_run
 /// # async fn run() -> Result<(), Box<dyn std::error::Error>> {
 /// let swim = swim_tokio::Swim::builder("db-1").entry("grpc", "10.0.0.7:5000").start().await?;
 /// let entries = swim.entries();
 /// entries.set("load", "0.3").await?;
-/// entries.complete().await?;
+/// entries.wait_synchronized().await?;
 /// for (member, address) in entries.members_with("grpc") {
 ///     println!("{member}: {}", String::from_utf8_lossy(&address));
 /// }
@@ -33,35 +33,39 @@ const LOADING_INTERVAL: Duration = Duration::from_millis(10);
 /// # }
 /// ```
 ///
-/// When a member restarts, its new entries replace the former ones. Those of a member that died or
-/// left do not count any more: [`members_with`](Self::members_with) and [`watch`](Self::watch)
-/// leave them out. They can be read by its id while it is in the [table](Swim::members).
+/// When a member restarts, its new entries replace the old ones.
+/// [`members_with`](Self::members_with) and [`watch`](Self::watch) omit the entries of members that
+/// have died or left, but you can still read them by member ID for as long as the member remains in
+/// the [member table](Swim::members).
 #[derive(Clone, Debug)]
 pub struct Entries(Swim);
 
-/// # Entries
+/// # Per-node state
 impl Swim {
-    /// The entries of all members: keys and values that each one publishes.
+    /// Returns a handle to the per-node state: the key-value entries that each member publishes.
     pub fn entries(&self) -> Entries {
         Entries(self.clone())
     }
 }
 
 impl Entries {
-    /// Sets an entry of this member. An equal value sends nothing. If a value changes several times
-    /// within 50 ms, others may get only the latest one.
+    /// Sets one of this member's entries. Setting an unchanged value causes no network traffic. If
+    /// a value changes several times within 50 ms, other members may only see the last change.
     ///
     /// # Errors
     ///
-    /// The key is empty, longer than 255 bytes or begins with `=`, or the entries of this member
-    /// exceed [`own_len_max`](crate::EntryOptions::own_len_max). Nothing has changed.
+    /// Returns [`EntryError::Update`] if the key is empty, is longer than 255 bytes or starts with
+    /// `=`, or if this member's entries would exceed
+    /// [`max_local_len`](crate::EntryOptions::max_local_len). On error, nothing is changed.
     pub async fn set(&self, key: &str, value: impl AsRef<[u8]>) -> Result<(), EntryError> {
         self.update([(key, Some(value))]).await
     }
 
-    /// As [`set`](Self::set), but this member removes the entry after `ttl`. Each call begins the
-    /// time anew; after [`set`](Self::set) the entry stays. It is no lock: if this member is paused
-    /// or cut off, others still have the entry after `ttl`.
+    /// Like [`set`](Self::set), but this member removes the entry after `ttl`. Each call restarts
+    /// the TTL, and a later call to [`set`](Self::set) cancels it.
+    ///
+    /// Do not use a TTL as a lock: if this member is paused or partitioned, other members keep the
+    /// entry after the TTL has expired.
     ///
     /// ```no_run
     /// # use std::time::Duration;
@@ -73,46 +77,48 @@ impl Entries {
     ///
     /// # Errors
     ///
-    /// As [`set`](Self::set).
+    /// Returns the same errors as [`set`](Self::set).
     pub async fn set_with_ttl(
         &self,
         key: &str,
         value: impl AsRef<[u8]>,
         ttl: Duration,
     ) -> Result<(), EntryError> {
-        self.change([(key, Some(value))], Some(ttl)).await
+        self.update_with_ttl([(key, Some(value))], Some(ttl)).await
     }
 
-    /// Removes an entry of this member.
+    /// Removes one of this member's entries.
     ///
     /// # Errors
     ///
-    /// This member has ended.
+    /// Returns [`EntryError::Update`] if the key is invalid, [`EntryError::Disabled`] if entries
+    /// are disabled, or [`EntryError::Closed`] if this member has stopped.
     pub async fn remove(&self, key: &str) -> Result<(), EntryError> {
         self.update([(key, None::<&[u8]>)]).await
     }
 
-    /// Sets and removes entries of this member. Others see either all of these changes or none.
+    /// Sets and removes several of this member's entries atomically: other members see either all
+    /// of the changes or none of them. A value of `None` removes the entry.
     ///
     /// ```no_run
     /// # async fn run(entries: swim_tokio::Entries) -> Result<(), swim_tokio::EntryError> {
     /// entries.update([("primary", Some("db-2")), ("election", None)]).await?;
-    /// entries.update([("a", None::<&str>), ("b", None)]).await?; // removals alone need a type
+    /// entries.update([("a", None::<&str>), ("b", None)]).await?; // only removals: name the type
     /// # Ok(())
     /// # }
     /// ```
     ///
     /// # Errors
     ///
-    /// As [`set`](Self::set).
+    /// Returns the same errors as [`set`](Self::set).
     pub async fn update<K: AsRef<str>, V: AsRef<[u8]>>(
         &self,
         changes: impl IntoIterator<Item = (K, Option<V>)>,
     ) -> Result<(), EntryError> {
-        self.change(changes, None).await
+        self.update_with_ttl(changes, None).await
     }
 
-    async fn change<K: AsRef<str>, V: AsRef<[u8]>>(
+    async fn update_with_ttl<K: AsRef<str>, V: AsRef<[u8]>>(
         &self,
         changes: impl IntoIterator<Item = (K, Option<V>)>,
         ttl: Option<Duration>,
@@ -121,44 +127,46 @@ impl Entries {
             (key.as_ref().to_owned(), value.map(|value| value.as_ref().to_vec()))
         };
         let changes: Vec<_> = changes.into_iter().map(owned).collect();
-        self.0.call(|reply| Command::UpdateState { changes, ttl, reply }).await?
+        self.0.call_runner(|reply| Command::UpdateEntries { changes, ttl, reply }).await?
     }
 
-    /// The value of an entry. Does not wait.
+    /// Returns the value of a member's entry from the local copy.
     pub fn get(&self, member: NodeId, key: &str) -> Option<Arc<[u8]>> {
-        self.0.shared.view.replica()?.state().get(member, key).cloned()
+        self.0.shared.view.lock_replica()?.state().get(member, key).cloned()
     }
 
-    /// The entries of a member whose keys begin with `prefix`, in the order of the keys. Does not
-    /// wait.
-    pub fn of(&self, member: NodeId, prefix: &str) -> Vec<(Arc<str>, Arc<[u8]>)> {
-        let Some(replica) = self.0.shared.view.replica() else { return Vec::new() };
+    /// Returns a member's entries whose keys start with `prefix`, sorted by key. Reads the local
+    /// copy.
+    pub fn list(&self, member: NodeId, prefix: &str) -> Vec<(Arc<str>, Arc<[u8]>)> {
+        let Some(replica) = self.0.shared.view.lock_replica() else { return Vec::new() };
         let entries = replica.state().entries(member, prefix);
         entries.map(|(key, value)| (Arc::clone(key), Arc::clone(value))).collect()
     }
 
-    /// The members that [work](crate::Watch) and have an entry, with its value. This member is
-    /// included if it has one. Does not wait.
+    /// Returns every [healthy](crate::Watch) member that has an entry for `key`, together with the
+    /// entry's value. The result can include the local member. Reads the local copy.
     pub fn members_with(&self, key: &str) -> Vec<(MemberInfo, Arc<[u8]>)> {
         let view = &self.0.shared.view;
         let with_value = |member: MemberInfo| {
-            let replica = view.replica()?;
+            let replica = view.lock_replica()?;
             let value = replica.state().get(member.id, key)?;
-            replica.counts(view, member.id).then(|| (member, Arc::clone(value)))
+            replica
+                .is_live_with_current_entries(view, member.id)
+                .then(|| (member, Arc::clone(value)))
         };
         let mut members = self.0.members().into_iter().filter_map(with_value).collect();
         view.retain_healthy(&mut members, |(member, _)| member);
         members
     }
 
-    /// The entries whose keys begin with `prefix` of all members that [work](crate::Watch), and
-    /// notice when they change. This member is included.
+    /// Returns a watch over the entries whose keys start with `prefix`. The watch covers all
+    /// [healthy](crate::Watch) members, including the local member.
     ///
     /// ```no_run
     /// # async fn watch(swim: swim_tokio::Swim) -> Result<(), swim_tokio::Closed> {
     /// let mut shards = swim.entries().watch("shard/");
     /// loop {
-    ///     let changes = shards.changed().await?; // at first, all that is there
+    ///     let changes = shards.changed().await?; // the first call reports all entries
     ///     for entry in changes.added.iter().chain(&changes.changed) {
     ///         println!("{}: {} = {:?}", entry.member, entry.key, entry.value);
     ///     }
@@ -170,14 +178,15 @@ impl Entries {
     /// ```
     pub fn watch(&self, prefix: &str) -> EntryWatch {
         let view = Arc::clone(&self.0.shared.view);
-        Selection { view, prefix: prefix.into(), scope: Scope::Working }.watch()
+        EntryWatchFilter { view, prefix: prefix.into(), scope: MemberHealthScope::Healthy }.watch()
     }
 
-    /// Calls `visit` with each entry of a live member whose key begins with `prefix`, in the order
-    /// of the keys and without a copy. Skips entries that a [watch](Self::watch) with suspected
-    /// members would not list.
+    /// Calls `visit` for each entry of a live member whose key starts with `prefix`, in key order
+    /// and without copying. The visited entries are the same as in a [watch](Self::watch) that
+    /// includes suspected members.
     ///
-    /// The member waits for `visit`, so it must be quick, and must not call this `Swim`.
+    /// `visit` blocks the protocol while it runs, so it must return quickly and must not call this
+    /// `Swim`.
     pub fn for_each(
         &self,
         member: NodeId,
@@ -185,67 +194,75 @@ impl Entries {
         mut visit: impl FnMut(&Arc<str>, &Arc<[u8]>),
     ) {
         let view = &self.0.shared.view;
-        if let Some(replica) = view.replica().filter(|replica| replica.counts(view, member)) {
+        if let Some(replica) =
+            view.lock_replica().filter(|replica| replica.is_live_with_current_entries(view, member))
+        {
             replica.state().entries(member, prefix).for_each(|(key, value)| visit(key, value));
         }
     }
 
-    /// Tracks whose entries below `prefix` have changed. Unlike a [watch](Self::watch) it keeps no
-    /// copy of them, so it suits an index with a memory budget of its own.
+    /// Returns a tracker that reports which members have changed an entry under `prefix`. Unlike a
+    /// [watch](Self::watch), the tracker does not copy the entries, so it suits an index that has
+    /// its own memory budget.
     pub fn changed_members(&self, prefix: &str) -> ChangedMembers {
         ChangedMembers::new(Arc::clone(&self.0.shared.view), prefix)
     }
 
-    /// Waits until this member is synchronised: it has all entries and values of a member that is
-    /// synchronised itself. Cancel safe.
+    /// Waits until this member is synchronized, meaning that it has received all state entries and
+    /// KV values from a member that is itself synchronized. Cancel safe.
     ///
-    /// A new cluster has no such member, so one of them *bootstraps* it. This member does so when
-    /// all live members have responded as unsynchronised, and one of these holds:
+    /// A new cluster has no synchronized member, so one member has to *bootstrap* it. This member
+    /// bootstraps the cluster once all live members have reported that they are unsynchronized, and
+    /// one of the following holds:
     ///
-    /// - All its seeds are among them.
-    /// - A majority of its seeds has been among them for 20 s.
-    /// - It has no other seed than itself, and has run for
-    ///   [3 s](crate::EntryOptions::bootstrap_delay). Members of its last run in
-    ///   [`Options::data_dir`](crate::Options::data_dir) have 30 s to respond, or 4 s if none of
-    ///   them was alive at its end.
+    /// - All of its seeds are among those members.
+    /// - A majority of its seeds has been among those members for 20 s.
+    /// - It has no seed other than itself, and has been running for [3
+    ///   s](crate::EntryOptions::bootstrap_delay). Members saved in
+    ///   [`Options::data_dir`](crate::Options::data_dir) by the previous run get 30 s to respond,
+    ///   or 4 s if none of them was alive when that run stopped.
     ///
-    /// Otherwise it waits for as long as it takes, or until [`Swim::bootstrap`] is called. To go on
-    /// without the others after some time, use a time limit:
+    /// Otherwise, this method waits indefinitely, or until [`Swim::bootstrap`] is called. Use a
+    /// timeout if the application should continue without the other members:
     ///
     /// ```no_run
     /// # use std::time::Duration;
     /// # async fn start(swim: swim_tokio::Swim) {
     /// let entries = swim.entries();
-    /// if tokio::time::timeout(Duration::from_secs(10), entries.complete()).await.is_err() {
-    ///     eprintln!("no seed answers: serving with what is here");
+    /// let timeout = Duration::from_secs(10);
+    /// if tokio::time::timeout(timeout, entries.wait_synchronized()).await.is_err() {
+    ///     eprintln!("no seed is responding; continuing with incomplete state");
     /// }
     /// # }
     /// ```
     ///
     /// # Errors
     ///
-    /// Entries are switched off, or this member has ended.
-    pub async fn complete(&self) -> Result<(), EntryError> {
-        if self.0.shared.view.replica().is_none() {
-            return Err(EntryError::SwitchedOff);
+    /// Returns [`EntryError::Disabled`] if entries are disabled, or [`EntryError::Closed`] if this
+    /// member has stopped.
+    pub async fn wait_synchronized(&self) -> Result<(), EntryError> {
+        if self.0.shared.view.lock_replica().is_none() {
+            return Err(EntryError::Disabled);
         }
-        while !self.0.call(Command::AwaitSynchronisation).await? {
-            time::sleep(LOADING_INTERVAL).await;
+        while !self.0.call_runner(Command::AwaitSynchronization).await? {
+            time::sleep(SYNC_POLL_INTERVAL).await;
         }
         Ok(())
     }
 
-    /// Whether this member is not synchronised, and no live member can change that: it is alone, or
-    /// all others wait too. It has their entries then. Does not wait.
+    /// Returns `true` if this member is unsynchronized and no live member can synchronize it,
+    /// because it is alone or all other members are unsynchronized too. In that state, this member
+    /// has already received the entries of all live members. Does not wait.
     pub fn awaits_bootstrap(&self) -> bool {
-        let replica = self.0.shared.view.replica();
+        let replica = self.0.shared.view.lock_replica();
         replica.is_some_and(|replica| replica.awaits_bootstrap())
     }
 
-    /// The members whose entries are not here because they exceed the [room](crate::EntryOptions),
-    /// with their length in bytes, as far as it is known.
-    pub fn refused(&self) -> Vec<(NodeId, u64)> {
-        let replica = self.0.shared.view.replica();
-        replica.map_or_else(Vec::new, |replica| replica.state().refused().collect())
+    /// Returns the members whose entries are not stored locally because they exceed the [size
+    /// limits](crate::EntryOptions). Each member comes with the size of its entries in bytes, as
+    /// far as the size is known.
+    pub fn rejected_members(&self) -> Vec<(NodeId, u64)> {
+        let replica = self.0.shared.view.lock_replica();
+        replica.map_or_else(Vec::new, |replica| replica.state().rejected_members().collect())
     }
 }

@@ -1,4 +1,4 @@
-//! The list of entries whose keys have a prefix.
+//! Watches over the state entries whose keys start with a given prefix.
 
 use std::collections::BTreeSet;
 use std::ops::Bound;
@@ -8,16 +8,16 @@ use swim_protocol::{MemberHealth, NodeId};
 use tokio::sync::broadcast::Receiver;
 use tokio::sync::watch;
 
-use super::changes::{Changes, Follow, Tracked};
-use super::list_health::ListHealth;
-use super::watch::{Scope, SharedList, Source, Tracker, Watch};
-use crate::shared::{ChangedEntry, Replica, View};
+use super::change_tracking::{ChangeSubscriber, ChangeTrackingMap, Changes};
+use super::member_health_filter::WatchHealthTracker;
+use super::watch::{ChangeTracker, MemberHealthScope, SharedListCache, Watch, WatchSource};
+use crate::shared::{ChangedEntry, MemberTableView, Replica};
 
-/// An entry of a member.
+/// A key-value entry in a member's per-node state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Entry {
-    /// The member.
+    /// The member that published the entry.
     pub member: NodeId,
     /// The key.
     pub key: Arc<str>,
@@ -25,88 +25,90 @@ pub struct Entry {
     pub value: Arc<[u8]>,
 }
 
-/// The entries of the members that work whose keys have a prefix: made by
+/// A watch over the entries of healthy members whose keys start with a given prefix. Created by
 /// [`Entries::watch`](crate::Entries::watch).
 ///
-/// All changes of one [`update`](crate::Entries::update) come together.
+/// All changes from a single [`update`](crate::Entries::update) are reported together.
 pub type EntryWatch = Watch<Entry>;
 
-/// The members whose entries may have changed: made by
+/// Tracks which members' entries may have changed. Created by
 /// [`Entries::changed_members`](crate::Entries::changed_members).
 #[derive(Debug)]
 pub struct ChangedMembers {
-    view: Arc<View>,
+    view: Arc<MemberTableView>,
     prefix: Box<str>,
     changes: Receiver<ChangedEntry>,
     changed: BTreeSet<NodeId>,
-    /// The members that were reported. After missed changes, they are reported again.
+    /// The members reported so far. They are all reported again if this subscriber lags and misses
+    /// changes.
     known: BTreeSet<NodeId>,
 }
 
-/// The member and the key of an entry.
+/// Identifies an entry by its member and key.
 type EntryId = (NodeId, Arc<str>);
 
-/// Which entries are listed.
+/// The criteria that select the entries of a watch.
 #[derive(Clone)]
-pub(super) struct Selection {
-    pub view: Arc<View>,
+pub(super) struct EntryWatchFilter {
+    pub view: Arc<MemberTableView>,
     pub prefix: Arc<str>,
-    pub scope: Scope,
+    pub scope: MemberHealthScope,
 }
 
-struct Entries {
-    selection: Selection,
-    list: SharedList<Entry, EntryTracker>,
+struct EntryWatchSource {
+    selection: EntryWatchFilter,
+    list: SharedListCache<Entry, EntryChangeTracker>,
 }
 
-/// A copy of the selected entries.
-pub(super) struct EntryTracker {
-    selection: Selection,
-    entries: Tracked<EntryId, Arc<[u8]>>,
-    health: ListHealth,
+/// Maintains a copy of the selected entries and tracks changes to them.
+pub(super) struct EntryChangeTracker {
+    selection: EntryWatchFilter,
+    entries: ChangeTrackingMap<EntryId, Arc<[u8]>>,
+    health: WatchHealthTracker,
     changes: Receiver<ChangedEntry>,
 }
 
 impl Entry {
-    /// An entry with these fields, for tests of code that reads entries.
+    /// Creates an entry, for testing code that reads entries.
     pub fn new(member: NodeId, key: &str, value: impl AsRef<[u8]>) -> Self {
         Self { member, key: key.into(), value: value.as_ref().into() }
     }
 }
 
 impl ChangedMembers {
-    pub(super) fn new(view: Arc<View>, prefix: &str) -> Self {
-        let changes = view.entry_changes();
+    pub(super) fn new(view: Arc<MemberTableView>, prefix: &str) -> Self {
+        let changes = view.subscribe_entry_changes();
         let (changed, known) = Default::default();
         let mut members = Self { view, prefix: prefix.into(), changes, changed, known };
-        members.update(None);
+        members.apply_change(None);
         members
     }
 
-    /// The members whose entries or health may have changed since the last call; at first, all that
-    /// have entries. Read their entries with [`Entries::for_each`](crate::Entries::for_each). Does
-    /// not wait.
+    /// Returns the members whose entries or health may have changed since the previous call. The
+    /// first call returns every member that has entries. Use
+    /// [`Entries::for_each`](crate::Entries::for_each) to read their entries. Does not wait.
     pub fn take(&mut self) -> BTreeSet<NodeId> {
-        self.follow();
+        self.apply_pending_changes();
         self.known.extend(&self.changed);
-        if self.known.len() > 2 * self.view.read().len() {
+        if self.known.len() > 2 * self.view.read_members().len() {
             self.known.retain(|&member| self.view.status(member).is_some());
         }
         std::mem::take(&mut self.changed)
     }
 }
 
-impl Follow for ChangedMembers {
+impl ChangeSubscriber for ChangedMembers {
     type Change = ChangedEntry;
 
-    fn changes(&mut self) -> &mut Receiver<ChangedEntry> {
+    fn receiver(&mut self) -> &mut Receiver<ChangedEntry> {
         &mut self.changes
     }
 
-    fn update(&mut self, change: Option<ChangedEntry>) {
+    fn apply_change(&mut self, change: Option<ChangedEntry>) {
         let Some((member, key)) = change else {
             self.changed.extend(&self.known);
-            self.changed.extend(self.view.replica().iter().flat_map(|it| it.state().members()));
+            self.changed
+                .extend(self.view.lock_replica().iter().flat_map(|it| it.state().members()));
             return;
         };
         if key.is_none_or(|key| key.starts_with(&*self.prefix)) {
@@ -115,78 +117,80 @@ impl Follow for ChangedMembers {
     }
 }
 
-impl Selection {
+impl EntryWatchFilter {
     pub(super) fn watch(self) -> EntryWatch {
-        Watch::new(Entries { selection: self, list: SharedList::new() })
+        Watch::new(EntryWatchSource { selection: self, list: SharedListCache::new() })
     }
 
-    /// A member without a selected entry counts as unavailable.
+    /// Returns a member's health for this watch. A member with no matching entries counts as
+    /// unavailable.
     fn health(&self, replica: &Replica, member: NodeId) -> MemberHealth {
         let has_entries = replica.state().entries(member, &self.prefix).next().is_some();
-        if !has_entries || !replica.counts(&self.view, member) {
+        if !has_entries || !replica.is_live_with_current_entries(&self.view, member) {
             return MemberHealth::Unavailable;
         }
         match self.scope {
-            Scope::Working => self.view.health_of(member),
-            Scope::Living => MemberHealth::Healthy,
+            MemberHealthScope::Healthy => self.view.health_by_id(member),
+            MemberHealthScope::Live => MemberHealth::Healthy,
         }
     }
 }
 
-impl Source<Entry> for Entries {
+impl WatchSource<Entry> for EntryWatchSource {
     fn list(&self) -> Arc<[Entry]> {
-        self.list.get(|| EntryTracker::new(self.selection.clone()), EntryTracker::items)
+        self.list.get(|| EntryChangeTracker::new(self.selection.clone()), EntryChangeTracker::items)
     }
 
-    fn tracker(&self) -> Box<dyn Tracker<Entry>> {
-        Box::new(EntryTracker::new(self.selection.clone()))
+    fn new_tracker(&self) -> Box<dyn ChangeTracker<Entry>> {
+        Box::new(EntryChangeTracker::new(self.selection.clone()))
     }
 
-    fn notices(&self) -> watch::Receiver<()> {
-        self.selection.view.notices.subscribe()
+    fn change_notifications(&self) -> watch::Receiver<()> {
+        self.selection.view.notifier.subscribe()
     }
 
-    fn with_scope(&self, scope: Scope) -> Arc<dyn Source<Entry>> {
-        let selection = Selection { scope, ..self.selection.clone() };
-        Arc::new(Self { selection, list: SharedList::new() })
+    fn with_scope(&self, scope: MemberHealthScope) -> Arc<dyn WatchSource<Entry>> {
+        let selection = EntryWatchFilter { scope, ..self.selection.clone() };
+        Arc::new(Self { selection, list: SharedListCache::new() })
     }
 }
 
-impl EntryTracker {
-    pub(super) fn new(selection: Selection) -> Self {
-        let changes = selection.view.entry_changes();
-        let entries = Tracked::new(Arc::eq);
-        let mut tracker = Self { selection, entries, health: ListHealth::default(), changes };
-        tracker.update(None);
+impl EntryChangeTracker {
+    pub(super) fn new(selection: EntryWatchFilter) -> Self {
+        let changes = selection.view.subscribe_entry_changes();
+        let entries = ChangeTrackingMap::new(Arc::eq);
+        let mut tracker =
+            Self { selection, entries, health: WatchHealthTracker::default(), changes };
+        tracker.apply_change(None);
         tracker
     }
 
     fn items(&self) -> Arc<[Entry]> {
-        let entries = self.entries.present.clone().into_iter();
+        let entries = self.entries.current.clone().into_iter();
         entries.map(|((member, key), value)| Entry { member, key, value }).collect()
     }
 
-    /// The members that have entries, here or in the replica.
-    fn members(&self) -> BTreeSet<NodeId> {
-        let replica = self.selection.view.replica();
+    /// Returns the members that have entries in either this tracker or the replica.
+    fn members_with_entries(&self) -> BTreeSet<NodeId> {
+        let replica = self.selection.view.lock_replica();
         let mut members: BTreeSet<_> = replica.iter().flat_map(|it| it.state().members()).collect();
         drop(replica);
-        members.extend(self.entries.present.keys().map(|(member, _)| *member));
+        members.extend(self.entries.current.keys().map(|(member, _)| *member));
         members.extend(self.health.members());
         members
     }
 }
 
-impl Tracker<Entry> for EntryTracker {
+impl ChangeTracker<Entry> for EntryChangeTracker {
     fn catch_up(&mut self) {
-        self.follow();
-        for member in self.health.refresh() {
-            self.update(Some((member, None)));
+        self.apply_pending_changes();
+        for member in self.health.recompute_exclusions() {
+            self.apply_change(Some((member, None)));
         }
     }
 
-    fn report(&mut self) -> Changes<Entry> {
-        self.entries.report(|(member, key), value| Entry { member, key, value })
+    fn take_changes(&mut self) -> Changes<Entry> {
+        self.entries.take_changes(|(member, key), value| Entry { member, key, value })
     }
 
     fn change_count(&self) -> u64 {
@@ -194,28 +198,28 @@ impl Tracker<Entry> for EntryTracker {
     }
 }
 
-impl Follow for EntryTracker {
+impl ChangeSubscriber for EntryChangeTracker {
     type Change = ChangedEntry;
 
-    fn changes(&mut self) -> &mut Receiver<ChangedEntry> {
+    fn receiver(&mut self) -> &mut Receiver<ChangedEntry> {
         &mut self.changes
     }
 
-    /// The runner needs the lock of the replica for each packet. So entries are only copied while
-    /// it is held, and those of one member at a time.
-    fn update(&mut self, change: Option<ChangedEntry>) {
+    /// Applies a change, holding the replica lock only long enough to copy one member's entries.
+    /// The runner needs the same lock for every packet.
+    fn apply_change(&mut self, change: Option<ChangedEntry>) {
         let Some((member, key)) = change else {
-            for member in self.members() {
-                self.update(Some((member, None)));
+            for member in self.members_with_entries() {
+                self.apply_change(Some((member, None)));
             }
             return;
         };
-        let Selection { view, prefix, .. } = &self.selection;
+        let EntryWatchFilter { view, prefix, .. } = &self.selection;
         if key.as_ref().is_some_and(|key| !key.starts_with(&**prefix)) {
             return;
         }
-        let Some(replica) = view.replica() else { return };
-        let is_listed = self.health.set(member, self.selection.health(&replica, member));
+        let Some(replica) = view.lock_replica() else { return };
+        let is_listed = self.health.set_health(member, self.selection.health(&replica, member));
         if let Some(key) = key {
             let value = replica.state().get(member, &key).filter(|_| is_listed).cloned();
             drop(replica);
@@ -224,16 +228,16 @@ impl Follow for EntryTracker {
         }
         let mut entries = Vec::new();
         if is_listed {
-            let present = replica.state().entries(member, prefix);
-            entries.extend(present.map(|(key, value)| ((member, key.clone()), value.clone())));
+            let current = replica.state().entries(member, prefix);
+            entries.extend(current.map(|(key, value)| ((member, key.clone()), value.clone())));
         }
         drop(replica);
-        self.entries.replace(keys_of(member), entries);
+        self.entries.replace_range(member_key_range(member), entries);
     }
 }
 
-/// The range of all entries of a member.
-fn keys_of(member: NodeId) -> (Bound<EntryId>, Bound<EntryId>) {
+/// Returns the key range that covers all entries of `member`.
+fn member_key_range(member: NodeId) -> (Bound<EntryId>, Bound<EntryId>) {
     let end = match member.number().checked_add(1) {
         Some(next) => Bound::Excluded((NodeId::new(next), Arc::default())),
         None => Bound::Unbounded,

@@ -1,4 +1,4 @@
-//! Subscriptions to events and decisions.
+//! Subscriptions to membership events and to the decision log.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -9,10 +9,10 @@ use tokio::sync::broadcast::error::RecvError;
 
 use crate::shared::{Shared, Update};
 
-/// A subscription: made by [`Swim::events`](crate::Swim::events).
+/// A subscription to membership events. Created by [`Swim::events`](crate::Swim::events).
 ///
-/// A slow subscriber does not delay others. It misses events if more than
-/// [`Options::updates_max`](crate::Options::updates_max) wait.
+/// A slow subscriber does not delay other subscribers. It misses the oldest events if more than
+/// [`Options::subscriber_capacity`](crate::Options::subscriber_capacity) events are queued.
 #[derive(Debug)]
 pub struct Events {
     pub(crate) updates: broadcast::Receiver<Update>,
@@ -20,7 +20,8 @@ pub struct Events {
 }
 
 impl Events {
-    /// The next event. `None` when the member has ended and all events were read. Cancel safe.
+    /// Waits for the next event. Returns `None` once the member has stopped and all events have
+    /// been read. Cancel safe.
     pub async fn next(&mut self) -> Option<Update> {
         match self.updates.recv().await {
             Ok(update) => Some(update),
@@ -32,14 +33,15 @@ impl Events {
     }
 }
 
-/// Decisions of this member with their reasons: made by
+/// A subscription to this member's decisions and their reasons. Created by
 /// [`Diagnostics::decisions`](crate::Diagnostics::decisions).
 #[derive(Debug)]
 pub struct Decisions(pub(crate) broadcast::Receiver<Decision<SocketAddr>>);
 
 impl Decisions {
-    /// The next decision. `None` when the member has ended and all were read. A slow subscriber
-    /// misses some, and gets their number. Cancel safe.
+    /// Waits for the next decision. Returns `None` once the member has stopped and all decisions
+    /// have been read. A subscriber that falls behind receives [`Decision::Dropped`] with the
+    /// number of decisions it missed. Cancel safe.
     pub async fn next(&mut self) -> Option<Decision<SocketAddr>> {
         match self.0.recv().await {
             Ok(decision) => Some(decision),

@@ -1,4 +1,4 @@
-//! The list of members that pass a filter, and the owners of keys.
+//! Watches over filtered member lists, and key ownership by rendezvous hashing.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -9,24 +9,28 @@ use swim_protocol::{MemberHealth, NodeId};
 use tokio::sync::broadcast::Receiver;
 use tokio::sync::watch;
 
-use super::changes::{Changes, Follow, Tracked};
-use super::list_health::ListHealth;
-use super::watch::{Scope, SharedList, Source, Tracker, Watch};
-use crate::shared::{Clock, MemberInfo, View};
+use super::change_tracking::{ChangeSubscriber, ChangeTrackingMap, Changes};
+use super::member_health_filter::WatchHealthTracker;
+use super::watch::{ChangeTracker, MemberHealthScope, SharedListCache, Watch, WatchSource};
+use crate::shared::{Clock, MemberInfo, MemberTableView};
 
-/// A new member learns of many others at once.
+/// How long to wait for further changes before reporting one, because a joining node learns about
+/// many members at once.
 const SETTLE_TIME: Duration = Duration::from_millis(5);
 
-/// The members that work and pass a filter: made by [`Swim::watch`](crate::Swim::watch).
+/// A watch over the healthy members that pass a filter. Created by
+/// [`Swim::watch`](crate::Swim::watch).
 ///
-/// A member has changed if it has restarted, or has another status, address or metadata. Its round
-/// trip and incarnation are those of its last change. Changes within 5 ms are reported together.
+/// A member is reported as changed when it restarts, or when its status, address or metadata
+/// changes. The RTT and incarnation in the list are only refreshed with such a change. Changes that
+/// occur within 5 ms are reported together.
 pub type MemberWatch = Watch<MemberInfo>;
 
-pub(crate) type Filter = Arc<dyn Fn(&MemberInfo) -> bool + Send + Sync>;
+pub(crate) type MemberFilter = Arc<dyn Fn(&MemberInfo) -> bool + Send + Sync>;
 
 impl MemberWatch {
-    /// The member that owns a key. `None` if the list is empty.
+    /// Returns the member that owns `key`, or `None` if the list is empty. Compare the owner's ID
+    /// with [`Swim::id`](crate::Swim::id) to check whether the local member owns the key.
     ///
     /// ```no_run
     /// # fn route(swim: swim_tokio::Swim) {
@@ -37,33 +41,37 @@ impl MemberWatch {
     /// # }
     /// ```
     ///
-    /// This is rendezvous hashing: all members with the same list get the same owner, and if a
-    /// member comes or goes, only its own keys move. Lists differ for a moment after each change,
-    /// and for as long as the network is cut: an owner holds no lock. So mark a request that you
-    /// pass on, and do not pass it on again. An owner that returns has missed what was written
-    /// meanwhile. This member is the owner if the id is [`Swim::id`](crate::Swim::id).
+    /// Owners are chosen by rendezvous hashing: all members with the same list choose the same
+    /// owner, and when a member is added or removed, only that member's keys move.
     ///
-    /// The result is the same on all machines and in all releases. The owner has the greatest
-    /// `mix(fnv(key) ^ mix(id))`, where `fnv` is FNV-1a with 64 bits, `id` is [`NodeId::number`],
-    /// and `mix` is the finalizer of SplitMix64. A call takes some nanoseconds for each member.
+    /// **Ownership is not a lock.** Lists differ briefly after every change, and for the whole
+    /// duration of a partition. To avoid loops, mark any request that you forward and do not
+    /// forward it a second time. An owner that returns after an outage has missed the writes made
+    /// in the meantime.
+    ///
+    /// The result is the same on every platform and in every release. The owner is the member with
+    /// the highest `mix(fnv(key) ^ mix(id))`, where `fnv` is 64-bit FNV-1a, `id` is
+    /// [`NodeId::number`], and `mix` is the SplitMix64 finalizer. A call takes a few nanoseconds
+    /// per member.
     pub fn owner(&self, key: impl AsRef<[u8]>) -> Option<MemberInfo> {
         let hash = fnv1a(key.as_ref());
-        self.list().iter().max_by_key(|member| score(hash, member.id)).cloned()
+        self.list().iter().max_by_key(|member| rendezvous_score(hash, member.id)).cloned()
     }
 
-    /// Up to `count` members for a key: its [owner](Self::owner), then the member that would own it
-    /// without that one, and so on. Use them for replicas, or to ask the next one. If one does not
-    /// answer, call [`Swim::check`](crate::Swim::check): it then leaves the lists sooner.
+    /// Returns up to `count` members for `key` in rendezvous order: first its [owner](Self::owner),
+    /// then the member that would own the key if the owner were removed, and so on. Use the list to
+    /// choose replicas or fallbacks. If a member does not respond, call
+    /// [`Swim::probe_now`](crate::Swim::probe_now) so that it is removed from watches sooner.
     pub fn owners(&self, key: impl AsRef<[u8]>, count: usize) -> Vec<MemberInfo> {
         let hash = fnv1a(key.as_ref());
         let list = self.list();
         let mut members: Vec<_> = list.iter().collect();
-        members.sort_unstable_by_key(|member| Reverse(score(hash, member.id)));
+        members.sort_unstable_by_key(|member| Reverse(rendezvous_score(hash, member.id)));
         members.into_iter().take(count).cloned().collect()
     }
 
-    /// A watch of these members, which never changes: the second call of `changed` returns an
-    /// error. Tests need no socket and no runtime for it:
+    /// Creates a watch over a fixed list of members, for tests. The watch needs no socket or
+    /// runtime. Because the list never changes, the second call to `changed` returns an error.
     ///
     /// ```
     /// use swim_tokio::{MemberInfo, MemberWatch};
@@ -76,25 +84,27 @@ impl MemberWatch {
     /// # Ok::<(), swim_tokio::TagsError>(())
     /// ```
     pub fn fixed(members: impl IntoIterator<Item = MemberInfo>) -> Self {
-        let view = View::new(Clock::start(None));
+        let view = MemberTableView::new(Clock::start(None));
         for member in members {
-            view.set(member.id, Some(member));
+            view.set_member(member.id, Some(member));
         }
         view.close();
-        Self::of(Arc::new(view), Arc::new(|_| true))
+        Self::with_filter(Arc::new(view), Arc::new(|_| true))
     }
 
-    pub(crate) fn of(view: Arc<View>, filter: Filter) -> Self {
-        let selection = Selection { view, filter, scope: Scope::Working };
-        Self::new(Members { selection, list: SharedList::new() })
+    pub(crate) fn with_filter(view: Arc<MemberTableView>, filter: MemberFilter) -> Self {
+        let selection = MemberWatchFilter { view, filter, scope: MemberHealthScope::Healthy };
+        Self::new(MemberWatchSource { selection, list: SharedListCache::new() })
     }
 }
 
-fn score(hash: u64, member: NodeId) -> u64 {
-    mix(hash ^ mix(member.number()))
+fn rendezvous_score(hash: u64, member: NodeId) -> u64 {
+    splitmix64_finalize(hash ^ splitmix64_finalize(member.number()))
 }
 
-/// The protocol has the same two functions. These stay as they are if it changes.
+/// Computes the 64-bit FNV-1a hash. This function and `splitmix64_finalize` deliberately duplicate
+/// those in the protocol crate, so that key ownership stays the same if the protocol's hashes
+/// change.
 fn fnv1a(bytes: &[u8]) -> u64 {
     let mut hash: u64 = 0xcbf2_9ce4_8422_2325;
     for byte in bytes {
@@ -103,117 +113,120 @@ fn fnv1a(bytes: &[u8]) -> u64 {
     hash
 }
 
-fn mix(mut value: u64) -> u64 {
+fn splitmix64_finalize(mut value: u64) -> u64 {
     value = (value ^ (value >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
     value = (value ^ (value >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
     value ^ (value >> 31)
 }
 
-/// Which members are listed.
+/// The criteria that select the members of a watch.
 #[derive(Clone)]
-struct Selection {
-    view: Arc<View>,
-    filter: Filter,
-    scope: Scope,
+struct MemberWatchFilter {
+    view: Arc<MemberTableView>,
+    filter: MemberFilter,
+    scope: MemberHealthScope,
 }
 
-struct Members {
-    selection: Selection,
-    list: SharedList<MemberInfo, MemberTracker>,
+struct MemberWatchSource {
+    selection: MemberWatchFilter,
+    list: SharedListCache<MemberInfo, MemberChangeTracker>,
 }
 
-struct MemberTracker {
-    selection: Selection,
-    members: Tracked<NodeId, MemberInfo>,
-    health: ListHealth,
+struct MemberChangeTracker {
+    selection: MemberWatchFilter,
+    members: ChangeTrackingMap<NodeId, MemberInfo>,
+    health: WatchHealthTracker,
     changes: Receiver<NodeId>,
 }
 
-impl Selection {
-    /// A member that does not pass the filter counts as unavailable.
+impl MemberWatchFilter {
+    /// Returns a member's health for this watch. A member that does not pass the filter counts as
+    /// unavailable.
     fn health(&self, member: &MemberInfo) -> MemberHealth {
         let health = match self.scope {
-            Scope::Working => self.view.health(member),
-            Scope::Living if member.status.is_live() => MemberHealth::Healthy,
-            Scope::Living => MemberHealth::Unavailable,
+            MemberHealthScope::Healthy => self.view.health(member),
+            MemberHealthScope::Live if member.status.is_live() => MemberHealth::Healthy,
+            MemberHealthScope::Live => MemberHealth::Unavailable,
         };
         let is_selected = health != MemberHealth::Unavailable && (self.filter)(member);
         if is_selected { health } else { MemberHealth::Unavailable }
     }
 }
 
-impl Source<MemberInfo> for Members {
+impl WatchSource<MemberInfo> for MemberWatchSource {
     fn list(&self) -> Arc<[MemberInfo]> {
-        self.list.get(|| MemberTracker::new(self.selection.clone()), MemberTracker::items)
+        self.list
+            .get(|| MemberChangeTracker::new(self.selection.clone()), MemberChangeTracker::items)
     }
 
-    fn tracker(&self) -> Box<dyn Tracker<MemberInfo>> {
-        Box::new(MemberTracker::new(self.selection.clone()))
+    fn new_tracker(&self) -> Box<dyn ChangeTracker<MemberInfo>> {
+        Box::new(MemberChangeTracker::new(self.selection.clone()))
     }
 
-    fn notices(&self) -> watch::Receiver<()> {
-        self.selection.view.notices.subscribe()
+    fn change_notifications(&self) -> watch::Receiver<()> {
+        self.selection.view.notifier.subscribe()
     }
 
-    fn with_scope(&self, scope: Scope) -> Arc<dyn Source<MemberInfo>> {
+    fn with_scope(&self, scope: MemberHealthScope) -> Arc<dyn WatchSource<MemberInfo>> {
         let selection =
-            Selection { scope: scope.max(self.selection.scope), ..self.selection.clone() };
-        Arc::new(Self { selection, list: SharedList::new() })
+            MemberWatchFilter { scope: scope.max(self.selection.scope), ..self.selection.clone() };
+        Arc::new(Self { selection, list: SharedListCache::new() })
     }
 }
 
-impl MemberTracker {
-    fn new(selection: Selection) -> Self {
+impl MemberChangeTracker {
+    fn new(selection: MemberWatchFilter) -> Self {
         let changes = selection.view.changes.subscribe();
-        let members = Tracked::new(MemberInfo::is_same);
-        let mut tracker = Self { selection, members, health: ListHealth::default(), changes };
-        tracker.update(None);
+        let members = ChangeTrackingMap::new(MemberInfo::is_same);
+        let mut tracker =
+            Self { selection, members, health: WatchHealthTracker::default(), changes };
+        tracker.apply_change(None);
         tracker
     }
 
     fn items(&self) -> Arc<[MemberInfo]> {
-        self.members.present.values().cloned().collect()
+        self.members.current.values().cloned().collect()
     }
 }
 
-impl Tracker<MemberInfo> for MemberTracker {
+impl ChangeTracker<MemberInfo> for MemberChangeTracker {
     fn catch_up(&mut self) {
-        self.follow();
-        for id in self.health.refresh() {
-            self.update(Some(id));
+        self.apply_pending_changes();
+        for id in self.health.recompute_exclusions() {
+            self.apply_change(Some(id));
         }
     }
 
-    fn report(&mut self) -> Changes<MemberInfo> {
-        self.members.report(|_, member| member)
+    fn take_changes(&mut self) -> Changes<MemberInfo> {
+        self.members.take_changes(|_, member| member)
     }
 
     fn change_count(&self) -> u64 {
         self.members.change_count()
     }
 
-    fn settle_time(&self) -> Duration {
+    fn debounce_delay(&self) -> Duration {
         SETTLE_TIME
     }
 }
 
-impl Follow for MemberTracker {
+impl ChangeSubscriber for MemberChangeTracker {
     type Change = NodeId;
 
-    fn changes(&mut self) -> &mut Receiver<NodeId> {
+    fn receiver(&mut self) -> &mut Receiver<NodeId> {
         &mut self.changes
     }
 
-    fn update(&mut self, changed: Option<NodeId>) {
+    fn apply_change(&mut self, changed: Option<NodeId>) {
         let Some(id) = changed else {
             let mut ids: BTreeSet<_> = self.health.members().collect();
             ids.extend(self.selection.view.members().iter().map(|member| member.id));
-            return ids.into_iter().for_each(|id| self.update(Some(id)));
+            return ids.into_iter().for_each(|id| self.apply_change(Some(id)));
         };
         let member = self.selection.view.member(id);
         let health =
             member.as_ref().map_or(MemberHealth::Unavailable, |it| self.selection.health(it));
-        let is_listed = self.health.set(id, health);
+        let is_listed = self.health.set_health(id, health);
         self.members.set(id, member.filter(|_| is_listed));
     }
 }
@@ -234,10 +247,14 @@ mod tests {
         MemberWatch::fixed(names.map(|name| MemberInfo::named(&name, &[]).unwrap()))
     }
 
-    /// Computed in Python from the description at `owner`.
+    /// The expected values were computed in Python from the formula in the documentation of
+    /// `owner`.
     #[test]
     fn the_owners_of_a_key_never_change() {
-        assert_eq!(score(fnv1a(b"user/4711"), NodeId::new(1)), 2_036_919_072_320_813_946);
+        assert_eq!(
+            rendezvous_score(fnv1a(b"user/4711"), NodeId::new(1)),
+            2_036_919_072_320_813_946
+        );
         let owners = caches(1..=5).owners("user/4711", 3);
         assert_eq!(
             owners.iter().map(|it| it.name().unwrap()).collect::<Vec<_>>(),
@@ -246,7 +263,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_spread_evenly_and_only_those_of_a_member_that_goes_move() {
+    fn keys_spread_evenly_and_only_those_of_a_removed_member_move() {
         let all = caches(1..=5);
         let rest = caches(2..=5);
         let mut counts = BTreeMap::new();
@@ -262,10 +279,10 @@ mod tests {
     }
 
     #[test]
-    fn suspected_and_sleeping_members_are_listed_on_request_and_in_an_isolation() {
-        let view = Arc::new(View::new(Clock::start(None)));
-        let mut working = MemberWatch::of(Arc::clone(&view), Arc::new(|_| true));
-        let living = working.clone().with_suspected();
+    fn suspected_and_sleeping_members_are_listed_on_request_and_while_isolated() {
+        let view = Arc::new(MemberTableView::new(Clock::start(None)));
+        let mut healthy = MemberWatch::with_filter(Arc::clone(&view), Arc::new(|_| true));
+        let live = healthy.clone().with_suspected();
         let member = MemberInfo::named("cache", &[]).unwrap();
         for (status, asleep, is_isolated, expected) in [
             (Status::Alive, false, false, (1, 1)),
@@ -277,17 +294,17 @@ mod tests {
             (Status::Dead, false, false, (0, 0)),
         ] {
             if view.member(member.id).is_none_or(|it| it.status != status) || asleep {
-                view.set(member.id, Some(MemberInfo { status, asleep, ..member.clone() }));
+                view.set_member(member.id, Some(MemberInfo { status, asleep, ..member.clone() }));
             }
-            view.keep_suspects(is_isolated);
-            assert_eq!((working.len(), living.len()), expected, "{status} {asleep} {is_isolated}");
-            assert_eq!(working.take_changes().added.len(), expected.0);
+            view.set_keep_suspects(is_isolated);
+            assert_eq!((healthy.len(), live.len()), expected, "{status} {asleep} {is_isolated}");
+            assert_eq!(healthy.take_changes().added.len(), expected.0);
         }
     }
 
-    fn set(view: &View, number: u64, status: Status, unstable: bool) {
+    fn set(view: &MemberTableView, number: u64, status: Status, unstable: bool) {
         let id = NodeId::new(number);
-        view.set(id, Some(MemberInfo { status, unstable, ..MemberInfo::unknown(id) }));
+        view.set_member(id, Some(MemberInfo { status, unstable, ..MemberInfo::placeholder(id) }));
     }
 
     fn numbers(members: &[MemberInfo]) -> Vec<u64> {
@@ -296,13 +313,13 @@ mod tests {
 
     #[test]
     fn each_watch_caps_the_unstable_members_that_it_excludes() {
-        let view = Arc::new(View::new(Clock::start(None)));
+        let view = Arc::new(MemberTableView::new(Clock::start(None)));
         let is_selected = |member: &MemberInfo| !member.id.number().is_multiple_of(3);
-        let watch = MemberWatch::of(Arc::clone(&view), Arc::new(is_selected));
+        let watch = MemberWatch::with_filter(Arc::clone(&view), Arc::new(is_selected));
         let mut rng = fastrand::Rng::with_seed(1);
         let mut exclusions = 0;
         for round in 0..500 {
-            // Some rounds have more changes than a reader can follow one by one.
+            // Some rounds have more changes than a watch can apply incrementally.
             for _ in 0..if round % 100 == 99 { 2_000 } else { rng.usize(1..4) } {
                 let status = [Status::Alive, Status::Alive, Status::Suspect, Status::Dead];
                 set(&view, rng.u64(0..20), status[rng.usize(0..4)], rng.bool());
@@ -317,19 +334,19 @@ mod tests {
         assert!(exclusions > 100, "{exclusions}");
     }
 
-    /// A batching watch of ten healthy members, after its first report.
-    fn batching() -> (Arc<View>, MemberWatch) {
-        let view = Arc::new(View::new(Clock::start(None)));
+    /// Returns a batching watch over ten healthy members, whose first report has been consumed.
+    fn batching() -> (Arc<MemberTableView>, MemberWatch) {
+        let view = Arc::new(MemberTableView::new(Clock::start(None)));
         (0..10).for_each(|number| set(&view, number, Status::Alive, false));
-        let watch = MemberWatch::of(Arc::clone(&view), Arc::new(|it| it.id.number() < 10));
+        let watch = MemberWatch::with_filter(Arc::clone(&view), Arc::new(|it| it.id.number() < 10));
         let mut watch = watch.batched(2 * SECOND, 5 * SECOND).with_suspected().clone();
         assert_eq!(watch.take_changes().added.len(), 10);
         (view, watch)
     }
 
-    /// Declares these members dead, one each second.
+    /// Declares these members dead, one per second.
     fn fail_in_turn(
-        view: Arc<View>,
+        view: Arc<MemberTableView>,
         numbers: impl IntoIterator<Item = u64, IntoIter: Send + 'static>,
     ) {
         let numbers = numbers.into_iter();
@@ -346,7 +363,7 @@ mod tests {
         let (view, mut watch) = batching();
         let start = Instant::now();
         fail_in_turn(view, [0, 1].into_iter().chain(10..20));
-        // A cancelled wait loses neither changes nor their times.
+        // A canceled wait loses neither the changes nor their timing.
         assert!(tokio::time::timeout(2 * SECOND, watch.changed()).await.is_err());
         assert_eq!(watch.len(), 8, "the list itself is not delayed");
         assert_eq!(numbers(&watch.changed().await.unwrap().removed), [0, 1]);

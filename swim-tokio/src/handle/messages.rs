@@ -1,23 +1,27 @@
-//! Messages to other members.
+//! Messaging between members: broadcasts, direct messages, requests and queries.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use swim_messages::{Answer, Filter, Kind, NamedEvent};
+use swim_messages::{Filter, Kind, NamedEvent, QueryResponse};
 use swim_protocol::NodeId;
 use tokio::sync::mpsc;
 
-use crate::shared::{Command, Message, Query, Question, SendError, call, mailbox::Receiver};
+use crate::shared::{
+    Command, IncomingQuery, Message, Query, SendError, call_runner, mailbox::Receiver,
+};
 
 use super::Swim;
 
-/// Bytes of the contents of [`swim_messages`] besides name, payload and filter.
-const CONTENT_OVERHEAD: usize = 40;
+/// The maximum number of bytes that the [`swim_messages`] encoding adds to the name, payload and
+/// filter.
+const ENCODING_OVERHEAD: usize = 40;
 
 /// # Messages
 impl Swim {
-    /// Sends bytes to all other members. Each one that stays alive gets them once, and all messages
-    /// of this member in their order. This returns before they have arrived.
+    /// Sends bytes to all other members. Every member that stays alive receives the message exactly
+    /// once, and receives this member's broadcasts in the order they were sent. This method returns
+    /// without waiting for delivery.
     ///
     /// ```no_run
     /// # async fn invalidate(swim: swim_tokio::Swim) -> Result<(), swim_tokio::SendError> {
@@ -26,20 +30,22 @@ impl Swim {
     /// # }
     /// ```
     ///
-    /// Members that join later do not get the message. A member that was cut off for less than two
-    /// minutes gets it later. After a longer time it gets
-    /// [`Message::Missed`](crate::Message::Missed) instead.
+    /// Members that join later do not receive the message. A member that is partitioned for less
+    /// than two minutes receives the message when the partition heals. After a longer partition, it
+    /// receives [`Message::Missed`](crate::Message::Missed) instead.
     ///
     /// # Errors
     ///
-    /// The message is longer than 4 MiB, or too many were sent in the last 5 s:
-    /// [`MessageOptions`](crate::MessageOptions) changes both.
+    /// Returns [`SendError::TooLong`] if the message is longer than 4 MiB, or [`SendError::Full`]
+    /// if too much was broadcast in the last 5 s. Both limits are set in
+    /// [`MessageOptions`](crate::MessageOptions).
     pub async fn broadcast(&self, message: impl Into<Vec<u8>>) -> Result<(), SendError> {
-        self.call(|reply| Command::Broadcast(Kind::Message, message.into(), reply)).await?
+        self.call_runner(|reply| Command::Broadcast(Kind::Message, message.into(), reply)).await?
     }
 
-    /// Sends a named event to all other members: as [`broadcast`](Self::broadcast), in the same
-    /// order. They get it from [`messages`](Self::messages), as [`Message::Event`].
+    /// Sends a named event to all other members, which receive it from [`messages`](Self::messages)
+    /// as a [`Message::Event`]. Events have the same delivery guarantees as
+    /// [`broadcast`](Self::broadcast), and are ordered with respect to broadcasts.
     ///
     /// ```no_run
     /// # async fn deploy(swim: swim_tokio::Swim) -> Result<(), swim_tokio::SendError> {
@@ -50,52 +56,55 @@ impl Swim {
     ///
     /// # Errors
     ///
-    /// As [`broadcast`](Self::broadcast).
+    /// Returns the same errors as [`broadcast`](Self::broadcast).
     pub async fn broadcast_event(
         &self,
         name: &str,
         payload: impl AsRef<[u8]>,
     ) -> Result<(), SendError> {
-        let event = named(name, payload.as_ref());
-        self.call(|reply| Command::Broadcast(Kind::Event, event, reply)).await?
+        let event = encode_named_event(name, payload.as_ref());
+        self.call_runner(|reply| Command::Broadcast(Kind::Event, event, reply)).await?
     }
 
-    /// Sends a named message to one other member, and returns when it has arrived. Messages to one
-    /// member arrive in their order, as [`Message::Direct`](crate::Message::Direct).
+    /// Sends a named message to one other member, and waits until it has been delivered. The
+    /// recipient receives it as a [`Message::Direct`](crate::Message::Direct). Messages to the same
+    /// member arrive in the order they were sent.
     ///
     /// ```no_run
     /// # use swim_tokio::{NodeId, SendError};
     /// # async fn assign(swim: swim_tokio::Swim) -> Result<(), SendError> {
     /// let cache = NodeId::from_name("cache-1");
     /// match swim.send(cache, "forget", "user/4711").await {
-    ///     Err(SendError::Late) => println!("{cache} may have it"),
+    ///     Err(SendError::TimedOut) => println!("{cache} may not have received the message"),
     ///     sent => sent?,
     /// }
     /// # Ok(())
     /// # }
     /// ```
     ///
-    /// The member has the message then, whether its application reads [messages](Self::messages) or
-    /// not: [`request`](Self::request) waits for the application. If the future is dropped, the
-    /// message is taken back, unless a part of it has left.
+    /// Delivery means that the recipient's node has the message, even if its application never
+    /// reads [messages](Self::messages). Use [`request`](Self::request) to wait for the
+    /// application. Dropping the future cancels the message, unless part of it has already been
+    /// sent.
     ///
     /// # Errors
     ///
-    /// [`SendError::Late`]: the member has died, or has not confirmed it within
-    /// [`MessageOptions::timeout`](crate::MessageOptions::timeout). It may have it, unless the
-    /// message is too long for its memory. All other errors but [`SendError::Closed`] say why
-    /// nothing was sent.
+    /// Returns [`SendError::TimedOut`] if the recipient has died or has not acknowledged the
+    /// message within [`MessageOptions::timeout`](crate::MessageOptions::timeout). The message may
+    /// still have been delivered, unless it exceeds the recipient's memory limit. Any other error
+    /// except [`SendError::Closed`] means that nothing was sent.
     pub async fn send(
         &self,
         to: NodeId,
         name: &str,
         payload: impl AsRef<[u8]>,
     ) -> Result<(), SendError> {
-        send(&self.commands, to, Kind::Event, named(name, payload.as_ref()), None).await
+        send(&self.commands, to, Kind::Event, encode_named_event(name, payload.as_ref()), None)
+            .await
     }
 
-    /// Sends a question to one other member, and returns its answer. The member gets a
-    /// [`Question`](crate::Question). To wait longer than for other messages, use
+    /// Sends a request to one other member and returns its response. The recipient receives an
+    /// [`IncomingQuery`](crate::IncomingQuery). To use a timeout other than the default, call
     /// [`request_within`](Self::request_within).
     ///
     /// ```no_run
@@ -107,13 +116,13 @@ impl Swim {
     /// # }
     /// ```
     ///
-    /// If the future is dropped, the question is taken back, unless a part of it has left.
+    /// Dropping the future cancels the request, unless part of it has already been sent.
     ///
     /// # Errors
     ///
-    /// [`SendError::Late`]: the member has died, or has not answered within
-    /// [`MessageOptions::timeout`](crate::MessageOptions::timeout). It may have got the question.
-    /// All other errors but [`SendError::Closed`] say why nothing was sent.
+    /// Returns [`SendError::TimedOut`] if the recipient has died or has not responded within
+    /// [`MessageOptions::timeout`](crate::MessageOptions::timeout). The request may still have been
+    /// delivered. Any other error except [`SendError::Closed`] means that nothing was sent.
     pub async fn request(
         &self,
         to: NodeId,
@@ -123,9 +132,9 @@ impl Swim {
         self.request_within(to, name, payload, self.shared.message_timeout).await
     }
 
-    /// As [`request`](Self::request), with its own time limit instead of
-    /// [`MessageOptions::timeout`](crate::MessageOptions::timeout). Use a short limit to ask
-    /// another member soon, and a long one for long work.
+    /// Like [`request`](Self::request), but uses `timeout` instead of
+    /// [`MessageOptions::timeout`](crate::MessageOptions::timeout). Use a short timeout to fail
+    /// over to another member quickly, or a long one for long-running work.
     ///
     /// ```no_run
     /// # use std::time::Duration;
@@ -139,7 +148,7 @@ impl Swim {
     ///
     /// # Errors
     ///
-    /// As [`request`](Self::request).
+    /// Returns the same errors as [`request`](Self::request).
     pub async fn request_within(
         &self,
         to: NodeId,
@@ -147,55 +156,60 @@ impl Swim {
         payload: impl AsRef<[u8]>,
         timeout: Duration,
     ) -> Result<Arc<[u8]>, SendError> {
-        let (number, question) = self.question("", name, payload.as_ref());
-        let mut query = Query::open(number, vec![to], Vec::new(), timeout, &self.shared)?;
+        let (seq, request) = self.encode_query("", name, payload.as_ref());
+        let mut query = Query::open(seq, vec![to], Vec::new(), timeout, &self.shared)?;
         tokio::select! {
             biased;
-            answer = query.next() => answer.map(|it| it.payload).ok_or(SendError::Late),
-            Err(error) = send(&self.commands, to, Kind::Query, question, Some(timeout)) => {
+            response = query.next() => response.map(|it| it.payload).ok_or(SendError::TimedOut),
+            Err(error) = send(&self.commands, to, Kind::Query, request, Some(timeout)) => {
                 Err(error)
             }
         }
     }
 
-    /// Sends a question to all other members that have these tags, such as
-    /// `"role=cache,zone=eu"`; `""` selects all, `"name=cache-1"` one. They get a
-    /// [`Question`](crate::Question).
+    /// Sends a query to all other members whose tags match `filter`, and returns a stream of their
+    /// responses. Each recipient receives an [`IncomingQuery`](crate::IncomingQuery).
+    ///
+    /// The filter is a list of tags, such as `"role=cache,zone=eu"`. An empty filter selects all
+    /// members, and `"name=cache-1"` selects a single member by name.
     ///
     /// ```no_run
     /// # async fn versions(swim: swim_tokio::Swim) -> Result<(), swim_tokio::SendError> {
-    /// let mut answers = swim.query("role=cache", "version", "").await?;
-    /// while let Some(answer) = answers.next().await {
-    ///     println!("{}: {}", answer.from, String::from_utf8_lossy(&answer.payload));
+    /// let mut responses = swim.query("role=cache", "version", "").await?;
+    /// while let Some(response) = responses.next().await {
+    ///     println!("{}: {}", response.from, String::from_utf8_lossy(&response.payload));
     /// }
-    /// for member in answers.missing() {
-    ///     println!("{member} has not answered");
+    /// for member in responses.missing() {
+    ///     println!("{member} did not respond");
     /// }
-    /// for member in answers.gone() {
+    /// for member in responses.departed_members() {
     ///     println!("{member} has died or left");
     /// }
     /// # Ok(())
     /// # }
     /// ```
     ///
-    /// A member whose application reads no [messages](Self::messages) does not answer. The query
-    /// waits for it until [`MessageOptions::timeout`](crate::MessageOptions::timeout).
+    /// A member only responds if its application reads [messages](Self::messages). Otherwise, the
+    /// query waits for that member until
+    /// [`MessageOptions::timeout`](crate::MessageOptions::timeout) expires.
     ///
     /// # Errors
     ///
-    /// As [`broadcast`](Self::broadcast), or 1 024 queries of this member are open.
+    /// Returns the same errors as [`broadcast`](Self::broadcast), or [`SendError::TooManyOpen`] if
+    /// this member already has 1,024 open queries.
     pub async fn query(
         &self,
         filter: &str,
         name: &str,
         payload: impl AsRef<[u8]>,
     ) -> Result<Query, SendError> {
-        let (number, question) = self.question(filter, name, payload.as_ref());
+        let (seq, request) = self.encode_query(filter, name, payload.as_ref());
         let filter = filter.to_owned();
-        self.call(|reply| Command::Query { number, filter, question, reply }).await?
+        self.call_runner(|reply| Command::Query { seq, filter, request, reply }).await?
     }
 
-    /// All messages of other members from now on, one `Messages` for each subscriber.
+    /// Subscribes to future messages from other members. Each subscriber gets its own copy of the
+    /// messages, and receives [`Message::Lagged`](crate::Message::Lagged) if it falls behind.
     ///
     /// ```no_run
     /// use swim_tokio::Message;
@@ -205,9 +219,9 @@ impl Swim {
     /// while let Some(message) = messages.next().await {
     ///     match message {
     ///         Message::Bytes { from, bytes } => println!("{from}: {} bytes", bytes.len()),
-    ///         Message::Question(question) if &*question.name == "version" => {
-    ///             // An error if the member has died: others still send questions.
-    ///             let _ = question.reply("v2").await;
+    ///         Message::Query(query) if &*query.name == "version" => {
+    ///             // Ignore the error if the sender has died, and keep serving other members.
+    ///             let _ = query.reply("v2").await;
     ///         }
     ///         other => println!("{other:?}"),
     ///     }
@@ -219,64 +233,69 @@ impl Swim {
         Messages(self.shared.subscribers.subscribe())
     }
 
-    /// A question with a new number. Answers to a former run of this member do not match.
-    fn question(&self, filter: &str, name: &str, payload: &[u8]) -> (u32, Vec<u8>) {
-        let number = self.shared.random.u64() as u32;
-        let question = swim_messages::Question { number, filter: Filter(filter), name, payload };
+    /// Encodes a query and returns it with its sequence number. The number is random, so that
+    /// responses meant for a previous run of this member do not match.
+    fn encode_query(&self, filter: &str, name: &str, payload: &[u8]) -> (u32, Vec<u8>) {
+        let seq = self.shared.random.next_u64() as u32;
+        let request = swim_messages::QueryRequest { seq, filter: Filter(filter), name, payload };
         let len = filter.len().saturating_add(name.len()).saturating_add(payload.len());
-        (number, encode(len, |buffer| question.write(buffer)))
+        (seq, encode_message_body(len, |buffer| request.write(buffer)))
     }
 }
 
-impl Question {
-    /// Answers, and returns when the answer has arrived. Only the first answer of a member counts.
-    /// The sender of the question waits for all members that its filter matches. So answer at once,
-    /// with an empty answer if there is nothing to report.
+impl IncomingQuery {
+    /// Sends a response and waits until it has been delivered. Only the first response from each
+    /// member counts.
+    ///
+    /// The sender of a query waits for every member that matches its filter, so respond promptly,
+    /// with an empty payload if there is nothing to report.
     ///
     /// # Errors
     ///
-    /// As [`Swim::send`](crate::Swim::send).
-    pub async fn reply(&self, answer: impl AsRef<[u8]>) -> Result<(), SendError> {
+    /// Returns the same errors as [`Swim::send`](crate::Swim::send).
+    pub async fn reply(&self, response: impl AsRef<[u8]>) -> Result<(), SendError> {
         let commands = self.commands.upgrade().ok_or(SendError::Closed)?;
-        let (to, payload) = (self.from.id, answer.as_ref());
-        let answer = Answer { number: self.number, payload };
-        let message = encode(payload.len(), |buffer| answer.write(buffer));
-        send(&commands, to, Kind::Answer, message, None).await
+        let (to, payload) = (self.from.id, response.as_ref());
+        let response = QueryResponse { seq: self.seq, payload };
+        let message = encode_message_body(payload.len(), |buffer| response.write(buffer));
+        send(&commands, to, Kind::Response, message, None).await
     }
 }
 
-/// A subscription: made by [`Swim::messages`](crate::Swim::messages).
+/// A subscription to messages from other members. Created by
+/// [`Swim::messages`](crate::Swim::messages).
 ///
-/// A slow subscriber does not delay others. It misses messages if more than
-/// [`Options::updates_max`](crate::Options::updates_max), or more than 16 MiB, wait.
+/// A slow subscriber does not delay other subscribers. It misses the oldest messages if its queue
+/// exceeds [`Options::subscriber_capacity`](crate::Options::subscriber_capacity) messages or 16
+/// MiB.
 #[derive(Debug)]
 pub struct Messages(Receiver<Message>);
 
 impl Messages {
-    /// The next message. `None` when the member has ended and all messages were read, and for a
-    /// member without [messages](crate::Options::messages). Cancel safe.
+    /// Waits for the next message. Returns `None` once the member has stopped and all messages have
+    /// been read, or if [messaging](crate::Options::messages) is disabled. Cancel safe.
     pub async fn next(&mut self) -> Option<Message> {
         let next = self.0.next().await?;
         Some(next.unwrap_or_else(|missed| Message::Lagged { missed }))
     }
 }
 
-/// The counters of messages: made by
+/// The counters of the messaging layer. Returned by
 /// [`Diagnostics::message_stats`](crate::Diagnostics::message_stats).
 #[derive(Clone, Copy, Debug)]
 pub struct MessageStats(pub(crate) swim_messages::Stats);
 
 impl MessageStats {
-    /// What each counter counts, in the order of [`iter`](Self::iter).
+    /// A description of each counter, in the same order as [`iter`](Self::iter).
     pub const DOCS: &[&str] = &swim_messages::Stats::DOCS;
 
-    /// The name and the value of each counter, such as `bytes_sent`.
+    /// Returns the name and value of each counter, such as `bytes_sent`.
     pub fn iter(&self) -> impl Iterator<Item = (&'static str, u64)> + use<> {
         self.0.into_iter()
     }
 }
 
-/// Sends a message to one member, and waits until it has arrived.
+/// Sends a message to one member, and waits until it has been delivered.
 async fn send(
     commands: &mpsc::Sender<Command>,
     to: NodeId,
@@ -285,22 +304,23 @@ async fn send(
     timeout: Option<Duration>,
 ) -> Result<(), SendError> {
     let send = |reply| Command::Send { to, kind, message, timeout, reply };
-    let delivery = call(commands, send).await??;
+    let delivery = call_runner(commands, send).await??;
     delivery.await.map_err(|_| SendError::Closed)?
 }
 
-fn named(name: &str, payload: &[u8]) -> Vec<u8> {
+fn encode_named_event(name: &str, payload: &[u8]) -> Vec<u8> {
     let len = name.len().saturating_add(payload.len());
-    encode(len, |buffer| NamedEvent { name, payload }.write(buffer))
+    encode_message_body(len, |buffer| NamedEvent { name, payload }.write(buffer))
 }
 
-/// Writes a content of [`swim_messages`] whose texts and payload have `len` bytes.
-fn encode<F>(len: usize, write: F) -> Vec<u8>
+/// Encodes a [`swim_messages`] body into a new buffer. `len` is the combined length of its strings
+/// and payload.
+fn encode_message_body<F>(len: usize, write: F) -> Vec<u8>
 where
     F: for<'b> FnOnce(&'b mut [u8]) -> Option<&'b [u8]>,
 {
-    let mut buffer = vec![0; len.saturating_add(CONTENT_OVERHEAD)];
-    // There is room for everything.
+    let mut buffer = vec![0; len.saturating_add(ENCODING_OVERHEAD)];
+    // Writing cannot fail, because the buffer is large enough.
     let written = write(&mut buffer).map_or(0, <[u8]>::len);
     buffer.truncate(written);
     buffer

@@ -1,4 +1,4 @@
-//! The tags of this member.
+//! Changing the local member's tags and metadata.
 
 use swim_protocol::{MetadataTooLong, TagsError};
 
@@ -10,7 +10,8 @@ use super::Swim;
 
 /// # Tags
 impl Swim {
-    /// Adds a tag to this member, or replaces its value. All members see it within seconds.
+    /// Adds a tag to this member, or replaces the tag's value. All members see the change within
+    /// seconds.
     ///
     /// ```no_run
     /// # async fn drain(swim: swim_tokio::Swim) -> Result<(), Box<dyn std::error::Error>> {
@@ -22,36 +23,38 @@ impl Swim {
     ///
     /// # Errors
     ///
-    /// Key or value break a rule of [`TagsBuf::set`](crate::TagsBuf::set), this member was started
-    /// with metadata of another form, or the runner has ended. Nothing changed.
+    /// Returns an error if [`TagsBuf::set`](crate::TagsBuf::set) rejects the key or value, this
+    /// member's metadata is not in the tag format, or this member has stopped. On error, nothing is
+    /// changed.
     pub async fn set_tag(
         &self,
         key: impl Into<String>,
         value: impl Into<String>,
     ) -> Result<(), CallError<TagsError>> {
         let set = |reply| Command::SetTag { key: key.into(), value: Some(value.into()), reply };
-        self.call(set).await?.map(drop).map_err(Rejected)
+        self.call_runner(set).await?.map(drop).map_err(Rejected)
     }
 
-    /// Removes a tag of this member. Returns whether it was there.
+    /// Removes a tag from this member. Returns `true` if the tag existed.
     ///
     /// # Errors
     ///
-    /// As [`set_tag`](Self::set_tag).
+    /// Returns the same errors as [`set_tag`](Self::set_tag).
     pub async fn remove_tag(&self, key: impl Into<String>) -> Result<bool, CallError<TagsError>> {
         let remove = |reply| Command::SetTag { key: key.into(), value: None, reply };
-        self.call(remove).await?.map_err(Rejected)
+        self.call_runner(remove).await?.map_err(Rejected)
     }
 
-    /// Replaces the metadata of this member, its name and tags included, and announces them.
+    /// Replaces this member's metadata, including its name and tags, and gossips the change.
     ///
-    /// The id stays. So with another name, this member is [shown](crate::DisplayName) as name and
-    /// id.
+    /// The member's ID does not change. If the new metadata contains a different name, the member
+    /// is therefore [displayed](crate::DisplayName) with both its name and its ID.
     ///
     /// # Errors
     ///
-    /// The metadata is too long, or the runner has ended. Nothing changed.
+    /// Returns an error if the metadata is too long, or if this member has stopped. On error,
+    /// nothing is changed.
     pub async fn set_metadata(&self, metadata: Vec<u8>) -> Result<(), CallError<MetadataTooLong>> {
-        self.call(|reply| Command::SetMetadata(metadata, reply)).await?.map_err(Rejected)
+        self.call_runner(|reply| Command::SetMetadata(metadata, reply)).await?.map_err(Rejected)
     }
 }

@@ -1,10 +1,10 @@
-//! The handle for consistent views.
+//! The [`Views`] handle, which gives access to consistent membership views.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use swim_protocol::{Instant, NodeId};
-use swim_views::{Bootstrap, CampaignError, DiskStatus, Restored, Stats, View};
+use swim_views::{Bootstrap, CampaignError, DiskStatus, RestoreOutcome, Stats, View};
 use thiserror::Error;
 use tokio::time;
 
@@ -12,66 +12,69 @@ use super::Swim;
 use super::lease::Candidate;
 use crate::shared::{CallError, Closed, Command, SharedViews};
 
-/// How long a bootstrap waits for peers to respond and for the first save.
+/// How long a bootstrap waits for peers to respond and for the first write to disk.
 const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long a bootstrap waits until its view is on disk.
+/// How long a bootstrap waits for the new view to be saved to disk.
 const SAVE_TIMEOUT: Duration = Duration::from_secs(10);
-/// A voter that has answered none of this many probes counts as unresponsive.
-const MAX_PROBES: u32 = 4;
+/// The number of probes that a voter must miss to count as unresponsive.
+const MAX_VOTER_PROBES: u32 = 4;
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Consistent views and leases: see the [module documentation](crate::views). Cheap to clone.
+/// A handle to consistent views and leases, which is cheap to clone. See the [module
+/// documentation](crate::views).
 #[derive(Clone, Debug)]
 pub struct Views {
     swim: Swim,
     shared: Arc<SharedViews>,
 }
 
-/// Waits for new views: see [`Views::watch`].
+/// A subscription to new views. Created by [`Views::watch`].
 #[derive(Clone, Debug)]
 pub struct ViewWatch {
     shared: Arc<SharedViews>,
-    /// The number of the view that was returned last.
+    /// The number of the most recently returned view.
     seen: Option<u64>,
 }
 
-/// A voter, and whether it responds: see [`Views::probe_voters`].
+/// Whether a voter is responding. Returned by [`Views::probe_voters`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct VoterStatus {
-    /// The voter.
+    /// The voter's ID.
     pub id: NodeId,
-    /// Whether it has confirmed this member's view.
+    /// Whether the voter has confirmed this member's view.
     pub is_responding: bool,
 }
 
-/// The member was started without views.
+/// The error returned when the member was started without enabling views.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[error("views are disabled for this member; enable them with `Builder::views`")]
 pub struct ViewsDisabled;
 
-/// [`Views::bootstrap`] failed.
+/// The error returned by [`Views::bootstrap`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum BootstrapFailure {
-    /// No view was created.
+    /// The bootstrap was rejected, so no view was created.
     #[error(transparent)]
-    Refused(#[from] swim_views::BootstrapError),
-    /// The view was created, but is not on disk yet. The member keeps trying to save it.
+    Rejected(#[from] swim_views::BootstrapError),
+    /// The view was created, but has not been saved to disk yet. The member keeps trying to save
+    /// it.
     #[error("the view was created but could not be saved; check the disk of this member")]
     NotSaved,
-    /// The member has ended.
+    /// This member has stopped.
     #[error(transparent)]
     Closed(#[from] Closed),
 }
 
 /// # Views and leases
 impl Swim {
-    /// The handle for [consistent views and leases](crate::views).
+    /// Returns the handle to [consistent views and leases](crate::views).
     ///
     /// # Errors
     ///
-    /// The member was started without [`Builder::views`](crate::Builder::views).
+    /// Returns [`ViewsDisabled`] if the member was started without
+    /// [`Builder::views`](crate::Builder::views).
     pub fn views(&self) -> Result<Views, ViewsDisabled> {
         let shared = self.shared.views.clone().ok_or(ViewsDisabled)?;
         Ok(Views { swim: self.clone(), shared })
@@ -79,10 +82,10 @@ impl Swim {
 }
 
 impl Views {
-    /// The latest view that this member knows, or `None` before it has found one.
+    /// Returns the latest view known to this member, or `None` if it has no view yet.
     ///
-    /// Use it for routing. It can be outdated, so acting as a leader or an owner needs a
-    /// [`Lease`](super::lease::Lease).
+    /// Use the view for routing only. It can be stale, so a member needs a
+    /// [`Lease`](super::lease::Lease) to act as a leader or an owner.
     pub fn current(&self) -> Option<Arc<View>> {
         self.shared.lock().view.clone()
     }
@@ -92,42 +95,45 @@ impl Views {
         ViewWatch { shared: Arc::clone(&self.shared), seen: None }
     }
 
-    /// Whether a majority of the voters has confirmed this member's view within the last lease
-    /// duration. False in the minority of a partition.
+    /// Returns `true` if a majority of the voters has confirmed this member's view within the last
+    /// lease duration. Returns `false` on the minority side of a partition.
     pub fn has_quorum(&self) -> bool {
-        self.shared.with(|state, now| !state.is_closed && state.layer.has_quorum(now))
+        self.shared.with_state(|state, now| !state.is_closed && state.layer.has_quorum(now))
     }
 
-    /// Makes this member a candidate for a role. The oldest candidate leads, and all candidates
-    /// share the role's keys. This does not wait, and works before there is a view.
+    /// Makes this member a candidate for a role. The oldest candidate becomes the leader, and the
+    /// role's keys are distributed among all candidates. This method does not wait, and can be
+    /// called before the first view exists.
     ///
     /// # Errors
     ///
-    /// The name is invalid, the member has too many candidacies, or it has ended.
+    /// Returns an error if the role name is invalid, or if this member has too many candidacies or
+    /// has stopped.
     pub fn campaign(&self, role: &str) -> Result<Candidate, CallError<CampaignError>> {
-        let candidacy = self.shared.change(|state, now| match state.is_closed {
+        let candidacy = self.shared.modify(|state, now| match state.is_closed {
             true => Err(CallError::Closed),
             false => state.layer.campaign(role, now).map_err(CallError::Rejected),
         })?;
         Ok(Candidate::new(Arc::clone(&self.shared), candidacy))
     }
 
-    /// Creates a view with this member as its only voter, and returns its number once it is on
-    /// disk. All other members then join it.
+    /// Creates a view with this member as its only voter, and returns the view's number once it has
+    /// been saved to disk. All other members then join that view.
     ///
-    /// Call this on the command of an operator, and never automatically at startup: a member that
-    /// starts with an empty disk during a partition would create a second cluster.
+    /// Only call this method at an operator's request. If the application called it automatically
+    /// at startup, a member that starts with an empty disk during a partition would create a second
+    /// cluster.
     ///
     /// # Errors
     ///
-    /// See [`BootstrapFailure`]. If the peers or the disk are not ready, this first retries for
-    /// five seconds.
+    /// Returns a [`BootstrapFailure`] if the view cannot be created or saved. If the peers or the
+    /// disk are not ready, this method retries for five seconds before it fails.
     pub async fn bootstrap(&self, purpose: Bootstrap) -> Result<u64, BootstrapFailure> {
         use swim_views::BootstrapError::{DiskUnavailable, PeersUnknown};
 
         let deadline = time::Instant::now() + BOOTSTRAP_TIMEOUT;
         let number = loop {
-            match self.swim.call(|reply| Command::BootstrapViews(purpose, reply)).await? {
+            match self.swim.call_runner(|reply| Command::BootstrapViews(purpose, reply)).await? {
                 Err(PeersUnknown | DiskUnavailable) if time::Instant::now() < deadline => {
                     time::sleep(RETRY_INTERVAL).await;
                 }
@@ -139,62 +145,65 @@ impl Views {
         Ok(number)
     }
 
-    /// Asks all voters of the current view to confirm it. Returns when all have responded, or after
-    /// one second. The list is empty if there is no view.
+    /// Asks all voters of the current view to confirm it, and returns the status of each voter.
+    /// Returns once all voters have responded, or after one second. The list is empty if there is
+    /// no view.
     pub async fn probe_voters(&self) -> Vec<VoterStatus> {
-        // The layer rounds the time of a request down to milliseconds.
-        let since = self.now().before(Duration::from_millis(1));
+        // Subtract 1 ms, because the views layer rounds request times down to milliseconds.
+        let since = self.now().saturating_sub(Duration::from_millis(1));
         let all_respond = |layer: &swim_views::Views| {
-            voter_status(layer, since).iter().all(|voter| voter.is_responding).then_some(())
+            voter_statuses(layer, since).iter().all(|voter| voter.is_responding).then_some(())
         };
-        for _ in 0..MAX_PROBES {
-            self.shared.change(|state, now| state.layer.probe_voters(now));
+        for _ in 0..MAX_VOTER_PROBES {
+            self.shared.modify(|state, now| state.layer.probe_voters(now));
             let responded = self.shared.wait_for(|state, _| all_respond(&state.layer));
             if time::timeout(RETRY_INTERVAL, responded).await.is_ok() {
                 break;
             }
         }
-        voter_status(&self.shared.lock().layer, since)
+        voter_statuses(&self.shared.lock().layer, since)
     }
 
-    /// Whether this member is one of the voters of its view.
+    /// Returns `true` if this member is a voter in its current view.
     pub fn is_voter(&self) -> bool {
         self.shared.lock().layer.is_voter()
     }
 
-    /// Whether this member can save its votes. It does not vote while it cannot.
+    /// Returns whether this member can save its votes to disk. A member that cannot save its votes
+    /// does not vote.
     pub fn disk_status(&self) -> DiskStatus {
-        self.shared.with(|state, now| state.layer.disk_status(now))
+        self.shared.with_state(|state, now| state.layer.disk_status(now))
     }
 
-    /// Why the last save failed, unless one has succeeded since.
+    /// Returns the error message of the most recent save to disk, if that save failed.
     pub fn disk_error(&self) -> Option<String> {
         self.shared.lock().save_error.clone()
     }
 
-    /// What became of the votes that the previous process had saved.
-    pub fn restored(&self) -> Restored {
+    /// Returns whether the votes saved by the previous run could be restored.
+    pub fn restored(&self) -> RestoreOutcome {
         self.shared.lock().layer.restored()
     }
 
-    /// The counters of the layer.
+    /// Returns the counters of the views layer.
     pub fn stats(&self) -> Stats {
         self.shared.lock().layer.stats()
     }
 
-    /// The time on the clock of [`Lease::expires_at`](super::lease::Lease::expires_at).
+    /// Returns the current time on the clock that
+    /// [`Lease::expires_at`](super::lease::Lease::expires_at) uses.
     pub fn now(&self) -> Instant {
         self.shared.clock.now()
     }
 }
 
 impl ViewWatch {
-    /// Waits for a view that this watch has not returned yet, starting with the current one. A slow
-    /// caller skips views. Cancel safe.
+    /// Waits for a view that this watch has not returned yet, starting with the current view. A
+    /// slow caller skips intermediate views. Cancel safe.
     ///
     /// # Errors
     ///
-    /// The member has ended.
+    /// Returns [`Closed`] if this member has stopped.
     pub async fn changed(&mut self) -> Result<Arc<View>, Closed> {
         let is_new = |view: &Arc<View>| Some(view.number()) != self.seen;
         let view = self.shared.wait_for(|state, _| state.view.clone().filter(is_new)).await?;
@@ -203,7 +212,7 @@ impl ViewWatch {
     }
 }
 
-fn voter_status(layer: &swim_views::Views, since: Instant) -> Vec<VoterStatus> {
+fn voter_statuses(layer: &swim_views::Views, since: Instant) -> Vec<VoterStatus> {
     let voters = layer.view().into_iter().flat_map(View::voters);
     voters
         .map(|id| VoterStatus { id, is_responding: layer.last_grant(id) >= Some(since) })

@@ -1,17 +1,17 @@
-//! ICMP messages about sent datagrams.
+//! Reads the ICMP errors caused by datagrams that this member sent.
 //!
-//! Linux puts them into the error queue of the socket, with the destination of the datagram. Other
-//! systems do not report them for an unconnected socket, or not with the destination; nothing is
-//! read there.
+//! Linux puts ICMP errors into the socket's error queue, together with the destination of the
+//! original datagram. Other systems either do not report them on an unconnected socket or omit the
+//! destination, so this module reads them only on Linux.
 
 use std::net::SocketAddr;
 
-pub(crate) use system::{ARE_READ, INTEREST, enable, next};
 #[cfg(target_os = "linux")]
-pub(super) use system::{Control, address};
+pub(super) use system::{CmsgBuffer, to_socket_addr};
+pub(crate) use system::{INTEREST, IS_SUPPORTED, enable_error_queue, try_recv};
 
-/// The error of a host that no process listens at an address. A firewall can send
-/// the same message. It quotes the beginning of the datagram.
+/// An ICMP "port unreachable" error: the address at which no process is listening, and the quoted
+/// start of the original datagram. A firewall can send the same error.
 pub(crate) type PortUnreachable = (SocketAddr, Vec<u8>);
 
 #[cfg(target_os = "linux")]
@@ -26,49 +26,52 @@ mod system {
         ControlMessageOwned, MsgFlags, SockaddrStorage, recvmsg, setsockopt, sockopt,
     };
     use socket2::Socket;
-    use swim_protocol::{Address, QUOTE_LEN_MAX};
+    use swim_protocol::{Address, MAX_QUOTE_LEN};
     use tokio::io::Interest;
 
     use super::PortUnreachable;
-    use crate::network::normalized;
+    use crate::network::normalize_address;
 
-    /// Whether this system reports ICMP messages.
-    pub(crate) const ARE_READ: bool = true;
-    /// A queue that is not empty is an error to the reactor.
+    /// Whether ICMP errors can be read on this operating system.
+    pub(crate) const IS_SUPPORTED: bool = true;
+    /// The readiness events to wait for. The reactor reports a non-empty error queue as error
+    /// readiness.
     pub(crate) const INTEREST: Interest = Interest::READABLE.add(Interest::ERROR);
 
-    /// RFC 792 and RFC 4443, section 3.1.
+    /// ICMP types and codes from RFC 792 and RFC 4443, section 3.1.
     const DESTINATION_UNREACHABLE_V4: u8 = 3;
     const PORT_UNREACHABLE_V4: u8 = 3;
     const DESTINATION_UNREACHABLE_V6: u8 = 1;
     const PORT_UNREACHABLE_V6: u8 = 4;
 
-    /// A buffer for the control messages of Linux: aligned. An ICMP error takes 64 bytes, and
-    /// its destination up to 72 more.
+    /// An aligned buffer for Linux control messages (cmsg). An ICMP error takes 64 bytes, and its
+    /// destination takes up to 72 more.
     #[derive(Default)]
     #[repr(align(16))]
-    pub(crate) struct Control(pub [[u8; 16]; 12]);
+    pub(crate) struct CmsgBuffer(pub [[u8; 16]; 12]);
 
-    /// Without ICMP errors, a socket still works, but crashes are detected later.
-    pub(crate) fn enable(socket: &Socket) {
-        // An IPv6 socket that takes IPv4 too needs both, an IPv4 socket knows only the first.
+    /// Enables the socket's error queue. Failures are ignored, because without ICMP errors crashes
+    /// merely take longer to detect.
+    pub(crate) fn enable_error_queue(socket: &Socket) {
+        // A dual-stack socket needs both options. An IPv4 socket supports only the first.
         let _ = setsockopt(socket, sockopt::Ipv4RecvErr, &true);
         let _ = setsockopt(socket, sockopt::Ipv6RecvErr, &true);
     }
 
-    /// One error that is waiting, or `WouldBlock`. `None`: a datagram was lost on its way, because
-    /// there is no route, the host is unreachable, or it was filtered or too long.
-    pub(crate) fn next(socket: &UdpSocket) -> io::Result<Option<PortUnreachable>> {
-        let mut quote = [0; QUOTE_LEN_MAX];
+    /// Reads one error from the error queue, or fails with `WouldBlock` if the queue is empty.
+    /// Returns `None` for errors other than "port unreachable": no route, host unreachable, or a
+    /// datagram that was filtered or too long.
+    pub(crate) fn try_recv(socket: &UdpSocket) -> io::Result<Option<PortUnreachable>> {
+        let mut quote = [0; MAX_QUOTE_LEN];
         let mut beginning = [IoSliceMut::new(&mut quote)];
-        let mut control = Control::default();
+        let mut control = CmsgBuffer::default();
         let message = recvmsg::<SockaddrStorage>(
             socket.as_raw_fd(),
             &mut beginning,
             Some(control.0.as_flattened_mut()),
             MsgFlags::MSG_ERRQUEUE,
         )?;
-        let (to, len) = (message.address.as_ref().and_then(address), message.bytes);
+        let (to, len) = (message.address.as_ref().and_then(to_socket_addr), message.bytes);
         let is_unreachable = message.cmsgs()?.any(|control| match control {
             ControlMessageOwned::Ipv4RecvErr(error, sender) => {
                 let sender = sender.map(|it| Ipv4Addr::from_bits(u32::from_be(it.sin_addr.s_addr)));
@@ -84,11 +87,11 @@ mod system {
         Ok(to.filter(|_| is_unreachable).map(|to| (to, quote())))
     }
 
-    /// Whether an ICMP message says that the port `to` is closed.
+    /// Returns `true` if an ICMP error means that the port of `to` is closed.
     ///
-    /// A ping to a [closed port](Address::closed_port) asks whether the host runs. So any
-    /// "destination unreachable" counts, also that of a firewall, but only if the host itself has
-    /// sent it: a router also sends it for a host that is down.
+    /// A ping to a [closed port](Address::closed_port) tests whether the host is up. For such a
+    /// ping, any "destination unreachable" error counts, even one from a firewall. The error must
+    /// come from the host itself, however, because routers also send it for hosts that are down.
     fn is_port_unreachable(
         error: &sock_extended_err,
         sender: Option<IpAddr>,
@@ -99,17 +102,17 @@ mod system {
             libc::SO_EE_ORIGIN_ICMP6 => (DESTINATION_UNREACHABLE_V6, PORT_UNREACHABLE_V6),
             _ => return false,
         };
-        let fits = match to.filter(|to| to.closed_port() == Some(*to)) {
+        let is_match = match to.filter(|to| to.closed_port() == Some(*to)) {
             Some(closed_port) => sender == Some(closed_port.ip()),
             None => error.ee_code == port_unreachable,
         };
-        error.ee_type == unreachable && fits
+        error.ee_type == unreachable && is_match
     }
 
-    pub(crate) fn address(address: &SockaddrStorage) -> Option<SocketAddr> {
+    pub(crate) fn to_socket_addr(address: &SockaddrStorage) -> Option<SocketAddr> {
         let v4 = address.as_sockaddr_in().map(|v4| SocketAddrV4::from(*v4).into());
         let v6 = || address.as_sockaddr_in6().map(|v6| SocketAddrV6::from(*v6).into());
-        v4.or_else(v6).map(normalized)
+        v4.or_else(v6).map(normalize_address)
     }
 }
 
@@ -123,12 +126,12 @@ mod system {
 
     use super::PortUnreachable;
 
-    pub(crate) const ARE_READ: bool = false;
+    pub(crate) const IS_SUPPORTED: bool = false;
     pub(crate) const INTEREST: Interest = Interest::READABLE;
 
-    pub(crate) fn enable(_socket: &Socket) {}
+    pub(crate) fn enable_error_queue(_socket: &Socket) {}
 
-    pub(crate) fn next(_socket: &UdpSocket) -> io::Result<Option<PortUnreachable>> {
+    pub(crate) fn try_recv(_socket: &UdpSocket) -> io::Result<Option<PortUnreachable>> {
         Err(io::ErrorKind::WouldBlock.into())
     }
 }

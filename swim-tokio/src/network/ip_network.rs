@@ -1,4 +1,4 @@
-//! A range of IP addresses.
+//! An IP network in CIDR notation.
 
 use std::fmt;
 use std::net::IpAddr;
@@ -6,21 +6,22 @@ use std::str::FromStr;
 
 use ipnet::IpNet;
 
-/// The IP addresses with one prefix, for [`Options::allow`](crate::Options::allow). As a text, it
-/// is `10.0.0.0/8` or `fd00::/8`. An address alone stands for itself.
+/// An IP network, for use in [`Options::allow`](crate::Options::allow). It is parsed from CIDR
+/// notation, such as `10.0.0.0/8` or `fd00::/8`. An address without a prefix length matches only
+/// that address.
 ///
 /// ```
 /// let network: swim_tokio::Network = "10.0.0.0/8".parse()?;
-/// # Ok::<(), swim_tokio::NetworkError>(())
+/// # Ok::<(), swim_tokio::ParseNetworkError>(())
 /// ```
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Network(pub(super) IpNet);
 
-/// A text is no [`Network`].
+/// An error returned when a string is not a valid [`Network`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("expected IP/LENGTH, such as 10.0.0.0/8")]
 #[non_exhaustive]
-pub struct NetworkError;
+pub struct ParseNetworkError;
 
 impl From<IpAddr> for Network {
     fn from(ip: IpAddr) -> Self {
@@ -29,13 +30,13 @@ impl From<IpAddr> for Network {
 }
 
 impl FromStr for Network {
-    type Err = NetworkError;
+    type Err = ParseNetworkError;
 
-    fn from_str(text: &str) -> Result<Self, NetworkError> {
+    fn from_str(text: &str) -> Result<Self, ParseNetworkError> {
         if let Ok(ip) = text.parse::<IpAddr>() {
             return Ok(ip.into());
         }
-        text.parse().map(Self).map_err(|_| NetworkError)
+        text.parse().map(Self).map_err(|_| ParseNetworkError)
     }
 }
 

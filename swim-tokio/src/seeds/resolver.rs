@@ -1,4 +1,4 @@
-//! Looks up the names of seeds, outside of the runner.
+//! Resolves the host names of seeds in background tasks, so that the runner never waits for DNS.
 
 use std::collections::HashMap;
 use std::fmt;
@@ -18,18 +18,19 @@ use crate::blocking;
 
 use super::Seed;
 
-/// Lookups at the same time. The resolver of the system needs a thread for each, which lives on for
-/// a while after a timeout.
-const LOOKUPS_MAX: usize = 8;
-/// Lookups that run or wait. Others are left for the next attempt.
-const WAITING_MAX: usize = 64;
+/// The maximum number of concurrent lookups. The system resolver needs one thread per lookup, and
+/// that thread outlives a timeout for a while.
+const MAX_CONCURRENT_LOOKUPS: usize = 8;
+/// The maximum number of lookups that are running or queued. Further lookups are left for the next
+/// join attempt.
+const MAX_PENDING_LOOKUPS: usize = 64;
 
-type Addresses = Pin<Box<dyn Future<Output = io::Result<Vec<SocketAddr>>> + Send>>;
+type ResolveFuture = Pin<Box<dyn Future<Output = io::Result<Vec<SocketAddr>>> + Send>>;
 
-/// Looks up the names of seeds: [`Options::resolver`](crate::Options::resolver).
+/// Resolves the host names of seeds. Set it in [`Options::resolver`](crate::Options::resolver).
 ///
-/// The default is the resolver of the system. To use a DNS library or a service registry, give a
-/// function of host and port:
+/// The default is the system resolver. To use a DNS library or a service registry instead, provide
+/// a function that takes the host and port:
 ///
 /// ```
 /// use std::net::SocketAddr;
@@ -44,12 +45,12 @@ type Addresses = Pin<Box<dyn Future<Output = io::Result<Vec<SocketAddr>>> + Send
 /// # async fn ask_the_registry(_: &str) -> std::io::Result<Vec<std::net::IpAddr>> { Ok(vec![]) }
 /// ```
 #[derive(Clone)]
-pub struct Resolver(Arc<dyn Fn(String, u16) -> Addresses + Send + Sync>);
+pub struct Resolver(Arc<dyn Fn(String, u16) -> ResolveFuture + Send + Sync>);
 
 impl Resolver {
-    /// Looks up a host by `look_up`, which returns all its addresses with the port. It runs on the
-    /// runtime of the member and must not block. After
-    /// [`Options::resolve_timeout`](crate::Options::resolve_timeout) it is dropped.
+    /// Creates a resolver from `look_up`, which returns all addresses of a host, with the given
+    /// port. The returned future runs on the member's runtime and must not block. It is dropped
+    /// after [`Options::resolve_timeout`](crate::Options::resolve_timeout).
     pub fn new<F, L>(look_up: F) -> Self
     where
         F: Fn(String, u16) -> L + Send + Sync + 'static,
@@ -58,10 +59,10 @@ impl Resolver {
         Self(Arc::new(move |host, port| Box::pin(look_up(host, port))))
     }
 
-    /// The resolver of the system.
+    /// Returns the operating system's resolver.
     pub fn system() -> Self {
         Self::new(|host, port| {
-            blocking::run(move || Ok((host.as_str(), port).to_socket_addrs()?.collect()))
+            blocking::run_on_thread(move || Ok((host.as_str(), port).to_socket_addrs()?.collect()))
         })
     }
 }
@@ -72,76 +73,88 @@ impl fmt::Debug for Resolver {
     }
 }
 
-/// The name of a seed has no address that this member can contact. It is looked up again.
+/// The reason why a seed's host name did not resolve to an address that this member can contact.
+/// The lookup is retried.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum ResolveError {
-    /// The resolver reported an error: no such host, or no name server.
+    /// The resolver returned an error, for example because the host does not exist or no name
+    /// server is available.
     #[error("cannot resolve: {reason}")]
     Failed {
-        /// The kind of error.
+        /// The kind of the I/O error.
         kind: io::ErrorKind,
-        /// The message of the resolver.
+        /// The resolver's error message.
         reason: String,
     },
-    /// No answer within [`Options::resolve_timeout`](crate::Options::resolve_timeout).
-    #[error("cannot resolve: no answer from the resolver")]
+    /// The resolver did not respond within
+    /// [`Options::resolve_timeout`](crate::Options::resolve_timeout).
+    #[error("cannot resolve: the resolver timed out")]
     TimedOut,
-    /// The name exists, but has no address.
+    /// The host name exists but has no addresses.
     #[error("has no address")]
     NoAddress,
-    /// The socket of this member cannot send to any of the addresses: they are IPv6 and it is bound
-    /// to IPv4, or the other way round.
-    #[error("has no address of the family of this socket")]
-    OtherFamily,
+    /// None of the addresses match the IP version of this member's socket: they are IPv6 and the
+    /// socket is IPv4, or vice versa.
+    #[error("has no address with the same IP version as the bind address")]
+    AddressFamilyMismatch,
 }
 
-/// The name of a seed that needs a lookup.
+/// A request to resolve the host name of a seed.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Lookup {
+pub(crate) struct DnsLookupRequest {
     pub seed: Seed,
     pub host: String,
     pub port: u16,
 }
 
-/// The result of a lookup.
+/// The result of resolving the host name of a seed.
 #[derive(Debug)]
-pub(crate) struct Found {
+pub(crate) struct DnsLookupResult {
     pub seed: Seed,
     pub addresses: Result<Vec<SocketAddr>, ResolveError>,
 }
 
-/// Running lookups, each in a task of its own. Dropping this ends them.
+/// The host name lookups in progress, each running in its own task. Dropping this value aborts
+/// them.
 #[derive(Debug)]
-pub(crate) struct Lookups {
+pub(crate) struct DnsLookupTasks {
     resolver: Resolver,
     timeout: Duration,
     running: JoinSet<Result<Vec<SocketAddr>, ResolveError>>,
-    /// The seed of each task, also if the task panics.
+    /// The seed that each task resolves, stored outside the task so that it is known even if the
+    /// task panics.
     seeds: HashMap<task::Id, Seed>,
     permits: Arc<Semaphore>,
 }
 
-impl Lookups {
+impl DnsLookupTasks {
     pub(crate) fn new(resolver: Resolver, timeout: Duration) -> Self {
-        let permits = Arc::new(Semaphore::new(LOOKUPS_MAX));
+        let permits = Arc::new(Semaphore::new(MAX_CONCURRENT_LOOKUPS));
         Self { resolver, timeout, running: JoinSet::new(), seeds: HashMap::new(), permits }
     }
 
-    /// Returns false if the seed is looked up already, or too many lookups wait.
-    pub(crate) fn start(&mut self, Lookup { seed, host, port }: Lookup) -> bool {
-        if self.seeds.len() >= WAITING_MAX || self.seeds.values().any(|other| *other == seed) {
+    /// Starts a lookup. Returns `false` if the seed is already being resolved or too many lookups
+    /// are queued.
+    pub(crate) fn start(
+        &mut self,
+        DnsLookupRequest { seed, host, port }: DnsLookupRequest,
+    ) -> bool {
+        if self.seeds.len() >= MAX_PENDING_LOOKUPS
+            || self.seeds.values().any(|other| *other == seed)
+        {
             return false;
         }
-        // An address with the name of an interface, which only the system can read.
+        // A `%` marks an IPv6 address with an interface name, which only the system resolver can
+        // parse.
         let is_address = host.contains('%');
         let resolver = if is_address { Resolver::system() } else { self.resolver.clone() };
         let (timeout, permits) = (self.timeout, Arc::clone(&self.permits));
         let task = self.running.spawn(async move {
-            // No error: the semaphore is never closed.
+            // This cannot fail, because the semaphore is never closed.
             let _permit = permits.acquire().await;
             match time::timeout(timeout, (resolver.0)(host, port)).await {
-                Ok(found) => found.map_err(|error| failed(&error)),
+                Ok(found) => found.map_err(|error| to_resolve_error(&error)),
                 Err(_) => Err(ResolveError::TimedOut),
             }
         });
@@ -149,17 +162,18 @@ impl Lookups {
         true
     }
 
-    /// The result of the next lookup that ends. `None` if none runs. Cancel safe.
-    pub(crate) async fn next(&mut self) -> Option<Found> {
+    /// Waits for the next lookup to complete and returns its result. Returns `None` if no lookup is
+    /// running. Cancel safe.
+    pub(crate) async fn next(&mut self) -> Option<DnsLookupResult> {
         let (id, addresses) = match self.running.join_next_with_id().await? {
-            Ok(ended) => ended,
-            Err(error) => (error.id(), Err(failed(&error.into()))),
+            Ok(completed) => completed,
+            Err(error) => (error.id(), Err(to_resolve_error(&error.into()))),
         };
-        Some(Found { seed: self.seeds.remove(&id)?, addresses })
+        Some(DnsLookupResult { seed: self.seeds.remove(&id)?, addresses })
     }
 }
 
-fn failed(error: &io::Error) -> ResolveError {
+fn to_resolve_error(error: &io::Error) -> ResolveError {
     ResolveError::Failed { kind: error.kind(), reason: error.to_string() }
 }
 
@@ -168,8 +182,8 @@ mod tests {
     use super::*;
 
     async fn found(resolver: Resolver) -> Result<Vec<SocketAddr>, ResolveError> {
-        let mut lookups = Lookups::new(resolver, Duration::from_millis(50));
-        lookups.start(Lookup { seed: "db:7946".into(), host: "db".into(), port: 7946 });
+        let mut lookups = DnsLookupTasks::new(resolver, Duration::from_millis(50));
+        lookups.start(DnsLookupRequest { seed: "db:7946".into(), host: "db".into(), port: 7946 });
         let found = lookups.next().await.unwrap();
         assert_eq!(found.seed, "db:7946".into());
         found.addresses
@@ -200,26 +214,27 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn lookups_that_hang_delay_others_and_end() {
+    async fn lookups_that_hang_delay_others_and_time_out() {
         let resolver = Resolver::new(|host, port| async move {
             match host.as_str() {
                 "last" => Ok(vec![SocketAddr::from(([10, 0, 0, 1], port))]),
                 _ => std::future::pending().await,
             }
         });
-        let mut lookups = Lookups::new(resolver, Duration::from_secs(5));
-        let mut start =
-            |host: &str| lookups.start(Lookup { seed: host.into(), host: host.into(), port: 7946 });
-        assert!((0..LOOKUPS_MAX).all(|number| start(&number.to_string())));
+        let mut lookups = DnsLookupTasks::new(resolver, Duration::from_secs(5));
+        let mut start = |host: &str| {
+            lookups.start(DnsLookupRequest { seed: host.into(), host: host.into(), port: 7946 })
+        };
+        assert!((0..MAX_CONCURRENT_LOOKUPS).all(|number| start(&number.to_string())));
         assert_eq!([start("last"), start("last")], [true, false]);
-        for _ in 0..LOOKUPS_MAX {
+        for _ in 0..MAX_CONCURRENT_LOOKUPS {
             assert_eq!(lookups.next().await.unwrap().addresses, Err(ResolveError::TimedOut));
         }
         assert!(lookups.next().await.unwrap().addresses.is_ok());
     }
 
     #[tokio::test]
-    async fn the_system_knows_this_machine() {
+    async fn the_system_resolver_resolves_localhost() {
         let found = (Resolver::system().0)("localhost".into(), 7946).await.expect("it is known");
         assert!(found.iter().any(|address| address.ip().is_loopback() && address.port() == 7946));
     }

@@ -1,4 +1,4 @@
-//! The address or name of a node to join through.
+//! Parses seeds: the addresses or host names through which a member joins a cluster.
 
 use std::fmt;
 use std::io;
@@ -9,18 +9,18 @@ use std::sync::Arc;
 use thiserror::Error;
 
 use crate::blocking;
-use crate::network::normalized;
+use crate::network::normalize_address;
 
-/// The port of seeds without one: 7946.
+/// The port used for seeds that do not specify one: 7946.
 pub const DEFAULT_PORT: u16 = 7946;
 
-/// A node to join through: `db.example.org`, `10.0.0.1:7946` or `[fd00::1]:7946`. The default port
-/// is [`DEFAULT_PORT`]. A broadcast address such as `10.0.0.255` starts
-/// [discovery](crate::Swim::join).
+/// The address or host name of a node to join through, such as `db.example.org`, `10.0.0.1:7946` or
+/// `[fd00::1]:7946`. The port defaults to [`DEFAULT_PORT`]. A broadcast address such as
+/// `10.0.0.255` starts [discovery](crate::Swim::join).
 ///
-/// Calls that take seeds also take strings and socket addresses. They report a malformed one as
-/// [`JoinFailure::Malformed`](crate::JoinFailure::Malformed). To check it before, parse it (with
-/// clap: `value_parser = str::parse::<Seed>`):
+/// Methods that take seeds also accept strings and socket addresses, and report a malformed seed as
+/// [`JoinFailure::Malformed`](crate::JoinFailure::Malformed). To validate a seed up front, parse it
+/// (with clap, use `value_parser = str::parse::<Seed>`):
 ///
 /// ```
 /// use swim_tokio::Seed;
@@ -31,24 +31,24 @@ pub const DEFAULT_PORT: u16 = 7946;
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Seed(Arc<str>);
 
-/// A parsed seed.
+/// A parsed seed: either a socket address or a host name with a port.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Place {
+pub(crate) enum ParsedSeed {
     Address(SocketAddr),
     Name { host: String, port: u16 },
 }
 
 impl Seed {
-    /// The text it was made of.
+    /// Returns the string that this seed was created from.
     pub fn as_str(&self) -> &str {
         &self.0
     }
 
-    pub(crate) fn place(&self) -> Result<Place, SeedError> {
+    pub(crate) fn parse_target(&self) -> Result<ParsedSeed, SeedError> {
         if let Ok(address) = self.0.parse::<SocketAddr>() {
             return match address.port() {
                 0 => Err(SeedError::Port),
-                _ => Ok(Place::Address(address)),
+                _ => Ok(ParsedSeed::Address(address)),
             };
         }
         let (host, port) = self.host_and_port()?;
@@ -56,16 +56,16 @@ impl Seed {
             return Err(SeedError::Host);
         }
         Ok(match host.parse::<IpAddr>() {
-            Ok(ip) => Place::Address(SocketAddr::new(ip, port)),
-            Err(_) => Place::Name { host: host.to_owned(), port },
+            Ok(ip) => ParsedSeed::Address(SocketAddr::new(ip, port)),
+            Err(_) => ParsedSeed::Name { host: host.to_owned(), port },
         })
     }
 
-    /// `None` for a name.
+    /// Returns the socket address, or `None` if the seed is a host name or is malformed.
     pub(crate) fn address(&self) -> Option<SocketAddr> {
-        match self.place() {
-            Ok(Place::Address(address)) => Some(normalized(address)),
-            Ok(Place::Name { .. }) | Err(_) => None,
+        match self.parse_target() {
+            Ok(ParsedSeed::Address(address)) => Some(normalize_address(address)),
+            Ok(ParsedSeed::Name { .. }) | Err(_) => None,
         }
     }
 
@@ -84,17 +84,19 @@ impl Seed {
         Ok((host, port.filter(|port| *port != 0).ok_or(SeedError::Port)?))
     }
 
-    /// Looks up all its addresses in the system: for settings that take no name, such as
+    /// Resolves this seed to all of its addresses with the system resolver. This is useful for
+    /// settings that do not accept host names, such as
     /// [`Options::advertise`](crate::Options::advertise).
     ///
     /// # Errors
     ///
-    /// The text is no seed, or the system cannot look it up.
+    /// Returns an error if the string is not a valid seed address, or if the host name cannot be
+    /// resolved.
     pub async fn addresses(&self) -> io::Result<Vec<SocketAddr>> {
-        match self.place() {
-            Ok(Place::Address(address)) => Ok(vec![address]),
-            Ok(Place::Name { host, port }) => {
-                blocking::run(move || Ok((host, port).to_socket_addrs()?.collect())).await
+        match self.parse_target() {
+            Ok(ParsedSeed::Address(address)) => Ok(vec![address]),
+            Ok(ParsedSeed::Name { host, port }) => {
+                blocking::run_on_thread(move || Ok((host, port).to_socket_addrs()?.collect())).await
             }
             Err(error) => Err(io::Error::new(io::ErrorKind::InvalidInput, error)),
         }
@@ -112,7 +114,7 @@ impl FromStr for Seed {
 
     fn from_str(text: &str) -> Result<Self, SeedError> {
         let seed = Self::from(text);
-        seed.place().map(|_| seed)
+        seed.parse_target().map(|_| seed)
     }
 }
 
@@ -134,24 +136,24 @@ impl From<SocketAddr> for Seed {
     }
 }
 
-/// So that a list of seeds can be borrowed.
+/// Allows a borrowed list of seeds to be passed where seeds are expected.
 impl<S: Clone + Into<Self>> From<&S> for Seed {
     fn from(seed: &S) -> Self {
         seed.clone().into()
     }
 }
 
-/// The text is no seed.
+/// An error returned when a string is not a valid seed address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum SeedError {
     /// The port is not a number from 1 to 65535.
-    #[error("expected HOST or HOST:PORT, and the port is not from 1 to 65535")]
+    #[error("expected HOST or HOST:PORT, with a port from 1 to 65535")]
     Port,
-    /// The host is empty, or contains a space.
-    #[error("expected HOST or HOST:PORT, and the host is empty or has a space in it")]
+    /// The host is empty or contains whitespace.
+    #[error("expected HOST or HOST:PORT, but the host is empty or contains whitespace")]
     Host,
-    /// An IPv6 address without brackets: its end is ambiguous.
+    /// An IPv6 address is not enclosed in brackets, so it cannot be told apart from the port.
     #[error("an IPv6 address needs brackets, as in [fd00::1]:7946")]
     NoBrackets,
 }
@@ -162,9 +164,9 @@ mod tests {
 
     #[test]
     fn names_and_addresses_of_both_families_are_seeds() {
-        let name = |host: &str| Ok(Place::Name { host: host.into(), port: 7946 });
-        let address = |text: &str| Ok(Place::Address(text.parse().unwrap()));
-        for (text, place) in [
+        let name = |host: &str| Ok(ParsedSeed::Name { host: host.into(), port: 7946 });
+        let address = |text: &str| Ok(ParsedSeed::Address(text.parse().unwrap()));
+        for (text, parse_target) in [
             ("db-1:7946", name("db-1")),
             ("swim.prod.svc.cluster.local.:7946", name("swim.prod.svc.cluster.local.")),
             ("10.0.0.1:7946", address("10.0.0.1:7946")),
@@ -177,12 +179,12 @@ mod tests {
             ("[fe80::1%eth0]", name("fe80::1%eth0")),
         ] {
             let seed: Seed = text.parse().unwrap();
-            assert_eq!((seed.place(), seed.to_string().as_str()), (place, text));
+            assert_eq!((seed.parse_target(), seed.to_string().as_str()), (parse_target, text));
         }
     }
 
     #[test]
-    fn what_is_no_seed_says_why() {
+    fn an_invalid_seed_reports_the_reason() {
         for (text, why) in [
             ("", SeedError::Host),
             (":7946", SeedError::Host),

@@ -1,43 +1,47 @@
-//! Commands from handles to the runner.
+//! Commands that handles send to the runner.
 
 use std::net::SocketAddr;
 use std::time::Duration;
 
 #[cfg(feature = "crypto")]
-use swim_protocol::{EncryptionMode, KeyId, KeyRing, Nonces};
+use swim_protocol::{EncryptionMode, KeyId, KeyRing, NonceParams};
 use swim_protocol::{MetadataTooLong, Monitor, NodeId, RemoveError, SleepError, Stats, TagsError};
 use tokio::sync::{mpsc, oneshot, watch};
 
-use crate::seeds::{JoinCall, Seed};
+use crate::seeds::{PendingJoin, Seed};
 
 use super::{Closed, MonitorError};
 #[cfg(feature = "state")]
-use super::{EntryError, ValueError};
+use super::{EntryError, KvError};
 #[cfg(feature = "messages")]
 use {super::Query, super::SendError, swim_messages::Kind};
 
-/// Commands that wait for the runner. Handles wait until there is room.
-pub(crate) const COMMANDS_MAX: usize = 64;
+/// The capacity of the command channel. Handles wait while the channel is full.
+pub(crate) const MAX_COMMANDS: usize = 64;
 
-/// Gets the result of a command, when its effect is visible in the view.
+/// The channel for a command's result. The runner replies once the command's effect is visible to
+/// handles.
 pub(crate) type Reply<T> = oneshot::Sender<T>;
 
-/// Gets the end of a message to one member. If it is dropped before, the message is taken back.
+/// Receives the delivery result of a direct message. Dropping the receiver early cancels the
+/// message.
 #[cfg(feature = "messages")]
 pub(crate) type Delivery = oneshot::Receiver<Result<(), SendError>>;
 
 #[derive(Debug)]
 pub(crate) enum Command {
-    /// Contacts seeds while the returned call exists, or also later if they `are_kept`.
+    /// Contacts the seeds until the returned `PendingJoin` is dropped, or indefinitely if
+    /// `is_persistent` is set.
     Join {
         seeds: Vec<Seed>,
-        are_kept: bool,
-        reply: Reply<JoinCall>,
+        is_persistent: bool,
+        reply: Reply<PendingJoin>,
     },
-    /// Returns the number of the leave to wait for.
+    /// Starts leaving the cluster. Replies with the value that `LeaveState::count` will have once
+    /// the leave completes.
     Leave(Reply<u64>),
     Rejoin(Reply<()>),
-    Check(NodeId, Reply<()>),
+    ProbeNow(NodeId, Reply<()>),
     Monitor(NodeId, Duration, Reply<Result<watch::Receiver<Monitor>, MonitorError>>),
     Remove(NodeId, Reply<Result<(), RemoveError>>),
     Sleep(Duration, Reply<Result<(), SleepError>>),
@@ -46,20 +50,20 @@ pub(crate) enum Command {
 
     Advertise(SocketAddr, Reply<()>),
     SetMetadata(Vec<u8>, Reply<Result<(), MetadataTooLong>>),
-    /// No value removes the tag. Returns whether it was there.
+    /// Sets a tag, or removes it if `value` is `None`. Replies `true` if a tag was removed.
     SetTag {
         key: String,
         value: Option<String>,
         reply: Reply<Result<bool, TagsError>>,
     },
     #[cfg(feature = "crypto")]
-    SetKeys(KeyRing, EncryptionMode, Nonces, Reply<Result<(), MetadataTooLong>>),
+    SetKeys(KeyRing, EncryptionMode, NonceParams, Reply<Result<(), MetadataTooLong>>),
     #[cfg(feature = "crypto")]
     KeyIds(Reply<Vec<KeyId>>),
 
-    RoundTrips(Vec<NodeId>, Reply<Vec<Option<Duration>>>),
+    Rtts(Vec<NodeId>, Reply<Vec<Option<Duration>>>),
     Stats(Reply<Stats>),
-    KeepDecisions(Reply<()>),
+    RecordDecisions(Reply<()>),
 
     #[cfg(feature = "messages")]
     Broadcast(Kind, Vec<u8>, Reply<Result<(), SendError>>),
@@ -68,50 +72,51 @@ pub(crate) enum Command {
         to: NodeId,
         kind: Kind,
         message: Vec<u8>,
-        /// Replaces [`MessageOptions::timeout`](crate::MessageOptions::timeout) for this message.
+        /// Overrides [`MessageOptions::timeout`](crate::MessageOptions::timeout) for this message.
         timeout: Option<Duration>,
         reply: Reply<Result<Delivery, SendError>>,
     },
-    /// Sends a question with this number to all members that the filter matches.
+    /// Sends a query with sequence number `seq` to all members that match the filter.
     #[cfg(feature = "messages")]
     Query {
-        number: u32,
+        seq: u32,
         filter: String,
-        question: Vec<u8>,
+        request: Vec<u8>,
         reply: Reply<Result<Query, SendError>>,
     },
     #[cfg(feature = "messages")]
     MessageStats(Reply<Result<swim_messages::Stats, SendError>>),
 
-    /// Sets entries, and removes those without a value. With a `ttl`, they end after this time.
+    /// Sets local state entries, and removes those whose value is `None`. If `ttl` is set, the
+    /// entries expire after that time.
     #[cfg(feature = "state")]
-    UpdateState {
+    UpdateEntries {
         changes: Vec<(String, Option<Vec<u8>>)>,
         ttl: Option<Duration>,
         reply: Reply<Result<(), EntryError>>,
     },
-    /// Sets values of the cluster, and removes those without bytes.
+    /// Sets values in the KV store, and deletes the keys whose value is `None`.
     #[cfg(feature = "state")]
-    UpdateValues {
+    UpdateKv {
         changes: Vec<(String, Option<Vec<u8>>)>,
-        reply: Reply<Result<(), ValueError>>,
+        reply: Reply<Result<(), KvError>>,
     },
     #[cfg(feature = "state")]
-    UpdateValuesDurably {
+    UpdateKvDurably {
         changes: Vec<(String, Option<Vec<u8>>)>,
-        reply: Reply<Result<swim_state::WriteId, ValueError>>,
+        reply: Reply<Result<swim_state::WriteId, KvError>>,
     },
-    /// Returns whether the member is synchronised.
+    /// Replies `true` if this member is synchronized.
     #[cfg(feature = "state")]
-    AwaitSynchronisation(Reply<bool>),
+    AwaitSynchronization(Reply<bool>),
     #[cfg(feature = "state")]
-    Bootstrap(Reply<Result<(), ValueError>>),
+    Bootstrap(Reply<Result<(), KvError>>),
     #[cfg(feature = "views")]
     BootstrapViews(swim_views::Bootstrap, Reply<Result<u64, swim_views::BootstrapError>>),
 }
 
-/// Has the runner carry out a command, and returns the result.
-pub(crate) async fn call<T>(
+/// Sends a command to the runner and waits for its result.
+pub(crate) async fn call_runner<T>(
     commands: &mpsc::Sender<Command>,
     command: impl FnOnce(Reply<T>) -> Command,
 ) -> Result<T, Closed> {

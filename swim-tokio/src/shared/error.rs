@@ -1,50 +1,52 @@
-//! Errors of calls on a handle.
+//! Errors returned by the methods of a handle.
 
 use std::net::SocketAddr;
 
 use thiserror::Error;
 
-/// The member has ended: its runner returned or was dropped.
+/// The error returned when the local member has stopped, because its runner has exited or was
+/// dropped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
-#[error("this member has ended")]
+#[error("this member has stopped")]
 pub struct Closed;
 
-/// A message was not sent, or not confirmed.
+/// The error returned when a message was not sent or not acknowledged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 #[cfg(feature = "messages")]
 pub enum SendError {
-    /// The receiver has not confirmed the message in time. It may have arrived, or still arrive.
-    #[error("the receiver has not confirmed the message in time")]
-    Late,
+    /// The recipient did not acknowledge the message in time. The message may have arrived, or may
+    /// still arrive.
+    #[error("the recipient did not acknowledge the message in time")]
+    TimedOut,
     /// The message is too long.
-    #[error("the message has {len} bytes, the maximum is {len_max}")]
+    #[error("the message is {len} bytes long, but the maximum is {max_len}")]
     TooLong {
-        /// Length of the message with its name, in bytes.
+        /// The length of the message including its name, in bytes.
         len: usize,
-        /// Maximum length, in bytes.
-        len_max: usize,
+        /// The maximum length, in bytes.
+        max_len: usize,
     },
-    /// Too many messages to all members in a short time: the latest ones may not have reached them.
-    /// Try again in some seconds.
-    /// [`MessageOptions::own_len_max`](crate::MessageOptions::own_len_max) is the limit.
+    /// The broadcast buffer is full of recent messages that may not have reached all members yet.
+    /// Try again in a few seconds, or raise
+    /// [`MessageOptions::max_local_len`](crate::MessageOptions::max_local_len).
     #[error("{}", swim_messages::SendError::Full)]
     Full,
-    /// Too many messages to single members wait for a confirmation, or too many of their bytes, or
-    /// too many queries for answers. Send fewer at the same time.
+    /// Too many direct messages, or too many bytes of them, are awaiting an acknowledgment, or too
+    /// many queries are awaiting responses. Send fewer concurrently.
     #[error("{}", swim_messages::SendError::TooManyOpen)]
     TooManyOpen,
-    /// No other living member has this id.
+    /// No other live member has this ID.
     #[error("{}", swim_messages::SendError::NoSuchMember)]
     NoSuchMember,
-    /// The receiver has [no messages](crate::Options::messages).
+    /// The recipient has [messaging](crate::Options::messages) disabled.
     #[error("{}", swim_messages::SendError::NotSupported)]
     NotSupported,
-    /// This member has [no messages](crate::Options::messages).
-    #[error("messages are switched off for this member")]
-    SwitchedOff,
-    /// This member has ended.
-    #[error("this member has ended")]
+    /// This member has [messaging](crate::Options::messages) disabled.
+    #[error("messaging is disabled on this member")]
+    Disabled,
+    /// This member has stopped.
+    #[error("this member has stopped")]
     Closed,
 }
 
@@ -57,31 +59,32 @@ impl From<Closed> for SendError {
 
 #[cfg(feature = "messages")]
 impl SendError {
-    pub(crate) fn of(error: swim_messages::SendError) -> Self {
+    pub(crate) fn from_layer_error(error: swim_messages::SendError) -> Self {
         match error {
-            swim_messages::SendError::TooLong { len, len_max } => Self::TooLong { len, len_max },
+            swim_messages::SendError::TooLong { len, max_len } => Self::TooLong { len, max_len },
             swim_messages::SendError::Full => Self::Full,
             swim_messages::SendError::TooManyOpen => Self::TooManyOpen,
             swim_messages::SendError::NoSuchMember => Self::NoSuchMember,
-            // Also a reason that a later release of the layer has added.
+            // Also covers any variant that a later release of `swim-messages` adds.
             _ => Self::NotSupported,
         }
     }
 }
 
-/// An entry of this member was not changed.
+/// The error returned by operations on state [`Entries`](crate::Entries). No entry was changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 #[cfg(feature = "state")]
 pub enum EntryError {
-    /// A key begins with `=`, or a key or the state is too long.
+    /// A key is invalid, for example because it starts with `=` or is too long, or the entries
+    /// would exceed their size limit.
     #[error(transparent)]
     Update(swim_state::UpdateError),
-    /// This member has [no entries](crate::Options::entries).
-    #[error("entries are switched off for this member")]
-    SwitchedOff,
-    /// This member has ended.
-    #[error("this member has ended")]
+    /// This member has [entries](crate::Options::entries) disabled.
+    #[error("state entries are disabled on this member")]
+    Disabled,
+    /// This member has stopped.
+    #[error("this member has stopped")]
     Closed,
 }
 
@@ -92,74 +95,75 @@ impl From<Closed> for EntryError {
     }
 }
 
-/// Values of the cluster were not changed.
+/// The error returned by operations on the KV store. The store is unchanged, except after
+/// [`NotAcknowledged`](Self::NotAcknowledged).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 #[cfg(feature = "state")]
-pub enum ValueError {
-    /// A key is empty or too long, there is no room, or the clock of this machine is absurd.
+pub enum KvError {
+    /// A key is empty or too long, the store is full, or the system clock is implausible.
     #[error(transparent)]
-    Update(swim_state::ValueUpdateError),
-    /// This member has [no entries](crate::Options::entries), which carry the values.
-    #[error("entries are switched off for this member, and so are values")]
-    SwitchedOff,
-    /// This member is leaving or has left, so no other one would get the change.
-    #[error("this member is leaving or has left; change the value at another one")]
+    Update(swim_state::KvUpdateError),
+    /// This member has [entries](crate::Options::entries) disabled, and the KV store depends on
+    /// them.
+    #[error("the KV store is unavailable because state entries are disabled on this member")]
+    Disabled,
+    /// This member is leaving or has left, so no other member would receive the write.
+    #[error("this member is leaving or has left; write to another member instead")]
     Leaving,
-    /// This member has neither the values of the cluster nor saved ones, so a write could replace a
-    /// value that it has never seen. Nothing has changed.
+    /// This member has neither synchronized with the cluster nor restored saved values, so a write
+    /// could overwrite a value that it has never seen. Nothing was changed.
     #[error(
-        "this member does not have the values of the cluster yet; check that its seeds are \
+        "this member has not synchronized the KV store yet; check that its seeds are \
          reachable, or bootstrap a new cluster"
     )]
-    NotSynchronised,
-    /// The write has taken effect here, but would not survive this process. It still spreads to
-    /// other members as soon as they can be reached, so it is safe to try again. If they are gone
-    /// for good, call [`Swim::bootstrap`](crate::Swim::bootstrap).
+    NotSynchronized,
+    /// The write has taken effect locally, but would be lost if this process exited now. It is
+    /// still replicated as soon as other members become reachable, and is safe to retry. If the
+    /// other members are permanently gone, call [`Swim::bootstrap`](crate::Swim::bootstrap).
     #[error(
         "the write was applied on this node only: within 2 s, no other member has acknowledged \
          it, and it was not saved to disk; it is lost if this node stops now"
     )]
     NotAcknowledged,
-    /// This member has ended.
-    #[error("this member has ended")]
+    /// This member has stopped.
+    #[error("this member has stopped")]
     Closed,
 }
 
 #[cfg(feature = "state")]
-impl From<Closed> for ValueError {
+impl From<Closed> for KvError {
     fn from(Closed: Closed) -> Self {
         Self::Closed
     }
 }
 
-/// The keys could not be changed. The old ones are still in use.
+/// The error returned when the encryption keys could not be changed. The old keys remain in use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 #[cfg(feature = "crypto")]
-pub enum KeyFailure {
-    /// The metadata does not fit into an encrypted datagram.
+pub enum SetKeysError {
+    /// The metadata does not fit in an encrypted datagram.
     #[error(transparent)]
     MetadataTooLong(swim_protocol::MetadataTooLong),
-    /// The random number generator of the system failed.
-    #[error("the random number generator of the system failed: {0}")]
+    /// The system's random number generator failed.
+    #[error("the system's random number generator failed: {0}")]
     NoRandomness(std::io::ErrorKind),
 }
 
-/// The cluster was not informed that this member left.
+/// The error returned when the cluster could not be informed that this member is leaving.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum LeaveError {
-    /// Another living node has the id of this member: see
-    /// [`Event::Conflict`](crate::Event::Conflict). The cluster would have applied the leave to
-    /// that node.
-    #[error("the cluster was not informed: the node at {rival} has the id of this member")]
+    /// Another live node has taken this member's ID, so the cluster would have applied the leave to
+    /// that node. See [`Event::Conflict`](crate::Event::Conflict).
+    #[error("the cluster was not informed: the node at {other_address} has this member's ID")]
     IdLost {
-        /// The address of that node.
-        rival: SocketAddr,
+        /// The address of the conflicting node.
+        other_address: SocketAddr,
     },
-    /// The runner has ended.
-    #[error("this member has ended")]
+    /// This member has stopped.
+    #[error("this member has stopped")]
     Closed,
 }
 
@@ -169,30 +173,30 @@ impl From<Closed> for LeaveError {
     }
 }
 
-/// A [monitor](crate::Swim::monitor) was not started.
+/// The error returned when a [monitor](crate::Swim::monitor) cannot be started.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum MonitorError {
     /// The interval is out of range.
     #[error(transparent)]
     Interval(#[from] swim_protocol::InvalidInterval),
-    /// The id is that of this member.
+    /// The ID belongs to the local member, which cannot monitor itself.
     #[error("a member cannot monitor itself")]
-    OwnId,
-    /// [`MONITORS_MAX`](crate::MONITORS_MAX) monitors are running.
-    #[error("{} monitors are running already; stop one first", super::MONITORS_MAX)]
+    LocalId,
+    /// [`MAX_MONITORS`](crate::MAX_MONITORS) monitors are already running.
+    #[error("{} monitors are already running; stop one first", super::MAX_MONITORS)]
     TooMany,
 }
 
-/// A call failed. Nothing changed.
+/// The error returned when a call is rejected or the member has stopped. Nothing was changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum CallError<E> {
-    /// The protocol rejected it: the caller must change the arguments.
+    /// The protocol rejected the call because of its arguments.
     #[error(transparent)]
     Rejected(E),
-    /// The member has ended.
-    #[error("this member has ended")]
+    /// This member has stopped.
+    #[error("this member has stopped")]
     Closed,
 }
 

@@ -1,49 +1,54 @@
-//! A queue to one reader. The sender never waits for the reader.
+//! A bounded single-consumer queue that drops its oldest items instead of blocking the sender.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
 
 use tokio::sync::Notify;
 
-use crate::lock::Lock;
+use crate::lock::NonPoisoningMutex;
 
-/// Bytes that wait for one reader.
-pub const BYTES_MAX: usize = 16 << 20;
+/// The maximum number of bytes queued in one mailbox.
+pub const MAX_BYTES: usize = 16 << 20;
 
-/// A queue of at most `items_max` items and [`BYTES_MAX`] bytes.
-pub fn mailbox<T>(items_max: usize) -> (Sender<T>, Receiver<T>) {
-    let state = State { items: VecDeque::new(), bytes: 0, missed: 0, is_closed: false };
-    let mailbox = Arc::new(Mailbox { state: Lock::new(state), changed: Notify::new(), items_max });
+/// Creates a queue that holds at most `max_items` items and [`MAX_BYTES`] bytes.
+pub fn mailbox<T>(max_items: usize) -> (Sender<T>, Receiver<T>) {
+    let state = MailboxState { items: VecDeque::new(), bytes: 0, missed: 0, is_closed: false };
+    let mailbox = Arc::new(Mailbox {
+        state: NonPoisoningMutex::new(state),
+        changed: Notify::new(),
+        max_items,
+    });
     (Sender(Arc::clone(&mailbox)), Receiver(mailbox))
 }
 
 #[derive(Debug)]
 struct Mailbox<T> {
-    state: Lock<State<T>>,
+    state: NonPoisoningMutex<MailboxState<T>>,
     changed: Notify,
-    items_max: usize,
+    max_items: usize,
 }
 
 #[derive(Debug)]
-struct State<T> {
-    /// Each with its length in bytes.
+struct MailboxState<T> {
+    /// The queued items, each with its length in bytes.
     items: VecDeque<(T, usize)>,
     bytes: usize,
-    /// Items that were dropped since the last report to the reader.
+    /// The number of dropped items that have not been reported to the receiver yet.
     missed: u64,
     is_closed: bool,
 }
 
-/// The end of the sender. If it is dropped, the reader gets what waits, and then the end.
+/// The sending half of a mailbox. After it is dropped, the receiver gets the remaining items and
+/// then `None`.
 #[derive(Debug)]
 pub struct Sender<T>(Arc<Mailbox<T>>);
 
 impl<T> Sender<T> {
-    /// Adds an item of `len` bytes. Drops the oldest ones if there is too little room: the newest
-    /// item always fits.
+    /// Enqueues an item of `len` bytes. If the mailbox is full, the oldest items are dropped, so
+    /// the new item is always accepted.
     pub fn push(&self, item: T, len: usize) {
         let mut state = self.0.state.lock();
-        while !state.has_room(len, self.0.items_max) && state.pop().is_some() {
+        while !state.can_fit(len, self.0.max_items) && state.pop().is_some() {
             state.missed += 1;
         }
         state.items.push_back((item, len));
@@ -52,13 +57,14 @@ impl<T> Sender<T> {
         self.0.changed.notify_one();
     }
 
-    /// Whether [`push`](Self::push) drops nothing.
-    pub fn has_room(&self, len: usize) -> bool {
-        self.0.state.lock().has_room(len, self.0.items_max)
+    /// Returns `true` if an item of `len` bytes can be [pushed](Self::push) without dropping an
+    /// older one.
+    pub fn can_fit(&self, len: usize) -> bool {
+        self.0.state.lock().can_fit(len, self.0.max_items)
     }
 
-    /// Whether the reader is gone.
-    pub fn is_abandoned(&self) -> bool {
+    /// Returns `true` if the receiver has been dropped.
+    pub fn is_receiver_dropped(&self) -> bool {
         Arc::strong_count(&self.0) == 1
     }
 }
@@ -70,9 +76,9 @@ impl<T> Drop for Sender<T> {
     }
 }
 
-impl<T> State<T> {
-    fn has_room(&self, len: usize, items_max: usize) -> bool {
-        self.items.len() < items_max && self.bytes.saturating_add(len) <= BYTES_MAX
+impl<T> MailboxState<T> {
+    fn can_fit(&self, len: usize, max_items: usize) -> bool {
+        self.items.len() < max_items && self.bytes.saturating_add(len) <= MAX_BYTES
     }
 
     fn pop(&mut self) -> Option<T> {
@@ -82,13 +88,13 @@ impl<T> State<T> {
     }
 }
 
-/// The end of the reader.
+/// The receiving half of a mailbox.
 #[derive(Debug)]
 pub struct Receiver<T>(Arc<Mailbox<T>>);
 
 impl<T> Receiver<T> {
-    /// The next item, or the number of items that were dropped before it. `None` at the end. Cancel
-    /// safe.
+    /// Waits for the next item. If items were dropped, first returns their number as an `Err`.
+    /// Returns `None` once the sender has been dropped and the queue is empty. Cancel safe.
     pub async fn next(&mut self) -> Option<Result<T, u64>> {
         loop {
             {
@@ -103,7 +109,7 @@ impl<T> Receiver<T> {
                     return None;
                 }
             }
-            // A change since the lock was released is remembered.
+            // `Notify` stores a permit, so a push after the lock was released is not missed.
             self.0.changed.notified().await;
         }
     }
@@ -121,7 +127,7 @@ mod tests {
         }
         assert_eq!(receiver.next().await, Some(Err(3)));
         assert_eq!(receiver.next().await, Some(Ok(4)));
-        sender.push(6, BYTES_MAX);
+        sender.push(6, MAX_BYTES);
         assert_eq!(receiver.next().await, Some(Err(1)), "too many bytes");
         drop(sender);
         assert_eq!(receiver.next().await, Some(Ok(6)));
@@ -131,8 +137,10 @@ mod tests {
     #[tokio::test]
     async fn a_sender_knows_when_the_reader_is_gone() {
         let (sender, receiver) = mailbox::<u8>(1);
-        assert!(!sender.is_abandoned() && sender.has_room(1) && !sender.has_room(BYTES_MAX + 1));
+        assert!(
+            !sender.is_receiver_dropped() && sender.can_fit(1) && !sender.can_fit(MAX_BYTES + 1)
+        );
         drop(receiver);
-        assert!(sender.is_abandoned());
+        assert!(sender.is_receiver_dropped());
     }
 }

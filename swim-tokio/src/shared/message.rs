@@ -1,106 +1,110 @@
-//! Messages for subscribers.
+//! Incoming messages, and their delivery to subscribers.
 
 use std::sync::Arc;
 
 use tokio::sync::mpsc;
 
-use crate::lock::Lock;
+use crate::lock::NonPoisoningMutex;
 
 use super::{Command, MemberInfo, mailbox, mailbox::Receiver, mailbox::Sender};
 
-/// What another member has sent, or the notice that messages were lost. Subscribers share the
-/// bytes.
+/// A message from another member, or a notification that messages were lost. All subscribers share
+/// the same payload allocation.
 ///
-/// `from` is the sender as this member knew it then. A sender that was removed from the table
-/// counts as dead, without address and metadata.
+/// `from` is a snapshot of the sender, taken when the message arrived. A sender that has been
+/// removed from the member table appears as dead, with no address or metadata.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub enum Message {
-    /// Bytes of [`Swim::broadcast`](crate::Swim::broadcast), for all members.
+    /// Bytes sent to all members with [`Swim::broadcast`](crate::Swim::broadcast).
     Bytes {
         /// The sender.
         from: MemberInfo,
-        /// The bytes.
+        /// The payload.
         bytes: Arc<[u8]>,
     },
-    /// A named event of [`Swim::broadcast_event`](crate::Swim::broadcast_event), for all members.
+    /// A named event sent to all members with
+    /// [`Swim::broadcast_event`](crate::Swim::broadcast_event).
     Event {
         /// The sender.
         from: MemberInfo,
-        /// The name.
+        /// The name of the event.
         name: Arc<str>,
-        /// Any bytes.
+        /// The payload.
         payload: Arc<[u8]>,
     },
-    /// A named message of [`Swim::send`](crate::Swim::send), for this member alone.
+    /// A named message sent only to this member with [`Swim::send`](crate::Swim::send).
     Direct {
         /// The sender.
         from: MemberInfo,
-        /// The name.
+        /// The name of the message.
         name: Arc<str>,
-        /// Any bytes.
+        /// The payload.
         payload: Arc<[u8]>,
     },
-    /// A question of [`Swim::query`](crate::Swim::query) or
-    /// [`Swim::request`](crate::Swim::request) that this member shall [answer](Question::reply).
-    Question(Question),
-    /// Messages of a member are lost: this one was cut off for too long, or they are too long for
-    /// its [memory](crate::MessageOptions::own_len_max).
+    /// A query sent with [`Swim::query`](crate::Swim::query) or
+    /// [`Swim::request`](crate::Swim::request), to which this member should
+    /// [respond](IncomingQuery::reply).
+    Query(IncomingQuery),
+    /// Messages from another member were lost, because this member was partitioned for too long or
+    /// the messages exceed its [memory limit](crate::MessageOptions::max_local_len).
     Missed {
         /// The sender.
         from: MemberInfo,
-        /// The length of the messages, with up to 8 bytes more for each. `None` if it is unknown.
+        /// The total length of the lost messages, including up to 8 bytes of overhead per message,
+        /// or `None` if the length is unknown.
         bytes: Option<u64>,
     },
-    /// The subscriber was too slow, and missed the oldest messages.
+    /// The subscriber fell behind, and its oldest messages were dropped.
     Lagged {
-        /// How many messages it missed.
+        /// The number of messages that were dropped.
         missed: u64,
     },
 }
 
-/// A question of another member, to be answered by [`reply`](Self::reply).
+/// A query or request from another member. Respond to it with [`reply`](Self::reply).
 #[derive(Clone, Debug)]
-pub struct Question {
+pub struct IncomingQuery {
     /// The sender.
     pub from: MemberInfo,
-    /// What the question is about.
+    /// The name of the query, which tells the application what is being requested.
     pub name: Arc<str>,
-    /// Any bytes.
+    /// The payload.
     pub payload: Arc<[u8]>,
-    /// Whether the question was sent to this member alone.
+    /// Whether the query was sent only to this member.
     pub is_direct: bool,
-    pub(crate) number: u32,
+    pub(crate) seq: u32,
     pub(crate) commands: mpsc::WeakSender<Command>,
 }
 
-/// The subscribers to the messages of this member.
+/// The local subscribers to incoming messages.
 #[derive(Debug)]
-pub(crate) struct Subscribers {
-    /// `None` when there will be no more messages.
-    inboxes: Lock<Option<Vec<Sender<Message>>>>,
-    items_max: usize,
+pub(crate) struct MessageSubscribers {
+    /// One mailbox per subscriber, or `None` if messaging is disabled or the member has stopped.
+    inboxes: NonPoisoningMutex<Option<Vec<Sender<Message>>>>,
+    max_items: usize,
 }
 
-impl Subscribers {
-    pub(crate) fn new(items_max: usize, is_open: bool) -> Self {
-        let inboxes = Lock::new(is_open.then(Vec::new));
-        Self { inboxes, items_max }
+impl MessageSubscribers {
+    pub(crate) fn new(max_items: usize, is_open: bool) -> Self {
+        let inboxes = NonPoisoningMutex::new(is_open.then(Vec::new));
+        Self { inboxes, max_items }
     }
 
     pub(crate) fn subscribe(&self) -> Receiver<Message> {
-        let (sender, receiver) = mailbox::mailbox(self.items_max);
+        let (sender, receiver) = mailbox::mailbox(self.max_items);
         if let Some(inboxes) = self.inboxes.lock().as_mut() {
             inboxes.push(sender);
         }
         receiver
     }
 
-    /// Passes on a message of `len` bytes. Without subscribers it is not even made.
+    /// Delivers a message of `len` bytes to all subscribers. The `message` closure is only called
+    /// if there is a subscriber.
     pub(crate) fn publish(&self, len: usize, message: impl FnOnce() -> Option<Message>) {
         let mut inboxes = self.inboxes.lock();
         let Some(inboxes) = inboxes.as_mut() else { return };
-        inboxes.retain(|inbox| !inbox.is_abandoned());
+        inboxes.retain(|inbox| !inbox.is_receiver_dropped());
         if inboxes.is_empty() {
             return;
         }
@@ -110,7 +114,7 @@ impl Subscribers {
         }
     }
 
-    /// Ends all subscriptions.
+    /// Closes all subscriptions.
     pub(crate) fn close(&self) {
         *self.inboxes.lock() = None;
     }

@@ -1,4 +1,4 @@
-//! Questions to many members, and their answers.
+//! Outgoing queries and their responses.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -8,83 +8,87 @@ use swim_protocol::NodeId;
 
 use super::{MemberInfo, SendError, Shared, mailbox, mailbox::Receiver, mailbox::Sender};
 
-/// A query as the messages know it.
-type OpenQuery = swim_messages::Query<Sender<Answer>>;
+/// The messaging layer's record of a query that is in progress.
+type OpenQuery = swim_messages::Query<Sender<Response>>;
 
-/// The answers to a question: made by [`Swim::query`](crate::Swim::query).
+/// A query in progress, which yields responses as they arrive. Created by
+/// [`Swim::query`](crate::Swim::query).
 #[derive(Debug)]
 pub struct Query {
-    answers: Receiver<Answer>,
-    number: u32,
+    responses: Receiver<Response>,
+    seq: u32,
     unsupported: Vec<NodeId>,
     shared: Arc<Shared>,
 }
 
-/// The answer of one member.
+/// One member's response to a query.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
-pub struct Answer {
-    /// The member, as this one knew it then.
+pub struct Response {
+    /// A snapshot of the responding member, taken when the response arrived.
     pub from: MemberInfo,
-    /// Any bytes.
+    /// The payload.
     pub payload: Arc<[u8]>,
 }
 
 impl Query {
-    /// Begins to wait for the answers of `members`. `unsupported` members cannot answer.
+    /// Registers a query that expects responses from `members`. `unsupported` lists the matching
+    /// members that have messaging disabled.
     pub(crate) fn open(
-        number: u32,
+        seq: u32,
         members: Vec<NodeId>,
         unsupported: Vec<NodeId>,
         timeout: Duration,
         shared: &Arc<Shared>,
     ) -> Result<Self, SendError> {
-        let (sender, answers) = mailbox::mailbox(members.len());
-        let deadline = shared.clock.now().after(timeout);
+        let (sender, responses) = mailbox::mailbox(members.len());
+        let deadline = shared.clock.now().saturating_add(timeout);
         let mut queries = shared.queries.lock();
-        queries.check_room().map_err(SendError::of)?;
-        queries.open(number, members, deadline, sender);
-        Ok(Self { answers, number, unsupported, shared: Arc::clone(shared) })
+        queries.check_capacity().map_err(SendError::from_layer_error)?;
+        queries.open(seq, members, deadline, sender);
+        Ok(Self { responses, seq, unsupported, shared: Arc::clone(shared) })
     }
 
-    /// The next answer. `None` when all members have answered, died or left, or after
-    /// [`MessageOptions::timeout`](crate::MessageOptions::timeout). Cancel safe.
-    pub async fn next(&mut self) -> Option<Answer> {
+    /// Waits for the next response. Returns `None` once every member has responded, died or left,
+    /// or when [`MessageOptions::timeout`](crate::MessageOptions::timeout) expires. Cancel safe.
+    pub async fn next(&mut self) -> Option<Response> {
         loop {
-            // Answers without room are not accepted, so the mailbox never drops one.
-            if let Ok(answer) = self.answers.next().await? {
-                return Some(answer);
+            // The runner rejects responses that do not fit in the mailbox, so the mailbox never
+            // drops one.
+            if let Ok(response) = self.responses.next().await? {
+                return Some(response);
             }
         }
     }
 
-    /// The living members that have not answered. An answer does not count if 16 MiB of others wait
-    /// to be read.
+    /// Returns the live members that have not responded. A response is ignored if 16 MiB of unread
+    /// responses are already queued.
     pub fn missing(&self) -> Vec<MemberInfo> {
-        self.members(&self.ids(|query| &query.missing))
+        self.look_up_members(&self.member_ids(|query| &query.missing))
     }
 
-    /// The members that died, left or restarted before they have answered.
-    pub fn gone(&self) -> Vec<MemberInfo> {
-        self.members(&self.ids(|query| &query.gone))
+    /// Returns the members that died, left or restarted before responding.
+    pub fn departed_members(&self) -> Vec<MemberInfo> {
+        self.look_up_members(&self.member_ids(|query| &query.gone))
     }
 
-    /// The members that pass the filter and cannot answer, because they have no messages.
+    /// Returns the members that match the filter but cannot respond, because they have messaging
+    /// disabled.
     pub fn unsupported(&self) -> Vec<MemberInfo> {
-        self.members(&self.unsupported)
+        self.look_up_members(&self.unsupported)
     }
 
-    fn ids(&self, list: fn(&OpenQuery) -> &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
-        self.shared.queries.lock().get(self.number).map(list).cloned().unwrap_or_default()
+    fn member_ids(&self, list: fn(&OpenQuery) -> &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
+        self.shared.queries.lock().get(self.seq).map(list).cloned().unwrap_or_default()
     }
 
-    fn members<'i>(&self, ids: impl IntoIterator<Item = &'i NodeId>) -> Vec<MemberInfo> {
-        ids.into_iter().map(|&id| self.shared.view.member_or_unknown(id)).collect()
+    fn look_up_members<'i>(&self, ids: impl IntoIterator<Item = &'i NodeId>) -> Vec<MemberInfo> {
+        ids.into_iter().map(|&id| self.shared.view.member_or_placeholder(id)).collect()
     }
 }
 
 impl Drop for Query {
     fn drop(&mut self) {
-        self.shared.queries.lock().remove(self.number);
+        self.shared.queries.lock().remove(self.seq);
     }
 }

@@ -1,4 +1,4 @@
-//! The views layer, and the leases that have been handed to the application.
+//! Shared state for consistent views: the views layer, and the leases that the application holds.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, MutexGuard};
@@ -8,46 +8,49 @@ use swim_views::{Candidacy, Lease, View, Views};
 use tokio::sync::{Notify, watch};
 
 use super::{Clock, Closed};
-use crate::lock::Lock;
+use crate::lock::NonPoisoningMutex;
 
-/// What the runner and the handles share. No I/O happens under the lock.
+/// The views state that the runner shares with the handles. No I/O is performed while its lock is
+/// held.
 #[derive(Debug)]
 pub(crate) struct SharedViews {
-    state: Lock<ViewsState>,
+    state: NonPoisoningMutex<ViewsState>,
     pub clock: Clock,
-    /// Wakes the runner after a handle has changed the state, or a save has ended.
+    /// Wakes the runner after a handle has modified the state, or a save to disk has finished.
     pub wake_runner: Notify,
-    /// Wakes the handles after a new view, a lost lease, a save, and each timer tick of the layer.
+    /// Wakes the handles after a new view, a lost lease, a save to disk, or a timer tick of the
+    /// views layer.
     pub changed: watch::Sender<()>,
 }
 
 #[derive(Debug)]
 pub(crate) struct ViewsState {
     pub layer: Views,
-    /// A copy of the layer's view that handles can keep.
+    /// A copy of the layer's current view, which handles can hold on to.
     pub view: Option<Arc<View>>,
-    /// Why the last save failed, unless one has succeeded since.
+    /// The error message of the most recent save to disk, if that save failed.
     pub save_error: Option<String>,
-    /// No leases are handed out while the member is leaving or has left.
+    /// Whether the member is leaving or has left, in which case no leases are handed out.
     pub is_leaving: bool,
     pub is_closed: bool,
-    /// One entry for each guard of the application, oldest first.
-    guards: BTreeMap<GuardId, Guard>,
+    /// One entry for each lease guard that the application holds, oldest first.
+    guards: BTreeMap<GuardId, HeldLease>,
     next_guard: GuardId,
-    /// The latest guard for each leadership or key, so that two tasks cannot both hold it.
+    /// The latest guard for each leadership or key, which prevents two tasks from holding the same
+    /// lease.
     holders: BTreeMap<(Candidacy, Option<Vec<u8>>), GuardId>,
-    /// Candidacies that end as soon as none of their guards can be in use.
+    /// Candidacies to withdraw as soon as all of their guards have been released or have expired.
     retiring: BTreeSet<Candidacy>,
 }
 
 pub(crate) type GuardId = u64;
 
 #[derive(Debug)]
-struct Guard {
+struct HeldLease {
     candidacy: Candidacy,
-    /// `None` for the leadership.
+    /// The leased key, or `None` for a leadership lease.
     key: Option<Vec<u8>>,
-    /// The latest renewal.
+    /// The lease as of its latest renewal.
     lease: Lease,
     is_lost: bool,
 }
@@ -66,34 +69,36 @@ impl SharedViews {
             retiring: BTreeSet::new(),
         };
         let changed = watch::Sender::new(());
-        Self { state: Lock::new(state), clock, wake_runner: Notify::new(), changed }
+        Self { state: NonPoisoningMutex::new(state), clock, wake_runner: Notify::new(), changed }
     }
 
     pub(crate) fn lock(&self) -> MutexGuard<'_, ViewsState> {
         self.state.lock()
     }
 
-    /// Calls `read` with a time that was read after the lock was taken.
-    pub(crate) fn with<T>(&self, read: impl FnOnce(&mut ViewsState, Instant) -> T) -> T {
+    /// Locks the state and calls `read` with the current time. The clock is read after the lock has
+    /// been acquired.
+    pub(crate) fn with_state<T>(&self, read: impl FnOnce(&mut ViewsState, Instant) -> T) -> T {
         let mut state = self.lock();
         read(&mut state, self.clock.now())
     }
 
-    /// Like [`with`](Self::with), for a change that the runner must act on.
-    pub(crate) fn change<T>(&self, change: impl FnOnce(&mut ViewsState, Instant) -> T) -> T {
-        let result = self.with(change);
+    /// Like [`with_state`](Self::with_state), but also wakes the runner so that it acts on the
+    /// change.
+    pub(crate) fn modify<T>(&self, change: impl FnOnce(&mut ViewsState, Instant) -> T) -> T {
+        let result = self.with_state(change);
         self.wake_runner.notify_one();
         result
     }
 
-    /// Waits until `check` returns a value. Cancel safe.
+    /// Waits until `check` returns `Some`. Cancel safe.
     pub(crate) async fn wait_for<T>(
         &self,
         mut check: impl FnMut(&mut ViewsState, Instant) -> Option<T>,
     ) -> Result<T, Closed> {
         let mut changed = self.changed.subscribe();
         loop {
-            let checked = self.with(|state, now| match state.is_closed {
+            let checked = self.with_state(|state, now| match state.is_closed {
                 true => Err(Closed),
                 false => Ok(check(state, now)),
             });
@@ -106,8 +111,9 @@ impl SharedViews {
 }
 
 impl ViewsState {
-    /// Registers a guard and returns it with its token, if the candidacy holds the lease now.
-    pub(crate) fn acquire(
+    /// Registers a guard if the candidacy currently holds the lease, and returns the guard's ID and
+    /// fencing token.
+    pub(crate) fn acquire_lease_guard(
         &mut self,
         candidacy: Candidacy,
         key: Option<&[u8]>,
@@ -118,57 +124,63 @@ impl ViewsState {
         }
         let lease = current_lease(&self.layer, candidacy, key, now)?;
         let key = key.map(<[u8]>::to_vec);
-        let right = (candidacy, key.clone());
-        if let Some(&holder) = self.holders.get(&right)
-            && self.check(holder, now).1
+        let resource = (candidacy, key.clone());
+        if let Some(&holder) = self.holders.get(&resource)
+            && self.guard_expiry_and_validity(holder, now).1
         {
             return None;
         }
         let id = self.next_guard;
         self.next_guard += 1;
-        self.holders.insert(right, id);
-        self.guards.insert(id, Guard { candidacy, key, lease, is_lost: false });
+        self.holders.insert(resource, id);
+        self.guards.insert(id, HeldLease { candidacy, key, lease, is_lost: false });
         Some((id, lease.token))
     }
 
-    /// The expiry of a guard, and whether the guard is still valid.
-    pub(crate) fn check(&mut self, id: GuardId, now: Instant) -> (Instant, bool) {
+    /// Returns a guard's expiry time, and whether the guard is still valid.
+    pub(crate) fn guard_expiry_and_validity(
+        &mut self,
+        id: GuardId,
+        now: Instant,
+    ) -> (Instant, bool) {
         let Some(guard) = self.guards.get_mut(&id) else { return (Instant::ZERO, false) };
         guard.is_lost |= now >= guard.lease.expires_at;
         (guard.lease.expires_at, !guard.is_lost)
     }
 
-    /// The application has stopped all work under this guard.
-    pub(crate) fn release(&mut self, id: GuardId) {
-        let Some(Guard { candidacy, key, .. }) = self.guards.remove(&id) else { return };
-        let right = (candidacy, key);
-        if self.holders.get(&right) == Some(&id) {
-            self.holders.remove(&right);
+    /// Releases a guard after the application has stopped all work under its lease.
+    pub(crate) fn release_lease_guard(&mut self, id: GuardId) {
+        let Some(HeldLease { candidacy, key, .. }) = self.guards.remove(&id) else { return };
+        let resource = (candidacy, key);
+        if self.holders.get(&resource) == Some(&id) {
+            self.holders.remove(&resource);
         }
     }
 
-    pub(crate) fn retire(&mut self, candidacy: Candidacy) {
+    pub(crate) fn schedule_candidacy_withdrawal(&mut self, candidacy: Candidacy) {
         self.retiring.insert(candidacy);
     }
 
-    /// Marks the guards of one candidacy, or of all, as lost.
-    pub(crate) fn revoke(&mut self, candidacy: Option<Candidacy>) {
+    /// Marks the guards of one candidacy as lost, or all guards if `candidacy` is `None`.
+    pub(crate) fn revoke_leases(&mut self, candidacy: Option<Candidacy>) {
         for guard in self.guards.values_mut() {
             guard.is_lost |= candidacy.is_none_or(|candidacy| candidacy == guard.candidacy);
         }
     }
 
-    /// Whether the application may still be working under a lease of one candidacy, or of any.
-    /// That includes lost guards until they expire, because stopping takes time.
-    pub(crate) fn is_in_use(&self, candidacy: Option<Candidacy>, now: Instant) -> bool {
+    /// Returns `true` if the application may still be working under a lease of `candidacy`, or
+    /// under any lease if it is `None`. Lost guards count until they expire, because stopping work
+    /// takes time.
+    pub(crate) fn is_lease_in_use(&self, candidacy: Option<Candidacy>, now: Instant) -> bool {
         let mut unexpired = self.guards.values().filter(|guard| now < guard.lease.expires_at);
         unexpired.any(|guard| candidacy.is_none_or(|candidacy| candidacy == guard.candidacy))
     }
 
-    /// Follows the layer after its inputs. Returns whether there is a new view or a lost guard.
-    pub(crate) fn refresh(&mut self, now: Instant) -> bool {
-        let has_lost_guard = self.renew_guards(now);
-        let is_unused = |candidacy: &Candidacy| !self.is_in_use(Some(*candidacy), now);
+    /// Updates the guards and the cached view after the views layer has processed its inputs.
+    /// Returns `true` if there is a new view or a guard was lost.
+    pub(crate) fn refresh_view_and_leases(&mut self, now: Instant) -> bool {
+        let has_lost_guard = self.renew_lease_guards(now);
+        let is_unused = |candidacy: &Candidacy| !self.is_lease_in_use(Some(*candidacy), now);
         let unused: Vec<_> = self.retiring.iter().copied().filter(is_unused).collect();
         for candidacy in unused {
             self.retiring.remove(&candidacy);
@@ -182,14 +194,16 @@ impl ViewsState {
         has_lost_guard || is_new_view
     }
 
-    fn renew_guards(&mut self, now: Instant) -> bool {
+    fn renew_lease_guards(&mut self, now: Instant) -> bool {
         let mut has_lost_guard = false;
         for guard in self.guards.values_mut().filter(|guard| !guard.is_lost) {
             let lease = current_lease(&self.layer, guard.candidacy, guard.key.as_deref(), now);
-            // After a gap, another candidate may have held the lease with a greater token.
+            // Never renew an expired guard, because another candidate may have held the lease with
+            // a higher token in the meantime.
             match lease.filter(|_| now < guard.lease.expires_at) {
-                // All leases of a member share their view and expiry, so newer guards are current
-                // too. This keeps the cost of a round independent of the number of keys.
+                // All of a member's leases share the same view and expiry, so the newer guards are
+                // up to date too. Stopping early keeps the cost of a refresh independent of the
+                // number of keys.
                 Some(lease) if lease == guard.lease && !has_lost_guard => break,
                 Some(lease) => guard.lease = lease,
                 None => {

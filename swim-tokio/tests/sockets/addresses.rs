@@ -3,10 +3,10 @@
 use std::error::Error;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, UdpSocket};
 
-use swim_tokio::swim_protocol::NewError;
+use swim_tokio::swim_protocol::InitError;
 use swim_tokio::{BindError, Config, Options, Status};
 
-use crate::common::{Peer, ends, eventually, free_address, options};
+use crate::common::{Peer, completes, eventually, free_address, options};
 
 #[tokio::test]
 async fn a_member_occupies_one_udp_port_and_no_tcp_port() {
@@ -34,12 +34,12 @@ async fn an_address_of_another_machine_cannot_be_bound() {
 }
 
 #[tokio::test]
-async fn a_config_out_of_range_makes_no_member_and_keeps_no_port() {
+async fn an_invalid_config_starts_no_member_and_releases_the_port() {
     let bind = free_address();
     let config = Config { gossip_nodes: 0, ..Config::lan() };
     let error = swim_tokio::bind(Options { bind, config, ..options("bad") }).await;
     let error = error.expect_err("gossip_nodes is 0");
-    assert!(matches!(error, BindError::Node(NewError::Config(_))), "{error:?}");
+    assert!(matches!(error, BindError::Node(InitError::Config(_))), "{error:?}");
     Peer::start(Options { bind, ..options("good") }).await;
 }
 
@@ -53,7 +53,7 @@ async fn a_member_bound_to_all_addresses_advertises_one_of_them() {
     other.join(&peer).await;
 }
 
-/// The public address of a machine changes: a name that stands for it has another one.
+/// The public address of a host changes, so its host name resolves to a new address.
 #[tokio::test]
 async fn a_running_member_can_be_given_another_address_to_advertise() {
     let (first, other) = (Peer::named("first").await, Peer::named("other").await);
@@ -81,7 +81,7 @@ async fn what_is_advertised_need_not_be_what_is_bound() {
     let port = peer.swim.local_addr().port();
     assert_eq!(peer.addr(), SocketAddr::from(([127, 0, 0, 2], port)));
     let other = Peer::named("other").await;
-    ends("join", peer.swim.join(&[other.addr()])).await;
+    completes("join", peer.swim.join(&[other.addr()])).await;
     eventually("the other knows the advertised address", || {
         other.swim.member(peer.id()).is_some_and(|member| member.address == Some(peer.addr()))
     })
@@ -121,7 +121,7 @@ async fn a_dual_stack_member_joins_both_families() {
         let known = both.swim.member(peer.id()).expect("alive");
         assert_eq!(known.address, Some(peer.addr()), "never an IPv4 address in IPv6 clothes");
     }
-    // It can also begin: a dual-stack socket sends to an IPv4 seed.
+    // A dual-stack member can also initiate the join, by sending to an IPv4 seed.
     let bind = SocketAddr::from((Ipv6Addr::UNSPECIFIED, 0));
     let newcomer = Peer::start(Options { bind, ..options("newcomer") }).await;
     let admissions = newcomer.swim.join(&[over_v4.addr()]).await;

@@ -1,10 +1,10 @@
-//! The list of networks a member speaks with.
+//! The allow list of networks that a member communicates with.
 
 use std::net::SocketAddr;
 
 use swim_tokio::{BindError, JoinFailure, Network, Options};
 
-use crate::common::{Peer, ends, eventually, options};
+use crate::common::{Peer, completes, eventually, options};
 
 fn networks(texts: &[&str]) -> Option<Vec<Network>> {
     Some(texts.iter().map(|text| text.parse().expect("a network")).collect())
@@ -26,7 +26,7 @@ async fn members_of_allowed_networks_know_each_other() {
 /// All of 127.0.0.0/8 is this machine on Linux.
 #[cfg(target_os = "linux")]
 #[tokio::test]
-async fn what_comes_from_elsewhere_is_not_read() {
+async fn packets_from_other_networks_are_dropped() {
     let peer = Peer::start(allowing("peer", &["127.0.0.1/32"])).await;
     let target = peer.swim.local_addr();
     let unknown_node = tokio::net::UdpSocket::bind("127.0.0.2:0").await.expect("loopback");
@@ -43,15 +43,15 @@ async fn a_member_that_is_not_on_the_list_is_not_admitted() {
     let peer = Peer::start(allowing("peer", &["127.0.0.1/32"])).await;
     let bind = "127.0.0.2:0".parse().expect("an address");
     let unknown_node = Peer::start(Options { bind, ..options("unknown") }).await;
-    unknown_node.swim.keep_joining([peer.addr()]).await;
+    unknown_node.swim.join_in_background([peer.addr()]).await;
     eventually("denied", || peer.swim.diagnostics().socket_stats().datagrams_denied > 0).await;
     assert_eq!(peer.swim.members().len(), 1);
 }
 
-/// A member that both may exchange packets with reports it.
+/// The excluded member is gossiped by a member that may exchange packets with both sides.
 #[cfg(target_os = "linux")]
 #[tokio::test]
-async fn a_member_elsewhere_is_not_known_by_gossip() {
+async fn a_member_in_another_network_is_not_learned_by_gossip() {
     let bind = "127.0.0.2:0".parse().expect("an address");
     let unknown_node = Peer::start(Options { bind, ..options("unknown") }).await;
     let liberal = Peer::named("liberal").await;
@@ -63,14 +63,14 @@ async fn a_member_elsewhere_is_not_known_by_gossip() {
             tokio::time::sleep(std::time::Duration::from_millis(20)).await;
         }
     };
-    ends("gossip", known).await;
+    completes("gossip", known).await;
     assert!(strict.swim.member(unknown_node.id()).is_none());
 }
 
 #[tokio::test]
-async fn a_seed_elsewhere_is_not_contacted() {
+async fn a_seed_in_another_network_is_not_contacted() {
     let peer = Peer::start(allowing("peer", &["127.0.0.0/8"])).await;
-    let outcome = ends("the join", peer.swim.join(["203.0.113.1:7946"])).await;
+    let outcome = completes("the join", peer.swim.join(["203.0.113.1:7946"])).await;
     assert_eq!(outcome[0].1, Err(JoinFailure::NotAllowed));
 }
 
@@ -90,9 +90,9 @@ async fn a_member_the_others_may_not_reach_is_not_started() {
 async fn an_empty_list_makes_a_member_that_stays_alone() {
     let alone = Peer::start(allowing("alone", &[])).await;
     let friend = Peer::named("friend").await;
-    friend.swim.keep_joining([alone.addr()]).await;
+    friend.swim.join_in_background([alone.addr()]).await;
     eventually("denied", || alone.swim.diagnostics().socket_stats().datagrams_denied > 1).await;
-    let outcome = ends("the join", alone.swim.join([friend.addr()])).await;
+    let outcome = completes("the join", alone.swim.join([friend.addr()])).await;
     assert_eq!(outcome[0].1, Err(JoinFailure::NotAllowed));
     assert_eq!((alone.swim.members().len(), friend.swim.members().len()), (1, 1));
 }

@@ -2,16 +2,16 @@
 
 use swim_tokio::{BindError, CallError, Options, Swim, TagsError};
 
-use crate::common::{Peer, ends, eventually, fast, member_address, options};
+use crate::common::{Peer, completes, eventually, fast, member_address, options};
 
 fn builder(name: &str) -> swim_tokio::Builder {
     Swim::builder(name).bind(member_address()).config(fast())
 }
 
 #[tokio::test]
-async fn members_see_names_and_tags_and_what_becomes_of_them() {
+async fn members_see_names_tags_and_their_changes() {
     let first = builder("cache-1").tag("role", "cache").start().await.expect("it starts");
-    let seed = first.advertised();
+    let seed = first.advertised_addr();
     let second = builder("db-1").tag("role", "db").join(seed).start().await.expect("it starts");
 
     let role = |member: &Swim| {
@@ -46,13 +46,13 @@ async fn wrong_settings_are_reported_before_anything_starts() {
 #[tokio::test]
 async fn a_runner_can_be_run_by_hand_and_no_event_is_missed() {
     let seed = builder("a").start().await.expect("it starts");
-    let (swim, runner) = builder("b").join(seed.advertised()).build().await.expect("it binds");
+    let (swim, runner) = builder("b").join(seed.advertised_addr()).build().await.expect("it binds");
     let mut events = swim.events();
     let task = tokio::spawn(runner.run());
-    let first = ends("an event", events.next()).await.expect("it runs").to_string();
+    let first = completes("an event", events.next()).await.expect("it runs").to_string();
     assert!(first.starts_with("a at 127.0.0.1:"), "{first}");
     swim.shutdown().await;
-    ends("the runner", task).await.expect("no panic");
+    completes("the runner", task).await.expect("no panic");
 }
 
 #[tokio::test]

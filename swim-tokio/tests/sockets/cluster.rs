@@ -1,11 +1,11 @@
-//! What a cluster is for: members come, change, crash, return, and leave.
+//! Basic membership: members join, change, crash, return and leave.
 
 use std::net::SocketAddr;
 use std::time::{Duration, Instant, SystemTime};
 
 use swim_tokio::{CallError, Config, Event, Options, Status};
 
-use crate::common::{Peer, cluster, ends, event, eventually, fast, options};
+use crate::common::{Peer, cluster, completes, event, eventually, fast, options};
 
 #[tokio::test]
 async fn five_members_know_each_other() {
@@ -33,17 +33,19 @@ async fn a_crashed_member_is_declared_dead_by_all() {
 }
 
 #[tokio::test]
-async fn a_member_has_a_round_trip_and_a_time_of_its_status() {
+async fn a_member_has_an_rtt_and_a_status_timestamp() {
     let start = SystemTime::now();
     let peers = cluster(2).await;
     let other = || peers[0].swim.member(peers[1].id()).expect("known");
-    eventually("it was measured", || other().round_trip.is_some()).await;
+    eventually("it was measured", || other().rtt.is_some()).await;
     let joined = other().since;
     assert!((start..SystemTime::now()).contains(&joined));
 
-    ends("set_metadata", peers[1].swim.set_metadata(b"db".to_vec())).await.expect("it is short");
+    completes("set_metadata", peers[1].swim.set_metadata(b"db".to_vec()))
+        .await
+        .expect("it is short");
     eventually("the metadata is known", || *other().metadata == *b"db").await;
-    assert!(other().since == joined && other().round_trip.is_some(), "the status is the same");
+    assert!(other().since == joined && other().rtt.is_some(), "the status is the same");
     peers[1].swim.shutdown().await;
     eventually("it is dead", || other().status == Status::Dead).await;
     assert!(other().since > joined);
@@ -51,7 +53,7 @@ async fn a_member_has_a_round_trip_and_a_time_of_its_status() {
 
 #[tokio::test]
 async fn the_dead_are_forgotten_in_time() {
-    let config = Config { tombstone_time: Duration::from_secs(1), ..fast() };
+    let config = Config { tombstone_timeout: Duration::from_secs(1), ..fast() };
     let witness = Peer::start(Options { config, ..options("witness") }).await;
     let crashed = Peer::named("crashed").await;
     crashed.join(&witness).await;
@@ -82,7 +84,7 @@ async fn a_member_that_returns_under_its_name_is_known_again() {
 }
 
 #[tokio::test]
-async fn a_restart_is_reported_although_no_member_noticed_the_end() {
+async fn a_restart_is_reported_although_no_member_noticed_the_exit() {
     let first = Peer::named("first").await;
     let second = Peer::named("second").await;
     second.join(&first).await;
@@ -90,7 +92,7 @@ async fn a_restart_is_reported_although_no_member_noticed_the_end() {
     let address = second.swim.local_addr();
     second.swim.shutdown().await;
     let restarted = Peer::start(Options { bind: address, ..options("second") }).await;
-    restarted.swim.keep_joining(&[first.addr()]).await;
+    restarted.swim.join_in_background(&[first.addr()]).await;
     let member = event(&mut events, Event::MemberRestarted(restarted.id())).await;
     assert_eq!(member.expect("about a member").status, Status::Alive);
 }
@@ -100,22 +102,22 @@ async fn a_member_that_leaves_has_left_and_is_not_dead() {
     let mut peers = cluster(3).await;
     let leaving = peers.pop().expect("three");
     let mut events = peers[0].swim.events();
-    ends("leave", leaving.swim.leave()).await.expect("it runs");
+    completes("leave", leaving.swim.leave()).await.expect("it runs");
     event(&mut events, Event::MemberLeft(leaving.id())).await;
     eventually("all know it", || peers.iter().all(|peer| peer.sees(leaving.id(), Status::Left)))
         .await;
-    ends("leave again", leaving.swim.leave()).await.expect("it runs still");
+    completes("leave again", leaving.swim.leave()).await.expect("it runs still");
 }
 
 #[tokio::test]
-async fn a_member_that_left_can_be_one_again() {
+async fn a_member_that_left_can_rejoin() {
     let peers = cluster(2).await;
-    ends("leave", peers[1].swim.leave()).await.expect("it runs");
+    completes("leave", peers[1].swim.leave()).await.expect("it runs");
     eventually("it has left", || peers[0].sees(peers[1].id(), Status::Left)).await;
     peers[1].swim.rejoin().await.expect("it runs still");
-    peers[1].swim.keep_joining(&[peers[0].addr()]).await;
+    peers[1].swim.join_in_background(&[peers[0].addr()]).await;
     eventually("it is back", || peers[0].sees(peers[1].id(), Status::Alive)).await;
-    ends("leave again", peers[1].swim.leave()).await.expect("it runs");
+    completes("leave again", peers[1].swim.leave()).await.expect("it runs");
 }
 
 #[tokio::test]
@@ -147,7 +149,7 @@ async fn a_member_knows_itself_before_it_runs() {
     let (swim, _runner) =
         swim_tokio::bind(Options { metadata, ..Options::new(bind) }).await.expect("loopback");
     let local = swim.member(swim.id()).expect("itself");
-    assert_eq!(local.address, Some(swim.advertised()));
+    assert_eq!(local.address, Some(swim.advertised_addr()));
     assert_eq!(&*local.metadata, b"hello");
     assert_eq!(swim.live_count(), 1);
 }
@@ -169,7 +171,7 @@ async fn a_member_sees_at_once_what_it_did_to_itself() {
 #[tokio::test]
 #[ignore = "slow"]
 async fn a_member_that_said_it_would_sleep_is_not_suspected_until_it_is_due() {
-    let config = fast().tuned(|tuning| tuning.sleep_margin = Duration::from_millis(100));
+    let config = fast().with_tuning(|tuning| tuning.sleep_margin = Duration::from_millis(100));
     let sleeper = Peer::start(Options { config, ..options("sleeper") }).await;
     let friend = Peer::start(Options { config, ..options("friend") }).await;
     sleeper.join(&friend).await;

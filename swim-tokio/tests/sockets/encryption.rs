@@ -1,5 +1,5 @@
-//! Members that share keys: how a cluster comes to them, changes them, and learns which members
-//! missed it.
+//! Encrypted clusters: enabling encryption, rotating keys, and detecting members that missed a
+//! rotation.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -12,10 +12,10 @@ use swim_tokio::{
 };
 use tokio::time;
 
-use crate::common::{DEADLINE, Peer, cluster, ends, eventually, options};
+use crate::common::{DEADLINE, Peer, cluster, completes, eventually, options};
 
 /// Long enough to probe all members several times, and to report a suspicion.
-const WHILE: Duration = Duration::from_millis(1_200);
+const SETTLE_TIME: Duration = Duration::from_millis(1_200);
 
 fn key(number: u8) -> Key {
     Key::new([number; KEY_LEN])
@@ -24,7 +24,7 @@ fn key(number: u8) -> Key {
 /// The first key encrypts.
 fn ring(first: u8, second: u8) -> KeyRing {
     let mut ring = KeyRing::new(key(first));
-    ring.add(key(second)).expect("room");
+    ring.add(key(second)).expect("capacity");
     ring
 }
 
@@ -34,22 +34,22 @@ fn encrypted(name: &str, number: u8) -> Options {
 
 async fn encrypted_cluster(count: usize, number: u8) -> Vec<Peer> {
     let mut peers = Vec::new();
-    for place in 0..count {
-        peers.push(Peer::start(encrypted(&format!("peer-{place}"), number)).await);
+    for index in 0..count {
+        peers.push(Peer::start(encrypted(&format!("peer-{index}"), number)).await);
     }
     for peer in &peers[1..] {
-        peer.swim.keep_joining([peers[0].addr()]).await;
+        peer.swim.join_in_background([peers[0].addr()]).await;
     }
     eventually("all know all", || peers.iter().all(|peer| peer.swim.live_count() == count)).await;
     peers
 }
 
-/// Everything that happens to these members from now on.
+/// Subscribes to all future events of these members.
 fn listen(peers: &[Peer]) -> Vec<Events> {
     peers.iter().map(|peer| peer.swim.events()).collect()
 }
 
-/// No member has been suspected so far.
+/// Asserts that no member has been suspected so far.
 async fn no_member_was_suspected(events: &mut [Events]) {
     for events in events {
         while let Ok(Some(update)) = time::timeout(Duration::from_millis(10), events.next()).await {
@@ -83,31 +83,31 @@ async fn a_running_cluster_becomes_encrypted_in_three_steps() {
     let peers = cluster(4).await;
     let mut events = listen(&peers);
     for peer in &peers {
-        peer.swim.set_keys(KeyRing::new(key(1)), EncryptionMode::Accept).await.expect("room");
+        peer.swim.set_keys(KeyRing::new(key(1)), EncryptionMode::Accept).await.expect("capacity");
     }
-    time::sleep(WHILE).await;
+    time::sleep(SETTLE_TIME).await;
     for step in [EncryptionMode::Send, EncryptionMode::Require] {
         // One after the other, as an operator would: for a while they disagree.
         for peer in &peers {
-            peer.swim.set_keys(KeyRing::new(key(1)), step).await.expect("room");
-            time::sleep(WHILE / 4).await;
+            peer.swim.set_keys(KeyRing::new(key(1)), step).await.expect("capacity");
+            time::sleep(SETTLE_TIME / 4).await;
         }
-        time::sleep(WHILE).await;
+        time::sleep(SETTLE_TIME).await;
     }
     no_member_was_suspected(&mut events).await;
     assert!(peers.iter().all(|peer| peer.swim.live_count() == peers.len()));
 
-    // A straggler in clear is refused, and learns by which key.
+    // A straggler without encryption is rejected, and learns which key it needs.
     let straggler = Peer::named("straggler").await;
     let mut events = straggler.swim.events();
-    straggler.swim.keep_joining([peers[0].addr()]).await;
+    straggler.swim.join_in_background([peers[0].addr()]).await;
     assert_eq!(unknown_key(&mut events, peers[0].addr()).await, key(1).id());
     let stats = peers[0].swim.diagnostics().stats().await.expect("it runs");
     assert!(stats.rejected_cleartext > 0, "{stats:?}");
     assert!(peers[0].swim.member(straggler.id()).is_none());
 
-    // With the key it is let in.
-    straggler.swim.set_keys(KeyRing::new(key(1)), EncryptionMode::Require).await.expect("room");
+    // With the key, the straggler is admitted.
+    straggler.swim.set_keys(KeyRing::new(key(1)), EncryptionMode::Require).await.expect("capacity");
     eventually("it is let in", || peers[0].sees(straggler.id(), Status::Alive)).await;
 }
 
@@ -118,10 +118,10 @@ async fn the_key_of_a_running_cluster_is_changed_in_three_steps() {
     let mut events = listen(&peers);
     for keys in [ring(1, 2), ring(2, 1), KeyRing::new(key(2))] {
         for peer in &peers {
-            peer.swim.set_keys(keys.clone(), EncryptionMode::Require).await.expect("room");
-            time::sleep(WHILE / 4).await;
+            peer.swim.set_keys(keys.clone(), EncryptionMode::Require).await.expect("capacity");
+            time::sleep(SETTLE_TIME / 4).await;
         }
-        time::sleep(WHILE).await;
+        time::sleep(SETTLE_TIME).await;
     }
     no_member_was_suspected(&mut events).await;
     for peer in &peers {
@@ -133,7 +133,7 @@ async fn the_key_of_a_running_cluster_is_changed_in_three_steps() {
     }
 }
 
-/// It was off while the others changed their key, and comes back with the one it had.
+/// The member was offline during a key rotation, and returns with its old key.
 #[tokio::test]
 async fn a_member_that_missed_a_change_of_keys_learns_which_key_it_lacks() {
     let mut peers = encrypted_cluster(3, 1).await;
@@ -141,18 +141,18 @@ async fn a_member_that_missed_a_change_of_keys_learns_which_key_it_lacks() {
     let bind = late.swim.local_addr();
     late.swim.shutdown().await;
     for peer in &peers {
-        peer.swim.set_keys(KeyRing::new(key(2)), EncryptionMode::Require).await.expect("room");
+        peer.swim.set_keys(KeyRing::new(key(2)), EncryptionMode::Require).await.expect("capacity");
     }
     let late = Peer::start(Options { bind, ..encrypted("peer-2", 1) }).await;
     let (mut events, mut events_there) = (late.swim.events(), peers[0].swim.events());
-    late.swim.keep_joining([peers[0].addr()]).await;
+    late.swim.join_in_background([peers[0].addr()]).await;
     assert_eq!(unknown_key(&mut events, peers[0].addr()).await, key(2).id());
     let failure = JoinFailure::UnknownKey(key(2).id());
     let is_known = || late.swim.seeds().iter().any(|seed| seed.last_error == Some(failure.clone()));
     eventually("it knows what is wrong with its seed", is_known).await;
     assert_eq!(unknown_key(&mut events_there, late.addr()).await, key(1).id());
 
-    late.swim.set_keys(ring(2, 1), EncryptionMode::Require).await.expect("room");
+    late.swim.set_keys(ring(2, 1), EncryptionMode::Require).await.expect("capacity");
     eventually("it is back", || {
         peers.iter().all(|peer| peer.sees(late.id(), Status::Alive)) && late.swim.live_count() == 3
     })
@@ -160,23 +160,23 @@ async fn a_member_that_missed_a_change_of_keys_learns_which_key_it_lacks() {
 }
 
 #[tokio::test]
-async fn a_member_tells_the_ids_of_its_keys() {
+async fn a_member_reports_the_ids_of_its_keys() {
     let peer = Peer::named("plain").await;
     assert_eq!(peer.swim.diagnostics().key_ids().await, Ok(vec![]));
-    peer.swim.set_keys(ring(2, 1), EncryptionMode::Accept).await.expect("room");
+    peer.swim.set_keys(ring(2, 1), EncryptionMode::Accept).await.expect("capacity");
     assert_eq!(peer.swim.diagnostics().key_ids().await, Ok(vec![key(2).id(), key(1).id()]));
 }
 
-/// A machine may have been copied between two packets.
+/// A virtual machine may have been cloned between two packets.
 #[tokio::test]
-async fn the_salt_is_another_one_after_each_wake() {
+async fn the_salt_changes_after_each_wakeup() {
     let seed = tokio::net::UdpSocket::bind("127.0.0.1:0").await.unwrap();
     let peer = Peer::start(encrypted("peer", 1)).await;
-    peer.swim.keep_joining([seed.local_addr().unwrap()]).await;
+    peer.swim.join_in_background([seed.local_addr().unwrap()]).await;
     let mut salts = std::collections::BTreeSet::new();
     let mut packet = [0; 1_400];
     for _ in 0..4 {
-        let (len, _) = ends("a join", seed.recv_from(&mut packet)).await.unwrap();
+        let (len, _) = completes("a join", seed.recv_from(&mut packet)).await.unwrap();
         let Ok(OuterHeader::Encrypted { envelope, .. }) = OuterHeader::read(&packet[..len]) else {
             panic!()
         };

@@ -1,4 +1,4 @@
-//! Subscribers: each its own stream, and a slow subscriber does not delay others.
+//! Event subscribers: each has its own stream, and a slow subscriber does not delay the others.
 
 use std::fs::{self, File};
 use std::path::Path;
@@ -6,14 +6,15 @@ use std::sync::Arc;
 
 use swim_tokio::{Config, Event, Label, Options, Status, Update};
 
-use crate::common::{Peer, ends, event, eventually, fast, options};
+use crate::common::{Peer, completes, event, eventually, fast, options};
 
-const UPDATES_MAX: usize = 4;
+const MAX_UPDATES: usize = 4;
 const CHANGES: u8 = 12;
 
 /// A member with a small buffer, and another that keeps changing its metadata.
 async fn pair() -> (Peer, Peer) {
-    let watcher = Peer::start(Options { updates_max: UPDATES_MAX, ..options("watcher") }).await;
+    let watcher =
+        Peer::start(Options { subscriber_capacity: MAX_UPDATES, ..options("watcher") }).await;
     let restless = Peer::named("restless").await;
     restless.join(&watcher).await;
     (watcher, restless)
@@ -36,14 +37,14 @@ async fn a_slow_subscriber_is_informed_and_gets_a_snapshot() {
         assert_eq!(*member.expect("about a member").metadata, [metadata]);
     }
 
-    let update = ends("next", slow.next()).await.expect("the runner runs");
+    let update = completes("next", slow.next()).await.expect("the runner runs");
     let Update::Lagged { missed, members } = update else { panic!("{update:?}") };
-    assert!(missed >= u64::from(CHANGES) - UPDATES_MAX as u64, "{missed}");
+    assert!(missed >= u64::from(CHANGES) - MAX_UPDATES as u64, "{missed}");
     let latest = members.iter().find(|member| member.id == restless.id()).expect("it lives");
     assert_eq!(*latest.metadata, [CHANGES - 1]);
 
-    // And it goes on from there, with what is still in the buffer.
-    let update = ends("next", slow.next()).await.expect("the runner runs");
+    // The stream then continues with the updates that are still buffered.
+    let update = completes("next", slow.next()).await.expect("the runner runs");
     assert!(matches!(update, Update::Event { .. }), "{update:?}");
 }
 
@@ -62,7 +63,7 @@ async fn the_view_holds_at_least_what_an_event_has_reported() {
     let first = Peer::named("first").await;
     let mut events = first.swim.events();
     let second = Peer::named("second").await;
-    second.swim.keep_joining(&[first.addr()]).await;
+    second.swim.join_in_background(&[first.addr()]).await;
     let member = event(&mut events, Event::MemberJoined(second.id())).await;
     assert_eq!(member.expect("about a member").address, Some(second.addr()));
     assert!(first.swim.member(second.id()).is_some());
@@ -73,8 +74,8 @@ async fn events_end_with_the_runner() {
     let peer = Peer::named("alone").await;
     let mut before = peer.swim.events();
     peer.swim.shutdown().await;
-    assert_eq!(ends("the old stream", before.next()).await, None);
-    assert_eq!(ends("a new stream", peer.swim.events().next()).await, None);
+    assert_eq!(completes("the old stream", before.next()).await, None);
+    assert_eq!(completes("a new stream", peer.swim.events().next()).await, None);
 }
 
 #[tokio::test]
@@ -82,14 +83,14 @@ async fn events_are_logged_and_problems_are_warnings() {
     let path = Path::new(env!("CARGO_TARGET_TMPDIR")).join("events.log");
     let file = Arc::new(File::create(&path).expect("a file"));
     let log = tracing_subscriber::fmt().with_writer(file).with_ansi(false).finish();
-    // For all tests of this process: it has lines of others too.
+    // The subscriber is global, so the log also contains lines from other tests.
     tracing::subscriber::set_global_default(log).expect("the first");
 
     let config = Config { label: Label::new("other"), ..fast() };
     let other = Peer::start(Options { config, ..options("other") }).await;
     let [first, second] = [Peer::named("first").await, Peer::named("second").await];
     second.join(&first).await;
-    ends("join", first.swim.join(&[other.addr()])).await;
+    completes("join", first.swim.join(&[other.addr()])).await;
     let log = fs::read_to_string(&path).expect("a file");
     let has = |level: &str, text: &str| {
         log.lines().any(|line| line.contains(level) && line.contains(text))

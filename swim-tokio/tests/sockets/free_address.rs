@@ -6,7 +6,7 @@ use std::ops::Range;
 use std::sync::LazyLock;
 use std::sync::atomic::{AtomicU8, AtomicU16, Ordering};
 
-/// Below the ports that Linux gives out by default. Each process takes one block of them.
+/// Ports below the default ephemeral range of Linux. Each process claims one block of them.
 const MEMBER_PORTS: Range<u16> = 10_000..32_000;
 const BLOCK_LEN: u16 = 1_000;
 
@@ -26,13 +26,13 @@ pub fn free_address() -> SocketAddr {
 
 /// An address at 127.0.0.1 for a member. On Linux, no other running test gets the port.
 ///
-/// With port 0, the system can give out the port of a member that has just ended. The cluster of
-/// that member still sends to it, so two tests would become one cluster.
+/// With port 0, the OS can reuse the port of a member that has just stopped. That member's cluster
+/// still sends to the port, so the clusters of two tests would merge.
 pub fn member_address() -> SocketAddr {
     static BLOCK: LazyLock<Option<TcpListener>> = LazyLock::new(claim_block);
     static CALLS: AtomicU16 = AtomicU16::new(0);
-    // A trial with a socket would not do: a child that another thread starts could inherit it, and
-    // hold the port for a moment.
+    // Probing the port with a socket is not safe, because a child process spawned by another thread
+    // could inherit the socket and briefly hold the port.
     let (Some(block), Ok(mut sockets)) = (&*BLOCK, fs::read_to_string("/proc/net/udp")) else {
         return (Ipv4Addr::LOCALHOST, 0).into();
     };
@@ -44,8 +44,9 @@ pub fn member_address() -> SocketAddr {
     (Ipv4Addr::LOCALHOST, port.unwrap_or(0)).into()
 }
 
-/// While the listener at the first port of a block exists, no other process of tests takes that
-/// block. It is at another IP address, so that it is in the way of no test.
+/// Claims a block of ports by listening on its first port, which keeps other test processes from
+/// using the block. The listener uses a different IP address, so that it does not interfere with
+/// any test.
 fn claim_block() -> Option<TcpListener> {
     let mut firsts = MEMBER_PORTS.step_by(BLOCK_LEN.into());
     firsts.find_map(|first| TcpListener::bind(("127.0.0.2", first)).ok())

@@ -1,6 +1,6 @@
-//! Random histories of a cluster in virtual time: members are stopped for minutes, killed
-//! and started again, leave and return, and change their entries. What watches were told always
-//! adds up to what a query returns.
+//! Random cluster histories in virtual time: members are suspended for minutes, are killed and
+//! restarted, leave and rejoin, and change their state entries. The changes that watches report
+//! must always add up to the result of a query.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,8 +12,8 @@ use tokio::time;
 
 use crate::isolation::{Server, follow};
 
-/// In milliseconds. Alone, a member has declared the others dead after the longest one, and has
-/// forgotten them.
+/// Delays in milliseconds. After the longest one, an isolated member has declared the others dead
+/// and forgotten them.
 const DELAYS: [u64; 6] = [0, 30, 1_000, 7_000, 40_000, 300_000];
 const SERVERS: usize = 4;
 const STEPS: usize = 25;
@@ -22,23 +22,23 @@ const RETURN: Duration = Duration::from_secs(120);
 
 type Entries = BTreeMap<NodeId, Arc<[u8]>>;
 
-/// What the watches of a client have told it.
-struct Told {
+/// The state that a client has accumulated from its watches.
+struct WatchedState {
     client: Server,
     state: EntryWatch,
     entries: Entries,
     members: MemberWatch,
-    living: BTreeMap<NodeId, u16>,
+    live: BTreeMap<NodeId, u16>,
 }
 
-impl Told {
+impl WatchedState {
     async fn new() -> Self {
         let client = Server::start("client", None, Config::local()).await;
         let (state, members) = (
             client.swim.entries().watch("grpc").with_suspected(),
             client.swim.watch(|_| true).with_suspected(),
         );
-        Self { client, state, entries: Entries::new(), members, living: BTreeMap::new() }
+        Self { client, state, entries: Entries::new(), members, live: BTreeMap::new() }
     }
 
     /// Reads what has changed. Returns whether something was removed.
@@ -50,9 +50,9 @@ impl Told {
         {
             let Changes { added, changed, removed, .. } = changes.unwrap();
             has_removed |= !removed.is_empty();
-            removed.iter().for_each(|member| assert!(self.living.remove(&member.id).is_some()));
-            added.iter().for_each(|member| assert!(!self.living.contains_key(&member.id)));
-            self.living.extend(added.into_iter().chain(changed).map(run));
+            removed.iter().for_each(|member| assert!(self.live.remove(&member.id).is_some()));
+            added.iter().for_each(|member| assert!(!self.live.contains_key(&member.id)));
+            self.live.extend(added.into_iter().chain(changed).map(run));
         }
         has_removed
     }
@@ -60,15 +60,15 @@ impl Told {
     fn equals_query(&self) -> bool {
         let swim = &self.client.swim;
         let entries = swim.entries().watch("grpc").with_suspected().iter();
-        let living = swim.members().into_iter().filter(|member| member.status.is_live());
-        let living: BTreeMap<_, _> = living.map(|member| (member.id, member.generation)).collect();
+        let live = swim.members().into_iter().filter(|member| member.status.is_live());
+        let live: BTreeMap<_, _> = live.map(|member| (member.id, member.generation)).collect();
         self.entries == entries.map(|entry| (entry.member, entry.value)).collect::<Entries>()
-            && self.living == living
-            && living.len() == swim.live_count()
+            && self.live == live
+            && live.len() == swim.live_count()
     }
 }
 
-/// A server, with its present entry.
+/// A server and its current state entry.
 struct Slot {
     server: Server,
     value: Option<String>,
@@ -110,7 +110,7 @@ impl Slot {
 
 async fn history(seed: u64) {
     let mut random = Rng::with_seed(seed);
-    let mut told = Told::new().await;
+    let mut told = WatchedState::new().await;
     let mut slots: [Option<Slot>; SERVERS] = Default::default();
     let mut log = Vec::new();
     for step in 0..STEPS {

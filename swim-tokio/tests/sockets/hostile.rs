@@ -7,7 +7,7 @@ use swim_tokio::Status;
 use tokio::net::UdpSocket;
 use tokio::time;
 
-use crate::common::{Peer, ends, eventually};
+use crate::common::{Peer, completes, eventually};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
@@ -22,7 +22,7 @@ async fn a_flood_of_junk_does_not_stop_a_member() {
         friend.swim.set_metadata(vec![round]).await.expect("it is short");
         let seen = || target.swim.member(friend.id()).is_some_and(|it| *it.metadata == [round]);
         eventually("an update gets through", seen).await;
-        ends("a command is obeyed", target.swim.diagnostics().stats()).await.expect("it runs");
+        completes("a command is obeyed", target.swim.diagnostics().stats()).await.expect("it runs");
     }
     assert!(round > 0);
     flood.await.expect("it sent everything");
@@ -44,7 +44,7 @@ async fn flood(target: SocketAddr) {
             state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
             *byte = (state >> 56) as u8;
         }
-        // Half of it begins like a packet of ours, to pass the first check.
+        // Half of the junk starts like a valid packet, so that it passes the first check.
         junk[0] = if number % 2 == 0 { 1 } else { junk[0] };
         let len = number % junk.len();
         let _ = socket.send_to(&junk[..len], target).await;
@@ -55,12 +55,12 @@ async fn flood(target: SocketAddr) {
 }
 
 #[tokio::test]
-async fn datagrams_to_closed_ports_do_not_end_the_member() {
+async fn datagrams_to_closed_ports_do_not_stop_the_member() {
     let peer = Peer::named("alone").await;
     let gone = UdpSocket::bind("127.0.0.1:0").await.expect("loopback");
     let address = gone.local_addr().expect("bound");
     drop(gone);
-    peer.swim.keep_joining(&[address]).await;
+    peer.swim.join_in_background(&[address]).await;
     let friend = Peer::named("friend").await;
     friend.join(&peer).await;
 }

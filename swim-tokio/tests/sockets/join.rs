@@ -1,4 +1,4 @@
-//! What `join` reports, and what happens to a join whose caller has gone.
+//! The results of `join`, and what happens when a `join` call is cancelled.
 
 use std::time::Duration;
 
@@ -6,17 +6,17 @@ use swim_tokio::{Config, Event, JoinFailure, Label, Options, RejectReason, Seed,
 use tokio::net::UdpSocket;
 use tokio::time;
 
-use crate::common::{Peer, ends, event, eventually, fast, free_address, options};
+use crate::common::{Peer, completes, event, eventually, fast, free_address, options};
 
 fn with_short_deadline(name: &str) -> Options {
-    Options { join_deadline: Duration::from_millis(600), ..options(name) }
+    Options { join_timeout: Duration::from_millis(600), ..options(name) }
 }
 
 #[tokio::test]
 async fn a_seed_that_admits_is_named() {
     let seed = Peer::named("seed").await;
     let joiner = Peer::named("joiner").await;
-    let admissions = ends("join", joiner.swim.join(&[seed.addr()])).await;
+    let admissions = completes("join", joiner.swim.join(&[seed.addr()])).await;
     assert_eq!(admissions, [(seed.addr().into(), Ok(seed.id()))]);
 }
 
@@ -26,8 +26,8 @@ async fn a_silent_seed_is_reported_and_contacted_again() {
     let silent = UdpSocket::bind(address).await.expect("loopback");
     let joiner = Peer::start(with_short_deadline("joiner")).await;
     let mut events = joiner.swim.events();
-    let admissions = ends("join", joiner.swim.join(&[address])).await;
-    assert_eq!(admissions, [(address.into(), Err(JoinFailure::NoAnswer))]);
+    let admissions = completes("join", joiner.swim.join(&[address])).await;
+    assert_eq!(admissions, [(address.into(), Err(JoinFailure::NoResponse))]);
 
     drop(silent);
     let late = Peer::start(Options { bind: address, ..options("late") }).await;
@@ -35,13 +35,16 @@ async fn a_silent_seed_is_reported_and_contacted_again() {
 }
 
 #[tokio::test]
-async fn the_silence_of_a_seed_is_one_event_until_it_answers() {
+async fn an_unresponsive_seed_is_reported_once_until_it_responds() {
     let address = free_address();
     let joiner = Peer::start(with_short_deadline("joiner")).await;
     let mut events = joiner.swim.events();
-    assert_eq!(ends("keep_joining", joiner.swim.keep_joining([address])).await, []);
+    assert_eq!(
+        completes("join_in_background", joiner.swim.join_in_background([address])).await,
+        []
+    );
     let silence = Update::SeedUnresponsive { seed: address.into() };
-    assert_eq!(ends("silence", events.next()).await, Some(silence));
+    assert_eq!(completes("silence", events.next()).await, Some(silence));
     let next = time::timeout(Duration::from_secs(3), events.next()).await;
     assert!(next.is_err(), "{next:?}");
 
@@ -50,11 +53,11 @@ async fn the_silence_of_a_seed_is_one_event_until_it_answers() {
 }
 
 #[tokio::test]
-async fn a_seed_of_another_cluster_refuses() {
+async fn a_seed_of_another_cluster_rejects_the_join() {
     let config = Config { label: Label::new("other"), ..fast() };
     let other = Peer::start(Options { config, ..options("other") }).await;
     let joiner = Peer::named("joiner").await;
-    let admissions = ends("join", joiner.swim.join(&[other.addr()])).await;
+    let admissions = completes("join", joiner.swim.join(&[other.addr()])).await;
     let refused = JoinFailure::Rejected(RejectReason::OtherCluster);
     assert_eq!(admissions, [(other.addr().into(), Err(refused))]);
     assert_eq!(joiner.swim.live_count(), 1);
@@ -62,12 +65,13 @@ async fn a_seed_of_another_cluster_refuses() {
 }
 
 #[tokio::test]
-async fn its_own_address_is_no_seed() {
+async fn the_local_address_is_not_a_valid_seed() {
     let peer = Peer::named("alone").await;
-    let admissions = ends("join", peer.swim.join(&[peer.addr()])).await;
-    assert_eq!(admissions, [(peer.addr().into(), Err(JoinFailure::OwnAddress))]);
-    let not_asked = ends("keep_joining", peer.swim.keep_joining(&[peer.addr()])).await;
-    assert_eq!(not_asked, [(peer.addr().into(), JoinFailure::OwnAddress)]);
+    let admissions = completes("join", peer.swim.join(&[peer.addr()])).await;
+    assert_eq!(admissions, [(peer.addr().into(), Err(JoinFailure::LocalAddress))]);
+    let not_asked =
+        completes("join_in_background", peer.swim.join_in_background(&[peer.addr()])).await;
+    assert_eq!(not_asked, [(peer.addr().into(), JoinFailure::LocalAddress)]);
 }
 
 #[tokio::test]
@@ -76,11 +80,12 @@ async fn every_seed_gets_its_own_report() {
     let silent = silent.local_addr().expect("bound");
     let seed = Peer::named("seed").await;
     let joiner = Peer::start(with_short_deadline("joiner")).await;
-    let admissions = ends("join", joiner.swim.join(&[silent, seed.addr(), joiner.addr()])).await;
+    let admissions =
+        completes("join", joiner.swim.join(&[silent, seed.addr(), joiner.addr()])).await;
     let expected = [
-        (silent.into(), Err(JoinFailure::NoAnswer)),
+        (silent.into(), Err(JoinFailure::NoResponse)),
         (seed.addr().into(), Ok(seed.id())),
-        (joiner.addr().into(), Err(JoinFailure::OwnAddress)),
+        (joiner.addr().into(), Err(JoinFailure::LocalAddress)),
     ];
     assert_eq!(admissions, expected);
 }
@@ -95,32 +100,34 @@ async fn a_dropped_join_is_not_repeated() {
     let seeds = [address];
     tokio::select! {
         admissions = joiner.swim.join(&seeds) => panic!("{admissions:?}"),
-        joined = ends("a join", silent.recv_from(&mut buffer)) => drop(joined.expect("a datagram")),
+        joined = completes("a join", silent.recv_from(&mut buffer)) => {
+            joined.expect("a datagram");
+        }
     }
-    // What was on its way before the call was dropped.
+    // Drain the packets that were in flight before the call was dropped.
     joiner.swim.diagnostics().stats().await.expect("it runs");
     while silent.try_recv_from(&mut buffer).is_ok() {}
-    let several_retries = Config::local().join_retry_max() * 2;
+    let several_retries = Config::local().max_join_retry() * 2;
     let contacted_again = time::timeout(several_retries, silent.recv_from(&mut buffer)).await;
     assert!(contacted_again.is_err(), "still contacted");
 }
 
 #[tokio::test]
-async fn a_join_that_is_kept_needs_no_waiting_call() {
+async fn a_background_join_needs_no_waiting_call() {
     let address = free_address();
     let silent = UdpSocket::bind(address).await.expect("loopback");
     let joiner = Peer::named("joiner").await;
-    assert_eq!(joiner.swim.keep_joining(&[address]).await, []);
+    assert_eq!(joiner.swim.join_in_background(&[address]).await, []);
     drop(silent);
     let late = Peer::start(Options { bind: address, ..options("late") }).await;
     eventually("joined", || joiner.sees(late.id(), Status::Alive)).await;
 }
 
 #[tokio::test]
-async fn a_member_that_has_ended_joins_no_cluster() {
+async fn a_member_that_has_shut_down_cannot_join() {
     let peer = Peer::named("alone").await;
     let seed = || Seed::from("127.0.0.1:9");
     peer.swim.shutdown().await;
     assert_eq!(peer.swim.join([seed()]).await, [(seed(), Err(JoinFailure::Closed))]);
-    assert_eq!(peer.swim.keep_joining([seed()]).await, [(seed(), JoinFailure::Closed)]);
+    assert_eq!(peer.swim.join_in_background([seed()]).await, [(seed(), JoinFailure::Closed)]);
 }

@@ -1,4 +1,4 @@
-//! Files of keys: which users may read them, and that none is lost.
+//! Key files: permission checks, size limits and pipes.
 
 use std::fs;
 use std::io::Write;
@@ -8,7 +8,7 @@ use swim_tokio::key_file::{self, KeyFileError};
 
 const KEY: &str = "AAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8=\n";
 
-/// A path in a directory of this test alone.
+/// Returns a path in a directory that only this test uses.
 fn path(name: &str) -> PathBuf {
     let directory = PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join("key_file");
     fs::create_dir_all(&directory).unwrap();
@@ -23,7 +23,7 @@ fn create(path: &Path, text: &str) {
 
 #[cfg(unix)]
 #[test]
-fn a_file_that_others_may_read_or_write_is_refused() {
+fn a_file_that_others_can_read_or_write_is_rejected() {
     use std::os::unix::fs::PermissionsExt;
 
     let path = path("exposed");
@@ -39,14 +39,14 @@ fn a_file_that_others_may_read_or_write_is_refused() {
 }
 
 #[test]
-fn a_file_without_end_is_not_read_to_its_end() {
+fn an_oversized_file_is_rejected() {
     let path = path("long");
     create(&path, &"#".repeat(1 << 20));
     assert!(matches!(key_file::read(&path), Err(KeyFileError::TooLong)));
 }
 
 #[test]
-fn a_directory_is_no_file_of_keys() {
+fn a_directory_is_not_a_key_file() {
     let directory = PathBuf::from(env!("CARGO_TARGET_TMPDIR"));
     assert!(matches!(key_file::read(&directory), Err(KeyFileError::NotAFile)));
 }

@@ -18,10 +18,10 @@ use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 use tokio::time;
 
-use crate::common::{Peer, cluster, ends, eventually, member_address, options};
+use crate::common::{Peer, cluster, completes, eventually, member_address, options};
 
 const LONG: usize = 1 << 20;
-/// No test waits for it.
+/// A timeout that no test ever reaches.
 const NEVER: Duration = Duration::from_secs(3_600);
 
 fn with_timeout(timeout: Duration, options: Options) -> Options {
@@ -29,7 +29,7 @@ fn with_timeout(timeout: Duration, options: Options) -> Options {
 }
 
 async fn next(messages: &mut Messages) -> Message {
-    ends("a message", messages.next()).await.expect("the member runs")
+    completes("a message", messages.next()).await.expect("the member runs")
 }
 
 /// The next message, which has to be bytes.
@@ -63,28 +63,28 @@ async fn ten_members_get_all_messages_in_order() {
     let sender = &peers[3];
     let mut inboxes: Vec<_> = peers.iter().map(|peer| peer.swim.messages()).collect();
     let mut own = inboxes.remove(3);
-    let long: Vec<u8> = (0..LONG).map(|place| (place % 251) as u8).collect();
+    let long: Vec<u8> = (0..LONG).map(|index| (index % 251) as u8).collect();
     let sent = [b"first".to_vec(), long, b"third".to_vec(), Vec::new(), b"last".to_vec()];
     for message in &sent {
-        sender.swim.broadcast(message.clone()).await.expect("room");
+        sender.swim.broadcast(message.clone()).await.expect("capacity");
     }
     for inbox in &mut inboxes {
         for message in &sent {
             assert!(bytes(inbox).await.1 == *message, "{} bytes", message.len());
         }
     }
-    peers[0].swim.broadcast_event("deploy", "v2").await.expect("room");
+    peers[0].swim.broadcast_event("deploy", "v2").await.expect("capacity");
     let Message::Event { from, name, payload } = next(&mut own).await else { panic!("an event") };
     assert_eq!((from.id, &*name, &*payload), (peers[0].id(), "deploy", &b"v2"[..]));
 }
 
-/// Members pass messages on while they receive others.
+/// Members forward messages while they receive others.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn messages_of_all_members_at_once_reach_all() {
     let peers = cluster(40).await;
     let inboxes: Vec<_> = peers.iter().map(|peer| peer.swim.messages()).collect();
     for peer in &peers {
-        peer.swim.broadcast(vec![1; 10_000]).await.expect("room");
+        peer.swim.broadcast(vec![1; 10_000]).await.expect("capacity");
     }
     for mut inbox in inboxes {
         for _ in 1..peers.len() {
@@ -99,27 +99,30 @@ async fn messages_are_encrypted_like_all_packets() {
     let first = Peer::start(Options { encryption: encryption(), ..options("first") }).await;
     let second = join(&first, Options { encryption: encryption(), ..options("second") }).await;
     let mut messages = second.swim.messages();
-    first.swim.broadcast("secret").await.expect("room");
+    first.swim.broadcast("secret").await.expect("capacity");
     assert_eq!(bytes(&mut messages).await.1, b"secret");
-    first.swim.broadcast(vec![7; LONG]).await.expect("room");
+    first.swim.broadcast(vec![7; LONG]).await.expect("capacity");
     assert_eq!(bytes(&mut messages).await.1.len(), LONG);
 }
 
 #[tokio::test]
-async fn a_message_to_one_member_is_confirmed_or_refused() {
+async fn a_message_to_one_member_is_confirmed_or_rejected() {
     let first = Peer::start(with_timeout(NEVER, options("first"))).await;
     let second = join(&first, options("second")).await;
     let off = join(&first, Options { messages: None, ..options("off") }).await;
     let mut messages = second.swim.messages();
     for number in 0..3 {
-        ends("a send", first.swim.send(second.id(), "count", [number])).await.expect("it arrives");
+        completes("a send", first.swim.send(second.id(), "count", [number]))
+            .await
+            .expect("it arrives");
     }
     for number in 0..3 {
         let message = next(&mut messages).await;
         let Message::Direct { name, payload, .. } = message else { panic!("{message:?}") };
         assert_eq!((&*name, &*payload), ("count", &[number][..]));
     }
-    let send = async |id, message: Vec<u8>| ends("a send", first.swim.send(id, "", message)).await;
+    let send =
+        async |id, message: Vec<u8>| completes("a send", first.swim.send(id, "", message)).await;
     assert_eq!(send(NodeId::new(4711), vec![]).await, Err(SendError::NoSuchMember));
     assert_eq!(send(first.id(), vec![]).await, Err(SendError::NoSuchMember));
     assert_eq!(send(off.id(), vec![]).await, Err(SendError::NotSupported));
@@ -133,56 +136,56 @@ async fn a_message_to_one_member_is_confirmed_or_refused() {
 }
 
 #[tokio::test]
-async fn a_message_to_a_silent_member_is_late() {
+async fn a_message_to_a_silent_member_times_out() {
     let options_of_first = with_timeout(Duration::from_millis(100), options("first"));
     let first = Peer::start(options_of_first).await;
     let second = join(&first, options("second")).await;
     second.task.abort();
-    let sent = ends("a send", first.swim.send(second.id(), "hello", "")).await;
-    assert_eq!(sent, Err(SendError::Late));
+    let sent = completes("a send", first.swim.send(second.id(), "hello", "")).await;
+    assert_eq!(sent, Err(SendError::TimedOut));
 }
 
 #[tokio::test]
-async fn a_request_returns_the_answer_of_one_member() {
+async fn a_request_returns_the_response_of_one_member() {
     let asker = Peer::start(with_timeout(Duration::from_secs(2), options("asker"))).await;
     let other = join(&asker, options("other")).await;
     let mute = join(&asker, options("mute")).await;
     all_know_all(&[&asker, &other, &mute]).await;
-    answer(&other, "other");
+    respond_with_name(&other, "other");
     let _unread = mute.swim.messages();
     for _ in 0..100 {
         let request = asker.swim.request(other.id(), "who", "?");
-        assert_eq!(&*ends("a request", request).await.expect("an answer"), b"other");
+        assert_eq!(&*completes("a request", request).await.expect("an answer"), b"other");
     }
-    let request = async |id| ends("a request", asker.swim.request(id, "who", "?")).await;
-    assert_eq!(request(mute.id()).await, Err(SendError::Late));
+    let request = async |id| completes("a request", asker.swim.request(id, "who", "?")).await;
+    assert_eq!(request(mute.id()).await, Err(SendError::TimedOut));
     assert_eq!(request(NodeId::new(4711)).await, Err(SendError::NoSuchMember));
     let pending = asker.swim.request(mute.id(), "who", "?");
-    let (outcome, ()) = tokio::join!(ends("a request", pending), mute.swim.shutdown());
-    assert_eq!(outcome, Err(SendError::Late));
+    let (outcome, ()) = tokio::join!(completes("a request", pending), mute.swim.shutdown());
+    assert_eq!(outcome, Err(SendError::TimedOut));
 }
 
 #[tokio::test]
 async fn a_request_can_wait_longer_or_shorter_than_others() {
     let asker = Peer::start(with_timeout(Duration::from_millis(200), options("asker"))).await;
     let worker = join(&asker, options("worker")).await;
-    let mut questions = worker.swim.messages();
+    let mut queries = worker.swim.messages();
     tokio::spawn(async move {
-        while let Some(Message::Question(question)) = questions.next().await {
+        while let Some(Message::Query(incoming)) = queries.next().await {
             time::sleep(Duration::from_millis(600)).await;
-            // An error if the question was given up.
-            let _ = question.reply("done").await;
+            // The reply fails if the request was cancelled.
+            let _ = incoming.reply("done").await;
         }
     });
     let request = async |timeout| {
         let request = asker.swim.request_within(worker.id(), "job", "", timeout);
-        ends("a request", request).await
+        completes("a request", request).await
     };
-    assert_eq!(request(Duration::from_millis(200)).await, Err(SendError::Late));
+    assert_eq!(request(Duration::from_millis(200)).await, Err(SendError::TimedOut));
     assert_eq!(&*request(NEVER).await.expect("an answer"), b"done");
 }
 
-/// Two of three workers end while they work.
+/// Two of three workers stop in the middle of a job.
 #[tokio::test]
 async fn no_job_is_lost_when_workers_die() {
     let queue = Peer::named("queue").await;
@@ -197,7 +200,7 @@ async fn no_job_is_lost_when_workers_die() {
         let (mut messages, done) = (swim.messages(), std::sync::Arc::clone(&done));
         tokio::spawn(async move {
             for count in 0.. {
-                let Some(Message::Question(job)) = messages.next().await else { return };
+                let Some(Message::Query(job)) = messages.next().await else { return };
                 assert!(job.is_direct);
                 if number > 0 && count == 5 {
                     return swim.shutdown().await;
@@ -208,52 +211,55 @@ async fn no_job_is_lost_when_workers_die() {
         });
     }
     let jobs = (0..30).map(|number: usize| {
-        tokio::spawn(job_queue::hand_out(queue.swim.clone(), number, number.to_string()))
+        tokio::spawn(job_queue::dispatch_job(queue.swim.clone(), number, number.to_string()))
     });
     for job in jobs.collect::<Vec<_>>() {
-        ends("a job", job).await.expect("no panic");
+        completes("a job", job).await.expect("no panic");
     }
     assert_eq!(done.lock().unwrap().len(), 30);
 }
 
-/// Answers every question with the name of the member.
-fn answer(peer: &Peer, name: &'static str) {
+/// Responds to every query with the member's name.
+fn respond_with_name(peer: &Peer, name: &'static str) {
     let mut messages = peer.swim.messages();
     tokio::spawn(async move {
         while let Some(message) = messages.next().await {
-            let Message::Question(question) = message else { panic!("{message:?}") };
-            assert_eq!((&*question.name, &*question.payload), ("who", &b"?"[..]));
-            question.reply(name).await.expect("it arrives");
+            let Message::Query(incoming) = message else { panic!("{message:?}") };
+            assert_eq!((&*incoming.name, &*incoming.payload), ("who", &b"?"[..]));
+            incoming.reply(name).await.expect("it arrives");
         }
     });
 }
 
-async fn answers(query: &mut Query) -> Vec<(NodeId, Vec<u8>)> {
-    let mut answers = Vec::new();
-    while let Some(answer) = ends("an answer", query.next()).await {
-        answers.push((answer.from.id, answer.payload.to_vec()));
+async fn responses(query: &mut Query) -> Vec<(NodeId, Vec<u8>)> {
+    let mut responses = Vec::new();
+    while let Some(response) = completes("an answer", query.next()).await {
+        responses.push((response.from.id, response.payload.to_vec()));
     }
-    answers
+    responses
 }
 
 #[tokio::test]
-async fn a_query_ends_when_the_last_member_has_answered_or_died() {
+async fn a_query_completes_when_the_last_member_has_responded_or_died() {
     let asker = Peer::start(with_timeout(NEVER, options("asker"))).await;
     let other = join(&asker, options("other")).await;
     let mortal = join(&asker, options("mortal")).await;
     all_know_all(&[&asker, &other, &mortal]).await;
-    answer(&other, "other");
-    let mut query = asker.swim.query("", "who", "?").await.expect("room");
-    let first = ends("an answer", query.next()).await.expect("one answers");
+    respond_with_name(&other, "other");
+    let mut query = asker.swim.query("", "who", "?").await.expect("capacity");
+    let first = completes("an answer", query.next()).await.expect("one answers");
     assert_eq!((first.from.id, &*first.payload), (other.id(), &b"other"[..]));
     assert_eq!(ids(&query.missing()), [mortal.id()]);
     mortal.swim.shutdown().await;
-    assert_eq!(answers(&mut query).await, []);
-    assert_eq!((ids(&query.missing()), ids(&query.gone())), (vec![], vec![mortal.id()]));
+    assert_eq!(responses(&mut query).await, []);
+    assert_eq!(
+        (ids(&query.missing()), ids(&query.departed_members())),
+        (vec![], vec![mortal.id()])
+    );
 }
 
 #[tokio::test]
-async fn a_query_names_the_members_that_have_not_answered() {
+async fn a_query_names_the_members_that_have_not_responded() {
     let asker = Peer::start(with_timeout(Duration::from_secs(2), options("asker"))).await;
     let builder = |name| {
         let builder = swim_tokio::Swim::builder(name).bind(member_address()).tag("role", "cache");
@@ -266,23 +272,27 @@ async fn a_query_names_the_members_that_have_not_answered() {
     let _untagged = join(&asker, options("untagged")).await;
     eventually("all are known", || asker.swim.live_count() == 5).await;
     let _unread = mute.messages();
-    answer(&Peer { swim: other.clone(), task: tokio::spawn(async {}) }, "other");
-    let mut query = asker.swim.query("role=cache", "who", "?").await.expect("room");
+    respond_with_name(&Peer { swim: other.clone(), task: tokio::spawn(async {}) }, "other");
+    let mut query = asker.swim.query("role=cache", "who", "?").await.expect("capacity");
     assert_eq!(ids(&query.unsupported()), [off.id()]);
-    assert_eq!(answers(&mut query).await, [(other.id(), b"other".to_vec())]);
+    assert_eq!(responses(&mut query).await, [(other.id(), b"other".to_vec())]);
     assert_eq!(query.missing()[0].name(), Some("mute"));
-    assert_eq!((ids(&query.missing()), ids(&query.gone())), (vec![mute.id()], vec![]));
-    let mut unmatched = asker.swim.query("role=db", "who", "?").await.expect("room");
-    assert_eq!(answers(&mut unmatched).await, [], "without a member to wait for, it ends at once");
+    assert_eq!((ids(&query.missing()), ids(&query.departed_members())), (vec![mute.id()], vec![]));
+    let mut unmatched = asker.swim.query("role=db", "who", "?").await.expect("capacity");
+    assert_eq!(
+        responses(&mut unmatched).await,
+        [],
+        "without a member to wait for, it ends at once"
+    );
 }
 
 #[tokio::test]
 async fn a_slow_subscriber_learns_how_many_messages_it_has_missed() {
-    let reader = Peer::start(Options { updates_max: 4, ..options("reader") }).await;
+    let reader = Peer::start(Options { subscriber_capacity: 4, ..options("reader") }).await;
     let sender = join(&reader, options("sender")).await;
     let (mut slow, mut fast) = (reader.swim.messages(), reader.swim.messages());
     for number in 0..10 {
-        sender.swim.broadcast([number]).await.expect("room");
+        sender.swim.broadcast([number]).await.expect("capacity");
         assert_eq!(bytes(&mut fast).await.1, [number], "a slow one does not delay others");
     }
     assert!(matches!(next(&mut slow).await, Message::Lagged { missed: 6 }));
@@ -290,17 +300,17 @@ async fn a_slow_subscriber_learns_how_many_messages_it_has_missed() {
         assert_eq!(bytes(&mut slow).await.1, [number]);
     }
     reader.swim.shutdown().await;
-    assert!(ends("the messages", slow.next()).await.is_none());
+    assert!(completes("the messages", slow.next()).await.is_none());
 }
 
 #[tokio::test]
 async fn a_member_learns_that_it_has_missed_a_message_too_long_for_its_memory() {
     let sender = Peer::named("sender").await;
-    let messages = Some(MessageOptions { own_len_max: 10_000, ..MessageOptions::default() });
+    let messages = Some(MessageOptions { max_local_len: 10_000, ..MessageOptions::default() });
     let reader = join(&sender, Options { messages, ..options("reader") }).await;
     let mut messages = reader.swim.messages();
     for len in [5_000, 20_000, 6_000] {
-        sender.swim.broadcast(vec![0; len]).await.expect("room");
+        sender.swim.broadcast(vec![0; len]).await.expect("capacity");
     }
     assert_eq!(bytes(&mut messages).await.1.len(), 5_000);
     let missed = next(&mut messages).await;
@@ -313,7 +323,7 @@ async fn a_member_learns_that_it_has_missed_a_message_too_long_for_its_memory() 
 async fn a_new_member_gets_nothing_from_before() {
     let peers = cluster(3).await;
     let mut messages = peers[1].swim.messages();
-    peers[0].swim.broadcast("before").await.expect("room");
+    peers[0].swim.broadcast("before").await.expect("capacity");
     assert_eq!(bytes(&mut messages).await.1, b"before");
     // Members know the age of a message in units of 10 ms.
     tokio::time::sleep(Duration::from_millis(50)).await;
@@ -321,7 +331,7 @@ async fn a_new_member_gets_nothing_from_before() {
     let mut messages = late.messages();
     let late = Peer { swim: late, task: tokio::spawn(runner.run()) };
     late.join(&peers[0]).await;
-    peers[0].swim.broadcast("after").await.expect("room");
+    peers[0].swim.broadcast("after").await.expect("capacity");
     assert_eq!(bytes(&mut messages).await.1, b"after");
 }
 
@@ -329,19 +339,19 @@ async fn a_new_member_gets_nothing_from_before() {
 async fn what_a_member_has_sent_before_it_leaves_arrives() {
     let peers = cluster(3).await;
     let mut inboxes: Vec<_> = peers[1..].iter().map(|peer| peer.swim.messages()).collect();
-    peers[0].swim.broadcast(vec![7; 100_000]).await.expect("room");
-    ends("a leave", peers[0].swim.leave()).await.expect("it leaves");
+    peers[0].swim.broadcast(vec![7; 100_000]).await.expect("capacity");
+    completes("a leave", peers[0].swim.leave()).await.expect("it leaves");
     for inbox in &mut inboxes {
         assert_eq!(bytes(inbox).await.1.len(), 100_000);
     }
-    // A leave that waits for messages can be followed by a return.
-    peers[1].swim.broadcast("again").await.expect("room");
+    // A leave that is waiting for messages can be followed by a rejoin.
+    peers[1].swim.broadcast("again").await.expect("capacity");
     let leave = tokio::spawn({
         let swim = peers[1].swim.clone();
         async move { swim.leave().await }
     });
     peers[1].swim.rejoin().await.expect("it runs");
-    ends("a leave", leave).await.expect("no panic").expect("it leaves");
+    completes("a leave", leave).await.expect("no panic").expect("it leaves");
 }
 
 #[cfg(feature = "trace")]
@@ -359,7 +369,7 @@ mod traces {
     /// Replays a trace. Returns how many packets with messages it has.
     fn replay(path: &Path, keys: Vec<Key>) -> usize {
         let mut reader = Reader::new(BufReader::new(File::open(path).expect("a file"))).unwrap();
-        let (mut replay, mut with_messages) = (Replay::new(trace::terms(keys)), 0);
+        let (mut replay, mut with_messages) = (Replay::new(trace::replay_options(keys)), 0);
         while let Some(entry) = reader.next::<SocketAddr>().unwrap() {
             replay.step(&entry).unwrap();
             with_messages += usize::from(format!("{entry:?}").contains("SentForLayer"));
@@ -389,10 +399,10 @@ mod traces {
         let second = join(&first, traced("second")).await;
         all_know_all(&[&first, &second]).await;
         let mut messages = second.swim.messages();
-        first.swim.broadcast("a secret").await.expect("room");
+        first.swim.broadcast("a secret").await.expect("capacity");
         assert_eq!(bytes(&mut messages).await.1, b"a secret");
         for peer in [&first, &second] {
-            ends("a shutdown", peer.swim.shutdown()).await;
+            completes("a shutdown", peer.swim.shutdown()).await;
         }
         for path in ["first", "second"].map(|name| directory.join(name)) {
             let trace = fs::read(&path).expect("a file");
@@ -410,25 +420,29 @@ mod traces {
         let off = join(&first, Options { messages: None, entries: None, ..traced("off") }).await;
         all_know_all(&[&first, &second, &off]).await;
         let mut messages = second.swim.messages();
-        first.swim.broadcast(vec![1; 10_000]).await.expect("room");
+        first.swim.broadcast(vec![1; 10_000]).await.expect("capacity");
         assert_eq!(bytes(&mut messages).await.1.len(), 10_000);
-        assert_eq!(off.swim.broadcast("hello").await, Err(SendError::SwitchedOff));
-        assert!(ends("no messages", off.swim.messages().next()).await.is_none());
+        assert_eq!(off.swim.broadcast("hello").await, Err(SendError::Disabled));
+        assert!(completes("no messages", off.swim.messages().next()).await.is_none());
         for peer in [&first, &second, &off] {
-            ends("a shutdown", peer.swim.shutdown()).await;
+            completes("a shutdown", peer.swim.shutdown()).await;
         }
         let counts = ["first", "second", "off"].map(|name| replay(&directory.join(name), vec![]));
         assert!(counts[0] >= 8 && counts[1] >= 1 && counts[2] == 0, "{counts:?}");
     }
 }
 
-/// A member in a runtime of its own, which stands still until `resume` gets a value. Returns the
-/// number of questions that arrive within a second after that.
-fn stand_still(seed: SocketAddr, ready: oneshot::Sender<NodeId>, resume: &Receiver<()>) -> usize {
+/// Runs a member in its own runtime, which stalls until `resume` receives a value. Returns the
+/// number of queries that arrive within a second after that.
+fn run_stalled_member(
+    seed: SocketAddr,
+    ready: oneshot::Sender<NodeId>,
+    resume: &Receiver<()>,
+) -> usize {
     let runtime = Builder::new_current_thread().enable_all().build().expect("a runtime");
     let (_peer, mut messages) = runtime.block_on(async {
         let peer = Peer::start(patient("still")).await;
-        peer.swim.keep_joining(&[seed]).await;
+        peer.swim.join_in_background(&[seed]).await;
         eventually("it knows all", || peer.swim.live_count() == 3).await;
         ready.send(peer.id()).expect("the test runs");
         let messages = peer.swim.messages();
@@ -436,15 +450,15 @@ fn stand_still(seed: SocketAddr, ready: oneshot::Sender<NodeId>, resume: &Receiv
     });
     resume.recv().expect("the test runs");
     runtime.block_on(async {
-        let mut questions = 0;
+        let mut queries = 0;
         while let Ok(Some(_)) = time::timeout(Duration::from_secs(1), messages.next()).await {
-            questions += 1;
+            queries += 1;
         }
-        questions
+        queries
     })
 }
 
-/// Takes a pause of some seconds for no crash.
+/// Returns options under which a stall of several seconds is not mistaken for a crash.
 fn patient(name: &str) -> Options {
     let options = options(name);
     let config = Config { pause_tolerance: Duration::from_secs(20), ..options.config };
@@ -452,22 +466,22 @@ fn patient(name: &str) -> Options {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn requests_that_are_given_up_leave_room_for_others_and_do_not_arrive() {
+async fn cancelled_requests_free_their_capacity_and_do_not_arrive() {
     let asking = Peer::start(patient("asking")).await;
     let working = join(&asking, patient("working")).await;
-    let mut questions = working.swim.messages();
+    let mut queries = working.swim.messages();
     tokio::spawn(async move {
-        while let Some(Message::Question(question)) = questions.next().await {
-            let _ = question.reply("done").await;
+        while let Some(Message::Query(incoming)) = queries.next().await {
+            let _ = incoming.reply("done").await;
         }
     });
     let (ready, still) = oneshot::channel();
     let (resume, resumed) = std::sync::mpsc::channel();
     let seed = asking.addr();
-    // The label of the cluster is made of the name of the thread.
+    // The cluster label is derived from the thread name.
     let name = std::thread::current().name().unwrap_or_default().to_owned();
     let thread = std::thread::Builder::new().name(name);
-    let paused = thread.spawn(move || stand_still(seed, ready, &resumed)).expect("a thread");
+    let paused = thread.spawn(move || run_stalled_member(seed, ready, &resumed)).expect("a thread");
     let still = still.await.expect("it has started");
     for _ in 0..40 {
         let mut requests = JoinSet::new();
@@ -480,11 +494,11 @@ async fn requests_that_are_given_up_leave_room_for_others_and_do_not_arrive() {
             });
         }
         while let Some(request) = requests.join_next().await {
-            request.expect("there was room");
+            request.expect("capacity");
         }
     }
-    let answer = ends("the answer", asking.swim.request(working.id(), "job", "")).await;
-    assert_eq!(answer.as_deref(), Ok(&b"done"[..]));
+    let response = completes("the answer", asking.swim.request(working.id(), "job", "")).await;
+    assert_eq!(response.as_deref(), Ok(&b"done"[..]));
     resume.send(()).expect("it waits");
     let arrived = tokio::task::spawn_blocking(|| paused.join()).await.expect("it ends");
     assert!(arrived.expect("no panic") < 50);

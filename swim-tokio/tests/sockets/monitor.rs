@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use swim_tokio::testing::TestNetwork;
-use swim_tokio::{CallError, InvalidThreshold, MONITORS_MAX, MonitorError, NodeId, Status, Swim};
+use swim_tokio::{CallError, InvalidThreshold, MAX_MONITORS, MonitorError, NodeId, Status, Swim};
 use tokio::time::{Instant, sleep, timeout};
 
 const INTERVAL: Duration = Duration::from_millis(100);
@@ -70,10 +70,10 @@ async fn invalid_arguments_and_too_many_monitors_are_rejected() {
         assert!(matches!(result, Err(CallError::Rejected(MonitorError::Interval(_)))));
     }
     let own = a.monitor(a.id(), INTERVAL).await;
-    assert_eq!(own.err(), Some(CallError::Rejected(MonitorError::OwnId)));
+    assert_eq!(own.err(), Some(CallError::Rejected(MonitorError::LocalId)));
 
     let mut monitors = Vec::new();
-    for number in 0..MONITORS_MAX as u64 {
+    for number in 0..MAX_MONITORS as u64 {
         monitors.push(a.monitor(NodeId::new(number), INTERVAL).await.unwrap());
     }
     let surplus = a.monitor(b.id(), INTERVAL).await;
@@ -91,7 +91,7 @@ async fn invalid_arguments_and_too_many_monitors_are_rejected() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_end_of_the_observer_is_an_error_and_not_a_suspicion() {
+async fn a_shutdown_of_the_observer_is_an_error_and_not_a_suspicion() {
     let (_network, [a, b, _c]) = cluster().await;
     let mut monitor = a.monitor(b.id(), INTERVAL).await.unwrap();
     sleep(SECOND).await;

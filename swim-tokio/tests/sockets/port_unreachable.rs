@@ -1,23 +1,24 @@
-//! A process that is gone while its machine lives: its system reports it, sooner than any timeout.
+//! When a process exits but its host stays up, an ICMP error reports the crash sooner than any
+//! timeout.
 
 use std::time::Duration;
 
 use swim_tokio::{Config, Options, Status};
 use tokio::time;
 
-use crate::common::{Peer, cluster, ends, eventually, options};
+use crate::common::{Peer, cluster, completes, eventually, options};
 
 #[tokio::test]
-async fn a_crash_on_a_living_host_is_reported_by_its_system() {
+async fn a_crash_on_a_live_host_is_reported_by_icmp() {
     let peers = cluster(3).await;
     let [watcher, victim, _] = &peers[..] else { panic!("three peers") };
     assert_eq!(watcher.swim.diagnostics().socket_stats().port_unreachable_read, 0);
-    ends("the crash", victim.swim.shutdown()).await;
+    completes("the crash", victim.swim.shutdown()).await;
     eventually("port unreachable", || {
         watcher.swim.diagnostics().socket_stats().port_unreachable_read > 0
     })
     .await;
-    // What was refused may have been gossip, which decides nothing: a ping follows.
+    // The rejected datagram may have been gossip, which is not conclusive, so a ping follows.
     let refused = async {
         while watcher.swim.diagnostics().stats().await.expect("it runs").port_unreachable_received
             == 0
@@ -25,14 +26,14 @@ async fn a_crash_on_a_living_host_is_reported_by_its_system() {
             time::sleep(Duration::from_millis(10)).await;
         }
     };
-    ends("a refused ping", refused).await;
+    completes("a refused ping", refused).await;
     eventually("declared", || watcher.sees(victim.id(), Status::Dead)).await;
     assert_eq!(watcher.swim.diagnostics().socket_stats().send_errors, 0);
 }
 
 /// The members probe each other once an hour.
 #[tokio::test]
-async fn a_program_that_cannot_reach_a_member_has_it_checked_at_once() {
+async fn an_application_that_cannot_reach_a_member_can_probe_it_at_once() {
     let config = Config { probe_interval: Duration::from_secs(3_600), ..Config::local() };
     let mut peers = Vec::new();
     for name in ["a", "b", "c", "d"] {
@@ -45,11 +46,11 @@ async fn a_program_that_cannot_reach_a_member_has_it_checked_at_once() {
     eventually("all know all", || peers.iter().all(|peer| peer.swim.live_count() == 4)).await;
     let [program, healthy, _, victim] = &peers[..] else { panic!("four peers") };
     for _ in 0..20 {
-        program.swim.check(healthy.id()).await.expect("it runs");
+        program.swim.probe_now(healthy.id()).await.expect("it runs");
     }
     assert_eq!(program.swim.diagnostics().stats().await.expect("it runs").probes_unscheduled, 1);
-    ends("the crash", victim.swim.shutdown()).await;
-    program.swim.check(victim.id()).await.expect("it runs");
+    completes("the crash", victim.swim.shutdown()).await;
+    program.swim.probe_now(victim.id()).await.expect("it runs");
     eventually("all know", || peers[..3].iter().all(|it| it.sees(victim.id(), Status::Dead))).await;
     assert!(program.sees(healthy.id(), Status::Alive));
 }
@@ -65,7 +66,7 @@ async fn a_dual_stack_member_learns_it_too() {
     let both = Peer { swim, task: tokio::spawn(runner.run()) };
     let victim = Peer::named("victim").await;
     victim.join(&both).await;
-    ends("the crash", victim.swim.shutdown()).await;
+    completes("the crash", victim.swim.shutdown()).await;
     eventually("port unreachable", || {
         both.swim.diagnostics().socket_stats().port_unreachable_read > 0
     })

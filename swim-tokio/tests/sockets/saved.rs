@@ -1,4 +1,4 @@
-//! What a member keeps across restarts, and what it does when it cannot.
+//! The state that a member persists across restarts, and how it handles disk errors.
 
 use std::error::Error;
 use std::fs;
@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use swim_tokio::{BindError, DataError, Options};
 use tokio::time;
 
-use crate::common::{Peer, ends, eventually, member_address, options, remove_while_in_use};
+use crate::common::{Peer, completes, eventually, member_address, options, remove_while_in_use};
 
 /// An empty directory that no other test uses.
 fn directory(test: &str) -> PathBuf {
@@ -18,13 +18,13 @@ fn directory(test: &str) -> PathBuf {
     directory
 }
 
-fn keeping(name: &str, directory: &Path) -> Options {
+fn options_with_data_dir(name: &str, directory: &Path) -> Options {
     let data_interval = Duration::from_millis(200);
     Options { data_dir: Some(directory.to_owned()), data_interval, ..options(name) }
 }
 
 async fn start(name: &str, directory: &Path) -> Peer {
-    Peer::start(keeping(name, directory)).await
+    Peer::start(options_with_data_dir(name, directory)).await
 }
 
 fn incarnation(peer: &Peer) -> u32 {
@@ -36,11 +36,11 @@ async fn change(peer: &Peer, metadata: &str) {
     peer.swim.set_metadata(metadata.into()).await.expect("it is short");
 }
 
-async fn end(peer: Peer) {
-    ends("shutdown", peer.swim.shutdown()).await;
+async fn shut_down(peer: Peer) {
+    completes("shutdown", peer.swim.shutdown()).await;
 }
 
-/// The only state there is.
+/// Returns the path of the only state file in `directory`.
 fn file(directory: &Path) -> PathBuf {
     let files = fs::read_dir(directory).expect("a directory").flatten().map(|file| file.path());
     let files: Vec<_> =
@@ -49,38 +49,38 @@ fn file(directory: &Path) -> PathBuf {
     files[0].clone()
 }
 
-fn kept(directory: &Path) -> String {
+fn saved_contents(directory: &Path) -> String {
     fs::read_to_string(file(directory)).expect("text")
 }
 
-/// Ends a member without a word, as a crash does.
+/// Stops a member without notifying its peers, as a crash would.
 async fn crash(peer: Peer) {
     peer.task.abort();
-    assert!(ends("the runner", peer.task).await.expect_err("aborted").is_cancelled());
+    assert!(completes("the runner", peer.task).await.expect_err("aborted").is_cancelled());
 }
 
 #[tokio::test]
-async fn every_life_outranks_the_one_before() {
+async fn every_run_has_a_higher_incarnation_than_the_last() {
     let directory = directory("lives");
     for life in 0..3 {
         let peer = start("phoenix", &directory).await;
         assert_eq!(incarnation(&peer), life);
         assert_eq!(peer.swim.diagnostics().data_error(), None);
-        assert!(kept(&directory).contains(&format!("incarnation {life}\n")));
+        assert!(saved_contents(&directory).contains(&format!("incarnation {life}\n")));
         crash(peer).await;
     }
 }
 
 #[tokio::test]
-async fn what_changes_is_written_and_the_last_of_it_at_the_end() {
+async fn changes_are_written_and_the_last_ones_at_shutdown() {
     let directory = directory("changes");
     let peer = start("busy", &directory).await;
     change(&peer, "1").await;
     eventually("a write", || peer.swim.diagnostics().socket_stats().states_written == 1).await;
-    assert!(kept(&directory).contains(&format!("incarnation {}\n", incarnation(&peer))));
+    assert!(saved_contents(&directory).contains(&format!("incarnation {}\n", incarnation(&peer))));
     change(&peer, "2").await;
     let last = incarnation(&peer);
-    end(peer).await;
+    shut_down(peer).await;
     let again = start("busy", &directory).await;
     assert_eq!(incarnation(&again), last + 1);
 }
@@ -90,20 +90,21 @@ async fn a_busy_member_writes_no_more_often_than_it_may() {
     let directory = directory("busy");
     let started = Instant::now();
     let data_interval = Duration::from_secs(1);
-    let peer = Peer::start(Options { data_interval, ..keeping("busy", &directory) }).await;
+    let peer =
+        Peer::start(Options { data_interval, ..options_with_data_dir("busy", &directory) }).await;
     for number in 0..200 {
         change(&peer, &number.to_string()).await;
     }
     let last = incarnation(&peer);
     let swim = peer.swim.clone();
-    end(peer).await;
-    let writes_max = started.elapsed().as_secs() + 2;
+    shut_down(peer).await;
+    let max_writes = started.elapsed().as_secs() + 2;
     assert!(
-        swim.diagnostics().socket_stats().states_written <= writes_max,
+        swim.diagnostics().socket_stats().states_written <= max_writes,
         "{:?}",
         swim.diagnostics().socket_stats()
     );
-    assert!(kept(&directory).contains(&format!("incarnation {last}\n")));
+    assert!(saved_contents(&directory).contains(&format!("incarnation {last}\n")));
 }
 
 #[tokio::test]
@@ -111,74 +112,76 @@ async fn members_can_share_a_directory() {
     let directory = directory("shared");
     let one = start("one", &directory).await;
     change(&one, "1").await;
-    end(one).await;
+    shut_down(one).await;
     let other = start("other", &directory).await;
     assert_eq!(incarnation(&other), 0);
 }
 
 #[tokio::test]
-async fn a_file_of_no_use_is_reported_and_moved_aside() {
+async fn an_unusable_file_is_reported_and_moved_aside() {
     let directory = directory("torn");
-    end(start("torn", &directory).await).await;
-    let text = kept(&directory);
+    shut_down(start("torn", &directory).await).await;
+    let text = saved_contents(&directory);
     let file = file(&directory);
     for content in [&text.as_bytes()[..text.len() - 3], b"", b"swim-state 9\n", &[0xff; 4_096]] {
         fs::write(&file, content).expect("written");
         let peer = start("torn", &directory).await;
         let error = peer.swim.diagnostics().data_error().expect("reported");
-        let DataError::Ignored { path, moved_to, .. } = &error else { panic!("{error}") };
+        let DataError::StateIgnored { path, moved_to, .. } = &error else { panic!("{error}") };
         assert_eq!((path, &fs::read(moved_to).expect("kept")[..]), (&file, content));
         assert_eq!(incarnation(&peer), 0);
-        end(peer).await;
+        shut_down(peer).await;
         let again = start("torn", &directory).await;
         assert_eq!((again.swim.diagnostics().data_error(), incarnation(&again)), (None, 1));
-        end(again).await;
+        shut_down(again).await;
     }
 }
 
 #[tokio::test]
-async fn a_directory_that_cannot_be_written_makes_no_member() {
+async fn an_unwritable_directory_prevents_startup() {
     let directory = directory("blocked");
     fs::create_dir_all(&directory).expect("created");
     let blocked = directory.join("file").join("state");
     fs::write(directory.join("file"), "in the way").expect("written");
-    let error = swim_tokio::bind(keeping("blocked", &blocked)).await.expect_err("in the way");
-    assert!(matches!(&error, BindError::Data { directory, .. } if *directory == blocked));
+    let error =
+        swim_tokio::bind(options_with_data_dir("blocked", &blocked)).await.expect_err("in the way");
+    assert!(matches!(&error, BindError::DataDir { directory, .. } if *directory == blocked));
     assert!(error.to_string().contains(&*blocked.to_string_lossy()), "{error}");
     assert!(error.source().is_some(), "the system's reason is kept");
 }
 
-/// What the new file would be written through: a directory in its place refuses every user.
+/// Returns the path of the temporary file. A directory at that path makes writes fail for every
+/// user.
 fn obstacle(directory: &Path) -> PathBuf {
     file(directory).with_extension("state.new")
 }
 
 #[tokio::test]
-async fn a_disk_that_takes_nothing_keeps_no_member_from_using_what_it_finds() {
+async fn a_member_uses_its_saved_state_even_if_writes_fail() {
     let directory = directory("read-only");
     let friend = Peer::named("friend").await;
     let peer = start("peer", &directory).await;
     friend.join(&peer).await;
     let line = format!("member {} {}", friend.id(), friend.addr());
-    eventually("it is kept", || kept(&directory).contains(&line)).await;
+    eventually("it is kept", || saved_contents(&directory).contains(&line)).await;
     crash(peer).await;
-    let before = kept(&directory);
+    let before = saved_contents(&directory);
     let obstacle = obstacle(&directory);
     fs::create_dir(&obstacle).expect("created");
     let again = start("peer", &directory).await;
-    assert!(matches!(again.swim.diagnostics().data_error(), Some(DataError::NotWritten { .. })));
+    assert!(matches!(again.swim.diagnostics().data_error(), Some(DataError::WriteFailed { .. })));
     assert!(incarnation(&again) > 0, "it outranks its former life");
     eventually("it finds its friend", || again.swim.live_count() == 2).await;
-    assert_eq!(kept(&directory), before);
+    assert_eq!(saved_contents(&directory), before);
     fs::remove_dir(&obstacle).expect("removed");
     eventually("written after all", || again.swim.diagnostics().data_error().is_none()).await;
-    assert_ne!(kept(&directory), before);
+    assert_ne!(saved_contents(&directory), before);
 }
 
 #[tokio::test]
-async fn a_file_of_no_use_that_cannot_be_moved_is_reported_too() {
+async fn an_unusable_file_that_cannot_be_moved_is_reported_too() {
     let directory = directory("torn-read-only");
-    end(start("peer", &directory).await).await;
+    shut_down(start("peer", &directory).await).await;
     let file = file(&directory);
     fs::write(&file, "torn").expect("written");
     for obstacle in [obstacle(&directory), file.with_extension("state.damaged")] {
@@ -186,23 +189,23 @@ async fn a_file_of_no_use_that_cannot_be_moved_is_reported_too() {
     }
     let peer = start("peer", &directory).await;
     let error = peer.swim.diagnostics().data_error().expect("reported");
-    assert!(matches!(&error, DataError::Ignored { moved_to, .. } if *moved_to == file));
+    assert!(matches!(&error, DataError::StateIgnored { moved_to, .. } if *moved_to == file));
     let is_not_written =
-        || matches!(peer.swim.diagnostics().data_error(), Some(DataError::NotWritten { .. }));
+        || matches!(peer.swim.diagnostics().data_error(), Some(DataError::WriteFailed { .. }));
     eventually("what is wrong with the new one follows", is_not_written).await;
 }
 
 #[tokio::test]
-async fn a_member_without_a_lasting_id_has_nothing_to_keep() {
+async fn a_member_without_a_stable_id_cannot_save_state() {
     let directory = directory("nameless");
-    let nameless = Options { name: None, ..keeping("", &directory) };
+    let nameless = Options { name: None, ..options_with_data_dir("", &directory) };
     let error = swim_tokio::bind(nameless).await.expect_err("another member every time");
     let reason = error.source().expect("a reason").to_string();
     assert!(reason.contains("a name or an id"), "{reason}");
 }
 
 #[tokio::test]
-async fn a_member_whose_disk_fails_lives_on_and_says_so() {
+async fn a_member_whose_disk_fails_keeps_running_and_reports_the_error() {
     let directory = directory("failing");
     let peer = start("peer", &directory).await;
     let friend = Peer::named("friend").await;
@@ -210,7 +213,7 @@ async fn a_member_whose_disk_fails_lives_on_and_says_so() {
     remove_while_in_use(&directory).await;
     change(&peer, "unkept").await;
     let not_written =
-        || matches!(peer.swim.diagnostics().data_error(), Some(DataError::NotWritten { .. }));
+        || matches!(peer.swim.diagnostics().data_error(), Some(DataError::WriteFailed { .. }));
     eventually("reported", not_written).await;
     assert!(peer.swim.diagnostics().socket_stats().data_errors > 0);
     let is_known = || friend.swim.member(peer.id()).is_some_and(|it| *it.metadata == *b"unkept");
@@ -219,9 +222,9 @@ async fn a_member_whose_disk_fails_lives_on_and_says_so() {
     eventually("written after all", || peer.swim.diagnostics().data_error().is_none()).await;
 }
 
-/// A member that keeps its state and listens where it did before.
-async fn back(name: &str, address: SocketAddr, directory: &Path) -> Peer {
-    Peer::start(Options { bind: address, ..keeping(name, directory) }).await
+/// Restarts a member with its saved state and its previous address.
+async fn restart_at(name: &str, address: SocketAddr, directory: &Path) -> Peer {
+    Peer::start(Options { bind: address, ..options_with_data_dir(name, directory) }).await
 }
 
 #[tokio::test]
@@ -233,12 +236,16 @@ async fn a_member_finds_its_cluster_again_without_seeds() {
     third.join(&peers[0]).await;
     let [one, two] = peers;
     let known = |peer: &Peer| {
-        kept(&directory.join("1")).contains(&format!("member {} {}", peer.id(), peer.addr()))
+        saved_contents(&directory.join("1")).contains(&format!(
+            "member {} {}",
+            peer.id(),
+            peer.addr()
+        ))
     };
     eventually("both are kept", || known(&two) && known(&third)).await;
     let id = one.id();
     crash(one).await;
-    // At another port, so that the members do not find it without the file.
+    // Use a different port, so that the other members cannot find this one without the file.
     let again = start("one", &directory.join("1")).await;
     eventually("it knows both", || again.swim.live_count() == 3).await;
     let found =
@@ -261,33 +268,36 @@ async fn a_cluster_that_crashed_is_whole_again_without_seeds() {
     for peer in &peers[1..] {
         peer.join(&peers[0]).await;
     }
-    let members = |name: &String| kept(&directory.join(name)).matches("\nmember ").count();
+    let members =
+        |name: &String| saved_contents(&directory.join(name)).matches("\nmember ").count();
     eventually("all are kept by all", || names.iter().all(|name| members(name) == 4)).await;
     for peer in peers {
         crash(peer).await;
     }
     let mut again = Vec::new();
     for (name, address) in names.iter().zip(addresses).rev() {
-        again.push(back(name, address, &directory.join(name)).await);
+        again.push(restart_at(name, address, &directory.join(name)).await);
     }
     eventually("all know all", || again.iter().all(|peer| peer.swim.live_count() == 5)).await;
-    // All at once: while a slow disk saves one file, the others would detect failures.
-    let ending: Vec<_> = again.into_iter().map(|peer| tokio::spawn(end(peer))).collect();
+    // Stop all members at once, or the others would detect failures while a slow disk saves one
+    // file.
+    let ending: Vec<_> = again.into_iter().map(|peer| tokio::spawn(shut_down(peer))).collect();
     for ended in ending {
         ended.await.expect("it shuts down");
     }
     for name in &names {
-        assert_eq!(members(name), 4, "after a shutdown: {}", kept(&directory.join(name)));
+        assert_eq!(members(name), 4, "after a shutdown: {}", saved_contents(&directory.join(name)));
     }
 }
 
-/// Ends a member as a planned stop does: the others learn that it leaves.
+/// Stops a member gracefully, so that the others learn that it is leaving.
 async fn stop(peer: Peer) {
-    ends("the leave", peer.swim.leave()).await.expect("it is alive");
-    end(peer).await;
+    completes("the leave", peer.swim.leave()).await.expect("it is alive");
+    shut_down(peer).await;
 }
 
-/// Before work on the power supply, for example. Afterwards only one has its old address.
+/// For example, before maintenance on the power supply. Afterwards, only one member has its old
+/// address.
 #[tokio::test]
 async fn a_cluster_that_was_stopped_together_is_whole_again_without_seeds() {
     let clusters: Vec<_> = (0..4).map(|kept| tokio::spawn(stop_and_start_again(kept))).collect();
@@ -319,7 +329,7 @@ async fn stop_and_start_again(kept_address: usize) {
             true => address,
             false => member_address(),
         };
-        again.push(back(name, bind, &directory.join(name)).await);
+        again.push(restart_at(name, bind, &directory.join(name)).await);
     }
     eventually("all know all", || again.iter().all(|peer| peer.swim.live_count() == 4)).await;
 }
@@ -336,7 +346,7 @@ async fn a_member_that_has_left_a_running_cluster_is_not_contacted() {
     stop(three).await;
     eventually("it has left", || one.swim.live_count() == 2).await;
     stop(one).await;
-    assert!(kept(&directory).contains(&line));
+    assert!(saved_contents(&directory).contains(&line));
     let successor = tokio::net::UdpSocket::bind(address).await.expect("it is free");
     let again = start("one", &directory).await;
     eventually("it finds the other one", || again.swim.live_count() == 2).await;
@@ -350,16 +360,16 @@ async fn a_member_that_finds_no_peer_forgets_none() {
     let (one, two) = (start("one", &directory).await, Peer::named("two").await);
     two.join(&one).await;
     let line = format!("member {} {}", two.id(), two.addr());
-    eventually("it is kept", || kept(&directory).contains(&line)).await;
+    eventually("it is kept", || saved_contents(&directory).contains(&line)).await;
     crash(one).await;
     crash(two).await;
     for _ in 0..3 {
         let lonely = start("one", &directory).await;
         change(&lonely, "still looking").await;
         eventually("a write", || lonely.swim.diagnostics().socket_stats().states_written > 0).await;
-        assert!(kept(&directory).contains(&line));
-        end(lonely).await;
-        assert!(kept(&directory).contains(&line));
+        assert!(saved_contents(&directory).contains(&line));
+        shut_down(lonely).await;
+        assert!(saved_contents(&directory).contains(&line));
     }
 }
 
@@ -369,42 +379,42 @@ fn binding_can_be_spawned() {
     spawnable(swim_tokio::bind(options("spawned")));
 }
 
-/// Without a seed, the members of the last run are those that have the entries.
+/// Without a seed, only the members saved by the previous run can supply the state entries.
 #[tokio::test]
 async fn a_member_that_returns_without_seeds_waits_for_the_entries_of_the_others() {
     let directory = directory("entries");
     let (mut one, other) = (start("one", &directory).await, Peer::named("other").await);
-    ends("no other member is known", one.swim.entries().complete()).await.unwrap();
+    completes("no other member is known", one.swim.entries().wait_synchronized()).await.unwrap();
     other.swim.entries().set("grpc", "10.0.0.7:5000").await.unwrap();
     one.join(&other).await;
     for leaves in [false, true] {
         if leaves {
             one.swim.leave().await.unwrap();
         }
-        end(one).await;
+        shut_down(one).await;
         one = start("one", &directory).await;
-        ends("complete", one.swim.entries().complete()).await.unwrap();
+        completes("complete", one.swim.entries().wait_synchronized()).await.unwrap();
         assert_eq!(one.swim.entries().members_with("grpc").len(), 1);
     }
 }
 
 /// The others may be started only when this one is ready.
 #[tokio::test(start_paused = true)]
-async fn members_of_the_last_run_that_do_not_return_are_not_waited_for_for_ever() {
+async fn saved_members_that_do_not_return_are_not_awaited_forever() {
     let directory = directory("gone");
     let (one, other) = (start("one", &directory).await, Peer::named("other").await);
     one.join(&other).await;
-    end(one).await;
-    end(other).await;
+    shut_down(one).await;
+    shut_down(other).await;
     let one = start("one", &directory).await;
     let state = one.swim.entries();
-    assert!(time::timeout(Duration::from_secs(20), state.complete()).await.is_err());
-    time::timeout(Duration::from_secs(20), state.complete()).await.unwrap().unwrap();
+    assert!(time::timeout(Duration::from_secs(20), state.wait_synchronized()).await.is_err());
+    time::timeout(Duration::from_secs(20), state.wait_synchronized()).await.unwrap().unwrap();
 }
 
-/// The last one that was stopped knows that the others had left. They may have started before it.
+/// The last member to stop knows that the others had left. They may have restarted before it.
 #[tokio::test]
-async fn after_a_planned_stop_of_all_a_member_is_complete_with_or_without_the_others() {
+async fn after_a_planned_stop_of_all_a_member_synchronizes_with_or_without_the_others() {
     let directories = [directory("first"), directory("last")];
     let mut first = start("first", &directories[0]).await;
     let mut last = start("last", &directories[1]).await;
@@ -412,12 +422,16 @@ async fn after_a_planned_stop_of_all_a_member_is_complete_with_or_without_the_ot
     let addresses = [first.addr(), last.addr()];
     let again = async |index: usize| {
         let name = ["first", "last"][index];
-        Peer::start(Options { bind: addresses[index], ..keeping(name, &directories[index]) }).await
+        Peer::start(Options {
+            bind: addresses[index],
+            ..options_with_data_dir(name, &directories[index])
+        })
+        .await
     };
     for returns in [true, false] {
         for peer in [first, last] {
             peer.swim.leave().await.unwrap();
-            end(peer).await;
+            shut_down(peer).await;
         }
         first = again(0).await;
         first.swim.entries().set("grpc", "10.0.0.7:5000").await.unwrap();
@@ -426,7 +440,7 @@ async fn after_a_planned_stop_of_all_a_member_is_complete_with_or_without_the_ot
             first = Peer::named("another").await;
         }
         last = again(1).await;
-        ends("complete", last.swim.entries().complete()).await.unwrap();
+        completes("complete", last.swim.entries().wait_synchronized()).await.unwrap();
         assert_eq!(last.swim.entries().members_with("grpc").len(), usize::from(returns));
     }
 }

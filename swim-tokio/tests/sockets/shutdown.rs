@@ -1,68 +1,68 @@
-//! The end: everything ends, and nothing stays open.
+//! Shutdown stops every task and leaves nothing open.
 
 use std::net::SocketAddr;
 
 use swim_tokio::{CallError, Closed, LeaveError, Options};
 use tokio::runtime::Handle;
 
-use crate::common::{Peer, cluster, ends, eventually, options};
+use crate::common::{Peer, cluster, completes, eventually, options};
 
 fn tasks() -> usize {
     Handle::current().metrics().num_alive_tasks()
 }
 
 #[tokio::test]
-async fn shutdown_ends_every_task_and_frees_the_port() {
+async fn shutdown_stops_every_task_and_frees_the_port() {
     let tasks_before = tasks();
     let peer = Peer::named("alone").await;
     assert!(tasks() > tasks_before, "a runner");
 
-    ends("shutdown", peer.swim.shutdown()).await;
-    ends("the runner", peer.task).await.expect("it did not panic");
+    completes("shutdown", peer.swim.shutdown()).await;
+    completes("the runner", peer.task).await.expect("it did not panic");
     assert_eq!(tasks(), tasks_before);
     Peer::start(Options { bind: peer.swim.local_addr(), ..options("next") }).await;
 }
 
 #[tokio::test]
-async fn commands_after_the_end_say_so() {
+async fn commands_after_shutdown_return_an_error() {
     let peer = Peer::named("alone").await;
-    ends("shutdown", peer.swim.shutdown()).await;
+    completes("shutdown", peer.swim.shutdown()).await;
     assert_eq!(peer.swim.leave().await, Err(LeaveError::Closed));
     assert_eq!(peer.swim.diagnostics().stats().await, Err(Closed));
     assert_eq!(peer.swim.set_metadata(Vec::new()).await, Err(CallError::Closed));
-    ends("shutdown again", peer.swim.shutdown()).await;
+    completes("shutdown again", peer.swim.shutdown()).await;
     assert_eq!(peer.swim.members().len(), 1, "the last view stays");
 }
 
 #[tokio::test]
-async fn a_dropped_runner_ends_the_member() {
+async fn a_dropped_runner_stops_the_member() {
     let peer = Peer::named("alone").await;
     peer.task.abort();
-    assert!(ends("the runner", peer.task).await.expect_err("aborted").is_cancelled());
+    assert!(completes("the runner", peer.task).await.expect_err("aborted").is_cancelled());
     assert_eq!(peer.swim.leave().await, Err(LeaveError::Closed));
-    ends("shutdown", peer.swim.shutdown()).await;
+    completes("shutdown", peer.swim.shutdown()).await;
     let bind: SocketAddr = peer.swim.local_addr();
     let is_free = async {
         while swim_tokio::bind(Options { bind, ..options("next") }).await.is_err() {
             tokio::task::yield_now().await;
         }
     };
-    ends("the port", is_free).await;
+    completes("the port", is_free).await;
 }
 
 #[tokio::test]
-async fn a_departed_member_ends_with_its_last_handle() {
+async fn a_departed_member_stops_with_its_last_handle() {
     let peer = Peer::named("alone").await;
-    ends("leave", peer.swim.leave()).await.expect("it runs");
+    completes("leave", peer.swim.leave()).await.expect("it runs");
     let clone = peer.swim.clone();
     drop(peer.swim);
     assert!(clone.diagnostics().stats().await.is_ok(), "a handle is left");
     drop(clone);
-    ends("the runner", peer.task).await.expect("it did not panic");
+    completes("the runner", peer.task).await.expect("it did not panic");
 }
 
 #[tokio::test]
-async fn a_member_without_handles_goes_on() {
+async fn a_member_without_handles_keeps_running() {
     let mut peers = cluster(2).await;
     let silent = peers.pop().expect("two");
     let id = silent.id();

@@ -1,4 +1,4 @@
-//! The state of members, through the public API.
+//! Per-node state, tested through the public API.
 
 #[path = "../../examples/services.rs"]
 #[allow(dead_code, reason = "the tests do not call its `main`")]
@@ -15,11 +15,11 @@ use swim_tokio::{
 
 use tokio::time;
 
-use crate::common::{Peer, cluster, ends, eventually, fast, member_address, options};
+use crate::common::{Peer, cluster, completes, eventually, fast, member_address, options};
 
 /// What has changed: members, keys, and values, or `None` for removed entries.
 async fn next(watch: &mut EntryWatch) -> Vec<(NodeId, String, Option<Vec<u8>>)> {
-    let changes = ends("a change", watch.changed()).await.expect("the member runs");
+    let changes = completes("a change", watch.changed()).await.expect("the member runs");
     let Changes { added, changed, removed, .. } = changes;
     let removed = removed.into_iter().map(|entry| (entry, true));
     let set = added.into_iter().chain(changed).map(|entry| (entry, false));
@@ -53,12 +53,12 @@ async fn an_entry_is_at_all_members_until_it_is_removed() {
     assert_eq!(with.iter().map(|(member, _)| member.id).collect::<Vec<_>>(), [owner]);
     state.remove("load").await.unwrap();
     eventually("the entry is gone", || have("load", None)).await;
-    let entries = peers[1].swim.entries().of(owner, "g");
+    let entries = peers[1].swim.entries().list(owner, "g");
     assert_eq!(entries.iter().map(|(key, _)| &**key).collect::<Vec<_>>(), ["grpc"]);
 }
 
 #[tokio::test]
-async fn an_entry_with_a_time_to_live_ends_by_itself_unless_it_is_set_again() {
+async fn an_entry_with_a_ttl_expires_unless_it_is_set_again() {
     let peers = cluster(2).await;
     let (owner, state) = (peers[0].id(), peers[0].swim.entries());
     let ttl = Duration::from_secs(1);
@@ -97,12 +97,12 @@ async fn a_watch_has_the_present_entries_first_and_then_the_changes() {
     let mut nothing = peers[1].swim.entries().watch("none/").with_suspected();
     assert_eq!(next(&mut nothing).await, [], "at once, so that the list can be trusted");
     peers[1].swim.shutdown().await;
-    assert_eq!(ends("the end", nothing.changed()).await, Err(Closed));
+    assert_eq!(completes("the end", nothing.changed()).await, Err(Closed));
 }
 
 #[tokio::test]
 async fn the_entries_of_a_restarted_member_replace_the_former_ones_without_a_gap() {
-    // Pings so rarely that it does not notice the death of the former process.
+    // Probe so rarely that the death of the previous process goes unnoticed.
     let config = Config { probe_interval: Duration::from_secs(60), ..fast() };
     let seed = Peer::start(Options { config, ..options("seed") }).await;
     let start = async |entries: &[(&str, &str)]| {
@@ -115,7 +115,7 @@ async fn the_entries_of_a_restarted_member_replace_the_former_ones_without_a_gap
     let id = former.id();
     let mut watch = seed.swim.entries().watch("").with_suspected();
     let one = |key: &str, value: &str| (id, key.to_owned(), Some(value.as_bytes().to_vec()));
-    ends("the entries", watch.wait_for(|entries| entries.len() == 2)).await.unwrap();
+    completes("the entries", watch.wait_for(|entries| entries.len() == 2)).await.unwrap();
     assert_eq!(next(&mut watch).await, [one("gone", "2"), one("kept", "1")]);
     former.shutdown().await;
     let _present = start(&[("kept", "1"), ("new", "3")]).await;
@@ -125,13 +125,13 @@ async fn the_entries_of_a_restarted_member_replace_the_former_ones_without_a_gap
 }
 
 #[tokio::test]
-async fn a_member_is_complete_when_it_has_what_the_others_had() {
+async fn a_member_is_synchronized_when_it_has_what_the_others_had() {
     let peers = cluster(4).await;
     for peer in &peers {
         peer.swim.entries().set("long", vec![1; 200_000]).await.unwrap();
     }
     let alone = Peer::named("alone").await;
-    ends("alone", alone.swim.entries().complete()).await.unwrap();
+    completes("alone", alone.swim.entries().wait_synchronized()).await.unwrap();
     let everywhere = || {
         let has = |peer: &Peer| peers.iter().all(|it| value(&peer.swim, it.id(), "long").is_some());
         peers.iter().all(has)
@@ -139,28 +139,28 @@ async fn a_member_is_complete_when_it_has_what_the_others_had() {
     eventually("the others are complete", everywhere).await;
     let newcomer = Swim::builder("new").bind(member_address()).join(peers[1].addr()).config(fast());
     let newcomer = newcomer.start().await.unwrap();
-    ends("complete", newcomer.entries().complete()).await.unwrap();
+    completes("complete", newcomer.entries().wait_synchronized()).await.unwrap();
     assert!(peers.iter().all(|peer| value(&newcomer, peer.id(), "long").is_some()));
 }
 
 /// A seed that has left its cluster has no entries to give, but it may return.
 #[tokio::test]
-async fn a_newcomer_whose_seed_is_leaving_is_not_complete() {
+async fn a_new_member_whose_seed_is_leaving_is_not_synchronized() {
     let seed = Peer::named("seed").await;
     seed.swim.entries().set("grpc", "10.0.0.7:5000").await.unwrap();
     seed.swim.leave().await.unwrap();
     let newcomer = Swim::builder("new").bind(member_address()).join(seed.addr()).config(fast());
     let newcomer = newcomer.start().await.unwrap();
     let state = newcomer.entries();
-    let early = tokio::time::timeout(Duration::from_secs(2), state.complete()).await;
+    let early = tokio::time::timeout(Duration::from_secs(2), state.wait_synchronized()).await;
     assert!(early.is_err(), "{early:?}");
     seed.swim.rejoin().await.unwrap();
-    ends("complete", state.complete()).await.unwrap();
+    completes("complete", state.wait_synchronized()).await.unwrap();
     assert_eq!(state.members_with("grpc").len(), 1);
 }
 
 #[tokio::test]
-async fn own_entries_count_while_the_member_is_in_its_cluster() {
+async fn local_entries_count_while_the_member_is_in_its_cluster() {
     let peer = Peer::named("server").await;
     let (id, state) = (peer.id(), peer.swim.entries());
     state.set("grpc", "1").await.unwrap();
@@ -197,29 +197,30 @@ async fn a_watch_that_is_read_late_has_missed_nothing() {
 #[tokio::test]
 async fn what_does_not_fit_is_an_error_and_changes_nothing() {
     let limits =
-        EntryOptions { own_len_max: 1_000, others_len_max: 2_000, ..EntryOptions::default() };
+        EntryOptions { max_local_len: 1_000, max_remote_len: 2_000, ..EntryOptions::default() };
     let peer = Peer::start(Options { entries: Some(limits), ..options("small") }).await;
     let state = peer.swim.entries();
     state.set("a", "1").await.unwrap();
     let too_long = state.update([("a", Some(vec![0u8; 10])), ("b", Some(vec![0; 1_000]))]).await;
     assert!(matches!(
         too_long,
-        Err(EntryError::Update(UpdateError::TooLong { len_max: 1_000, .. }))
+        Err(EntryError::Update(UpdateError::TooLong { max_len: 1_000, .. }))
     ));
     for key in ["", &"k".repeat(256)] {
         let wrong = state.set(key, "").await;
         assert_eq!(wrong, Err(EntryError::Update(UpdateError::KeyLength { len: key.len() })));
     }
     assert_eq!(value(&peer.swim, peer.id(), "a").as_deref(), Some(&b"1"[..]));
-    // The entries of a member that are too long for this one are named.
+    // A member whose entries are too large for this member is reported.
     let long = Peer::named("long").await;
     long.swim.entries().set("plan", vec![7; 5_000]).await.unwrap();
     long.join(&peer).await;
-    eventually("it is refused", || state.refused().iter().any(|(id, _)| *id == long.id())).await;
+    eventually("it is refused", || state.rejected_members().iter().any(|(id, _)| *id == long.id()))
+        .await;
     let off = Peer::start(Options { entries: None, ..options("off") }).await;
     off.join(&peer).await;
-    assert_eq!(off.swim.entries().set("a", "1").await, Err(EntryError::SwitchedOff));
-    assert_eq!(off.swim.entries().complete().await, Err(EntryError::SwitchedOff));
+    assert_eq!(off.swim.entries().set("a", "1").await, Err(EntryError::Disabled));
+    assert_eq!(off.swim.entries().wait_synchronized().await, Err(EntryError::Disabled));
 }
 
 #[tokio::test]
@@ -229,14 +230,14 @@ async fn a_client_always_has_a_healthy_service() {
     let seed = Peer::start(Options { config, ..options("client") }).await;
     let start = async |name: &str| {
         let (bind, seed) = (member_address(), seed.addr());
-        services::register(name, bind, seed.into(), "10.0.0.7:5000").await.unwrap()
+        services::join_and_register(name, bind, seed.into(), "10.0.0.7:5000").await.unwrap()
     };
     let (first, second) = (start("api-1").await, start("api-2").await);
-    let has = |count| services::healthy(&seed.swim, "api").len() == count;
+    let has = |count| services::healthy_instances(&seed.swim, "api").len() == count;
     eventually("both serve", || has(2)).await;
     first.entries().set("api/health", "failing").await.unwrap();
     eventually("one is left out", || has(1)).await;
-    assert_eq!(services::healthy(&seed.swim, "api")[0].0, second.id());
+    assert_eq!(services::healthy_instances(&seed.swim, "api")[0].0, second.id());
     second.shutdown().await;
     eventually("none is left", || has(0)).await;
 }
@@ -271,13 +272,13 @@ async fn entries_of_a_member_count_while_it_lives() {
 }
 
 #[tokio::test]
-async fn a_newcomer_is_complete_at_each_of_its_starts() {
+async fn a_new_member_synchronizes_at_each_of_its_starts() {
     starts_complete(20).await;
 }
 
 #[tokio::test]
 #[ignore = "slow"]
-async fn a_newcomer_is_complete_at_each_of_two_hundred_starts() {
+async fn a_new_member_synchronizes_at_each_of_two_hundred_starts() {
     starts_complete(200).await;
 }
 
@@ -289,7 +290,7 @@ async fn starts_complete(count: usize) {
     for start in 0..count {
         let newcomer = Swim::builder(&format!("new-{start}")).bind(member_address()).config(fast());
         let newcomer = newcomer.join(peers[start % 3].addr()).start().await.unwrap();
-        ends("complete", newcomer.entries().complete()).await.unwrap();
+        completes("complete", newcomer.entries().wait_synchronized()).await.unwrap();
         assert_eq!(newcomer.entries().members_with("grpc").len(), 3, "start {start}");
         newcomer.shutdown().await;
     }

@@ -1,4 +1,4 @@
-//! What was recorded of members on real sockets, done again: the same packets, byte for byte.
+//! Replaying a trace of members on real sockets produces the same packets, byte for byte.
 
 use std::fs::{self, File};
 use std::io::BufReader;
@@ -10,16 +10,16 @@ use swim_tokio::swim_protocol::KEY_LEN;
 use swim_tokio::{
     BindError, Encryption, EncryptionMode, Key, KeyRing, Network, Options, Status, trace,
 };
-use swim_trace::{Counts, Outcome, Reader, Replay, ReplayError, Stopped};
+use swim_trace::{Reader, Replay, ReplayCounts, ReplayError, StepOutput, StopReason};
 use tokio::time;
 
-use crate::common::{Peer, ends, eventually, options};
+use crate::common::{Peer, completes, eventually, options};
 
 fn key(number: u8) -> Key {
     Key::new([number; KEY_LEN])
 }
 
-/// A directory of its own, empty.
+/// Returns an empty directory that only this test uses.
 fn directory(name: &str) -> PathBuf {
     let directory = Path::new(env!("CARGO_TARGET_TMPDIR")).join(name);
     let _ = fs::remove_dir_all(&directory);
@@ -35,13 +35,13 @@ async fn traced(directory: &Path, name: &str, options: Options) -> Peer {
     Peer::start(Options { trace: Some(file(directory, name)), ..options }).await
 }
 
-/// Replays all of a file. Says besides whether it was full.
-fn replay(path: &Path, keys: &[Key]) -> Result<(Counts, bool), ReplayError<SocketAddr>> {
+/// Replays a whole file. Also returns whether the trace reached its size limit.
+fn replay(path: &Path, keys: &[Key]) -> Result<(ReplayCounts, bool), ReplayError<SocketAddr>> {
     let mut reader = Reader::new(BufReader::new(File::open(path).expect("a file"))).unwrap();
-    let mut replay = Replay::new(trace::terms(keys.to_vec()));
+    let mut replay = Replay::new(trace::replay_options(keys.to_vec()));
     let mut is_full = false;
     while let Some(entry) = reader.next().unwrap() {
-        is_full |= replay.step(&entry)? == Outcome::Full;
+        is_full |= replay.step(&entry)? == StepOutput::Full;
     }
     Ok((replay.counts(), is_full))
 }
@@ -52,7 +52,7 @@ async fn sends(peer: &Peer, packets: u64) {
     }
 }
 
-/// One of four is gone without a word, one says goodbye; then the rest shut down.
+/// One of four members crashes and one leaves gracefully, and then the rest shut down.
 async fn live_and_die(peers: Vec<Peer>) {
     let [a, b, c, d] = <[Peer; 4]>::try_from(peers).ok().expect("four");
     for peer in [&b, &c, &d] {
@@ -60,17 +60,17 @@ async fn live_and_die(peers: Vec<Peer>) {
     }
     b.swim.set_metadata(b"changed".to_vec()).await.expect("it fits");
     for peer in [&a, &b, &c, &d] {
-        ends("twenty packets", sends(peer, 20)).await;
+        completes("twenty packets", sends(peer, 20)).await;
     }
     c.task.abort();
     eventually("a death is noticed", || {
         a.sees(c.id(), Status::Dead) && b.sees(c.id(), Status::Dead)
     })
     .await;
-    ends("a goodbye", d.swim.leave()).await.expect("it runs");
+    completes("a goodbye", d.swim.leave()).await.expect("it runs");
     eventually("a leave is known", || a.sees(d.id(), Status::Left)).await;
     for peer in [a, b, d] {
-        ends("a shutdown", peer.swim.shutdown()).await;
+        completes("a shutdown", peer.swim.shutdown()).await;
     }
     let _ = c.task.await;
 }
@@ -97,8 +97,8 @@ async fn a_live_trace_replays_to_the_same_packets() {
     // After its restart, it begins with the members that it knew.
     let again = Options { data_dir, allow: Some(allow), ..options("a") };
     let a = traced(&directory, "a-again", again).await;
-    ends("a packet", sends(&a, 1)).await;
-    ends("a shutdown", a.swim.shutdown()).await;
+    completes("a packet", sends(&a, 1)).await;
+    completes("a shutdown", a.swim.shutdown()).await;
     assert!(replay(&file(&directory, "a-again"), &[]).unwrap().0.packets > 0);
 }
 
@@ -111,8 +111,8 @@ async fn an_encrypted_trace_replays_with_the_keys_alone() {
         peers.push(traced(&directory, name, Options { encryption, ..options(name) }).await);
     }
     let mut both = KeyRing::new(key(1));
-    both.add(key(2)).expect("room for a key");
-    peers[0].swim.set_keys(both, EncryptionMode::Send).await.expect("room");
+    both.add(key(2)).expect("space for a key");
+    peers[0].swim.set_keys(both, EncryptionMode::Send).await.expect("capacity");
     live_and_die(peers).await;
     for name in NAMES {
         let path = file(&directory, name);
@@ -128,19 +128,19 @@ async fn an_encrypted_trace_replays_with_the_keys_alone() {
 }
 
 #[tokio::test]
-async fn a_trace_that_is_full_is_reported_and_the_member_goes_on() {
+async fn a_full_trace_is_reported_and_the_member_keeps_running() {
     let directory = directory("traces-full");
-    let options = Options { trace_len_max: 4_000, ..options("full") };
+    let options = Options { max_trace_len: 4_000, ..options("full") };
     let full = traced(&directory, "full", options).await;
     let other = Peer::named("other").await;
     full.join(&other).await;
     let is_full = || {
         let progress = full.swim.diagnostics().trace_progress().expect("it records");
-        progress.stopped == Some(Stopped::Full) && progress.entries_lost > 100
+        progress.stopped == Some(StopReason::Full) && progress.entries_lost > 100
     };
     eventually("it is full", is_full).await;
     assert!(other.swim.diagnostics().trace_progress().is_none());
-    ends("a shutdown", full.swim.shutdown()).await;
+    completes("a shutdown", full.swim.shutdown()).await;
     let path = file(&directory, "full");
     assert!(fs::metadata(&path).expect("a file").len() <= 4_000);
     let (counts, is_full) = replay(&path, &[]).unwrap();
@@ -152,7 +152,7 @@ async fn a_trace_is_for_its_owner_and_replaces_no_file() {
     let directory = directory("traces-new");
     let path = file(&directory, "new");
     let peer = traced(&directory, "new", options("new")).await;
-    ends("a shutdown", peer.swim.shutdown()).await;
+    completes("a shutdown", peer.swim.shutdown()).await;
     #[cfg(unix)]
     {
         use std::os::unix::fs::PermissionsExt;
@@ -174,12 +174,12 @@ async fn a_trace_with_discovery_replays_to_the_same_packets() {
     let mut peers = Vec::new();
     for name in ["a", "b"] {
         let peer = traced(&directory, name, options(name)).await;
-        assert_eq!(peer.swim.keep_joining([seed]).await, []);
+        assert_eq!(peer.swim.join_in_background([seed]).await, []);
         peers.push(peer);
     }
     eventually("both are found", || peers.iter().all(|peer| peer.swim.live_count() == 2)).await;
     for (name, peer) in ["a", "b"].into_iter().zip(peers) {
-        ends("a shutdown", peer.swim.shutdown()).await;
+        completes("a shutdown", peer.swim.shutdown()).await;
         let (counts, _) = replay(&file(&directory, name), &[]).unwrap();
         assert!(counts.packets > 0);
     }

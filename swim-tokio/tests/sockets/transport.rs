@@ -1,4 +1,4 @@
-//! Members on a transport of the program, and on the in-memory network for tests.
+//! Members on a custom transport, and on the in-memory test network.
 
 use std::io;
 use std::net::SocketAddr;
@@ -50,11 +50,11 @@ fn event_log(seed: u64) -> Vec<String> {
         network.partition(["d", "e"]);
         sleep(30).await;
         assert_eq!(live_counts(&members), [3, 3, 3, 2, 2]);
-        members[4].values().set("flag", "on").await.unwrap();
+        members[4].kv().set("flag", "on").await.unwrap();
         network.heal();
         sleep(40).await;
         assert_eq!(live_counts(&members), [5; 5]);
-        let values = members.iter().map(|swim| format!("{:?}", swim.values().get("flag").unwrap()));
+        let values = members.iter().map(|swim| format!("{:?}", swim.kv().get("flag").unwrap()));
         log.lock().unwrap().drain(..).chain(values).collect()
     })
 }
@@ -84,7 +84,7 @@ async fn the_test_network_blocks_one_direction_and_restarts_members_under_their_
     members[2] = network.builder("c").join("a").start().await.unwrap();
     sleep(10).await;
     assert_eq!(live_counts(&members), [5; 5]);
-    assert_eq!(members[2].advertised(), network.address("c"));
+    assert_eq!(members[2].advertised_addr(), network.address("c"));
 }
 
 #[tokio::test(start_paused = true)]
@@ -106,7 +106,7 @@ async fn an_isolated_member_finds_a_cluster_at_new_addresses_through_the_name_of
     assert!(survivor.is_isolated() && survivor.live_count() == 6);
 
     let new = network.builder("new").start().await.unwrap();
-    *seed.lock().unwrap() = new.advertised();
+    *seed.lock().unwrap() = new.advertised_addr();
     sleep(90).await;
     assert_eq!((new.live_count(), survivor.live_count(), survivor.is_isolated()), (2, 2, false));
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use swim_tokio::testing::TestNetwork;
 use swim_tokio::views::{
-    Bootstrap, BootstrapError, BootstrapFailure, Candidate, DiskStatus, Lease, Restored,
+    Bootstrap, BootstrapError, BootstrapFailure, Candidate, DiskStatus, Lease, RestoreOutcome,
     StartError, ViewsDisabled, Voting,
 };
 use swim_tokio::{BindError, Builder, Closed, Key, KeyRing, NodeId, Swim};
@@ -51,7 +51,7 @@ impl Cluster {
     }
 }
 
-/// Fails instead of waiting for ever.
+/// Awaits `future`, and fails instead of waiting forever.
 async fn soon<T>(future: impl Future<Output = T>) -> T {
     timeout(Duration::from_secs(120), future).await.expect("it takes less than two minutes")
 }
@@ -77,7 +77,7 @@ async fn a_member_does_not_start_without_what_views_need() {
 
     let running = cluster.voter("b").start().await.unwrap();
     let error = cluster.voter("b").start().await.unwrap_err();
-    assert!(matches!(error, BindError::DataLocked { .. }), "{error}");
+    assert!(matches!(error, BindError::DataDirLocked { .. }), "{error}");
     running.shutdown().await;
     cluster.voter("b").start().await.unwrap();
 
@@ -92,7 +92,7 @@ async fn a_bootstrap_waits_for_all_seeds() {
     let start = async |name| cluster.voter(name).join_all(["b", "c"]).start().await.unwrap();
     let views = start("a").await.views().unwrap();
     start("b").await;
-    let refusal = BootstrapFailure::Refused(BootstrapError::PeersUnknown);
+    let refusal = BootstrapFailure::Rejected(BootstrapError::PeersUnknown);
     assert_eq!(views.bootstrap(Bootstrap::First).await, Err(refusal));
     start("c").await;
     sleep(Duration::from_secs(60)).await;
@@ -246,15 +246,15 @@ async fn only_the_keys_that_move_to_a_new_candidate_lose_their_leases() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_voter_keeps_its_view_across_a_restart_and_refuses_a_second_bootstrap() {
+async fn a_voter_keeps_its_view_across_a_restart_and_rejects_a_second_bootstrap() {
     let cluster = Cluster::new("restart");
     let swim = cluster.voter("a").start().await.unwrap();
     let number = swim.views().unwrap().bootstrap(Bootstrap::First).await.unwrap();
     swim.shutdown().await;
 
     let views = cluster.voter("a").start().await.unwrap().views().unwrap();
-    assert_eq!((views.restored(), views.is_voter()), (Restored::Intact, true));
-    let refusal = BootstrapFailure::Refused(BootstrapError::ViewExists { number });
+    assert_eq!((views.restored(), views.is_voter()), (RestoreOutcome::Intact, true));
+    let refusal = BootstrapFailure::Rejected(BootstrapError::ViewExists { number });
     assert_eq!(views.bootstrap(Bootstrap::First).await, Err(refusal));
 }
 

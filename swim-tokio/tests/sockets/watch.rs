@@ -1,4 +1,4 @@
-//! Lists of living members that are kept up to date, and the example that uses one.
+//! Watches of live members, and the example that uses one.
 
 #[path = "../../examples/cache_router.rs"]
 #[allow(dead_code, reason = "the tests do not call its `main`")]
@@ -9,13 +9,13 @@ use std::future::poll_fn;
 use std::pin::pin;
 use std::task::Poll;
 
-use cache_router::Cache;
+use cache_router::CacheShard;
 use swim_tokio::{Closed, MemberWatch, NodeId, Swim};
 
-use crate::common::{ends, eventually, fast, member_address};
+use crate::common::{completes, eventually, fast, member_address};
 
 async fn member(name: &str, role: &str, seed: Option<&Swim>) -> Swim {
-    let seed = seed.map(Swim::advertised);
+    let seed = seed.map(Swim::advertised_addr);
     let builder = Swim::builder(name).bind(member_address()).config(fast()).tag("role", role);
     builder.join_all(seed).start().await.expect("it starts")
 }
@@ -33,7 +33,7 @@ async fn until(caches: &mut MemberWatch, expected: &[&str]) {
         }
         caches.take_changes();
     };
-    ends("the expected members", changes).await;
+    completes("the expected members", changes).await;
 }
 
 /// Whether a change is reported without waiting.
@@ -66,14 +66,14 @@ async fn a_watch_follows_the_members_that_pass_its_filter() {
     until(&mut caches, &[]).await;
 
     first.shutdown().await;
-    assert_eq!(ends("the watch", caches.changed()).await, Err(Closed));
+    assert_eq!(completes("the watch", caches.changed()).await, Err(Closed));
 }
 
 #[test]
 fn the_part_for_raft_in_the_guide_is_that_of_the_example() {
     let guide = include_str!("../../../docs/consensus.md");
-    assert!(guide.contains(include_str!("../../../extras/kv/src/members.rs")));
-    assert!(guide.contains(include_str!("../../../extras/kv/src/leader.rs")));
+    assert!(guide.contains(include_str!("../../../extras/kv/src/voter_management.rs")));
+    assert!(guide.contains(include_str!("../../../extras/kv/src/leader_monitor.rs")));
 }
 
 #[tokio::test]
@@ -81,8 +81,8 @@ async fn what_was_waited_for_is_reported_as_well() {
     let first = member("cache-1", "cache", None).await;
     let mut caches = first.watch(|member| member.tag("role") == Some("cache")).with_suspected();
     let _second = member("cache-2", "cache", Some(&first)).await;
-    ends("both", caches.wait_for(|caches| caches.len() == 2)).await.expect("it runs");
-    let changes = ends("a change", caches.changed()).await.expect("it runs");
+    completes("both", caches.wait_for(|caches| caches.len() == 2)).await.expect("it runs");
+    let changes = completes("a change", caches.changed()).await.expect("it runs");
     assert_eq!(changes.added.len(), 2);
     assert!(!has_changed(&mut caches).await, "once");
 }
@@ -94,30 +94,30 @@ async fn a_slow_watch_catches_up() {
     for number in 0..300 {
         swim.set_tag("number", number.to_string()).await.expect("a valid tag");
     }
-    ends("a change", caches.changed()).await.expect("it runs");
+    completes("a change", caches.changed()).await.expect("it runs");
     assert_eq!(caches.list()[0].tag("number"), Some("299"));
     assert!(!has_changed(&mut caches).await, "all changes are reported once");
 }
 
 #[tokio::test]
-async fn the_next_cache_answers_for_one_that_has_failed() {
+async fn the_next_cache_responds_for_one_that_has_failed() {
     let first = member("cache-1", "cache", None).await;
     let others = [
         member("cache-2", "cache", Some(&first)).await,
         member("cache-3", "cache", Some(&first)).await,
     ];
-    others.iter().for_each(|swim| _ = tokio::spawn(Cache::new(swim.clone()).serve()));
+    others.iter().for_each(|swim| _ = tokio::spawn(CacheShard::new(swim.clone()).serve_lookups()));
     let mut caches = first.watch(|member| member.tag("role") == Some("cache")).with_suspected();
     until(&mut caches, &["cache-1", "cache-2", "cache-3"]).await;
-    let cache = Cache::new(first.clone());
+    let cache = CacheShard::new(first.clone());
     others[0].shutdown().await;
     // The list still has the member that has failed.
-    let is_of = |key: &String, place: usize, of: &Swim| caches.owners(key, 2)[place].id == of.id();
+    let is_of = |key: &String, rank: usize, of: &Swim| caches.owners(key, 2)[rank].id == of.id();
     let keys = (0..).map(|key: u32| key.to_string());
     let key = { keys }.find(|key| is_of(key, 0, &others[0]) && is_of(key, 1, &others[1])).unwrap();
     for how in ["loaded", "cached"] {
-        let answer = ends("an answer", cache.look_up(&caches, &key)).await;
-        assert_eq!(answer, format!("{key}: {how} by {}", others[1].advertised()));
+        let answer = completes("an answer", cache.look_up(&caches, &key)).await;
+        assert_eq!(answer, format!("{key}: {how} by {}", others[1].advertised_addr()));
     }
 }
 

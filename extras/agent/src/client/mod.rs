@@ -1,9 +1,9 @@
-//! Requests to the control interface of an agent.
+//! The HTTP client that CLI commands use to call an agent's control interface.
 
-pub mod directories;
-pub mod place;
-pub mod sockets;
-pub mod token;
+pub mod bearer_token;
+pub mod endpoint;
+pub mod socket_directories;
+pub mod socket_discovery;
 
 use std::fmt::{self, Display};
 use std::io::ErrorKind;
@@ -21,198 +21,211 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
-use crate::failure::Failure;
-use place::Place;
+use crate::cli_error::CliError;
+use endpoint::Endpoint;
 
-/// How long the agent can take to begin its answer. A join takes some seconds.
+/// How long to wait for the agent to start its response. A join request can take several seconds.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// How long a response that arrives piece by piece can be silent. The agent sends something every
-/// ten seconds.
-const SILENCE_MAX: Duration = Duration::from_secs(30);
+/// How long a streaming response may stay idle. The agent sends data at least every ten seconds.
+const STREAM_IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// A client of one agent.
+/// An HTTP client for the control interface of one agent.
 #[derive(Clone)]
-pub struct Client(Place);
+pub struct Client(Endpoint);
 
-/// The events of a response that arrives piece by piece.
-pub struct Stream {
+/// A streaming response from the agent, read as a sequence of server-sent events.
+pub struct EventStream {
     client: Client,
     body: Incoming,
-    received: Vec<u8>,
+    buffer: Vec<u8>,
 }
 
-/// The body of an error.
+/// The JSON body of an error response.
 #[derive(Serialize, Deserialize)]
-pub struct Problem {
+pub struct ErrorBody {
     pub error: String,
 }
 
-/// The process of an agent.
+/// The name and process ID of a running agent.
 #[derive(Deserialize)]
-pub struct Process {
+pub struct AgentProcessInfo {
     pub name: String,
     pub pid: u32,
 }
 
 impl Client {
-    /// Does not connect yet.
-    pub fn new(place: Place) -> Self {
-        Self(place)
+    /// Creates a client. No connection is opened until a request is sent.
+    pub fn new(endpoint: Endpoint) -> Self {
+        Self(endpoint)
     }
 
     /// # Errors
     ///
-    /// The agent does not answer, or refuses the request.
-    pub async fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, Failure> {
-        self.read(self.request(Request::get(path), Body::empty()).await?).await
+    /// Returns an error if the agent does not respond, or rejects the request.
+    pub async fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, CliError> {
+        self.read_json(self.send_and_check_status(Request::get(path), Body::empty()).await?).await
     }
 
     /// # Errors
     ///
-    /// As [`get`](Self::get).
-    pub async fn process(&self) -> Result<Process, Failure> {
+    /// Fails in the same cases as [`get`](Self::get).
+    pub async fn fetch_process_info(&self) -> Result<AgentProcessInfo, CliError> {
         self.get("/v1/info").await
     }
 
     /// # Errors
     ///
-    /// As [`get`](Self::get).
+    /// Fails in the same cases as [`get`](Self::get).
     pub async fn post<T: DeserializeOwned>(
         &self,
         path: &str,
         input: &impl Serialize,
-    ) -> Result<T, Failure> {
-        self.read(self.request(post_json(path), json(input)).await?).await
+    ) -> Result<T, CliError> {
+        self.read_json(self.send_and_check_status(json_post_builder(path), json_body(input)).await?)
+            .await
     }
 
-    /// Gets a response that can have any bytes.
+    /// Sends a GET request and returns the response body as raw bytes.
     ///
     /// # Errors
     ///
-    /// As [`get`](Self::get).
-    pub async fn get_content(&self, path: &str) -> Result<Bytes, Failure> {
-        self.content(self.request(Request::get(path), Body::empty()).await?).await
+    /// Fails in the same cases as [`get`](Self::get).
+    pub async fn get_bytes(&self, path: &str) -> Result<Bytes, CliError> {
+        self.read_body(self.send_and_check_status(Request::get(path), Body::empty()).await?).await
     }
 
-    /// Sends any bytes.
+    /// Sends a POST request whose body is raw bytes, and parses the JSON response.
     ///
     /// # Errors
     ///
-    /// As [`get`](Self::get).
-    pub async fn post_content<T: DeserializeOwned>(
+    /// Fails in the same cases as [`get`](Self::get).
+    pub async fn post_bytes<T: DeserializeOwned>(
         &self,
         path: &str,
         content: Vec<u8>,
-    ) -> Result<T, Failure> {
-        self.read(self.request(Request::post(path), content.into()).await?).await
+    ) -> Result<T, CliError> {
+        self.read_json(self.send_and_check_status(Request::post(path), content.into()).await?).await
     }
 
     /// # Errors
     ///
-    /// As [`get`](Self::get).
-    pub async fn get_stream(self, path: &str) -> Result<Stream, Failure> {
-        let response = self.request(Request::get(path), Body::empty()).await?;
-        Ok(Stream { client: self, body: response.into_body(), received: Vec::new() })
+    /// Fails in the same cases as [`get`](Self::get).
+    pub async fn get_stream(self, path: &str) -> Result<EventStream, CliError> {
+        let response = self.send_and_check_status(Request::get(path), Body::empty()).await?;
+        Ok(EventStream { client: self, body: response.into_body(), buffer: Vec::new() })
     }
 
     /// # Errors
     ///
-    /// As [`get`](Self::get).
-    pub async fn post_stream(self, path: &str, input: &impl Serialize) -> Result<Stream, Failure> {
-        let response = self.request(post_json(path), json(input)).await?;
-        Ok(Stream { client: self, body: response.into_body(), received: Vec::new() })
+    /// Fails in the same cases as [`get`](Self::get).
+    pub async fn post_stream(
+        self,
+        path: &str,
+        input: &impl Serialize,
+    ) -> Result<EventStream, CliError> {
+        let response =
+            self.send_and_check_status(json_post_builder(path), json_body(input)).await?;
+        Ok(EventStream { client: self, body: response.into_body(), buffer: Vec::new() })
     }
 
-    /// A response without an error.
-    async fn request(&self, head: Builder, body: Body) -> Result<Response<Incoming>, Failure> {
+    /// Sends a request with a timeout, and converts an HTTP error status into a [`CliError`].
+    async fn send_and_check_status(
+        &self,
+        head: Builder,
+        body: Body,
+    ) -> Result<Response<Incoming>, CliError> {
         let response = timeout(RESPONSE_TIMEOUT, self.send(head, body)).await;
         let response = response.map_err(|_| {
             let seconds = RESPONSE_TIMEOUT.as_secs();
-            self.failure(format!("no answer in {seconds} s; is its process stopped?"))
+            self.request_error(format!("no response within {seconds} s; is the process suspended?"))
         })??;
         let status = response.status();
         if status.is_success() {
             return Ok(response);
         }
-        let Problem { error } = self.read(response).await?;
-        let reports = if status.is_server_error() { "reports" } else { "refuses this" };
-        Err(Failure::Runtime(format!("the agent {reports}: {error}")))
+        let ErrorBody { error } = self.read_json(response).await?;
+        let verb = if status.is_server_error() { "reports" } else { "rejected the request" };
+        Err(CliError::Runtime(format!("the agent {verb}: {error}")))
     }
 
-    async fn send(&self, head: Builder, body: Body) -> Result<Response<Incoming>, Failure> {
+    async fn send(&self, head: Builder, body: Body) -> Result<Response<Incoming>, CliError> {
         let connection = self.0.connect().await.map_err(|error| match error.kind() {
             ErrorKind::NotFound | ErrorKind::ConnectionRefused => {
-                self.failure("no agent runs there; start one with `swim agent`")
+                self.request_error("no agent is running there; start one with `swim agent`")
             }
-            _ => self.failure(error),
+            _ => self.request_error(error),
         })?;
         let connected = handshake(TokioIo::new(connection)).await;
-        let (mut sender, connection) = connected.map_err(|error| self.failure(error))?;
+        let (mut sender, connection) = connected.map_err(|error| self.request_error(error))?;
         tokio::spawn(connection);
-        let mut head = head.header(HOST, self.0.host());
+        let mut head = head.header(HOST, self.0.host_header());
         if let Some(token) = self.0.token() {
-            head = head.header(AUTHORIZATION, token.header());
+            head = head.header(AUTHORIZATION, token.authorization_header());
         }
-        let request = head.body(body).map_err(|error| self.failure(error))?;
-        sender.send_request(request).await.map_err(|error| self.failure(error))
+        let request = head.body(body).map_err(|error| self.request_error(error))?;
+        sender.send_request(request).await.map_err(|error| self.request_error(error))
     }
 
-    async fn read<T: DeserializeOwned>(&self, response: Response<Incoming>) -> Result<T, Failure> {
-        let body = self.content(response).await?;
-        serde_json::from_slice(&body).map_err(|error| self.unknown_answer(&error))
+    async fn read_json<T: DeserializeOwned>(
+        &self,
+        response: Response<Incoming>,
+    ) -> Result<T, CliError> {
+        let body = self.read_body(response).await?;
+        serde_json::from_slice(&body).map_err(|error| self.invalid_response_error(&error))
     }
 
-    async fn content(&self, response: Response<Incoming>) -> Result<Bytes, Failure> {
-        let body = response.into_body().collect().await.map_err(|error| self.failure(error))?;
+    async fn read_body(&self, response: Response<Incoming>) -> Result<Bytes, CliError> {
+        let body =
+            response.into_body().collect().await.map_err(|error| self.request_error(error))?;
         Ok(body.to_bytes())
     }
 
-    fn unknown_answer(&self, error: &serde_json::Error) -> Failure {
-        self.failure(format!("unknown answer ({error}); is its version that of this command?"))
+    fn invalid_response_error(&self, error: &serde_json::Error) -> CliError {
+        self.request_error(format!("invalid response ({error}); is the agent a different version?"))
     }
 
-    fn failure(&self, reason: impl Display) -> Failure {
-        Failure::Runtime(format!("cannot ask the agent at {}: {reason}", self.0))
+    fn request_error(&self, reason: impl Display) -> CliError {
+        CliError::Runtime(format!("request to the agent at {} failed: {reason}", self.0))
     }
 }
 
-/// The place of the agent.
+/// Displays the agent's endpoint.
 impl Display for Client {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.0.fmt(f)
     }
 }
 
-impl Stream {
-    /// The next event. `None` at the end of the response, or of the agent.
+impl EventStream {
+    /// Returns the next event, or `None` if the response is complete or the agent has exited.
     ///
     /// # Errors
     ///
-    /// The event has an unknown form, or the agent has stopped without a word.
-    pub async fn next<T: DeserializeOwned>(&mut self) -> Result<Option<T>, Failure> {
+    /// Returns an error if the event cannot be parsed, or if the stream has been idle for too long.
+    pub async fn next<T: DeserializeOwned>(&mut self) -> Result<Option<T>, CliError> {
         loop {
-            if let Some(end) = self.received.iter().position(|&byte| byte == b'\n') {
-                let line: Vec<u8> = self.received.drain(..=end).collect();
+            if let Some(end) = self.buffer.iter().position(|&byte| byte == b'\n') {
+                let line: Vec<u8> = self.buffer.drain(..=end).collect();
                 let Some(event) = line.strip_prefix(b"data: ") else { continue };
                 let event = serde_json::from_slice(event);
-                return event.map(Some).map_err(|error| self.client.unknown_answer(&error));
+                return event.map(Some).map_err(|error| self.client.invalid_response_error(&error));
             }
-            let frame = timeout(SILENCE_MAX, self.body.frame()).await.map_err(|_| {
-                let seconds = SILENCE_MAX.as_secs();
-                self.client.failure(format!("it has sent nothing for {seconds} s"))
+            let frame = timeout(STREAM_IDLE_TIMEOUT, self.body.frame()).await.map_err(|_| {
+                let seconds = STREAM_IDLE_TIMEOUT.as_secs();
+                self.client.request_error(format!("no data received for {seconds} s"))
             })?;
             let Some(Ok(frame)) = frame else { return Ok(None) };
-            self.received.extend(frame.into_data().unwrap_or_default());
+            self.buffer.extend(frame.into_data().unwrap_or_default());
         }
     }
 }
 
-fn post_json(path: &str) -> Builder {
+fn json_post_builder(path: &str) -> Builder {
     Request::post(path).header(CONTENT_TYPE, "application/json")
 }
 
-/// All inputs can be written as JSON.
-fn json(input: &impl Serialize) -> Body {
+/// Serializes a request body as JSON. Serialization cannot fail for any of the request types.
+fn json_body(input: &impl Serialize) -> Body {
     Body::from(serde_json::to_vec(input).unwrap_or_default())
 }

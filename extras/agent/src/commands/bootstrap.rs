@@ -1,23 +1,24 @@
-//! `swim bootstrap`: stop waiting for members that do not return.
+//! `swim bootstrap`: makes the cluster ready without waiting for members that will not return.
 
 use axum::Json;
 use axum::extract::State;
 use serde::{Deserialize, Serialize};
 
-use super::Target;
-use crate::agent::Agent;
-use crate::control::input::{Input, Refusal};
-use crate::failure::Failure;
+use super::AgentTarget;
+use crate::cli_error::CliError;
+use crate::control::extractors::{ApiError, JsonBody};
+use crate::daemon::Agent;
 
-/// Declare that the live agents are the whole cluster, so that values can be read and written.
+/// Declare that the live agents are the whole cluster, so that the KV store becomes available.
 ///
-/// An agent is ready when it has the values of an agent that was ready. A new cluster bootstraps by
-/// itself as soon as all seeds run, or a majority of them for 20 s. Use this command, on one agent,
-/// if too many seeds are gone for good, or the only seed is a broadcast address. It also lets the
-/// last agent without --data-dir acknowledge writes after all others have died.
+/// An agent becomes ready once it has synced the KV store from an agent that is already ready. A
+/// new cluster bootstraps automatically as soon as all seeds are running, or after a majority of
+/// them has been running for 20 s. Run this command on one agent if too many seeds are permanently
+/// gone, or if the only seed is a broadcast address. It also lets the last surviving agent
+/// acknowledge writes when it has no --data-dir.
 ///
-/// If other agents do run, the values merge when they meet, and writes that were made here in the
-/// meantime replace theirs.
+/// If other agents are in fact running, the two stores merge when the agents meet, and writes made
+/// on this side in the meantime overwrite theirs.
 #[derive(clap::Args, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 #[command(after_help = "\
@@ -25,29 +26,30 @@ Examples:
   swim bootstrap")]
 pub struct Args {}
 
-/// The cluster after the command.
+/// The number of live members and KV values after bootstrapping.
 #[derive(Serialize, Deserialize)]
-pub struct Bootstrapped {
+pub struct KvBootstrapResponse {
     members: usize,
     values: usize,
 }
 
 /// # Errors
 ///
-/// The agent does not respond.
-pub async fn run(target: &Target) -> Result<(), Failure> {
-    let result: Bootstrapped = target.client().await?.post("/v1/bootstrap", &Args {}).await?;
-    target.print(&result, |Bootstrapped { members, values }| {
+/// Returns an error if the agent does not respond.
+pub async fn run(target: &AgentTarget) -> Result<(), CliError> {
+    let result: KvBootstrapResponse =
+        target.client().await?.post("/v1/bootstrap", &Args {}).await?;
+    target.print_text_or_json(&result, |KvBootstrapResponse { members, values }| {
         format!("bootstrapped; live members: {members}, values: {values}")
     })
 }
 
-pub async fn bootstrap(
+pub async fn handle_bootstrap(
     State(agent): State<Agent>,
-    Input(Args {}): Input<Args>,
-) -> Result<Json<Bootstrapped>, Refusal> {
+    JsonBody(Args {}): JsonBody<Args>,
+) -> Result<Json<KvBootstrapResponse>, ApiError> {
     agent.swim.bootstrap().await?;
-    super::values::wait_for_values(&agent).await?;
-    let values = agent.swim.values().stats().values;
-    Ok(Json(Bootstrapped { members: agent.swim.live_count(), values }))
+    super::kv::wait_for_kv_ready(&agent).await?;
+    let values = agent.swim.kv().stats().values;
+    Ok(Json(KvBootstrapResponse { members: agent.swim.live_count(), values }))
 }

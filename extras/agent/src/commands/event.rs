@@ -1,26 +1,26 @@
-//! `swim event`: an event to all members.
+//! `swim event`: broadcasts a user event to all members.
 
 use axum::Json;
 use axum::extract::State;
 use serde::{Deserialize, Serialize};
 
-use super::Target;
-use crate::agent::{Agent, VARIABLE_LEN_MAX};
-use crate::control::input::{Input, Refusal};
-use crate::failure::Failure;
+use super::AgentTarget;
+use crate::cli_error::CliError;
+use crate::control::extractors::{ApiError, JsonBody};
+use crate::daemon::{Agent, MAX_ENV_VAR_LEN};
 
-/// Send an event to all other members, whose agents print it. Handlers (`swim agent --on`) run for
-/// it on all members, this one included.
+/// Broadcast a user event to all other members, whose agents print it. Event handlers
+/// (`swim agent --on`) run on every member, including this one.
 #[derive(clap::Args, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 #[command(after_help = "\
 Example:
   swim event deploy v2")]
 pub struct Args {
-    /// The name of the event, of 1 KiB at most.
+    /// The name of the event, at most 1 KiB.
     name: String,
 
-    /// Any text.
+    /// An optional text payload.
     #[arg(default_value = "")]
     #[serde(default)]
     payload: String,
@@ -28,36 +28,38 @@ pub struct Args {
 
 /// # Errors
 ///
-/// The agent does not answer, or the event is too long.
-pub async fn run(args: Args, target: &Target) -> Result<(), Failure> {
-    let sent: Sent = target.client().await?.post("/v1/event", &args).await?;
-    target.print(&sent, |Sent { members }| format!("sent to {members} members"))
+/// Returns an error if the agent does not respond or the event is too large.
+pub async fn run(args: Args, target: &AgentTarget) -> Result<(), CliError> {
+    let sent: EventResponse = target.client().await?.post("/v1/event", &args).await?;
+    target
+        .print_text_or_json(&sent, |EventResponse { members }| format!("sent to {members} members"))
 }
 
-/// To how many members the event goes.
+/// The response to `POST /v1/event`.
 #[derive(Debug, Serialize, Deserialize)]
-pub struct Sent {
-    /// The other living members.
+pub struct EventResponse {
+    /// The number of other live members that the event is sent to.
     pub members: usize,
 }
 
-/// Returns before the event has arrived. The handlers of this agent get it too, as in Serf.
-pub async fn send(
+/// Handles `POST /v1/event`, without waiting for the event to be delivered. As in Serf, this
+/// agent's own handlers also receive the event.
+pub async fn handle_broadcast_event(
     State(Agent { swim, handlers, .. }): State<Agent>,
-    Input(Args { name, payload }): Input<Args>,
-) -> Result<Json<Sent>, Refusal> {
-    check_name(&name)?;
+    JsonBody(Args { name, payload }): JsonBody<Args>,
+) -> Result<Json<EventResponse>, ApiError> {
+    check_name_len(&name)?;
     swim.broadcast_event(&name, &payload).await?;
-    handlers.send_user_event(&name.into(), &payload.into_bytes().into());
-    Ok(Json(Sent { members: swim.live_count().saturating_sub(1) }))
+    handlers.dispatch_user_event(&name.into(), &payload.into_bytes().into());
+    Ok(Json(EventResponse { members: swim.live_count().saturating_sub(1) }))
 }
 
-/// Refuses names that handlers would not get as a whole.
-pub fn check_name(name: &str) -> Result<(), Refusal> {
+/// Rejects an event or query name that is too long to be passed to handlers without truncation.
+pub fn check_name_len(name: &str) -> Result<(), ApiError> {
     match name.len() {
-        ..=VARIABLE_LEN_MAX => Ok(()),
-        len => Err(Refusal::invalid(format!(
-            "a name has {len} bytes; it can have {VARIABLE_LEN_MAX}. Send long texts as the payload"
+        ..=MAX_ENV_VAR_LEN => Ok(()),
+        len => Err(ApiError::bad_request(format!(
+            "the name is {len} bytes long, but the limit is {MAX_ENV_VAR_LEN}; use the payload"
         ))),
     }
 }

@@ -1,4 +1,4 @@
-//! `swim info`: the state of one agent.
+//! `swim info`: shows the status of one agent.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -10,19 +10,19 @@ use humantime::format_duration;
 use serde::{Deserialize, Serialize};
 use swim_tokio::{MemberInfo, Swim};
 
-use super::Target;
-use super::members::tags_in_words;
-use crate::agent::Agent;
+use super::AgentTarget;
+use super::members::format_tags;
+use crate::agent_event::MemberRecord;
+use crate::cli_error::CliError;
 use crate::client::Client;
-use crate::clock::unix_ms;
-use crate::commands::metrics::counters;
-use crate::control::input::Refusal;
-use crate::diagnostics;
-use crate::failure::Failure;
-use crate::print::{quoted, record_of};
-use crate::report::MemberRecord;
+use crate::commands::metrics_endpoint::collect_counters;
+use crate::control::extractors::ApiError;
+use crate::daemon::Agent;
+use crate::print::{quote_if_needed, to_member_record};
+use crate::stderr;
+use crate::unix_time::now_unix_ms;
 
-/// Show the agent itself: addresses, keys, health, counters.
+/// Show the agent's addresses, keys, health and counters.
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
@@ -32,31 +32,31 @@ pub struct Args;
 
 /// # Errors
 ///
-/// The agent does not answer.
-pub async fn run(target: &Target) -> Result<(), Failure> {
-    let info: Info = target.client().await?.get("/v1/info").await?;
-    target.print(&info, in_words)
+/// Returns an error if the agent does not respond.
+pub async fn run(target: &AgentTarget) -> Result<(), CliError> {
+    let info: AgentInfo = target.client().await?.get("/v1/info").await?;
+    target.print_text_or_json(&info, format_info)
 }
 
-fn in_words(info: &Info) -> String {
+fn format_info(info: &AgentInfo) -> String {
     let member = &info.member;
-    let health = info.problem().unwrap_or_else(|| "good".to_owned());
+    let health = info.connectivity_problem().unwrap_or_else(|| "good".to_owned());
     let keys = if info.keys.is_empty() { "none".to_owned() } else { info.keys.join(" ") };
     let lines = [
-        ("name", quoted(&member.name).into_owned()),
+        ("name", quote_if_needed(&member.name).into_owned()),
         ("id", member.id.clone()),
         ("address", member.address.map(|address| address.to_string()).unwrap_or_default()),
-        ("listens on", info.listens_on.to_string()),
+        ("bind address", info.bind_address.to_string()),
         (
-            "commands over",
+            "control API",
             info.http.map_or("this machine only".to_owned(), |at| format!("http://{at}")),
         ),
-        ("tags", tags_in_words(&member.tags, " ")),
+        ("tags", format_tags(&member.tags, " ")),
         ("members", format!("{} alive, {} known", info.live_members, info.known_members)),
         ("health", health),
         ("keys", keys),
-        ("runs for", format_duration(Duration::from_secs(info.uptime_ms / 1_000)).to_string()),
-        ("process", info.pid.to_string()),
+        ("uptime", format_duration(Duration::from_secs(info.uptime_ms / 1_000)).to_string()),
+        ("pid", info.pid.to_string()),
         ("version", info.version.clone()),
     ];
     let counters = info.counters.iter().filter(|(_, value)| **value > 0);
@@ -66,96 +66,98 @@ fn in_words(info: &Info) -> String {
     lines.collect::<Vec<_>>().join("\n")
 }
 
-/// Says on standard error if what the agent knows of other members may be outdated.
+/// Prints a warning to standard error if the agent is isolated, because its view of the other
+/// members may then be stale.
 pub async fn warn_if_isolated(client: &Client) {
-    // Over TCP, an agent without a token refuses this request.
-    if let Ok(info) = client.get::<Info>("/v1/info").await
+    // Errors are ignored, because an agent that has no token configured rejects `/v1/info` over
+    // TCP.
+    if let Ok(info) = client.get::<AgentInfo>("/v1/info").await
         && info.isolated
-        && let Some(problem) = info.problem()
+        && let Some(problem) = info.connectivity_problem()
     {
-        diagnostics::say(&format!("the agent is isolated from other members: {problem}"));
+        stderr::print_message(&format!("the agent is isolated from other members: {problem}"));
     }
 }
 
-/// The agent, and its state.
+/// The agent's identity and status, as returned by `GET /v1/info`.
 #[derive(Debug, Serialize, Deserialize)]
-pub struct Info {
-    /// With the address at which other members reach it.
+pub struct AgentInfo {
+    /// The agent's own member record, which contains its advertised address.
     #[serde(flatten)]
     pub member: MemberRecord,
-    /// The address on which it listens.
-    pub listens_on: SocketAddr,
-    /// The address on which it takes commands over TCP.
+    /// The UDP address that the agent listens on.
+    pub bind_address: SocketAddr,
+    /// The address of the HTTP API, if the agent accepts commands over TCP.
     pub http: Option<SocketAddr>,
     pub version: String,
     pub pid: u32,
     pub uptime_ms: u64,
-    /// The living members, this one included.
+    /// The number of live members, including this agent.
     pub live_members: usize,
-    /// All members, also dead ones and those that have left.
+    /// The number of known members, including those that have died or left.
     pub known_members: usize,
-    /// No other member answers.
+    /// Whether the agent gets no response from any other member.
     pub isolated: bool,
-    /// Why the agent is cut off by its keys, and what to do.
+    /// An explanation and a remedy, present only if other members reject this agent's keys.
     #[serde(default)]
-    pub cut_off: Option<String>,
-    /// Why no other member answers, if that is known.
+    pub key_rejected: Option<String>,
+    /// The reason why no other member responds, if known.
     #[serde(default)]
     pub isolation: Option<String>,
-    /// 0 if the agent gets its answers in time. It grows with missing answers.
+    /// The local health score (Lifeguard): 0 while acks arrive in time, and higher as acks are
+    /// missed.
     pub health_score: u8,
-    /// The ids of its keys. The first one encrypts.
+    /// The IDs of the agent's keys. The first is the primary key, which is used for encryption.
     pub keys: Vec<String>,
-    /// Counters of the protocol, the sockets and the messages since the start.
+    /// The protocol, socket and message counters since the agent started.
     pub counters: BTreeMap<String, u64>,
 }
 
-impl Info {
-    /// What is wrong with the answers of other members.
-    pub fn problem(&self) -> Option<String> {
-        if self.cut_off.is_some() {
-            return self.cut_off.clone();
+impl AgentInfo {
+    /// Describes the agent's problem in communicating with other members, or returns `None` if it
+    /// is healthy.
+    pub fn connectivity_problem(&self) -> Option<String> {
+        if self.key_rejected.is_some() {
+            return self.key_rejected.clone();
         }
         match (self.isolated, self.health_score) {
             (true, _) if self.isolation.is_some() => self.isolation.clone(),
-            (true, _) => Some("no other member answers; see `swim why` with its name".to_owned()),
+            (true, _) => Some("no other member responds; see `swim why MEMBER`".to_owned()),
             (false, 0) => None,
-            (false, score) => Some(format!("answers are late or missing (score {score})")),
+            (false, score) => Some(format!("acks are late or missing (score {score})")),
         }
     }
 }
 
-/// An error of this machine, which explains why no other member answers.
-fn own_error(swim: &Swim) -> Option<String> {
+/// Describes a local send error that explains why no other member responds, if there is one.
+fn describe_local_send_error(swim: &Swim) -> Option<String> {
     let others = swim.members().into_iter().filter(|member| member.id != swim.id());
     let error =
         |member: MemberInfo| Some((swim.diagnostics().send_error(member.address?)?, member));
     let (error, member) = others.into_iter().find_map(error)?;
-    Some(format!(
-        "this machine cannot send to {member}: {error}; check its routes and its firewall"
-    ))
+    Some(format!("this machine cannot send to {member}: {error}; check its routes and firewall"))
 }
 
-/// Shows the agent.
-pub async fn show(
+/// Handles `GET /v1/info`.
+pub async fn handle_info(
     State(Agent { swim, feed, keys, http, stats, .. }): State<Agent>,
-) -> Result<Json<Info>, Refusal> {
-    let local = swim.member(swim.id()).ok_or_else(Refusal::ended)?;
-    let counters = counters(&swim, &stats).await?;
-    Ok(Json(Info {
-        member: MemberRecord { address: Some(swim.advertised()), ..record_of(&local) },
-        listens_on: swim.local_addr(),
+) -> Result<Json<AgentInfo>, ApiError> {
+    let local = swim.member(swim.id()).ok_or_else(ApiError::shutting_down)?;
+    let counters = collect_counters(&swim, &stats).await?;
+    Ok(Json(AgentInfo {
+        member: MemberRecord { address: Some(swim.advertised_addr()), ..to_member_record(&local) },
+        bind_address: swim.local_addr(),
         http,
         version: env!("CARGO_PKG_VERSION").to_owned(),
         pid: std::process::id(),
-        uptime_ms: unix_ms().saturating_sub(feed.started()),
+        uptime_ms: now_unix_ms().saturating_sub(feed.started_unix_ms()),
         live_members: swim.live_count(),
         known_members: swim.members().len(),
         isolated: feed.readiness.is_isolated(&swim),
-        cut_off: feed.readiness.cut_off(),
-        isolation: feed.readiness.check(&swim).err().or_else(|| own_error(&swim)),
+        key_rejected: feed.readiness.key_rejection(),
+        isolation: feed.readiness.check(&swim).err().or_else(|| describe_local_send_error(&swim)),
         health_score: swim.diagnostics().health_score(),
-        keys: keys.id_texts(),
+        keys: keys.key_id_strings(),
         counters: counters.into_iter().map(|it| (it.name, it.value)).collect(),
     }))
 }

@@ -1,6 +1,6 @@
-//! `swim keys`: the keys of all members.
+//! `swim keys`: lists and rotates the encryption keys of all members.
 
-mod report;
+mod key_report;
 
 use std::collections::BTreeSet;
 use std::io::{self, Read};
@@ -10,121 +10,130 @@ use std::time::Duration;
 use axum::Json;
 use axum::extract::State;
 use serde::{Deserialize, Serialize};
-use swim_answers::key_editing;
+use swim_builtin_queries::key_editing;
 use swim_tokio::{KeyId, key_file};
 use tokio::time::timeout;
 use zeroize::Zeroizing;
 
-use super::{Target, remove};
-use crate::agent::{Agent, HeldKeys, KEYS, KeyRequest, KeyStep, id_of, is_shown};
-use crate::control::input::{Input, Refusal};
-use crate::diagnostics;
-use crate::failure::Failure;
-use crate::print::{Names, name_of, quoted};
-use report::KeyReport;
+use super::{AgentTarget, remove};
+use crate::cli_error::CliError;
+use crate::control::extractors::{ApiError, JsonBody};
+use crate::daemon::{
+    Agent, KEYS_QUERY, KeyRequest, KeyResponse, KeyRotationStep, is_mirrored, parse_key_id,
+};
+use crate::print::{NameResolver, member_name, quote_if_needed};
+use crate::stderr;
+use key_report::ClusterKeyReport;
 
-/// What is read of standard input.
-const INPUT_LEN_MAX: u64 = 64 << 10;
+/// The maximum number of bytes to read from standard input.
+const MAX_INPUT_LEN: u64 = 64 << 10;
 
-/// List or change the keys of all members.
+/// List or rotate the encryption keys of all members.
 ///
-/// To change the key of a cluster, install a new one, use it, and remove the old one. Each step
-/// changes the key files of all members and takes effect at once. A step that would cut off a
-/// member is refused, also if the member is dead or has left: it may return. Works if all members
-/// are agents with --key-file.
+/// To rotate the cluster's key, --install a new key, --use it, and then --remove the old one. Each
+/// step updates the key files of all members and takes effect immediately. A step is rejected if it
+/// would lock out a member, even one that has died or left, because that member may return. All
+/// members must be agents running with --key-file.
 ///
-/// An agent that was away during a change needs the key of the others. Copy the key file of one of
-/// them to its machine, and take the first two steps there with --local-only. Then it joins again
-/// by itself.
+/// An agent that was offline during a key rotation needs the new key. Copy another member's key
+/// file to its machine, and run the first two steps there with --local-only. The agent then rejoins
+/// automatically.
 ///
-/// Any holder of the old key can read the new one when it is installed. If a key has leaked, copy
-/// the new one into the files by hand, and send SIGHUP to the agents.
+/// Anyone who has the old key can read the new key while it is being installed. If a key has
+/// leaked, copy the new key into the key files manually instead, and send SIGHUP to the agents.
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
   swim keys
-  swim keys --install             prints the id of the new key, such as 1f0c2a9b
-  swim keys --use 1f0c2a9b
-  swim keys --remove 5d3e8f70     the old one
+  swim keys --install             install a new key and print its ID, such as 1f0c2a9b
+  swim keys --use 1f0c2a9b        encrypt with the new key
+  swim keys --remove 5d3e8f70     remove the old key
 
-On an agent that was away during the change, with the key file of another member:
+On an agent that was offline during the rotation, using a copy of another member's key file:
   swim keys --install /tmp/swim.keys --local-only
   swim keys --use 1f0c2a9b --local-only")]
 #[group(skip)]
 pub struct Args {
-    /// List the keys, and how many members have them. The default.
+    /// List the keys and how many members have each one. This is the default.
     #[arg(long, group = "step")]
     list: bool,
 
-    /// All members accept a new key: that of FILE (- for standard input), or a generated one.
+    /// Install a new key on all members, which then accept it. The key is read from FILE (- for
+    /// standard input), or generated if no FILE is given.
     #[arg(long, value_name = "FILE", num_args = 0..=1, group = "step")]
     install: Option<Option<PathBuf>>,
 
-    /// All members encrypt with this key.
-    #[arg(long = "use", value_name = "ID", group = "step", value_parser = id)]
+    /// Make all members encrypt with this key.
+    #[arg(long = "use", value_name = "ID", group = "step", value_parser = normalize_key_id)]
     use_key: Option<String>,
 
-    /// No member accepts this key any more.
-    #[arg(long, value_name = "ID", group = "step", value_parser = id)]
+    /// Remove this key from all members, which then no longer accept it.
+    #[arg(long, value_name = "ID", group = "step", value_parser = normalize_key_id)]
     remove: Option<String>,
 
-    /// Go on without the members that this step cuts off.
+    /// Proceed even if the step locks out some members.
     #[arg(long, requires = "step")]
     force: bool,
 
-    /// Change the keys of this agent only. Members that lack its new key reject its packets.
+    /// Change only this agent's keys. Members that lack its new key will reject its packets.
     #[arg(long, requires = "step", conflicts_with = "force")]
     local_only: bool,
 }
 
 /// # Errors
 ///
-/// The step is refused, a member did not take it, or the agent does not answer.
-pub async fn run(args: Args, target: &Target) -> Result<(), Failure> {
+/// Returns an error if the step is rejected, a member fails to apply it, or the agent does not
+/// respond.
+pub async fn run(args: Args, target: &AgentTarget) -> Result<(), CliError> {
     if args.local_only && matches!(args.install, Some(None)) {
-        let reason = "--install --local-only needs the key file of another member: no member has a \
-                      generated key";
-        return Err(Failure::Runtime(reason.to_owned()));
+        let reason = "--install --local-only needs the key file of another member, because no \
+                      other member would have a newly generated key";
+        return Err(CliError::Runtime(reason.to_owned()));
     }
     let client = target.client().await?;
-    let installed = args.install.map(|file| new_key(file.as_deref())).transpose()?;
-    let installed_id = installed.as_deref().map(key_editing::id).transpose();
+    let installed = args.install.map(|file| read_or_generate_key(file.as_deref())).transpose()?;
+    let installed_id = installed.as_deref().map(key_editing::key_id_of_line).transpose();
     let installed_id = installed_id
-        .map_err(|error| Failure::Runtime(format!("the new key cannot be used: {error}")))?;
-    let install = installed.map(KeyStep::Install);
-    let others = args.use_key.map(KeyStep::Use).or(args.remove.map(KeyStep::Remove));
-    let report: KeyReport = match install.or(others) {
+        .map_err(|error| CliError::Runtime(format!("the new key cannot be used: {error}")))?;
+    let install = installed.map(KeyRotationStep::Install);
+    let others =
+        args.use_key.map(KeyRotationStep::Use).or(args.remove.map(KeyRotationStep::Remove));
+    let report: ClusterKeyReport = match install.or(others) {
         Some(step) => {
-            let command = KeyCommand { step, force: args.force, local_only: args.local_only };
+            let command = KeyChangeRequest { step, force: args.force, local_only: args.local_only };
             client.post("/v1/keys", &command).await?
         }
         None => client.get("/v1/keys").await?,
     };
-    target.print(&report, |report| in_words(report, installed_id))?;
-    result(&report, installed_id.is_some())
+    target.print_text_or_json(&report, |report| format_report(report, installed_id))?;
+    warn_absent_and_check_failures(&report, installed_id.is_some())
 }
 
-/// A line of a key file.
-fn new_key(file: Option<&Path>) -> Result<String, Failure> {
+/// Returns the first key line in `file`, or a newly generated key line if there is no file.
+fn read_or_generate_key(file: Option<&Path>) -> Result<String, CliError> {
     let Some(file) = file else {
         let generated =
-            key_editing::generate().map_err(|error| Failure::Runtime(error.to_string()))?;
+            key_editing::generate_key().map_err(|error| CliError::Runtime(error.to_string()))?;
         return Ok(generated.1.to_string());
     };
     let text = match file.to_str() {
-        Some("-") => io::read_to_string(io::stdin().take(INPUT_LEN_MAX))
+        Some("-") => io::read_to_string(io::stdin().take(MAX_INPUT_LEN))
             .map(Zeroizing::new)
             .map_err(|error| error.to_string()),
-        _ => key_file::text_for_agent(file).map_err(|error| error.to_string()),
+        _ => key_file::read_agent_secret(file).map_err(|error| error.to_string()),
     };
-    let text = text.map_err(|error| Failure::Runtime(format!("{}: {error}", file.display())))?;
+    let text = text.map_err(|error| CliError::Runtime(format!("{}: {error}", file.display())))?;
     let mut lines = text.lines().filter(|line| !line.trim_start().starts_with('#'));
     let key = lines.find(|line| !line.trim().is_empty()).map(str::to_owned);
-    key.ok_or_else(|| Failure::Runtime(format!("{}: there is no key in it", file.display())))
+    key.ok_or_else(|| CliError::Runtime(format!("{}: the file contains no key", file.display())))
 }
 
-/// All keys, or only the installed one, so that scripts find its id.
-fn in_words(KeyReport { members, keys, .. }: &KeyReport, installed: Option<KeyId>) -> String {
+/// Formats the report with one line per key. After `--install`, only the new key is listed, so that
+/// scripts can find its ID.
+fn format_report(
+    ClusterKeyReport { members, keys, .. }: &ClusterKeyReport,
+    installed: Option<KeyId>,
+) -> String {
     let installed = installed.map(|id| id.to_string());
     let keys = keys.iter().filter(|(id, _)| installed.as_ref().is_none_or(|new| new == *id));
     let lines = keys.map(|(id, uses)| {
@@ -137,130 +146,154 @@ fn in_words(KeyReport { members, keys, .. }: &KeyReport, installed: Option<KeyId
     lines.collect::<Vec<_>>().join("\n")
 }
 
-fn result(report: &KeyReport, is_installed: bool) -> Result<(), Failure> {
-    let KeyReport { failures, absent, .. } = report;
+fn warn_absent_and_check_failures(
+    report: &ClusterKeyReport,
+    is_installed: bool,
+) -> Result<(), CliError> {
+    let ClusterKeyReport { failures, absent, .. } = report;
     if !absent.is_empty() {
-        let names: Vec<_> = absent.keys().map(|name| quoted(name)).collect();
+        let names: Vec<_> = absent.keys().map(|name| quote_if_needed(name)).collect();
         let names = names.join(", ");
         let consequence = match is_installed {
-            true => "get the key when they return, unless all use it by then",
-            false => "need the same key file to return",
+            true => "will get the key when they return, unless all members use it by then",
+            false => "need the current key file to rejoin",
         };
-        diagnostics::say(&format!("dead or left, and {consequence}: {names}"));
+        stderr::print_message(&format!("members that have died or left {consequence}: {names}"));
     }
-    let failures = failures.iter().map(|(name, reason)| format!("{}: {reason}", quoted(name)));
+    let failures =
+        failures.iter().map(|(name, reason)| format!("{}: {reason}", quote_if_needed(name)));
     match failures.collect::<Vec<_>>() {
         failures if failures.is_empty() => Ok(()),
-        failures => Err(Failure::Runtime(failures.join("; "))),
+        failures => Err(CliError::Runtime(failures.join("; "))),
     }
 }
 
-fn id(text: &str) -> Result<String, String> {
-    id_of(text).map(|id| id.to_string())
+fn normalize_key_id(text: &str) -> Result<String, String> {
+    parse_key_id(text).map(|id| id.to_string())
 }
 
-/// How long a refused change waits until its reservation has ended at all members.
+/// How long a rejected key change waits for all members to release its reservation.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// A change of the keys of all members.
+/// The body of `POST /v1/keys`: one step of a key rotation.
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct KeyCommand {
-    /// In JSON, one of the fields `install`, `use` and `remove`.
+pub struct KeyChangeRequest {
+    /// The step, which appears in JSON as one of the fields `install`, `use` and `remove`.
     #[serde(flatten)]
-    step: KeyStep,
-    /// Cut off the members that do not take the step.
+    step: KeyRotationStep,
+    /// Whether to proceed even if members that do not apply the step are locked out.
     #[serde(default)]
     force: bool,
-    /// Change the keys of this agent only.
+    /// Whether to change only this agent's keys.
     #[serde(default)]
     local_only: bool,
 }
 
-/// Lists the keys of all members.
-pub async fn list(State(agent): State<Agent>) -> Result<Json<KeyReport>, Refusal> {
-    ask_all(&agent, KeyRequest::List).await.map(Json)
+/// Handles `GET /v1/keys`, which lists the keys of all members.
+pub async fn handle_list_keys(
+    State(agent): State<Agent>,
+) -> Result<Json<ClusterKeyReport>, ApiError> {
+    broadcast_key_request(&agent, KeyRequest::List).await.map(Json)
 }
 
-/// Changes the keys of all members, unless that would cut one off, or those of this agent only.
-pub async fn change(
+/// Handles `POST /v1/keys`, which changes the keys of all members unless that would lock one out.
+/// With `local_only`, only this agent's keys are changed.
+pub async fn handle_change_keys(
     State(agent): State<Agent>,
-    Input(KeyCommand { step, force, local_only }): Input<KeyCommand>,
-) -> Result<Json<KeyReport>, Refusal> {
+    JsonBody(KeyChangeRequest { step, force, local_only }): JsonBody<KeyChangeRequest>,
+) -> Result<Json<ClusterKeyReport>, ApiError> {
     if local_only {
-        return change_own(&agent, step).await.map(Json);
+        return change_local_keys(&agent, step).await.map(Json);
     }
-    if let KeyStep::Use(id) | KeyStep::Remove(id) = &step {
-        reserve(&agent, id, matches!(step, KeyStep::Use(_)), force).await?;
+    if let KeyRotationStep::Use(id) | KeyRotationStep::Remove(id) = &step {
+        reserve_keyrings(&agent, id, matches!(step, KeyRotationStep::Use(_)), force).await?;
     }
-    let changed = ask_all(&agent, KeyRequest::Change(step)).await;
+    let changed = broadcast_key_request(&agent, KeyRequest::Change(step)).await;
     if changed.is_err() {
-        release(&agent).await;
+        release_key_reservation(&agent).await;
     }
     changed.map(Json)
 }
 
-async fn change_own(agent: &Agent, step: KeyStep) -> Result<KeyReport, Refusal> {
-    agent.keys.change_own(step, agent.swim.id()).await.map_err(Refusal::conflict)?;
-    let mut report = KeyReport::default();
-    report.note("", agent.keys.id_texts());
+async fn change_local_keys(
+    agent: &Agent,
+    step: KeyRotationStep,
+) -> Result<ClusterKeyReport, ApiError> {
+    agent.keys.apply_step_locally(step, agent.swim.id()).await.map_err(ApiError::conflict)?;
+    let mut report = ClusterKeyReport::default();
+    report.record_member_keys("", agent.keys.key_id_strings());
     Ok(report)
 }
 
-/// Reserves the keys of all members for a change that cuts none off, or only some if it is forced.
-async fn reserve(agent: &Agent, id: &str, is_use: bool, force: bool) -> Result<(), Refusal> {
-    let found = ask_all(agent, KeyRequest::Reserve).await?;
-    let Err(reason) = found.allows(id, is_use, force) else { return Ok(()) };
-    release(agent).await;
-    Err(Refusal::conflict(reason))
+/// Reserves the keyrings of all members for a key change. Fails if the change would lock out a
+/// member, unless `force` is set.
+async fn reserve_keyrings(
+    agent: &Agent,
+    id: &str,
+    is_use: bool,
+    force: bool,
+) -> Result<(), ApiError> {
+    let found = broadcast_key_request(agent, KeyRequest::Reserve).await?;
+    let Err(reason) = found.check_no_lockout(id, is_use, force) else { return Ok(()) };
+    release_key_reservation(agent).await;
+    Err(ApiError::conflict(reason))
 }
 
-/// Ends the reservation of all members. At one that does not answer, it ends by itself.
-async fn release(agent: &Agent) {
-    let _ = timeout(RELEASE_TIMEOUT, ask_all(agent, KeyRequest::Release)).await;
+/// Releases the reservation on all members. If a member does not respond, its reservation expires
+/// on its own.
+async fn release_key_reservation(agent: &Agent) {
+    let _ = timeout(RELEASE_TIMEOUT, broadcast_key_request(agent, KeyRequest::Release)).await;
 }
 
-/// Asks all members, and lists their keys. This agent is the first. If it refuses, no other member
-/// is asked.
-async fn ask_all(agent: &Agent, request: KeyRequest) -> Result<KeyReport, Refusal> {
-    // Every request can be written as JSON.
-    let question = serde_json::to_string(&request).unwrap_or_default();
-    let (local, mut report) = (agent.swim.id(), KeyReport::default());
-    agent.keys.apply(request, local).await.map_err(Refusal::conflict)?;
-    report.note(&agent.swim.name(local), agent.keys.id_texts());
-    let mut query = agent.swim.query("", KEYS, question).await?;
-    let (mut answered, mut absent) = (BTreeSet::from([local]), Vec::new());
-    while let Some(answer) = query.next().await {
-        answered.insert(answer.from.id);
-        match serde_json::from_slice(&answer.payload) {
-            Ok(HeldKeys { keys, error, absent: others, .. }) => {
+/// Sends `request` to all members and collects their keys. The request is applied locally first,
+/// and is not sent if this agent rejects it.
+async fn broadcast_key_request(
+    agent: &Agent,
+    request: KeyRequest,
+) -> Result<ClusterKeyReport, ApiError> {
+    // Serializing a request to JSON cannot fail.
+    let payload = serde_json::to_string(&request).unwrap_or_default();
+    let (local, mut report) = (agent.swim.id(), ClusterKeyReport::default());
+    agent.keys.handle_request(request, local).await.map_err(ApiError::conflict)?;
+    report.record_member_keys(&agent.swim.name(local), agent.keys.key_id_strings());
+    let mut query = agent.swim.query("", KEYS_QUERY, payload).await?;
+    let (mut responded, mut absent) = (BTreeSet::from([local]), Vec::new());
+    while let Some(response) = query.next().await {
+        responded.insert(response.from.id);
+        match serde_json::from_slice(&response.payload) {
+            Ok(KeyResponse { keys, error, absent: others, .. }) => {
                 absent.extend(others);
                 match error {
-                    None => report.note(&name_of(&answer.from), keys),
-                    Some(error) => report.fail(&answer.from, &error),
+                    None => report.record_member_keys(&member_name(&response.from), keys),
+                    Some(error) => report.record_failure(&response.from, &error),
                 }
             }
-            Err(_) => report.fail(&answer.from, "it runs another version"),
+            Err(_) => report.record_failure(&response.from, "it is running a different version"),
         }
     }
-    // Now, because a member may have died meanwhile.
-    absent.extend(agent.keys.absent());
-    let mut silent = agent.swim.members();
-    silent.retain(|member| member.status.is_live() && !answered.contains(&member.id));
-    silent.retain(|member| !is_shown(&agent.swim, member));
-    silent.iter().for_each(|member| report.note_silent(member, &query));
-    absent.retain(|it| !answered.contains(&it.id) && silent.iter().all(|live| live.id != it.id));
+    // List the dead and departed members only after the query, because a member may have died
+    // during the query.
+    absent.extend(agent.keys.absent_members());
+    let mut unresponsive = agent.swim.members();
+    unresponsive.retain(|member| member.status.is_live() && !responded.contains(&member.id));
+    unresponsive.retain(|member| !is_mirrored(&agent.swim, member));
+    unresponsive.iter().for_each(|member| report.record_no_response(member, &query));
+    absent.retain(|it| {
+        !responded.contains(&it.id) && unresponsive.iter().all(|live| live.id != it.id)
+    });
     let removed = absent.iter().filter(|it| !it.may_return).map(|it| it.id);
     let removed: BTreeSet<_> = removed.collect();
     for &id in &removed {
-        agent.keys.note_removed(id);
-        // Members that have started since the removal do not know of it.
+        agent.keys.mark_member_removed(id);
+        // Announce the removal again, because members that started after the removal have not heard
+        // of it.
         if absent.iter().any(|it| it.id == id && it.may_return) {
-            let _ = remove::tell_others(&agent.swim, id).await;
+            let _ = remove::exclude_from_key_changes(&agent.swim, id).await;
         }
     }
     absent.retain(|it| !removed.contains(&it.id));
-    report.note_absent(absent);
+    report.record_absent_members(absent);
     Ok(report)
 }
 
@@ -269,8 +302,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_change_has_one_step_and_no_unknown_field() {
-        let is_valid = |text| serde_json::from_str::<KeyCommand>(text).is_ok();
+    fn a_key_change_has_one_step_and_no_unknown_fields() {
+        let is_valid = |text| serde_json::from_str::<KeyChangeRequest>(text).is_ok();
         assert!(is_valid(r#"{"use": "1f0c2a9b", "force": true}"#));
         for text in [r#"{}"#, r#"{"use": "a", "remove": "b"}"#, r#"{"use": "a", "forse": true}"#] {
             assert!(!is_valid(text), "{text}");
@@ -284,11 +317,11 @@ mod tests {
         use std::os::unix::fs::PermissionsExt;
 
         let file = std::env::temp_dir().join(format!("swim-exposed-{}", std::process::id()));
-        let (_, line) = key_editing::generate().unwrap();
-        key_editing::create(&file, &format!("# prod\n{}", *line)).unwrap();
-        assert_eq!(new_key(Some(&file)).unwrap(), line.trim_end());
+        let (_, line) = key_editing::generate_key().unwrap();
+        key_editing::create_key_file(&file, &format!("# prod\n{}", *line)).unwrap();
+        assert_eq!(read_or_generate_key(Some(&file)).unwrap(), line.trim_end());
         fs::set_permissions(&file, fs::Permissions::from_mode(0o644)).unwrap();
-        let error = new_key(Some(&file)).unwrap_err().to_string();
+        let error = read_or_generate_key(Some(&file)).unwrap_err().to_string();
         fs::remove_file(&file).unwrap();
         assert!(error.contains("chmod 600"), "{error}");
     }

@@ -1,18 +1,19 @@
-//! `swim leave`: ends an agent without a failure for the others.
+//! `swim leave`: shuts an agent down gracefully, so that other members do not report it as failed.
 
 use axum::extract::State;
 use axum::response::Response;
 
-use super::Target;
-use super::monitor::forward;
-use crate::agent::Agent;
-use crate::control::stream::stream;
-use crate::failure::Failure;
-use crate::report::{AgentEvent, Report};
+use super::AgentTarget;
+use super::monitor::forward_events;
+use crate::agent_event::{AgentEvent, TimestampedEvent};
+use crate::cli_error::CliError;
+use crate::control::sse::sse_response;
+use crate::daemon::Agent;
 
-/// Let the agent leave its cluster and end.
+/// Make the agent leave its cluster gracefully and exit.
 ///
-/// As Ctrl-C does. The command returns when the agent has left.
+/// This has the same effect as pressing Ctrl-C in the agent. The command returns once the agent has
+/// left.
 #[derive(clap::Args)]
 #[command(after_help = "\
 Example:
@@ -21,22 +22,24 @@ pub struct Args;
 
 /// # Errors
 ///
-/// The agent does not answer, or ended before it had left.
-pub async fn run(target: &Target) -> Result<(), Failure> {
+/// Returns an error if the agent does not respond, or exits before it has left.
+pub async fn run(target: &AgentTarget) -> Result<(), CliError> {
     let mut events = target.client().await?.post_stream("/v1/leave", &()).await?;
-    while let Some(report) = events.next::<Report>().await? {
+    while let Some(report) = events.next::<TimestampedEvent>().await? {
         if report.event == AgentEvent::Left {
-            return target.print(&report, |_| "the agent has left the cluster".to_owned());
+            return target
+                .print_text_or_json(&report, |_| "the agent has left the cluster".to_owned());
         }
     }
-    let reason = "the agent ended before it had left: others may report a failure";
-    Err(Failure::Runtime(reason.to_owned()))
+    let reason = "the agent exited before it had left, so other members may report it as failed";
+    Err(CliError::Runtime(reason.to_owned()))
 }
 
-/// Lets the agent leave the cluster and end. The last event is `left`.
-pub async fn leave(State(agent): State<Agent>) -> Response {
+/// Handles `POST /v1/leave`, which makes the agent leave the cluster and exit. Streams the agent's
+/// events, the last of which is `left`.
+pub async fn handle_leave(State(agent): State<Agent>) -> Response {
     let events = agent.feed.subscribe();
-    // An error if the agent is leaving already.
+    // Sending fails if the agent is already leaving.
     let _ = agent.leave.try_send(());
-    stream(move |lines| forward(events, None, agent, lines))
+    sse_response(move |lines| forward_events(events, None, agent, lines))
 }

@@ -1,4 +1,4 @@
-//! `swim members`: the members that an agent knows.
+//! `swim members`: lists the members that an agent knows about.
 
 use std::borrow::Borrow;
 use std::cmp::Reverse;
@@ -16,19 +16,21 @@ use serde::{Deserialize, Serialize};
 use swim_tokio::{MemberInfo, Status, Swim};
 
 use super::info::warn_if_isolated;
-use super::{Target, print, print_visible};
-use crate::agent::{Agent, Tags};
-use crate::clock::{at_unix_ms, unix_ms_of};
-use crate::control::input::Refusal;
-use crate::failure::Failure;
-use crate::print::{detail_of, member_named, name_of, quoted, record_of};
-use crate::report::{MemberRecord, StatusInJson};
-use crate::terminal::{Colour, Visible, has_colours};
+use super::{AgentTarget, print, print_escaped};
+use crate::agent_event::{MemberRecord, StatusDef};
+use crate::cli_error::CliError;
+use crate::control::extractors::ApiError;
+use crate::daemon::{Agent, Tags};
+use crate::print::{
+    find_member_by_name, member_name, quote_if_needed, status_suffix, to_member_record,
+};
+use crate::terminal::{Color, EscapedText, should_use_color};
+use crate::unix_time::{from_unix_ms, to_unix_ms};
 
-/// List all members that the agent knows.
+/// List all members that the agent knows about.
 ///
-/// Name, address, status, since when, the usual round trip, and tags. Members that have died or
-/// left stay in the list for a while.
+/// Shows each member's name, address, status, time of the last status change, typical round-trip
+/// time (RTT), and tags. Members that have died or left remain listed for a while.
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
@@ -36,73 +38,77 @@ Examples:
   swim members --name 'db-.*' --sort rtt
   swim members --json | jq -r 'select(.status == \"dead\").name'")]
 pub struct Args {
-    /// Only members with this status, or one of a list with commas. Repeatable.
-    #[arg(long, value_delimiter = ',', value_parser = status_names())]
+    /// Only list members with this status. Accepts a comma-separated list. Repeatable.
+    #[arg(long, value_delimiter = ',', value_parser = status_parser())]
     status: Vec<String>,
 
-    /// Only members with this tag, whose whole value matches the regular expression. Repeatable:
-    /// then with all of them.
-    #[arg(long, value_name = "KEY=REGEX", value_parser = tag_pattern)]
+    /// Only list members that have this tag, with a value that fully matches the regular
+    /// expression. Repeatable; all filters must match.
+    #[arg(long, value_name = "KEY=REGEX", value_parser = parse_tag_filter)]
     tag: Vec<(String, Regex)>,
 
-    /// Only members whose whole name matches this regular expression.
-    #[arg(long, value_name = "REGEX", value_parser = pattern)]
+    /// Only list members whose name fully matches this regular expression.
+    #[arg(long, value_name = "REGEX", value_parser = parse_anchored_regex)]
     name: Option<Regex>,
 
-    /// The order of the list. In all orders but `name`, what is equal is ordered by name.
-    #[arg(long, value_enum, default_value_t = Order::Name)]
-    sort: Order,
+    /// The sort order. Ties are broken by name.
+    #[arg(long, value_enum, default_value_t = SortOrder::Name)]
+    sort: SortOrder,
 }
 
-/// Serf calls dead members failed.
-fn status_names() -> impl TypedValueParser<Value = String> {
+/// Returns the parser for `--status`, which also accepts `failed`, Serf's name for `dead`.
+fn status_parser() -> impl TypedValueParser<Value = String> {
     let dead = PossibleValue::new("dead").alias("failed");
     let names = PossibleValuesParser::new(["alive".into(), "suspect".into(), dead, "left".into()]);
     names.map(|name| if name == "failed" { "dead".to_owned() } else { name })
 }
 
-/// The columns of the list.
-pub const COLUMNS: [&str; 6] = ["name", "address", "status", "since", "round trip", "tags"];
+/// The column headers of the member list.
+pub const COLUMNS: [&str; 6] = ["name", "address", "status", "since", "rtt", "tags"];
 
 #[derive(Clone, Copy, Default, ValueEnum)]
-pub enum Order {
-    /// This agent first.
+pub enum SortOrder {
+    /// By name, with this agent first.
     #[default]
     Name,
     Address,
-    /// Problems first.
+    /// By status, with problems first.
     Status,
-    /// The latest change first.
+    /// By the time of the last status change, most recent first.
     Since,
-    /// The nearest member first, unknown round trips last.
+    /// By RTT, nearest first. Members with an unknown RTT come last.
     Rtt,
 }
 
 /// # Errors
 ///
-/// The agent does not answer.
-pub async fn run(args: Args, target: &Target) -> Result<(), Failure> {
+/// Returns an error if the agent does not respond.
+pub async fn run(args: Args, target: &AgentTarget) -> Result<(), CliError> {
     let client = target.client().await?;
-    let mut members: Vec<MemberState> = client.get("/v1/members").await?;
+    let mut members: Vec<MemberListEntry> = client.get("/v1/members").await?;
     warn_if_isolated(&client).await;
-    members.retain(|member| args.selects(member));
-    args.sort.apply(&mut members);
+    members.retain(|member| args.matches_filters(member));
+    args.sort.sort_members(&mut members);
     if target.json {
-        return members.iter().try_for_each(|member| target.print(member, |_| String::new()));
+        return members
+            .iter()
+            .try_for_each(|member| target.print_text_or_json(member, |_| String::new()));
     }
-    let since = |it: &MemberState| format_rfc3339_seconds(at_unix_ms(it.since_unix_ms)).to_string();
-    let text = table(COLUMNS, members.iter().map(|member| cells(member, since(member))));
-    if !has_colours(&io::stdout()) {
+    let since =
+        |it: &MemberListEntry| format_rfc3339_seconds(from_unix_ms(it.since_unix_ms)).to_string();
+    let text =
+        format_table(COLUMNS, members.iter().map(|member| member_row(member, since(member))));
+    if !should_use_color(&io::stdout()) {
         return print(&text);
     }
-    // The first line is the header. Each member has one line.
-    let colours = members.iter().map(|member| Colour::of(member.status));
-    let mut lines = text.lines().zip(std::iter::once(None).chain(colours));
-    lines.try_for_each(|(line, colour)| print_visible(&Visible::default().and(line, colour)))
+    // The first line is the header, followed by one line per member.
+    let colors = members.iter().map(|member| Color::for_status(member.status));
+    let mut lines = text.lines().zip(std::iter::once(None).chain(colors));
+    lines.try_for_each(|(line, color)| print_escaped(&EscapedText::default().append(line, color)))
 }
 
 impl Args {
-    fn selects(&self, MemberState { member, status, .. }: &MemberState) -> bool {
+    fn matches_filters(&self, MemberListEntry { member, status, .. }: &MemberListEntry) -> bool {
         let mut tags = self.tag.iter();
         (self.status.is_empty() || self.status.contains(&status.to_string()))
             && self.name.as_ref().is_none_or(|name| name.is_match(&member.name))
@@ -110,9 +116,9 @@ impl Args {
     }
 }
 
-impl Order {
-    /// The members are ordered by name so far.
-    pub fn apply(self, members: &mut [impl Borrow<MemberState>]) {
+impl SortOrder {
+    /// Sorts `members`, which must already be sorted by name.
+    pub fn sort_members(self, members: &mut [impl Borrow<MemberListEntry>]) {
         match self {
             Self::Name => {}
             Self::Address => members.sort_by_key(|it| it.borrow().member.address),
@@ -124,13 +130,13 @@ impl Order {
                 Status::Alive => 4,
             }),
             Self::Since => members.sort_by_key(|it| Reverse(it.borrow().since_unix_ms)),
-            Self::Rtt => members.sort_by_key(|it| it.borrow().round_trip_us.unwrap_or(u64::MAX)),
+            Self::Rtt => members.sort_by_key(|it| it.borrow().rtt_us.unwrap_or(u64::MAX)),
         }
     }
 }
 
-/// A list as text: a line with the names of the columns, and one for each row.
-pub fn table<const N: usize>(
+/// Formats a text table with a header line and one line per row.
+pub fn format_table<const N: usize>(
     columns: [&str; N],
     rows: impl Iterator<Item = [String; N]>,
 ) -> String {
@@ -142,95 +148,100 @@ pub fn table<const N: usize>(
     table.trim_fmt()
 }
 
-/// The row of a member in the [`table`].
-pub fn cells(state: &MemberState, since: String) -> [String; 6] {
-    let MemberState { member, status, round_trip_us, .. } = state;
+/// Returns the cells of a member's row in the member list.
+pub fn member_row(state: &MemberListEntry, since: String) -> [String; 6] {
+    let MemberListEntry { member, status, rtt_us, .. } = state;
     [
-        quoted(&member.name).into_owned(),
+        quote_if_needed(&member.name).into_owned(),
         member.address.map_or_else(|| "?".to_owned(), |address| address.to_string()),
-        format!("{status}{}", detail_of(member)),
+        format!("{status}{}", status_suffix(member)),
         since,
-        round_trip_us.map(milliseconds).unwrap_or_default(),
-        tags_in_words(&member.tags, " "),
+        rtt_us.map(format_us_as_ms).unwrap_or_default(),
+        format_tags(&member.tags, " "),
     ]
 }
 
-/// Tags as `role=db`, with `separator` between them.
-pub fn tags_in_words(tags: &Tags, separator: &str) -> String {
-    let tags = tags.iter().map(|(key, value)| format!("{}={}", quoted(key), quoted(value)));
+/// Formats tags as `key=value` pairs joined by `separator`.
+pub fn format_tags(tags: &Tags, separator: &str) -> String {
+    let tags = tags
+        .iter()
+        .map(|(key, value)| format!("{}={}", quote_if_needed(key), quote_if_needed(value)));
     tags.collect::<Vec<_>>().join(separator)
 }
 
-/// Microseconds as `1.25 ms`.
-pub fn milliseconds(us: u64) -> String {
+/// Formats a duration given in microseconds as milliseconds, such as `1.25 ms`.
+pub fn format_us_as_ms(us: u64) -> String {
     format!("{}.{:02} ms", us / 1_000, us % 1_000 / 10)
 }
 
-/// Matches whole texts only, as in Serf.
-fn pattern(text: &str) -> Result<Regex, regex_lite::Error> {
+/// Compiles a regular expression that must match the entire string, as in Serf.
+fn parse_anchored_regex(text: &str) -> Result<Regex, regex_lite::Error> {
     Regex::new(&format!("^(?:{text})$"))
 }
 
-fn tag_pattern(text: &str) -> Result<(String, Regex), String> {
-    let (key, value) = super::key_and_value(text)?;
-    let value = pattern(&value).map_err(|error| error.to_string())?;
+fn parse_tag_filter(text: &str) -> Result<(String, Regex), String> {
+    let (key, value) = super::parse_key_value(text)?;
+    let value = parse_anchored_regex(&value).map_err(|error| error.to_string())?;
     Ok((key, value))
 }
 
-/// One member.
+/// A member and its status, as returned by `GET /v1/members`.
 #[derive(Debug, Serialize, Deserialize)]
-pub struct MemberState {
+pub struct MemberListEntry {
     #[serde(flatten)]
     pub member: MemberRecord,
-    #[serde(with = "StatusInJson")]
+    #[serde(with = "StatusDef")]
     pub status: Status,
-    /// Since when it has this status, in Unix time.
+    /// When the member entered its current status, in Unix milliseconds.
     pub since_unix_ms: u64,
-    /// The usual round trip to a living member, if it was measured.
-    pub round_trip_us: Option<u64>,
+    /// The typical RTT to a live member in microseconds, if it has been measured.
+    pub rtt_us: Option<u64>,
 }
 
-/// The agent itself comes first.
-pub async fn list(State(agent): State<Agent>) -> Result<Json<Vec<MemberState>>, Refusal> {
-    states(&agent).await.map(Json)
+/// Handles `GET /v1/members`. The agent itself is listed first.
+pub async fn handle_list_members(
+    State(agent): State<Agent>,
+) -> Result<Json<Vec<MemberListEntry>>, ApiError> {
+    list_member_entries(&agent).await.map(Json)
 }
 
-/// The member with this name.
+/// Looks up a member by name.
 ///
 /// # Errors
 ///
-/// There is none.
-pub fn find(swim: &Swim, name: &str) -> Result<MemberInfo, Refusal> {
-    member_named(swim, name).ok_or_else(|| unknown(name))
+/// Returns an error if no member has this name.
+pub fn find_member(swim: &Swim, name: &str) -> Result<MemberInfo, ApiError> {
+    find_member_by_name(swim, name).ok_or_else(|| unknown_member_error(name))
 }
 
-/// There is no member with this name.
-pub fn unknown(name: &str) -> Refusal {
-    Refusal::unknown(format!("no member is called {name:?}; see `swim members`"))
+/// Returns the error for a name that does not belong to any member.
+pub fn unknown_member_error(name: &str) -> ApiError {
+    ApiError::not_found(format!("no member is named {name:?}; see `swim members`"))
 }
 
-/// All members, the agent first.
+/// Returns the states of all members, with this agent first.
 ///
 /// # Errors
 ///
-/// The node has ended.
-pub async fn states(agent: &Agent) -> Result<Vec<MemberState>, Refusal> {
+/// Returns an error if the node has stopped.
+pub async fn list_member_entries(agent: &Agent) -> Result<Vec<MemberListEntry>, ApiError> {
     let mut states = Vec::new();
     let local = agent.swim.id();
     let mut members = agent.swim.members();
-    members.sort_by_cached_key(|member| (member.id != local, name_of(member)));
+    members.sort_by_cached_key(|member| (member.id != local, member_name(member)));
     for member in members {
         let is_measured = member.status.is_live() && member.id != local;
-        let round_trip = match is_measured {
-            // One call for each member, so that the protocol can do other work in between.
-            true => agent.swim.round_trip(member.id).await?,
+        let rtt = match is_measured {
+            // Request each member's RTT separately, so that the protocol thread can do other work
+            // between the requests.
+            true => agent.swim.rtt(member.id).await?,
             false => None,
         };
-        states.push(MemberState {
-            member: record_of(&member),
+        states.push(MemberListEntry {
+            member: to_member_record(&member),
             status: member.status,
-            since_unix_ms: unix_ms_of(member.since),
-            round_trip_us: round_trip.and_then(|time| time.as_micros().try_into().ok()),
+            since_unix_ms: to_unix_ms(member.since),
+            rtt_us: rtt.and_then(|time| time.as_micros().try_into().ok()),
         });
     }
     Ok(states)

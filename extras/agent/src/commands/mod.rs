@@ -1,38 +1,38 @@
-//! All commands. Most are for a running agent: each one sends a request to its control interface,
-//! and has the answer of the agent in the same file. `routes` has the paths of these answers.
+//! The `swim` subcommands. Most subcommands send a request to the control API of a running agent.
+//! The file of such a subcommand contains both the client side and the agent's request handler.
+//! `routes` maps the API paths to those handlers.
 
 pub mod agent;
-mod backup;
+mod api_routes;
 mod bootstrap;
-mod conclusion;
-mod consul;
+pub mod completions_and_man;
 pub mod demo;
 mod event;
-pub mod generated;
+mod health_endpoints;
 mod info;
 mod join;
 pub mod keygen;
 mod keys;
+mod kv;
+mod kv_backup;
 pub mod lead;
 mod leave;
+mod member_diagnosis;
 mod members;
-mod metrics;
+mod metrics_endpoint;
 mod monitor;
-mod page;
 mod phi;
 mod ping;
-mod probes;
 mod query;
 mod remove;
 pub mod replay;
-mod routes;
 mod rtt;
 pub mod serf;
 mod services;
 mod state;
 mod stats;
 mod tags;
-mod values;
+mod ui;
 mod views;
 mod why;
 
@@ -46,71 +46,72 @@ use std::path::PathBuf;
 use clap::Subcommand;
 use percent_encoding::{NON_ALPHANUMERIC, PercentEncode, utf8_percent_encode};
 use serde::Serialize;
-use tokio::runtime::Runtime;
 #[cfg(target_os = "linux")]
 use tokio::{io::Interest, net::unix::pipe};
 
-use crate::client::place::Place;
-use crate::client::token::Token;
-use crate::client::{Client, sockets};
-use crate::configuration::variable;
-use crate::failure::Failure;
-use crate::terminal::Visible;
+use crate::cli_error::CliError;
+use crate::client::bearer_token::Token;
+use crate::client::endpoint::Endpoint;
+use crate::client::{Client, socket_discovery};
+use crate::configuration::non_empty_env_var;
+use crate::runtime::single_threaded_runtime;
+use crate::terminal::EscapedText;
 
-/// The commands that a running agent carries out.
+/// The subcommands that send a request to a running agent.
 #[derive(Subcommand)]
 pub enum Command {
-    Members(ForAgent<members::Args>),
-    Info(ForAgent<info::Args>),
-    Why(ForAgent<why::Args>),
-    Event(ForAgent<event::Args>),
-    Query(ForAgent<query::Args>),
+    Members(ArgsWithAgentTarget<members::Args>),
+    Info(ArgsWithAgentTarget<info::Args>),
+    Why(ArgsWithAgentTarget<why::Args>),
+    Event(ArgsWithAgentTarget<event::Args>),
+    Query(ArgsWithAgentTarget<query::Args>),
     #[command(alias = "reachability")]
-    Ping(ForAgent<ping::Args>),
-    Phi(ForAgent<phi::Args>),
-    Monitor(ForAgent<monitor::Args>),
-    Join(ForAgent<join::Args>),
-    Leave(ForAgent<leave::Args>),
+    Ping(ArgsWithAgentTarget<ping::Args>),
+    Phi(ArgsWithAgentTarget<phi::Args>),
+    Monitor(ArgsWithAgentTarget<monitor::Args>),
+    Join(ArgsWithAgentTarget<join::Args>),
+    Leave(ArgsWithAgentTarget<leave::Args>),
     #[command(alias = "force-leave")]
-    Remove(ForAgent<remove::Args>),
-    Bootstrap(ForAgent<bootstrap::Args>),
-    Tags(ForAgent<tags::Args>),
-    State(ForAgent<state::Args>),
-    Values(ForAgent<values::Args>),
-    Views(ForAgent<views::Args>),
-    Lead(ForAgent<lead::Args>),
-    Services(ForAgent<services::Args>),
-    Service(services::ChangeArgs),
-    Page(ForAgent<page::Args>),
-    Keys(ForAgent<keys::Args>),
-    Rtt(ForAgent<rtt::Args>),
-    Stats(ForAgent<stats::Args>),
+    Remove(ArgsWithAgentTarget<remove::Args>),
+    Bootstrap(ArgsWithAgentTarget<bootstrap::Args>),
+    Tags(ArgsWithAgentTarget<tags::Args>),
+    State(ArgsWithAgentTarget<state::Args>),
+    Kv(ArgsWithAgentTarget<kv::Args>),
+    Views(ArgsWithAgentTarget<views::Args>),
+    Lead(ArgsWithAgentTarget<lead::Args>),
+    Services(ArgsWithAgentTarget<services::Args>),
+    Service(services::ServiceChangeArgs),
+    Ui(ArgsWithAgentTarget<ui::Args>),
+    Keys(ArgsWithAgentTarget<keys::Args>),
+    Rtt(ArgsWithAgentTarget<rtt::Args>),
+    Stats(ArgsWithAgentTarget<stats::Args>),
 }
 
-// The arguments of a command, and the agent that carries it out. The documentation of `A` becomes
-// the help of the command, because this type has none.
+// A subcommand's arguments, together with the options that select the agent. This is not a doc
+// comment, so that clap uses the documentation of `A` as the subcommand's help.
 #[derive(clap::Args)]
-pub struct ForAgent<A: clap::Args> {
+pub struct ArgsWithAgentTarget<A: clap::Args> {
     #[command(flatten)]
-    target: Target,
+    target: AgentTarget,
     #[command(flatten)]
     args: A,
 }
 
-/// Which agent a command is for, and how it prints the result.
+/// The options that select the agent to contact and the output format.
 #[derive(clap::Args)]
-pub struct Target {
-    /// The name of the agent, if several run on this machine. [default: $SWIM_AGENT]
+pub struct AgentTarget {
+    /// The name of the agent to contact, if several are running on this machine. [default:
+    /// $SWIM_AGENT]
     #[arg(long, value_name = "NAME", display_order = 90)]
     agent: Option<String>,
 
-    /// The socket of the agent, if it was started with --control, or HOST:PORT, if it was started
+    /// The agent's socket path if it was started with --control, or its HOST:PORT if it was started
     /// with --http. [default: $SWIM_CONTROL]
-    #[arg(long, value_name = "PATH|URL", conflicts_with = "agent", display_order = 91)]
+    #[arg(long, value_name = "PATH|ADDRESS", conflicts_with = "agent", display_order = 91)]
     control: Option<OsString>,
 
-    /// The token for such a URL, as in the --http-token-file of the agent. [default:
-    /// $SWIM_TOKEN_FILE]
+    /// The file with the token for an agent contacted over HTTP. The token must match the agent's
+    /// --http-token-file. [default: $SWIM_TOKEN_FILE]
     #[arg(long, value_name = "FILE", conflicts_with = "agent", display_order = 91)]
     token_file: Option<PathBuf>,
 
@@ -119,102 +120,112 @@ pub struct Target {
     json: bool,
 }
 
-impl Target {
-    async fn client(&self) -> Result<Client, Failure> {
+impl AgentTarget {
+    async fn client(&self) -> Result<Client, CliError> {
         let (control, agent) = match (&self.control, &self.agent) {
-            (None, None) => (variable("SWIM_CONTROL"), variable("SWIM_AGENT")),
+            (None, None) => (non_empty_env_var("SWIM_CONTROL"), non_empty_env_var("SWIM_AGENT")),
             (control, agent) => (control.clone(), agent.clone().map(Into::into)),
         };
-        let place = match control {
-            Some(control) => self.place(&control)?,
+        let endpoint = match control {
+            Some(control) => self.parse_control_endpoint(&control)?,
             None => {
                 let agent = agent.map(|name| name.to_string_lossy().into_owned());
-                sockets::find(agent.as_deref()).await?
+                socket_discovery::find_agent_endpoint(agent.as_deref()).await?
             }
         };
-        Ok(Client::new(place))
+        Ok(Client::new(endpoint))
     }
 
-    /// The agent at a path or a URL.
-    fn place(&self, control: &OsStr) -> Result<Place, Failure> {
-        let Some(url) = control.to_str().filter(|text| Place::is_address(text)) else {
-            return Place::at(control.as_ref());
+    /// Parses a `--control` value, which is either a socket path or a URL.
+    fn parse_control_endpoint(&self, control: &OsStr) -> Result<Endpoint, CliError> {
+        let Some(url) = control.to_str().filter(|text| Endpoint::is_network_address(text)) else {
+            return Endpoint::from_path(control.as_ref());
         };
         let token_file = self.token_file.clone();
-        let token_file = token_file.or_else(|| variable("SWIM_TOKEN_FILE").map(PathBuf::from));
-        Place::parse(url, token_file.as_deref().map(Token::read_for_command).transpose()?)
+        let token_file =
+            token_file.or_else(|| non_empty_env_var("SWIM_TOKEN_FILE").map(PathBuf::from));
+        Endpoint::parse(url, token_file.as_deref().map(Token::read_as_owner_or_root).transpose()?)
     }
 
-    /// Prints a result as JSON or as text, on one line or several.
-    fn print<T: Serialize, V: Into<Visible>>(
+    /// Prints `result` as one line of JSON if `--json` was given, and otherwise as formatted by
+    /// `text`.
+    fn print_text_or_json<T: Serialize, V: Into<EscapedText>>(
         &self,
         result: &T,
         text: impl FnOnce(&T) -> V,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), CliError> {
         match self.json {
-            // All results can be written as JSON.
+            // Serializing a result to JSON cannot fail.
             true => print(&serde_json::to_string(result).unwrap_or_default()),
-            false => print_visible(&text(result).into()),
+            false => print_escaped(&text(result).into()),
         }
     }
 }
 
 /// # Errors
 ///
-/// The agent does not run or refuses the request, or standard output is closed.
-pub fn run(command: Command) -> Result<(), Failure> {
-    runtime()?.block_on(async {
+/// Returns an error if the agent is not running or rejects the request, or if standard output is
+/// closed.
+pub fn run(command: Command) -> Result<(), CliError> {
+    single_threaded_runtime()?.block_on(async {
         match command {
-            Command::Members(ForAgent { args, target }) => members::run(args, &target).await,
-            Command::Info(ForAgent { target, .. }) => info::run(&target).await,
-            Command::Why(ForAgent { args, target }) => why::run(args, &target).await,
-            Command::Event(ForAgent { args, target }) => event::run(args, &target).await,
-            Command::Query(ForAgent { args, target }) => {
-                while_read(query::run(args, &target)).await
+            Command::Members(ArgsWithAgentTarget { args, target }) => {
+                members::run(args, &target).await
             }
-            Command::Ping(ForAgent { args, target }) => while_read(ping::run(args, &target)).await,
-            Command::Phi(ForAgent { args, target }) => while_read(phi::run(args, &target)).await,
-            Command::Monitor(ForAgent { args, target }) => {
-                while_read(monitor::run(args, &target)).await
+            Command::Info(ArgsWithAgentTarget { target, .. }) => info::run(&target).await,
+            Command::Why(ArgsWithAgentTarget { args, target }) => why::run(args, &target).await,
+            Command::Event(ArgsWithAgentTarget { args, target }) => event::run(args, &target).await,
+            Command::Query(ArgsWithAgentTarget { args, target }) => {
+                run_until_stdout_closed(query::run(args, &target)).await
             }
-            Command::Join(ForAgent { args, target }) => join::run(args, &target).await,
-            Command::Leave(ForAgent { target, .. }) => leave::run(&target).await,
-            Command::Bootstrap(ForAgent { target, .. }) => bootstrap::run(&target).await,
-            Command::Remove(ForAgent { args, target }) => remove::run(args, &target).await,
-            Command::Tags(ForAgent { args, target }) => tags::run(args, &target).await,
-            Command::State(ForAgent { args, target }) => state::run(args, &target).await,
-            Command::Values(ForAgent { args, target }) => values::run(args, &target).await,
-            Command::Views(ForAgent { args, target }) => views::run(args, &target).await,
-            Command::Lead(ForAgent { args, target }) => lead::run(args, &target).await,
-            Command::Services(ForAgent { args, target }) => services::run(args, &target).await,
-            Command::Service(args) => services::change(args).await,
-            Command::Page(ForAgent { target, .. }) => page::run(&target).await,
-            Command::Keys(ForAgent { args, target }) => keys::run(args, &target).await,
-            Command::Rtt(ForAgent { args, target }) => rtt::run(args, &target).await,
-            Command::Stats(ForAgent { args, target }) => stats::run(args, &target).await,
+            Command::Ping(ArgsWithAgentTarget { args, target }) => {
+                run_until_stdout_closed(ping::run(args, &target)).await
+            }
+            Command::Phi(ArgsWithAgentTarget { args, target }) => {
+                run_until_stdout_closed(phi::run(args, &target)).await
+            }
+            Command::Monitor(ArgsWithAgentTarget { args, target }) => {
+                run_until_stdout_closed(monitor::run(args, &target)).await
+            }
+            Command::Join(ArgsWithAgentTarget { args, target }) => join::run(args, &target).await,
+            Command::Leave(ArgsWithAgentTarget { target, .. }) => leave::run(&target).await,
+            Command::Bootstrap(ArgsWithAgentTarget { target, .. }) => bootstrap::run(&target).await,
+            Command::Remove(ArgsWithAgentTarget { args, target }) => {
+                remove::run(args, &target).await
+            }
+            Command::Tags(ArgsWithAgentTarget { args, target }) => tags::run(args, &target).await,
+            Command::State(ArgsWithAgentTarget { args, target }) => state::run(args, &target).await,
+            Command::Kv(ArgsWithAgentTarget { args, target }) => kv::run(args, &target).await,
+            Command::Views(ArgsWithAgentTarget { args, target }) => views::run(args, &target).await,
+            Command::Lead(ArgsWithAgentTarget { args, target }) => lead::run(args, &target).await,
+            Command::Services(ArgsWithAgentTarget { args, target }) => {
+                services::run(args, &target).await
+            }
+            Command::Service(args) => services::run_service_subcommand(args).await,
+            Command::Ui(ArgsWithAgentTarget { target, .. }) => ui::run(&target).await,
+            Command::Keys(ArgsWithAgentTarget { args, target }) => keys::run(args, &target).await,
+            Command::Rtt(ArgsWithAgentTarget { args, target }) => rtt::run(args, &target).await,
+            Command::Stats(ArgsWithAgentTarget { args, target }) => stats::run(args, &target).await,
         }
     })
 }
 
-/// Without worker threads, because tokio panics if the system refuses one.
-fn runtime() -> Result<Runtime, Failure> {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    runtime.map_err(|error| Failure::Runtime(format!("cannot start: {error}")))
-}
-
-/// Prints events as they arrive, until `printing` ends or the reader of standard output does, as
-/// `head` does. The next write would notice that too, but it may be hours away.
-async fn while_read(printing: impl Future<Output = Result<(), Failure>>) -> Result<(), Failure> {
+/// Runs `printing` until it completes or the reader of standard output exits, as `head` does.
+/// Without this check, the closed pipe would only be detected on the next write, which may be hours
+/// away.
+async fn run_until_stdout_closed(
+    printing: impl Future<Output = Result<(), CliError>>,
+) -> Result<(), CliError> {
     tokio::select! {
         result = printing => result,
-        () = reader_gone() => Err(Failure::Unread),
+        () = wait_for_stdout_closed() => Err(CliError::BrokenPipe),
     }
 }
 
-/// Returns when standard output is a pipe without a reader. Only on Linux: others report no error
-/// of an idle pipe.
-async fn reader_gone() {
-    // An error if it is a file.
+/// Completes when standard output is a pipe whose reader has exited. This works only on Linux,
+/// because other systems do not report errors on an idle pipe.
+async fn wait_for_stdout_closed() {
+    // Registering standard output fails if it is a regular file.
     #[cfg(target_os = "linux")]
     if let Ok(output) = io::stdout().as_fd().try_clone_to_owned()
         && let Ok(output) = pipe::Sender::from_owned_fd_unchecked(output)
@@ -226,20 +237,20 @@ async fn reader_gone() {
 }
 
 /// Prints lines to standard output.
-fn print(lines: &str) -> Result<(), Failure> {
-    print_visible(&lines.into())
+fn print(lines: &str) -> Result<(), CliError> {
+    print_escaped(&lines.into())
 }
 
-fn print_visible(lines: &Visible) -> Result<(), Failure> {
-    writeln!(io::stdout(), "{lines}").map_err(Failure::no_output)
+fn print_escaped(lines: &EscapedText) -> Result<(), CliError> {
+    writeln!(io::stdout(), "{lines}").map_err(CliError::stdout_write_failed)
 }
 
-/// Text as a part of a path.
-fn encoded(text: &str) -> PercentEncode<'_> {
+/// Percent-encodes `text` for use in a URL.
+fn percent_encode(text: &str) -> PercentEncode<'_> {
     utf8_percent_encode(text, NON_ALPHANUMERIC)
 }
 
-fn key_and_value(text: &str) -> Result<(String, String), &'static str> {
+fn parse_key_value(text: &str) -> Result<(String, String), &'static str> {
     let (key, value) = text.split_once('=').ok_or("expected KEY=VALUE")?;
     Ok((key.to_owned(), value.to_owned()))
 }

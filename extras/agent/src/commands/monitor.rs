@@ -1,4 +1,4 @@
-//! `swim monitor`: the events and the log of a running agent.
+//! `swim monitor`: streams the events and the log of a running agent.
 
 use std::io::{self, Write};
 use std::sync::Arc;
@@ -10,19 +10,20 @@ use clap::ValueEnum;
 use swim_tokio::mailbox::Receiver;
 use tokio::sync::Semaphore;
 
-use super::Target;
-use crate::agent::Agent;
-use crate::control::input::Refusal;
-use crate::control::stream::{HungUp, Lines, stream};
-use crate::diagnostics;
-use crate::failure::Failure;
-use crate::log::{self, Level, LogLine, Missed, Reader};
-use crate::print::{Form, line_of};
-use crate::report::{AgentEvent, Report};
+use super::AgentTarget;
+use crate::agent_event::{AgentEvent, TimestampedEvent};
+use crate::cli_error::CliError;
+use crate::control::extractors::ApiError;
+use crate::control::sse::{ClientDisconnected, SseSender, sse_response};
+use crate::daemon::Agent;
+use crate::log::{self, Lagged, Level, LogLine, LogSubscription};
+use crate::print::{OutputFormat, format_event_line};
+use crate::stderr;
 
-/// Print the events of the agent, live.
+/// Stream the agent's events as they happen.
 ///
-/// In the form in which the agent prints them. Ctrl-C ends this command and not the agent.
+/// Events are printed in the same format as the agent's own output. Ctrl-C stops this command, not
+/// the agent.
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
@@ -30,81 +31,89 @@ Examples:
   swim monitor --log-level debug
   swim monitor --json | jq -r 'select(.event == \"member_dead\").name'")]
 pub struct Args {
-    /// Also print the log, with its latest 512 lines first. `debug` has all decisions and their
-    /// reasons.
+    /// Also stream the agent's log at this level, starting with its last 512 lines. `debug`
+    /// includes every protocol decision and its reason.
     #[arg(long, value_enum)]
     log_level: Option<Level>,
 }
 
-/// Ends with the agent.
+/// Prints the agent's events until the agent exits.
 ///
 /// # Errors
 ///
-/// The agent does not answer or ends without leaving, or standard output is closed.
-pub async fn run(Args { log_level }: Args, target: &Target) -> Result<(), Failure> {
+/// Returns an error if the agent does not respond or exits without leaving, or if standard output
+/// is closed.
+pub async fn run(Args { log_level }: Args, target: &AgentTarget) -> Result<(), CliError> {
     let path = match log_level {
         Some(level) => &format!("/v1/events/{level}"),
         None => "/v1/events",
     };
     let client = target.client().await?;
     let mut events = client.clone().get_stream(path).await?;
-    diagnostics::say(&format!("connected to the agent at {client}, its events follow"));
-    let form = Form::new(target.json);
+    stderr::print_message(&format!("connected to the agent at {client}; streaming its events"));
+    let form = OutputFormat::new(target.json);
     let mut is_leaving = false;
-    while let Some(report) = events.next::<Report>().await? {
-        let written = io::stdout().write_all(&line_of(&report, form));
-        written.map_err(Failure::no_output)?;
+    while let Some(report) = events.next::<TimestampedEvent>().await? {
+        let written = io::stdout().write_all(&format_event_line(&report, form));
+        written.map_err(CliError::stdout_write_failed)?;
         is_leaving |= matches!(report.event, AgentEvent::Leaving | AgentEvent::Left);
     }
     match is_leaving {
         true => Ok(()),
-        false => Err(Failure::Runtime(format!("the agent at {client} has ended or hung up"))),
+        false => {
+            Err(CliError::Runtime(format!("the agent at {client} exited or closed the connection")))
+        }
     }
 }
 
-/// Clients that can read all events at the same time.
-const MONITORS_MAX: usize = 32;
+/// The maximum number of clients that can stream events at the same time.
+const MAX_EVENT_STREAMS: usize = 32;
 
-static MONITORS: Semaphore = Semaphore::const_new(MONITORS_MAX);
+static EVENT_STREAM_PERMITS: Semaphore = Semaphore::const_new(MAX_EVENT_STREAMS);
 
-/// Streams all events from now on. With a level, also the log, which begins with the latest lines.
-pub async fn monitor(
+/// Handles `GET /v1/events`, which streams all future events. If the path includes a log level, the
+/// log is streamed too, starting with its most recent lines.
+pub async fn handle_event_stream(
     State(agent): State<Agent>,
     level: Option<Path<String>>,
-) -> Result<Response, Refusal> {
+) -> Result<Response, ApiError> {
     let level = level.map(|Path(level)| Level::from_str(&level, true)).transpose();
-    let level = level.map_err(|_| Refusal::invalid("the level must be warn, info or debug"))?;
-    let log = level.map(log::read);
-    let Ok(permit) = MONITORS.try_acquire() else {
-        let reason = format!("{MONITORS_MAX} clients read the events already: end one of them");
-        return Err(Refusal::new(StatusCode::TOO_MANY_REQUESTS, reason));
+    let level =
+        level.map_err(|_| ApiError::bad_request("the level must be warn, info or debug"))?;
+    let log = level.map(log::subscribe);
+    let Ok(permit) = EVENT_STREAM_PERMITS.try_acquire() else {
+        let reason =
+            format!("{MAX_EVENT_STREAMS} clients are already streaming events; stop one first");
+        return Err(ApiError::new(StatusCode::TOO_MANY_REQUESTS, reason));
     };
     let events = agent.feed.subscribe();
-    Ok(stream(async move |lines| {
-        forward(events, log, agent, lines).await;
+    Ok(sse_response(async move |lines| {
+        forward_events(events, log, agent, lines).await;
         drop(permit);
     }))
 }
 
-/// Ends when the client hangs up, and after the last event.
-pub async fn forward(
-    mut events: Receiver<Arc<Report>>,
-    mut log: Option<Reader>,
+/// Forwards events and log lines to a client until it disconnects or the last event has been sent.
+pub async fn forward_events(
+    mut events: Receiver<Arc<TimestampedEvent>>,
+    mut log: Option<LogSubscription>,
     agent: Agent,
-    lines: Lines,
+    lines: SseSender,
 ) {
     loop {
         let sent = tokio::select! {
             event = events.next() => match event {
-                Some(Ok(report)) => match lines.offer(&*report).await {
-                    Ok(false) => list_all(1, &agent, &lines).await.map(|()| false),
+                Some(Ok(report)) => match lines.send_if_within_budget(&*report).await {
+                    Ok(false) => send_member_snapshot(1, &agent, &lines).await.map(|()| false),
                     sent => sent.map(|_| report.event == AgentEvent::Left),
                 },
-                Some(Err(missed)) => list_all(missed, &agent, &lines).await.map(|()| false),
+                Some(Err(missed)) => {
+                    send_member_snapshot(missed, &agent, &lines).await.map(|()| false)
+                }
                 None => return,
             },
-            line = next_line(&mut log) => {
-                lines.send(&in_report(line, &agent)).await.map(|()| false)
+            line = next_log_line(&mut log) => {
+                lines.send(&log_line_to_event(line, &agent)).await.map(|()| false)
             }
             () = lines.closed() => return,
         };
@@ -114,26 +123,30 @@ pub async fn forward(
     }
 }
 
-async fn next_line(log: &mut Option<Reader>) -> Result<Arc<LogLine>, Missed> {
+async fn next_log_line(log: &mut Option<LogSubscription>) -> Result<Arc<LogLine>, Lagged> {
     match log {
         Some(log) => log.next().await,
         None => std::future::pending().await,
     }
 }
 
-fn in_report(line: Result<Arc<LogLine>, Missed>, agent: &Agent) -> Report {
+fn log_line_to_event(line: Result<Arc<LogLine>, Lagged>, agent: &Agent) -> TimestampedEvent {
     match line {
         Ok(line) => {
             let (level, text) = (line.level.to_string(), line.text.clone());
-            agent.feed.report_at(line.unix_ms, AgentEvent::Log { level, text })
+            agent.feed.timestamp_event_at(line.unix_ms, AgentEvent::Log { level, text })
         }
-        Err(Missed(missed)) => agent.feed.report(AgentEvent::LogLagged { missed }),
+        Err(Lagged(missed)) => agent.feed.timestamp_event(AgentEvent::LogLagged { missed }),
     }
 }
 
-/// Replaces the events that a client has missed by the current members.
-async fn list_all(missed: u64, agent: &Agent, lines: &Lines) -> Result<(), HungUp> {
-    for report in agent.feed.list(missed) {
+/// Sends the current member list to a client that has missed events.
+async fn send_member_snapshot(
+    missed: u64,
+    agent: &Agent,
+    lines: &SseSender,
+) -> Result<(), ClientDisconnected> {
+    for report in agent.feed.member_snapshot(missed) {
         lines.send(&report).await?;
     }
     Ok(())

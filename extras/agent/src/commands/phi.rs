@@ -1,4 +1,4 @@
-//! `swim phi`: the suspicion level of one member.
+//! `swim phi`: streams the phi-accrual suspicion level of one member.
 
 use std::time::Duration;
 
@@ -9,25 +9,26 @@ use serde::{Deserialize, Serialize};
 use swim_tokio::{CallError, Monitor, MonitorError};
 use tokio::time::Instant;
 
-use super::members::unknown;
-use super::{Target, encoded};
-use crate::agent::Agent;
-use crate::clock::millis;
-use crate::control::input::Refusal;
-use crate::control::stream::{Lines, stream};
-use crate::failure::Failure;
-use crate::print::member_named;
+use super::members::unknown_member_error;
+use super::{AgentTarget, percent_encode};
+use crate::cli_error::CliError;
+use crate::control::extractors::ApiError;
+use crate::control::sse::{SseSender, sse_response};
+use crate::daemon::Agent;
+use crate::print::find_member_by_name;
+use crate::unix_time::duration_to_ms;
 
-/// Equal to the default of `--monitor-interval`, so that both share a monitor and its history.
-const INTERVAL: Duration = Duration::from_millis(100);
-/// A level is repeated after this time even if its whole part has not changed.
+/// The ping interval. It equals the default of `--monitor-interval`, so that `swim phi` and
+/// `--monitor` share one monitor and its history.
+const PING_INTERVAL: Duration = Duration::from_millis(100);
+/// Phi is sent again after this time, even if its integer part has not changed.
 const REPEAT_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Ping one member ten times a second, and print its suspicion level (phi-accrual).
+/// Ping one member ten times per second and print its phi-accrual suspicion level.
 ///
-/// Phi runs from 0 to 100. On a quiet network it reaches 8 about 0.3 s after a crash or a hang, and
-/// later if the member often responds late. It has no effect on the status of the member. A line is
-/// printed when the whole part of phi changes, and once a second.
+/// Phi ranges from 0 to 100. On a quiet network, it reaches 8 about 0.3 s after a crash or hang, or
+/// later if the member often responds late. Phi does not affect the member's status. A line is
+/// printed whenever the integer part of phi changes, and at least once per second.
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
@@ -37,60 +38,61 @@ pub struct Args {
     /// The name of the member.
     name: String,
 
-    /// Exit with status 0 when phi has reached this level, from 1 to 100.
+    /// Exit with status 0 once phi reaches this level, from 1 to 100.
     #[arg(long, value_name = "PHI", value_parser = clap::value_parser!(u8).range(1..=100))]
     until: Option<u8>,
 }
 
 #[derive(Serialize, Deserialize)]
-struct Level {
+struct PhiSample {
     phi: f64,
-    /// How long a ping must be unanswered until phi is 8.
+    /// How long a ping must go unacknowledged for phi to reach 8, in milliseconds.
     phi_8_after_ms: u64,
 }
 
 /// # Errors
 ///
-/// The agent does not respond, does not know the member, or exits.
-pub async fn run(Args { name, until }: Args, target: &Target) -> Result<(), Failure> {
-    let path = format!("/v1/phi/{}", encoded(&name));
+/// Returns an error if the agent does not respond, does not know the member, or exits.
+pub async fn run(Args { name, until }: Args, target: &AgentTarget) -> Result<(), CliError> {
+    let path = format!("/v1/phi/{}", percent_encode(&name));
     let mut levels = target.client().await?.get_stream(&path).await?;
-    while let Some(level) = levels.next::<Level>().await? {
-        target
-            .print(&level, |it| format!("phi {:.1}  (8 after {} ms)", it.phi, it.phi_8_after_ms))?;
+    while let Some(level) = levels.next::<PhiSample>().await? {
+        target.print_text_or_json(&level, |it| {
+            format!("phi {:.1}  (8 after {} ms)", it.phi, it.phi_8_after_ms)
+        })?;
         if until.is_some_and(|until| level.phi >= until.into()) {
             return Ok(());
         }
     }
-    Err(Failure::Runtime("the agent has ended".to_owned()))
+    Err(CliError::Runtime("the agent has exited".to_owned()))
 }
 
-/// Monitors the member until the client disconnects.
-pub async fn serve(
+/// Handles `GET /v1/phi/NAME`, which monitors the member until the client disconnects.
+pub async fn handle_phi(
     State(Agent { swim, .. }): State<Agent>,
     Path(name): Path<String>,
-) -> Result<Response, Refusal> {
-    let member = member_named(&swim, &name).ok_or_else(|| unknown(&name))?;
-    let monitor = swim.monitor(member.id, INTERVAL).await.map_err(|error| match error {
+) -> Result<Response, ApiError> {
+    let member = find_member_by_name(&swim, &name).ok_or_else(|| unknown_member_error(&name))?;
+    let monitor = swim.monitor(member.id, PING_INTERVAL).await.map_err(|error| match error {
         CallError::Rejected(MonitorError::TooMany) => {
-            Refusal::new(StatusCode::TOO_MANY_REQUESTS, error)
+            ApiError::new(StatusCode::TOO_MANY_REQUESTS, error)
         }
-        CallError::Rejected(_) => Refusal::invalid(error),
-        _ => Refusal::ended(),
+        CallError::Rejected(_) => ApiError::bad_request(error),
+        _ => ApiError::shutting_down(),
     })?;
-    Ok(stream(move |lines| async move {
+    Ok(sse_response(move |lines| async move {
         tokio::select! {
-            _ = send_levels(monitor, &lines) => {}
+            _ = stream_samples(monitor, &lines) => {}
             () = lines.closed() => {}
         }
     }))
 }
 
-/// Returns when the client or the node has gone.
-async fn send_levels(mut monitor: Monitor, lines: &Lines) -> Option<()> {
+/// Streams the member's phi until the client disconnects or the node stops.
+async fn stream_samples(mut monitor: Monitor, lines: &SseSender) -> Option<()> {
     let mut phi = monitor.phi();
     loop {
-        let level = Level { phi, phi_8_after_ms: millis(monitor.timeout(8.0).ok()?) };
+        let level = PhiSample { phi, phi_8_after_ms: duration_to_ms(monitor.timeout(8.0).ok()?) };
         lines.send(&level).await.ok()?;
         let sent_at = Instant::now();
         while phi.floor() == level.phi.floor() && sent_at.elapsed() < REPEAT_INTERVAL {

@@ -1,44 +1,48 @@
-//! `swim ping`: which members answer, and how fast.
+//! `swim ping`: shows which members respond, and how quickly.
 
-use super::Target;
-use super::members::milliseconds;
-use super::query::ask;
-use crate::commands::query::Question;
-use crate::failure::Failure;
-use crate::print::quoted;
+use super::AgentTarget;
+use super::members::format_us_as_ms;
+use super::query::run_query;
+use crate::cli_error::CliError;
+use crate::commands::query::QueryRequest;
+use crate::print::quote_if_needed;
 
-/// Show which members answer, and how fast.
+/// Show which members respond, and how quickly.
 ///
-/// The question is gossiped, so it takes longer than the round trip of `swim members`. The exit
-/// status is 1 if a member does not answer in 10 seconds.
+/// The ping is a query that spreads by gossip, so it takes longer than the RTT shown by
+/// `swim members`. Exits with status 1 if a member does not respond within 10 seconds.
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
   swim ping
-  swim ping db-1 && echo db-1 answers")]
+  swim ping db-1 && echo db-1 is up")]
 pub struct Args {
-    /// The name of one member. [default: all]
-    #[arg(value_parser = without_comma)]
+    /// The name of the member to ping. [default: all members]
+    #[arg(value_parser = parse_member_name)]
     name: Option<String>,
 }
 
 /// # Errors
 ///
-/// The agent does not answer, or a member does not.
-pub async fn run(Args { name }: Args, target: &Target) -> Result<(), Failure> {
-    let question = Question {
+/// Returns an error if the agent or a pinged member does not respond.
+pub async fn run(Args { name }: Args, target: &AgentTarget) -> Result<(), CliError> {
+    let request = QueryRequest {
         name: "ping".to_owned(),
         payload: String::new(),
         tags: name.map(|name| format!("name={name}")).unwrap_or_default(),
         timeout_ms: None,
     };
-    ask(target, &question, |name, _, us| format!("{}  {}", quoted(name), milliseconds(us))).await
+    run_query(target, &request, |name, _, us| {
+        format!("{}  {}", quote_if_needed(name), format_us_as_ms(us))
+    })
+    .await
 }
 
-/// Names are sent as part of a list with commas.
-fn without_comma(text: &str) -> Result<String, &'static str> {
+/// Rejects a member name that contains a comma, because the name is sent as part of a
+/// comma-separated tag filter.
+fn parse_member_name(text: &str) -> Result<String, &'static str> {
     match text.contains(',') {
-        true => Err("a member with a comma in its name cannot be asked alone"),
+        true => Err("a member whose name contains a comma cannot be pinged individually"),
         false => Ok(text.to_owned()),
     }
 }

@@ -1,4 +1,4 @@
-//! `swim query`: a question to many members.
+//! `swim query`: sends a query to other members and collects their responses.
 
 use std::time::{Duration, Instant};
 
@@ -8,205 +8,217 @@ use serde::{Deserialize, Serialize};
 use swim_tokio::{MemberInfo, Query, Swim};
 use tokio::time::timeout_at;
 
-use super::Target;
-use super::event::check_name;
-use crate::agent::{Agent, UNKNOWN, is_shown};
-use crate::clock::millis;
-use crate::control::input::{Input, Refusal};
-use crate::control::stream::{Lines, stream};
-use crate::duration::within;
-use crate::failure::Failure;
-use crate::print::{name_of, printable, quoted, text_of};
+use super::AgentTarget;
+use super::event::check_name_len;
+use crate::cli_error::CliError;
+use crate::control::extractors::{ApiError, JsonBody};
+use crate::control::sse::{SseSender, sse_response};
+use crate::daemon::{Agent, UNKNOWN_QUERY_RESPONSE, is_mirrored};
+use crate::duration::parse_in_range;
+use crate::print::{escape_unprintable, member_name, payload_to_string, quote_if_needed};
+use crate::unix_time::duration_to_ms;
 
-/// Ask other members, and print their answers as they arrive.
+/// Send a query to other members, and print their responses as they arrive.
 ///
-/// Agents answer ping, uptime, version and rtt. Handlers (`swim agent --on`) and programs that use
-/// the library answer other queries. In the end, the members without an answer are named, and the
-/// exit status is 1 if there are any. Agents that have no handler for a query are left out; if no
-/// member knows it, the exit status is 1 too.
+/// Every agent responds to the built-in queries ping, uptime, version and rtt. Other queries are
+/// served by handlers (`swim agent --on`) and by applications that use the library. Members that
+/// did not respond are listed at the end, and make the command exit with status 1. Agents without a
+/// handler for the query are ignored, but the exit status is also 1 if no member has one.
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
   swim query uptime
   swim query version --tag role=db --timeout 2s")]
 pub struct Args {
-    /// What the members are asked.
+    /// The name of the query.
     name: String,
 
-    /// Any text.
+    /// An optional text payload.
     #[arg(default_value = "")]
     payload: String,
 
-    /// Ask only members with this tag. Repeatable: then with all of them.
-    #[arg(long, value_name = "KEY=VALUE", value_parser = tag)]
+    /// Only query members with this tag. Repeatable; members must have all of the tags.
+    #[arg(long, value_name = "KEY=VALUE", value_parser = parse_tag_filter)]
     tag: Vec<String>,
 
-    /// How long to wait for answers, at most 10s.
-    #[arg(long, value_name = "TIME", default_value = "10s", value_parser = timeout)]
+    /// How long to wait for responses, at most 10s.
+    #[arg(long, value_name = "TIME", default_value = "10s", value_parser = parse_timeout)]
     timeout: Duration,
 }
 
 /// # Errors
 ///
-/// The agent does not answer, or a member does not.
-pub async fn run(args: Args, target: &Target) -> Result<(), Failure> {
+/// Returns an error if the agent or a queried member does not respond.
+pub async fn run(args: Args, target: &AgentTarget) -> Result<(), CliError> {
     let Args { name, payload, tag, timeout } = args;
-    let timeout_ms = Some(millis(timeout));
-    let question = Question { name, payload, tags: tag.join(","), timeout_ms };
+    let timeout_ms = Some(duration_to_ms(timeout));
+    let request = QueryRequest { name, payload, tags: tag.join(","), timeout_ms };
     let line = |name: &str, payload: &str, _| match payload {
-        "" => quoted(name).into_owned(),
-        payload => format!("{}  {}", quoted(name), printable(payload)),
+        "" => quote_if_needed(name).into_owned(),
+        payload => format!("{}  {}", quote_if_needed(name), escape_unprintable(payload)),
     };
-    ask(target, &question, line).await
+    run_query(target, &request, line).await
 }
 
-/// Asks, and prints each answer as a line of name, payload and microseconds.
-pub async fn ask(
-    target: &Target,
-    question: &Question,
+/// Sends a query and prints each response. `line` formats a response from the member's name, the
+/// payload and the elapsed microseconds.
+pub async fn run_query(
+    target: &AgentTarget,
+    request: &QueryRequest,
     line: impl Fn(&str, &str, u64) -> String,
-) -> Result<(), Failure> {
-    let mut replies = target.client().await?.post_stream("/v1/query", question).await?;
-    while let Some(reply) = replies.next::<Reply>().await? {
+) -> Result<(), CliError> {
+    let mut replies = target.client().await?.post_stream("/v1/query", request).await?;
+    while let Some(reply) = replies.next::<QueryStreamItem>().await? {
         match &reply {
-            Reply::Answer { name, payload, after_us } => {
-                target.print(&reply, |_| line(name, payload, *after_us))?;
+            QueryStreamItem::Response { name, payload, elapsed_us } => {
+                target.print_text_or_json(&reply, |_| line(name, payload, *elapsed_us))?;
             }
-            Reply::Finished(outcome) => {
+            QueryStreamItem::Finished(outcome) => {
                 if target.json {
-                    target.print(&reply, |_| String::new())?;
+                    target.print_text_or_json(&reply, |_| String::new())?;
                 }
-                return result(&question.name, outcome);
+                return fail_if_responses_missing(&request.name, outcome);
             }
         }
     }
-    Err(Failure::Runtime("the agent ended before all members had answered".to_owned()))
+    Err(CliError::Runtime("the agent exited before all members had responded".to_owned()))
 }
 
-/// A failure that names the members without an answer.
-fn result(query: &str, outcome: &Outcome) -> Result<(), Failure> {
-    let Outcome { answers, missing, gone, unsupported, unknown } = outcome;
+/// Returns an error that names the members that did not respond, if there are any.
+fn fail_if_responses_missing(query: &str, outcome: &QuerySummary) -> Result<(), CliError> {
+    let QuerySummary { responses, missing, gone, unsupported, unknown } = outcome;
     let reasons = [
-        (missing, "no answer from"),
-        (gone, "died, left or restarted meanwhile:"),
-        (unsupported, "take no messages:"),
+        (missing, "no response from"),
+        (gone, "died, left or restarted during the query:"),
+        (unsupported, "messages are not supported by"),
     ];
     let reasons = reasons.iter().filter(|(names, _)| !names.is_empty()).map(|(names, what)| {
-        let names: Vec<_> = names.iter().map(|name| quoted(name)).collect();
+        let names: Vec<_> = names.iter().map(|name| quote_if_needed(name)).collect();
         format!("{what} {}", names.join(", "))
     });
-    let is_unknown = *answers == 0 && !unknown.is_empty();
+    let is_unknown = *responses == 0 && !unknown.is_empty();
     let is_unknown = is_unknown.then(|| {
-        let query = quoted(query);
-        format!("no member knows the query {query}; start agents with --on query:{query}=COMMAND")
+        let query = quote_if_needed(query);
+        format!("no member handles the query {query}; start agents with --on query:{query}=COMMAND")
     });
     match reasons.chain(is_unknown).collect::<Vec<_>>() {
-        reasons if !reasons.is_empty() => Err(Failure::Runtime(reasons.join("; "))),
-        _ if *answers == 0 => Err(Failure::Runtime(
-            "no member was asked: beside this agent, no living member has this name or these tags; \
-             see `swim members`"
+        reasons if !reasons.is_empty() => Err(CliError::Runtime(reasons.join("; "))),
+        _ if *responses == 0 => Err(CliError::Runtime(
+            "no member was queried: no other live member has this name or these tags; see \
+             `swim members`"
                 .to_owned(),
         )),
         _ => Ok(()),
     }
 }
 
-fn timeout(text: &str) -> Result<Duration, String> {
-    within(text, Duration::from_millis(1)..=TIMEOUT_MAX)
+fn parse_timeout(text: &str) -> Result<Duration, String> {
+    parse_in_range(text, Duration::from_millis(1)..=MAX_TIMEOUT)
 }
 
-/// Tags are sent as a list with commas.
-fn tag(text: &str) -> Result<String, &'static str> {
+/// Validates a `--tag` filter, which must not contain a comma because filters are sent as a
+/// comma-separated list.
+fn parse_tag_filter(text: &str) -> Result<String, &'static str> {
     match text.contains('=') && !text.contains(',') {
         true => Ok(text.to_owned()),
         false => Err("expected KEY=VALUE without a comma"),
     }
 }
 
-/// How long a query can wait for answers: the timeout of the library.
-pub const TIMEOUT_MAX: Duration = Duration::from_secs(10);
+/// The longest time that a query can wait for responses, which is the library's query timeout.
+pub const MAX_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A question to the members with some tags.
+/// The body of `POST /v1/query`: a query for all members that match a tag filter.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Question {
+pub struct QueryRequest {
     pub name: String,
     #[serde(default)]
     pub payload: String,
-    /// `role=db,zone=eu`, or `name=db-1`. Empty for all members.
+    /// The tag filter, such as `role=db,zone=eu` or `name=db-1`. An empty filter matches all
+    /// members.
     #[serde(default)]
     pub tags: String,
-    /// At most [`TIMEOUT_MAX`], which is the default.
+    /// How long to wait for responses, in milliseconds. [`MAX_TIMEOUT`] is both the default and the
+    /// limit.
     pub timeout_ms: Option<u64>,
 }
 
-/// One event of the stream.
+/// An item in the response stream of `POST /v1/query`.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(tag = "event", rename_all = "snake_case")]
-pub enum Reply {
-    /// The answer of one member.
-    Answer { name: String, payload: String, after_us: u64 },
-    /// The last event.
-    Finished(Outcome),
+pub enum QueryStreamItem {
+    /// The response of one member.
+    Response { name: String, payload: String, elapsed_us: u64 },
+    /// The final item, which summarizes the query.
+    Finished(QuerySummary),
 }
 
-/// How the query ended. The names of members.
+/// The summary of a finished query. The lists contain member names.
 #[derive(Debug, Default, Serialize, Deserialize)]
-pub struct Outcome {
-    pub answers: usize,
-    /// Living members without an answer.
+pub struct QuerySummary {
+    pub responses: usize,
+    /// Live members that did not respond.
     pub missing: Vec<String>,
-    /// Members that died, left or restarted meanwhile.
+    /// Members that died, left or restarted during the query.
     pub gone: Vec<String>,
-    /// Members that take no messages. Those that a gateway shows are left out if others answer.
+    /// Members that do not support messages. Members behind a gateway are omitted if any other
+    /// member responds.
     pub unsupported: Vec<String>,
-    /// Agents that have no handler for this query. They do not count as answers.
+    /// Agents that have no handler for this query. They are not counted in `responses`.
     pub unknown: Vec<String>,
 }
 
-/// Asks, and streams the answers.
-pub async fn serve(
+/// Handles `POST /v1/query`, which sends the query and streams the responses.
+pub async fn handle_query(
     State(Agent { swim, .. }): State<Agent>,
-    Input(question): Input<Question>,
-) -> Result<Response, Refusal> {
-    let Question { name, payload, tags, timeout_ms } = question;
-    check_name(&name)?;
-    let time = timeout_ms.map_or(TIMEOUT_MAX, Duration::from_millis).min(TIMEOUT_MAX);
-    let asked_at = Instant::now();
+    JsonBody(request): JsonBody<QueryRequest>,
+) -> Result<Response, ApiError> {
+    let QueryRequest { name, payload, tags, timeout_ms } = request;
+    check_name_len(&name)?;
+    let timeout = timeout_ms.map_or(MAX_TIMEOUT, Duration::from_millis).min(MAX_TIMEOUT);
+    let sent_at = Instant::now();
     let query = swim.query(&tags, &name, payload).await?;
-    Ok(stream(move |lines| forward(swim, query, asked_at, time, lines)))
+    Ok(sse_response(move |lines| forward_responses(swim, query, sent_at, timeout, lines)))
 }
 
-async fn forward(swim: Swim, mut query: Query, asked_at: Instant, time: Duration, lines: Lines) {
-    let (mut answers, mut unknown) = (0, Vec::new());
-    while let Ok(Some(answer)) = timeout_at((asked_at + time).into(), query.next()).await {
-        if *answer.payload == *UNKNOWN.as_bytes() {
-            unknown.push(name_of(&answer.from));
+async fn forward_responses(
+    swim: Swim,
+    mut query: Query,
+    sent_at: Instant,
+    timeout: Duration,
+    lines: SseSender,
+) {
+    let (mut responses, mut unknown) = (0, Vec::new());
+    while let Ok(Some(response)) = timeout_at((sent_at + timeout).into(), query.next()).await {
+        if *response.payload == *UNKNOWN_QUERY_RESPONSE.as_bytes() {
+            unknown.push(member_name(&response.from));
             continue;
         }
-        answers += 1;
-        let reply = Reply::Answer {
-            name: name_of(&answer.from),
-            payload: text_of(&answer.payload),
-            after_us: asked_at.elapsed().as_micros().try_into().unwrap_or(u64::MAX),
+        responses += 1;
+        let reply = QueryStreamItem::Response {
+            name: member_name(&response.from),
+            payload: payload_to_string(&response.payload),
+            elapsed_us: sent_at.elapsed().as_micros().try_into().unwrap_or(u64::MAX),
         };
         if lines.send(&reply).await.is_err() {
             return;
         }
     }
-    let names = |members: Vec<MemberInfo>| members.iter().map(name_of).collect();
+    let names = |members: Vec<MemberInfo>| members.iter().map(member_name).collect();
     let mut unsupported = query.unsupported();
-    // A question to them alone has no answer. Otherwise their gateway has answered.
-    if answers > 0 || !unknown.is_empty() {
-        unsupported.retain(|member| !is_shown(&swim, member));
+    // List the members behind a gateway only if the query got no response at all. If there was a
+    // response, the gateway has responded on their behalf.
+    if responses > 0 || !unknown.is_empty() {
+        unsupported.retain(|member| !is_mirrored(&swim, member));
     }
-    let outcome = Outcome {
-        answers,
+    let outcome = QuerySummary {
+        responses,
         missing: names(query.missing()),
-        gone: names(query.gone()),
+        gone: names(query.departed_members()),
         unsupported: names(unsupported),
         unknown,
     };
-    // An error if the client has hung up.
-    let _ = lines.send(&Reply::Finished(outcome)).await;
+    // Sending fails if the client has disconnected.
+    let _ = lines.send(&QueryStreamItem::Finished(outcome)).await;
 }

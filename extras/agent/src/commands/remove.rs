@@ -1,22 +1,22 @@
-//! `swim remove`: a member that does not return.
+//! `swim remove`: marks a member as permanently gone.
 
 use axum::Json;
 use axum::extract::State;
 use serde::{Deserialize, Serialize};
 use swim_tokio::{CallError, DisplayName, NodeId, Query, RemoveError, SendError, Swim};
 
-use super::Target;
-use super::members::find;
-use crate::agent::{Agent, HeldKeys, KEYS, KeyRequest};
-use crate::control::input::{Input, Refusal};
-use crate::failure::Failure;
-use crate::print::quoted;
+use super::AgentTarget;
+use super::members::find_member;
+use crate::cli_error::CliError;
+use crate::control::extractors::{ApiError, JsonBody};
+use crate::daemon::{Agent, KEYS_QUERY, KeyRequest, KeyResponse};
+use crate::print::quote_if_needed;
 
-/// Declare that a member does not return: one that is dead, or has left.
+/// Declare that a member that has died or left will not return.
 ///
-/// All members list it as left, and none tries to reach it any more. It no longer prevents a change
-/// of keys. A living member is not removed: let it leave instead. If the member runs after all, it
-/// returns by itself, unless the keys were changed meanwhile.
+/// All members then list it as left and stop trying to reach it, and it no longer blocks key
+/// rotation. A live member cannot be removed; make it leave instead. If the member is in fact
+/// running, it rejoins automatically, unless the keys have been rotated in the meantime.
 #[derive(clap::Args, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 #[command(after_help = "\
@@ -30,34 +30,37 @@ pub struct Args {
 
 /// # Errors
 ///
-/// The member is alive or unknown, or the agent does not answer.
-pub async fn run(args: Args, target: &Target) -> Result<(), Failure> {
+/// Returns an error if the member is alive or unknown, or if the agent does not respond.
+pub async fn run(args: Args, target: &AgentTarget) -> Result<(), CliError> {
     let removed: Args = target.client().await?.post("/v1/remove", &args).await?;
-    target.print(&removed, |removed| format!("{} is removed", quoted(&removed.name)))
+    target.print_text_or_json(&removed, |removed| {
+        format!("{} is removed", quote_if_needed(&removed.name))
+    })
 }
 
-/// All members list the member as left.
-pub async fn remove(
+/// Handles `POST /v1/remove`, which makes all members list the named member as left.
+pub async fn handle_remove(
     State(Agent { swim, keys, .. }): State<Agent>,
-    Input(Args { name }): Input<Args>,
-) -> Result<Json<Args>, Refusal> {
-    let known = find(&swim, &name);
-    let id = DisplayName::id_of(&name);
+    JsonBody(Args { name }): JsonBody<Args>,
+) -> Result<Json<Args>, ApiError> {
+    let known = find_member(&swim, &name);
+    let id = DisplayName::parse_id(&name);
     if known.is_ok() {
         swim.remove(id).await.map_err(|error| match error {
-            CallError::Rejected(RemoveError::Alive) => Refusal::conflict(format!(
-                "{name:?} is alive; stop it, or let it leave with `swim leave` there"
+            CallError::Rejected(RemoveError::Alive) => ApiError::conflict(format!(
+                "{name:?} is alive; stop it, or run `swim leave` on its machine"
             )),
-            // The member was forgotten meanwhile, or the agent is about to end.
-            error => Refusal::conflict(error),
+            // The member has been forgotten in the meantime, or the agent is shutting down.
+            error => ApiError::conflict(error),
         })?;
     }
     if keys.has_file() {
-        keys.note_removed(id);
-        // An error if the agent ends, or too much is being sent. Then the others still expect it.
-        if let Ok(others) = tell_others(&swim, id).await
+        keys.mark_member_removed(id);
+        // The announcement fails if the agent is shutting down or has too much to send. In that
+        // case, the other members still expect the removed member to return.
+        if let Ok(others) = exclude_from_key_changes(&swim, id).await
             && known.is_err()
-            && is_known_to(others, id).await
+            && is_listed_as_departed_by_peers(others, id).await
         {
             return Ok(Json(Args { name }));
         }
@@ -65,17 +68,18 @@ pub async fn remove(
     known.map(|_| Json(Args { name }))
 }
 
-/// Tells all members that a key change need not wait for this one.
-pub async fn tell_others(swim: &Swim, id: NodeId) -> Result<Query, SendError> {
-    // Every request can be written as JSON.
+/// Tells all members that key changes no longer have to wait for the member `id`.
+pub async fn exclude_from_key_changes(swim: &Swim, id: NodeId) -> Result<Query, SendError> {
+    // Serializing a request to JSON cannot fail.
     let request = serde_json::to_string(&KeyRequest::Removed(id)).unwrap_or_default();
-    swim.query("", KEYS, request).await
+    swim.query("", KEYS_QUERY, request).await
 }
 
-/// Whether another member lists this one. An agent that has started after its end does not.
-async fn is_known_to(mut others: Query, id: NodeId) -> bool {
-    while let Some(answer) = others.next().await {
-        let held: Result<HeldKeys, _> = serde_json::from_slice(&answer.payload);
+/// Returns whether any other member lists the member `id` as dead or left. This agent does not know
+/// `id` if it started after that member died or left.
+async fn is_listed_as_departed_by_peers(mut others: Query, id: NodeId) -> bool {
+    while let Some(response) = others.next().await {
+        let held: Result<KeyResponse, _> = serde_json::from_slice(&response.payload);
         if held.is_ok_and(|held| held.absent.iter().any(|absent| absent.id == id)) {
             return true;
         }

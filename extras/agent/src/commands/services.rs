@@ -1,5 +1,5 @@
-//! `swim services`: what the members offer, and whether it works. `swim service` changes what the
-//! agent offers.
+//! `swim services` lists the cluster's services and their health. `swim service` changes the
+//! services registered on the agent.
 
 use std::collections::BTreeMap;
 
@@ -11,19 +11,21 @@ use serde::{Deserialize, Serialize};
 use swim_services::{Catalog, CheckResult, CheckStatus, Instance};
 use tokio::time::timeout;
 
-use super::conclusion::Conclusion;
-use super::members::table;
-use super::why::Why;
-use super::{Target, print};
-use crate::agent::{Agent, Definition, START_TIME, Selection, ServiceTimes};
-use crate::control::input::{Input, Refusal};
-use crate::failure::Failure;
-use crate::print::{name_of, printable};
+use super::member_diagnosis::Diagnosis;
+use super::members::format_table;
+use super::why::WhyReport;
+use super::{AgentTarget, print};
+use crate::cli_error::CliError;
+use crate::control::extractors::{ApiError, JsonBody};
+use crate::daemon::{
+    Agent, HealthTransitions, INITIAL_SYNC_TIMEOUT, ServiceDefinition, ServiceSelector,
+};
+use crate::print::{escape_unprintable, member_name};
 
-/// The columns of the list.
+/// The column headers of the service list.
 const COLUMNS: [&str; 5] = ["service", "address", "member", "tags", "state"];
 
-/// List the services of all living members, and why some do not work.
+/// List the services of all live members, with the reason for any that are unhealthy.
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
@@ -31,139 +33,160 @@ Examples:
   swim service add db:5432
   swim services web --json | jq -r 'select(.failing == null).address'")]
 pub struct Args {
-    /// Only the service with this name.
+    /// Only list the service with this name.
     name: Option<String>,
 }
 
-/// Add, remove or pause services of the agent, while it runs.
+/// Add or remove services on a running agent, or put them in maintenance.
 ///
-/// An agent with --data-dir keeps all that after a restart. Services of its settings can be paused,
-/// and change only there.
+/// An agent with --data-dir keeps these changes across restarts. Services defined in the agent's
+/// configuration can be put in maintenance, but any other change must be made in the configuration.
 #[derive(clap::Args)]
-pub struct ChangeArgs {
+pub struct ServiceChangeArgs {
     #[command(subcommand)]
-    change: ChangeCommand,
+    change: ServiceSubcommand,
 }
 
 #[derive(Subcommand)]
-enum ChangeCommand {
-    /// Add a service, or replace the one with this name and port, or with its `id=`. Its text is
-    /// that of --service of `swim agent`, without `script=`: commands only come from the settings
-    /// of the agent.
+enum ServiceSubcommand {
+    /// Add a service, replacing any that has the same name and port or the same `id=`. The syntax
+    /// is that of `swim agent --service`, except that `script=` is not allowed: only the agent's
+    /// configuration can run commands.
     Add {
         #[arg(value_name = "NAME[:PORT]")]
         service: String,
 
-        /// Such as `tag=primary` or `http=/health`. `remove-after=1h` removes the service when it
-        /// has failed for so long.
-        #[arg(value_name = "WORD")]
-        words: Vec<String>,
+        /// Service options, such as `tag=primary` or `http=/health`. `remove-after=1h` removes the
+        /// service once it has been unhealthy for that long.
+        #[arg(value_name = "OPTION")]
+        options: Vec<String>,
 
         #[command(flatten)]
-        target: Target,
+        target: AgentTarget,
     },
-    /// Remove the services with this name, or the one at this port or with this id.
+    /// Remove all services with this name, or only the one with this port or ID.
     Remove {
         #[arg(value_name = "NAME[:PORT]")]
         service: String,
 
         #[command(flatten)]
-        target: Target,
+        target: AgentTarget,
     },
-    /// Take the services with this name, or the one at this port, out of all answers, such as
-    /// before a deployment. They run on, and all members see them as failing. Without --data-dir, a
-    /// restart of the agent ends the pause.
-    Pause {
+    /// Put all services with this name, or only the one on this port, in maintenance, for example
+    /// before a deployment. They keep running, but all members see them as unhealthy and leave them
+    /// out of lookups. Without --data-dir, restarting the agent ends the maintenance.
+    Maintenance {
+        /// The name of the service, optionally with the port of one instance.
         #[arg(value_name = "NAME[:PORT]")]
         service: String,
 
-        /// What others see.
-        #[arg(long, value_name = "TEXT", default_value = "")]
+        /// The reason for the maintenance, which other members can see.
+        #[arg(long, value_name = "TEXT", default_value = "", hide_default_value = true)]
         reason: String,
 
         #[command(flatten)]
-        target: Target,
+        target: AgentTarget,
     },
-    /// End a pause: the checks decide again.
+    /// Take services out of maintenance, so that their checks determine their health again.
     Resume {
         #[arg(value_name = "NAME[:PORT]")]
         service: String,
 
         #[command(flatten)]
-        target: Target,
+        target: AgentTarget,
     },
 }
 
 /// # Errors
 ///
-/// The agent does not answer.
-pub async fn run(Args { name }: Args, target: &Target) -> Result<(), Failure> {
-    let mut services: Vec<ServiceState> = target.client().await?.get("/v1/services").await?;
+/// Returns an error if the agent does not respond.
+pub async fn run(Args { name }: Args, target: &AgentTarget) -> Result<(), CliError> {
+    let mut services: Vec<ServiceInstanceStatus> =
+        target.client().await?.get("/v1/services").await?;
     if let Some(name) = name {
         services.retain(|service| service.service.eq_ignore_ascii_case(&name));
     }
-    list_in_words(target, &services)
+    print_services(target, &services)
 }
 
 /// # Errors
 ///
-/// The text describes no service, or the agent refuses it or does not answer.
-pub async fn change(ChangeArgs { change }: ChangeArgs) -> Result<(), Failure> {
+/// Returns an error if the service definition is invalid, or if the agent rejects the change or
+/// does not respond.
+pub async fn run_service_subcommand(
+    ServiceChangeArgs { change }: ServiceChangeArgs,
+) -> Result<(), CliError> {
     let (target, change) = match change {
-        ChangeCommand::Add { service, words, target } => {
-            let service = [vec![service], words].concat().join(" ");
-            (target, ServiceChange { add: vec![service], ..ServiceChange::default() })
+        ServiceSubcommand::Add { service, options, target } => {
+            let service = [vec![service], options].concat().join(" ");
+            (target, ServiceChangeRequest { add: vec![service], ..ServiceChangeRequest::default() })
         }
-        ChangeCommand::Remove { service, target } => {
-            (target, ServiceChange { remove: vec![service], ..ServiceChange::default() })
-        }
-        ChangeCommand::Pause { service, reason, target } => {
-            (target, ServiceChange { pause: vec![service], reason, ..ServiceChange::default() })
-        }
-        ChangeCommand::Resume { service, target } => {
-            (target, ServiceChange { resume: vec![service], ..ServiceChange::default() })
-        }
+        ServiceSubcommand::Remove { service, target } => (
+            target,
+            ServiceChangeRequest { remove: vec![service], ..ServiceChangeRequest::default() },
+        ),
+        ServiceSubcommand::Maintenance { service, reason, target } => (
+            target,
+            ServiceChangeRequest {
+                maintenance: vec![service],
+                reason,
+                ..ServiceChangeRequest::default()
+            },
+        ),
+        ServiceSubcommand::Resume { service, target } => (
+            target,
+            ServiceChangeRequest { resume: vec![service], ..ServiceChangeRequest::default() },
+        ),
     };
-    let own: Vec<ServiceState> = target.client().await?.post("/v1/services", &change).await?;
-    list_in_words(&target, &own)
+    let local_services: Vec<ServiceInstanceStatus> =
+        target.client().await?.post("/v1/services", &change).await?;
+    print_services(&target, &local_services)
 }
 
-fn list_in_words(target: &Target, services: &[ServiceState]) -> Result<(), Failure> {
+fn print_services(
+    target: &AgentTarget,
+    services: &[ServiceInstanceStatus],
+) -> Result<(), CliError> {
     if target.json {
-        return services.iter().try_for_each(|service| target.print(service, |_| String::new()));
+        return services
+            .iter()
+            .try_for_each(|service| target.print_text_or_json(service, |_| String::new()));
     }
-    let row = |ServiceState { service, member, address, tags, failing, .. }: &ServiceState| {
-        let state = failing.as_deref().unwrap_or("works");
-        [service, address, member, &tags.join(" "), state].map(printable)
+    let row = |instance: &ServiceInstanceStatus| {
+        let ServiceInstanceStatus { service, member, address, tags, failing, .. } = instance;
+        let state = failing.as_deref().unwrap_or("healthy");
+        [service, address, member, &tags.join(" "), state].map(escape_unprintable)
     };
-    print(&table(COLUMNS, services.iter().map(row)))
+    print(&format_table(COLUMNS, services.iter().map(row)))
 }
 
-/// An instance of a service.
+/// A service instance and its health, as returned by `GET /v1/services`.
 #[derive(Debug, Serialize, Deserialize)]
-pub struct ServiceState {
+pub struct ServiceInstanceStatus {
     service: String,
-    /// The name of the member that offers it.
+    /// The name of the member that registered the instance.
     member: String,
     address: String,
     tags: Vec<String>,
-    /// What it is called among the instances of its member.
+    /// The ID that distinguishes this instance from others on the same member.
     #[serde(default)]
     id: String,
     #[serde(default)]
     meta: BTreeMap<String, String>,
-    /// Empty if it has no id and one ordinary check: then `failing` says all.
+    /// The results of the instance's health checks. Empty if the instance has no ID and a single
+    /// ordinary check, because the `failing` field already gives that check's result.
     #[serde(default)]
-    checks: Vec<CheckState>,
-    /// Why it does not work. `null` if it does.
+    checks: Vec<HealthCheckReport>,
+    /// The reason why the instance is unhealthy, or `null` if it is healthy.
     failing: Option<String>,
-    /// Since when it works or fails, in Unix time. `null` if the agent has not seen the change.
+    /// When the instance last became healthy or unhealthy, in Unix milliseconds, or `null` if the
+    /// agent did not observe the change.
     since_unix_ms: Option<u64>,
 }
 
-/// The result of a check.
+/// The result of a health check.
 #[derive(Debug, Serialize, Deserialize)]
-struct CheckState {
+struct HealthCheckReport {
     id: String,
     name: String,
     status: CheckStatus,
@@ -171,123 +194,140 @@ struct CheckState {
     notes: String,
 }
 
-impl ServiceState {
-    fn new(instance: &Instance, times: &ServiceTimes) -> Self {
+impl ServiceInstanceStatus {
+    fn new(instance: &Instance, times: &HealthTransitions) -> Self {
         Self {
             service: instance.service.to_string(),
-            member: name_of(&instance.member),
+            member: member_name(&instance.member),
             address: instance.address.to_string(),
             tags: instance.tags.clone(),
             id: instance.id.clone(),
             meta: instance.meta.clone(),
-            checks: instance.checks.iter().cloned().map(CheckState::from).collect(),
+            checks: instance.checks.iter().cloned().map(HealthCheckReport::from).collect(),
             failing: instance.failing.clone(),
-            since_unix_ms: times.since(instance.member.id, &instance.key),
+            since_unix_ms: times.last_transition(instance.member.id, &instance.key),
         }
     }
 }
 
-impl From<CheckResult> for CheckState {
+impl From<CheckResult> for HealthCheckReport {
     fn from(CheckResult { id, name, status, output, notes, .. }: CheckResult) -> Self {
         Self { id, name, status, output, notes }
     }
 }
 
-/// What a client changes: first removes, then adds, pauses and resumes.
+/// The body of `POST /v1/services`. Changes are applied in the order `remove`, `add`,
+/// `maintenance`, `resume`.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-pub struct ServiceChange {
+pub struct ServiceChangeRequest {
     add: Vec<String>,
     remove: Vec<String>,
-    pause: Vec<String>,
-    /// Why services are paused.
+    maintenance: Vec<String>,
+    /// The reason for putting services in maintenance.
     reason: String,
     resume: Vec<String>,
 }
 
-/// Returns the services of living members, in the order of their names.
-pub async fn list(State(agent): State<Agent>) -> Result<Json<Vec<ServiceState>>, Refusal> {
-    wait_for_others(&agent, "services").await?;
-    Ok(Json(states(&agent.catalog, &agent.service_times, |_| true)))
+/// Handles `GET /v1/services`, which lists the services of all live members, sorted by name.
+pub async fn handle_list_services(
+    State(agent): State<Agent>,
+) -> Result<Json<Vec<ServiceInstanceStatus>>, ApiError> {
+    wait_for_catalog_ready(&agent, "services").await?;
+    Ok(Json(list_instance_statuses(&agent.catalog, &agent.health_transitions, |_| true)))
 }
 
-/// An error while the agent lacks the services or values of others: a client would take a part of
-/// the list, or that of the last run, for all of it.
-pub async fn wait_for_others(
+/// Waits until the agent has synced with the other members, or fails with status 503. Before the
+/// sync, the service list may be partial or left over from the previous run, and a client would
+/// take it as complete. `missing` names the requested data in the error message.
+pub async fn wait_for_catalog_ready(
     Agent { swim, feed, .. }: &Agent,
-    lacked: &str,
-) -> Result<(), Refusal> {
-    if timeout(START_TIME, feed.catalog_ready()).await.is_err() {
-        return Err(Refusal::new(StatusCode::SERVICE_UNAVAILABLE, feed.not_ready(swim, lacked)));
+    missing: &str,
+) -> Result<(), ApiError> {
+    if timeout(INITIAL_SYNC_TIMEOUT, feed.wait_catalog_ready()).await.is_err() {
+        return Err(ApiError::new(
+            StatusCode::SERVICE_UNAVAILABLE,
+            feed.not_ready_message(swim, missing),
+        ));
     }
     Ok(())
 }
 
-/// Returns the services of the agent after the change.
-pub async fn change_own(
-    State(Agent { swim, catalog, services, service_times, .. }): State<Agent>,
-    Input(change): Input<ServiceChange>,
-) -> Result<Json<Vec<ServiceState>>, Refusal> {
-    let add: Result<Vec<_>, _> = change.add.iter().map(|it| Definition::of_command(it)).collect();
-    let add = add.map_err(Refusal::invalid)?;
+/// Handles `POST /v1/services`, and responds with the agent's own services after the change.
+pub async fn handle_change_services(
+    State(Agent { swim, catalog, services, health_transitions, .. }): State<Agent>,
+    JsonBody(change): JsonBody<ServiceChangeRequest>,
+) -> Result<Json<Vec<ServiceInstanceStatus>>, ApiError> {
+    let add: Result<Vec<_>, _> =
+        change.add.iter().map(|it| ServiceDefinition::parse_untrusted(it)).collect();
+    let add = add.map_err(ApiError::bad_request)?;
     if !change.remove.is_empty() || !add.is_empty() {
-        services.change(Selection::Named(&change.remove), add).await?;
+        services.remove_and_add(ServiceSelector::Named(&change.remove), add).await?;
     }
-    if !change.pause.is_empty() {
-        services.pause(Selection::Named(&change.pause), &change.reason).await?;
+    if !change.maintenance.is_empty() {
+        services
+            .enable_maintenance(ServiceSelector::Named(&change.maintenance), &change.reason)
+            .await?;
     }
     if !change.resume.is_empty() {
-        services.resume(Selection::Named(&change.resume)).await?;
+        services.disable_maintenance(ServiceSelector::Named(&change.resume)).await?;
     }
-    Ok(Json(states(&catalog, &service_times, |instance| instance.member.id == swim.id())))
+    Ok(Json(list_instance_statuses(&catalog, &health_transitions, |instance| {
+        instance.member.id == swim.id()
+    })))
 }
 
-fn states(
+fn list_instance_statuses(
     catalog: &Catalog,
-    times: &ServiceTimes,
+    times: &HealthTransitions,
     is_listed: impl Fn(&Instance) -> bool,
-) -> Vec<ServiceState> {
+) -> Vec<ServiceInstanceStatus> {
     let instances = catalog.services().with_failing().list();
     let listed = instances.iter().filter(|instance| is_listed(instance));
-    let mut states: Vec<_> = listed.map(|it| ServiceState::new(it, times)).collect();
+    let mut states: Vec<_> = listed.map(|it| ServiceInstanceStatus::new(it, times)).collect();
     states.sort_by(|one, other| (&one.service, &one.member).cmp(&(&other.service, &other.member)));
     states
 }
 
-/// Explains the state of a service. `None` if no living member offers it.
-pub fn explain(catalog: &Catalog, name: &str) -> Option<Why> {
+/// Explains the health of a service for `swim why`. Returns `None` if no live member has registered
+/// it.
+pub fn explain_service_health(catalog: &Catalog, name: &str) -> Option<WhyReport> {
     let instances = catalog.service(name).with_failing().list();
     let failing = instances.iter().filter_map(|it| Some((it, it.failing.as_deref()?)));
     let reasons: Vec<_> = failing
         .map(|(it, reason)| {
-            // Other members choose these texts, which could look like lines of this command.
-            let [member, reason] = [&name_of(&it.member), reason].map(printable);
+            // Escape these strings, because other members control them and could forge lines of
+            // output.
+            let [member, reason] = [&member_name(&it.member), reason].map(escape_unprintable);
             format!("{} on {member}: {reason}", it.address)
         })
         .collect();
-    let (all, works) = (instances.len(), instances.len() - reasons.len());
-    let (conclusion, explanation, advice) = match reasons.is_empty() {
+    let (all, healthy) = (instances.len(), instances.len() - reasons.len());
+    let (diagnosis, explanation, advice) = match reasons.is_empty() {
         _ if all == 0 => return None,
         true => (
-            Conclusion::ServiceWorks,
-            "No check of an instance fails. An instance without a check always counts as working."
+            Diagnosis::ServiceHealthy,
+            "All health checks pass. An instance without a check always counts as healthy."
                 .to_owned(),
-            "There is nothing to do.".to_owned(),
+            "No action needed.".to_owned(),
         ),
         false => (
-            Conclusion::ServiceFails,
-            format!("Its member checks each instance. These do not work:\n{}", reasons.join("\n")),
-            "Look at the service there, such as in its log. `swim service resume` ends a pause."
+            Diagnosis::ServiceUnhealthy,
+            format!(
+                "These instances are unhealthy, as reported by their members:\n{}",
+                reasons.join("\n")
+            ),
+            "Check the service's log on those members. `swim service resume` ends maintenance."
                 .to_owned(),
         ),
     };
-    Some(Why {
+    Some(WhyReport {
         name: name.to_owned(),
         address: None,
-        status: Some(format!("a service, {works} of {all} instances work")),
+        status: Some(format!("a service, {healthy} of {all} instances healthy")),
         since_unix_ms: 0,
         history: Vec::new(),
-        conclusion,
+        diagnosis,
         explanation,
         advice,
     })
@@ -304,7 +344,7 @@ mod tests {
         let swim = Swim::builder("a").bind("127.0.0.1:0").start().await.unwrap();
         let reason = "1 failing=no answer\n2026-01-01T00:00:00.000Z  x db-1  dead";
         swim.entries().set("service/web/1", reason).await.unwrap();
-        let explanation = explain(&Catalog::new(&swim), "web").unwrap().explanation;
+        let explanation = explain_service_health(&Catalog::new(&swim), "web").unwrap().explanation;
         assert!(explanation.ends_with(r"no answer\n2026-01-01T00:00:00.000Z  x db-1  dead"));
     }
 }

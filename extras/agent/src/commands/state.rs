@@ -1,4 +1,4 @@
-//! `swim state`: the entries of members.
+//! `swim state`: reads and writes per-node state entries.
 
 pub mod set;
 
@@ -11,33 +11,34 @@ use clap::Subcommand;
 use serde::{Deserialize, Serialize};
 
 use super::info::warn_if_isolated;
-use super::members::find;
-use super::{ForAgent, Target, encoded, print, while_read};
-use crate::agent::Agent;
-use crate::control::input::Refusal;
-use crate::control::stream::stream;
-use crate::failure::Failure;
-use crate::print::{name_of, printable, quoted, text_of};
+use super::members::find_member;
+use super::{AgentTarget, ArgsWithAgentTarget, percent_encode, print, run_until_stdout_closed};
+use crate::cli_error::CliError;
+use crate::control::extractors::ApiError;
+use crate::control::sse::sse_response;
+use crate::daemon::Agent;
+use crate::print::{escape_unprintable, member_name, payload_to_string, quote_if_needed};
 use set::{DeleteArgs, SetArgs, delete, set};
 
-/// Show or change entries: what each member has published for all others.
+/// Read or write per-node state: key-value entries that each member publishes to all others.
 ///
-/// Without a command, prints all entries of a member. Every agent has a copy of them, so nothing is
-/// sent. An agent that starts again with --data-dir keeps the entries that commands have set. Those
-/// of a dead member can be read until it is forgotten. `swim values` has what belongs to no member.
+/// Without a subcommand, lists all entries of one member. Every agent has a copy of all entries, so
+/// reading sends nothing to other members. With --data-dir, entries set by this command survive a
+/// restart of the agent. A dead member's entries remain readable until the member is forgotten. For
+/// data that does not belong to one member, use `swim kv`.
 #[derive(clap::Args)]
 #[command(args_conflicts_with_subcommands = true)]
 #[command(after_help = "\
 Examples:
-  swim state db-1                              all entries of db-1
+  swim state db-1                              list all entries of db-1
   swim state set load=0.3 shard/7=primary
   swim state delete shard/7
   swim state set plan --file plan.bin
   swim state get plan --member db-1 > plan.bin
-  swim state find grpc                         which members have it, and its values
+  swim state find grpc                         list the members that have this key, with values
   swim state watch shard/ --json")]
 pub struct Args {
-    /// The name of the member. [default: the agent itself]
+    /// The name of the member. [default: this agent]
     name: Option<String>,
 
     #[command(subcommand)]
@@ -46,165 +47,171 @@ pub struct Args {
 
 #[derive(Subcommand)]
 enum Action {
-    Set(ForAgent<SetArgs>),
-    Delete(ForAgent<DeleteArgs>),
-    Get(ForAgent<GetArgs>),
-    Find(ForAgent<FindArgs>),
-    Watch(ForAgent<WatchArgs>),
+    Set(ArgsWithAgentTarget<SetArgs>),
+    Delete(ArgsWithAgentTarget<DeleteArgs>),
+    Get(ArgsWithAgentTarget<GetArgs>),
+    Find(ArgsWithAgentTarget<FindArgs>),
+    Watch(ArgsWithAgentTarget<WatchArgs>),
 }
 
-/// Print the value of an entry: to files and programs its bytes, without a newline.
+/// Print the value of an entry. Files and pipes get the raw bytes, without a trailing newline.
 #[derive(clap::Args)]
 struct GetArgs {
     key: String,
 
-    /// The name of the member. [default: the agent itself]
+    /// The name of the member. [default: this agent]
     #[arg(long, value_name = "NAME")]
     member: Option<String>,
 }
 
-/// Print the living members that have an entry, with its value. Status 1 if there are none.
+/// List the live members that have an entry with this key, and their values. Exits with status 1 if
+/// there are none.
 #[derive(clap::Args)]
 struct FindArgs {
     key: String,
 }
 
-/// Print the entries of all members, and then every change. Ctrl-C ends it.
+/// Print the entries of all members and then every change, until interrupted with Ctrl-C.
 #[derive(clap::Args)]
 struct WatchArgs {
-    /// Only keys that begin with this text. [default: all]
+    /// Only watch keys that start with this prefix. [default: all keys]
     #[arg(default_value = "", hide_default_value = true)]
     prefix: String,
 }
 
-/// Longer values are printed as their length, in bytes.
-const SHOWN_LEN_MAX: usize = 512;
+/// The length in bytes above which a listing shows a value's size instead of its contents.
+const MAX_LISTED_VALUE_LEN: usize = 512;
 
 /// # Errors
 ///
-/// The agent does not answer, does not know the member, or refuses an entry that is too long.
-pub async fn run(Args { name, action }: Args, target: &Target) -> Result<(), Failure> {
+/// Returns an error if the agent does not respond, does not know the member, or rejects an entry as
+/// too large.
+pub async fn run(Args { name, action }: Args, target: &AgentTarget) -> Result<(), CliError> {
     match action {
         None => {
-            let entries = entries(target, name.as_deref(), "").await?;
-            entries.iter().try_for_each(|entry| target.print(entry, in_words))
+            let entries = fetch_entries(target, name.as_deref(), "").await?;
+            entries.iter().try_for_each(|entry| target.print_text_or_json(entry, format_entry))
         }
-        Some(Action::Set(ForAgent { args, target })) => set(args, &target).await,
-        Some(Action::Delete(ForAgent { args, target })) => delete(args, &target).await,
-        Some(Action::Get(ForAgent { args, target })) => get(args, &target).await,
-        Some(Action::Find(ForAgent { args: FindArgs { key }, target })) => {
-            let path = format!("/v1/state-find/{}", encoded(&key));
+        Some(Action::Set(ArgsWithAgentTarget { args, target })) => set(args, &target).await,
+        Some(Action::Delete(ArgsWithAgentTarget { args, target })) => delete(args, &target).await,
+        Some(Action::Get(ArgsWithAgentTarget { args, target })) => get(args, &target).await,
+        Some(Action::Find(ArgsWithAgentTarget { args: FindArgs { key }, target })) => {
+            let path = format!("/v1/state-find/{}", percent_encode(&key));
             let client = target.client().await?;
-            let entries: Vec<NamedEntry> = client.get(&path).await?;
+            let entries: Vec<StateEntryRecord> = client.get(&path).await?;
             warn_if_isolated(&client).await;
             if entries.is_empty() {
-                return Err(Failure::Runtime(format!("no living member has an entry {key:?}")));
+                return Err(CliError::Runtime(format!("no live member has an entry {key:?}")));
             }
-            entries.iter().try_for_each(|entry| target.print(entry, in_words))
+            entries.iter().try_for_each(|entry| target.print_text_or_json(entry, format_entry))
         }
-        Some(Action::Watch(ForAgent { args: WatchArgs { prefix }, target })) => {
-            while_read(watch(&prefix, &target)).await
+        Some(Action::Watch(ArgsWithAgentTarget { args: WatchArgs { prefix }, target })) => {
+            run_until_stdout_closed(watch(&prefix, &target)).await
         }
     }
 }
 
-async fn get(GetArgs { key, member }: GetArgs, target: &Target) -> Result<(), Failure> {
+async fn get(GetArgs { key, member }: GetArgs, target: &AgentTarget) -> Result<(), CliError> {
     if target.json {
-        let entries = entries(target, member.as_deref(), &key).await?;
+        let entries = fetch_entries(target, member.as_deref(), &key).await?;
         let entry = entries.iter().find(|entry| entry.key == key);
-        let missing = || Failure::Runtime(format!("there is no entry {key:?}"));
-        return target.print(entry.ok_or_else(missing)?, in_words);
+        let missing = || CliError::Runtime(format!("no entry {key:?} exists"));
+        return target.print_text_or_json(entry.ok_or_else(missing)?, format_entry);
     }
-    let member = member.map(|name| format!("?member={}", encoded(&name))).unwrap_or_default();
-    let path = format!("/v1/state-value/{}{member}", encoded(&key));
-    print_value(&target.client().await?.get_content(&path).await?)
+    let member =
+        member.map(|name| format!("?member={}", percent_encode(&name))).unwrap_or_default();
+    let path = format!("/v1/state-value/{}{member}", percent_encode(&key));
+    print_value(&target.client().await?.get_bytes(&path).await?)
 }
 
-/// Other members choose the value. Only programs get it as it is.
-pub fn print_value(value: &[u8]) -> Result<(), Failure> {
+/// Prints a value to standard output. The value is escaped for a terminal because other members
+/// control it; files and pipes get the raw bytes.
+pub fn print_value(value: &[u8]) -> Result<(), CliError> {
     if io::stdout().is_terminal() {
-        return print(&printable(&text_of(value)));
+        return print(&escape_unprintable(&payload_to_string(value)));
     }
-    io::stdout().write_all(value).map_err(Failure::no_output)
+    io::stdout().write_all(value).map_err(CliError::stdout_write_failed)
 }
 
-async fn entries(
-    target: &Target,
+async fn fetch_entries(
+    target: &AgentTarget,
     name: Option<&str>,
     prefix: &str,
-) -> Result<Vec<NamedEntry>, Failure> {
-    let path = name.map(|name| format!("/{}", encoded(name))).unwrap_or_default();
-    target.client().await?.get(&format!("/v1/state{path}?prefix={}", encoded(prefix))).await
+) -> Result<Vec<StateEntryRecord>, CliError> {
+    let path = name.map(|name| format!("/{}", percent_encode(name))).unwrap_or_default();
+    target.client().await?.get(&format!("/v1/state{path}?prefix={}", percent_encode(prefix))).await
 }
 
-async fn watch(prefix: &str, target: &Target) -> Result<(), Failure> {
+async fn watch(prefix: &str, target: &AgentTarget) -> Result<(), CliError> {
     let client = target.client().await?;
-    let path = format!("/v1/state-changes?prefix={}", encoded(prefix));
+    let path = format!("/v1/state-changes?prefix={}", percent_encode(prefix));
     let mut changes = client.clone().get_stream(&path).await?;
-    while let Some(change) = changes.next::<Change>().await? {
-        target.print(&change, |change| match change {
-            Change::Entry(entry) => in_words(entry),
-            Change::Complete { .. } => "= these are all entries; changes follow".to_owned(),
+    while let Some(change) = changes.next::<WatchEvent>().await? {
+        target.print_text_or_json(&change, |change| match change {
+            WatchEvent::Entry(entry) => format_entry(entry),
+            WatchEvent::Complete { .. } => "= end of current entries; changes follow".to_owned(),
         })?;
-        io::stdout().flush().map_err(Failure::no_output)?;
+        io::stdout().flush().map_err(CliError::stdout_write_failed)?;
     }
-    Err(Failure::Runtime(format!("the agent at {client} has ended or hung up")))
+    Err(CliError::Runtime(format!("the agent at {client} exited or closed the connection")))
 }
 
-/// An entry of a member, or its removal.
+/// A member's state entry, or a deleted entry, as returned by the state endpoints.
 #[derive(Debug, Serialize, Deserialize)]
-pub struct NamedEntry {
+pub struct StateEntryRecord {
     /// The name of the member.
     name: String,
     key: String,
-    /// `null` if the entry was removed. Other bytes than UTF-8 are replaced by �.
+    /// The value, or `null` if the entry was deleted. Invalid UTF-8 is replaced with �.
     value: Option<String>,
-    /// Length of the value in bytes, if it is no UTF-8.
+    /// The length of the value in bytes. Present only if the value is not valid UTF-8.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     len: Option<usize>,
 }
 
-/// What a client that watches gets.
+/// An item in the stream of `GET /v1/state-changes`.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(untagged)]
-enum Change {
-    Entry(NamedEntry),
-    /// The client has all entries that were there.
+enum WatchEvent {
+    Entry(StateEntryRecord),
+    /// Marks the end of the initial entries. All later items are changes.
     Complete {
         complete: bool,
     },
 }
 
-impl NamedEntry {
-    /// `value` is `None` if the entry was removed.
+impl StateEntryRecord {
+    /// Creates a record for the member `name`. `value` is `None` if the entry was deleted.
     fn new(name: String, key: &str, value: Option<&[u8]>) -> Self {
         let len = value.and_then(len_if_binary);
-        Self { name, key: key.to_owned(), value: value.map(text_of), len }
+        Self { name, key: key.to_owned(), value: value.map(payload_to_string), len }
     }
 }
 
-/// The length of a value that is no UTF-8: its text has another one.
+/// Returns the length of `value` in bytes if it is not valid UTF-8. Clients cannot get this length
+/// from the string form, in which invalid bytes are replaced.
 pub fn len_if_binary(value: &[u8]) -> Option<usize> {
     str::from_utf8(value).is_err().then_some(value.len())
 }
 
-fn in_words(NamedEntry { name, key, value, len }: &NamedEntry) -> String {
-    format!("{}  {}", quoted(name), with_value(key, value.as_deref(), *len))
+fn format_entry(StateEntryRecord { name, key, value, len }: &StateEntryRecord) -> String {
+    format!("{}  {}", quote_if_needed(name), format_key_value(key, value.as_deref(), *len))
 }
 
-/// `load = 0.3`. Long values would hide the others; `get` and `--json` have them.
-pub fn with_value(key: &str, value: Option<&str>, binary_len: Option<usize>) -> String {
-    let key = printable(key);
+/// Formats a key and value, such as `load = 0.3`. A long value is shown only as its size, so that
+/// it does not crowd out the others; `get` and `--json` print it in full.
+pub fn format_key_value(key: &str, value: Option<&str>, binary_len: Option<usize>) -> String {
+    let key = escape_unprintable(key);
     let Some(value) = value else { return format!("{key} removed") };
     match binary_len.unwrap_or(value.len()) {
-        len if len > SHOWN_LEN_MAX => format!("{key}: {len} bytes"),
-        _ => format!("{key} = {}", printable(value)),
+        len if len > MAX_LISTED_VALUE_LEN => format!("{key}: {len} bytes"),
+        _ => format!("{key} = {}", escape_unprintable(value)),
     }
 }
 
-/// The parameters of all paths here. `routes` has those of each path.
+/// The query parameters of all state endpoints. `routes` defines which ones each path accepts.
 #[derive(Deserialize)]
-pub struct Parameters {
+pub struct StateQueryParams {
     #[serde(default)]
     prefix: String,
     member: Option<String>,
@@ -212,78 +219,82 @@ pub struct Parameters {
     until_reboot: bool,
 }
 
-/// Returns the entries of a member, or of the agent.
-pub async fn list(
+/// Handles `GET /v1/state`, which lists the entries of the named member or of this agent.
+pub async fn handle_list(
     State(Agent { swim, .. }): State<Agent>,
     name: Option<Path<String>>,
-    Query(Parameters { prefix, .. }): Query<Parameters>,
-) -> Result<Json<Vec<NamedEntry>>, Refusal> {
+    Query(StateQueryParams { prefix, .. }): Query<StateQueryParams>,
+) -> Result<Json<Vec<StateEntryRecord>>, ApiError> {
     let member = match name {
-        Some(Path(name)) => find(&swim, &name)?,
-        None => swim.member(swim.id()).ok_or_else(Refusal::ended)?,
+        Some(Path(name)) => find_member(&swim, &name)?,
+        None => swim.member(swim.id()).ok_or_else(ApiError::shutting_down)?,
     };
-    let (name, entries) = (name_of(&member), swim.entries().of(member.id, &prefix));
+    let (name, entries) = (member_name(&member), swim.entries().list(member.id, &prefix));
     let entries =
-        entries.iter().map(|(key, value)| NamedEntry::new(name.clone(), key, Some(value)));
+        entries.iter().map(|(key, value)| StateEntryRecord::new(name.clone(), key, Some(value)));
     Ok(Json(entries.collect()))
 }
 
-/// Returns the value of an entry as it is.
-pub async fn value(
+/// Handles `GET /v1/state-value/KEY`, which returns the raw bytes of an entry's value.
+pub async fn handle_get(
     State(Agent { swim, .. }): State<Agent>,
     Path(key): Path<String>,
-    Query(Parameters { member, .. }): Query<Parameters>,
-) -> Result<Vec<u8>, Refusal> {
+    Query(StateQueryParams { member, .. }): Query<StateQueryParams>,
+) -> Result<Vec<u8>, ApiError> {
     let owner = match &member {
-        Some(name) => find(&swim, name)?.id,
+        Some(name) => find_member(&swim, name)?.id,
         None => swim.id(),
     };
     let value = swim.entries().get(owner, &key).map(|value| value.to_vec());
     value.ok_or_else(|| {
-        let of = member.as_deref().unwrap_or("the agent");
-        Refusal::unknown(format!("{of} has no entry {key:?}"))
+        let owner_name = member.as_deref().unwrap_or("the agent");
+        ApiError::not_found(format!("{owner_name} has no entry {key:?}"))
     })
 }
 
-/// Returns the entries of this key of all living members, in the order of their names.
-pub async fn with_key(
+/// Handles `GET /v1/state-find/KEY`, which returns each live member's entry for the key, sorted by
+/// member name.
+pub async fn handle_find_by_key(
     State(Agent { swim, .. }): State<Agent>,
     Path(key): Path<String>,
-) -> Json<Vec<NamedEntry>> {
+) -> Json<Vec<StateEntryRecord>> {
     let mut entries = Vec::new();
-    // A suspicion changes nothing here, as for `swim state watch` and handlers.
+    // Include suspected members, as `swim state watch` and event handlers do.
     for entry in &swim.entries().watch(&key).with_suspected() {
         if *entry.key == key
             && let Some(member) = swim.member(entry.member)
         {
-            entries.push(NamedEntry::new(name_of(&member), &key, Some(&entry.value)));
+            entries.push(StateEntryRecord::new(member_name(&member), &key, Some(&entry.value)));
         }
     }
     entries.sort_by(|one, other| one.name.cmp(&other.name));
     Json(entries)
 }
 
-/// Streams the present entries of all members, [`Change::Complete`], and then every change.
-pub async fn changes(
+/// Handles `GET /v1/state-changes`, which streams the current entries of all members, then
+/// [`WatchEvent::Complete`], and then every change.
+pub async fn handle_watch(
     State(Agent { swim, feed, .. }): State<Agent>,
-    Query(Parameters { prefix, .. }): Query<Parameters>,
+    Query(StateQueryParams { prefix, .. }): Query<StateQueryParams>,
 ) -> Response {
     let mut entries = swim.entries().watch(&prefix).with_suspected();
-    stream(async move |lines| {
+    sse_response(async move |lines| {
         let mut is_complete = false;
         loop {
             let (changes, is_last) = tokio::select! {
                 changes = entries.changed() => (changes, false),
-                () = feed.complete(), if !is_complete => (Ok(entries.take_changes()), true),
+                () = feed.wait_synchronized(), if !is_complete => {
+                    (Ok(entries.take_changes()), true)
+                }
                 () = lines.closed() => return,
             };
             let Ok(changes) = changes else { return };
-            for (name, key, value) in feed.named(changes) {
-                if lines.send(&NamedEntry::new(name, &key, value.as_deref())).await.is_err() {
+            for (name, key, value) in feed.flatten_state_changes(changes) {
+                if lines.send(&StateEntryRecord::new(name, &key, value.as_deref())).await.is_err() {
                     return;
                 }
             }
-            if is_last && lines.send(&Change::Complete { complete: true }).await.is_err() {
+            if is_last && lines.send(&WatchEvent::Complete { complete: true }).await.is_err() {
                 return;
             }
             is_complete |= is_last;

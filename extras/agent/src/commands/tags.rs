@@ -1,20 +1,20 @@
-//! `swim tags`: the tags of an agent.
+//! `swim tags`: shows or changes the tags of a running agent.
 
 use axum::Json;
 use axum::extract::State;
 
-use super::Target;
-use super::info::Info;
-use super::members::tags_in_words;
-use crate::agent::{Agent, TagChange, Tags};
-use crate::control::input::{Input, Refusal};
-use crate::failure::Failure;
-use crate::print::record_of;
+use super::AgentTarget;
+use super::info::AgentInfo;
+use super::members::format_tags;
+use crate::cli_error::CliError;
+use crate::control::extractors::{ApiError, JsonBody};
+use crate::daemon::{Agent, TagChange, Tags};
+use crate::print::to_member_record;
 
-/// Show or change the tags of the agent.
+/// Show or change the agent's tags.
 ///
-/// All members see a change within seconds. An agent with --data-dir keeps it after a restart, but
-/// for tags that its --tag sets then.
+/// All members see a change within seconds. An agent with --data-dir keeps the change across
+/// restarts, except for tags that its --tag options set at startup.
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
@@ -22,7 +22,7 @@ Examples:
   swim tags --set state=draining --delete canary")]
 pub struct Args {
     /// Set a tag. Repeatable.
-    #[arg(long, value_name = "KEY=VALUE", value_parser = super::key_and_value)]
+    #[arg(long, value_name = "KEY=VALUE", value_parser = super::parse_key_value)]
     set: Vec<(String, String)>,
 
     /// Delete a tag. Repeatable.
@@ -32,25 +32,25 @@ pub struct Args {
 
 /// # Errors
 ///
-/// The tags are invalid or too long, or the agent does not answer.
-pub async fn run(Args { set, delete }: Args, target: &Target) -> Result<(), Failure> {
+/// Returns an error if the tags are invalid or too large, or if the agent does not respond.
+pub async fn run(Args { set, delete }: Args, target: &AgentTarget) -> Result<(), CliError> {
     let client = target.client().await?;
     let tags: Tags = match set.is_empty() && delete.is_empty() {
-        true => client.get::<Info>("/v1/info").await?.member.tags,
+        true => client.get::<AgentInfo>("/v1/info").await?.member.tags,
         false => {
             let change = TagChange { delete, set: set.into_iter().collect() };
             client.post("/v1/tags", &change).await?
         }
     };
-    target.print(&tags, |tags| tags_in_words(tags, "\n"))
+    target.print_text_or_json(&tags, |tags| format_tags(tags, "\n"))
 }
 
-/// Returns all tags after the change.
-pub async fn change(
+/// Handles `POST /v1/tags`, and responds with all of the agent's tags after the change.
+pub async fn handle_change_tags(
     State(agent): State<Agent>,
-    Input(change): Input<TagChange>,
-) -> Result<Json<Tags>, Refusal> {
-    agent.tags.change(&agent.swim, change).await?;
-    let local = agent.swim.member(agent.swim.id()).ok_or_else(Refusal::ended)?;
-    Ok(Json(record_of(&local).tags))
+    JsonBody(change): JsonBody<TagChange>,
+) -> Result<Json<Tags>, ApiError> {
+    agent.tags.apply_and_save(&agent.swim, change).await?;
+    let local = agent.swim.member(agent.swim.id()).ok_or_else(ApiError::shutting_down)?;
+    Ok(Json(to_member_record(&local).tags))
 }

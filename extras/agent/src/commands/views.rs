@@ -1,4 +1,4 @@
-//! `swim views`: shows the consistent view, and creates the first one.
+//! `swim views`: shows the current consistent view, or bootstraps the first one.
 
 use axum::Json;
 use axum::extract::State;
@@ -9,22 +9,22 @@ use swim_tokio::views::{
     Bootstrap, BootstrapError, BootstrapFailure, DiskStatus, View, Views, VoterStatus,
 };
 
-use super::Target;
-use crate::agent::{Agent, disk_problem};
-use crate::control::input::{Input, Refusal};
-use crate::failure::Failure;
+use super::AgentTarget;
+use crate::cli_error::CliError;
+use crate::control::extractors::{ApiError, JsonBody};
+use crate::daemon::{Agent, disk_error};
 
-pub const NO_VIEW: &str = "there is no view yet; if this is a new cluster, run `swim views \
+pub const NO_VIEW_MESSAGE: &str = "there is no view yet; if this is a new cluster, run `swim views \
                            bootstrap` once, on one voter";
-const NO_QUORUM: &str = "no quorum: a majority of the voters does not respond, so there are no \
-                             leases. Restart the voters or repair the network. Only if most voters \
-                             are permanently lost, run `swim views bootstrap --force` on one \
-                             survivor; if they are in fact running, that creates two leaders";
+const NO_QUORUM_MESSAGE: &str = "no quorum: a majority of the voters is not responding, so no \
+    leases can be granted. Restart the voters or repair the network. Run `swim views bootstrap \
+    --force` on one survivor only if most voters are permanently lost; if they are in fact \
+    running, it creates two leaders";
 
 /// Show the consistent view: its members, the leader of each role, and which voters respond.
 ///
-/// Views are numbered member lists on which all agents with --views agree. `swim lead` is built on
-/// them. The exit status is 1 if this agent has no view or no quorum.
+/// Views are numbered member lists that all agents running with --views agree on. `swim lead` is
+/// built on them. Exits with status 1 if this agent has no view or no quorum.
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
@@ -35,8 +35,8 @@ Examples:
 pub struct Args {
     action: Option<Action>,
 
-    /// Bootstrap although a view exists. If a majority of its voters is still running, for example
-    /// behind a partition, each role has two leaders until both sides meet.
+    /// Bootstrap even though a view already exists. If a majority of its voters is still running,
+    /// for example behind a partition, each role will have two leaders until the partition heals.
     #[arg(long, requires = "action")]
     force: bool,
 }
@@ -49,30 +49,31 @@ enum Action {
 
 #[derive(Serialize, Deserialize)]
 pub struct ViewReport {
-    /// `None` before the agent has found a view.
+    /// The number of the current view, or `None` if the agent has not found a view yet.
     pub number: Option<u64>,
     pub quorum: bool,
-    /// Oldest first.
+    /// The names of the view's members, oldest first.
     pub members: Vec<String>,
-    pub voters: Vec<Voter>,
-    pub roles: Vec<Role>,
-    /// `healthy`, `failed`, `hung`, or `unused` for a non-voter.
+    pub voters: Vec<VoterReport>,
+    pub roles: Vec<RoleReport>,
+    /// The state of the disk that stores votes: `healthy`, `failed`, `hung`, or `unused` on a
+    /// non-voter.
     pub disk: String,
-    pub disk_problem: Option<String>,
+    pub disk_error: Option<String>,
 }
 
 #[derive(Serialize, Deserialize)]
-pub struct Voter {
+pub struct VoterReport {
     name: String,
-    /// `None` unless the voters were probed.
+    /// Whether the voter responds, or `None` if the voters were not probed.
     responding: Option<bool>,
 }
 
 #[derive(Serialize, Deserialize)]
-pub struct Role {
+pub struct RoleReport {
     pub name: String,
     pub leader: String,
-    /// In the order in which they would lead.
+    /// The candidates for the role, in the order in which they would lead.
     candidates: Vec<String>,
 }
 
@@ -84,78 +85,80 @@ pub struct BootstrapRequest {
 }
 
 #[derive(Serialize, Deserialize)]
-pub struct Bootstrapped {
+pub struct BootstrapResponse {
     number: u64,
 }
 
 /// # Errors
 ///
-/// The agent does not respond, has no view or no quorum, or refuses the bootstrap.
-pub async fn run(Args { action, force }: Args, target: &Target) -> Result<(), Failure> {
+/// Returns an error if the agent does not respond, has no view or no quorum, or rejects the
+/// bootstrap.
+pub async fn run(Args { action, force }: Args, target: &AgentTarget) -> Result<(), CliError> {
     let client = target.client().await?;
     if let Some(Action::Bootstrap) = action {
-        let created: Bootstrapped =
+        let created: BootstrapResponse =
             client.post("/v1/views/bootstrap", &BootstrapRequest { force }).await?;
-        return target.print(&created, |it| format!("created view {}", it.number));
+        return target.print_text_or_json(&created, |it| format!("created view {}", it.number));
     }
     let report: ViewReport = client.post("/v1/views/probe", &()).await?;
-    target.print(&report, text)?;
+    target.print_text_or_json(&report, format_report)?;
     match report {
-        ViewReport { number: None, .. } => Err(Failure::Runtime(NO_VIEW.to_owned())),
-        ViewReport { quorum: false, .. } => Err(Failure::Runtime(NO_QUORUM.to_owned())),
+        ViewReport { number: None, .. } => Err(CliError::Runtime(NO_VIEW_MESSAGE.to_owned())),
+        ViewReport { quorum: false, .. } => Err(CliError::Runtime(NO_QUORUM_MESSAGE.to_owned())),
         _ => Ok(()),
     }
 }
 
-/// Responds with `null` if views are disabled, which is not an error for the web UI.
-pub async fn show(State(agent): State<Agent>) -> Json<Option<ViewReport>> {
-    Json(agent.swim.views().ok().map(|views| report(&agent, &views, &[])))
+/// Handles `GET /v1/views`. Responds with `null` if views are disabled, because that is not an
+/// error for the web UI.
+pub async fn handle_views(State(agent): State<Agent>) -> Json<Option<ViewReport>> {
+    Json(agent.swim.views().ok().map(|views| build_view_report(&agent, &views, &[])))
 }
 
-pub async fn probe(State(agent): State<Agent>) -> Result<Json<ViewReport>, Refusal> {
-    let views = views_of(&agent)?;
+pub async fn handle_probe_voters(State(agent): State<Agent>) -> Result<Json<ViewReport>, ApiError> {
+    let views = require_views_enabled(&agent)?;
     let probed = views.probe_voters().await;
-    Ok(Json(report(&agent, &views, &probed)))
+    Ok(Json(build_view_report(&agent, &views, &probed)))
 }
 
-pub async fn bootstrap(
+pub async fn handle_bootstrap(
     State(agent): State<Agent>,
-    Input(BootstrapRequest { force }): Input<BootstrapRequest>,
-) -> Result<Json<Bootstrapped>, Refusal> {
+    JsonBody(BootstrapRequest { force }): JsonBody<BootstrapRequest>,
+) -> Result<Json<BootstrapResponse>, ApiError> {
     let purpose = if force { Bootstrap::Force } else { Bootstrap::First };
-    match views_of(&agent)?.bootstrap(purpose).await {
-        Ok(number) => Ok(Json(Bootstrapped { number })),
-        Err(BootstrapFailure::Refused(BootstrapError::ViewExists { number })) => {
-            Err(Refusal::conflict(format!(
+    match require_views_enabled(&agent)?.bootstrap(purpose).await {
+        Ok(number) => Ok(Json(BootstrapResponse { number })),
+        Err(BootstrapFailure::Rejected(BootstrapError::ViewExists { number })) => {
+            Err(ApiError::conflict(format!(
                 "view {number} already exists; use --force only if a majority of its voters is \
                  permanently lost"
             )))
         }
-        Err(BootstrapFailure::Refused(error)) => Err(Refusal::conflict(error)),
-        Err(error) => Err(Refusal::new(StatusCode::SERVICE_UNAVAILABLE, error)),
+        Err(BootstrapFailure::Rejected(error)) => Err(ApiError::conflict(error)),
+        Err(error) => Err(ApiError::new(StatusCode::SERVICE_UNAVAILABLE, error)),
     }
 }
 
-pub fn views_of(agent: &Agent) -> Result<Views, Refusal> {
-    let disabled = |_| Refusal::conflict("views are disabled; start the agent with --views");
+pub fn require_views_enabled(agent: &Agent) -> Result<Views, ApiError> {
+    let disabled = |_| ApiError::conflict("views are disabled; start the agent with --views");
     agent.swim.views().map_err(disabled)
 }
 
-pub fn report(agent: &Agent, views: &Views, probed: &[VoterStatus]) -> ViewReport {
+pub fn build_view_report(agent: &Agent, views: &Views, probed: &[VoterStatus]) -> ViewReport {
     let name = |id: NodeId| match agent.swim.member(id) {
         Some(member) => member.display_name().to_string(),
         None => id.to_string(),
     };
     let voter = |id| {
         let status = probed.iter().find(|voter| voter.id == id);
-        Voter { name: name(id), responding: status.map(|voter| voter.is_responding) }
+        VoterReport { name: name(id), responding: status.map(|voter| voter.is_responding) }
     };
     let current = views.current();
     let view = current.as_deref();
     let role = |role: &str| {
         let leader = name(view?.leader(role)?);
         let candidates = view?.candidates(role).map(name).collect();
-        Some(Role { name: role.to_owned(), leader, candidates })
+        Some(RoleReport { name: role.to_owned(), leader, candidates })
     };
     let disk = match views.disk_status() {
         DiskStatus::Healthy => "healthy",
@@ -170,12 +173,12 @@ pub fn report(agent: &Agent, views: &Views, probed: &[VoterStatus]) -> ViewRepor
         voters: view.into_iter().flat_map(View::voters).map(voter).collect(),
         roles: view.into_iter().flat_map(View::roles).filter_map(role).collect(),
         disk: disk.to_owned(),
-        disk_problem: disk_problem(views),
+        disk_error: disk_error(views),
     }
 }
 
-fn text(report: &ViewReport) -> String {
-    let voter = |voter: &Voter| match voter.responding {
+fn format_report(report: &ViewReport) -> String {
+    let voter = |voter: &VoterReport| match voter.responding {
         Some(false) => format!("{} (not responding)", voter.name),
         _ => voter.name.clone(),
     };
@@ -188,11 +191,11 @@ fn text(report: &ViewReport) -> String {
     if let [only] = &report.voters[..] {
         rows.push(("warning", format!("{} is the only voter; it must not fail", only.name)));
     }
-    for Role { name, leader, candidates } in &report.roles {
+    for RoleReport { name, leader, candidates } in &report.roles {
         let candidates = candidates.join(", ");
         rows.push(("role", format!("{name}: leader {leader}, candidates {candidates}")));
     }
-    rows.push(("disk", report.disk_problem.as_ref().unwrap_or(&report.disk).clone()));
+    rows.push(("disk", report.disk_error.as_ref().unwrap_or(&report.disk).clone()));
     let lines: Vec<_> = rows.iter().map(|(label, value)| format!("{label:<9}{value}")).collect();
     lines.join("\n")
 }

@@ -1,4 +1,4 @@
-//! `swim why`: the reason for the status of a member.
+//! `swim why`: explains the status of a member or a service.
 
 use std::io;
 
@@ -8,148 +8,165 @@ use humantime::{format_rfc3339_millis, format_rfc3339_seconds};
 use serde::{Deserialize, Serialize};
 use swim_tokio::{DisplayName, MemberInfo, Status};
 
-use super::conclusion::Conclusion;
-use super::members::unknown;
+use super::member_diagnosis::Diagnosis;
+use super::members::unknown_member_error;
 use super::services;
-use super::{Target, encoded};
-use crate::agent::{Agent, SERVICES, Step};
-use crate::clock::{at_unix_ms, unix_ms_of};
-use crate::control::input::Refusal;
-use crate::failure::Failure;
-use crate::print::{Reasons, name_of, printable, quoted};
-use crate::terminal::{Colour, Visible, has_colours};
+use super::{AgentTarget, percent_encode};
+use crate::cli_error::CliError;
+use crate::control::extractors::ApiError;
+use crate::daemon::{Agent, HistoryEvent, SERVICE_KEY_PREFIX};
+use crate::print::{DecisionFormatter, escape_unprintable, member_name, quote_if_needed};
+use crate::terminal::{Color, EscapedText, should_use_color};
+use crate::unix_time::{from_unix_ms, to_unix_ms};
 
-/// Show why a member is suspected or dead, has left or has returned, or why a service fails.
+/// Explain why a member is suspected, is dead, has left or has returned, or why a service is
+/// unhealthy.
 ///
-/// Shows what the agent has recorded about the member, what follows from it, and what you can do.
-/// The agent always records, and keeps the latest 12 entries about each member.
+/// Shows the agent's recorded history of the member, a diagnosis, and what you can do about it.
+/// Recording is always on, and the agent keeps the last 12 entries for each member.
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
   swim why db-2
-  swim why db-2 --json | jq -r .conclusion     such as process_ended, no_answer, left")]
+  swim why db-2 --json | jq -r .diagnosis      prints process_exited, no_response, left, etc.")]
 pub struct Args {
-    /// The name of the member or of the service. `service/NAME` if a member has the same name.
+    /// The name of a member or a service. Use `service/NAME` for a service that has the same name
+    /// as a member.
     name: String,
 }
 
 /// # Errors
 ///
-/// The agent does not answer, or does not know the member.
-pub async fn run(Args { name }: Args, target: &Target) -> Result<(), Failure> {
-    let path = format!("/v1/why/{}", encoded(&name));
-    let why: Why = target.client().await?.get(&path).await?;
-    target.print(&why, in_words)
+/// Returns an error if the agent does not respond or does not know the member.
+pub async fn run(Args { name }: Args, target: &AgentTarget) -> Result<(), CliError> {
+    let path = format!("/v1/why/{}", percent_encode(&name));
+    let why: WhyReport = target.client().await?.get(&path).await?;
+    target.print_text_or_json(&why, format_report)
 }
 
-fn in_words(why: &Why) -> Visible {
+fn format_report(why: &WhyReport) -> EscapedText {
     let address = why.address.as_ref().map(|address| format!(" at {address}")).unwrap_or_default();
     let status = match &why.status {
         Some(status) if why.since_unix_ms == 0 => status.clone(),
         Some(status) => {
-            format!("{status} since {}", format_rfc3339_seconds(at_unix_ms(why.since_unix_ms)))
+            format!("{status} since {}", format_rfc3339_seconds(from_unix_ms(why.since_unix_ms)))
         }
         None => "not a member".to_owned(),
     };
     let entry = |HistoryLine { unix_ms, text }: &HistoryLine| {
-        format!("{}  {}\n", format_rfc3339_millis(at_unix_ms(*unix_ms)), printable(text))
+        format!("{}  {}\n", format_rfc3339_millis(from_unix_ms(*unix_ms)), escape_unprintable(text))
     };
     let history: String = why.history.iter().map(entry).collect();
     let gap = if history.is_empty() { "" } else { "\n" };
-    let name = quoted(&why.name);
+    let name = quote_if_needed(&why.name);
     let head = format!("{name}{address}: {status}");
-    let colour = why.status.as_deref().and_then(colour).filter(|_| has_colours(&io::stdout()));
+    let color =
+        why.status.as_deref().and_then(status_color).filter(|_| should_use_color(&io::stdout()));
     let rest = format!("\n\n{history}{gap}{}\n{}", why.explanation, why.advice);
-    Visible::default().and(&head, colour).and(&rest, None)
+    EscapedText::default().append(&head, color).append(&rest, None)
 }
 
-fn colour(status: &str) -> Option<Colour> {
+fn status_color(status: &str) -> Option<Color> {
     let statuses = [Status::Suspect, Status::Dead, Status::Left];
-    statuses.into_iter().find(|it| it.to_string() == status).and_then(Colour::of)
+    statuses.into_iter().find(|it| it.to_string() == status).and_then(Color::for_status)
 }
 
-/// The recent history of a member.
+/// The recent history and the diagnosis of a member or service, as returned by `GET /v1/why/NAME`.
 #[derive(Debug, Serialize, Deserialize)]
-pub struct Why {
+pub struct WhyReport {
     pub name: String,
     pub address: Option<String>,
-    /// `null` if it is not a member.
+    /// The member's status, or `null` if the node is not a member.
     pub status: Option<String>,
-    /// Since when it has this status, in Unix time. 0 if it is not a member.
+    /// When the member entered its current status, in Unix milliseconds, or 0 if the node is not a
+    /// member.
     pub since_unix_ms: u64,
-    /// Oldest entry first.
+    /// The recorded history, oldest first.
     pub history: Vec<HistoryLine>,
-    pub conclusion: Conclusion,
-    /// The conclusion in words.
+    pub diagnosis: Diagnosis,
+    /// A human-readable explanation of the diagnosis.
     pub explanation: String,
-    /// What an operator can do.
+    /// What the operator can do about the problem.
     pub advice: String,
 }
 
-/// An entry of the history.
+/// One entry in a member's history.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct HistoryLine {
     pub unix_ms: u64,
     pub text: String,
 }
 
-/// Explains the status of a member.
-pub async fn explain(
+/// Handles `GET /v1/why/NAME`, which explains the status of a member or a service.
+pub async fn handle_why(
     State(Agent { swim, catalog, feed, .. }): State<Agent>,
     Path(name): Path<String>,
-) -> Result<Json<Why>, Refusal> {
-    if let Some(service) = name.strip_prefix(SERVICES) {
-        return services::explain(&catalog, service).map(Json).ok_or_else(|| unknown(&name));
+) -> Result<Json<WhyReport>, ApiError> {
+    if let Some(service) = name.strip_prefix(SERVICE_KEY_PREFIX) {
+        return services::explain_service_health(&catalog, service)
+            .map(Json)
+            .ok_or_else(|| unknown_member_error(&name));
     }
     let members = swim.members();
-    let id = DisplayName::id_of(&name);
-    // A node that was not admitted is not in the table, but has a history.
+    let id = DisplayName::parse_id(&name);
+    // A node that was not admitted has a history, but is not in the member table.
     let member = members.iter().find(|member| member.id == id);
-    let entries = feed.history(id);
+    let entries = feed.member_history(id);
     if member.is_none() && entries.is_empty() {
-        return services::explain(&catalog, &name).map(Json).ok_or_else(|| unknown(&name));
+        return services::explain_service_health(&catalog, &name)
+            .map(Json)
+            .ok_or_else(|| unknown_member_error(&name));
     }
-    let reasons = Reasons(swim);
+    let reasons = DecisionFormatter(swim);
     let is_isolated = feed.readiness.is_isolated(&reasons.0);
-    let successor = successor(member, &members);
-    let conclusion = match Conclusion::of(member, &entries, is_isolated) {
-        Conclusion::NoAnswer if successor.is_some() => Conclusion::Replaced,
+    let successor = find_member_reusing_address(member, &members);
+    let diagnosis = match Diagnosis::from_history(member, &entries, is_isolated) {
+        Diagnosis::NoResponse if successor.is_some() => Diagnosis::Replaced,
         other => other,
     };
-    let (explanation, mut advice) = conclusion.in_words(member, &entries);
-    match (conclusion, feed.readiness.check(&reasons.0)) {
-        (Conclusion::Isolated, Err(reason)) => advice = format!("The reason: {reason}."),
-        (Conclusion::Replaced, _) => {
-            let name = successor.map(name_of).unwrap_or_default();
-            advice = format!("{} runs there. Start this one at another address.", quoted(&name));
+    let (explanation, mut advice) = diagnosis.explain(member, &entries);
+    match (diagnosis, feed.readiness.check(&reasons.0)) {
+        (Diagnosis::Isolated, Err(reason)) => advice = format!("Cause: {reason}."),
+        (Diagnosis::Replaced, _) => {
+            let name = successor.map(member_name).unwrap_or_default();
+            advice = format!(
+                "{} is running there. Start this member elsewhere.",
+                quote_if_needed(&name)
+            );
         }
         _ => {}
     }
-    let text = |step: &Step| match step {
-        Step::Decision(decision) => reasons.text(decision),
-        Step::Joined => "joined".to_owned(),
-        Step::Restarted => "restarted".to_owned(),
-        Step::Unreachable { announced, observed } => {
-            format!("not admitted: no answer at {announced}, packets come from {observed}")
+    let text = |step: &HistoryEvent| match step {
+        HistoryEvent::Decision(decision) => reasons.describe(decision),
+        HistoryEvent::Joined => "joined".to_owned(),
+        HistoryEvent::Restarted => "restarted".to_owned(),
+        HistoryEvent::Unreachable { announced, observed } => {
+            format!("not admitted: no response at {announced}; packets come from {observed}")
         }
-        Step::OtherKey(key) => format!("encrypts with key {key}, and is not understood"),
+        HistoryEvent::KeyMismatch(key) => {
+            format!("encrypts with key {key}, which cannot be decrypted here")
+        }
     };
-    let lines = entries.iter().map(|it| HistoryLine { unix_ms: it.unix_ms, text: text(&it.step) });
-    Ok(Json(Why {
+    let lines = entries.iter().map(|it| HistoryLine { unix_ms: it.unix_ms, text: text(&it.event) });
+    Ok(Json(WhyReport {
         address: member.and_then(|member| member.address).map(|address| address.to_string()),
         status: member.map(|member| member.status.to_string()),
-        since_unix_ms: member.map_or(0, |member| unix_ms_of(member.since)),
+        since_unix_ms: member.map_or(0, |member| to_unix_ms(member.since)),
         history: lines.collect(),
-        conclusion,
+        diagnosis,
         explanation: explanation.to_owned(),
         advice,
-        // Before an id, the request can have any name.
-        name: member.filter(|member| member.tags().is_some()).map_or(name, name_of),
+        // Prefer the name in the member table. A request of the form `NAME@ID` selects the member
+        // by ID, so its `NAME` can be anything.
+        name: member.filter(|member| member.tags().is_some()).map_or(name, member_name),
     }))
 }
 
-/// The living member that uses the address of this one.
-fn successor<'a>(member: Option<&MemberInfo>, members: &'a [MemberInfo]) -> Option<&'a MemberInfo> {
+/// Returns the live member that now uses the address of `member`.
+fn find_member_reusing_address<'a>(
+    member: Option<&MemberInfo>,
+    members: &'a [MemberInfo],
+) -> Option<&'a MemberInfo> {
     let address = member?.address?;
     members.iter().find(|other| other.address == Some(address) && other.status.is_live())
 }

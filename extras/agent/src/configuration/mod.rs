@@ -1,10 +1,11 @@
-//! The settings of `swim agent` from the environment and from a file.
+//! Configuration of `swim agent` from environment variables and a TOML file.
 //!
-//! They become arguments of the command line, unless it has these options already. So clap checks
-//! values and combinations in the same way, whatever their source.
+//! Each setting from these sources is inserted into the argument list, unless the command line
+//! already has that option. As a result, clap validates values and combinations of options in the
+//! same way for every source.
 
-mod file;
-mod print;
+mod print_config;
+mod toml_file;
 
 use std::collections::BTreeSet;
 use std::ffi::{OsStr, OsString};
@@ -16,91 +17,96 @@ use clap::error::ErrorKind;
 use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgMatches, Command};
 
-use crate::failure::Failure;
-pub use print::Derived;
+use crate::cli_error::CliError;
+pub use print_config::DerivedDefault;
 
-/// The command that has settings.
-const AGENT: &str = "agent";
-/// The options below. A file or a variable cannot contain them.
-const NOT_SETTINGS: [&str; 2] = ["config", "print-config"];
-/// Variables with this prefix that belong to no option are ignored: Kubernetes sets some in every
-/// container, if there is a service named `swim`.
-const VARIABLE_PREFIX: &str = "SWIM_";
+/// The only subcommand that reads settings from the environment and from a file.
+const AGENT_SUBCOMMAND: &str = "agent";
+/// The options of [`ConfigurationArgs`], which control configuration and are not themselves
+/// settings.
+const META_OPTIONS: [&str; 2] = ["config", "print-config"];
+/// The prefix of the agent's environment variables. Unknown variables with this prefix are ignored,
+/// because Kubernetes sets some in every container when a service is named `swim`.
+const ENV_PREFIX: &str = "SWIM_";
 
-/// Where an agent reads its settings.
+/// The options that select and print the agent's configuration.
 #[derive(clap::Args)]
 pub struct ConfigurationArgs {
-    /// Read settings from this TOML file. Its keys are the names of these options:
-    /// `join = ["db-1", "db-2"]`. Environment variables override the file: SWIM_JOIN=db-1,db-2 for
-    /// --join. Options override both.
+    /// Read settings from this TOML file. Its keys are the long option names, as in
+    /// `join = ["db-1", "db-2"]`. Environment variables, such as SWIM_JOIN=db-1,db-2 for --join,
+    /// override the file. Command-line options override both.
     #[arg(long, value_name = "FILE", display_order = 95)]
     config: Option<PathBuf>,
 
-    /// Print the settings in force and their sources, in the form of that file, and end.
+    /// Print the effective settings and their sources in config file format, then exit.
     #[arg(long, display_order = 96)]
     pub print_config: bool,
 }
 
-/// The command line, completed by the settings from other sources.
-pub struct CommandLine {
+/// The parsed command line, merged with the settings from the environment and the config file.
+pub struct MergedCommandLine {
     command: Command,
-    words: Vec<OsString>,
+    args: Vec<OsString>,
     pub matches: ArgMatches,
     settings: Vec<Setting>,
 }
 
-/// An option that is not on the command line.
+/// An option that was set by an environment variable or in the config file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Setting {
-    /// Its long name.
+    /// The long name of the option.
     option: String,
-    /// One value for each time that the option is repeated. A flag has none.
+    /// One value per occurrence of the option. Empty for a flag.
     values: Vec<OsString>,
-    /// False for a flag that is switched off.
+    /// `false` for a flag that is explicitly disabled, or for an empty list.
     is_given: bool,
-    source: Source,
+    source: SettingSource,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Source {
-    Variable(String),
+enum SettingSource {
+    EnvVar(String),
     File { path: PathBuf, line: usize },
 }
 
-impl CommandLine {
-    /// Parses the arguments of this process. Ends it for `--help` and for invalid arguments.
+impl MergedCommandLine {
+    /// Parses the arguments of this process. Exits the process on `--help` or invalid arguments.
     ///
     /// # Errors
     ///
-    /// A setting from another source is invalid. The message names the source.
-    pub fn read(command: Command) -> Result<Self, Failure> {
+    /// Returns an error that names the source if a setting from the environment or the config file
+    /// is invalid.
+    pub fn read(command: Command) -> Result<Self, CliError> {
         Ok(Self::parse(command)?.unwrap_or_else(|error| error.exit()))
     }
 
-    /// The same arguments, with the settings that other sources have now.
+    /// Parses the same arguments again, with the current environment and config file.
     ///
     /// # Errors
     ///
-    /// As [`read`](Self::read).
-    pub fn read_again(&self) -> Result<Self, Failure> {
-        Self::parse(self.command.clone())?.map_err(|error| Failure::Usage(reason(&error)))
+    /// Fails in the same cases as [`read`](Self::read).
+    pub fn reload(&self) -> Result<Self, CliError> {
+        Self::parse(self.command.clone())?
+            .map_err(|error| CliError::Usage(summarize_clap_error(&error)))
     }
 
-    fn parse(command: Command) -> Result<Result<Self, clap::Error>, Failure> {
-        let mut words: Vec<_> = std::env::args_os().collect();
-        let lenient = lenient(&command);
-        let given = lenient.clone().try_get_matches_from(&words).ok();
-        let settings = match given.as_ref().and_then(|given| given.subcommand_matches(AGENT)) {
-            Some(given) => missing_settings(&lenient, given)?,
-            None => Vec::new(),
-        };
-        // No option before the name of the command has a value.
-        if let Some(position) = words.iter().position(|word| word == AGENT) {
+    fn parse(command: Command) -> Result<Result<Self, clap::Error>, CliError> {
+        let mut args: Vec<_> = std::env::args_os().collect();
+        let lenient = without_arg_constraints(&command);
+        let given = lenient.clone().try_get_matches_from(&args).ok();
+        let settings =
+            match given.as_ref().and_then(|given| given.subcommand_matches(AGENT_SUBCOMMAND)) {
+                Some(given) => load_settings(&lenient, given)?,
+                None => Vec::new(),
+            };
+        // The first argument that equals `agent` must be the subcommand, because global options
+        // take no values.
+        if let Some(position) = args.iter().position(|arg| arg == AGENT_SUBCOMMAND) {
             let after = position + 1;
-            words.splice(after..after, settings.iter().flat_map(Setting::words));
+            args.splice(after..after, settings.iter().flat_map(Setting::to_cli_args));
         }
-        match command.clone().try_get_matches_from(&words) {
-            Ok(matches) => Ok(Ok(Self { command, words, matches, settings })),
+        match command.clone().try_get_matches_from(&args) {
+            Ok(matches) => Ok(Ok(Self { command, args, matches, settings })),
             Err(error)
                 if settings.is_empty()
                     || !matches!(
@@ -110,142 +116,151 @@ impl CommandLine {
             {
                 Ok(Err(error))
             }
-            Err(error) => Err(invalid_combination(&error, &settings)),
+            Err(error) => Err(option_combination_error(&error, &settings)),
         }
     }
 
-    /// The options of `swim agent`.
-    pub fn agent(&self) -> Option<&ArgMatches> {
-        self.matches.subcommand_matches(AGENT)
+    /// Returns the parsed options of `swim agent`, or `None` for any other subcommand.
+    pub fn agent_arg_matches(&self) -> Option<&ArgMatches> {
+        self.matches.subcommand_matches(AGENT_SUBCOMMAND)
     }
 
-    /// The names of the options whose settings differ from those of `other`.
-    pub fn differences(&self, other: &Self) -> BTreeSet<String> {
+    /// Returns the names of the options whose settings differ between `self` and `other`.
+    pub fn changed_options(&self, other: &Self) -> BTreeSet<String> {
         let values = |line: &Self| {
             let settings = line.settings.iter().filter(|setting| setting.is_given);
             settings.map(|it| (it.option.clone(), it.values.clone())).collect::<BTreeSet<_>>()
         };
-        let (own, others) = (values(self), values(other));
-        own.symmetric_difference(&others).map(|(option, _)| option.clone()).collect()
+        let (ours, theirs) = (values(self), values(other));
+        ours.symmetric_difference(&theirs).map(|(option, _)| option.clone()).collect()
     }
 }
 
-/// The settings of other sources for options that are not `given`. Checks their values.
-fn missing_settings(lenient: &Command, given: &ArgMatches) -> Result<Vec<Setting>, Failure> {
-    let from_variables = options(lenient).filter_map(Setting::from_variable);
-    let mut settings = from_variables.collect::<Result<Vec<_>, _>>()?;
+/// Loads and validates the settings from the environment and the config file, skipping the options
+/// that are `given` on the command line.
+fn load_settings(lenient: &Command, given: &ArgMatches) -> Result<Vec<Setting>, CliError> {
+    let env_settings = configurable_options(lenient).filter_map(Setting::from_env);
+    let mut settings = env_settings.collect::<Result<Vec<_>, _>>()?;
     let path = given.get_one::<PathBuf>("config").cloned();
-    if let Some(path) = path.or_else(|| variable(&variable_name("config")).map(PathBuf::from)) {
-        let mut in_file = file::read(&path, lenient)?;
+    if let Some(path) =
+        path.or_else(|| non_empty_env_var(&env_var_name("config")).map(PathBuf::from))
+    {
+        let mut in_file = toml_file::read(&path, lenient)?;
         in_file.retain(|setting| settings.iter().all(|other| other.option != setting.option));
         settings.extend(in_file);
     }
     let is_given =
         |arg: &&Arg| given.value_source(arg.get_id().as_str()) == Some(ValueSource::CommandLine);
-    let given: Vec<_> = options(lenient).filter(is_given).filter_map(Arg::get_long).collect();
+    let given: Vec<_> =
+        configurable_options(lenient).filter(is_given).filter_map(Arg::get_long).collect();
     settings.retain(|setting| !given.contains(&setting.option.as_str()));
     for setting in &settings {
-        let words = ["swim", AGENT].map(OsString::from).into_iter().chain(setting.words());
-        let parsed = lenient.clone().try_get_matches_from(words);
-        parsed.map_err(|error| setting.source.invalid(&reason(&error)))?;
+        let args =
+            ["swim", AGENT_SUBCOMMAND].map(OsString::from).into_iter().chain(setting.to_cli_args());
+        let parsed = lenient.clone().try_get_matches_from(args);
+        parsed.map_err(|error| setting.source.usage_error(&summarize_clap_error(&error)))?;
     }
     Ok(settings)
 }
 
-/// Without the rules for combinations: an option can depend on one from another source.
-fn lenient(command: &Command) -> Command {
-    let free = |arg: Arg| arg.requires(Resettable::Reset).conflicts_with(Resettable::Reset);
-    command.clone().mut_subcommand(AGENT, |agent| agent.mut_args(free))
+/// Returns `command` without its `requires` and `conflicts_with` rules. The command line, the
+/// environment and the config file are first parsed separately, and these rules would reject an
+/// option that requires an option from another source.
+fn without_arg_constraints(command: &Command) -> Command {
+    let unconstrain = |arg: Arg| arg.requires(Resettable::Reset).conflicts_with(Resettable::Reset);
+    command.clone().mut_subcommand(AGENT_SUBCOMMAND, |agent| agent.mut_args(unconstrain))
 }
 
-/// The options that other sources can set.
-fn options(command: &Command) -> impl Iterator<Item = &Arg> {
-    let arguments = command.find_subcommand(AGENT).into_iter().flat_map(Command::get_arguments);
-    arguments.filter(|arg| arg.get_long().is_some_and(|name| !NOT_SETTINGS.contains(&name)))
+/// Returns the options that can be set by an environment variable or in the config file.
+fn configurable_options(command: &Command) -> impl Iterator<Item = &Arg> {
+    let arguments =
+        command.find_subcommand(AGENT_SUBCOMMAND).into_iter().flat_map(Command::get_arguments);
+    arguments.filter(|arg| arg.get_long().is_some_and(|name| !META_OPTIONS.contains(&name)))
 }
 
 fn is_flag(arg: &Arg) -> bool {
     matches!(arg.get_action(), ArgAction::SetTrue)
 }
 
-fn is_list(arg: &Arg) -> bool {
+fn is_repeatable(arg: &Arg) -> bool {
     matches!(arg.get_action(), ArgAction::Append)
 }
 
-fn invalid_combination(error: &clap::Error, settings: &[Setting]) -> Failure {
+fn option_combination_error(error: &clap::Error, settings: &[Setting]) -> CliError {
     let sources = settings.iter().filter(|setting| setting.is_given);
     let sources = sources.map(|Setting { option, source, .. }| format!("--{option} from {source}"));
     let sources = sources.collect::<Vec<_>>().join(", ");
-    Failure::Usage(format!("{}; in force are also {sources}", reason(error)))
+    CliError::Usage(format!("{}; other options in effect: {sources}", summarize_clap_error(error)))
 }
 
-/// The first paragraph of an error, on one line.
-fn reason(error: &clap::Error) -> String {
+/// Returns the first paragraph of a clap error, joined into one line.
+fn summarize_clap_error(error: &clap::Error) -> String {
     let text = error.to_string();
     let paragraph = text.split("\n\n").next().unwrap_or_default();
-    let words: Vec<_> = paragraph.split_whitespace().skip_while(|word| *word == "error:").collect();
-    words.join(" ")
+    let parts: Vec<_> = paragraph.split_whitespace().skip_while(|part| *part == "error:").collect();
+    parts.join(" ")
 }
 
-/// `SWIM_PROBE_INTERVAL` for `--probe-interval`.
-fn variable_name(option: &str) -> String {
-    format!("{VARIABLE_PREFIX}{}", option.replace('-', "_").to_ascii_uppercase())
+/// Returns the environment variable for an option: `SWIM_PROBE_INTERVAL` for `--probe-interval`.
+fn env_var_name(option: &str) -> String {
+    format!("{ENV_PREFIX}{}", option.replace('-', "_").to_ascii_uppercase())
 }
 
-/// An environment variable. An empty one counts as not set.
-pub fn variable(name: &str) -> Option<OsString> {
+/// Returns the value of an environment variable, treating an empty value as unset.
+pub fn non_empty_env_var(name: &str) -> Option<OsString> {
     std::env::var_os(name).filter(|value| !value.is_empty())
 }
 
-/// Splits a list at its commas. `\,` is a comma in a value.
-fn split(text: &str) -> Vec<OsString> {
-    // No variable contains a zero byte.
+/// Splits a comma-separated list. `\,` escapes a comma inside a value.
+fn split_comma_list(text: &str) -> Vec<OsString> {
+    // NUL is safe as a placeholder, because environment variables cannot contain it.
     let escaped = text.replace("\\,", "\0");
     escaped.split(',').map(|value| value.replace('\0', ",").into()).collect()
 }
 
-/// `--option=value`
-fn with_value(option: &str, value: &OsStr) -> OsString {
-    let mut word = OsString::from(format!("--{option}="));
-    word.push(value);
-    word
+/// Formats the argument `--option=value`.
+fn format_option(option: &str, value: &OsStr) -> OsString {
+    let mut arg = OsString::from(format!("--{option}="));
+    arg.push(value);
+    arg
 }
 
 impl Setting {
-    /// An error if it is a flag with an unknown value.
-    fn from_variable(arg: &Arg) -> Option<Result<Self, Failure>> {
+    /// Reads an option from its environment variable. Returns `None` if the variable is unset, and
+    /// an error if the option is a flag and the value is not a boolean.
+    fn from_env(arg: &Arg) -> Option<Result<Self, CliError>> {
         let option = arg.get_long()?.to_owned();
-        let name = variable_name(&option);
-        let value = variable(&name)?;
-        let source = Source::Variable(name);
+        let name = env_var_name(&option);
+        let value = non_empty_env_var(&name)?;
+        let source = SettingSource::EnvVar(name);
         let (values, is_given) = match value.to_str() {
             Some("true" | "1") if is_flag(arg) => (Vec::new(), true),
             Some("false" | "0") if is_flag(arg) => (Vec::new(), false),
-            _ if is_flag(arg) => return Some(Err(source.invalid("expected true or false"))),
-            Some(text) if is_list(arg) => (split(text), true),
+            _ if is_flag(arg) => return Some(Err(source.usage_error("expected true or false"))),
+            Some(text) if is_repeatable(arg) => (split_comma_list(text), true),
             _ => (vec![value], true),
         };
         Some(Ok(Self { option, values, is_given, source }))
     }
 
-    fn words(&self) -> Vec<OsString> {
+    fn to_cli_args(&self) -> Vec<OsString> {
         match &self.values[..] {
             [] if self.is_given => vec![format!("--{}", self.option).into()],
-            values => values.iter().map(|value| with_value(&self.option, value)).collect(),
+            values => values.iter().map(|value| format_option(&self.option, value)).collect(),
         }
     }
 }
 
-impl Source {
-    fn invalid(&self, reason: &str) -> Failure {
-        Failure::Usage(format!("{self}: {reason}"))
+impl SettingSource {
+    fn usage_error(&self, reason: &str) -> CliError {
+        CliError::Usage(format!("{self}: {reason}"))
     }
 }
 
-impl fmt::Display for Source {
+impl fmt::Display for SettingSource {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Variable(name) => f.write_str(name),
+            Self::EnvVar(name) => f.write_str(name),
             Self::File { path, line } => write!(f, "{}:{line}", path.display()),
         }
     }
@@ -259,8 +274,8 @@ mod tests {
 
     #[test]
     fn no_option_has_a_variable_that_kubernetes_sets_for_a_service() {
-        for arg in options(&crate::Cli::command()) {
-            let name = variable_name(arg.get_long().unwrap());
+        for arg in configurable_options(&crate::Cli::command()) {
+            let name = env_var_name(arg.get_long().unwrap());
             let is_of_service = ["_SERVICE_HOST", "_PORT"].iter().any(|end| name.ends_with(end));
             assert!(!is_of_service && !name.contains("_PORT_"), "{name}");
         }
@@ -268,10 +283,10 @@ mod tests {
 
     #[test]
     fn a_list_is_split_at_commas_without_a_backslash() {
-        assert_eq!(split("db-1"), ["db-1"]);
-        assert_eq!(split("a=1,b=2"), ["a=1", "b=2"]);
-        assert_eq!(split(r"a=1\,2,b=\x"), ["a=1,2", r"b=\x"]);
-        assert_eq!(split(r"a\,b\,c=./run"), ["a,b,c=./run"]);
-        assert_eq!(split("a,"), ["a", ""]);
+        assert_eq!(split_comma_list("db-1"), ["db-1"]);
+        assert_eq!(split_comma_list("a=1,b=2"), ["a=1", "b=2"]);
+        assert_eq!(split_comma_list(r"a=1\,2,b=\x"), ["a=1,2", r"b=\x"]);
+        assert_eq!(split_comma_list(r"a\,b\,c=./run"), ["a,b,c=./run"]);
+        assert_eq!(split_comma_list("a,"), ["a", ""]);
     }
 }

@@ -1,21 +1,22 @@
-//! The control interface of an agent: HTTP/1.1 with JSON, over a Unix socket and over TCP.
+//! The agent's control interface: an HTTP/1.1 JSON API, served over a Unix socket and over TCP.
 //!
-//! This folder has what all answers need: sockets, which clients have access, limits, the bodies of
-//! requests, streams. The answers are in `crate::commands`, in the same files as the commands that
-//! ask for them; `routes.rs` there has the paths.
+//! This module has the infrastructure that all endpoints share: sockets, access control, limits,
+//! request bodies and streams. Each request handler is in `crate::commands`, in the same file as
+//! the CLI command that calls it, and `commands/api_routes.rs` lists the paths.
 //!
-//! Streams are server-sent events, each with one JSON object. An error has the reason in `error`.
+//! Streams use server-sent events with one JSON object per event. Error responses have the message
+//! in the `error` field.
 //!
-//! It runs on the thread that prints, not on the thread of the protocol.
+//! The control interface runs on the thread that prints events, not on the protocol thread.
 
-mod access;
-pub mod input;
-mod loopback;
-mod server;
-mod socket;
-pub mod stream;
+mod authorization;
+pub mod extractors;
+mod http_server;
+mod loopback_listener;
+mod socket_file;
+pub mod sse;
 #[cfg(unix)]
-mod unix;
+mod unix_listener;
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -26,161 +27,170 @@ use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
-use crate::client::place::Place;
-use crate::client::token::{SharedToken, Token};
-use crate::failure::Failure;
-use access::Access;
-pub use access::is_of_web_page;
-pub use server::{Listener, Places, Turns, serve};
-use socket::Socket;
+use crate::cli_error::CliError;
+use crate::client::bearer_token::{ReloadableToken, Token};
+use crate::client::endpoint::Endpoint;
+use authorization::AccessPolicy;
+pub use authorization::is_cross_site;
+pub use http_server::{ConnectionLimits, ExpensiveRequestQueue, Listener, serve};
+use socket_file::SocketFile;
 
-/// How long the end of an agent waits for its clients.
+/// How long the agent waits for its clients to disconnect during shutdown.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Where an agent takes commands.
+/// Options for the control interface.
 #[derive(clap::Args)]
 pub struct ControlArgs {
-    /// The Unix socket for commands such as `swim members`. Only the user of the agent can use it.
-    /// [default: swim/NAME.sock in $XDG_RUNTIME_DIR, in /run, or in a private temporary directory]
+    /// Path of the Unix socket for commands such as `swim members`. Only the user that runs the
+    /// agent can connect. [default: swim/NAME.sock in $XDG_RUNTIME_DIR, in /run, or in a private
+    /// temporary directory]
     #[arg(long, value_name = "PATH", conflicts_with = "no_control")]
     control: Option<PathBuf>,
 
-    /// Take no commands.
+    /// Disable the control interface.
     #[arg(long, conflicts_with = "http")]
     no_control: bool,
 
-    /// Take commands over TCP too: HTTP without encryption. Without --http-token-file, this must be
-    /// an address on loopback, and clients can only read the members, metrics and probes.
+    /// Also serve the control interface over TCP, as unencrypted HTTP. Without --http-token-file,
+    /// the address must be a loopback address, and clients can only read members, metrics and
+    /// health probes.
     #[arg(long, value_name = "IP:PORT")]
     http: Option<SocketAddr>,
 
-    /// Take commands over TCP only from clients with the token in this file: one word of at least
-    /// 16 characters. Only this user may be able to read the file, as for --key-file. SIGHUP reads
-    /// it again. The same token gives access to --consul.
+    /// Require TCP clients to present the token in this file: at least 16 characters, without
+    /// whitespace. As with --key-file, the file must be readable only by this user. SIGHUP reloads
+    /// it. The same token grants access to --consul.
     #[arg(long, value_name = "FILE")]
     http_token_file: Option<PathBuf>,
 
-    /// Use loopback TCP in place of a Unix socket, as on Windows.
+    /// Use loopback TCP instead of a Unix socket, as on Windows.
     #[arg(long, hide = true)]
     control_over_loopback: bool,
 }
 
-/// The running control interface: the clients of each socket.
-pub struct Control(Vec<Running>);
+/// The running control interface, with one server per listener.
+pub struct ControlServer(Vec<ListenerTask>);
 
-/// Clients of one socket.
-struct Running {
+/// The server task and connection limits of one listener.
+struct ListenerTask {
     server: JoinHandle<()>,
-    clients: Places,
-    /// Over TCP there is no file.
-    socket: Option<Socket>,
+    clients: ConnectionLimits,
+    /// The socket file, or `None` for the `--http` listener.
+    socket: Option<SocketFile>,
 }
 
 impl ControlArgs {
-    /// `consul` is the address of Consul's API, which has the same token.
+    /// Validates the options. `consul` is the address of the Consul-compatible API, which uses the
+    /// same token.
     ///
     /// # Errors
     ///
-    /// A combination that is not allowed.
-    pub fn check(&self, consul: Option<SocketAddr>) -> Result<(), Failure> {
+    /// Returns [`CliError::Usage`] if the combination of options is not allowed.
+    pub fn validate(&self, consul: Option<SocketAddr>) -> Result<(), CliError> {
         if let Some(path) = self.control.as_deref().and_then(|path| path.to_str())
-            && Place::is_address(path)
+            && Endpoint::is_network_address(path)
         {
             let reason = format!("--control {path}: expected a path; use --http for TCP");
-            return Err(Failure::Usage(reason));
+            return Err(CliError::Usage(reason));
         }
         let has_token = self.http_token_file.is_some();
         if has_token && self.http.is_none() && consul.is_none() {
-            return Err(Failure::Usage("--http-token-file needs --http or --consul".to_owned()));
+            return Err(CliError::Usage("--http-token-file needs --http or --consul".to_owned()));
         }
         for (option, address) in [("--http", self.http), ("--consul", consul)] {
             if let Some(address) = address
                 && !address.ip().is_loopback()
                 && !has_token
             {
-                let reason = "an address other than loopback needs --http-token-file";
-                return Err(Failure::Usage(format!("{option} {address}: {reason}")));
+                let reason = "a non-loopback address needs --http-token-file";
+                return Err(CliError::Usage(format!("{option} {address}: {reason}")));
             }
         }
         Ok(())
     }
 
+    /// Reads the token from `--http-token-file`, if that option is set.
+    ///
     /// # Errors
     ///
-    /// The file has no usable token, or others can read it.
-    pub fn token(&self) -> Result<Option<SharedToken>, Failure> {
-        let read = |file: &Path| Ok(SharedToken::new(file, Token::read(file)?));
+    /// Returns an error if the file has no valid token, or if other users can read it.
+    pub fn read_token(&self) -> Result<Option<ReloadableToken>, CliError> {
+        let read = |file: &Path| Ok(ReloadableToken::new(file, Token::read(file)?));
         self.http_token_file.as_deref().map(read).transpose()
     }
 }
 
-impl Control {
-    /// Opens the sockets for the agent `name`, and then serves `answers`, which get the address for
-    /// clients over TCP. These need the `token`. Each socket has up to `connections_max` clients.
+impl ControlServer {
+    /// Opens the listeners for the agent `name`, and serves the router that `make_router` builds
+    /// from the TCP listener's address. TCP clients must present `token`. Each listener accepts up
+    /// to `max_connections` clients.
     ///
     /// # Errors
     ///
-    /// Another agent uses the socket, or the path of `--control` or the address of `--http` cannot
-    /// be used. Without `--control`, an agent that finds no place for its socket continues without.
+    /// Returns an error if another agent is using the socket, or if the `--control` path or the
+    /// `--http` address is unusable. If `--control` is not set and no default directory is usable,
+    /// the agent continues without a socket.
     pub async fn start(
         args: &ControlArgs,
         name: &str,
-        token: Option<SharedToken>,
-        connections_max: usize,
-        answers: impl FnOnce(Option<SocketAddr>) -> Router,
-    ) -> Result<Self, Failure> {
+        token: Option<ReloadableToken>,
+        max_connections: usize,
+        make_router: impl FnOnce(Option<SocketAddr>) -> Router,
+    ) -> Result<Self, CliError> {
         if args.no_control {
             return Ok(Self(Vec::new()));
         }
         let http = match args.http {
             Some(http) => {
                 let listener = TcpListener::bind(http).await.map_err(|error| {
-                    Failure::Runtime(format!("cannot take commands on {http}: {error}; see --http"))
+                    CliError::Runtime(format!("cannot listen on {http}: {error}; see --http"))
                 })?;
-                Some((listener, token.map_or(Access::Readers, Access::Bearer)))
+                Some((listener, token.map_or(AccessPolicy::ReadOnly, AccessPolicy::Bearer)))
             }
             None => None,
         };
         let address = http.as_ref().and_then(|(listener, _)| listener.local_addr().ok());
-        let answers = answers(address);
+        let routes = make_router(address);
         let socket =
-            Socket::open(args.control.as_deref(), name, args.control_over_loopback).await?;
+            SocketFile::open(args.control.as_deref(), name, args.control_over_loopback).await?;
         let local = socket.map(|(socket, listener, access)| {
-            Running::start(&answers, Some(socket), listener, access, connections_max)
+            ListenerTask::start(&routes, Some(socket), listener, access, max_connections)
         });
         let over_tcp = http.map(|(listener, access)| {
-            Running::start(&answers, None, Listener::Tcp(listener), access, connections_max)
+            ListenerTask::start(&routes, None, Listener::Tcp(listener), access, max_connections)
         });
         Ok(Self(local.into_iter().chain(over_tcp).collect()))
     }
 
-    /// Ends the interface. Clients can still read what was sent to them, for [`CLOSE_TIMEOUT`].
+    /// Shuts down the interface. Clients have up to [`CLOSE_TIMEOUT`] to read what was already
+    /// sent.
     pub async fn close(mut self) {
         for running in &mut self.0 {
             running.server.abort();
-            // The next agent may use its path at once.
+            // Remove the socket file now, so that the next agent can reuse the path immediately.
             drop(running.socket.take());
         }
-        let all_gone = async {
+        let all_disconnected = async {
             for running in &self.0 {
-                running.clients.all_free().await;
+                running.clients.wait_until_drained().await;
             }
         };
-        // An error if a client is too slow.
-        let _ = timeout(CLOSE_TIMEOUT, all_gone).await;
+        // Clients that are too slow are abandoned.
+        let _ = timeout(CLOSE_TIMEOUT, all_disconnected).await;
     }
 }
 
-impl Running {
+impl ListenerTask {
     fn start(
-        answers: &Router,
-        socket: Option<Socket>,
+        routes: &Router,
+        socket: Option<SocketFile>,
         listener: Listener,
-        access: Access,
-        connections_max: usize,
+        access: AccessPolicy,
+        max_connections: usize,
     ) -> Self {
-        let router = answers.clone().layer(middleware::from_fn_with_state(access, access::check));
-        let clients = Places::new(connections_max);
+        let router =
+            routes.clone().layer(middleware::from_fn_with_state(access, authorization::authorize));
+        let clients = ConnectionLimits::new(max_connections);
         let server = tokio::spawn(serve(listener, router, clients.clone()));
         Self { server, clients, socket }
     }

@@ -1,7 +1,7 @@
 //! Logging with `tracing`: to standard error, filtered by `-v` and `RUST_LOG`, and to a buffer that
 //! `swim monitor` reads.
 
-mod buffer;
+mod ring_buffer;
 
 use std::{env, io};
 
@@ -9,10 +9,10 @@ use tracing_subscriber::filter::{LevelFilter, Targets};
 use tracing_subscriber::fmt;
 use tracing_subscriber::prelude::*;
 
-use crate::diagnostics;
-use buffer::BufferLayer;
+use crate::stderr;
+use ring_buffer::BufferLayer;
 
-pub use buffer::{Level, LogLine, Missed, Reader, read};
+pub use ring_buffer::{Lagged, Level, LogLine, LogSubscription, subscribe};
 
 /// Installs the global subscriber. `verbosity` is the number of `-v` options.
 pub fn init(verbosity: u8) {
@@ -23,25 +23,27 @@ pub fn init(verbosity: u8) {
     };
     let directives = env::var_os("RUST_LOG").unwrap_or_default();
     let filter = parse_filter(level, &directives.to_string_lossy()).unwrap_or_else(|directive| {
-        diagnostics::say(&format!(
+        stderr::print_message(&format!(
             "ignoring RUST_LOG: invalid directive {directive:?}; expected LEVEL or TARGET=LEVEL, \
              as in RUST_LOG=info,swim_tokio=debug"
         ));
         default_filter(level)
     });
-    let stderr = fmt::layer().with_ansi(false).with_writer(|| Stderr).with_filter(filter);
-    // `swim monitor` can ask for debug lines at any time, whatever standard error shows.
+    let stderr = fmt::layer().with_ansi(false).with_writer(|| StderrWriter).with_filter(filter);
+    // `swim monitor` can request debug lines at any time, regardless of the standard error filter.
     let buffer = BufferLayer.with_filter(default_filter(LevelFilter::DEBUG));
     tracing_subscriber::registry().with(stderr).with(buffer).init();
 }
 
 fn default_filter(level: LevelFilter) -> Targets {
-    // The library logs membership events, which the agent already prints to standard output.
+    // Disable the library's log of membership events, because the agent already prints them to
+    // standard output.
     Targets::new().with_default(level).with_target("swim_tokio", LevelFilter::OFF)
 }
 
 /// Applies comma-separated directives on top of the default filter, so that a directive for one
-/// target does not silence the warnings of the others. The error is the first invalid directive.
+/// target does not silence the warnings of the others. On error, returns the first invalid
+/// directive.
 fn parse_filter(level: LevelFilter, directives: &str) -> Result<Targets, &str> {
     let mut filter = default_filter(level);
     for directive in directives.split(',').map(str::trim) {
@@ -50,7 +52,7 @@ fn parse_filter(level: LevelFilter, directives: &str) -> Result<Targets, &str> {
             continue;
         }
         let parsed: Targets = directive.parse().map_err(|_| directive)?;
-        // `Targets` accepts any word as a target, even a misspelled level.
+        // `Targets` would accept any string as a target name, even a misspelled log level.
         let is_target = directive.contains('=') || directive.starts_with("swim");
         match parsed.default_level() {
             Some(level) => filter = filter.with_default(level),
@@ -61,15 +63,15 @@ fn parse_filter(level: LevelFilter, directives: &str) -> Result<Targets, &str> {
     Ok(filter)
 }
 
-/// Passes each log line to [`diagnostics::write`], which escapes control characters and, in an
+/// Passes each log line to [`stderr::write_line`], which escapes control characters and, in an
 /// agent, never blocks.
-struct Stderr;
+struct StderrWriter;
 
-impl io::Write for Stderr {
+impl io::Write for StderrWriter {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         // The formatter writes each event with a single call.
         let line = String::from_utf8_lossy(bytes);
-        diagnostics::write(line.strip_suffix('\n').unwrap_or(&line));
+        stderr::write_line(line.strip_suffix('\n').unwrap_or(&line));
         Ok(bytes.len())
     }
 
@@ -90,13 +92,13 @@ mod tests {
 
     #[test]
     fn directives_override_the_default_level_for_their_targets_only() {
-        assert!(is_enabled("debug", "swim::agent", Level::DEBUG));
-        assert!(!is_enabled("off", "swim::agent", Level::WARN));
+        assert!(is_enabled("debug", "swim::daemon", Level::DEBUG));
+        assert!(!is_enabled("off", "swim::daemon", Level::WARN));
         assert!(is_enabled("swim::control=debug, info", "swim::control::server", Level::DEBUG));
-        assert!(!is_enabled("swim::control=debug, info", "swim::agent", Level::DEBUG));
+        assert!(!is_enabled("swim::control=debug, info", "swim::daemon", Level::DEBUG));
         for directives in ["", ",", "other=debug", "swim_tokio=info,"] {
-            assert!(is_enabled(directives, "swim::agent", Level::WARN), "{directives}");
-            assert!(!is_enabled(directives, "swim::agent", Level::INFO), "{directives}");
+            assert!(is_enabled(directives, "swim::daemon", Level::WARN), "{directives}");
+            assert!(!is_enabled(directives, "swim::daemon", Level::INFO), "{directives}");
         }
     }
 

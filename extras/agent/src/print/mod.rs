@@ -1,60 +1,64 @@
-//! Events and members in words. One line for each event, as text or as JSON.
+//! Formatting of events and members for output, one line per event, as text or JSON.
 
-mod convert;
-mod reasons;
-mod text;
+mod decision_text;
+mod event_conversion;
+mod event_text;
 
 use std::io;
 
 use humantime::format_rfc3339_millis;
 
-use crate::clock::at_unix_ms;
-use crate::report::Report;
-use crate::terminal::{Colour, Visible, has_colours};
-pub use convert::{
-    events_of, listening, member_named, name_of, own_name, record_of, text_of, unnamed,
+use crate::agent_event::TimestampedEvent;
+use crate::terminal::{Color, EscapedText, should_use_color};
+use crate::unix_time::from_unix_ms;
+pub use decision_text::{DecisionFormatter, NameResolver, decision_subject_id};
+pub use event_conversion::{
+    fallback_name, find_member_by_name, listening_event, local_agent_name, member_name,
+    payload_to_string, to_agent_events, to_member_record,
 };
-pub use reasons::{Names, Reasons, subject};
-pub use text::{detail_of, how_to_reach, in_words, printable, quoted};
+pub use event_text::{
+    escape_unprintable, format_event, quote_if_needed, status_suffix, unreachable_address_advice,
+};
 
-/// How events are written.
+/// The output format of events.
 #[derive(Clone, Copy)]
-pub enum Form {
+pub enum OutputFormat {
     Json,
-    Text { has_colours: bool },
+    Text { has_colors: bool },
 }
 
-impl Form {
-    /// For standard output.
+impl OutputFormat {
+    /// Selects the format for standard output.
     pub fn new(json: bool) -> Self {
         match json {
             true => Self::Json,
-            false => Self::Text { has_colours: has_colours(&io::stdout()) },
+            false => Self::Text { has_colors: should_use_color(&io::stdout()) },
         }
     }
 }
 
-/// `2026-03-01T12:00:01.204Z  + db-2  10.0.0.2:7946  joined`, or a JSON object.
-pub fn line_of(report: &Report, form: Form) -> Vec<u8> {
-    let line = match form {
-        // Every report can be written as JSON.
-        Form::Json => serde_json::to_string(report).unwrap_or_default().into(),
-        Form::Text { has_colours } => {
-            let (time, text) = (at_unix_ms(report.unix_ms), in_words(&report.event));
-            let colour = colour(&text).filter(|_| has_colours);
-            Visible::from(format!("{}  ", format_rfc3339_millis(time))).and(&text, colour)
+/// Formats an event as one line: either a JSON object, or text such as `2026-03-01T12:00:01.204Z +
+/// db-2 10.0.0.2:7946 joined`.
+pub fn format_event_line(report: &TimestampedEvent, format: OutputFormat) -> Vec<u8> {
+    let line = match format {
+        // Serializing a report cannot fail.
+        OutputFormat::Json => serde_json::to_string(report).unwrap_or_default().into(),
+        OutputFormat::Text { has_colors } => {
+            let (time, text) = (from_unix_ms(report.unix_ms), format_event(&report.event));
+            let color = event_line_color(&text).filter(|_| has_colors);
+            EscapedText::from(format!("{}  ", format_rfc3339_millis(time))).append(&text, color)
         }
     };
     format!("{line}\n").into_bytes()
 }
 
-/// The colour of an event, by its sign.
-fn colour(text: &str) -> Option<Colour> {
+/// Returns the color of an event line, based on the marker character that it starts with.
+fn event_line_color(text: &str) -> Option<Color> {
     match text.chars().next()? {
-        '+' => Some(Colour::Good),
-        '?' | '!' => Some(Colour::Warning),
-        'x' => Some(Colour::Failure),
-        '-' | '~' | '.' => Some(Colour::Past),
+        '+' => Some(Color::Good),
+        '?' | '!' => Some(Color::Warning),
+        'x' => Some(Color::Failure),
+        '-' | '~' | '.' => Some(Color::Dim),
         _ => None,
     }
 }
@@ -62,18 +66,18 @@ fn colour(text: &str) -> Option<Colour> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::report::AgentEvent;
+    use crate::agent_event::AgentEvent;
 
     #[test]
-    fn only_a_terminal_gets_colours_and_json_has_no_hidden_characters() {
+    fn only_a_terminal_gets_colors_and_json_has_no_hidden_characters() {
         let event = AgentEvent::HandlerFailed { handler: "a\u{202e}".into(), reason: "x".into() };
-        let report = Report { t_ms: 0, unix_ms: 0, event };
-        let line = |form| String::from_utf8(line_of(&report, form)).unwrap();
+        let report = TimestampedEvent { t_ms: 0, unix_ms: 0, event };
+        let line = |format| String::from_utf8(format_event_line(&report, format)).unwrap();
         let text = "! handler \"a\\u{202e}\": x";
         let time = "1970-01-01T00:00:00.000Z";
-        assert_eq!(line(Form::Text { has_colours: false }), format!("{time}  {text}\n"));
-        let coloured = format!("{time}  \u{1b}[1;35m{text}\u{1b}[0m\n");
-        assert_eq!(line(Form::Text { has_colours: true }), coloured);
-        assert!(line(Form::Json).contains(r#""a\u202e""#));
+        assert_eq!(line(OutputFormat::Text { has_colors: false }), format!("{time}  {text}\n"));
+        let colored = format!("{time}  \u{1b}[1;35m{text}\u{1b}[0m\n");
+        assert_eq!(line(OutputFormat::Text { has_colors: true }), colored);
+        assert!(line(OutputFormat::Json).contains(r#""a\u202e""#));
     }
 }

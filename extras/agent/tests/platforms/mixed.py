@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""An agent of another platform in an encrypted cluster with three native ones.
+"""Runs an agent for another platform in an encrypted cluster with three native agents.
 
     mixed.py NATIVE_SWIM EMULATOR... FOREIGN_SWIM
 
@@ -63,14 +63,14 @@ def start_cluster():
     script = script.replace('/', '\\') if IS_WINDOWS else script
     options = [
         '--data-dir', 'data', '--dns', f'127.0.0.1:{DNS_PORT}', '--consul', '127.0.0.1:8500',
-        '--service', 'web:8080 every=1s', '--service', 'job timeout=5s script=exit 0',
+        '--service', 'web:8080 interval=1s', '--service', 'job timeout=5s script=exit 0',
         '--on', f'member-failed,user=echo {variable("SERF_EVENT")}>> handler.txt',
         '--on', f'query:who=echo I am {variable("SERF_SELF_NAME")}',
         '--on', f'member-join="{script}" "two words"',
     ]
     start('foreign', 7004, '--join', 'localhost:7001', '--trace', 'foreign.trace', *options)
     check('it joins', lambda: all(lists(name, 'foreign', 'alive') for name in 'abc'))
-    check('its command lists the members', lambda: lists('foreign', 'c', 'alive'))
+    check('`swim members` lists the members', lambda: lists('foreign', 'c', 'alive'))
     return options
 
 
@@ -80,10 +80,10 @@ def check_discovery():
     for service in ('web', 'job'):
         url = f'http://127.0.0.1:8501/v1/health/service/{service}?passing'
         check(f'its service {service} is healthy', lambda: '"Service"' in http_get(url))
-    check('it answers DNS queries', lambda: resolves('db.service.swim.internal'))
+    check('it responds to DNS queries', lambda: resolves('db.service.swim.internal'))
     for _ in range(20):
         resolves('db.service.swim.internal', timeout=0)
-    check('DNS survives clients that are gone', lambda: resolves('web.service.swim.internal'))
+    check('DNS survives vanished clients', lambda: resolves('web.service.swim.internal'))
     url = 'http://127.0.0.1:8500/v1/health/service/db'
     check("it serves Consul's API", lambda: '5432' in http_get(url))
     web.close()
@@ -92,14 +92,14 @@ def check_discovery():
 
 
 def check_gossip():
-    ask('a', 'values', 'set', 'from/a=1')
-    ask('foreign', 'values', 'set', 'from/foreign=2')
-    check('it receives values', lambda: 'from/a' in ask('foreign', 'values'))
-    check('it sends values', lambda: 'from/foreign' in ask('b', 'values'))
-    ask('a', 'event', 'deploy', 'v2')
+    run_at('a', 'kv', 'set', 'from/a=1')
+    run_at('foreign', 'kv', 'set', 'from/foreign=2')
+    check('it receives values', lambda: 'from/a' in run_at('foreign', 'kv'))
+    check('it sends values', lambda: 'from/foreign' in run_at('b', 'kv'))
+    run_at('a', 'event', 'deploy', 'v2')
     check('a handler gets an event', lambda: 'user' in read('handler.txt'))
     check('a handler with quotes runs', lambda: 'two words' in read('quoted.txt'))
-    check('a handler answers a query', lambda: 'I am foreign' in ask('a', 'query', 'who'))
+    check('a handler responds to a query', lambda: 'I am foreign' in run_at('a', 'query', 'who'))
     install = ('keys', '--install', '--agent', 'a')
     check('it installs a new key', lambda: run(NATIVE, *install)[0] == 0, seconds=0)
     agents['c'].kill()
@@ -108,24 +108,24 @@ def check_gossip():
 
 def check_restarts(options):
     agents['foreign'].send_signal(signal.SIGINT)
-    check('Ctrl-C is a leave', lambda: lists('a', 'foreign', 'left'))
-    check('and ends it', lambda: agents['foreign'].poll() is not None)
+    check('it leaves on Ctrl-C', lambda: lists('a', 'foreign', 'left'))
+    check('it exits after leaving', lambda: agents['foreign'].poll() is not None)
     check('its trace replays natively', lambda: replays(NATIVE, 'foreign.trace'), seconds=0)
     start('foreign', 7004, *options)
-    check('it returns without a seed', lambda: lists('a', 'foreign', 'alive'))
+    check('it rejoins without a seed', lambda: lists('a', 'foreign', 'alive'))
     time.sleep(2)
     agents['foreign'].kill()
-    check('the others detect its kill', lambda: lists('a', 'foreign', 'dead'))
+    check('the others detect that it was killed', lambda: lists('a', 'foreign', 'dead'))
     for name in 'ab':
         agents[name].terminate()
         agents[name].wait()
     check('it replays a native trace', lambda: replays(FOREIGN, 'a.trace'), seconds=0)
-    # The server of Wine sometimes keeps the sockets of a killed process.
+    # wineserver sometimes keeps the sockets of a killed process open.
     if not IS_WINDOWS:
         start('foreign', 7004, *options)
-        check('it starts after the kill', lambda: 'from/a' in ask('foreign', 'values'))
-        ask('foreign', 'leave')
-        check('`swim leave` ends it', lambda: agents['foreign'].poll() is not None)
+        check('it starts after the kill', lambda: 'from/a' in run_at('foreign', 'kv'))
+        run_at('foreign', 'leave')
+        check('it exits on `swim leave`', lambda: agents['foreign'].poll() is not None)
 
 
 def check(what, holds, seconds=60):
@@ -134,7 +134,8 @@ def check(what, holds, seconds=60):
         time.sleep(0.2)
     if not is_ok:
         failures.append(what)
-    print(f'{"ok  " if is_ok else "FAIL"} {time.monotonic() - start_time:5.1f} s  {what}', flush=True)
+    elapsed = time.monotonic() - start_time
+    print(f'{"ok  " if is_ok else "FAIL"} {elapsed:5.1f} s  {what}', flush=True)
 
 
 def program_of(name):
@@ -150,7 +151,7 @@ def start(name, port, *args):
 
 def run(program, *args):
     """Returns the exit code and the output."""
-    # Into a file, because the helper processes of Wine would inherit a pipe and keep it open.
+    # Use a file, because Wine's helper processes would inherit a pipe and keep it open.
     with tempfile.TemporaryFile('w+') as output:
         done = subprocess.run(
             [*program, *args], stdin=subprocess.DEVNULL, stdout=output, stderr=output, timeout=180)
@@ -158,12 +159,12 @@ def run(program, *args):
         return done.returncode, output.read()
 
 
-def ask(name, *args):
+def run_at(name, *args):
     return run(program_of(name), *args, '--agent', name)[1]
 
 
 def lists(name, member, status):
-    lines = ask(name, 'members').splitlines()
+    lines = run_at(name, 'members').splitlines()
     return any(line.split()[:1] == [member] and status in line for line in lines)
 
 

@@ -1,10 +1,10 @@
 #!/usr/bin/env bash
 # Runs the code on other platforms, in emulators: `run.sh [windows] [arm] [powerpc]`.
 #
-#   windows, arm  an agent under Wine, or for ARMv7, in a cluster with native agents: mixed.py
-#   powerpc       the vectors of the wire format on a 32-bit big-endian processor
+#   windows, arm  runs an agent under Wine or for ARMv7 with native agents: see mixed.py
+#   powerpc       checks the wire format test vectors on a 32-bit big-endian CPU
 #
-# Needs root, and the Debian packages that the step `platforms` of .ci/run installs.
+# Requires root, and the Debian packages that the step `platforms` of .ci/run installs.
 set -euo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
 cd "$here/../../../.."
@@ -30,14 +30,14 @@ try_powerpc() {
         cargo test --package swim-core-tests --test wire --target powerpc-unknown-linux-gnu
 }
 
-# The native agent, and one for this target.
+# Builds the native agent and the agent for the given target.
 build_agents() {
     rustup target add "$1"
     cargo build --package swim-agent
     cargo build --package swim-agent --target "$1"
 }
 
-# In namespaces of its own, so that its ports are free and no process of Wine outlives it.
+# Uses separate namespaces, so that the ports are free and no Wine process outlives the test.
 try_mixed() {
     unshare --net --pid --mount-proc --fork --kill-child sh -ec 'ip link set lo up; "$@"' sh \
         "$here/mixed.py" "$target/debug/swim" "$@"

@@ -10,7 +10,7 @@ fn agents_find_each_other_by_broadcast() {
     let Some(network) = Network::new() else { return };
     let [a, b, c] = [1, 2, 3].map(|it| network.machine(&format!("10.0.0.{it}/24")));
     for seed in ["10.0.0.255", "255.255.255.255"] {
-        // Only a socket on all addresses needs a route to 255.255.255.255.
+        // Only a socket bound to the wildcard address needs a route to 255.255.255.255.
         a.run("ip route replace default dev eth0");
         let first = a.agent("a", &["--join", seed]);
         let _second = b.agent("b", &["--join", seed, "--bind", "10.0.0.2:7946"]);

@@ -13,9 +13,9 @@ use serde_json::Value;
 use crate::launch::{TIMEOUT, free_address, lines_of, member_address, swim, text, wait};
 
 #[test]
-fn the_demo_prints_how_long_it_takes_until_all_know_of_a_change() {
+fn the_demo_prints_how_long_each_change_takes_to_spread() {
     let mut demo = Command::new(env!("CARGO_BIN_EXE_swim"));
-    // Settings for an agent do not apply to those of a demo.
+    // Agent settings do not apply to the agents of a demo.
     let output = demo.arg("demo").env("SWIM_PROFILE", "none").stdin(Stdio::null()).output();
     let output = output.unwrap();
     let stdout = text(&output.stdout);
@@ -41,7 +41,7 @@ fn a_wrong_command_line_is_reported_with_exit_status_2() {
         (&["agent", "--tag", "a=1", "--tag", "a=2"], r#"the tag "a" is given twice"#),
         (&["agent", "--tag", &long_tags[0], "--tag", &long_tags[1]], "too long together"),
         (&["agent", "--name", &long_name], "the name is too long: 129 bytes, at most 128"),
-        (&["agent", "--name", ""], "at least one character"),
+        (&["agent", "--name", ""], "the name is empty"),
         (&["agent", "--profile", "warp"], "possible values: lan, lan-fast, wan, local"),
         (&["agent", "--pause-tolerance", "soon"], "expected a duration such as 250ms"),
         (&["agent", "--pause-tolerance", "2h"], "from 1ms to 1h"),
@@ -85,11 +85,11 @@ fn the_cause_of_an_error_is_printed_once() {
     let args = ["agent", "--no-control", "--bind", "127.0.0.1:0", "--packet-size", "127"];
     let output = swim(&[&args[..], &["--tag", &tag]].concat());
     let stderr = text(&output.stderr);
-    assert_eq!(stderr.matches("the metadata has").count(), 1, "{stderr}");
+    assert_eq!(stderr.matches("the metadata is too long").count(), 1, "{stderr}");
 }
 
 #[test]
-fn completions_and_manual_pages_are_those_of_the_command_line() {
+fn completions_and_manual_pages_match_the_command_line() {
     for shell in ["bash", "zsh", "fish", "powershell"] {
         let script = text(&swim(&["completions", shell]).stdout);
         assert!(script.contains("pause-tolerance") && script.contains("monitor"), "{shell}");
@@ -99,7 +99,7 @@ fn completions_and_manual_pages_are_those_of_the_command_line() {
     fs::create_dir_all(&directory).unwrap();
     assert!(swim(&["man", directory.to_str().unwrap()]).status.success());
     let page = fs::read_to_string(directory.join("swim-members.1")).unwrap();
-    assert!(page.contains("round trip"));
+    assert!(page.contains("(RTT)"));
     assert_eq!(swim(&["man", "/no/such/directory"]).status.code(), Some(1));
 }
 
@@ -115,7 +115,7 @@ fn help_and_version_go_to_standard_output() {
 }
 
 #[test]
-fn members_see_names_tags_joins_and_leaves_of_each_other() {
+fn members_see_each_others_names_tags_joins_and_leaves() {
     let mut a = Agent::start("a", &[]);
     let seed = a.address.to_string();
     let mut b = Agent::start("b", &["--join", &seed, "--tag", "zone=eu"]);
@@ -128,9 +128,9 @@ fn members_see_names_tags_joins_and_leaves_of_each_other() {
     b.close_stdin();
     assert_eq!(a.wait_for("member_left")["name"], "b");
     assert_eq!(b.wait_for("left")["event"], "left");
-    assert_eq!(b.end().code(), Some(0));
+    assert_eq!(b.wait_for_exit().code(), Some(0));
     a.close_stdin();
-    assert_eq!(a.end().code(), Some(0));
+    assert_eq!(a.wait_for_exit().code(), Some(0));
 }
 
 #[cfg(unix)]
@@ -141,7 +141,7 @@ fn an_agent_leaves_on_a_signal_with_exit_status_0() {
         let pid = agent.process.id().to_string();
         assert!(Command::new("kill").args([signal, &pid]).status().unwrap().success());
         agent.wait_for("left");
-        assert_eq!(agent.end().code(), Some(0), "{signal}");
+        assert_eq!(agent.wait_for_exit().code(), Some(0), "{signal}");
     }
 }
 
@@ -153,12 +153,12 @@ fn a_seed_that_does_not_resolve_is_reported_and_the_agent_continues() {
     assert!(unresolved["reason"].as_str().unwrap().starts_with("cannot resolve"), "{unresolved}");
     agent.close_stdin();
     agent.wait_for("left");
-    assert_eq!(agent.end().code(), Some(0));
+    assert_eq!(agent.wait_for_exit().code(), Some(0));
 }
 
 #[test]
 #[ignore = "slow"]
-fn a_seed_that_does_not_answer_is_reported_and_retried() {
+fn an_unresponsive_seed_is_reported_and_retried() {
     let silent = UdpSocket::bind((free_address().ip(), 0)).unwrap();
     let seed = silent.local_addr().unwrap();
     let mut agent = Agent::start("a", &["--join", &seed.to_string()]);
@@ -168,7 +168,7 @@ fn a_seed_that_does_not_answer_is_reported_and_retried() {
     assert_eq!(agent.wait_for("joined")["seed"], seed.to_string());
     for agent in [&mut agent, &mut late] {
         agent.close_stdin();
-        assert_eq!(agent.end().code(), Some(0));
+        assert_eq!(agent.wait_for_exit().code(), Some(0));
     }
 }
 
@@ -185,7 +185,7 @@ fn a_restarted_agent_reports_that_it_refuted_its_death() {
     assert!(again.wait_for("refuted")["incarnation"].as_u64() > Some(0));
     for agent in [&mut a, &mut again] {
         agent.close_stdin();
-        assert_eq!(agent.end().code(), Some(0));
+        assert_eq!(agent.wait_for_exit().code(), Some(0));
     }
 }
 
@@ -196,14 +196,14 @@ fn an_agent_with_a_data_directory_restarts_with_a_higher_incarnation() {
     let keeping = ["--data-dir", directory.to_str().unwrap()];
     let mut first = Agent::start("a", &keeping);
     first.process.kill().unwrap();
-    first.end();
+    first.wait_for_exit();
     let mut second = Agent::start("a", &keeping);
     let seed = second.address.to_string();
     let mut observer = Agent::start("b", &["--join", &seed]);
     assert_eq!(observer.wait_for("member_joined")["incarnation"], 1);
     for agent in [&mut second, &mut observer] {
         agent.close_stdin();
-        assert_eq!(agent.end().code(), Some(0));
+        assert_eq!(agent.wait_for_exit().code(), Some(0));
     }
 
     let file = state_file(&directory);
@@ -212,7 +212,7 @@ fn an_agent_with_a_data_directory_restarts_with_a_higher_incarnation() {
     let reason = third.wait_for("data_error")["reason"].as_str().unwrap().to_owned();
     assert!(reason.contains(file.to_str().unwrap()) && reason.contains("ignored"), "{reason}");
     third.close_stdin();
-    assert_eq!(third.end().code(), Some(0));
+    assert_eq!(third.wait_for_exit().code(), Some(0));
 }
 
 #[cfg(unix)]
@@ -224,7 +224,7 @@ fn a_paused_agent_suspects_no_member_and_saves_the_length_of_its_pause() {
     let _ = fs::remove_dir_all(&directory);
     let mut paused = Agent::start("a", &["--data-dir", directory.to_str().unwrap()]);
     let seed = paused.address.to_string();
-    // If the host had answered, the next pause would need no longer timeout.
+    // If the host had responded, the next pause would not need a longer timeout.
     let mut other = Agent::start("b", &["--join", &seed, "--no-host-pings"]);
     paused.wait_for("member_joined");
     let pid = paused.process.id().to_string();
@@ -241,12 +241,12 @@ fn a_paused_agent_suspects_no_member_and_saves_the_length_of_its_pause() {
     }
     paused.close_stdin();
     assert!(!paused.events_until("left").iter().any(|event| event == "member_suspected"));
-    assert_eq!(paused.end().code(), Some(0));
+    assert_eq!(paused.wait_for_exit().code(), Some(0));
     other.close_stdin();
-    assert_eq!(other.end().code(), Some(0));
+    assert_eq!(other.wait_for_exit().code(), Some(0));
 }
 
-/// The state file, not the temporary file.
+/// Returns the path of the state file, ignoring the temporary file.
 fn state_file(directory: &Path) -> PathBuf {
     let paths = || fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path());
     let deadline = Instant::now() + TIMEOUT;
@@ -300,21 +300,24 @@ fn an_interrupted_demo_has_the_exit_status_of_the_signal() {
 }
 
 #[test]
-fn diagnostics_in_a_pipe_have_no_colours() {
+fn diagnostics_in_a_pipe_have_no_colors() {
     let mut agent = Agent::start("a", &["-v", "--join", "127.0.0.1:9"]);
     let mut line = String::new();
     agent.stderr.read_line(&mut line).unwrap();
     assert!(line.contains("joining") && !line.contains('\u{1b}'), "{line:?}");
     agent.close_stdin();
     agent.wait_for("left");
-    assert_eq!(agent.end().code(), Some(0));
+    assert_eq!(agent.wait_for_exit().code(), Some(0));
 }
 
 #[test]
 fn rust_log_selects_targets_and_log_lines_stay_off_standard_output() {
-    let output = run_with_rust_log("swim::agent::sources=info,swim_tokio=info");
+    let output = run_with_rust_log("swim::daemon::sources=info,swim_tokio=info");
     let stderr = text(&output.stderr);
-    assert!(stderr.contains(" INFO swim::agent::sources::polled: joining 127.0.0.1:9"), "{stderr}");
+    assert!(
+        stderr.contains(" INFO swim::daemon::sources::status_poller: joining 127.0.0.1:9"),
+        "{stderr}"
+    );
     assert!(stderr.contains(" INFO swim_tokio::"), "{stderr}");
     assert!(!text(&output.stdout).contains("INFO"));
 }
@@ -384,7 +387,7 @@ impl Agent {
         Self { process, address, stdout: Some(stdout), lines: None, stderr }
     }
 
-    /// The names of all events from here to this one.
+    /// Returns the names of all events up to the given one.
     fn events_until(&mut self, event: &str) -> Vec<String> {
         let mut names = Vec::new();
         while names.last().is_none_or(|name| name != event) {
@@ -393,7 +396,7 @@ impl Agent {
         names
     }
 
-    /// Reads until this event. Fails if the output ends before.
+    /// Reads until the given event. Fails if the output closes first.
     fn wait_for(&mut self, event: &str) -> Value {
         loop {
             let value = self.next_line();
@@ -418,14 +421,14 @@ impl Agent {
         drop(self.process.stdin.take());
     }
 
-    fn end(&mut self) -> ExitStatus {
+    fn wait_for_exit(&mut self) -> ExitStatus {
         wait(&mut self.process)
     }
 }
 
 impl Drop for Agent {
     fn drop(&mut self) {
-        // Already ended, unless the test has failed.
+        // The process has already exited, unless the test failed.
         let _ = self.process.kill();
         let _ = self.process.wait();
     }

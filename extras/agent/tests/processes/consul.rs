@@ -1,4 +1,5 @@
-//! Consul's API. `extras/agent/tests/consul_clients.py` tries it with the programs that use it.
+//! The Consul-compatible API. `extras/agent/tests/consul_clients.py` tests it with real Consul
+//! clients.
 
 use std::collections::BTreeSet;
 use std::io::{BufReader, Read, Write};
@@ -14,24 +15,25 @@ use serde_json::{Value, json};
 use crate::launch::{TIMEOUT, free_address, json_lines, lines_of, text, wait};
 use crate::machine::Machine;
 
-/// The address of the API of an agent.
+/// The address of an agent's Consul API.
 #[derive(Clone, Copy)]
 struct Api(SocketAddr);
 
-struct Answer {
+struct HttpResponse {
     status: u16,
     index: u64,
     body: String,
 }
 
 impl Api {
-    /// Starts an agent. Returns its API and its address as a member.
+    /// Starts an agent. Returns its API and its gossip address.
     fn start(machine: &mut Machine, name: &str, args: &[&str]) -> (Self, String) {
         let api = free_address();
         (Self(api), machine.start(name, &[&["--consul", &api.to_string()], args].concat()))
     }
 
-    /// `request` is a method and a path below `/v1/`, and `more` are lines of the head.
+    /// Sends a request. `request` is a method and a path below `/v1/`, and `more` holds extra
+    /// header lines.
     fn send(self, request: &str, more: &str, body: &str) -> TcpStream {
         let mut client = TcpStream::connect(self.0).unwrap();
         client.set_read_timeout(Some(TIMEOUT)).unwrap();
@@ -41,29 +43,29 @@ impl Api {
         client
     }
 
-    fn call(self, request: &str, body: &str) -> Answer {
-        Answer::of(self.send(request, "", body))
+    fn call(self, request: &str, body: &str) -> HttpResponse {
+        HttpResponse::read_from(self.send(request, "", body))
     }
 
     fn put(self, path: &str, body: &Value) {
-        let answer = self.call(&format!("PUT agent/{path}"), &body.to_string());
-        assert_eq!(answer.status, 200, "{path}: {}", answer.body);
+        let response = self.call(&format!("PUT agent/{path}"), &body.to_string());
+        assert_eq!(response.status, 200, "{path}: {}", response.body);
     }
 
-    /// Follows a list with blocking queries until `shown` makes this of it. Returns its index.
+    /// Follows a list with blocking queries until `shown` maps it to `expected`. Returns its index.
     fn wait_for(self, path: &str, shown: impl Fn(&Value) -> Value, expected: &Value) -> u64 {
         let deadline = Instant::now() + TIMEOUT;
         let mut index = 0;
         loop {
-            let answer = self.call(&format!("GET {path}?index={index}&wait=10m"), "");
-            if answer.status == 200 {
-                assert!(answer.index > index, "{} after {index}", answer.index);
-                index = answer.index;
-                if shown(&answer.json()) == *expected {
+            let response = self.call(&format!("GET {path}?index={index}&wait=10m"), "");
+            if response.status == 200 {
+                assert!(response.index > index, "{} after {index}", response.index);
+                index = response.index;
+                if shown(&response.json()) == *expected {
                     return index;
                 }
             }
-            assert!(Instant::now() < deadline, "{path}: {}", answer.body);
+            assert!(Instant::now() < deadline, "{path}: {}", response.body);
         }
     }
 
@@ -73,11 +75,11 @@ impl Api {
     }
 }
 
-impl Answer {
-    fn of(mut client: TcpStream) -> Self {
-        let mut answer = String::new();
-        client.read_to_string(&mut answer).unwrap();
-        let (head, body) = answer.split_once("\r\n\r\n").unwrap();
+impl HttpResponse {
+    fn read_from(mut client: TcpStream) -> Self {
+        let mut response = String::new();
+        client.read_to_string(&mut response).unwrap();
+        let (head, body) = response.split_once("\r\n\r\n").unwrap();
         let index = head.lines().find_map(|line| line.strip_prefix("x-consul-index: "));
         let index = index.map_or(0, |index| index.parse().unwrap());
         Self { status: head[9..12].parse().unwrap(), index, body: body.to_owned() }
@@ -88,7 +90,7 @@ impl Answer {
     }
 }
 
-/// The checks of all instances as `ID STATUS`. Those of nodes only if they fail.
+/// Lists the checks of all instances as `ID STATUS`. Node checks are only included if they fail.
 fn statuses(instances: &Value) -> Value {
     let checks =
         instances.as_array().unwrap().iter().flat_map(|it| it["Checks"].as_array().unwrap());
@@ -111,7 +113,7 @@ fn a_registered_service_has_its_checks_at_all_agents_and_in_all_lists() {
     one.put("check/register", &json!({ "Name": "job", "ServiceID": "w 1", "TTL": "1h" }));
     two.wait_for_checks(&["job critical", "port passing"]);
     one.put("check/warn/job?note=slow+disk", &Value::Null);
-    // Programs register again and again. That takes neither a check nor its result.
+    // Applications re-register repeatedly. Doing so must not drop a check or its result.
     one.put("service/register", &web);
     assert_eq!(one.call("GET agent/checks", "").json()["job"]["Output"], "slow disk");
     two.wait_for_checks(&["job warning", "port passing"]);
@@ -135,7 +137,8 @@ fn a_registered_service_has_its_checks_at_all_agents_and_in_all_lists() {
     drop(program);
     two.wait_for_checks(&["port critical"]);
 
-    // An id stands for one instance, also if it is the name of others, or gets another name.
+    // An ID identifies one instance, even if it equals the name of other instances or is registered
+    // under a new name.
     one.put("service/register", &json!({ "Name": "web" }));
     one.put("service/deregister/web", &Value::Null);
     assert_eq!(one.call("GET catalog/service/web", "").json()[0]["ServiceID"], "w 1");
@@ -144,7 +147,7 @@ fn a_registered_service_has_its_checks_at_all_agents_and_in_all_lists() {
 }
 
 #[test]
-fn checks_that_are_added_at_the_same_time_are_all_there() {
+fn concurrently_added_checks_are_all_registered() {
     let mut machine = Machine::new("consul-checks");
     let (api, _) = Api::start(&mut machine, "one", &[]);
     api.put("service/register", &json!({ "Name": "web" }));
@@ -152,7 +155,7 @@ fn checks_that_are_added_at_the_same_time_are_all_there() {
         (0..10).map(|it| json!({ "Name": it.to_string(), "ServiceID": "web", "TTL": "1h" }));
     let requests = checks.map(|it| api.send("PUT agent/check/register", "", &it.to_string()));
     for request in requests.collect::<Vec<_>>() {
-        assert_eq!(Answer::of(request).status, 200);
+        assert_eq!(HttpResponse::read_from(request).status, 200);
     }
     assert_eq!(api.call("GET agent/checks", "").json().as_object().unwrap().len(), 10);
 }
@@ -177,18 +180,19 @@ fn services_of_a_dead_agent_stay_as_critical_and_return_with_their_reports() {
     let index = two.wait_for_checks(&["service:web passing"]);
     assert!(index > before);
 
-    // A load balancer must not get the list of an agent that has left, which lacks its services.
+    // A load balancer must not get a list from an agent that has left, because that list lacks the
+    // agent's services.
     let waiting = two.send(&format!("GET health/service/web?index={index}"), "", "");
     two.call("GET agent/self", "");
     kill_process(Pid::from_child(&machine.agents[2]), Signal::TERM).unwrap();
-    let answer = Answer::of(waiting);
-    assert!(answer.status == 500 || answer.body.contains("service:web"), "{}", answer.body);
+    let response = HttpResponse::read_from(waiting);
+    assert!(response.status == 500 || response.body.contains("service:web"), "{}", response.body);
     wait(&mut machine.agents[2]);
     one.wait_for("catalog/services", Value::clone, &json!({}));
 }
 
 #[test]
-fn clients_that_wait_end_with_the_last_state_and_can_move_to_another_agent() {
+fn blocking_clients_get_the_final_state_and_can_move_to_another_agent() {
     let mut machine = Machine::new("consul-wait");
     let (one, seed) = Api::start(&mut machine, "one", &[]);
     let (two, _) = Api::start(&mut machine, "two", &["--join", &seed]);
@@ -212,7 +216,7 @@ fn clients_that_wait_end_with_the_last_state_and_can_move_to_another_agent() {
         indexes.insert(index);
     }
     assert_eq!(indexes.len(), 1);
-    // Another service is no change of this one.
+    // Registering another service does not change this one.
     one.put("service/register", &json!({ "Name": "db" }));
     let same = one.call(&format!("GET catalog/service/web?index={index}&wait=50ms"), "");
     assert_eq!(same.index, index);
@@ -222,9 +226,9 @@ fn clients_that_wait_end_with_the_last_state_and_can_move_to_another_agent() {
 fn an_instance_of_a_suspected_agent_is_avoided_unless_it_is_the_last_one() {
     let mut machine = Machine::new("consul-suspect");
     let patient = ["--pause-tolerance", "10m"];
-    let own = ["--service", "web:1 id=near unchecked"];
+    let own = ["--service", "web:1 id=near no-check"];
     let (one, seed) = Api::start(&mut machine, "one", &[&own[..], &patient].concat());
-    let far = ["--service", "web:2 id=far unchecked", "--join", &seed];
+    let far = ["--service", "web:2 id=far no-check", "--join", &seed];
     machine.start("two", &[&far[..], &patient].concat());
     one.wait_for("catalog/service/web", |list| json!(list[1]["ServiceID"]), &json!("far"));
     kill_process(Pid::from_child(&machine.agents[1]), Signal::STOP).unwrap();
@@ -234,7 +238,7 @@ fn an_instance_of_a_suspected_agent_is_avoided_unless_it_is_the_last_one() {
 }
 
 #[test]
-fn what_the_agent_does_not_know_or_have_is_an_error_with_the_reason() {
+fn unknown_and_unsupported_requests_fail_with_a_reason() {
     let mut machine = Machine::new("consul-errors");
     let silent = UdpSocket::bind("127.0.0.1:0").unwrap();
     let seed = silent.local_addr().unwrap().to_string();
@@ -242,33 +246,33 @@ fn what_the_agent_does_not_know_or_have_is_an_error_with_the_reason() {
     api.put("service/register", &json!({ "Name": "a", "Check": { "CheckID": "c", "TTL": "1h" } }));
     let same_check = r#"{"Name": "b", "Check": {"CheckID": "c", "TTL": "1h"}}"#;
     for (request, body, status, reason) in [
-        ("GET catalog/services", "", 500, "lacks the services of other members"),
-        ("GET health/service/a?index=1", "", 500, "lacks the services of other members"),
-        ("GET kv/a", "", 500, "lacks the values of the cluster"),
-        ("PUT kv/a", "", 500, "lacks the values of the cluster"),
+        ("GET catalog/services", "", 500, "has not received the services of other members"),
+        ("GET health/service/a?index=1", "", 500, "has not received the services of other members"),
+        ("GET kv/a", "", 500, "does not have the KV data yet"),
+        ("PUT kv/a", "", 500, "does not have the KV data yet"),
         ("GET status/leader", "", 200, "\"\""),
         ("PUT txn", "[]", 501, "no transactions"),
         ("PUT session/create", "", 501, "no sessions"),
-        ("GET acl/tokens", "", 501, "no access lists"),
+        ("GET acl/tokens", "", 501, "no ACLs"),
         ("GET health/connect/a", "", 501, "no service mesh"),
         ("GET query/a/execute", "", 501, "no prepared queries"),
-        ("GET new", "", 501, "does not have this part"),
+        ("GET new", "", 501, "does not support this part"),
         ("GET agent/services?filter=Port==1", "", 400, "no parameter \"filter\""),
         ("GET catalog/services?tags=a", "", 400, "no parameter \"tags\""),
         ("GET catalog/services?dc=dc2", "", 500, "No path to datacenter"),
         ("GET catalog/nodes?near=other", "", 400, "near=_agent"),
         ("GET catalog/nodes?index=x", "", 400, "Invalid index"),
         ("GET catalog/service/", "", 400, "Missing name"),
-        ("GET agent/service/deregister/a", "", 405, "this path has PUT"),
+        ("GET agent/service/deregister/a", "", 405, "use PUT"),
         ("PUT agent/service/register", "{", 400, "Request decode failed"),
         ("PUT agent/service/register", same_check, 400, "choose another id"),
-        ("PUT agent/service/deregister/db:1", "", 400, "in the settings"),
+        ("PUT agent/service/deregister/db:1", "", 400, "in the agent's configuration"),
         ("PUT agent/service/deregister/b", "", 404, "no service \"b\""),
         ("PUT agent/check/pass/service:db:1", "", 400, "has no TTL"),
     ] {
-        let answer = api.call(request, body);
-        assert!(answer.body.contains(reason), "{request}: {}", answer.body);
-        assert_eq!(answer.status, status, "{request}");
+        let response = api.call(request, body);
+        assert!(response.body.contains(reason), "{request}: {}", response.body);
+        assert_eq!(response.status, status, "{request}");
     }
     let public = ["agent", "--consul", "0.0.0.0:0"];
     assert!(machine.failure(&public, 2).contains("needs --http-token-file"));
@@ -280,11 +284,15 @@ fn web_pages_get_nothing_and_other_users_register_nothing() {
     let (api, _) = Api::start(&mut machine, "one", &[]);
     for header in ["origin: null", "host: attacker.example:8500", "sec-fetch-site: cross-site"] {
         for request in ["GET agent/services", "PUT agent/service/register"] {
-            let answer = Answer::of(api.send(request, &format!("{header}\r\n"), r#"{"Name":"x"}"#));
-            assert_eq!(answer.status, 403, "{request} {header}");
+            let response = HttpResponse::read_from(api.send(
+                request,
+                &format!("{header}\r\n"),
+                r#"{"Name":"x"}"#,
+            ));
+            assert_eq!(response.status, 403, "{request} {header}");
         }
     }
-    // Only root can start a program as another user.
+    // Only root can start a process as another user.
     if geteuid().is_root() {
         let as_nobody = |request: &str, then: &str| {
             let script = format!(
@@ -297,24 +305,26 @@ fn web_pages_get_nothing_and_other_users_register_nothing() {
         };
         let register = "PUT /v1/agent/service/register";
         for (request, status) in [("GET /v1/agent/services", " 200 "), (register, " 403 ")] {
-            let answer = as_nobody(request, "cat <&3");
-            assert!(answer.contains(status), "{request}: {answer}");
+            let response = as_nobody(request, "cat <&3");
+            assert!(response.contains(status), "{request}: {response}");
         }
-        // The agent finds this socket closed, and Linux then shows it as one of root.
+        // The socket is already closed when the agent looks it up, and Linux then reports root as
+        // its owner.
         kill_process(Pid::from_child(&machine.agents[0]), Signal::STOP).unwrap();
         as_nobody(register, "");
         kill_process(Pid::from_child(&machine.agents[0]), Signal::CONT).unwrap();
     } else {
         crate::skip::skip("root to send requests as another user");
     }
-    // The lists wait for two seconds after the start, so the agent has read that request by then.
+    // List requests block for two seconds after startup, so the agent has read that request by
+    // then.
     api.wait_for("catalog/services", Value::clone, &json!({}));
     api.put("service/register", &json!({ "Name": "own" }));
     api.wait_for("catalog/services", Value::clone, &json!({ "own": [] }));
 }
 
 #[test]
-fn keys_are_the_values_of_the_cluster_without_locks() {
+fn the_kv_api_serves_the_kv_store_without_locks() {
     let mut machine = Machine::new("consul-keys");
     let (one, seed) = Api::start(&mut machine, "one", &[]);
     let (two, _) = Api::start(&mut machine, "two", &["--join", &seed]);
@@ -328,11 +338,11 @@ fn keys_are_the_values_of_the_cluster_without_locks() {
     let below = two.call("GET kv/a/b?recurse", "");
     assert_eq!(below.json()[1]["Value"], Value::Null);
 
-    // A removal wakes a client, and a change of another key does not.
+    // Deleting a key wakes the client, but changing an unrelated key does not.
     let waiting = two.send(&format!("GET kv/a/b?recurse&index={}", below.index), "", "");
     one.call("PUT kv/ab", "other");
     one.call("DELETE kv/a/?recurse", "");
-    let removed = Answer::of(waiting);
+    let removed = HttpResponse::read_from(waiting);
     assert!(removed.status == 404 && removed.index > below.index, "{}", removed.body);
     assert_eq!(two.call("GET kv/?keys", "").json(), json!(["ab"]));
 
@@ -346,9 +356,9 @@ fn keys_are_the_values_of_the_cluster_without_locks() {
         ("DELETE kv/", "", 400, "Missing key"),
         ("PUT kv/ab", &long, 413, "the maximum is"),
     ] {
-        let answer = one.call(request, body);
-        assert!(answer.body.contains(reason), "{request}: {}", answer.body);
-        assert_eq!(answer.status, status, "{request}");
+        let response = one.call(request, body);
+        assert!(response.body.contains(reason), "{request}: {}", response.body);
+        assert_eq!(response.status, status, "{request}");
     }
     assert_eq!(one.call("GET kv/ab?raw", "").body, "other");
 }
@@ -361,7 +371,7 @@ fn an_index_changes_only_with_the_response() {
     let value = |pairs: &Value| pairs[0]["Value"].clone();
     assert_eq!(one.call("PUT kv/a/b", "x").body, "true");
     let index = one.wait_for("kv/a/b", value, &json!("eA=="));
-    // An agent that has restarted computes it in the same way as another one.
+    // A restarted agent computes the same index as any other agent.
     assert_eq!(two.wait_for("kv/a/b", value, &json!("eA==")), index);
 
     one.put("service/register", &json!({ "Name": "web", "Check": { "TTL": "1h" } }));
@@ -388,7 +398,7 @@ fn repeated_slashes_in_a_path_name_the_same_key() {
     let mut machine = Machine::new("consul-slashes");
     let (api, _) = Api::start(&mut machine, "one", &[]);
     api.wait_for("catalog/services", Value::clone, &json!({}));
-    machine.output(&["values", "set", "a//b=literal", "--agent", "one"]);
+    machine.output(&["kv", "set", "a//b=literal", "--agent", "one"]);
     assert_eq!(api.call("GET kv/a//b?raw", "").body, "literal");
     assert_eq!(api.call("DELETE kv/a//b", "").body, "true");
 
@@ -422,7 +432,7 @@ fn agents_whose_api_is_not_on_loopback_are_the_service_consul() {
 }
 
 #[test]
-fn clients_cannot_take_all_files_of_the_agent() {
+fn clients_cannot_exhaust_the_file_descriptors_of_the_agent() {
     const FILES: usize = 128;
     let mut machine = Machine::new("consul-files");
     let (api, http) = (Api(free_address()), free_address());
@@ -448,13 +458,13 @@ fn clients_cannot_take_all_files_of_the_agent() {
     assert!(std::fs::read_dir(files).unwrap().count() < FILES * 7 / 8);
 }
 
-/// A check with a time to live that passes for an hour.
+/// Returns a registration with a TTL check that passes for an hour.
 fn reported(id: &str, name: &str, port: u16) -> Value {
     json!({ "ID": id, "Name": name, "Port": port, "Check": { "TTL": "1h", "Status": "passing" } })
 }
 
 #[test]
-fn registering_again_hides_no_closed_port_and_ends_no_maintenance() {
+fn reregistering_neither_hides_a_closed_port_nor_clears_maintenance() {
     let mut machine = Machine::new("consul-again");
     let data = machine.runtime.join("data");
     let args = ["--data-dir", data.to_str().unwrap()];
@@ -473,13 +483,13 @@ fn registering_again_hides_no_closed_port_and_ends_no_maintenance() {
     assert!(api.call("GET agent/checks", "").body.contains("_service_maintenance:w"));
     api.put("service/deregister/w", &Value::Null);
 
-    // The same for a restart of the agent.
+    // Restarting the agent does not hide a closed port either.
     let program = TcpListener::bind("127.0.0.1:0").unwrap();
     api.put("service/register", &reported("w", "web", program.local_addr().unwrap().port()));
     api.wait_for_checks(&["service:w passing"]);
     drop(program);
     api.wait_for_checks(&["service:w critical"]);
-    // A registration returns when all earlier changes are on disk.
+    // A registration only returns once all earlier changes are on disk.
     api.put("service/register", &json!({ "Name": "other" }));
     machine.agents[0].kill().unwrap();
     wait(&mut machine.agents[0]);
@@ -500,7 +510,7 @@ fn tagged_addresses_are_returned_by_all_agents() {
 }
 
 #[test]
-fn a_program_that_listens_elsewhere_works_again_after_its_restart() {
+fn an_application_that_listens_elsewhere_is_healthy_again_after_its_restart() {
     let mut machine = Machine::new("consul-elsewhere");
     let address = free_address();
     let program = TcpListener::bind(address).unwrap();

@@ -1,4 +1,4 @@
-//! Commands that ask a running agent, and bad clients of its control interface.
+//! Commands that query a running agent, and misbehaving clients of its control interface.
 
 use std::fs;
 use std::io::{BufRead, BufReader, ErrorKind, Read, Write};
@@ -27,7 +27,7 @@ fn members_are_listed_with_their_state_and_selected_by_status_and_tag() {
 
     let table = machine.output(&["members", "--agent", "a", "--tag", "role=db"]);
     let lines: Vec<_> = table.lines().collect();
-    assert!(lines[0].contains("name") && lines[0].contains("round trip"), "{table}");
+    assert!(lines[0].contains("name") && lines[0].contains("rtt"), "{table}");
     assert!(lines[1].contains(" alive ") && lines[1].ends_with("role=db"), "{table}");
     assert_eq!(lines.len(), 2, "{table}");
     let dead = ["members", "--agent", "a", "--status", "dead", "--json"];
@@ -57,7 +57,7 @@ fn info_shows_the_agent_and_several_agents_have_to_be_named() {
     assert!(machine.failure(&["info"], 2).contains("choose one with --agent: a, b"));
     assert!(machine.failure(&["info", "--agent", "c"], 1).contains("no agent named \"c\""));
     let missing = ["info", "--control", "/no/such.sock"];
-    assert!(machine.failure(&missing, 1).contains("/no/such.sock: no agent runs there"));
+    assert!(machine.failure(&missing, 1).contains("/no/such.sock failed: no agent is running"));
 }
 
 #[test]
@@ -86,7 +86,7 @@ fn an_event_reaches_the_monitor_of_another_agent() {
 }
 
 #[test]
-fn a_command_that_prints_events_ends_with_its_reader() {
+fn a_command_that_prints_events_exits_with_its_reader() {
     let mut machine = Machine::new("unread");
     machine.start("a", &["--state", "load=1"]);
     let end = |command: &[&str], lines: usize| {
@@ -103,7 +103,7 @@ fn a_command_that_prints_events_ends_with_its_reader() {
 }
 
 #[test]
-fn unknown_parameters_are_refused_with_the_known_ones() {
+fn unknown_parameters_are_rejected_with_a_list_of_valid_ones() {
     let mut machine = Machine::new("parameters");
     machine.start("a", &[]);
     for (path, known) in [
@@ -120,7 +120,7 @@ fn unknown_parameters_are_refused_with_the_known_ones() {
 }
 
 #[test]
-fn queries_print_the_answers_and_name_the_members_without_one() {
+fn queries_print_the_responses_and_name_the_members_that_sent_none() {
     let machine = Machine::pair("query");
     let version = format!("b  {}\n", env!("CARGO_PKG_VERSION"));
     assert_eq!(machine.output(&["query", "version", "--agent", "a"]), version);
@@ -128,14 +128,14 @@ fn queries_print_the_answers_and_name_the_members_without_one() {
     let replies =
         machine.output(&["query", "uptime", "--tag", "role=db", "--json", "--agent", "a"]);
     let replies = json_lines(&replies);
-    assert_eq!((&replies[0]["event"], &replies[0]["name"]), (&"answer".into(), &"b".into()));
-    assert_eq!((&replies[1]["event"], &replies[1]["answers"]), (&"finished".into(), &1.into()));
+    assert_eq!((&replies[0]["event"], &replies[0]["name"]), (&"response".into(), &"b".into()));
+    assert_eq!((&replies[1]["event"], &replies[1]["responses"]), (&"finished".into(), &1.into()));
 
     let misspelt = machine.swim(&["query", "uptme", "--agent", "a"]);
     assert_eq!((misspelt.status.code(), text(&misspelt.stdout)), (Some(1), String::new()));
     let reason = text(&misspelt.stderr);
-    assert!(reason.starts_with("swim: no member knows the query uptme"), "{reason}");
-    assert!(machine.failure(&["ping", "c", "--agent", "a"], 1).contains("no member was asked"));
+    assert!(reason.starts_with("swim: no member handles the query uptme"), "{reason}");
+    assert!(machine.failure(&["ping", "c", "--agent", "a"], 1).contains("no member was queried"));
     let too_long = ["query", "load", "--timeout", "11s", "--agent", "a"];
     assert!(machine.failure(&too_long, 2).contains("from 1ms to 10s"));
 }
@@ -148,12 +148,12 @@ fn agents_join_and_leave_on_command() {
     assert!(machine.output(&["join", &seed, "--agent", "b"]).contains("joined, admitted by "));
     machine.wait_for_members("a", 2);
     let own = ["join", &seed, "--agent", "a"];
-    assert!(machine.failure(&own, 1).contains("no seed has admitted the agent"));
+    assert!(machine.failure(&own, 1).contains("no seed admitted the agent"));
 
     assert_eq!(machine.output(&["leave", "--agent", "b"]), "the agent has left the cluster\n");
     assert_eq!(wait(&mut machine.agents[1]).code(), Some(0));
     assert!(!machine.socket("b").exists());
-    // The only agent needs no name.
+    // With only one agent running, `--agent` is not needed.
     let left = json_lines(&machine.output(&["members", "--status", "left", "--json"]));
     assert_eq!(left[0]["name"], "b");
 }
@@ -180,7 +180,7 @@ fn a_socket_left_by_a_crash_is_replaced_and_one_in_use_is_an_error() {
 }
 
 #[test]
-fn of_agents_that_start_at_once_one_gets_the_socket_of_a_crashed_one() {
+fn only_one_concurrently_started_agent_takes_over_a_stale_socket() {
     let mut machine = Machine::new("at-once");
     machine.start("a", &[]);
     machine.agents[0].kill().unwrap();
@@ -204,14 +204,14 @@ fn a_file_at_the_path_of_the_socket_is_not_removed() {
     let control = ["--control", path.to_str().unwrap()];
     fs::write(&path, "precious").unwrap();
     let agent = ["agent", "--bind", "127.0.0.1:0", control[0], control[1]];
-    assert!(machine.failure(&agent, 1).contains("a file that is no socket exists"));
+    assert!(machine.failure(&agent, 1).contains("the file is not a socket"));
     assert_eq!(fs::read_to_string(&path).unwrap(), "precious");
 
     fs::remove_file(&path).unwrap();
     machine.start("a", &control);
     assert!(machine.output(&["info", control[0], control[1]]).contains("a\n"));
     machine.start("b", &["--no-control"]);
-    assert!(machine.failure(&["info"], 1).contains("no agent takes commands"));
+    assert!(machine.failure(&["info"], 1).contains("no running agent found"));
 }
 
 #[test]
@@ -250,7 +250,7 @@ fn hundreds_of_clients_are_served_at_once() {
     for client in &mut clients {
         client.write_all(GET_MEMBERS.as_bytes()).unwrap();
     }
-    // More than may wait.
+    // More clients than are allowed to wait.
     clients.extend((0..400).map(|_| {
         let mut client = machine.connect("a");
         client.write_all(GET_MEMBERS.as_bytes()).unwrap();
@@ -265,24 +265,24 @@ fn hundreds_of_clients_are_served_at_once() {
     assert_eq!(machine.output(&suspected), "", "the protocol was not delayed");
 }
 
-/// Whether the agent has neither answered the client nor closed its connection.
+/// Returns whether the agent has neither responded to the client nor closed its connection.
 fn is_waiting(client: &mut UnixStream) -> bool {
     client.set_nonblocking(true).unwrap();
     client.read(&mut [0]).is_err_and(|error| error.kind() == ErrorKind::WouldBlock)
 }
 
 #[test]
-fn silent_clients_keep_no_place_from_others() {
+fn idle_clients_do_not_starve_others_of_connection_slots() {
     let mut machine = Machine::new("silent");
     machine.start("a", &[]);
     let mut silent: Vec<_> = (0..600).map(|_| machine.connect("a")).collect();
     assert_eq!(machine.output(&["members", "--json"]).lines().count(), 1);
-    // A place was free before the first of the latest 256 has reached its timeout.
+    // A slot became free before the oldest of the last 256 connections timed out.
     assert!(is_waiting(&mut silent[400]));
 }
 
 #[test]
-fn requests_that_take_long_delay_none_that_is_answered_at_once() {
+fn slow_requests_do_not_delay_fast_ones() {
     let mut machine = Machine::new("lasting");
     machine.start("a", &[]);
     // The agent waits for the body.
@@ -301,9 +301,9 @@ fn requests_that_take_long_delay_none_that_is_answered_at_once() {
     }
 }
 
-/// Another user may write the directory of `--control`, and put a socket there.
+/// Another user may have write access to the directory of `--control`, and plant a socket there.
 #[test]
-fn a_command_asks_no_agent_of_another_user() {
+fn a_command_does_not_connect_to_the_agent_of_another_user() {
     const OWNER: u32 = 60_001;
     const OTHER: u32 = 60_002;
     if !rustix::process::geteuid().is_root() {

@@ -1,6 +1,6 @@
-//! Services: their checks, DNS, and the page.
+//! Service discovery: health checks, DNS, and the web UI.
 
-mod offered;
+mod availability;
 
 use std::fs;
 use std::io::{Read, Write};
@@ -16,8 +16,8 @@ use simple_dns::{CLASS, Name, Packet, QCLASS, Question, RCODE, TYPE};
 use crate::launch::{TIMEOUT, free_address, json_lines};
 use crate::machine::{Machine, receive};
 
-/// Asks a DNS server, and returns the answer with the ports or addresses in it.
-pub fn ask(server: SocketAddr, name: &str, kind: TYPE) -> (RCODE, Vec<String>) {
+/// Queries a DNS server, and returns the response code and the ports or addresses in the answer.
+pub fn query_dns(server: SocketAddr, name: &str, kind: TYPE) -> (RCODE, Vec<String>) {
     let mut request = Packet::new_query(7);
     let question = Name::new(name).unwrap();
     request.questions.push(Question::new(question, kind.into(), QCLASS::CLASS(CLASS::IN), false));
@@ -62,28 +62,30 @@ fn wait_until(mut condition: impl FnMut() -> bool) -> Duration {
     start.elapsed()
 }
 
-/// A load balancer would take a part of a list for all of it.
+/// A load balancer would mistake a partial list for the complete one.
 #[test]
-fn an_agent_that_lacks_the_entries_of_others_answers_with_an_error() {
+fn an_agent_that_lacks_the_entries_of_others_responds_with_an_error() {
     let mut machine = Machine::new("incomplete");
     let (server, silent) = (free_address(), UdpSocket::bind("127.0.0.1:0").unwrap());
     let seed = silent.local_addr().unwrap().to_string();
-    let web = ["--service", "web:1 unchecked"];
+    let web = ["--service", "web:1 no-check"];
     let dns = ["--dns", &server.to_string()];
     machine.start("late", &[&web[..], &dns[..], &["--join", &seed]].concat());
     for name in ["web.service", "x.service", "late.node", "x.node", "10-0-0-7.addr"] {
-        let answer = ask(server, &format!("{name}.swim.internal"), TYPE::A);
+        let answer = query_dns(server, &format!("{name}.swim.internal"), TYPE::A);
         assert_eq!(answer, (RCODE::ServerFailure, Vec::new()), "{name}");
     }
     let error = machine.failure(&["services", "--agent", "late"], 1);
-    assert!(error.contains("lacks the services of other members") && error.contains(&seed));
-    assert_eq!(ask(server, "127-0-0-1.addr.swim.internal", TYPE::A).1, ["127.0.0.1"]);
-    assert_eq!(ask(server, "x.swim.internal", TYPE::A).0, RCODE::NameError);
+    assert!(
+        error.contains("has not received the services of other members") && error.contains(&seed)
+    );
+    assert_eq!(query_dns(server, "127-0-0-1.addr.swim.internal", TYPE::A).1, ["127.0.0.1"]);
+    assert_eq!(query_dns(server, "x.swim.internal", TYPE::A).0, RCODE::NameError);
 
-    // The first member of a cluster lacks nothing.
+    // The first member of a cluster has no entries to wait for.
     let server = free_address();
     machine.start("first", &[&web[..], &["--dns", &server.to_string()]].concat());
-    assert_eq!(ask(server, "web.service.swim.internal", TYPE::SRV).1, ["1"]);
+    assert_eq!(query_dns(server, "web.service.swim.internal", TYPE::SRV).1, ["1"]);
     assert_eq!(services(&machine, "first").len(), 1);
 }
 
@@ -91,13 +93,13 @@ fn an_agent_that_lacks_the_entries_of_others_answers_with_an_error() {
 fn only_addresses_of_members_and_services_have_names() {
     let mut machine = Machine::new("addresses");
     let server = free_address();
-    let services = ["--service", "db:10.0.0.7:5432 unchecked", "--service", "x:10.0.0.8:1 tcp=:1"];
+    let services = ["--service", "db:10.0.0.7:5432 no-check", "--service", "x:10.0.0.8:1 tcp=:1"];
     machine.start("a", &[&["--dns", &server.to_string()], &services[..]].concat());
     for (ip, is_known) in
         [("127.0.0.1", true), ("10.0.0.7", true), ("10.0.0.8", true), ("203.0.113.7", false)]
     {
         let name = format!("{}.addr.swim.internal", ip.replace('.', "-"));
-        let (code, addresses) = ask(server, &name, TYPE::A);
+        let (code, addresses) = query_dns(server, &name, TYPE::A);
         assert_eq!(code, if is_known { RCODE::NoError } else { RCODE::NameError }, "{ip}");
         assert_eq!(addresses, if is_known { vec![ip] } else { vec![] });
     }
@@ -107,21 +109,21 @@ fn only_addresses_of_members_and_services_have_names() {
 fn names_exist_in_each_domain_and_answers_can_be_limited() {
     let mut machine = Machine::new("domains");
     let server = free_address();
-    let services = ["127.0.0.1", "127.0.0.2"].map(|ip| format!("web:{ip}:80 unchecked tag=http"));
+    let services = ["127.0.0.1", "127.0.0.2"].map(|ip| format!("web:{ip}:80 no-check tag=http"));
     let domains = ["--dns-domain", "consul", "--dns-domain", "dc1.consul"];
-    let options = ["--dns", &server.to_string(), "--dns-addresses-max", "1"];
+    let options = ["--dns", &server.to_string(), "--dns-max-addresses", "1"];
     let services = ["--service", &services[0], "--service", &services[1]];
     machine.start("a", &[&options[..], &domains[..], &services[..]].concat());
     for domain in ["consul", "dc1.consul"] {
         for name in ["web", "_web._tcp", "_web._http", "http.web"] {
             let name = format!("{name}.service.{domain}");
-            assert_eq!(ask(server, &name, TYPE::SRV).1.len(), 2, "{name}");
-            assert_eq!(ask(server, &name, TYPE::A).1.len(), 1, "{name}");
+            assert_eq!(query_dns(server, &name, TYPE::SRV).1.len(), 2, "{name}");
+            assert_eq!(query_dns(server, &name, TYPE::A).1.len(), 1, "{name}");
         }
         let unknown = format!("_web._grpc.service.{domain}");
-        assert_eq!(ask(server, &unknown, TYPE::SRV).0, RCODE::NameError);
+        assert_eq!(query_dns(server, &unknown, TYPE::SRV).0, RCODE::NameError);
     }
-    assert_eq!(ask(server, "web.service.swim.internal", TYPE::A).0, RCODE::Refused);
+    assert_eq!(query_dns(server, "web.service.swim.internal", TYPE::A).0, RCODE::Refused);
 }
 
 fn services(machine: &Machine, agent: &str) -> Vec<Value> {
@@ -129,30 +131,30 @@ fn services(machine: &Machine, agent: &str) -> Vec<Value> {
 }
 
 #[test]
-fn a_service_is_found_by_name_while_it_works() {
+fn a_service_is_found_by_name_while_it_is_healthy() {
     let mut machine = Machine::new("services");
     let server = free_address();
     let a = machine.start("a", &["--dns", &server.to_string()]);
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap();
     let port = address.port().to_string();
-    let offer = format!("web:{port} tag=blue every=1h");
+    let offer = format!("web:{port} tag=blue interval=1h");
     machine.start("b", &["--join", &a, "--service", &offer]);
 
     let found = (RCODE::NoError, vec![port.clone()]);
-    wait_until(|| ask(server, "web.service.swim.internal", TYPE::SRV) == found);
+    wait_until(|| query_dns(server, "web.service.swim.internal", TYPE::SRV) == found);
     for name in ["_web._tcp.service.swim.internal", "BLUE.web.service.swim.internal"] {
-        assert_eq!(ask(server, name, TYPE::SRV), found, "{name}");
+        assert_eq!(query_dns(server, name, TYPE::SRV), found, "{name}");
     }
     let loopback = (RCODE::NoError, vec!["127.0.0.1".to_owned()]);
-    assert_eq!(ask(server, "web.service.swim.internal", TYPE::A), loopback);
-    assert_eq!(ask(server, "b.node.swim.internal", TYPE::A), loopback);
+    assert_eq!(query_dns(server, "web.service.swim.internal", TYPE::A), loopback);
+    assert_eq!(query_dns(server, "b.node.swim.internal", TYPE::A), loopback);
     let unknown = (RCODE::NameError, Vec::new());
     for name in ["green.web.service.swim.internal", "x.node.swim.internal"] {
-        // Until the agent has the entries of all others, the answer is an error.
-        let mut answer = ask(server, name, TYPE::A);
+        // The query fails until the agent has the entries of all other members.
+        let mut answer = query_dns(server, name, TYPE::A);
         while answer.0 == RCODE::ServerFailure {
-            answer = ask(server, name, TYPE::A);
+            answer = query_dns(server, name, TYPE::A);
         }
         assert_eq!(answer, unknown, "{name}");
     }
@@ -160,11 +162,11 @@ fn a_service_is_found_by_name_while_it_works() {
     // The next check is an hour away.
     drop(listener);
     let none = (RCODE::NoError, Vec::new());
-    wait_until(|| ask(server, "web.service.swim.internal", TYPE::A) == none);
+    wait_until(|| query_dns(server, "web.service.swim.internal", TYPE::A) == none);
     assert_eq!(services(&machine, "a")[0]["failing"], "connection refused");
     assert!(machine.output(&["why", "web", "--agent", "a"]).contains("on b: connection refused"));
     let _listener = TcpListener::bind(address).unwrap();
-    wait_until(|| ask(server, "web.service.swim.internal", TYPE::SRV) == found);
+    wait_until(|| query_dns(server, "web.service.swim.internal", TYPE::SRV) == found);
     assert_eq!(services(&machine, "a")[0]["failing"], Value::Null);
 }
 
@@ -178,8 +180,8 @@ fn services_change_while_the_agent_runs_and_a_restart_keeps_them() {
     let port = listener.local_addr().unwrap().port();
     machine.start("a", &["--data-dir", &data]);
     machine.output(&["service", "add", &format!("db:{port}"), "tag=primary"]);
-    machine.output(&["service", "add", "batch unchecked"]);
-    machine.output(&["service", "add", "web:1", "unchecked"]);
+    machine.output(&["service", "add", "batch no-check"]);
+    machine.output(&["service", "add", "web:1", "no-check"]);
     let added = services(&machine, "a");
     let names = |of: &[Value]| -> Vec<String> {
         of.iter().map(|it| it["service"].as_str().unwrap().to_owned()).collect()
@@ -190,8 +192,8 @@ fn services_change_while_the_agent_runs_and_a_restart_keeps_them() {
     machine.output(&["service", "remove", "batch"]);
 
     let script = ["service", "add", "x:1 script=touch x"];
-    assert!(machine.failure(&script, 1).contains("only possible in the settings"));
-    assert!(machine.failure(&["service", "add", "A_b:1"], 1).contains("no name in DNS"));
+    assert!(machine.failure(&script, 1).contains("only allowed in the agent's configuration"));
+    assert!(machine.failure(&["service", "add", "A_b:1"], 1).contains("not a valid DNS label"));
     assert!(machine.failure(&["service", "remove", "web"], 1).contains("no service"));
 
     let state = ["state", "set", &format!("service/db/{port}=1")];
@@ -200,11 +202,11 @@ fn services_change_while_the_agent_runs_and_a_restart_keeps_them() {
     machine.output(&["leave"]);
     machine.start("a", &["--data-dir", &data]);
     assert_eq!(names(&services(&machine, "a")), ["db"]);
-    // The settings win, also later.
+    // The configuration takes precedence, now and later.
     machine.output(&["leave"]);
     machine.start("a", &["--data-dir", &data, "--service", &format!("db:{port} tag=new")]);
     assert_eq!(services(&machine, "a")[0]["tags"][0], "new");
-    assert!(machine.failure(&["service", "remove", "db"], 1).contains("change --service there"));
+    assert!(machine.failure(&["service", "remove", "db"], 1).contains("change --service instead"));
     machine.output(&["leave"]);
     machine.start("a", &["--data-dir", &data]);
     assert!(services(&machine, "a").is_empty());
@@ -216,11 +218,11 @@ fn a_reload_replaces_a_service_that_a_command_has_added() {
     let file = machine.runtime.join("settings.toml");
     fs::write(&file, "service = []\n").unwrap();
     machine.start("a", &["--config", file.to_str().unwrap()]);
-    machine.output(&["service", "add", "web:1", "unchecked", "tag=added"]);
+    machine.output(&["service", "add", "web:1", "no-check", "tag=added"]);
     let tags = |machine: &Machine| -> Vec<Value> {
         services(machine, "a").iter().map(|it| it["tags"].clone()).collect()
     };
-    for settings in ["web:1 unchecked tag=new", "web:1 unchecked tag=newer"] {
+    for settings in ["web:1 no-check tag=new", "web:1 no-check tag=newer"] {
         fs::write(&file, format!("service = [{settings:?}]\n")).unwrap();
         kill_process(Pid::from_child(&machine.agents[0]), Signal::HUP).unwrap();
         let tag = settings.rsplit('=').next().unwrap();
@@ -236,41 +238,41 @@ fn dns_is_served_while_a_reload_waits_for_the_settings_file() {
     let mut machine = Machine::new("slow-reload");
     let server = free_address();
     let file = machine.runtime.join("settings.toml");
-    fs::write(&file, "service = ['web:1 unchecked']").unwrap();
+    fs::write(&file, "service = ['web:1 no-check']").unwrap();
     machine.start("a", &["--config", file.to_str().unwrap(), "--dns", &server.to_string()]);
-    let ports = || ask(server, "web.service.swim.internal", TYPE::SRV).1;
+    let ports = || query_dns(server, "web.service.swim.internal", TYPE::SRV).1;
     wait_until(|| ports() == ["1"]);
-    // Reading a FIFO blocks like a disk that hangs.
+    // Reading a FIFO blocks like a hung disk.
     fs::remove_file(&file).unwrap();
     assert!(std::process::Command::new("mkfifo").arg(&file).status().unwrap().success());
     kill_process(Pid::from_child(&machine.agents[0]), Signal::HUP).unwrap();
     let mut fifo = fs::File::options().write(true).open(&file).unwrap();
     assert_eq!(ports(), ["1"]);
-    fifo.write_all(b"service = ['web:2 unchecked']").unwrap();
+    fifo.write_all(b"service = ['web:2 no-check']").unwrap();
     drop(fifo);
     wait_until(|| ports() == ["2"]);
 }
 
 #[test]
-fn the_page_shows_what_its_reader_may_see() {
+fn the_web_ui_only_shows_what_its_user_may_see() {
     let mut machine = Machine::new("page");
     machine.start("a", &["--http", "127.0.0.1:0"]);
-    let url = machine.output(&["page"]);
+    let url = machine.output(&["ui"]);
     let address = url.trim().strip_prefix("http://").unwrap().trim_end_matches('/');
-    let get = |path, headers: &[&str]| crate::http::answer(address, path, headers);
+    let get = |path, headers: &[&str]| crate::http::fetch(address, path, headers);
     let page = get("/", &["host: localhost"]);
     assert!(page.starts_with("HTTP/1.1 200") && page.contains("default-src 'none'"), "{page}");
     assert!(!page.contains("unsafe-inline"), "{page}");
     let own = ["host: localhost", "sec-fetch-site: same-origin"];
-    // As browsers ask for modules.
-    let script = get("/page/page.js", &[&own[..], &["origin: http://localhost"]].concat());
+    // Browsers send an `Origin` header when they request a module.
+    let script = get("/ui/app.js", &[&own[..], &["origin: http://localhost"]].concat());
     assert!(script.starts_with("HTTP/1.1 200") && script.contains("text/javascript"), "{script}");
-    assert!(get("/page/other.js", &own).starts_with("HTTP/1.1 404"));
-    assert!(get("/page/..%2Fpage.rs", &own).starts_with("HTTP/1.1 404"));
+    assert!(get("/ui/other.js", &own).starts_with("HTTP/1.1 404"));
+    assert!(get("/ui/..%2Fmod.rs", &own).starts_with("HTTP/1.1 404"));
     assert!(get("/v1/services", &own).starts_with("HTTP/1.1 200"));
     let other = ["host: localhost", "sec-fetch-site: cross-site"];
     assert!(get("/v1/services", &other).starts_with("HTTP/1.1 403"));
-    let add = ["service", "add", "x:1 unchecked", "--control", url.trim()];
+    let add = ["service", "add", "x:1 no-check", "--control", url.trim()];
     assert!(machine.failure(&add, 1).contains("this path needs a token"));
     let rebound = ["host: attacker.example", "sec-fetch-site: same-origin"];
     assert!(get("/v1/services", &rebound).starts_with("HTTP/1.1 403"));

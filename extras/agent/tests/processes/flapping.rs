@@ -1,4 +1,4 @@
-//! An agent that pauses again and again.
+//! An agent that pauses repeatedly.
 
 use std::thread::sleep;
 use std::time::{Duration, Instant};
@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use rustix::process::{Pid, Signal, kill_process};
 use simple_dns::TYPE;
 
-use crate::discovery::ask;
+use crate::discovery::query_dns;
 use crate::launch::free_address;
 use crate::machine::Machine;
 
@@ -17,11 +17,11 @@ fn an_agent_that_stops_for_two_seconds_in_five_changes_dns_at_most_four_times() 
     let server = free_address();
     let seed = machine.start("dns", &["--dns", &server.to_string()]);
     for port in 1..=4 {
-        let service = format!("web:{port} unchecked");
+        let service = format!("web:{port} no-check");
         machine.start(&format!("web-{port}"), &["--join", &seed, "--service", &service]);
     }
     let flapping = Pid::from_child(machine.agents.last().unwrap());
-    let instances = || ask(server, "web.service.swim.internal", TYPE::SRV).1.len();
+    let instances = || query_dns(server, "web.service.swim.internal", TYPE::SRV).1.len();
     machine.wait_for_members("dns", 5);
     sleep(Duration::from_secs(5));
     assert_eq!(instances(), 4);

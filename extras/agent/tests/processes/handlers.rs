@@ -1,4 +1,4 @@
-//! Handlers of real agents: scripts written for Serf, and bad ones.
+//! Event handlers of real agents: scripts written for Serf, and misbehaving ones.
 
 mod lists;
 
@@ -13,7 +13,8 @@ use swim_tokio::Swim;
 use crate::launch::{TIMEOUT, member_address, wait};
 use crate::machine::{Machine, next};
 
-/// A script for `member-join,member-leave,member-failed`: the web servers of a load balancer.
+/// A script for `member-join,member-leave,member-failed` that maintains a load balancer's list of
+/// web servers.
 const WEB_SERVERS: &str = r#"#!/bin/sh
 if [ "$SERF_TAG_ROLE" != lb ]; then
     exit 0
@@ -42,7 +43,7 @@ case $SERF_QUERY_NAME in
 esac
 "#;
 
-/// A command that ends only after its agent, also if the agent is killed.
+/// A command that runs until its agent exits or is killed.
 const ENDLESS: &str = "while kill -0 $PPID 2>/dev/null; do sleep 1; done";
 
 impl Machine {
@@ -54,7 +55,7 @@ impl Machine {
         path
     }
 
-    /// An agent that runs a command in the directory of this test.
+    /// Starts an agent whose handlers run in the directory of this test.
     fn start_with(&mut self, name: &str, args: &[&str], handlers: &[(&str, &str)]) -> String {
         let on = self.on(handlers);
         let on = on.iter().map(String::as_str);
@@ -83,7 +84,7 @@ impl Machine {
 }
 
 #[test]
-fn a_script_for_member_events_of_serf_keeps_a_list_of_servers() {
+fn a_serf_member_event_script_maintains_a_list_of_servers() {
     let mut machine = Machine::new("serf-members");
     machine.script("servers.sh", WEB_SERVERS);
     fs::write(machine.runtime.join("servers"), "").unwrap();
@@ -170,7 +171,7 @@ fn names_of_members_cannot_misuse_the_script_of_the_documentation() {
 }
 
 #[test]
-fn a_script_for_queries_of_serf_answers_them() {
+fn a_serf_query_script_responds_to_queries() {
     let mut machine = Machine::new("serf-queries");
     machine.script("load.sh", LOAD);
     let seed = machine.start_with("a", &[], &[("query", "./load.sh"), ("query:uptime", "echo up")]);
@@ -182,11 +183,11 @@ fn a_script_for_queries_of_serf_answers_them() {
     assert_eq!(ask(&["version"]), format!("a  {}\n", env!("CARGO_PKG_VERSION")));
     assert_eq!(ask(&["uptime"]), "a  up\n", "a handler that names the query replaces the agent");
     let failing = ["query", "disk", "--timeout", "300ms", "--agent", "b"];
-    assert_eq!(machine.failure(&failing, 1), "swim: no answer from a\n");
+    assert_eq!(machine.failure(&failing, 1), "swim: no response from a\n");
 }
 
 #[test]
-fn a_handler_that_never_ends_delays_no_other_and_events_stay_in_order() {
+fn a_hung_handler_does_not_delay_others_and_events_stay_in_order() {
     let mut machine = Machine::new("order");
     let handlers = [
         ("user", ENDLESS),
@@ -206,7 +207,7 @@ fn a_handler_that_never_ends_delays_no_other_and_events_stay_in_order() {
 }
 
 #[test]
-fn a_command_is_killed_after_its_time_with_the_processes_it_has_started() {
+fn a_command_that_times_out_is_killed_with_its_children() {
     let mut machine = Machine::new("killed");
     let on = machine.on(&[("user", "sleep 600 & echo $! >pid; wait")]);
     let args: Vec<_> =
@@ -217,11 +218,11 @@ fn a_command_is_killed_after_its_time_with_the_processes_it_has_started() {
     machine.output(&["event", "x", "--agent", "b"]);
     assert_eq!(next(&events, "handler_failed")["reason"], "killed after 200ms");
     let sleep = fs::read_to_string(machine.runtime.join("pid")).unwrap();
-    wait_for_end(sleep.trim());
+    wait_for_exit(sleep.trim());
 }
 
-/// Waits until a process has ended. It may stay as a zombie if it has no parent.
-fn wait_for_end(pid: &str) {
+/// Waits until a process has exited. An orphan may remain as a zombie.
+fn wait_for_exit(pid: &str) {
     let deadline = Instant::now() + TIMEOUT;
     let state = || Command::new("ps").args(["-o", "stat=", "-p", pid]).output().unwrap().stdout;
     while state().first().is_some_and(|state| *state != b'Z') {
@@ -231,7 +232,7 @@ fn wait_for_end(pid: &str) {
 }
 
 #[test]
-fn a_service_that_a_handler_starts_runs_on_and_delays_no_event() {
+fn a_service_started_by_a_handler_keeps_running_and_delays_no_event() {
     let mut machine = Machine::new("background");
     let handlers = [
         ("query:start", "sleep 3600 & echo $! >pid; echo done"),
@@ -248,7 +249,7 @@ fn a_service_that_a_handler_starts_runs_on_and_delays_no_event() {
     assert!(Command::new("kill").args(service).status().unwrap().success(), "it was killed");
     Command::new("kill").arg(pid.trim()).status().unwrap();
 
-    // Its output has a reader.
+    // The service's output still has a reader.
     assert_eq!(machine.output(&["query", "talk", "--agent", "b"]), "a  ok\n");
     fs::write(machine.runtime.join("go"), "").unwrap();
     machine.wait_for_file("written", "\n");
@@ -261,12 +262,12 @@ fn the_rest_of_a_flood_of_output_is_discarded() {
     let seed = machine.start_with("a", &[], &[("query", flood)]);
     machine.start("b", &["--join", &seed]);
     machine.wait_for_members("b", 2);
-    let answer = machine.output(&["query", "flood", "--agent", "b"]);
-    assert_eq!(answer.trim_start_matches("a  ").trim_end(), "x".repeat(64 << 10));
+    let response = machine.output(&["query", "flood", "--agent", "b"]);
+    assert_eq!(response.trim_start_matches("a  ").trim_end(), "x".repeat(64 << 10));
 }
 
 #[test]
-fn an_agent_ends_although_its_handler_does_not_and_handles_its_own_leave() {
+fn an_agent_handles_its_own_leave_and_exits_despite_a_hung_handler() {
     let mut machine = Machine::new("end");
     let handlers = [
         ("member-leave", "cut -f1 >left"),
@@ -280,11 +281,11 @@ fn an_agent_ends_although_its_handler_does_not_and_handles_its_own_leave() {
     assert_eq!(wait(&mut machine.agents[0]).code(), Some(0));
     machine.wait_for_file("left", "a\n");
     let sleep = fs::read_to_string(machine.runtime.join("pid")).unwrap();
-    wait_for_end(sleep.trim());
+    wait_for_exit(sleep.trim());
 }
 
 #[test]
-fn an_agent_that_is_ended_at_once_kills_its_handlers() {
+fn an_agent_that_is_forced_to_exit_kills_its_handlers() {
     let mut machine = Machine::new("at-once");
     machine.start_with("a", &[], &[("member-join", "echo $$ >pid; exec sleep 600")]);
     let pid = machine.runtime.join("pid");
@@ -294,25 +295,26 @@ fn an_agent_that_is_ended_at_once_kills_its_handlers() {
         std::thread::sleep(Duration::from_millis(20));
     }
     let agent = machine.agents[0].id().to_string();
-    // The first Ctrl-C starts to leave, which waits for the handler. One soon after it is the same.
+    // The first Ctrl-C starts a leave, which waits for the handler. A second one soon after counts
+    // as the same request.
     while machine.agents[0].try_wait().unwrap().is_none() {
         assert!(Instant::now() < deadline, "the agent does not end");
         Command::new("kill").args(["-INT", &agent]).output().unwrap();
         std::thread::sleep(Duration::from_millis(100));
     }
     assert_eq!(wait(&mut machine.agents[0]).code(), Some(1));
-    wait_for_end(fs::read_to_string(pid).unwrap().trim());
+    wait_for_exit(fs::read_to_string(pid).unwrap().trim());
 }
 
 #[test]
-fn a_handler_that_cannot_be_run_is_found_at_the_start() {
+fn a_handler_that_cannot_be_run_is_detected_at_startup() {
     let machine = Machine::new("missing");
     let script = machine.script("script", "#!/bin/sh");
     fs::set_permissions(&script, fs::Permissions::from_mode(0o600)).unwrap();
     let script = script.to_str().unwrap();
     for (command, reason) in [
-        ("./no-such-script.sh a", "no program ./no-such-script.sh"),
-        ("no-such-program", "no program no-such-program"),
+        ("./no-such-script.sh a", "./no-such-script.sh was not found"),
+        ("no-such-program", "no-such-program was not found"),
         (script, "not executable"),
         ("echo 'a", "nterminated quoted string"),
     ] {
@@ -324,7 +326,7 @@ fn a_handler_that_cannot_be_run_is_found_at_the_start() {
 }
 
 #[test]
-fn handlers_that_any_host_could_start_are_refused() {
+fn handlers_that_any_host_could_trigger_are_rejected() {
     let machine = Machine::new("refused");
     let agent = ["agent", "--bind", "127.0.0.1:0", "--on", "true"];
     let refusal = machine.failure(&agent, 2);
@@ -348,7 +350,7 @@ fn handlers_that_any_host_could_start_are_refused() {
 fn members_that_are_forgotten_are_reaped() {
     let mut machine = Machine::new("reaped");
     let handlers = [("*", "while read name rest; do echo $SERF_EVENT $name >>log; done")];
-    let seed = machine.start_with("a", &["--tombstone-time", "1s"], &handlers);
+    let seed = machine.start_with("a", &["--tombstone-timeout", "1s"], &handlers);
     machine.start("b", &["--join", &seed]);
     machine.wait_for_file("log", "member-join a\nmember-join b\n");
     machine.agents[1].kill().unwrap();
@@ -356,7 +358,7 @@ fn members_that_are_forgotten_are_reaped() {
     machine.wait_for_file("log", all);
 }
 
-/// Process 1 is the parent of all processes that have lost theirs.
+/// Process 1 becomes the parent of all orphaned processes.
 #[cfg(target_os = "linux")]
 #[test]
 #[ignore = "slow"]

@@ -1,4 +1,5 @@
-//! Commands over TCP: with a token, on loopback without one, and in place of Unix sockets.
+//! The control interface over TCP: with a token, on loopback without one, and as a substitute for
+//! Unix sockets.
 
 use std::fs::{self, Permissions};
 use std::io::{Read, Write};
@@ -13,19 +14,19 @@ use crate::machine::{Machine, next};
 
 const TOKEN: &str = "0123456789abcdef";
 
-/// The address on which an agent takes commands over TCP.
+/// Returns the TCP address of an agent's control interface.
 fn http_address(machine: &Machine) -> String {
     let info = &json_lines(&machine.output(&["info", "--json"]))[0];
     info["http"].as_str().unwrap().to_owned()
 }
 
-/// The status of a request with these headers.
+/// Returns the response status for a request with these headers.
 fn status(address: &str, path: &str, headers: &[&str]) -> String {
-    answer(address, path, headers).split(' ').nth(1).unwrap_or_default().to_owned()
+    fetch(address, path, headers).split(' ').nth(1).unwrap_or_default().to_owned()
 }
 
-/// The whole answer to a request with these headers.
-pub fn answer(address: &str, path: &str, headers: &[&str]) -> String {
+/// Returns the full response to a request with these headers.
+pub fn fetch(address: &str, path: &str, headers: &[&str]) -> String {
     let mut client = TcpStream::connect(address).unwrap();
     client.set_read_timeout(Some(TIMEOUT)).unwrap();
     let headers: String = headers.iter().map(|header| format!("{header}\r\n")).collect();
@@ -72,7 +73,7 @@ fn without_a_token_programs_can_only_read() {
     let wrong = ["info", "--control", "http://127.0.0.1"];
     assert!(machine.failure(&wrong, 2).contains("expected http://HOST:PORT"));
     let used = ["agent", "--name", "b", "--bind", "127.0.0.1:0", "--http", &address];
-    assert!(machine.failure(&used, 1).contains(&format!("cannot take commands on {address}: ")));
+    assert!(machine.failure(&used, 1).contains(&format!("cannot listen on {address}: ")));
 }
 
 #[test]
@@ -83,7 +84,7 @@ fn other_machines_need_a_token() {
     let path = token_file(&machine, 0o644);
     let path = path.to_str().unwrap();
     let exposed = [&open[..], &["--http-token-file", path]].concat();
-    assert!(machine.failure(&exposed, 1).contains("others may read or write it"));
+    assert!(machine.failure(&exposed, 1).contains("other users can read or write it"));
 
     token_file(&machine, 0o600);
     machine.start("a", &["--http", "0.0.0.0:0", "--http-token-file", path]);
@@ -92,7 +93,8 @@ fn other_machines_need_a_token() {
     let info = ["info", "--control", &url];
     assert!(machine.failure(&info, 1).contains("a token is needed: use --token-file"));
     machine.output(&[&info[..], &["--token-file", path]].concat());
-    // Only root can do that. Its commands can use the file of an agent of another user.
+    // Only root can change the owner. Commands run by root can use the token file of another user's
+    // agent.
     if chown(path, Some(65_534), None).is_ok() {
         machine.output(&[&info[..], &["--token-file", path]].concat());
         chown(path, Some(0), None).unwrap();
@@ -109,7 +111,7 @@ fn other_machines_need_a_token() {
     assert_eq!(with_variables.output().unwrap().status.code(), Some(0));
 
     let authorization = format!("authorization: Bearer {TOKEN}");
-    // A name is allowed in place of an address.
+    // A host name is allowed instead of an address.
     assert_eq!(status(&address, "/v1/info", &["host: db-1", &authorization]), "200");
     assert_eq!(status(&address, "/v1/info", &["host: db-1", "authorization: Bearer x"]), "401");
     assert_ne!(status(&address, "/healthz", &["host: db-1"]), "401", "probes have no token");

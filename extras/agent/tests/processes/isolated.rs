@@ -1,4 +1,4 @@
-//! An agent whose own network fails keeps the members in its lists.
+//! An agent whose network fails keeps the other members in its lists.
 
 #![cfg(target_os = "linux")]
 
@@ -9,9 +9,10 @@ use crate::network::Network;
 
 /// Far longer than the detection of a failure takes, even on a loaded machine.
 const TIMEOUT: Duration = Duration::from_secs(60);
-/// Alone, an agent of four declares the others dead after some two minutes with these settings.
-const CUT: Duration = Duration::from_secs(200);
-/// Longer than the others have to answer after the cut.
+/// With these settings, one isolated agent out of four declares the others dead after about two
+/// minutes.
+const PARTITION_DURATION: Duration = Duration::from_secs(200);
+/// Longer than the time that the others are given to respond after the partition heals.
 const RETURN_TIME: Duration = Duration::from_secs(20);
 
 #[test]
@@ -24,7 +25,7 @@ fn an_agent_whose_network_fails_reports_only_what_it_has_missed() {
     let handler = "*=while read -r name rest; do echo $SERF_EVENT $name >>";
     let handler = format!("{handler}{}; done", log.display());
     let join = ["--pause-tolerance", "500ms", "--join", "10.0.0.1"];
-    let living = a.agent("a", &join[..2]);
+    let live = a.agent("a", &join[..2]);
     let missed = b.agent("b", &join);
     let changed = d.agent("d", &join);
     let on = ["--join", "10.0.0.1", "--handlers-without-key", "--on", &handler];
@@ -32,15 +33,15 @@ fn an_agent_whose_network_fails_reports_only_what_it_has_missed() {
     for name in ["a", "b", "d"] {
         assert!(balancer.wait_for_member("member_joined", name, TIMEOUT).is_some());
     }
-    assert!(living.wait_for_member("member_joined", "b", TIMEOUT).is_some());
+    assert!(live.wait_for_member("member_joined", "b", TIMEOUT).is_some());
     balancer.clear_events();
     network.disconnect(c);
-    thread::sleep(CUT / 2);
-    assert!(balancer.wait_for(TIMEOUT, |event| event["event"] == "no_witness").is_some());
+    thread::sleep(PARTITION_DURATION / 2);
+    assert!(balancer.wait_for(TIMEOUT, |event| event["event"] == "all_probes_failing").is_some());
     drop((missed, changed));
-    assert!(living.wait_for_member("member_dead", "b", TIMEOUT).is_some());
+    assert!(live.wait_for_member("member_dead", "b", TIMEOUT).is_some());
     let _changed = d.agent("d", &[&join[..], &["--tag", "role=web"]].concat());
-    thread::sleep(CUT / 2);
+    thread::sleep(PARTITION_DURATION / 2);
     let is_dead = |name| balancer.time_of("member_dead", name).is_some();
     assert!(!is_dead("a") && !is_dead("b"), "{:?}", balancer.events());
     network.reconnect(c);

@@ -1,4 +1,4 @@
-//! `swim keygen`, `--key-file`, and key changes of running agents.
+//! `swim keygen`, `--key-file`, and key rotation in running agents.
 
 #![cfg(unix)]
 
@@ -23,7 +23,7 @@ fn directory(test: &str) -> PathBuf {
     directory
 }
 
-/// Generates a key. Returns its id and its line for the key file.
+/// Generates a key. Returns its ID and its line for the key file.
 fn keygen() -> (String, String) {
     let output = swim(&["keygen"]);
     assert!(output.status.success());
@@ -124,7 +124,7 @@ fn an_agent_does_not_start_with_an_invalid_key_file() {
     assert!(missing.contains("key file") && missing.contains("swim.keys"), "{missing}");
     assert_eq!(missing.matches("os error").count(), 1, "{missing}");
     write(&path, &[&line, &line[..20]]);
-    assert!(start().contains("line 2: 32 bytes are needed, this has 15"));
+    assert!(start().contains("line 2: expected a key of 32 bytes, found 15"));
     write(&path, &[&line]);
     fs::set_permissions(&path, fs::Permissions::from_mode(0o644)).unwrap();
     assert!(start().contains("chmod 600"));
@@ -132,7 +132,7 @@ fn an_agent_does_not_start_with_an_invalid_key_file() {
 }
 
 #[test]
-fn running_agents_read_their_keys_again_on_sighup() {
+fn running_agents_reload_their_keys_on_sighup() {
     let directory = directory("rotation");
     let [one, other] = ["one", "other"].map(|name| directory.join(name));
     let ((old, old_line), (new, new_line)) = (keygen(), keygen());
@@ -176,7 +176,7 @@ fn running_agents_read_their_keys_again_on_sighup() {
         (&event["key_id"], &event["from"]),
         (&Value::from(new), &Value::from(&*seed.address))
     );
-    assert_eq!(event["own_keys"], Value::from(Vec::<String>::new()));
+    assert_eq!(event["local_keys"], Value::from(Vec::<String>::new()));
 }
 
 #[test]
@@ -194,7 +194,7 @@ fn a_key_change_without_the_intermediate_step_is_reported() {
 }
 
 #[test]
-fn sighup_does_not_end_an_agent_without_keys() {
+fn sighup_does_not_terminate_an_agent_without_keys() {
     let agent = Agent::start(&["--name", "a"]);
     agent.send_sighup();
     agent.wait_for("reloaded");
@@ -210,7 +210,7 @@ fn keys_can_be_read_from_a_pipe() {
     assert_eq!((&event["ids"], &event["encryption"]), (&Value::from(vec![&*id]), &"send".into()));
     agent.send_sighup();
     let error = agent.wait_for("key_file_error");
-    assert!(error["reason"].as_str().unwrap().contains("there is no key"), "{error}");
+    assert!(error["reason"].as_str().unwrap().contains("no key found"), "{error}");
 }
 
 #[test]

@@ -19,7 +19,7 @@ use swim_tokio::swim_protocol::{Incarnation, Label, MemberState, Status};
 use crate::launch::{TIMEOUT, member_address, wait};
 
 const KILLS: usize = 40;
-/// Members from an earlier run that never answer, and stay in the file.
+/// The number of members from an earlier run that never respond, and stay in the file.
 const SAVED_MEMBERS: u64 = 64;
 const NAME: &str = "restarted";
 
@@ -41,7 +41,8 @@ fn a_killed_agent_leaves_a_complete_state_file() {
         let started_at = incarnation_in(&file);
         assert!(started_at > incarnation, "kill {kill}: each run starts with a higher incarnation");
         suspect(address, started_at, Duration::from_millis(5 + kill as u64 * 7 % 50));
-        // On a busy disk, no write ends in that time. The first run gets as long as it needs.
+        // On a busy disk, no write completes in that time, so the first run gets as long as it
+        // needs.
         let deadline = Instant::now() + TIMEOUT;
         while kill == 0 && incarnation_in(&file) == started_at && Instant::now() < deadline {
             suspect(address, started_at, Duration::from_millis(20));
@@ -76,7 +77,7 @@ fn incarnation_in(file: &Path) -> u32 {
     incarnation.unwrap().parse().unwrap()
 }
 
-/// Starts an agent that writes each change at once.
+/// Starts an agent that writes each change immediately.
 fn start(directory: &Path) -> (Child, SocketAddr) {
     let mut process = Command::new(env!("CARGO_BIN_EXE_swim"))
         .args([
@@ -102,7 +103,7 @@ fn start(directory: &Path) -> (Child, SocketAddr) {
     (process, listening["address"].as_str().unwrap().parse().unwrap())
 }
 
-/// Suspects the agent again and again, so that it raises its incarnation.
+/// Suspects the agent repeatedly, so that it raises its incarnation.
 fn suspect(agent: SocketAddr, first: u32, duration: Duration) {
     let socket = UdpSocket::bind("127.0.0.1:0").unwrap();
     let started = Instant::now();
@@ -112,7 +113,7 @@ fn suspect(agent: SocketAddr, first: u32, duration: Duration) {
         let header = Header { label, sender, incarnation: Incarnation::new(0), period: 0 };
         let mut writer = PacketWriter::new(&mut buffer, &header).unwrap();
         let state = MemberState::new(Incarnation::new(incarnation), Status::Suspect);
-        assert!(writer.update(&Update::<SocketAddr>::state(NodeId::from_name(NAME), state)));
+        assert!(writer.write_update(&Update::<SocketAddr>::state(NodeId::from_name(NAME), state)));
         let len = writer.finish();
         socket.send_to(&buffer[..len], agent).unwrap();
         if started.elapsed() > duration {

@@ -16,12 +16,12 @@ mod free_address;
 /// Far longer than any step of a test takes, so that only a hang reaches it.
 pub const TIMEOUT: Duration = Duration::from_secs(120);
 
-/// Runs the command to its end.
+/// Runs the command to completion.
 pub fn swim(args: &[&str]) -> Output {
     Command::new(env!("CARGO_BIN_EXE_swim")).args(args).stdin(Stdio::null()).output().unwrap()
 }
 
-/// Waits for the end of a process.
+/// Waits for a process to exit.
 pub fn wait(process: &mut Child) -> ExitStatus {
     let deadline = Instant::now() + TIMEOUT;
     loop {

@@ -27,7 +27,7 @@ const FORKING_SCRIPT: &str = r#"
 "#;
 
 #[test]
-fn views_are_refused_without_keys_a_data_directory_or_the_option() {
+fn views_require_keys_a_data_directory_and_the_option() {
     let mut machine = Machine::new("views-refused");
     let keys = key_file(&machine);
     let agent = ["agent", "--bind", "127.0.0.1:0", "--views"];
@@ -78,7 +78,7 @@ fn a_second_bootstrap_needs_force_and_a_damaged_file_makes_a_new_voter() {
 #[test]
 fn an_agent_reports_a_failing_disk_and_its_recovery() {
     let mut machine = Machine::new("views-disk");
-    // Not even root can write a file in the place of a directory.
+    // Not even root can write a file over a directory.
     let obstacle = voter_file(&machine, "views.new");
     fs::create_dir_all(&obstacle).unwrap();
     start_voter(&mut machine);
@@ -174,7 +174,8 @@ fn start_lead(machine: &Machine, name: &str) -> Child {
     lead.current_dir(&machine.runtime).process_group(0).stderr(Stdio::null()).spawn().unwrap()
 }
 
-/// Waits until the command has been started this many times, and returns the words of that run.
+/// Waits until the command has been started `count` times, and returns the fields logged by that
+/// run.
 fn wait_for_run(machine: &Machine, count: usize) -> Vec<String> {
     let deadline = Instant::now() + TIMEOUT;
     while runs(machine).len() < count {

@@ -1,4 +1,4 @@
-//! Agents on this machine that take commands.
+//! A test fixture that runs local agents with control sockets.
 
 use std::fs;
 use std::io::{self, BufReader, ErrorKind, Read, Write};
@@ -19,7 +19,7 @@ pub struct Machine {
 }
 
 impl Machine {
-    /// The path of a socket is short, so the directory is not below that of the build.
+    /// Socket paths must be short, so the directory is outside the build directory.
     pub fn new(test: &str) -> Self {
         let runtime = std::env::temp_dir().join(format!("swim-{test}-{}", std::process::id()));
         fs::create_dir_all(&runtime).unwrap();
@@ -33,7 +33,7 @@ impl Machine {
         command
     }
 
-    /// Runs a command to its end.
+    /// Runs a command to completion.
     pub fn swim(&self, args: &[&str]) -> Output {
         self.command(args).output().unwrap()
     }
@@ -57,7 +57,7 @@ impl Machine {
         self.start_and_read(name, args).0
     }
 
-    /// Starts an agent, and returns its address and its further events.
+    /// Starts an agent, and returns its address and its subsequent events.
     pub fn start_and_read(&mut self, name: &str, args: &[&str]) -> (String, Receiver<String>) {
         let bind = member_address().to_string();
         let agent = ["agent", "--json", "--profile", "local", "--bind", &bind, "--name"];
@@ -141,8 +141,8 @@ pub fn next(lines: &Receiver<String>, event: &str) -> Value {
     }
 }
 
-/// The length of a datagram. Linux does not restart a call with a timeout after a signal, such as
-/// from a child.
+/// Receives a datagram and returns its length. Retries on `EINTR`, because Linux does not restart a
+/// call that has a timeout after a signal such as SIGCHLD.
 pub fn receive(mut call: impl FnMut() -> io::Result<usize>) -> usize {
     loop {
         match call() {

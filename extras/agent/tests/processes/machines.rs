@@ -12,12 +12,12 @@ use crate::network::{Agent, Machine, Network};
 
 /// Far longer than a join or the detection of a failure takes, even on a loaded machine.
 const TIMEOUT: Duration = Duration::from_secs(30);
-/// Maximum time until one of two agents with the same name ends.
-const DECIDED: Duration = Duration::from_secs(10);
-/// How long agents are observed that should report no events.
+/// Maximum time until one of two agents with the same name exits.
+const CONFLICT_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long to observe agents that should report no events.
 const QUIET_TIME: Duration = Duration::from_secs(2);
 /// Maximum number of events about one member in this time.
-const EVENTS_MAX: usize = 2;
+const MAX_EVENTS: usize = 2;
 
 /// A test case with its own network. The duration is the time for which agents are observed.
 type Case = fn(&Network, Duration);
@@ -46,17 +46,17 @@ const CASES: [(&str, Case); 14] = cases![
 #[test]
 #[ignore = "slow"]
 fn agents_on_several_machines_reach_each_other_or_report_the_reason() {
-    run_side_by_side(QUIET_TIME);
+    run_in_parallel(QUIET_TIME);
 }
 
 #[test]
 #[ignore = "takes more than a minute"]
 fn agents_on_several_machines_report_few_events_in_a_minute() {
-    run_side_by_side(Duration::from_secs(60));
+    run_in_parallel(Duration::from_secs(60));
 }
 
 /// Runs all cases in parallel, because most of the time they wait.
-fn run_side_by_side(quiet: Duration) {
+fn run_in_parallel(quiet: Duration) {
     if Network::new().is_none() {
         return;
     }
@@ -78,10 +78,10 @@ fn wait_until_joined(agents: &[&Agent]) {
     }
 }
 
-/// Switches off a machine, and waits until the others have declared its agent dead.
-fn switch_off(machine: &Machine, gone: &str, others: &[&Agent]) {
+/// Powers off a machine, and waits until the others have declared its agent dead.
+fn power_off(machine: &Machine, gone: &str, others: &[&Agent]) {
     others.iter().for_each(|other| other.clear_events());
-    machine.switch_off();
+    machine.power_off();
     for other in others {
         let noticed = other.wait_for_member("member_dead", gone, TIMEOUT);
         assert!(noticed.is_some(), "{} does not declare {gone} dead", other.name);
@@ -98,7 +98,7 @@ fn check_quiet(agents: &[&Agent], quiet: Duration) {
             let about = |event: &&Value| event["name"] == *other.name;
             let count = events.iter().filter(about).count();
             assert!(
-                count <= EVENTS_MAX,
+                count <= MAX_EVENTS,
                 "{} reports {count} events about {}",
                 agent.name,
                 other.name
@@ -107,7 +107,7 @@ fn check_quiet(agents: &[&Agent], quiet: Duration) {
     }
 }
 
-/// The address of a member that another agent has reported last.
+/// Returns the address that `agent` last reported for a member.
 fn address_of(member: &str, agent: &Agent) -> String {
     let events = agent.events();
     let last = events.iter().rfind(|event| event["name"] == member && event["address"].is_string());
@@ -122,7 +122,7 @@ fn machines_without_a_default_route_advertise_a_reachable_address(network: &Netw
     wait_until_joined(&[&first, &second, &third]);
     assert_eq!(address_of("a", &third), "10.0.0.1:7946");
     assert_eq!(address_of("b", &third), "10.0.0.2:7946");
-    switch_off(&c, "c", &[&first, &second]);
+    power_off(&c, "c", &[&first, &second]);
 }
 
 fn machines_with_ipv6_only_advertise_a_reachable_address(network: &Network, _: Duration) {
@@ -132,7 +132,7 @@ fn machines_with_ipv6_only_advertise_a_reachable_address(network: &Network, _: D
     let third = c.agent("c", &["--bind", "[::]", "--join", "[fd00::1]"]);
     wait_until_joined(&[&first, &second, &third]);
     assert_eq!(address_of("a", &third), "[fd00::1]:7946");
-    switch_off(&c, "c", &[&first, &second]);
+    power_off(&c, "c", &[&first, &second]);
 }
 
 /// Link-local addresses need a scope, and each machine has its own name for it.
@@ -146,7 +146,7 @@ fn members_reach_each_other_at_link_local_addresses(network: &Network, _: Durati
     let second = b.agent("b", &["--bind", "[fe80::2%eth1]", "--join", "[fe80::1%eth1]:7946"]);
     let third = c.agent("c", &["--bind", "[::]", "--join", "[fe80::1%eth0]"]);
     wait_until_joined(&[&first, &second, &third]);
-    switch_off(&c, "c", &[&first, &second]);
+    power_off(&c, "c", &[&first, &second]);
 }
 
 /// The default route does not lead to the cluster.
@@ -167,24 +167,24 @@ fn a_machine_with_several_interfaces_advertises_the_one_towards_the_cluster(
     let third = c.agent("c", &["--join", "10.0.0.1"]);
     wait_until_joined(&[&first, &second, &third]);
     assert_eq!(address_of("c", &first), "10.0.0.3:7946");
-    switch_off(&c, "c", &[&first, &second]);
+    power_off(&c, "c", &[&first, &second]);
 }
 
 /// The two agents know each other by loopback addresses, which the third one cannot use.
 fn two_agents_on_one_machine_are_reachable_from_another_machine(network: &Network, _: Duration) {
     let [a, b] = [1, 2].map(|host| network.machine(&format!("10.0.0.{host}/24")));
     let first = a.agent("a", &[]);
-    let neighbour = a.agent("n", &["--bind", "0.0.0.0:7947", "--join", "127.0.0.1"]);
-    wait_until_joined(&[&first, &neighbour]);
+    let neighbor = a.agent("n", &["--bind", "0.0.0.0:7947", "--join", "127.0.0.1"]);
+    wait_until_joined(&[&first, &neighbor]);
     let other = b.agent("b", &["--join", "10.0.0.1"]);
-    wait_until_joined(&[&first, &neighbour, &other]);
+    wait_until_joined(&[&first, &neighbor, &other]);
     assert_eq!(address_of("n", &other), "10.0.0.1:7947");
     let loopback = |event: &Value| event.to_string().contains("127.0.0.1");
     assert!(
         other.wait_for(Duration::ZERO, loopback).is_none(),
         "it must not learn a loopback address"
     );
-    switch_off(&b, "b", &[&first, &neighbour]);
+    power_off(&b, "b", &[&first, &neighbor]);
 }
 
 fn a_machine_with_a_new_address_advertises_it(network: &Network, quiet: Duration) {
@@ -199,7 +199,7 @@ fn a_machine_with_a_new_address_advertises_it(network: &Network, quiet: Duration
         assert!(other.wait_for(TIMEOUT, moved).is_some(), "{} does not know it", other.name);
     }
     check_quiet(&[&first, &second, &third], quiet);
-    switch_off(&c, "c", &[&first, &second]);
+    power_off(&c, "c", &[&first, &second]);
 }
 
 /// Both sides report the reason once. Other members report nothing.
@@ -218,7 +218,7 @@ fn an_agent_with_a_wrong_advertised_address_is_rejected_with_the_reason(
         let agent = machine.agent(observed, &["--join", "10.0.0.1", "--advertise", announced]);
         let told = agent.wait_for(TIMEOUT, |event| event["event"] == "address_unreachable");
         let told = told.expect("it reports the reason");
-        assert_eq!((&told["announced"], &told["observed"]), (&announced.into(), &observed.into()));
+        assert_eq!((&told["advertised"], &told["observed"]), (&announced.into(), &observed.into()));
         agent
     });
     thread::sleep(quiet);
@@ -243,10 +243,10 @@ fn containers_with_the_same_inner_address_are_reachable_through_their_hosts(
     assert_eq!(address_of("x", &third), "10.0.0.1:7946");
     assert_eq!(address_of("y", &third), "10.0.0.2:7946");
     check_quiet(&[&first, &second, &third], quiet);
-    switch_off(&b, "y", &[&first, &third]);
+    power_off(&b, "y", &[&first, &third]);
 }
 
-/// The published port of the host still leads to the address of the former container.
+/// The host's published port still forwards to the address of the previous container.
 fn a_replaced_container_is_reachable_at_the_source_address_of_its_packets(
     network: &Network,
     quiet: Duration,
@@ -274,7 +274,7 @@ fn a_replaced_container_is_reachable_at_the_source_address_of_its_packets(
         assert!(other.wait_for(TIMEOUT, moved).is_some(), "{} does not know it", other.name);
     }
     check_quiet(&[&first, &second, &replacement], quiet);
-    switch_off(&host, "x", &[&first, &second]);
+    power_off(&host, "x", &[&first, &second]);
 }
 
 fn an_agent_with_ipv6_only_joins_members_that_advertise_ipv4(network: &Network, quiet: Duration) {
@@ -308,7 +308,8 @@ fn join_with_one_version(
     let other_version = if lone_bind == "[::]" { "10.0.0.2:7946" } else { "[fd00::2]:7946" };
     assert_eq!(address_of("b", &one), other_version);
     check_quiet(&[&first, &second, &crashing, &one, &late], quiet);
-    let is_error = |event: &Value| event["event"] == "no_witness" || !event["observed"].is_null();
+    let is_error =
+        |event: &Value| event["event"] == "all_probes_failing" || !event["observed"].is_null();
     assert_eq!(one.wait_for(Duration::ZERO, is_error), None);
 
     drop(crashing);
@@ -316,9 +317,9 @@ fn join_with_one_version(
         one.wait_for_member("member_dead", "c", TIMEOUT).is_some(),
         "it does not detect a crash"
     );
-    switch_off(d, "d", &[&first, &second, &one]);
+    power_off(d, "d", &[&first, &second, &one]);
     one.signal("-TERM");
-    assert!(one.end(TIMEOUT).is_some_and(|status| status.success()));
+    assert!(one.wait_for_exit(TIMEOUT).is_some_and(|status| status.success()));
     for other in [&first, &second] {
         let left = other.wait_for_member("member_left", "one", TIMEOUT);
         assert!(left.is_some(), "{} does not report that it left", other.name);
@@ -342,7 +343,7 @@ fn agents_without_a_common_ip_version_stay_alive_through_relays_with_both(
     let six = v6.agent("six", &["--bind", "[::]", "--join", "[fd00::1]"]);
     wait_until_joined(&[&first, &second, &four, &six]);
     check_quiet(&[&first, &second, &four, &six], quiet);
-    switch_off(&v4, "four", &[&first, &second, &six]);
+    power_off(&v4, "four", &[&first, &second, &six]);
 }
 
 fn an_isolated_agent_reports_that_it_cannot_detect_failures(network: &Network, _: Duration) {
@@ -353,7 +354,7 @@ fn an_isolated_agent_reports_that_it_cannot_detect_failures(network: &Network, _
     wait_until_joined(&[&first, &second, &third]);
     third.clear_events();
     network.disconnect(&c);
-    assert!(third.wait_for(TIMEOUT, |event| event["event"] == "no_witness").is_some());
+    assert!(third.wait_for(TIMEOUT, |event| event["event"] == "all_probes_failing").is_some());
     assert_eq!(third.events().len(), 1, "it suspects no member");
 }
 
@@ -371,12 +372,12 @@ fn fifty_replacements_keep_their_names_after_partitions_of_any_length() {
             runs.map(|run| run.join().unwrap())
         });
         println!("isolated for {delay:?} after the replacement: {taken:?}");
-        assert!(taken.iter().all(|taken| *taken <= DECIDED), "{delay:?}: {taken:?}");
+        assert!(taken.iter().all(|taken| *taken <= CONFLICT_TIMEOUT), "{delay:?}: {taken:?}");
     }
 }
 
 /// Isolates an agent, starts another one with the same name, and reconnects the first one after
-/// `delay`. Returns the time from then until the first one ended.
+/// `delay`. Returns the time from then until the first one exited.
 fn replace_isolated(network: &Network, delay: Duration) -> Duration {
     let [a, b, c, d, e] = [1, 2, 3, 4, 5].map(|it| network.machine(&format!("10.0.0.{it}/24")));
     let seed = ["--join", "10.0.0.1"];
@@ -392,10 +393,10 @@ fn replace_isolated(network: &Network, delay: Duration) -> Duration {
     thread::sleep(delay);
     let start = Instant::now();
     network.reconnect(&d);
-    let ended = replaced.end(TIMEOUT).expect("one of the two ends");
+    let ended = replaced.wait_for_exit(TIMEOUT).expect("one of the two ends");
     let taken = start.elapsed();
     assert_eq!(ended.code(), Some(1));
-    assert_eq!(replacement.end(Duration::ZERO), None);
+    assert_eq!(replacement.wait_for_exit(Duration::ZERO), None);
     for other in &others {
         assert_eq!(address_of("x", other), "10.0.0.5:7946");
         let events = other.events_since(start);

@@ -27,6 +27,8 @@ mod islands;
 mod isolated;
 mod keys;
 mod killed;
+#[cfg(unix)]
+mod kv;
 #[cfg(target_os = "linux")]
 mod lead;
 mod machines;
@@ -54,8 +56,6 @@ mod settings;
 #[cfg(unix)]
 mod stats;
 mod threads;
-#[cfg(unix)]
-mod values;
 #[cfg(target_os = "linux")]
 mod virtual_addresses;
 mod why;

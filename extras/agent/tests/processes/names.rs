@@ -1,4 +1,4 @@
-//! Members that try to pass for another one by their names.
+//! Members that try to impersonate another member through their names.
 
 use std::fs;
 use std::io::BufReader;
@@ -10,18 +10,18 @@ use simple_dns::{RCODE, TYPE};
 use swim_tokio::{NodeId, Swim, TagsBuf};
 use tokio::runtime::Runtime;
 
-use crate::discovery::ask;
+use crate::discovery::query_dns;
 use crate::launch::{TIMEOUT, free_address, json_lines, lines_of, member_address};
 use crate::machine::{Machine, next};
 
-/// The agents `a` and `db`. The first one answers DNS and runs handlers. The name of the second one
-/// is a hexadecimal number too.
+/// The agents `a` and `db`. Agent `a` serves DNS and runs handlers. The name `db` is also a valid
+/// hexadecimal number.
 struct Cluster {
     machine: Machine,
     runtime: Runtime,
     seed: String,
     dns: SocketAddr,
-    /// Those of `a`.
+    /// The events of `a`.
     events: Receiver<String>,
 }
 
@@ -30,7 +30,7 @@ impl Cluster {
         let mut machine = Machine::new(test);
         let dns = free_address();
         let log = machine.runtime.join("log").display().to_string();
-        // As careless scripts do: without `-r`, and with the default separators.
+        // Read as a careless script would: without `-r`, and with the default separators.
         let members = format!(
             "member-join,member-leave,member-failed=\
              while read name rest; do echo \"$SERF_EVENT $name\" >>{log}; done"
@@ -46,7 +46,7 @@ impl Cluster {
         cluster
     }
 
-    /// Starts a member with any name and any id.
+    /// Starts a member with any name and any ID.
     fn join(&self, name: &str, id: NodeId) -> Swim {
         let builder = Swim::builder(name).bind(member_address()).join(&*self.seed);
         let builder = builder.options(|options| options.id = Some(id));
@@ -72,8 +72,8 @@ impl Cluster {
         lines.iter().filter_map(|line| line[field].as_str()).map(str::to_owned).collect()
     }
 
-    fn ask_dns(&self, member: &str) -> RCODE {
-        ask(self.dns, &format!("{member}.node.swim.internal"), TYPE::A).0
+    fn query_member(&self, member: &str) -> RCODE {
+        query_dns(self.dns, &format!("{member}.node.swim.internal"), TYPE::A).0
     }
 
     fn assert_that_db_is_untouched(&self) {
@@ -82,26 +82,25 @@ impl Cluster {
         assert_eq!(about_db, ["member-join db"], "{handled}");
         assert_eq!(self.field(&["why", "db"], "status"), ["alive"]);
         assert_eq!(self.field(&["members", "--name", "db"], "status"), ["alive"]);
-        let (_, tags) = ask(self.dns, "DB.node.swim.internal", TYPE::TXT);
+        let (_, tags) = query_dns(self.dns, "DB.node.swim.internal", TYPE::TXT);
         let real = format!("{:?}", simple_dns::rdata::TXT::new().with_string("is=real").unwrap());
         assert_eq!(tags, [format!("TXT({real})")]);
     }
 }
 
 #[test]
-fn a_name_in_other_letters_conflicts_as_an_equal_one() {
+fn names_that_differ_only_in_case_conflict() {
     let mut cluster = Cluster::new("names-case");
     let bind = member_address().to_string();
     let agent = ["agent", "--name", "DB", "--bind", &bind, "--no-control"];
-    let mut rival =
+    let mut duplicate =
         cluster.machine.command(&agent).args(["--join", &cluster.seed]).spawn().unwrap();
-    let printed = lines_of(BufReader::new(rival.stdout.take().unwrap()));
-    let errors = lines_of(BufReader::new(rival.stderr.take().unwrap()));
-    cluster.machine.agents.push(rival);
+    let printed = lines_of(BufReader::new(duplicate.stdout.take().unwrap()));
+    let errors = lines_of(BufReader::new(duplicate.stderr.take().unwrap()));
+    cluster.machine.agents.push(duplicate);
     assert_eq!(next(&cluster.events, "member_conflict")["name"], "db");
     let deadline = Instant::now() + TIMEOUT;
-    while !printed.try_iter().chain(errors.try_iter()).any(|it| it.contains("upper and lower case"))
-    {
+    while !printed.try_iter().chain(errors.try_iter()).any(|it| it.contains("case-insensitive")) {
         assert!(Instant::now() < deadline, "the second agent does not say why");
         std::thread::sleep(Duration::from_millis(20));
     }
@@ -115,11 +114,11 @@ fn a_member_with_another_id_is_shown_as_name_and_id() {
     let liar = cluster.join("db", NodeId::new(5));
     cluster.wait_for_handler("member-join db@5");
     assert_eq!(cluster.field(&["members"], "name"), ["a", "db", "db@5"]);
-    assert_eq!(cluster.field(&["why", "db@5"], "address"), [liar.advertised().to_string()]);
+    assert_eq!(cluster.field(&["why", "db@5"], "address"), [liar.advertised_addr().to_string()]);
     assert_eq!(cluster.field(&["ping", "db"], "name"), ["db"]);
     let own = liar.member(liar.id()).unwrap();
     assert_eq!(own.name(), None);
-    assert_eq!(own.to_string(), format!("db@5 at {}", liar.advertised()));
+    assert_eq!(own.to_string(), format!("db@5 at {}", liar.advertised_addr()));
 
     cluster.runtime.block_on(liar.entries().set("service/web/80", "80")).unwrap();
     cluster.wait_for_handler("service/web/80 db@5");
@@ -140,20 +139,20 @@ fn a_member_with_another_id_is_shown_as_name_and_id() {
 #[test]
 fn a_name_that_is_only_claimed_is_not_in_dns_and_selects_no_member() {
     let cluster = Cluster::new("names-dns");
-    // The id is that of another name.
+    // The ID belongs to another name.
     let id = NodeId::from_name("valve");
     let _pump = cluster.join("pump", id);
     cluster.wait_for_handler(&format!("member-join pump@{id}"));
-    assert_eq!(cluster.ask_dns("db"), RCODE::NoError);
+    assert_eq!(cluster.query_member("db"), RCODE::NoError);
     for name in ["pump", "valve"] {
-        assert_eq!(cluster.ask_dns(name), RCODE::NameError, "{name}");
+        assert_eq!(cluster.query_member(name), RCODE::NameError, "{name}");
     }
     for (command, reason) in [
-        ("why", "no member is called"),
-        ("state", "no member is called"),
-        ("remove", "no member is called"),
-        ("rtt", "no living member"),
-        ("ping", "no member was asked"),
+        ("why", "no member is named"),
+        ("state", "no member is named"),
+        ("remove", "no member is named"),
+        ("rtt", "no live member"),
+        ("ping", "no member was queried"),
     ] {
         let failure = cluster.machine.failure(&[command, "pump", "--agent", "a"], 1);
         assert!(failure.contains(reason), "{command}: {failure}");
@@ -177,7 +176,7 @@ fn no_imitation_of_a_name_reports_the_death_of_its_member() {
         cluster.wait_for_handler(&format!("member-join {shown}"));
     }
 
-    // Its id is written as the name of the real member.
+    // In hexadecimal, this ID reads like the name of the real member.
     let nameless = cluster.join("x", NodeId::new(0xdb));
     cluster.runtime.block_on(nameless.set_metadata(Vec::new())).unwrap();
     cluster.wait_for_handler("member-join @db");

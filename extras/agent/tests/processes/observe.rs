@@ -1,4 +1,4 @@
-//! What an agent tells of itself and of its members: metrics, probes of its health, and its log.
+//! Observability of an agent: metrics, health probes, and its log.
 
 #![cfg(unix)]
 
@@ -153,13 +153,15 @@ fn the_monitor_shows_the_log_from_before_its_start_and_then_events() {
     monitor.wait().unwrap();
 }
 
-/// Each of them could otherwise keep many long events. In JSON, these have six times their length.
+/// Without a shared limit, each monitor could retain many large events. These events are six times
+/// as long in JSON.
 #[cfg(target_os = "linux")]
 #[test]
-fn monitors_that_do_not_read_share_a_limit_of_memory() {
-    /// Each of three members sends two of them: one alone would have to wait for room.
+fn monitors_that_do_not_read_share_a_memory_limit() {
+    /// Each of three members sends two events, because a single sender would have to wait for
+    /// buffer space.
     const EVENTS: u64 = 6;
-    const MEMORY_MAX: u64 = 200 << 10; // KiB
+    const MAX_MEMORY: u64 = 200 << 10; // KiB
     let mut machine = Machine::new("unread-events");
     let seed = machine.start("a", &[]);
     let runtime = tokio::runtime::Runtime::new().unwrap();
@@ -173,7 +175,7 @@ fn monitors_that_do_not_read_share_a_limit_of_memory() {
         // One at a time, because the agent closes connections that send no request within 2 s.
         let mut monitor = machine.connect("a");
         monitor.write_all(b"GET /v1/events HTTP/1.1\r\nhost: swim\r\n\r\n").unwrap();
-        // The answer begins when the client has subscribed.
+        // The response starts once the client has subscribed.
         monitor.read_exact(&mut [0; 12]).unwrap();
         monitors.push(monitor);
     }
@@ -185,7 +187,7 @@ fn monitors_that_do_not_read_share_a_limit_of_memory() {
             }
         }
     }
-    // Messages of a member arrive in their order.
+    // Messages from one member arrive in order.
     for program in &programs {
         let ping = async || program.query("name=a", "ping", "").await.unwrap().next().await;
         while runtime.block_on(ping()).is_none() {}
@@ -193,7 +195,7 @@ fn monitors_that_do_not_read_share_a_limit_of_memory() {
     let status = fs::read_to_string(format!("/proc/{}/status", machine.agents[0].id())).unwrap();
     let peak = status.lines().find_map(|line| line.strip_prefix("VmHWM:")).unwrap();
     let peak: u64 = peak.trim().trim_end_matches(" kB").parse().unwrap();
-    // The other monitors take all room for long events. This one still gets short ones.
+    // The other monitors use up the budget for large events. This monitor still gets small ones.
     let reader = monitors.pop().unwrap();
     machine.output(&["leave", "--agent", "a"]);
     let lines = BufReader::new(reader).lines().map(Result::unwrap);
@@ -204,7 +206,7 @@ fn monitors_that_do_not_read_share_a_limit_of_memory() {
     println!("{peak} KiB, {missed} of {EVENTS} events were missed");
     assert_eq!(read + missed, EVENTS);
     assert!(missed > 0 && events.last().unwrap()["event"] == "left", "{missed}");
-    assert!(peak < MEMORY_MAX, "{peak} KiB");
+    assert!(peak < MAX_MEMORY, "{peak} KiB");
 }
 
 #[test]
@@ -212,8 +214,11 @@ fn an_agent_on_loopback_says_why_it_does_not_reach_another_machine() {
     let mut machine = Machine::new("on-loopback");
     // Reserved for documentation. The system sends nothing there from loopback.
     let (_, events) = machine.start_and_read("a", &["--join", "192.0.2.1"]);
-    let event = next(&events, "seed_not_sent");
-    assert!(event["reason"].as_str().unwrap().contains("listens on 127.0.0.1:"), "{event}");
+    let event = next(&events, "seed_send_failed");
+    assert!(
+        event["reason"].as_str().unwrap().contains("bound to the loopback address 127.0.0.1:"),
+        "{event}"
+    );
     machine.output(&["state", "set", "grpc=1"]);
     for command in [&["members"][..], &["state", "find", "grpc"]] {
         let output = machine.swim(command);
@@ -227,7 +232,7 @@ fn an_agent_on_loopback_says_why_it_does_not_reach_another_machine() {
 }
 
 #[test]
-fn an_agent_whose_cluster_answers_or_that_is_the_first_is_not_isolated() {
+fn an_agent_whose_cluster_responds_or_that_is_the_first_is_not_isolated() {
     let machine = Machine::pair("not-isolated");
     assert_eq!(text(&machine.swim(&["members", "--agent", "a"]).stderr), "");
     let mut alone = Machine::new("first");

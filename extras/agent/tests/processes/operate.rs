@@ -1,4 +1,4 @@
-//! Commands that change members: their tags, their keys, and the list of dead ones.
+//! Commands that modify members: their tags, their keys, and the list of dead members.
 
 use std::fs::{self, File};
 use std::io::BufReader;
@@ -19,10 +19,10 @@ use crate::machine::{Machine, next};
 const ENCRYPTED: u8 = 1;
 
 #[test]
-fn a_dead_member_is_removed_and_a_living_one_is_not() {
+fn a_dead_member_is_removed_and_a_live_one_is_not() {
     let mut machine = Machine::pair("remove");
     assert!(machine.failure(&["remove", "b", "--agent", "a"], 1).contains("\"b\" is alive"));
-    assert!(machine.failure(&["remove", "c", "--agent", "a"], 1).contains("no member is called"));
+    assert!(machine.failure(&["remove", "c", "--agent", "a"], 1).contains("no member is named"));
     machine.agents[1].kill().unwrap();
     machine.wait_until("a", "dead", 1);
     machine.wait_until("a", "failed", 1);
@@ -51,7 +51,7 @@ fn tags_change_at_run_time_and_survive_a_restart() {
     // A removal fails if the agent creates a file in the directory at the same moment.
     assert!((0..10).any(|_| fs::remove_dir_all(&directory).is_ok()));
     let failure = machine.failure(&["tags", "--set", "x=2"], 1);
-    assert!(failure.contains("the agent reports: the tags are changed, but"), "{failure}");
+    assert!(failure.contains("the agent reports: the tags were changed but"), "{failure}");
 }
 
 #[test]
@@ -71,7 +71,7 @@ fn entries_are_set_read_and_watched_on_all_members() {
     assert!(machine.failure(&missing, 1).contains("no entry \"grpc\""));
     let long = format!("{}=1", "k".repeat(256));
     assert!(machine.failure(&["state", "set", &long, "--agent", "a"], 1).contains("1 to 255"));
-    assert!(machine.failure(&["state", "x", "--agent", "a"], 1).contains("no member is called"));
+    assert!(machine.failure(&["state", "x", "--agent", "a"], 1).contains("no member is named"));
 
     let watch = ["state", "watch", "lo", "--json", "--agent", "a"];
     let mut watch = machine.command(&watch).spawn().unwrap();
@@ -108,11 +108,11 @@ fn an_entry_can_have_any_bytes_and_its_members_are_found() {
     let names = json_lines(&machine.output(&find));
     assert_eq!(names.iter().map(|entry| &entry["name"]).collect::<Vec<_>>(), ["a", "b"]);
     let failure = machine.failure(&["state", "find", "plan", "--agent", "b"], 1);
-    assert!(failure.contains("no living member has an entry \"plan\""), "{failure}");
+    assert!(failure.contains("no live member has an entry \"plan\""), "{failure}");
     assert_eq!(machine.output(&["state", "set", "text=x", "--agent", "b"]), "b  text = x\n");
     let metrics =
         machine.request("b", "GET /metrics HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n");
-    for line in ["entries 3", "bytes 300022", "refused_members 0"] {
+    for line in ["entries 3", "bytes 300022", "rejected_members 0"] {
         assert!(metrics.contains(&format!("\nswim_state_{line}\n")), "{line}: {metrics}");
     }
 
@@ -120,11 +120,11 @@ fn an_entry_can_have_any_bytes_and_its_members_are_found() {
     let too_long = [&set[..], &[file.to_str().unwrap()]].concat();
     assert!(machine.failure(&too_long, 1).contains("longer than 1048576 bytes"));
     let two = ["state", "set", "a", "b", "--agent", "a", "--file", "-"];
-    assert!(machine.failure(&two, 2).contains("expected one KEY"));
+    assert!(machine.failure(&two, 2).contains("exactly one KEY"));
 }
 
 #[test]
-fn the_round_trip_between_two_other_members_is_known() {
+fn the_rtt_between_two_other_members_is_known() {
     let mut machine = Machine::pair("rtt");
     let seed = json_lines(&machine.output(&["info", "--agent", "a", "--json"]))[0]["address"]
         .as_str()
@@ -140,10 +140,10 @@ fn the_round_trip_between_two_other_members_is_known() {
         }
         assert!(machine.output(&command).ends_with(" ms\n"));
     }
-    assert!(machine.failure(&["rtt", "a", "d", "--agent", "c"], 1).contains("no living member"));
+    assert!(machine.failure(&["rtt", "a", "d", "--agent", "c"], 1).contains("no live member"));
 }
 
-/// Two agents that encrypt with the same key, in a file for each.
+/// Starts two agents that encrypt with the same key, each with its own key file.
 fn encrypted(test: &str) -> (Machine, String, [PathBuf; 2]) {
     let mut machine = Machine::new(test);
     let line = machine.output(&["keygen"]);
@@ -192,7 +192,7 @@ fn the_key_of_a_cluster_is_changed_from_one_member() {
 }
 
 #[test]
-fn a_dead_member_is_not_cut_off_until_any_member_has_removed_it() {
+fn a_dead_member_is_not_locked_out_until_any_member_has_removed_it() {
     let (mut machine, old, files) = encrypted("absent");
     let seed =
         json_lines(&machine.output(&["info", "--agent", "a", "--json"]))[0]["address"].clone();
@@ -225,7 +225,7 @@ fn a_dead_member_is_not_cut_off_until_any_member_has_removed_it() {
 }
 
 #[test]
-fn a_member_that_has_left_is_not_cut_off_until_it_is_removed_or_the_step_is_forced() {
+fn a_member_that_has_left_is_not_locked_out_until_it_is_removed_or_the_step_is_forced() {
     let (mut machine, old, files) = encrypted("left");
     let keys = |args: &[&str]| machine.swim(&[&["keys", "--agent", "a"], args].concat());
     machine.output(&["leave", "--agent", "b"]);
@@ -251,7 +251,7 @@ fn a_member_that_has_left_is_not_cut_off_until_it_is_removed_or_the_step_is_forc
 }
 
 #[test]
-fn a_member_that_restarts_during_a_key_change_is_not_cut_off() {
+fn a_member_that_restarts_during_a_key_change_is_not_locked_out() {
     let (mut machine, old, files) = encrypted("restarts");
     let seed =
         json_lines(&machine.output(&["info", "--agent", "a", "--json"]))[0]["address"].clone();
@@ -270,8 +270,8 @@ fn a_member_that_restarts_during_a_key_change_is_not_cut_off() {
             machine.wait_for_members("a", 2);
             machine.wait_for_members("b", 2);
         }
-        // Both have the old key again, and encrypt with it. A change that a restart has interrupted
-        // keeps others waiting for up to 30 s.
+        // Both agents encrypt with the old key again. A key change that was interrupted by a
+        // restart blocks other changes for up to 30 s.
         for step in [["--use", &old], ["--remove", &new]] {
             let command = [&["keys", "--agent", "a"], &step[..]].concat();
             let deadline = Instant::now() + TIMEOUT;
@@ -289,7 +289,7 @@ fn a_member_that_restarts_during_a_key_change_is_not_cut_off() {
 }
 
 #[test]
-fn a_key_that_was_installed_while_a_member_was_away_reaches_it_when_it_returns() {
+fn a_key_that_was_installed_while_a_member_was_offline_reaches_it_when_it_returns() {
     let (mut machine, old, files) = encrypted("away");
     let info = json_lines(&machine.output(&["info", "--agent", "a", "--json"]));
     let seed = info[0]["address"].as_str().unwrap();
@@ -309,7 +309,7 @@ fn a_key_that_was_installed_while_a_member_was_away_reaches_it_when_it_returns()
 }
 
 #[test]
-fn a_member_that_is_cut_off_by_its_keys_says_so_and_returns_by_a_command() {
+fn a_member_whose_key_is_rejected_reports_it_and_recovers_with_a_command() {
     let (mut machine, _, files) = encrypted("cut-off");
     let seed =
         json_lines(&machine.output(&["info", "--agent", "a", "--json"]))[0]["address"].clone();
@@ -329,14 +329,15 @@ fn a_member_that_is_cut_off_by_its_keys_says_so_and_returns_by_a_command() {
     let probe = |machine: &Machine, path: &str| {
         machine.request("b", &format!("GET {path} HTTP/1.1\r\nhost: swim\r\n\r\n"))
     };
-    // Any host can send packets under an unknown key. So they do not make the agent unhealthy.
+    // Any host can send packets with an unknown key, so such packets must not make the agent
+    // unhealthy.
     assert!(probe(&machine, "/healthz").starts_with("HTTP/1.1 200 "));
     let response = probe(&machine, "/readyz");
     assert!(response.starts_with("HTTP/1.1 503 ") && response.contains(&id(new)), "{response}");
 
     let copied = files[0].to_str().unwrap();
     machine.output(&["keys", "--install", copied, "--local-only", "--agent", "b"]);
-    let reason = next(&events, "cut_off")["reason"].as_str().unwrap().to_owned();
+    let reason = next(&events, "key_rejected")["reason"].as_str().unwrap().to_owned();
     let advice = format!("--use {} --local-only", id(new));
     assert!(reason.contains(&advice), "{reason}");
     for path in ["/healthz", "/readyz"] {
@@ -346,15 +347,15 @@ fn a_member_that_is_cut_off_by_its_keys_says_so_and_returns_by_a_command() {
     assert!(machine.output(&["info", "--agent", "b"]).contains(&reason));
 
     machine.output(&["keys", "--use", &id(new), "--local-only", "--agent", "b"]);
-    next(&events, "cut_off_ended");
+    next(&events, "key_accepted");
     machine.wait_for_members("a", 2);
     machine.output(&["info", "--agent", "b"]).contains("good");
 }
 
-/// Any host can send packets under an invented key in the name of a member that is down.
+/// Any host can send packets with a fake key ID in the name of a member that is down.
 #[test]
-fn packets_under_an_invented_key_isolate_no_agent() {
-    let (mut machine, old, files) = encrypted("invented");
+fn packets_with_a_forged_key_id_do_not_isolate_an_agent() {
+    let (mut machine, old, files) = encrypted("forged");
     let address = |name| {
         let info = json_lines(&machine.output(&["info", "--agent", name, "--json"]));
         info[0]["address"].as_str().unwrap().to_owned()
@@ -368,13 +369,15 @@ fn packets_under_an_invented_key_isolate_no_agent() {
         let info = json_lines(&machine.output(&["info", "--agent", "a", "--json"]));
         info[0]["counters"]["rejected_unknown_key"].as_u64().unwrap_or_default()
     };
-    // Until the agent knows that no member answers.
+    // Continue until the agent notices that no member responds.
     for sent in 0..10 {
-        forger.send_to(&invented_packet(NodeId::from_name("b")), &a).unwrap();
+        forger.send_to(&forged_packet(NodeId::from_name("b")), &a).unwrap();
         std::thread::sleep(Duration::from_secs(1));
         assert!(rejected() > sent, "the packet has arrived");
     }
     drop(forger);
+    // A member that dies in the middle of a key change makes the change fail.
+    machine.wait_until("a", "dead", 1);
 
     machine.output(&["keys", "--install", "--agent", "a"]);
     let [keys, former] = files.each_ref().map(|file| fs::read_to_string(file).unwrap());
@@ -384,8 +387,8 @@ fn packets_under_an_invented_key_isolate_no_agent() {
     assert!(machine.output(&["keys", "--agent", "b"]).contains(&old));
 }
 
-/// An encrypted packet. All after its header is invented, also the id of the key.
-fn invented_packet(sender: NodeId) -> Vec<u8> {
+/// Builds a packet that looks encrypted. Everything after its header is fake, including the key ID.
+fn forged_packet(sender: NodeId) -> Vec<u8> {
     let (label, incarnation) = (Label::default(), Incarnation::default());
     let mut buffer = [0; 64];
     let header = Header { label, sender, incarnation, period: 0 };
@@ -397,7 +400,7 @@ fn invented_packet(sender: NodeId) -> Vec<u8> {
 }
 
 #[test]
-fn a_member_that_cannot_change_its_keys_is_named_and_not_cut_off() {
+fn a_member_that_cannot_change_its_keys_is_named_and_not_locked_out() {
     let (machine, old, files) = encrypted("obstinate");
     fs::set_permissions(&files[1], fs::Permissions::from_mode(0o644)).unwrap();
     let failure = machine.failure(&["keys", "--install", "--agent", "a"], 1);
@@ -473,7 +476,7 @@ fn a_cluster_without_keys_changes_none() {
     assert!(machine.failure(&["keys", "--agent", "a"], 1).contains("without --key-file"));
 }
 
-/// Asks all members, and kills one of them before it can answer.
+/// Queries all members, and kills one of them before it can respond.
 fn query_with_a_death(test: &str, count: usize) {
     let mut machine = Machine::new(test);
     let seed = machine.start("0", &[]);
@@ -483,30 +486,30 @@ fn query_with_a_death(test: &str, count: usize) {
     machine.wait_for_members("0", count);
     let ask = ["query", "uptime", "--agent", "0", "--json"];
     let replies = json_lines(&machine.output(&ask));
-    let (finished, answers) = replies.split_last().unwrap();
-    assert_eq!((answers.len(), &finished["answers"]), (count - 1, &(count - 1).into()));
-    let slowest = answers.iter().map(|answer| answer["after_us"].as_u64().unwrap()).max();
+    let (finished, responses) = replies.split_last().unwrap();
+    assert_eq!((responses.len(), &finished["responses"]), (count - 1, &(count - 1).into()));
+    let slowest = responses.iter().map(|response| response["elapsed_us"].as_u64().unwrap()).max();
     println!("{count} agents: the last answer came after {} ms", slowest.unwrap() / 1_000);
 
     let victim = Pid::from_child(&machine.agents[1]);
     kill_process(victim, Signal::STOP).unwrap();
     let mut query = machine.command(&ask).spawn().unwrap();
     let lines = lines_of(BufReader::new(query.stdout.take().unwrap()));
-    // The first answer shows that all members were asked.
-    next(&lines, "answer");
+    // The first response shows that the query was sent to all members.
+    next(&lines, "response");
     kill_process(victim, Signal::KILL).unwrap();
     let finished = next(&lines, "finished");
-    assert_eq!((&finished["answers"], &finished["missing"]), (&(count - 2).into(), &json!([])));
+    assert_eq!((&finished["responses"], &finished["missing"]), (&(count - 2).into(), &json!([])));
     assert_eq!((wait(&mut query).code(), &finished["gone"]), (Some(1), &json!(["1"])));
 }
 
 #[test]
-fn a_query_names_a_member_that_dies_before_it_answers() {
+fn a_query_names_a_member_that_dies_before_it_responds() {
     query_with_a_death("dies", 4);
 }
 
 #[test]
 #[ignore = "slow"]
-fn sixty_four_agents_answer_and_one_that_dies_is_named() {
+fn sixty_four_agents_respond_and_one_that_dies_is_named() {
     query_with_a_death("dies-64", 64);
 }

@@ -1,5 +1,5 @@
-//! A paused agent and a crashed machine, told apart by the kernel of the machine. The machines are
-//! network namespaces.
+//! Responses from a machine's kernel distinguish a paused agent from a crashed machine. The
+//! machines are network namespaces.
 
 #![cfg(target_os = "linux")]
 
@@ -10,7 +10,7 @@ use crate::network::{Agent, Machine, Network};
 
 /// Far longer than the detection of a failure takes, even on a loaded machine.
 const TIMEOUT: Duration = Duration::from_secs(40);
-/// Longer than a suspicion without an answer of the host.
+/// Longer than a suspicion lasts when the host does not respond.
 const PAUSE: Duration = Duration::from_secs(8);
 
 /// Three observers and the agent `x` on `host`.
@@ -84,7 +84,7 @@ fn filter(host: &Machine, verdict: &str) {
     ));
 }
 
-/// The router of a crashed machine answers in its place, but from another address.
+/// The router responds on behalf of a crashed machine, but from a different address.
 #[test]
 #[ignore = "slow"]
 fn a_router_that_rejects_packets_does_not_keep_a_crashed_machine_alive() {
@@ -101,7 +101,7 @@ fn a_router_that_rejects_packets_does_not_keep_a_crashed_machine_alive() {
          nft add chain ip filter forward '{ type filter hook forward priority 0; }'
          nft add rule ip filter forward ip daddr 10.0.1.9 reject with icmp type host-unreachable",
     );
-    host.switch_off();
+    host.power_off();
     assert!(!has_paused(&observers));
     assert!(is_declared_dead(&observers));
 }

@@ -13,7 +13,7 @@ use crate::machine::{Machine, next};
 #[test]
 fn the_command_prints_phi_until_a_stopped_member_reaches_the_level() {
     let machine = Machine::pair("phi");
-    assert!(machine.failure(&["phi", "c", "--agent", "a"], 1).contains("no member is called"));
+    assert!(machine.failure(&["phi", "c", "--agent", "a"], 1).contains("no member is named"));
     assert!(machine.failure(&["phi", "a", "--agent", "a"], 1).contains("cannot monitor itself"));
     machine.failure(&["phi", "b", "--until", "NaN", "--agent", "a"], 2);
 

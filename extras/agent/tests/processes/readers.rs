@@ -15,10 +15,10 @@ use serde_json::Value;
 
 use crate::launch::{TIMEOUT, free_address, lines_of, wait};
 
-/// Signals with this interval between them count as two requests.
+/// Signals that are this far apart count as two separate requests.
 const ANOTHER_REQUEST: Duration = Duration::from_millis(500);
 
-/// Dropping it kills the process.
+/// An agent process, which is killed on drop.
 struct Agent(Child);
 
 impl Agent {
@@ -141,7 +141,7 @@ fn a_blocked_output_is_reported_once() {
 }
 
 #[test]
-fn a_reader_that_continues_gets_the_events_of_the_meantime() {
+fn a_reader_that_resumes_gets_the_queued_events() {
     let address = free_address();
     let (blocked, reader) = blocked();
     let mut agent = Agent::start("blocked", address, &[], [blocked, Stdio::inherit()]);

@@ -52,15 +52,15 @@ impl Agent {
         }
     }
 
-    /// Waits for a log line with all these words.
-    fn wait_for_log(&self, words: &[&str]) {
+    /// Waits for a log line that contains all of these substrings.
+    fn wait_for_log(&self, parts: &[&str]) {
         let deadline = Instant::now() + TIMEOUT;
         loop {
             let log = fs::read_to_string(&self.log).unwrap();
-            if log.lines().any(|line| words.iter().all(|word| line.contains(word))) {
+            if log.lines().any(|line| parts.iter().all(|word| line.contains(word))) {
                 return;
             }
-            assert!(Instant::now() < deadline, "{words:?} is not in {log}");
+            assert!(Instant::now() < deadline, "{parts:?} is not in {log}");
             std::thread::sleep(Duration::from_millis(20));
         }
     }
@@ -92,7 +92,7 @@ fn suspicions_deaths_and_refutations_are_logged_with_their_reasons() {
     let has_reason = |agent: &&Agent| {
         let log = fs::read_to_string(&agent.log).unwrap();
         log.lines()
-            .any(|line| line.contains("silent: no answer to pings") && line.contains("relays"))
+            .any(|line| line.contains("silent: no ack to direct pings") && line.contains("relays"))
     };
     assert!(probers.iter().any(has_reason), "no prober logs the reason of its suspicion");
 
@@ -108,5 +108,5 @@ fn suspicions_deaths_and_refutations_are_logged_with_their_reasons() {
     let refuted = restarted.wait_for("refuted", None);
     let by = refuted["by"][0].as_str().unwrap();
     assert!(["observer", "relay", "silent"].contains(&by), "{refuted}");
-    restarted.wait_for_log(&["refuted that this node is"]);
+    restarted.wait_for_log(&["refuted a claim that this node is"]);
 }

@@ -14,15 +14,15 @@ use swim_tokio::swim_protocol::Config;
 use crate::network::delayed_link::DelayedLink;
 use crate::network::{Agent, Machine, Network};
 
-/// Between a region and the next one, in one direction. Round trips take 40 to 250 ms.
+/// The one-way delays between adjacent regions. RTTs range from 40 to 250 ms.
 const DELAYS: [Duration; 3] =
     [Duration::from_millis(20), Duration::from_millis(30), Duration::from_millis(75)];
 /// Each machine has an agent of each cluster, so that one crash of a machine is measured in all.
 const CLUSTERS: usize = 5;
 const PORT: usize = 7946;
-/// Longer than the agents take to measure the round trips to all regions.
+/// Longer than the agents take to measure the RTTs to all regions.
 const SETTLE_TIME: Duration = Duration::from_secs(15);
-/// Maximum time until all members know of a crash: of each, and of half of them.
+/// The maximum and the median time until all members know of a crash.
 const DETECTED: Duration = Duration::from_secs(30);
 const DETECTED_MEDIAN: Duration = Duration::from_secs(10);
 /// Far longer than a join takes, even on a loaded machine.
@@ -30,11 +30,11 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 
 #[test]
 #[ignore = "slow"]
-fn members_in_far_regions_detect_crashes_and_declare_no_living_member_dead() {
+fn members_in_distant_regions_detect_crashes_and_declare_no_live_member_dead() {
     let Some(mut regions) = Regions::new(4, CLUSTERS) else { return };
     thread::sleep(SETTLE_TIME);
 
-    let switch_off = |host: &Host| host.machine.switch_off();
+    let switch_off = |host: &Host| host.machine.power_off();
     let switched_off = [0, 1, 2, 3].map(|region| regions.crash(region, switch_off)).concat();
     let kill = |host: &Host| host.agents.iter().for_each(|agent| agent.signal("-KILL"));
     let killed = regions.crash(0, kill);
@@ -64,26 +64,26 @@ async fn wait_until_sorted(others: usize) {
     loop {
         let mut found = Vec::new();
         for member in swim.nearest(others, |_| true).await.expect("it runs") {
-            let round_trip = swim.round_trip(member.id).await.expect("it runs");
-            found.push((member.name().map(region_of), round_trip));
+            let rtt = swim.rtt(member.id).await.expect("it runs");
+            found.push((member.name().map(region_of), rtt));
         }
-        let is_measured = found.iter().all(|(_, round_trip)| round_trip.is_some());
+        let is_measured = found.iter().all(|(_, rtt)| rtt.is_some());
         if found.len() == others && is_measured && found.is_sorted_by_key(|(region, _)| *region) {
             println!("regions and round trips: {found:?}");
-            return check_round_trips(&found);
+            return check_rtts(&found);
         }
         assert!(Instant::now() < deadline, "{found:?}");
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
 }
 
-/// Checks that none is shorter than the delays on the way from the first region and back. Each
-/// packet can be up to a millisecond early on each link.
-fn check_round_trips(found: &[(Option<usize>, Option<Duration>)]) {
-    for (region, round_trip) in found {
+/// Checks that no RTT is shorter than the link delays from the first region and back. Each packet
+/// can be up to a millisecond early on each link.
+fn check_rtts(found: &[(Option<usize>, Option<Duration>)]) {
+    for (region, rtt) in found {
         let delays = &DELAYS[..region.expect("a name")];
         let shortest: Duration = delays.iter().map(|it| 2 * (*it - Duration::from_millis(1))).sum();
-        assert!(*round_trip >= Some(shortest), "{found:?}");
+        assert!(*rtt >= Some(shortest), "{found:?}");
     }
 }
 
@@ -116,8 +116,8 @@ struct Detection {
 }
 
 impl Regions {
-    /// Starts the agents, and waits until they know each other. `None` if the system refuses
-    /// namespaces, or cannot delay packets.
+    /// Starts the agents, and waits until they know each other. Returns `None` if the system does
+    /// not support namespaces or cannot delay packets.
     fn new(hosts_per_region: usize, clusters: usize) -> Option<Self> {
         if !DelayedLink::is_available() {
             return None;

@@ -1,4 +1,4 @@
-//! Agents that are paused, replaced by an agent with the same name, and continued.
+//! Agents that are paused, replaced by an agent with the same name, and then resumed.
 
 #![cfg(unix)]
 
@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use crate::launch::{Agent, wait};
 
-/// Maximum time until one of two agents with the same name ends.
+/// Maximum time until one of two agents with the same name exits.
 const LIMIT: Duration = Duration::from_secs(10);
 
 #[test]
@@ -30,8 +30,8 @@ fn fifty_replacements_keep_their_names_after_pauses_of_any_length() {
     }
 }
 
-/// Continues a paused agent, `pause` after its replacement was admitted. Returns the time until it
-/// ended.
+/// Resumes a paused agent `pause` after its replacement was admitted. Returns the time until the
+/// paused agent exited.
 fn replace(pause: Duration) -> Duration {
     let first = Agent::start("b", &[]);
     let seed = [first.address.clone()];
@@ -51,7 +51,7 @@ fn replace(pause: Duration) -> Duration {
     let taken = start.elapsed();
     let mut reason = String::new();
     replaced.process.stderr.take().unwrap().read_to_string(&mut reason).unwrap();
-    assert!(reason.contains("has the same name: choose another"), "{reason}");
+    assert!(reason.contains("has the same name; choose a different"), "{reason}");
     assert_eq!(replacement.process.try_wait().unwrap(), None);
     assert!(others.iter_mut().all(|agent| is_replaced(agent.members())));
     taken

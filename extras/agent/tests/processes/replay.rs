@@ -48,7 +48,7 @@ fn a_replay_shows_why_a_simulated_node_was_declared_dead() {
         let has = |line: &&Value| line["text"].as_str().is_some_and(|it| it.contains(text));
         lines.iter().filter(has).collect::<Vec<_>>()
     };
-    let suspicion = with(" relays got no answer either (")[0];
+    let suspicion = with(" relays got no ack either (")[0];
     let accuser = suspicion["name"].as_str().expect("a name");
     let names_it = |line: &&Value| line["text"].as_str().is_some_and(|it| it.contains(accuser));
     assert!(with("suspected by ").iter().any(names_it), "{lines:#?}");
@@ -58,7 +58,7 @@ fn a_replay_shows_why_a_simulated_node_was_declared_dead() {
     let node = suspicion["node"].to_string();
     let output = swim(&["replay", &file, "--member", member, "--node", &node]);
     let shown = text(&output.stdout);
-    assert!(shown.contains("no answer to pings, ") && shown.contains("dead"), "{shown}");
+    assert!(shown.contains("no ack to direct pings, ") && shown.contains("dead"), "{shown}");
     let other = format!("node {}", if node == "0" { 1 } else { 0 });
     assert!(!shown.contains(&other), "{shown}");
 
@@ -68,32 +68,32 @@ fn a_replay_shows_why_a_simulated_node_was_declared_dead() {
 /// Records eight nodes with 10 % packet loss, of which one crashes.
 fn record_a_crash(file: &str) {
     let scenario = Scenario {
-        link: Link::lan().losing(100),
+        link: Link::lan().with_loss(100),
         ..Scenario::new("recorded_crash", 1, storage::server(16, 0))
     };
     let mut cluster = Cluster::new(scenario);
     let file = BufWriter::new(File::create(file).unwrap());
     let trace = Trace::new(file, AddressKind::SocketV4, 1 << 24).unwrap();
-    cluster.record(trace.clone());
-    cluster.add_many(8);
+    cluster.enable_trace_recording(trace.clone());
+    cluster.add_nodes(8);
     cluster.fill_tables();
     cluster.run_for(Duration::from_secs(5)).unwrap();
-    cluster.crash(3);
-    cluster.run_until(Duration::from_secs(60), Cluster::views_complete).unwrap().unwrap();
+    cluster.crash_host(3);
+    cluster.run_until(Duration::from_secs(60), Cluster::all_tables_complete).unwrap().unwrap();
     trace.close().unwrap();
 }
 
 /// The replay of a damaged trace reports the first difference.
 fn check_damaged(directory: &Path, file: &str) {
     let (bytes, damaged) = (fs::read(file).unwrap(), path(directory, "damaged.trace"));
-    let error = (bytes.len() / 2..).step_by(97).take(40).find_map(|place| {
+    let error = (bytes.len() / 2..).step_by(97).take(40).find_map(|offset| {
         let mut bytes = bytes.clone();
-        bytes[place] ^= 1;
+        bytes[offset] ^= 1;
         fs::write(&damaged, bytes).unwrap();
         let output = swim(&["replay", &damaged]);
         let error = text(&output.stderr);
         assert!(output.status.success() || output.status.code() == Some(1), "{error}");
-        error.contains("another packet: expected ").then_some(error)
+        error.contains("a different packet: expected ").then_some(error)
     });
     let error = error.expect("one of the forty bytes belongs to a packet");
     assert!(error.contains(" after input ") && error.contains(", got "), "{error}");

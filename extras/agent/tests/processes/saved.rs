@@ -1,4 +1,4 @@
-//! What commands have set survives a restart of the agent.
+//! Changes made by commands survive a restart of the agent.
 
 use std::fs;
 use std::os::unix::fs::{PermissionsExt, chown, symlink};
@@ -11,10 +11,10 @@ use swim_protocol::NodeId;
 use crate::launch::TIMEOUT;
 use crate::machine::Machine;
 
-/// Another id than that of any boot.
+/// An ID that differs from every real boot ID.
 const FORMER_BOOT: &str = "00000000-0000-0000-0000-000000000000";
 
-/// Ends the latest agent, so that it writes its files.
+/// Stops the most recently started agent, so that it writes its files.
 fn stop(machine: &mut Machine) {
     let agent = machine.agents.last_mut().unwrap();
     kill_process(Pid::from_child(agent), Signal::TERM).unwrap();
@@ -99,7 +99,7 @@ fn a_saved_service_runs_no_command() {
     let [file, ran] = [format!("{}.services", NodeId::from_name("a")), "ran".to_owned()]
         .map(|name| directory.join(name));
     let script = format!("x script=touch {}", ran.display());
-    let saved = serde_json::json!({ "service/x/0": script, "service/y/0": "y unchecked" });
+    let saved = serde_json::json!({ "service/x/0": script, "service/y/0": "y no-check" });
     fs::write(&file, saved.to_string()).unwrap();
     machine.start("a", &["--data-dir", directory.to_str().unwrap()]);
     // The agent checks all services before it publishes any.
@@ -116,14 +116,14 @@ fn a_file_that_another_user_has_put_into_the_directory_is_ignored() {
     fs::create_dir(&directory).unwrap();
     let [services, tags] = ["services", "tags"]
         .map(|kind| directory.join(format!("{}.{kind}", NodeId::from_name("a"))));
-    fs::write(&services, r#"{ "service/y/0": "y unchecked" }"#).unwrap();
+    fs::write(&services, r#"{ "service/y/0": "y no-check" }"#).unwrap();
     if chown(&services, Some(65_534), None).is_err() {
-        // Only root can do that. Others can make links.
+        // Only root can change the owner. Other users can create links.
         let file = directory.join("file");
         fs::rename(&services, &file).unwrap();
         symlink(&file, &services).unwrap();
     }
-    // An agent that waits for its writer would not start.
+    // An agent that blocked on opening the FIFO would never start.
     assert!(Command::new("mkfifo").arg(&tags).status().unwrap().success());
     machine.start("a", &["--data-dir", directory.to_str().unwrap()]);
     let listed = machine.output(&["services"]);

@@ -17,7 +17,7 @@ fn read(name: &str) -> String {
     fs::read_to_string(path_of(name)).unwrap()
 }
 
-/// The command line of an agent is valid.
+/// Asserts that an agent's command line is valid.
 fn assert_valid(args: &[&str]) {
     assert_eq!(args[0], "agent");
     let output = swim(&[args, &["--print-config"]].concat());
@@ -46,7 +46,7 @@ fn systemd_is_told_when_the_agent_is_ready_and_when_it_stops() {
     let mut machine = Machine::new("systemd");
     let next = notices(&mut machine, &[]);
     assert_eq!(next(), "READY=1");
-    // The socket for commands is open.
+    // The control socket is open.
     machine.output(&["leave"]);
     assert_eq!(next(), "STOPPING=1");
     assert_eq!(wait(&mut machine.agents[0]).code(), Some(0));
@@ -54,7 +54,7 @@ fn systemd_is_told_when_the_agent_is_ready_and_when_it_stops() {
 
 #[cfg(target_os = "linux")]
 #[test]
-fn the_watchdog_of_systemd_hears_that_the_agent_works() {
+fn the_agent_pings_the_systemd_watchdog() {
     let mut machine = Machine::new("watchdog");
     let next = notices(&mut machine, &[("WATCHDOG_USEC", "100000")]);
     assert_eq!([next(), next(), next()], ["READY=1", "WATCHDOG=1", "WATCHDOG=1"]);
@@ -69,7 +69,7 @@ fn the_command_line_of_the_unit_is_valid() {
     assert_valid(&command.split(' ').skip(1).collect::<Vec<_>>());
 }
 
-/// The commands that change accounts and files only write down their arguments here.
+/// The commands that change accounts and files are stubs that only record their arguments.
 #[test]
 fn the_package_uses_and_removes_no_account_of_a_person() {
     let machine = Machine::new("package");

@@ -28,7 +28,7 @@ fn variables_select_the_agent_for_a_command() {
 
 #[cfg(unix)]
 #[test]
-fn sighup_takes_over_tags_entries_and_handlers_and_names_what_needs_a_restart() {
+fn sighup_reloads_tags_entries_and_handlers_and_names_what_needs_a_restart() {
     use rustix::process::{Pid, Signal, kill_process};
 
     let mut machine = Machine::new("reload");
@@ -77,7 +77,7 @@ fn sighup_takes_over_tags_entries_and_handlers_and_names_what_needs_a_restart() 
     }
 }
 
-/// The settings name a key, but the agent runs without one until it starts again.
+/// The configuration names a key, but the agent runs without one until it restarts.
 #[cfg(unix)]
 #[test]
 fn sighup_starts_no_handler_that_nodes_without_a_key_could_run() {
@@ -95,7 +95,7 @@ fn sighup_starts_no_handler_that_nodes_without_a_key_could_run() {
     assert!(event["reason"].as_str().unwrap().contains("--handlers-without-key"), "{event}");
 }
 
-/// A file of settings that is removed at the end of the test.
+/// A config file that is removed at the end of the test.
 struct Settings(PathBuf);
 
 impl Settings {
@@ -122,14 +122,14 @@ fn agent(args: &[&str], variables: &[(&str, &str)]) -> Command {
     command
 }
 
-/// What `--print-config` prints.
-fn in_force(args: &[&str], variables: &[(&str, &str)]) -> String {
+/// Returns the output of `--print-config`.
+fn print_config(args: &[&str], variables: &[(&str, &str)]) -> String {
     let output = agent(args, variables).arg("--print-config").output().unwrap();
     assert_eq!(output.status.code(), Some(0), "{args:?}: {}", text(&output.stderr));
     text(&output.stdout)
 }
 
-/// The reason for which the agent does not start.
+/// Returns the usage error that prevents the agent from starting.
 fn usage_error(args: &[&str], variables: &[(&str, &str)]) -> String {
     let output = agent(args, variables).output().unwrap();
     assert_eq!(output.status.code(), Some(2), "{args:?}: {}", text(&output.stderr));
@@ -154,12 +154,12 @@ fn options_override_variables_and_variables_override_the_file() {
         ("SWIM_JSON", "false"),
         ("SWIM_DISTRUST_ICMP", "true"),
         ("SWIM_TAG", r"role=db,zones=eu\,us"),
-        // What Kubernetes sets for a service, and an empty variable.
+        // A variable that Kubernetes sets for a service, and an empty variable.
         ("SWIM_PORT", "tcp://10.0.0.1:7946"),
         ("SWIM_BIND", ""),
     ];
     let path = file.path();
-    let printed = in_force(&["--label", "option"], &variables);
+    let printed = print_config(&["--label", "option"], &variables);
     assert_lines(
         &printed,
         &[
@@ -185,9 +185,9 @@ fn printed_settings_are_a_file_with_the_same_settings() {
     };
     let options =
         ["--data-dir", "a\"\\\n\u{7f}ä", "--tag", "a=b", "--profile", "wan", "--no-control"];
-    let printed = in_force(&options, &[]);
+    let printed = print_config(&options, &[]);
     let file = Settings::new("printed", &printed);
-    let again = in_force(&["--config", file.path()], &[]);
+    let again = print_config(&["--config", file.path()], &[]);
     assert_eq!(without_sources(&again), without_sources(&printed));
 }
 
@@ -208,7 +208,7 @@ fn errors_in_a_file_name_the_line_and_the_nearest_key() {
     }
     let missing = agent(&["--config", "/no/such.toml"], &[]).output().unwrap();
     assert_eq!(missing.status.code(), Some(1));
-    assert!(text(&missing.stderr).contains("cannot read the settings in /no/such.toml"));
+    assert!(text(&missing.stderr).contains("cannot read the config file /no/such.toml"));
 }
 
 #[test]
@@ -223,16 +223,17 @@ fn invalid_variables_and_combinations_are_errors_that_name_their_source() {
     assert!(error.contains("--control from SWIM_CONTROL"), "{error}");
     let error = usage_error(&[], &[("SWIM_ENCRYPTION", "send")]);
     assert!(error.contains("--key-file"), "{error}");
-    // The key file can come from another source than the option that needs it.
-    let printed = in_force(&["--encryption", "send"], &[("SWIM_KEY_FILE", "swim.keys")]);
+    // The key file can come from a different source than the option that requires it.
+    let printed = print_config(&["--encryption", "send"], &[("SWIM_KEY_FILE", "swim.keys")]);
     assert_lines(&printed, &["key-file = \"swim.keys\"  # SWIM_KEY_FILE"]);
 }
 
 #[test]
-fn a_table_names_the_members_that_may_offer_a_service() {
-    let file = Settings::new("offered-by", "[offered-by]\ndb = ['db-*', 'backup']\nweb = 'w'\n");
-    let shown = in_force(&["--config", file.path()], &[]);
-    assert!(shown.contains(r#"offered-by = ["db=db-*", "db=backup", "web=w"]"#), "{shown}");
-    let file = Settings::new("offered-by-none", "[offered-by]\ndb = []\n");
-    assert!(usage_error(&["--config", file.path()], &[]).contains("offered-by"));
+fn a_table_names_the_members_that_may_register_a_service() {
+    let file =
+        Settings::new("service-allow", "[service-allow]\ndb = ['db-*', 'backup']\nweb = 'w'\n");
+    let shown = print_config(&["--config", file.path()], &[]);
+    assert!(shown.contains(r#"service-allow = ["db=db-*", "db=backup", "web=w"]"#), "{shown}");
+    let file = Settings::new("service-allow-none", "[service-allow]\ndb = []\n");
+    assert!(usage_error(&["--config", file.path()], &[]).contains("service-allow"));
 }

@@ -1,4 +1,4 @@
-//! `swim stats` among real agents. `tests/stats.py` compares its figures with a packet capture.
+//! `swim stats` with real agents. `tests/stats.py` compares its statistics with a packet capture.
 
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
@@ -28,11 +28,11 @@ fn a_pause_is_a_false_positive_and_a_crash_with_a_restart_is_not() {
     for agent in ["a", "b", "c"] {
         machine.wait_for_members(agent, 3);
     }
-    let figures = stats(&machine);
-    assert_eq!(figures["agents"]["responded"], 3, "{figures}");
-    assert!(figures["traffic"]["membership"]["bytes_per_second"].as_f64() > Some(0.0), "{figures}");
-    let death = &figures["deaths"]["slowest"];
-    assert_eq!(death["member"], "c", "{figures}");
+    let report = stats(&machine);
+    assert_eq!(report["agents"]["responded"], 3, "{report}");
+    assert!(report["traffic"]["membership"]["bytes_per_second"].as_f64() > Some(0.0), "{report}");
+    let death = &report["deaths"]["slowest"];
+    assert_eq!(death["member"], "c", "{report}");
     assert_eq!((&death["observers"], &death["possible_observers"]), (&json!(2), &json!(2)));
 
     let b = Pid::from_child(&machine.agents[1]);

@@ -1,4 +1,4 @@
-//! `swim agent` when the system refuses threads.
+//! `swim agent` when threads cannot be spawned.
 
 #![cfg(target_os = "linux")]
 
@@ -28,20 +28,20 @@ fn agent(args: &[&str]) -> Command {
 }
 
 #[test]
-fn a_refused_thread_at_the_start_is_reported_without_a_panic() {
-    // No address space has room for such a stack.
+fn a_failed_thread_spawn_at_startup_is_reported_without_a_panic() {
+    // A stack of this size does not fit in any address space.
     let output = agent(&[]).env("RUST_MIN_STACK", (1u64 << 60).to_string()).output().unwrap();
     let stderr = text(&output.stderr);
     assert_eq!(output.status.code(), Some(1), "{stderr}");
-    assert!(stderr.starts_with("swim: the system refuses another thread: "), "{stderr}");
+    assert!(stderr.starts_with("swim: cannot spawn a thread: "), "{stderr}");
     assert_eq!(stderr.lines().count(), 1, "{stderr}");
 }
 
 #[test]
-fn every_refused_thread_at_the_start_is_reported() {
+fn every_failed_thread_spawn_at_startup_is_reported() {
     let user = if geteuid().is_root() { UNPRIVILEGED_USER } else { geteuid().as_raw() };
     for limit in tasks_of(user).max(1).. {
-        // The agent leaves as soon as it has started, because its standard input has ended.
+        // The agent leaves as soon as it has started, because its standard input is closed.
         let output = Command::new("prlimit")
             .args([&format!("--nproc={limit}:"), env!("CARGO_BIN_EXE_swim"), "agent"])
             .args([
@@ -61,7 +61,7 @@ fn every_refused_thread_at_the_start_is_reported() {
             return assert_eq!(stderr, "");
         }
         assert_eq!(output.status.code(), Some(1), "{limit}: {stderr}");
-        assert!(stderr.contains("refuses another thread"), "{limit}: {stderr}");
+        assert!(stderr.contains("cannot spawn a thread"), "{limit}: {stderr}");
         assert_eq!(stderr.lines().count(), 1, "{limit}: {stderr}");
     }
 }
@@ -91,7 +91,7 @@ fn a_state_write_that_fails_without_a_thread_is_reported_and_repeated() {
     limit_processes(&process, Some(1));
     let mut other = agent(&["--name", "b", "--join", &seed]).spawn().unwrap();
     let reason = wait_for(&lines, "data_error")["reason"].as_str().unwrap().to_owned();
-    assert!(reason.contains("refuses another thread"), "{reason}");
+    assert!(reason.contains("cannot spawn a thread"), "{reason}");
     limit_processes(&process, former);
 
     let kept = || {

@@ -1,5 +1,5 @@
-//! Agents whose seed is the virtual address of a service, as in Docker Swarm and Kubernetes: it
-//! leads all packets from one port to the same member.
+//! Agents whose seed is the virtual address of a service, as in Docker Swarm and Kubernetes. Such
+//! an address routes all packets from one source port to the same member.
 
 use std::time::Duration;
 
@@ -7,8 +7,9 @@ use crate::network::{Agent, Machine, Network};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The packets of `machine` to the service go to these hosts in turn, each time from a new port.
-fn lead(machine: &Machine, hosts: &[u8]) {
+/// Routes the packets from `machine` to the service round-robin to these hosts, advancing with each
+/// new source port.
+fn route_service_to(machine: &Machine, hosts: &[u8]) {
     let targets = |prefix: &str| {
         let target = |(turn, host): (usize, &u8)| format!("{turn} : {prefix}{host}");
         hosts.iter().enumerate().map(target).collect::<Vec<_>>().join(", ")
@@ -32,7 +33,7 @@ fn start(network: &Network, services: &[&[u8]], options: &[&str]) -> Vec<(Machin
         let host = number + 1;
         let machine = network.machine(&format!("10.0.0.{host}/24"));
         machine.run(&format!("ip address add fd00::{host}/64 dev eth0"));
-        lead(&machine, hosts);
+        route_service_to(&machine, hosts);
         let agent = machine.agent(&format!("m{host}"), options);
         (machine, agent)
     };
@@ -67,12 +68,12 @@ fn an_agent_that_reaches_only_itself_through_its_seed_says_so() {
     let Some(network) = Network::new() else { return };
     let agents = start(&network, &[&[1]], &["--join", "10.96.0.10"]);
     let (_, agent) = &agents[0];
-    assert!(agent.wait_for(TIMEOUT, |event| event["event"] == "seed_leads_back").is_some());
+    assert!(agent.wait_for(TIMEOUT, |event| event["event"] == "seed_hairpin").is_some());
 }
 
-/// The system still leads packets from the usual port to a member that is gone.
+/// The kernel still routes packets from the usual source port to a member that is gone.
 #[test]
-fn an_agent_that_is_led_to_a_former_member_joins_the_others() {
+fn an_agent_that_is_routed_to_a_former_member_joins_the_others() {
     let Some(network) = Network::new() else { return };
     let agents = start(&network, &[&[2], &[1], &[99, 1]], &["--join", "10.96.0.10"]);
     wait_until_joined(&agents);

@@ -1,4 +1,5 @@
-//! foca 2: postcard codec, addresses as identities, no broadcasts of the application's.
+//! The benchmark adapter for foca 2, with the postcard codec, addresses as identities, and no
+//! custom broadcasts.
 
 use std::hint::black_box;
 use std::net::SocketAddr;
@@ -12,19 +13,20 @@ use foca::{
 use rand::SeedableRng;
 use rand::rngs::SmallRng;
 
-use super::{DATAGRAM_LEN_MAX, Datagram, Peer, address, own_address};
+use super::{Datagram, LibraryAdapter, MAX_DATAGRAM_LEN, address, local_address};
 
-/// Filling its queue takes the square of the number of members: minutes, beyond this.
-const BACKLOG_MEMBERS_MAX: usize = 10_000;
+/// The time to fill foca's update queue is quadratic in the number of members, and reaches minutes
+/// above this size.
+const MAX_BACKLOG_MEMBERS: usize = 10_000;
 
-pub struct Foca {
+pub struct FocaAdapter {
     foca: foca::Foca<SocketAddr, PostcardCodec, SmallRng, NoCustomBroadcast>,
-    driver: Driver,
+    driver: RecordingRuntime,
 }
 
-/// What a driver would send and schedule.
+/// A foca runtime that records the last packet sent and the timers scheduled.
 #[derive(Default)]
-struct Driver {
+struct RecordingRuntime {
     sent_to: Option<SocketAddr>,
     sent: Vec<u8>,
     probe: Option<Timer<SocketAddr>>,
@@ -32,65 +34,65 @@ struct Driver {
     gossip: Option<Timer<SocketAddr>>,
 }
 
-impl Foca {
+impl FocaAdapter {
     pub fn new(members: usize) -> Self {
         let size = u32::try_from(members).ok().and_then(NonZeroU32::new).expect("some members");
         let rng = SmallRng::seed_from_u64(1);
-        let mut foca = foca::Foca::new(own_address(), Config::new_lan(size), rng, PostcardCodec);
-        let mut driver = Driver::default();
+        let mut foca = foca::Foca::new(local_address(), Config::new_lan(size), rng, PostcardCodec);
+        let mut driver = RecordingRuntime::default();
         let all = (0..members).map(|member| Member::alive(address(member)));
         foca.apply_many(all, false, &mut driver).expect("members");
         assert_eq!(foca.iter_members().count(), members);
         Self { foca, driver }
     }
 
-    fn timer(&mut self, timer: Option<Timer<SocketAddr>>) {
+    fn fire_timer(&mut self, timer: Option<Timer<SocketAddr>>) {
         self.foca.handle_timer(timer.expect("a timer"), &mut self.driver).expect("in order");
     }
 }
 
-impl Peer for Foca {
-    fn backlog_members_max(&self) -> usize {
-        BACKLOG_MEMBERS_MAX
+impl LibraryAdapter for FocaAdapter {
+    fn max_members_for_backlog_case(&self) -> usize {
+        MAX_BACKLOG_MEMBERS
     }
 
-    fn ping_from(&self, member: usize, updates: &[(usize, u16)]) -> Datagram {
-        datagram(address(member), Message::Ping(7), updates)
+    fn build_ping_from(&self, member: usize, updates: &[(usize, u16)]) -> Datagram {
+        encode_datagram(address(member), Message::Ping(7), updates)
     }
 
-    fn handle(&mut self, datagram: &Datagram) {
+    fn handle_datagram(&mut self, datagram: &Datagram) {
         self.foca.handle_data(&datagram.bytes, &mut self.driver).expect("a packet");
     }
 
     fn gossip_tick(&mut self) {
         let timer = self.driver.gossip.take();
-        self.timer(timer);
+        self.fire_timer(timer);
     }
 
-    // It has no clock: the caller hands in its timers when they are due.
-    fn await_probe(&mut self) {}
+    // foca has no clock. The caller passes in each timer when it is due.
+    fn advance_to_probe(&mut self) {}
 
     fn probe_tick(&mut self) {
         let timer = self.driver.probe.take();
-        self.timer(timer);
+        self.fire_timer(timer);
     }
 
-    fn answer_probe(&mut self) {
+    fn ack_probe(&mut self) {
         let header: Header<SocketAddr> =
             PostcardCodec.decode_header(&self.driver.sent[..]).expect("a header");
         let Message::Ping(number) = header.message else { panic!("not a ping: {header:?}") };
         let to = self.driver.sent_to.expect("a probe");
-        self.handle(&datagram(to, Message::Ack(number), &[]));
+        self.handle_datagram(&encode_datagram(to, Message::Ack(number), &[]));
         let timer = self.driver.indirect_probe.take();
-        self.timer(timer);
+        self.fire_timer(timer);
     }
 
-    fn has_event(&self) -> bool {
+    fn last_packet_had_updates(&self) -> bool {
         self.foca.updates_backlog() > 0
     }
 }
 
-impl Runtime<SocketAddr> for &mut Driver {
+impl Runtime<SocketAddr> for &mut RecordingRuntime {
     fn notify(&mut self, notification: Notification<'_, SocketAddr>) {
         black_box(notification);
     }
@@ -112,9 +114,13 @@ impl Runtime<SocketAddr> for &mut Driver {
     }
 }
 
-fn datagram(from: SocketAddr, message: Message<SocketAddr>, updates: &[(usize, u16)]) -> Datagram {
+fn encode_datagram(
+    from: SocketAddr,
+    message: Message<SocketAddr>,
+    updates: &[(usize, u16)],
+) -> Datagram {
     let mut bytes = Vec::new();
-    let header = Header { src: from, src_incarnation: 0, dst: own_address(), message };
+    let header = Header { src: from, src_incarnation: 0, dst: local_address(), message };
     PostcardCodec.encode_header(&header, &mut bytes).expect("a header");
     let count = u16::try_from(updates.len()).expect("a packet");
     bytes.extend(count.to_be_bytes());
@@ -122,6 +128,6 @@ fn datagram(from: SocketAddr, message: Message<SocketAddr>, updates: &[(usize, u
         let member = Member::new(address(member), incarnation, State::Alive);
         PostcardCodec.encode_member(&member, &mut bytes).expect("a member");
     }
-    assert!(bytes.len() <= DATAGRAM_LEN_MAX, "too many updates");
+    assert!(bytes.len() <= MAX_DATAGRAM_LEN, "too many updates");
     Datagram { from, bytes }
 }

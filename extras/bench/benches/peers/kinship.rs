@@ -1,4 +1,4 @@
-//! kinship 0.5: unencrypted, names of seven letters, no streams.
+//! The benchmark adapter for kinship 0.5, with seven-character names, no encryption and no streams.
 
 use std::hint::black_box;
 use std::net::SocketAddr;
@@ -7,12 +7,12 @@ use std::time::Duration;
 use kinship_core::{Config, Identity, Instant, Limits, Node, Security, Transmit, WIRE_VERSION};
 use kinship_proto::{Alive, Codec, Message, NodeId, PacketKind, Ping};
 
-use super::{Datagram, Peer, address, own_address};
+use super::{Datagram, LibraryAdapter, address, local_address};
 
 const CLUSTER: &str = "bench";
 const NEVER: Duration = Duration::from_secs(1_000 * 24 * 60 * 60);
 
-pub struct Kinship {
+pub struct KinshipAdapter {
     node: Node,
     now: Instant,
     sent_to: Option<SocketAddr>,
@@ -20,21 +20,22 @@ pub struct Kinship {
     codec: Codec,
 }
 
-impl Kinship {
+impl KinshipAdapter {
     pub fn new(members: usize) -> Self {
         let config = Config {
             cluster: CLUSTER.to_owned(),
             max_members: members + 1,
-            // Table exchanges go over streams, which are not measured.
+            // Push-pull syncs use streams, which are not measured.
             push_pull_interval: NEVER,
             reconnect_interval: NEVER,
             rejoin_interval: NEVER,
             ..Config::lan(Security::InsecurePlaintext)
         };
-        let identity = Identity::new("itself", own_address()).expect("an identity");
+        let identity = Identity::new("itself", local_address()).expect("an identity");
         let mut node = Node::new(config, identity, Instant::ZERO, 1, &[0; 32]).expect("a node");
         for member in 0..members {
-            node.add_member(Instant::ZERO, &name(member), address(member)).expect("room");
+            node.add_member(Instant::ZERO, &name(member), address(member))
+                .expect("below max_members");
             while node.poll_event().is_some() {}
         }
         assert_eq!(node.members().count(), members + 1);
@@ -43,7 +44,7 @@ impl Kinship {
         Self { node, now: Instant::ZERO, sent_to: None, sent: Vec::new(), codec }
     }
 
-    fn drain(&mut self) {
+    fn drain_outputs(&mut self) {
         while let Some(transmit) = self.node.poll_transmit() {
             match transmit {
                 Transmit::Datagram { to, payload } => {
@@ -58,20 +59,21 @@ impl Kinship {
         black_box(self.node.poll_timeout());
     }
 
-    fn timeout(&mut self) {
+    fn fire_timeout(&mut self) {
         self.node.handle_timeout(self.now);
-        self.drain();
+        self.drain_outputs();
     }
 
-    fn datagram(&self, from: SocketAddr, messages: &[Message<'_>]) -> Datagram {
+    fn encode_datagram(&self, from: SocketAddr, messages: &[Message<'_>]) -> Datagram {
         let mut bytes = Vec::new();
         let encrypted = self.codec.seal(PacketKind::Datagram, messages, &[0; 24], &mut bytes);
         encrypted.expect("not too many updates");
         Datagram { from, bytes }
     }
 
-    /// The number of the ping sent last, if it was one, and how many messages were with it.
-    fn sent_ping(&self) -> (Option<u32>, usize) {
+    /// Returns the sequence number of the ping in the last packet sent, if it had one, and the
+    /// number of messages in that packet.
+    fn last_sent_ping(&self) -> (Option<u32>, usize) {
         let mut bytes = self.sent.clone();
         let payload = self.codec.open(PacketKind::Datagram, &mut bytes).expect("a packet");
         let ping = payload.iter().find_map(|message| match message {
@@ -82,13 +84,14 @@ impl Kinship {
     }
 }
 
-impl Peer for Kinship {
-    fn ping_from(&self, member: usize, updates: &[(usize, u16)]) -> Datagram {
+impl LibraryAdapter for KinshipAdapter {
+    fn build_ping_from(&self, member: usize, updates: &[(usize, u16)]) -> Datagram {
         let (source, source_addr) = (name(member), address(member));
         let names: Vec<_> = updates.iter().map(|&(member, _)| name(member)).collect();
         let ping =
             Ping { seq: 7, target: node_id("itself"), source: node_id(&source), source_addr };
-        // It answers messages as they come; last, so that the ack carries the news as others' do.
+        // kinship handles messages in order. Put the ping last, so that the ack piggybacks the new
+        // updates, as it does in the other libraries.
         let alives = updates.iter().zip(&names).map(|(&(member, incarnation), name)| Alive {
             inc: incarnation.into(),
             node: node_id(name),
@@ -100,36 +103,36 @@ impl Peer for Kinship {
             features: 0,
         });
         let messages: Vec<_> = alives.map(Message::Alive).chain([Message::Ping(ping)]).collect();
-        self.datagram(source_addr, &messages)
+        self.encode_datagram(source_addr, &messages)
     }
 
-    fn handle(&mut self, datagram: &Datagram) {
+    fn handle_datagram(&mut self, datagram: &Datagram) {
         self.node.handle_datagram(self.now, datagram.from, &datagram.bytes);
-        self.drain();
+        self.drain_outputs();
     }
 
     fn gossip_tick(&mut self) {
         self.now = self.now + self.node.config().gossip_interval;
-        self.timeout();
+        self.fire_timeout();
     }
 
-    fn await_probe(&mut self) {
+    fn advance_to_probe(&mut self) {
         self.now = self.node.poll_timeout().expect("a deadline");
     }
 
     fn probe_tick(&mut self) {
-        self.timeout();
+        self.fire_timeout();
     }
 
-    fn answer_probe(&mut self) {
-        let seq = self.sent_ping().0.expect("a ping");
+    fn ack_probe(&mut self) {
+        let seq = self.last_sent_ping().0.expect("a ping");
         let to = self.sent_to.expect("a probe");
-        let ack = self.datagram(to, &[Message::Ack { seq }]);
-        self.handle(&ack);
+        let ack = self.encode_datagram(to, &[Message::Ack { seq }]);
+        self.handle_datagram(&ack);
     }
 
-    fn has_event(&self) -> bool {
-        self.sent_ping().1 > 1
+    fn last_packet_had_updates(&self) -> bool {
+        self.last_sent_ping().1 > 1
     }
 }
 

@@ -1,73 +1,76 @@
-//! The libraries under measurement, and what each must be able to do.
+//! The libraries under test, and the interface through which the benchmark drives them.
 
 mod foca;
 mod kinship;
 mod swim;
-pub mod work;
+pub mod workload;
 
 use std::net::{Ipv4Addr, SocketAddr};
 
-const DATAGRAM_LEN_MAX: usize = 1_400;
+const MAX_DATAGRAM_LEN: usize = 1_400;
 
-/// A node of one library that knows a number of members and can be given work.
+/// A node of one library, preloaded with members, that the benchmark can feed inputs to.
 ///
-/// What is `timed` goes the way a driver goes, and does nothing besides: hand the input in, drain
-/// what is to be sent and told, ask for the next deadline.
-pub trait Peer {
-    /// The largest cluster in which it is given updates about all members at once.
-    fn backlog_members_max(&self) -> usize {
+/// The methods marked "Timed" do exactly what a real driver would do: pass in the input, drain the
+/// outgoing packets and events, and ask for the next deadline.
+pub trait LibraryAdapter {
+    /// Returns the largest cluster size for which this library runs the backlog case, in which an
+    /// update about every member is queued.
+    fn max_members_for_backlog_case(&self) -> usize {
         usize::MAX
     }
 
-    /// A ping from a member, carrying updates that members are alive at incarnations.
-    fn ping_from(&self, member: usize, updates: &[(usize, u16)]) -> Datagram;
+    /// Builds a ping from `member` that carries an alive update for each `(member, incarnation)`
+    /// pair.
+    fn build_ping_from(&self, member: usize, updates: &[(usize, u16)]) -> Datagram;
 
-    /// A ping from a member without news, which all that fits may be answered.
-    fn long_ping_from(&self, member: usize) -> Datagram {
-        self.ping_from(member, &[])
+    /// Builds a ping from `member` that carries no new updates, but is long enough for the node to
+    /// respond with a full-size packet.
+    fn build_padded_ping_from(&self, member: usize) -> Datagram {
+        self.build_ping_from(member, &[])
     }
 
-    /// Timed: takes in a datagram and sends the answer.
-    fn handle(&mut self, datagram: &Datagram);
+    /// Timed: handles a datagram and sends the response.
+    fn handle_datagram(&mut self, datagram: &Datagram);
 
-    /// Timed: a gossip interval has passed since the last tick, or since the last probe.
+    /// Timed: handles the timer that fires one gossip interval after the last tick or probe.
     fn gossip_tick(&mut self);
 
-    /// Sets the clock to where the next probe is due.
-    fn await_probe(&mut self);
+    /// Advances the clock to the time of the next probe.
+    fn advance_to_probe(&mut self);
 
-    /// Timed: starts that probe.
+    /// Timed: starts the probe that is due.
     fn probe_tick(&mut self);
 
-    /// Lets the member that was pinged by [`probe_tick`](Self::probe_tick) answer.
-    fn answer_probe(&mut self);
+    /// Delivers the ack for the ping that [`probe_tick`](Self::probe_tick) sent.
+    fn ack_probe(&mut self);
 
-    /// Whether what was sent last carried updates, so that there may be more.
-    fn has_event(&self) -> bool;
+    /// Returns whether the last packet sent carried updates. If it did, more updates may be queued.
+    fn last_packet_had_updates(&self) -> bool;
 }
 
-/// A datagram and who sent it.
+/// A datagram and its source address.
 pub struct Datagram {
     from: SocketAddr,
     bytes: Vec<u8>,
 }
 
-/// This crate first, then those it is compared with, each knowing `members` members.
-pub fn all(members: usize) -> Vec<Box<dyn Peer>> {
+/// Creates one node per library, starting with this crate. Each node knows `members` members.
+pub fn create_library_nodes(members: usize) -> Vec<Box<dyn LibraryAdapter>> {
     vec![
-        Box::new(swim::Swim::new(members)),
-        Box::new(foca::Foca::new(members)),
-        Box::new(kinship::Kinship::new(members)),
+        Box::new(swim::SwimAdapter::new(members)),
+        Box::new(foca::FocaAdapter::new(members)),
+        Box::new(kinship::KinshipAdapter::new(members)),
     ]
 }
 
-/// Where a member listens.
+/// Returns the address of a simulated member.
 fn address(member: usize) -> SocketAddr {
     let member = u32::try_from(member).expect("a small cluster");
     SocketAddr::from((Ipv4Addr::from(0x0a00_0001 + member), 7_946))
 }
 
-/// Where the node under measurement listens, who is none of these members.
-fn own_address() -> SocketAddr {
+/// Returns the address of the node under test, which is not one of the simulated members.
+fn local_address() -> SocketAddr {
     SocketAddr::from((Ipv4Addr::new(192, 168, 0, 1), 7_946))
 }

@@ -1,56 +1,60 @@
-//! This crate.
+//! The benchmark adapter for `swim-protocol`.
 
 use std::hint::black_box;
 use std::net::SocketAddr;
 use std::time::Duration;
 
 use swim_protocol::storage::Growable;
-use swim_protocol::wire::{Ack, DigestResult, Header, Message, Packet, PacketWriter, Ping, Update};
+use swim_protocol::wire::{
+    Ack, DigestComparison, Header, Message, Packet, PacketWriter, Ping, Update,
+};
 use swim_protocol::{Config, Identity, Incarnation, Instant, Label, Node, NodeId, NodeInfo};
 
-use super::{DATAGRAM_LEN_MAX, Datagram, Peer, address, own_address};
+use super::{Datagram, LibraryAdapter, MAX_DATAGRAM_LEN, address, local_address};
 
-/// As fast as newcomers may come.
-const LOADED_AT_ONCE: usize = 50;
+/// The number of members added per `LOADING_INTERVAL`. This is the most that the rate limit on new
+/// members allows.
+const LOADING_BATCH_SIZE: usize = 50;
 const LOADING_INTERVAL: Duration = Duration::from_millis(1);
 const GOSSIP_INTERVAL: Duration = Config::lan().gossip_interval;
 
-pub struct Swim {
+pub struct SwimAdapter {
     node: Node<SocketAddr, Growable>,
     now: Instant,
-    received: [u8; DATAGRAM_LEN_MAX],
-    buffer: [u8; DATAGRAM_LEN_MAX],
+    received: [u8; MAX_DATAGRAM_LEN],
+    buffer: [u8; MAX_DATAGRAM_LEN],
     /// The destination and length of the last packet.
     sent: Option<(SocketAddr, usize)>,
 }
 
-impl Swim {
+impl SwimAdapter {
     pub fn new(members: usize) -> Self {
-        let identity = Identity::new(id(usize::MAX), own_address());
+        let identity = Identity::new(id(usize::MAX), local_address());
         let storage = Growable::new(members + 1, 0);
-        let config = Config::lan().tuned(|tuning| tuning.newcomers_per_second_max = u16::MAX);
+        let config =
+            Config::lan().with_tuning(|tuning| tuning.max_new_members_per_second = u16::MAX);
         let mut node = Node::new(identity, config, storage, 1, Instant::ZERO).expect("a node");
-        node.trust_hearsay(true);
-        let buffer = [0; DATAGRAM_LEN_MAX];
+        node.trust_unverified_addresses(true);
+        let buffer = [0; MAX_DATAGRAM_LEN];
         let mut swim = Self { node, now: Instant::ZERO, received: buffer, buffer, sent: None };
         let all: Vec<_> = (0..members).map(|member| (member, 0)).collect();
-        for some in all.chunks(LOADED_AT_ONCE) {
-            swim.handle(&swim.ping_from(some[0].0, some));
-            swim.now = swim.now.after(LOADING_INTERVAL);
+        for batch in all.chunks(LOADING_BATCH_SIZE) {
+            swim.handle_datagram(&swim.build_ping_from(batch[0].0, batch));
+            swim.now = swim.now.saturating_add(LOADING_INTERVAL);
         }
         assert_eq!(swim.node.live_count(), members + 1);
         swim.node.handle_timeout(swim.now);
         while let Some(transmit) = swim.node.poll_transmit(swim.now, &mut swim.buffer) {
             swim.sent = Some((transmit.to, transmit.len));
-            // The first probe, if loading took that long.
-            if matches!(swim.packet_sent().1.message, Some(Message::Ping(_))) {
-                swim.answer_probe();
+            // If loading the members took long enough for the first probe to start, ack that probe.
+            if matches!(swim.last_sent_packet().1.message, Some(Message::Ping(_))) {
+                swim.ack_probe();
             }
         }
         swim
     }
 
-    fn drain(&mut self) {
+    fn drain_outputs(&mut self) {
         while let Some(transmit) = self.node.poll_transmit(self.now, &mut self.buffer) {
             self.sent = Some((transmit.to, transmit.len));
         }
@@ -60,83 +64,84 @@ impl Swim {
         black_box(self.node.poll_timeout());
     }
 
-    fn timeout(&mut self) {
+    fn fire_timeout(&mut self) {
         self.node.handle_timeout(self.now);
-        self.drain();
+        self.drain_outputs();
     }
 
-    fn packet_sent(&self) -> (SocketAddr, Packet<'_, SocketAddr>) {
+    fn last_sent_packet(&self) -> (SocketAddr, Packet<'_, SocketAddr>) {
         let (to, len) = self.sent.expect("something was sent");
         (to, Packet::parse(&self.buffer[..len]).expect("a packet"))
     }
 }
 
-impl Peer for Swim {
-    fn ping_from(&self, member: usize, updates: &[(usize, u16)]) -> Datagram {
-        let ping = Ping { number: 7, target: self.node.id(), known_state: None, digest: None };
-        datagram((id(member), address(member)), &Message::Ping(ping), updates)
+impl LibraryAdapter for SwimAdapter {
+    fn build_ping_from(&self, member: usize, updates: &[(usize, u16)]) -> Datagram {
+        let ping = Ping { seq: 7, target: self.node.id(), known_state: None, digest: None };
+        encode_datagram((id(member), address(member)), &Message::Ping(ping), updates)
     }
 
-    /// An unverified sender gets no more bytes than it sent.
-    fn long_ping_from(&self, member: usize) -> Datagram {
-        self.ping_from(member, &[(member, 0); LOADED_AT_ONCE])
+    /// Pads the ping with updates that the node already knows, because a response to an unverified
+    /// sender is never longer than the request.
+    fn build_padded_ping_from(&self, member: usize) -> Datagram {
+        self.build_ping_from(member, &[(member, 0); LOADING_BATCH_SIZE])
     }
 
-    fn handle(&mut self, datagram: &Datagram) {
+    fn handle_datagram(&mut self, datagram: &Datagram) {
         let received = &mut self.received[..datagram.bytes.len()];
         received.copy_from_slice(&datagram.bytes);
         let result = self.node.handle_datagram(datagram.from, received, self.now);
         result.expect("a packet of this cluster");
-        self.drain();
+        self.drain_outputs();
     }
 
     fn gossip_tick(&mut self) {
-        self.now = self.now.after(GOSSIP_INTERVAL);
-        self.timeout();
+        self.now = self.now.saturating_add(GOSSIP_INTERVAL);
+        self.fire_timeout();
     }
 
-    fn await_probe(&mut self) {
+    fn advance_to_probe(&mut self) {
         self.now = self.node.poll_timeout().expect("a deadline");
     }
 
     fn probe_tick(&mut self) {
-        self.timeout();
+        self.fire_timeout();
     }
 
-    fn answer_probe(&mut self) {
-        let (to, packet) = self.packet_sent();
-        let Some(Message::Ping(Ping { number, target, .. })) = packet.message else {
+    fn ack_probe(&mut self) {
+        let (to, packet) = self.last_sent_packet();
+        let Some(Message::Ping(Ping { seq, target, .. })) = packet.message else {
             panic!("not a ping: {packet:?}");
         };
         let ack =
-            Message::Ack(Ack { number, unknown_node: false, digest_result: DigestResult::Equal });
-        self.handle(&datagram((target, to), &ack, &[]));
+            Message::Ack(Ack { seq, unknown_node: false, digest_result: DigestComparison::Equal });
+        self.handle_datagram(&encode_datagram((target, to), &ack, &[]));
     }
 
-    fn has_event(&self) -> bool {
-        self.packet_sent().1.updates().next().is_some()
+    fn last_packet_had_updates(&self) -> bool {
+        self.last_sent_packet().1.updates().next().is_some()
     }
 }
 
-/// A member's id: 56 bits, as a hash of its name would be.
+/// Returns a 56-bit ID, like one that is derived from a name.
 fn id(member: usize) -> NodeId {
     NodeId::from_random((member as u64).wrapping_mul(0x9e37_79b9_7f4a_7c15))
 }
 
-fn datagram(
+fn encode_datagram(
     (sender, from): (NodeId, SocketAddr),
     message: &Message<SocketAddr>,
     updates: &[(usize, u16)],
 ) -> Datagram {
-    let mut bytes = vec![0; DATAGRAM_LEN_MAX];
+    let mut bytes = vec![0; MAX_DATAGRAM_LEN];
     let header =
         Header { label: Label::default(), sender, incarnation: Incarnation::new(0), period: 0 };
-    let mut writer = PacketWriter::new(&mut bytes, &header).expect("room");
-    assert!(writer.message(message));
+    let mut writer = PacketWriter::new(&mut bytes, &header).expect("the header fits");
+    assert!(writer.write_message(message));
     for &(member, incarnation) in updates {
         let incarnation = Incarnation::new(incarnation.into());
         let info = NodeInfo::new(incarnation, 0, address(member));
-        assert!(writer.update(&Update::alive(id(member), info)), "too many updates");
+        assert!(writer.write_update(&Update::alive(id(member), info)), "too many updates");
     }
     let len = writer.finish();
     bytes.truncate(len);

@@ -1,8 +1,9 @@
-//! `swim-serf gateway`: one process in two clusters, which shows the members of each in the other.
+//! The `swim-serf gateway` command, which joins a Serf cluster and a swim cluster and mirrors the
+//! members of each into the other.
 
-mod names;
-mod omissions;
-mod questions;
+mod mirror_limiter;
+mod query_handler;
+mod skipped_members;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem::take;
@@ -10,120 +11,125 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-use swim_answers::key_store::read;
-use swim_answers::shown::{ADDRESS_TAG, GATEWAY_TAG};
-use swim_answers::with_causes;
+use swim_builtin_queries::format_error_chain;
+use swim_builtin_queries::key_store::read_key_file;
+use swim_builtin_queries::mirror_detection::{ADDRESS_TAG, GATEWAY_TAG};
 use swim_serf::{Event, Member as SerfMember, Status as SerfStatus};
 use swim_tokio::{NodeId, Seed, Status, Swim, Tags, TagsBuf, TagsError};
 use tokio::time::{MissedTickBehavior, interval};
 
-use crate::failure::Failure;
-use crate::member::{Member, MemberArgs};
-use crate::print::describe;
-use crate::signals::{self, Hangups};
-use crate::values::parse_bind;
-use names::Names;
-use omissions::Omissions;
-use questions::Questions;
+use crate::agent_command::{MemberArgs, RunningMember};
+use crate::cli_error::CliError;
+use crate::event_printer::event_name_and_fields;
+use crate::signals::{self, SighupListener};
+use crate::value_parsers::parse_bind_address;
+use mirror_limiter::MirrorLimiter;
+use query_handler::QueryHandler;
+use skipped_members::SkippedMemberWarnings;
 
-/// How often the members of both clusters are compared.
-const COMPARE_INTERVAL: Duration = Duration::from_millis(200);
-/// What a report calls the members for which there is no room.
-const FURTHER: &str = "any further member";
-/// What comes before a name has this many bytes, at most. So the names are not too long for Serf.
-const PREFIX_LEN_MAX: usize = 100;
+/// How often the mirrored members are reconciled with the member lists of both clusters.
+const RECONCILE_INTERVAL: Duration = Duration::from_millis(200);
+/// The placeholder that warnings use as the member name once the [`MirrorLimiter`] is full.
+const OVER_LIMIT_PLACEHOLDER: &str = "any more members";
+/// The maximum length of a name prefix in bytes. The limit keeps prefixed names short enough for
+/// Serf.
+const MAX_PREFIX_LEN: usize = 100;
 
-/// Show the members of a Serf cluster in a swim cluster, and the other way round.
+/// Mirror the members of a Serf cluster into a swim cluster, and vice versa.
 ///
-/// So a cluster can move from Serf to swim one machine at a time: programs find the members of
-/// both in either. A member is shown with its tags, its address in the tag `address`, and a prefix
-/// before its name. Events, queries and state are not passed on. Consul's catalogue does not have
-/// the members of swim.
+/// A gateway lets you migrate from Serf to swim one machine at a time, because applications can
+/// discover all members through either cluster. A mirrored member keeps its tags, gets a name
+/// prefix, and has its real address in the `address` tag. Events, queries and state are not
+/// forwarded. Mirrored swim members do not appear in Consul's catalog.
 #[derive(clap::Args)]
 #[command(after_help = "\
 Example:
   swim-serf gateway --name gateway --join serf-1 --swim-join swim-1")]
-pub struct Args {
+pub struct GatewayArgs {
     #[command(flatten)]
     serf: MemberArgs,
 
-    /// A member of the swim cluster to join. Repeatable.
+    /// A member of the swim cluster to join. Can be repeated.
     #[arg(long, value_name = "HOST[:PORT]", required = true, value_parser = str::parse::<Seed>)]
     swim_join: Vec<Seed>,
 
-    /// The address to listen on for the swim cluster. Each member that is shown there takes a free
-    /// port besides.
+    /// The address to listen on for the swim cluster. Each Serf member that is mirrored into the
+    /// swim cluster uses an additional ephemeral port.
     #[arg(long, value_name = "IP[:PORT]", default_value = "0.0.0.0:7947",
-        value_parser = parse_bind)]
+        value_parser = parse_bind_address)]
     swim_bind: SocketAddr,
 
-    /// The key file of the swim cluster, if it is encrypted. `swim keys` changes it, and SIGHUP
-    /// reads it again.
+    /// The key file of the swim cluster, if that cluster is encrypted. `swim keys` updates the
+    /// file, and SIGHUP reloads it.
     #[arg(long, value_name = "FILE")]
     swim_key_file: Option<PathBuf>,
 
-    /// Connect an encrypted cluster with one that is not. Any host that reaches the open cluster
-    /// can then show members to the encrypted one, with names, tags and addresses of its choice,
-    /// and so start handlers there. The members of the encrypted cluster are readable.
+    /// Allow connecting an encrypted cluster to an unencrypted one. Any host that can reach the
+    /// unencrypted cluster can then inject members with arbitrary names, tags and addresses into
+    /// the encrypted cluster, which triggers its event handlers. Such a host can also read the
+    /// member list of the encrypted cluster.
     #[arg(long)]
     gateway_without_key: bool,
 
-    /// What comes before the names of swim's members in the Serf cluster.
-    #[arg(long, value_name = "TEXT", default_value = "swim-", value_parser = prefix)]
+    /// The prefix for the names of swim members that are mirrored into the Serf cluster.
+    #[arg(long, value_name = "TEXT", default_value = "swim-", value_parser = parse_name_prefix)]
     swim_prefix: String,
 
-    /// What comes before the names of Serf's members in the swim cluster.
-    #[arg(long, value_name = "TEXT", default_value = "serf-", value_parser = prefix)]
+    /// The prefix for the names of Serf members that are mirrored into the swim cluster.
+    #[arg(long, value_name = "TEXT", default_value = "serf-", value_parser = parse_name_prefix)]
     serf_prefix: String,
 }
 
 /// # Errors
 ///
-/// A setting is invalid, or a port is in use.
-pub async fn run(args: Args) -> Result<(), Failure> {
-    args.check()?;
-    let mut stop = signals::requests_to_leave()?;
-    let mut hangups = Hangups::listen().map_err(Failure::no_signals)?;
+/// Returns a [`CliError`] if an option is invalid or a port is already in use.
+pub async fn run(args: GatewayArgs) -> Result<(), CliError> {
+    args.check_encryption_matches()?;
+    let mut stop = signals::listen_for_shutdown()?;
+    let mut sighups = SighupListener::listen().map_err(CliError::signal_setup_failed)?;
     let mut gateway = tokio::select! {
         gateway = Gateway::start(args) => gateway?,
         Some(()) = stop.recv() => return Ok(()),
     };
     let mut messages = gateway.swim.messages();
-    let mut comparisons = interval(COMPARE_INTERVAL);
-    comparisons.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut reconcile_timer = interval(RECONCILE_INTERVAL);
+    reconcile_timer.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         tokio::select! {
-            event = gateway.serf.next() => {
-                gateway.serf.printer.print(describe(&event));
+            event = gateway.serf.next_event() => {
+                gateway.serf.printer.print(event_name_and_fields(&event));
                 if event == Event::Left {
                     gateway.serf.printer.close();
                     return Ok(());
                 }
             }
-            _ = comparisons.tick() => {
-                gateway.show_in_serf();
-                gateway.show_in_swim().await;
+            _ = reconcile_timer.tick() => {
+                gateway.mirror_into_serf();
+                gateway.mirror_into_swim().await;
             }
             Some(message) = messages.next() => {
-                gateway.questions.answer(message, gateway.in_swim.values()).await;
+                let mirrored = gateway.mirrored_in_swim.values();
+                gateway.query_handler.handle_message(message, mirrored).await;
             }
-            () = gateway.questions.keys.changed() => {
-                gateway.questions.share_keys(gateway.in_swim.values()).await;
+            () = gateway.query_handler.keys.wait_for_key_change() => {
+                let mirrored = gateway.mirrored_in_swim.values();
+                gateway.query_handler.apply_keys_to_mirrors(mirrored).await;
             }
-            () = hangups.next() => {
-                gateway.questions.reload_keys(gateway.in_swim.values()).await;
+            () = sighups.next() => {
+                gateway.query_handler.reload_keys(gateway.mirrored_in_swim.values()).await;
             }
             Some(()) = stop.recv() => {
                 gateway.serf.leave();
-                gateway.leave_swim().await;
+                gateway.leave_swim_cluster().await;
             }
         }
     }
 }
 
-impl Args {
-    /// Fails if only one of the clusters is encrypted.
-    fn check(&self) -> Result<(), Failure> {
+impl GatewayArgs {
+    /// Returns an error if only one of the two clusters is encrypted, unless
+    /// `--gateway-without-key` is set.
+    fn check_encryption_matches(&self) -> Result<(), CliError> {
         let missing = match (self.serf.has_keys(), self.swim_key_file.is_some()) {
             (false, true) => "--keyring-file, the keys of the Serf cluster",
             (true, false) => "--swim-key-file, the key of the swim cluster",
@@ -132,71 +138,78 @@ impl Args {
         if self.gateway_without_key {
             return Ok(());
         }
-        Err(Failure::Usage(format!(
-            "there is no {missing}: any host that reaches that cluster could show members to the \
-             encrypted one, and start handlers there. To accept that, add --gateway-without-key"
+        Err(CliError::Usage(format!(
+            "missing {missing}: any host that can reach that unencrypted cluster could inject \
+             members into the encrypted one and trigger its handlers. To accept this risk, add \
+             --gateway-without-key"
         )))
     }
 }
 
 struct Gateway {
     name: String,
-    serf: Member,
+    serf: RunningMember,
     swim: Swim,
-    questions: Questions,
+    query_handler: QueryHandler,
     swim_prefix: String,
     serf_prefix: String,
-    /// The members of the swim cluster that the Serf cluster sees, by their names there.
-    in_serf: BTreeSet<String>,
-    /// The members of the Serf cluster that the swim cluster sees, by their names there.
-    in_swim: BTreeMap<String, Swim>,
-    /// Those that it has seen lately.
-    names: Names,
-    not_in_serf: Omissions,
-    not_in_swim: Omissions,
+    /// The prefixed names of the swim members that are mirrored into the Serf cluster.
+    mirrored_in_serf: BTreeSet<String>,
+    /// The swim nodes that represent mirrored Serf members, keyed by prefixed name.
+    mirrored_in_swim: BTreeMap<String, Swim>,
+    /// Limits how many distinct Serf members are mirrored into the swim cluster.
+    name_limiter: MirrorLimiter,
+    skipped_in_serf: SkippedMemberWarnings,
+    skipped_in_swim: SkippedMemberWarnings,
     is_leaving: bool,
 }
 
 impl Gateway {
-    async fn start(mut args: Args) -> Result<Self, Failure> {
+    async fn start(mut args: GatewayArgs) -> Result<Self, CliError> {
         let name = args.serf.name();
         args.serf.tag.push((GATEWAY_TAG.to_owned(), name.clone()));
-        // The members that it shows would slow down the detection of the agents.
-        let serf = Member::start(args.serf, true).await?;
-        let ring = args.swim_key_file.as_deref().map(read).transpose().map_err(Failure::Runtime)?;
+        // Enable watchdog mode (fast crash detection), because the additional mirrored members
+        // would otherwise slow down failure detection among the Serf agents.
+        let serf = RunningMember::start(args.serf, true).await?;
+        let ring = args
+            .swim_key_file
+            .as_deref()
+            .map(read_key_file)
+            .transpose()
+            .map_err(CliError::Runtime)?;
         let builder = Swim::builder(&name).tag(GATEWAY_TAG, &name).bind(args.swim_bind);
         let builder = builder.options(|options| {
             options.encryption = ring.clone().map(swim_tokio::Encryption::new).unwrap_or_default()
         });
         let swim = builder.join_all(args.swim_join).start().await;
-        let swim = swim.map_err(|error| Failure::Runtime(with_causes(&error)))?;
+        let swim = swim.map_err(|error| CliError::Runtime(format_error_chain(&error)))?;
         Ok(Self {
             name,
             serf,
-            questions: Questions::new(&swim, args.swim_key_file, ring),
+            query_handler: QueryHandler::new(&swim, args.swim_key_file, ring),
             swim,
             swim_prefix: args.swim_prefix,
             serf_prefix: args.serf_prefix,
-            in_serf: BTreeSet::new(),
-            in_swim: BTreeMap::new(),
-            names: Names::default(),
-            not_in_serf: Omissions::default(),
-            not_in_swim: Omissions::default(),
+            mirrored_in_serf: BTreeSet::new(),
+            mirrored_in_swim: BTreeMap::new(),
+            name_limiter: MirrorLimiter::default(),
+            skipped_in_serf: SkippedMemberWarnings::default(),
+            skipped_in_swim: SkippedMemberWarnings::default(),
             is_leaving: false,
         })
     }
 
-    /// Shows the live members of the swim cluster in the Serf cluster.
-    fn show_in_serf(&mut self) {
+    /// Mirrors the live members of the swim cluster into the Serf cluster.
+    fn mirror_into_serf(&mut self) {
         if self.is_leaving {
             return;
         }
         let now = self.serf.socket.now();
         let others = self.serf.serf().members().filter(|it| it.tags.get(GATEWAY_TAG).is_some());
-        let shown: BTreeSet<_> = others.map(|member| member.name).collect();
+        let mirrored: BTreeSet<_> = others.map(|member| member.name).collect();
         let (mut live, mut left) = (BTreeSet::new(), BTreeSet::new());
         for member in self.swim.members() {
-            // The gateway itself has this tag, and so have all members that it shows.
+            // The gateway tag marks both the gateway itself and every member that it mirrors.
             if member.tags().is_none() || member.tag(GATEWAY_TAG).is_some() {
                 continue;
             }
@@ -207,37 +220,39 @@ impl Gateway {
             }
             let address = member.address.map(|it| it.to_string()).unwrap_or_default();
             let mut tags = vec![(GATEWAY_TAG, &*self.name), (ADDRESS_TAG, &address)];
-            tags.extend(tags_of(member.tags().into_iter().flat_map(Tags::iter)));
+            tags.extend(tags_shortest_first(member.tags().into_iter().flat_map(Tags::iter)));
             match self.serf.serf().mirror(&name, &tags, now) {
-                Ok(()) => _ = self.in_serf.insert(name.clone()),
-                // Another gateway shows it, or this one did at another address.
-                Err(_) if shown.contains(&*name) => {}
-                Err(error) => self.not_in_serf.report(&name, &error.to_string()),
+                Ok(()) => _ = self.mirrored_in_serf.insert(name.clone()),
+                // The member is already mirrored by another gateway, or by this gateway at a
+                // previous address.
+                Err(_) if mirrored.contains(&*name) => {}
+                Err(error) => self.skipped_in_serf.warn_once(&name, &error.to_string()),
             }
             live.insert(name);
         }
         let gone: BTreeSet<_>;
-        (self.in_serf, gone) =
-            take(&mut self.in_serf).into_iter().partition(|name| live.contains(name));
+        (self.mirrored_in_serf, gone) =
+            take(&mut self.mirrored_in_serf).into_iter().partition(|name| live.contains(name));
         for name in gone {
             self.serf.serf().unmirror(&name, left.contains(&name), now);
         }
-        self.not_in_serf.retain(&live);
+        self.skipped_in_serf.retain_live(&live);
     }
 
-    /// Shows the live members of the Serf cluster in the swim cluster.
-    async fn show_in_swim(&mut self) {
+    /// Mirrors the live members of the Serf cluster into the swim cluster.
+    async fn mirror_into_swim(&mut self) {
         if self.is_leaving {
             return;
         }
         let members: Vec<_> = self.serf.serf().members().collect();
-        let (mut live, mut left) = (BTreeSet::from([FURTHER.to_owned()]), BTreeSet::new());
+        let (mut live, mut left) =
+            (BTreeSet::from([OVER_LIMIT_PLACEHOLDER.to_owned()]), BTreeSet::new());
         for member in members.iter().filter(|it| it.tags.get(GATEWAY_TAG).is_none()) {
             let name = format!("{}{}", self.serf_prefix, member.name);
             match member.status {
                 SerfStatus::Alive => {
-                    if let Err(reason) = self.show(&name, member).await {
-                        self.not_in_swim.report(&name, &reason);
+                    if let Err(reason) = self.mirror_serf_member(&name, member).await {
+                        self.skipped_in_swim.warn_once(&name, &reason);
                     }
                     live.insert(name);
                 }
@@ -246,26 +261,28 @@ impl Gateway {
             }
         }
         let gone: BTreeMap<_, _>;
-        (self.in_swim, gone) =
-            take(&mut self.in_swim).into_iter().partition(|(name, _)| live.contains(name));
+        (self.mirrored_in_swim, gone) =
+            take(&mut self.mirrored_in_swim).into_iter().partition(|(name, _)| live.contains(name));
         for (name, swim) in gone {
             match left.contains(&name) {
-                true => drop(tokio::spawn(leave(swim))),
-                // The port is closed, so the others find out at once.
+                true => drop(tokio::spawn(leave_and_shutdown(swim))),
+                // Shutting down closes the port, so the swim members detect the failure
+                // immediately.
                 false => swim.shutdown().await,
             }
         }
-        self.not_in_swim.retain(&live);
+        self.skipped_in_swim.retain_live(&live);
     }
 
-    /// Starts a member that stands for one of the Serf cluster, or changes its tags.
-    async fn show(&mut self, name: &str, member: &SerfMember) -> Result<(), String> {
-        if let Err(reason) = self.names.admit(name, Instant::now()) {
-            self.not_in_swim.report(FURTHER, &reason);
+    /// Starts a swim node that represents a Serf member, or updates the node's tags if it is
+    /// already running.
+    async fn mirror_serf_member(&mut self, name: &str, member: &SerfMember) -> Result<(), String> {
+        if let Err(reason) = self.name_limiter.admit(name, Instant::now()) {
+            self.skipped_in_swim.warn_once(OVER_LIMIT_PLACEHOLDER, &reason);
             return Ok(());
         }
-        let tags = self.tags_for_swim(name, member).map_err(|error| error.to_string())?;
-        if let Some(swim) = self.in_swim.get(name) {
+        let tags = self.build_swim_tags(name, member).map_err(|error| error.to_string())?;
+        if let Some(swim) = self.mirrored_in_swim.get(name) {
             let known = swim.member(swim.id());
             if known.is_some_and(|known| *known.metadata != *tags.as_bytes()) {
                 let _ = swim.set_metadata(tags.as_bytes().to_vec()).await;
@@ -274,74 +291,83 @@ impl Gateway {
         }
         self.check_name_is_free(name)?;
         let bind = SocketAddr::new(self.swim.local_addr().ip(), 0);
-        let seed = self.swim.advertised();
+        let seed = self.swim.advertised_addr();
         let mut builder = Swim::builder(name);
         for (key, value) in tags.as_tags().iter() {
             builder = builder.tag(key, value);
         }
-        // It only answers pings.
+        // The node for a mirrored member only responds to pings, so disable messages and state
+        // entries.
         let builder = builder.bind(bind).join(seed).options(|options| {
             (options.messages, options.entries) = (None, None);
             options.encryption =
-                self.questions.keys.ring().map(swim_tokio::Encryption::new).unwrap_or_default();
+                self.query_handler.keys.ring().map(swim_tokio::Encryption::new).unwrap_or_default();
         });
-        let swim = builder.start().await.map_err(|error| with_causes(&error))?;
-        self.in_swim.insert(name.to_owned(), swim);
+        let swim = builder.start().await.map_err(|error| format_error_chain(&error))?;
+        self.mirrored_in_swim.insert(name.to_owned(), swim);
         Ok(())
     }
 
-    /// Serf tells names apart by case, but ids do not. A second member with the id of a living one
-    /// would compete with it, and the end of either could be taken for that of the other.
+    /// Returns an error if the swim ID for `name` is already in use.
+    ///
+    /// Serf names are case-sensitive, but swim IDs ignore case, so two Serf names can map to one
+    /// ID. Two live nodes with the same ID would conflict, and the death of one could be mistaken
+    /// for the death of the other.
     fn check_name_is_free(&self, name: &str) -> Result<(), String> {
         let id = NodeId::from_name(name);
-        let is_shown = self.in_swim.values().any(|shown| shown.id() == id);
-        // A member with the tag of a gateway may be left from the former run of this one.
+        let is_mirrored = self.mirrored_in_swim.values().any(|mirrored| mirrored.id() == id);
+        // A member with the gateway tag may be left over from a previous run of this gateway.
         let holder = self.swim.member(id);
         let is_member =
             holder.is_some_and(|it| it.status.is_live() && it.tag(GATEWAY_TAG).is_none());
-        if is_shown || is_member || id == self.swim.id() {
-            return Err("a live member has this name (upper and lower case count as equal)".into());
+        if is_mirrored || is_member || id == self.swim.id() {
+            return Err("a live member has the same name (names are case-insensitive)".into());
         }
         Ok(())
     }
 
-    /// The tags, as far as there is room for them.
-    fn tags_for_swim(&self, name: &str, member: &SerfMember) -> Result<TagsBuf, TagsError> {
+    /// Builds the swim tags for a mirrored Serf member, omitting tags that do not fit.
+    fn build_swim_tags(&self, name: &str, member: &SerfMember) -> Result<TagsBuf, TagsError> {
         let address = member.address.to_string();
         let mut tags = TagsBuf::new(name)?.with(GATEWAY_TAG, &self.name)?;
         tags.set(ADDRESS_TAG, &address)?;
-        for (key, value) in tags_of(member.tags.iter()) {
-            // An error if there is no room for it.
+        for (key, value) in tags_shortest_first(member.tags.iter()) {
+            // A tag that does not fit is skipped.
             let _ = tags.set(key, value);
         }
         Ok(tags)
     }
 
-    async fn leave_swim(&mut self) {
+    async fn leave_swim_cluster(&mut self) {
         self.is_leaving = true;
-        let mirrored = take(&mut self.in_swim).into_values();
-        mirrored.chain([self.swim.clone()]).for_each(|swim| drop(tokio::spawn(leave(swim))));
+        let mirrored = take(&mut self.mirrored_in_swim).into_values();
+        mirrored
+            .chain([self.swim.clone()])
+            .for_each(|swim| drop(tokio::spawn(leave_and_shutdown(swim))));
     }
 }
 
-/// The tags of a member, without those that the gateway adds. The short ones are the first, because
-/// there may be no room for all: long ones identify no member.
-fn tags_of<'a>(tags: impl Iterator<Item = (&'a str, &'a str)>) -> Vec<(&'a str, &'a str)> {
+/// Returns a member's tags, shortest first, without the tags that the gateway adds. With this
+/// order, the longest tags are dropped if not all tags fit. Tags that identify a member are usually
+/// short.
+fn tags_shortest_first<'a>(
+    tags: impl Iterator<Item = (&'a str, &'a str)>,
+) -> Vec<(&'a str, &'a str)> {
     let mut tags: Vec<_> =
         tags.filter(|(key, _)| ![GATEWAY_TAG, ADDRESS_TAG].contains(key)).collect();
     tags.sort_by_key(|(key, value)| key.len() + value.len());
     tags
 }
 
-async fn leave(swim: Swim) {
-    // The others detect it if it cannot say so.
+async fn leave_and_shutdown(swim: Swim) {
+    // If the leave cannot be announced, the other members detect a failure instead.
     let _ = swim.leave().await;
     swim.shutdown().await;
 }
 
-fn prefix(text: &str) -> Result<String, String> {
+fn parse_name_prefix(text: &str) -> Result<String, String> {
     match text.len() {
-        0..=PREFIX_LEN_MAX => Ok(text.to_owned()),
-        len => Err(format!("{len} bytes, at most {PREFIX_LEN_MAX}")),
+        0..=MAX_PREFIX_LEN => Ok(text.to_owned()),
+        len => Err(format!("the prefix is {len} bytes long; the limit is {MAX_PREFIX_LEN}")),
     }
 }

@@ -6,7 +6,7 @@ use tracing_subscriber::filter::{LevelFilter, Targets};
 use tracing_subscriber::fmt;
 use tracing_subscriber::prelude::*;
 
-use crate::diagnostics;
+use crate::stderr_output;
 
 /// Installs the global subscriber. `verbosity` is the number of `-v` options.
 pub fn init(verbosity: u8) {
@@ -17,32 +17,34 @@ pub fn init(verbosity: u8) {
     };
     let directives = env::var_os("RUST_LOG").unwrap_or_default();
     let filter = parse_filter(level, &directives.to_string_lossy()).unwrap_or_else(|directive| {
-        diagnostics::say(&format!(
+        stderr_output::print_prefixed_message(&format!(
             "ignoring RUST_LOG: invalid directive {directive:?}; expected LEVEL or TARGET=LEVEL, \
              as in RUST_LOG=info,swim_tokio=debug"
         ));
         default_filter(level)
     });
-    let stderr = fmt::layer().with_ansi(false).with_writer(|| Stderr).with_filter(filter);
+    let stderr = fmt::layer().with_ansi(false).with_writer(|| StderrWriter).with_filter(filter);
     tracing_subscriber::registry().with(stderr).init();
 }
 
 fn default_filter(level: LevelFilter) -> Targets {
-    // The library logs every membership event of a gateway's swim cluster, so it is opt-in.
+    // `swim_tokio` logs every membership event in a gateway's swim cluster, so its logs are opt-in.
     Targets::new().with_default(level).with_target("swim_tokio", LevelFilter::OFF)
 }
 
-/// Applies comma-separated directives on top of the default filter, so that a directive for one
-/// target does not silence the warnings of the others. The error is the first invalid directive.
+/// Applies comma-separated log directives on top of the default filter, so that a directive for one
+/// target does not silence the warnings of other targets. On failure, returns the first invalid
+/// directive.
 fn parse_filter(level: LevelFilter, directives: &str) -> Result<Targets, &str> {
     let mut filter = default_filter(level);
     for directive in directives.split(',').map(str::trim) {
-        // `Targets` would read an empty directive as `error`.
+        // Skip empty directives, because `Targets` would parse one as the level `error`.
         if directive.is_empty() {
             continue;
         }
         let parsed: Targets = directive.parse().map_err(|_| directive)?;
-        // `Targets` accepts any word as a target, even a misspelled level.
+        // Validate the directive here, because `Targets` would accept a misspelled level as a
+        // target name.
         let is_target = directive.contains('=') || directive.starts_with("swim");
         match parsed.default_level() {
             Some(level) => filter = filter.with_default(level),
@@ -53,14 +55,15 @@ fn parse_filter(level: LevelFilter, directives: &str) -> Result<Targets, &str> {
     Ok(filter)
 }
 
-/// Passes each log line to [`diagnostics::write`], which escapes control characters.
-struct Stderr;
+/// Passes each log line to [`write_escaped_line`](stderr_output::write_escaped_line), which escapes
+/// control characters.
+struct StderrWriter;
 
-impl io::Write for Stderr {
+impl io::Write for StderrWriter {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         // The formatter writes each event with a single call.
         let line = String::from_utf8_lossy(bytes);
-        diagnostics::write(line.strip_suffix('\n').unwrap_or(&line));
+        stderr_output::write_escaped_line(line.strip_suffix('\n').unwrap_or(&line));
         Ok(bytes.len())
     }
 

@@ -1,48 +1,50 @@
-//! `swim-serf`: a member of a cluster of HashiCorp Serf or Consul. `swim serf` runs it too.
+//! The `swim-serf` command, which joins a HashiCorp Serf or Consul cluster. It can also be run as
+//! `swim serf`.
 //!
 //! Events go to standard output, as text or JSON. Diagnostics go to standard error.
 
 #![forbid(unsafe_code)]
 
-mod diagnostics;
-mod failure;
+mod agent_command;
+mod cli_error;
+mod event_printer;
 mod gateway;
-mod input;
 mod log;
-mod member;
-mod output;
-mod print;
+mod nonblocking_writer;
 mod signals;
-mod values;
+mod stderr_output;
+mod stdin_reader;
+mod value_parsers;
 
 use std::process::ExitCode;
 
 use clap::{ArgAction, Parser, Subcommand};
 
-use failure::Failure;
+use cli_error::CliError;
 
-/// Take part in a cluster of HashiCorp Serf or Consul.
+/// Join a HashiCorp Serf or Consul cluster.
 ///
-/// Its agents need no change. They see a member like any other.
+/// The existing agents need no changes, and see this process as an ordinary member.
 #[derive(Parser)]
 #[command(name = "swim-serf", version, max_term_width = 100)]
 #[command(after_help = "\
-Exit status: 0 success, 1 a failure (the reason is on standard error), 2 wrong usage.")]
+Exit status: 0 on success, 1 on failure (see standard error), 2 on invalid usage.")]
 struct Cli {
     #[command(subcommand)]
     command: Command,
 
-    /// Log more to standard error: the answers that a gateway could not deliver. RUST_LOG
-    /// overrides this option, for all targets or for some: `info`, `info,swim_tokio=debug`.
+    /// Log more to standard error: query responses that a gateway could not deliver. RUST_LOG
+    /// overrides this option, for all targets or for specific ones: `info`,
+    /// `info,swim_tokio=debug`.
     #[arg(short, long, global = true, display_order = 100, action = ArgAction::Count)]
     verbose: u8,
 }
 
 #[derive(Subcommand)]
 enum Command {
-    Agent(member::Args),
-    Watchdog(member::WatchdogArgs),
-    Gateway(gateway::Args),
+    Agent(agent_command::AgentArgs),
+    Watchdog(agent_command::WatchdogArgs),
+    Gateway(gateway::GatewayArgs),
 }
 
 fn main() -> ExitCode {
@@ -51,20 +53,21 @@ fn main() -> ExitCode {
     match run(cli.command) {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {
-            diagnostics::say(&failure.to_string());
+            stderr_output::print_prefixed_message(&failure.to_string());
             failure.exit_code()
         }
     }
 }
 
-/// Runs until the member is asked to leave.
-fn run(command: Command) -> Result<(), Failure> {
+/// Runs the command until the member has left the cluster.
+fn run(command: Command) -> Result<(), CliError> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let runtime = runtime.map_err(|error| Failure::Runtime(format!("cannot start: {error}")))?;
+    let runtime = runtime
+        .map_err(|error| CliError::Runtime(format!("cannot start the async runtime: {error}")))?;
     runtime.block_on(async {
         match command {
-            Command::Agent(args) => member::run(args).await,
-            Command::Watchdog(args) => member::run_watchdog(args).await,
+            Command::Agent(args) => agent_command::run(args).await,
+            Command::Watchdog(args) => agent_command::run_watchdog_command(args).await,
             Command::Gateway(args) => gateway::run(args).await,
         }
     })

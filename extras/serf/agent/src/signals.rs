@@ -1,4 +1,4 @@
-//! Signals: requests to leave, and to read the keys again.
+//! Signal handling: shutdown requests, and SIGHUP to reload keys.
 
 use std::future::pending;
 use std::io::{self, IsTerminal};
@@ -6,38 +6,40 @@ use std::time::{Duration, Instant};
 
 use tokio::sync::mpsc;
 
-use crate::diagnostics;
-use crate::failure::Failure;
-pub use system::Hangups;
+use crate::cli_error::CliError;
+use crate::stderr_output;
+pub use system::SighupListener;
 
-/// Signals this close to the first are the same request: `timeout` and other supervisors signal
-/// the process and then its group.
-const SAME_REQUEST: Duration = Duration::from_millis(300);
+/// Signals that arrive within this time of the first one count as the same shutdown request.
+/// Supervisors such as `timeout` send a signal twice: to the process, and then to its process
+/// group.
+const DUPLICATE_SIGNAL_WINDOW: Duration = Duration::from_millis(300);
 
-/// Listens for a request to leave: Ctrl-C, SIGTERM, or a closed terminal. A second Ctrl-C ends the
-/// process at once. A second SIGTERM does not, because some supervisors repeat it.
+/// Listens for a request to leave the cluster: Ctrl-C, SIGTERM, or the terminal closing. A second
+/// Ctrl-C exits the process immediately. A second SIGTERM does not, because some supervisors send
+/// it repeatedly.
 ///
 /// # Errors
 ///
-/// The operating system refuses a signal handler.
-pub fn requests_to_leave() -> Result<mpsc::Receiver<()>, Failure> {
+/// Returns a [`CliError`] if a signal handler cannot be installed.
+pub fn listen_for_shutdown() -> Result<mpsc::Receiver<()>, CliError> {
     let (sender, requests) = mpsc::channel(1);
-    let mut interrupts = system::interrupts().map_err(Failure::no_signals)?;
-    let termination = system::termination().map_err(Failure::no_signals)?;
-    let hangups = Hangups::listen().map_err(Failure::no_signals)?;
-    system::ignore_others();
+    let mut interrupts = system::listen_for_ctrl_c().map_err(CliError::signal_setup_failed)?;
+    let termination = system::listen_for_termination().map_err(CliError::signal_setup_failed)?;
+    let sighups = SighupListener::listen().map_err(CliError::signal_setup_failed)?;
+    system::ignore_non_shutdown_signals();
     tokio::spawn(async move {
         tokio::select! {
             _ = interrupts.recv() => {}
             () = termination => {}
-            () = terminal_closed(hangups) => {}
+            () = wait_for_terminal_close(sighups) => {}
         }
-        let asked_at = Instant::now();
+        let requested_at = Instant::now();
         let _ = sender.try_send(());
         while interrupts.recv().await.is_some() {
-            if asked_at.elapsed() >= SAME_REQUEST {
-                diagnostics::say(
-                    "ended without leaving the cluster: other members will report a failure",
+            if requested_at.elapsed() >= DUPLICATE_SIGNAL_WINDOW {
+                stderr_output::print_prefixed_message(
+                    "exiting without leaving the cluster; other members will report a failure",
                 );
                 std::process::exit(1);
             }
@@ -46,13 +48,14 @@ pub fn requests_to_leave() -> Result<mpsc::Receiver<()>, Failure> {
     Ok(requests)
 }
 
-/// Resolves when standard output was a terminal that has been closed.
-async fn terminal_closed(mut hangups: Hangups) {
+/// Completes when the terminal on standard output is closed. Never completes if standard output is
+/// not a terminal.
+async fn wait_for_terminal_close(mut sighups: SighupListener) {
     if !io::stdout().is_terminal() {
         pending().await
     }
     while io::stdout().is_terminal() {
-        hangups.next().await;
+        sighups.next().await;
     }
 }
 
@@ -63,15 +66,15 @@ mod system {
 
     use super::{io, pending};
 
-    /// SIGHUP.
-    pub struct Hangups(Signal);
+    /// A listener for SIGHUP.
+    pub struct SighupListener(Signal);
 
-    impl Hangups {
+    impl SighupListener {
         pub fn listen() -> io::Result<Self> {
             signal(SignalKind::hangup()).map(Self)
         }
 
-        /// Cancel safe.
+        /// Waits for the next SIGHUP. This method is cancel safe.
         pub async fn next(&mut self) {
             if self.0.recv().await.is_none() {
                 pending().await
@@ -79,36 +82,38 @@ mod system {
         }
     }
 
-    pub fn interrupts() -> io::Result<Signal> {
+    pub fn listen_for_ctrl_c() -> io::Result<Signal> {
         signal(SignalKind::interrupt())
     }
 
-    pub fn termination() -> io::Result<impl Future<Output = ()>> {
+    pub fn listen_for_termination() -> io::Result<impl Future<Output = ()>> {
         let mut terminations = signal(SignalKind::terminate())?;
         Ok(async move { _ = terminations.recv().await })
     }
 
-    /// Ignores signals that end a process by default but are no request to end, such as SIGUSR1.
-    pub fn ignore_others() {
-        const NUMBER_MAX: i32 = 64;
-        let kept = [SIGABRT, SIGBUS, SIGQUIT, SIGSYS, SIGTRAP, SIGTSTP, SIGTTIN, SIGTTOU];
-        for number in (1..=NUMBER_MAX).filter(|number| !kept.contains(number)) {
-            // The handler remains when the stream is dropped. Some signals cannot be handled.
+    /// Ignores the signals that terminate a process by default but are not shutdown requests, such
+    /// as SIGUSR1.
+    pub fn ignore_non_shutdown_signals() {
+        const MAX_SIGNAL_NUMBER: i32 = 64;
+        let not_ignored = [SIGABRT, SIGBUS, SIGQUIT, SIGSYS, SIGTRAP, SIGTSTP, SIGTTIN, SIGTTOU];
+        for number in (1..=MAX_SIGNAL_NUMBER).filter(|number| !not_ignored.contains(number)) {
+            // The handler stays installed after the stream is dropped. Registration fails for
+            // signals that cannot be caught.
             let _ = signal(SignalKind::from_raw(number));
         }
     }
 }
 
-/// Windows has Ctrl-C only.
+/// On Windows, only Ctrl-C is handled.
 #[cfg(windows)]
 mod system {
-    pub use tokio::signal::windows::ctrl_c as interrupts;
+    pub use tokio::signal::windows::ctrl_c as listen_for_ctrl_c;
 
     use super::{io, pending};
 
-    pub struct Hangups;
+    pub struct SighupListener;
 
-    impl Hangups {
+    impl SighupListener {
         pub fn listen() -> io::Result<Self> {
             Ok(Self)
         }
@@ -118,9 +123,9 @@ mod system {
         }
     }
 
-    pub fn termination() -> io::Result<impl Future<Output = ()>> {
+    pub fn listen_for_termination() -> io::Result<impl Future<Output = ()>> {
         Ok(pending())
     }
 
-    pub fn ignore_others() {}
+    pub fn ignore_non_shutdown_signals() {}
 }

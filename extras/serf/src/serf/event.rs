@@ -1,66 +1,67 @@
-//! What a member reports.
+//! The events and errors that a member reports to the application.
 
 use std::fmt;
 use std::net::SocketAddr;
 
-use super::members::Member;
-use crate::wire::envelope::Rejected;
+use super::member_table::Member;
+use crate::wire::envelope::DecodeError;
 
-/// Something that the program that runs a [`Serf`](super::Serf) should know.
+/// An event that a [`Serf`](super::Serf) reports to the application.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Event {
-    /// A member of the cluster has answered: this one belongs to it now.
+    /// A join attempt succeeded, and this member is now part of the cluster.
     Joined {
-        /// The member.
+        /// The address of the member that accepted the join.
         address: SocketAddr,
     },
-    /// An attempt to join has failed. It is repeated while no other member is known.
+    /// A join attempt failed. Attempts are retried for as long as no other live member is known.
     JoinFailed {
         /// The address that was tried.
         address: SocketAddr,
-        /// Why it has failed.
+        /// The reason for the failure.
         reason: JoinError,
     },
-    /// A member has changed.
+    /// A member joined, left, failed, changed its tags or was reaped.
     Member(MemberChange, Member),
-    /// An event that a member has sent to all.
+    /// A member broadcast a user event.
     User(UserEvent),
-    /// A question to this member. [`Serf::respond`](super::Serf::respond) answers it.
+    /// This member received a query. Respond to it with [`Serf::respond`](super::Serf::respond).
     Query(Query),
-    /// An answer to an own query.
+    /// A member acked or responded to a query that this member sent.
     Response {
-        /// The query.
+        /// The ID of the query.
         id: QueryId,
-        /// The name of the member.
+        /// The name of the responding member.
         from: String,
-        /// The answer; `None` if the member only confirms that the query has arrived.
+        /// The response payload, or `None` if the member only acked the query.
         payload: Option<Vec<u8>>,
     },
-    /// The time for answers to an own query is over.
+    /// A query that this member sent has reached its deadline, and accepts no more responses.
     QueryEnd(QueryId),
-    /// A member has changed the keys of the cluster: [`Serf::keys`](super::Serf::keys).
+    /// A member changed the cluster's keyring. [`Serf::keys`](super::Serf::keys) returns the new
+    /// keys.
     KeysChanged,
-    /// This member has left. The program can end.
+    /// This member has left the cluster, so the application can exit.
     Left,
 }
 
-/// How a member has changed: the events of Serf.
+/// The kind of a membership change. The variants correspond to Serf's member events.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MemberChange {
-    /// The agent has joined, or is back.
+    /// The member joined or rejoined.
     Join,
-    /// The agent has left.
+    /// The member left gracefully.
     Leave,
-    /// The agent does not answer any more.
+    /// The member stopped responding.
     Failed,
-    /// The tags of the agent have changed.
+    /// The member's tags changed.
     Update,
-    /// The agent was forgotten.
+    /// The member was removed from the member table.
     Reap,
 }
 
 impl MemberChange {
-    /// The name of the event in Serf.
+    /// Returns Serf's name for the event, such as `member-join`.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Join => "member-join",
@@ -72,71 +73,72 @@ impl MemberChange {
     }
 }
 
-/// An event that a member has sent to all.
+/// A custom event that is broadcast to all members.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct UserEvent {
-    /// Serf's Lamport time.
+    /// The Lamport time of the event.
     pub time: u64,
-    /// Its name.
+    /// The event name.
     pub name: String,
-    /// Any bytes.
+    /// The application-defined payload.
     pub payload: Vec<u8>,
 }
 
-/// A question to members.
+/// A query that this member has received.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Query {
-    /// Names it in an answer.
+    /// The ID to pass to [`Serf::respond`](super::Serf::respond).
     pub id: QueryId,
-    /// Its name.
+    /// The query name.
     pub name: String,
-    /// Any bytes.
+    /// The application-defined payload.
     pub payload: Vec<u8>,
-    /// The name of the member that asks.
+    /// The name of the member that sent the query.
     pub source: String,
 }
 
-/// A query of any member.
+/// The cluster-wide identifier of a query.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct QueryId {
-    /// Serf's Lamport time.
+    /// The Lamport time of the query.
     pub time: u64,
-    /// Differs for queries of the same time.
+    /// A random number that distinguishes queries with the same Lamport time.
     pub number: u32,
 }
 
-/// Why a member did not answer a request over TCP.
+/// The reason why a TCP request got no response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum ConnectError {
-    /// No process listens on the port.
-    #[error("no process listens on the TCP port")]
+pub enum TcpRequestError {
+    /// The connection was refused, because no process is listening on the port.
+    #[error("connection refused; no process is listening on the TCP port")]
     Refused,
-    /// There was no answer in time, or no way to the address.
-    #[error("no answer; a firewall may block the TCP port")]
+    /// The request timed out, or the address is unreachable.
+    #[error("no response; a firewall may be blocking the TCP port")]
     TimedOut,
-    /// The member has closed the connection without an answer.
-    #[error("the member has closed the connection; its label or its key may be another one")]
+    /// The peer closed the connection without responding.
+    #[error("the peer closed the connection; it may use a different label or key")]
     Closed,
 }
 
-/// Why an attempt to join has failed.
+/// The reason why a join attempt failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum JoinError {
-    /// The request was not answered.
-    Connect(ConnectError),
-    /// The answer cannot be read.
-    Answer(Rejected),
-    /// The member refuses the request, for this reason.
-    Refused(String),
-    /// The live member at this address has the same name. This one has not announced itself.
+    /// The join request got no response.
+    Connect(TcpRequestError),
+    /// The response could not be decrypted or decoded.
+    InvalidResponse(DecodeError),
+    /// The peer rejected the request with this error message.
+    RejectedByPeer(String),
+    /// The live member at this address has the same name. This member has not announced itself to
+    /// the cluster.
     NameTaken(SocketAddr),
-    /// The agents belong to another datacenter of Consul than this member, and would ignore it.
-    /// This one has not announced itself.
-    OtherDatacenter {
-        /// The datacenter of the agents.
+    /// The Consul agents belong to a different datacenter and would ignore this member. This member
+    /// has not announced itself to the cluster.
+    DatacenterMismatch {
+        /// The datacenter of the Consul agents.
         datacenter: String,
         /// The datacenter of this member.
-        own: String,
+        local: String,
     },
 }
 
@@ -144,27 +146,27 @@ impl fmt::Display for JoinError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Connect(error) => write!(f, "{error}"),
-            Self::Answer(Rejected::Encrypted) => {
+            Self::InvalidResponse(DecodeError::Encrypted) => {
                 f.write_str("the cluster is encrypted; this member needs its key")
             }
-            Self::Answer(Rejected::NotEncrypted) => {
-                f.write_str("the member has no key, or refuses the one of this member")
+            Self::InvalidResponse(DecodeError::NotEncrypted) => {
+                f.write_str("the peer has no key, or rejected this member's key")
             }
-            Self::Answer(Rejected::Key) => {
-                f.write_str("the answer is encrypted with a key that this member does not have")
+            Self::InvalidResponse(DecodeError::UnknownKey) => {
+                f.write_str("the response is encrypted with a key that this member does not have")
             }
-            Self::Answer(error) => write!(f, "the answer cannot be read: {error}"),
+            Self::InvalidResponse(error) => write!(f, "cannot decode the response: {error}"),
             Self::NameTaken(address) => {
-                write!(f, "the live member at {address} has the same name: choose another one")
+                write!(f, "the live member at {address} has the same name; choose a different name")
             }
-            Self::OtherDatacenter { datacenter, own } => {
+            Self::DatacenterMismatch { datacenter, local } => {
                 write!(
                     f,
-                    "the agents belong to Consul's datacenter {datacenter}, and ignore members of \
-                     {own}: set the datacenter {datacenter}"
+                    "the agents belong to Consul datacenter {datacenter} and ignore members of \
+                     {local}; set the datacenter to {datacenter}"
                 )
             }
-            Self::Refused(reason) => write!(f, "the member refuses the request: {reason}"),
+            Self::RejectedByPeer(reason) => write!(f, "the peer rejected the request: {reason}"),
         }
     }
 }

@@ -1,36 +1,41 @@
-//! What a member is, and its cluster.
+//! The configuration of a member.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
-use crate::error::SettingsError;
-use crate::wire::envelope::LABEL_LEN_MAX;
-use crate::wire::key::Key;
-use crate::wire::memberlist::NAME_LEN_MAX;
+use crate::settings_error::SettingsError;
+use crate::wire::encryption_key::Key;
+use crate::wire::envelope::MAX_LABEL_LEN;
+use crate::wire::memberlist::MAX_NAME_LEN;
 
-/// What a [`Serf`](super::Serf) is, and how its cluster is protected.
+/// The configuration of a [`Serf`](super::Serf): its identity, and its cluster's label and keys.
 #[derive(Clone, Debug)]
 pub struct Settings {
-    /// Its name, which no other member may have. Length: 1 to 255 bytes.
+    /// The member's name, which must be unique in the cluster and 1 to 255 bytes long.
     pub name: String,
-    /// Where other members reach it, over UDP and TCP.
+    /// The advertised address, at which other members reach this member over UDP and TCP.
     pub address: SocketAddr,
-    /// Its tags: at most 512 bytes when encoded.
+    /// The member's tags, limited to 512 bytes when encoded. Empty by default.
     pub tags: BTreeMap<String, String>,
-    /// The label of the cluster; most have none.
+    /// The memberlist label of the cluster, limited to 255 bytes. Empty by default, as in most
+    /// clusters.
     pub label: String,
-    /// The keys of an encrypted cluster. The first one encrypts, all decrypt.
+    /// The keyring of an encrypted cluster. The first key is used for encryption, and all keys are
+    /// tried for decryption. Empty by default, which disables encryption.
     pub keys: Vec<Key>,
-    /// Whether to report the events from before the join that other members still have.
-    pub replays_events: bool,
-    /// Whether to look for crashed processes several times a second, and to tell all members.
+    /// Whether to report user events from before the join that other members still have buffered.
+    /// Defaults to `false`.
+    pub replay_events: bool,
+    /// Whether to check for crashed processes several times a second and report them to all
+    /// members. Defaults to `false`.
     pub is_watchdog: bool,
-    /// Maximum number of members in the table. Beyond it, the one that failed first is forgotten.
-    pub members_max: usize,
+    /// The maximum number of members in the table. When the table is full, the oldest dead member
+    /// is reaped. Defaults to 10 000.
+    pub max_members: usize,
 }
 
 impl Settings {
-    /// The settings for most clusters: no tags, no label, no encryption.
+    /// Creates the default settings, without tags, a label or encryption.
     pub fn new(name: impl Into<String>, address: SocketAddr) -> Self {
         Self {
             name: name.into(),
@@ -38,20 +43,20 @@ impl Settings {
             tags: BTreeMap::new(),
             label: String::new(),
             keys: Vec::new(),
-            replays_events: false,
+            replay_events: false,
             is_watchdog: false,
-            members_max: 10_000,
+            max_members: 10_000,
         }
     }
 }
 
 /// Checks the lengths of a member's name and of the cluster label.
-pub(super) fn check(name: &str, label: &str) -> Result<(), SettingsError> {
-    if !(1..=NAME_LEN_MAX).contains(&name.len()) {
-        return Err(SettingsError::Name);
+pub(super) fn validate_name_and_label(name: &str, label: &str) -> Result<(), SettingsError> {
+    if !(1..=MAX_NAME_LEN).contains(&name.len()) {
+        return Err(SettingsError::InvalidName);
     }
-    if label.len() > LABEL_LEN_MAX {
-        return Err(SettingsError::Label);
+    if label.len() > MAX_LABEL_LEN {
+        return Err(SettingsError::LabelTooLong);
     }
     Ok(())
 }

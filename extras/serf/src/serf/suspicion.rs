@@ -1,46 +1,49 @@
-//! How long a suspected member may take to answer: Lifeguard, section IV-B.
+//! The suspicion timeout, which shrinks as other members confirm the suspicion (Lifeguard, section
+//! IV-B).
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use swim_protocol::Instant;
 
-use super::detector::PROBE_INTERVAL;
+use super::failure_detector::PROBE_INTERVAL;
 
-/// The shortest suspicion, in probe periods, for up to ten members.
-const PERIODS: f64 = 4.0;
-/// How much longer the suspicion lasts while no other member confirms it.
-const MAX_FACTOR: f64 = 6.0;
-/// Confirmations after which the suspicion is shortest.
-const CONFIRMATIONS: usize = 2;
+/// The minimum suspicion timeout, in probe intervals, for clusters of up to ten members
+/// (memberlist's `SuspicionMult`).
+const SUSPICION_MULT: f64 = 4.0;
+/// The ratio of the maximum suspicion timeout, which applies without confirmations, to the minimum
+/// timeout.
+const MAX_TIMEOUT_MULT: f64 = 6.0;
+/// The number of confirmations that reduces the timeout to its minimum.
+const EXPECTED_CONFIRMATIONS: usize = 2;
 
-/// A running suspicion.
+/// The timer for a suspected member.
 #[derive(Debug)]
-pub(super) struct Suspicion {
-    begun_at: Instant,
-    /// In seconds.
-    timeout_min: f64,
-    confirmations_max: usize,
-    /// The members that suspect the target.
+pub(super) struct SuspicionTimer {
+    started_at: Instant,
+    /// The minimum timeout in seconds.
+    min_timeout: f64,
+    max_confirmations: usize,
+    /// The members that have reported the suspicion.
     accusers: Vec<Arc<str>>,
 }
 
-impl Suspicion {
+impl SuspicionTimer {
     pub(super) fn new(accuser: &str, members: usize, now: Instant) -> Self {
         let factor = (members as f64).log10().max(1.0);
-        // Fewer members cannot confirm it.
-        let can_confirm = members >= CONFIRMATIONS.saturating_add(2);
+        // In a smaller cluster, there are not enough other members to confirm a suspicion.
+        let can_confirm = members >= EXPECTED_CONFIRMATIONS.saturating_add(2);
         Self {
-            begun_at: now,
-            timeout_min: PERIODS * factor * PROBE_INTERVAL.as_secs_f64(),
-            confirmations_max: if can_confirm { CONFIRMATIONS } else { 0 },
+            started_at: now,
+            min_timeout: SUSPICION_MULT * factor * PROBE_INTERVAL.as_secs_f64(),
+            max_confirmations: if can_confirm { EXPECTED_CONFIRMATIONS } else { 0 },
             accusers: vec![accuser.into()],
         }
     }
 
-    /// Notes another accuser. Returns whether that shortens the suspicion.
+    /// Records a confirmation from `accuser`. Returns whether it is new and shortens the timeout.
     pub(super) fn confirm(&mut self, accuser: &str) -> bool {
-        let is_new = self.accusers.len() <= self.confirmations_max
+        let is_new = self.accusers.len() <= self.max_confirmations
             && self.accusers.iter().all(|known| &**known != accuser);
         if is_new {
             self.accusers.push(accuser.into());
@@ -49,18 +52,19 @@ impl Suspicion {
     }
 
     pub(super) fn deadline(&self) -> Instant {
-        let range = self.timeout_min * (MAX_FACTOR - 1.0);
+        let range = self.min_timeout * (MAX_TIMEOUT_MULT - 1.0);
         let confirmations = self.accusers.len() as f64;
-        let shortened = match self.confirmations_max {
+        let shortened = match self.max_confirmations {
             0 => 1.0,
             max => confirmations.ln() / (max as f64 + 1.0).ln(),
         };
-        let seconds = self.timeout_min + range * (1.0 - shortened).max(0.0);
-        self.begun_at.after(Duration::from_millis((seconds * 1_000.0) as u64))
+        let seconds = self.min_timeout + range * (1.0 - shortened).max(0.0);
+        self.started_at.saturating_add(Duration::from_millis((seconds * 1_000.0) as u64))
     }
 
-    /// The process stood still for this time, in which it could not read an answer.
-    pub(super) fn delay(&mut self, pause: Duration) {
-        self.begun_at = self.begun_at.after(pause);
+    /// Extends the timeout by the time for which this process was stalled and could not read a
+    /// refutation.
+    pub(super) fn extend_timeout(&mut self, pause: Duration) {
+        self.started_at = self.started_at.saturating_add(pause);
     }
 }

@@ -1,34 +1,34 @@
-//! Events that a member sends to all.
+//! User events, which a member broadcasts to the whole cluster.
 
-use super::broadcasts::Subject;
+use super::broadcast_queue::BroadcastSubject;
+use super::dedup::DedupBuffer;
 use super::event::{Event, UserEvent};
-use super::recent::Recent;
-use super::{Serf, encode_serf};
+use super::{Serf, encode_serf_message};
 use crate::wire::serf::{self, Message};
 
-/// Maximum length of the name and the payload of an event or a query together, in bytes.
-pub(super) const EVENT_LEN_MAX: usize = 512;
+/// The maximum combined length of the name and payload of a user event or query, in bytes.
+pub(super) const MAX_EVENT_LEN: usize = 512;
 
-/// The name and the payload are too long. Nothing was sent.
+/// The error returned when the name and payload of a user event or query together exceed 512 bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("name and payload have {len} bytes; at most {EVENT_LEN_MAX} can be sent")]
-pub struct TooLong {
-    /// Their length in bytes.
+#[error("the name and payload total {len} bytes; the limit is {MAX_EVENT_LEN}")]
+pub struct PayloadTooLong {
+    /// The combined length of the name and payload in bytes.
     pub len: usize,
 }
 
-/// Fails if name and payload are too long.
-pub(super) fn check_len(name: &str, payload: &[u8]) -> Result<(), TooLong> {
+/// Returns an error if the name and payload together exceed [`MAX_EVENT_LEN`].
+pub(super) fn check_payload_len(name: &str, payload: &[u8]) -> Result<(), PayloadTooLong> {
     let len = name.len().saturating_add(payload.len());
-    if len > EVENT_LEN_MAX { Err(TooLong { len }) } else { Ok(()) }
+    if len > MAX_EVENT_LEN { Err(PayloadTooLong { len }) } else { Ok(()) }
 }
 
-/// The names and payloads of recent events. Members that join get them.
-pub(super) type UserEvents = Recent<(String, Vec<u8>)>;
+/// The names and payloads of recent user events, which are also sent to joining members.
+pub(super) type UserEventBuffer = DedupBuffer<(String, Vec<u8>)>;
 
-impl UserEvents {
+impl UserEventBuffer {
     pub(super) fn iter(&self) -> impl Iterator<Item = serf::UserEvent<'_>> {
-        self.known.iter().map(|(time, (name, payload))| serf::UserEvent {
+        self.seen.iter().map(|(time, (name, payload))| serf::UserEvent {
             time: *time,
             name,
             payload,
@@ -37,25 +37,28 @@ impl UserEvents {
 }
 
 impl Serf {
-    /// Sends an event to all members, also to this one.
+    /// Broadcasts a user event to all members, including this member.
     ///
     /// # Errors
     ///
-    /// The event is too long. Nothing was sent.
-    pub fn send_event(&mut self, name: &str, payload: &[u8]) -> Result<(), TooLong> {
-        check_len(name, payload)?;
+    /// Returns [`PayloadTooLong`] if the name and payload together exceed 512 bytes. In that case,
+    /// nothing is sent.
+    pub fn send_event(&mut self, name: &str, payload: &[u8]) -> Result<(), PayloadTooLong> {
+        check_payload_len(name, payload)?;
         let time = self.user_events.clock.0;
-        self.user_events.begin(time, false);
+        self.user_events.ignore_older_than(time, false);
         let event = serf::UserEvent { time, name, payload };
         self.apply_user_event(event);
-        self.broadcasts.push(Subject::UserEvent, encode_serf(&Message::UserEvent(event)));
+        self.broadcasts
+            .push(BroadcastSubject::UserEvent, encode_serf_message(&Message::UserEvent(event)));
         Ok(())
     }
 
-    /// Returns whether the event is new.
+    /// Delivers a user event to the application unless it is a duplicate. Returns whether the event
+    /// is new.
     pub(super) fn apply_user_event(&mut self, event: serf::UserEvent<'_>) -> bool {
         let (time, name, payload) = (event.time, event.name.to_owned(), event.payload.to_vec());
-        let is_new = self.user_events.insert(time, (name.clone(), payload.clone()));
+        let is_new = self.user_events.insert_if_new(time, (name.clone(), payload.clone()));
         self.events.extend(is_new.then_some(Event::User(UserEvent { time, name, payload })));
         is_new
     }

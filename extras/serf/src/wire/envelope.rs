@@ -1,62 +1,64 @@
-//! The layers around the messages of a cluster: its label, encryption, checksum and compression.
+//! The layers that memberlist wraps around messages: label, encryption, checksum and compression.
 
-use super::key::{Key, NONCE_LEN, TAG_LEN};
+use super::encryption_key::{Key, NONCE_LEN, TAG_LEN};
 use super::lzw;
 use super::memberlist::{COMPOUND, COMPRESSED, Message};
-use super::msgpack::{Output, ReadError, Reader, Slice, Writer};
+use super::msgpack::{ByteSink, ReadError, Reader, SliceSink, Writer};
 
 const CHECKSUM: u8 = 12;
 const LABEL: u8 = 244;
-/// The version of encryption without padding, which all releases of the last ten years write.
+/// The version number of memberlist's unpadded encryption format, which all releases of the last
+/// ten years write.
 pub(crate) const ENCRYPTION_VERSION: u8 = 1;
-/// Version, nonce and tag.
-pub(crate) const ENCRYPTION_LEN: usize = 1 + NONCE_LEN + TAG_LEN;
-/// Maximum length of a label in bytes.
-pub(crate) const LABEL_LEN_MAX: usize = 255;
-/// Bytes that a compound takes for itself, and for each message in it.
-pub(crate) const COMPOUND_LEN: usize = 2;
+/// The bytes that encryption adds: the version, the nonce and the authentication tag.
+pub(crate) const ENCRYPTION_OVERHEAD: usize = 1 + NONCE_LEN + TAG_LEN;
+/// The maximum length of a cluster label in bytes.
+pub(crate) const MAX_LABEL_LEN: usize = 255;
+/// The overhead of a compound message in bytes. It applies once for the header and once for each
+/// contained message.
+pub(crate) const COMPOUND_OVERHEAD: usize = 2;
 
-/// What all packets and streams of a cluster have in common.
+/// The label and keys that are used to wrap and unwrap all packets and streams of a cluster.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Envelope<'a> {
+pub(crate) struct EnvelopeCodec<'a> {
     pub label: &'a str,
-    /// The first key encrypts, all keys decrypt.
+    /// The keyring. The first key is used for encryption, and all keys are tried for decryption.
     pub keys: &'a [Key],
 }
 
-/// A packet or a stream is not from a member of this cluster, or is damaged.
+/// The error returned when a packet or stream is corrupt or does not belong to this cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Rejected {
-    /// The packet has another label.
-    #[error("it has another label")]
-    Label,
-    /// The packet is encrypted, and there is no key here.
-    #[error("it is encrypted, and this member has no key")]
+pub enum DecodeError {
+    /// The message has a different cluster label.
+    #[error("the message has a different cluster label")]
+    LabelMismatch,
+    /// The message is encrypted, but this member has no key.
+    #[error("the message is encrypted, but this member has no key")]
     Encrypted,
-    /// The packet is not encrypted.
-    #[error("it is not encrypted, and this member has a key")]
+    /// The message is not encrypted, but this member requires encryption.
+    #[error("the message is not encrypted, but this member requires encryption")]
     NotEncrypted,
-    /// The packet is encrypted with another key.
-    #[error("it is encrypted with a key that this member does not have")]
-    Key,
-    /// The packet has changed on its way.
-    #[error("its checksum is wrong")]
-    Checksum,
-    /// The packet is nothing that memberlist or Serf sends, or exceeds a limit.
-    #[error("it is no message of Serf, or too long")]
+    /// The message could not be decrypted with any key in the keyring.
+    #[error("the message is encrypted with a key that this member does not have")]
+    UnknownKey,
+    /// The checksum does not match, so the packet was corrupted in transit.
+    #[error("checksum mismatch")]
+    ChecksumMismatch,
+    /// The data is not a valid memberlist or Serf message, or exceeds a limit.
+    #[error("not a valid Serf message, or too long")]
     Invalid,
 }
 
-impl From<ReadError> for Rejected {
+impl From<ReadError> for DecodeError {
     fn from(_: ReadError) -> Self {
         Self::Invalid
     }
 }
 
-impl Envelope<'_> {
-    /// Bytes that are added to the messages in a packet.
+impl EnvelopeCodec<'_> {
+    /// Returns the number of bytes that the label and encryption add to a packet.
     pub(crate) fn overhead(&self) -> usize {
-        let encryption = if self.keys.is_empty() { 0 } else { ENCRYPTION_LEN };
+        let encryption = if self.keys.is_empty() { 0 } else { ENCRYPTION_OVERHEAD };
         self.label_len().saturating_add(encryption)
     }
 
@@ -64,34 +66,40 @@ impl Envelope<'_> {
         if self.label.is_empty() { 0 } else { self.label.len().saturating_add(2) }
     }
 
-    /// Removes all layers but compression.
-    pub(crate) fn open_packet<'p>(&self, packet: &'p mut [u8]) -> Result<&'p [u8], Rejected> {
-        let packet = self.without_label(packet)?;
+    /// Strips the label, decrypts the packet and verifies its checksum. The returned payload may
+    /// still be compressed.
+    pub(crate) fn unwrap_packet<'p>(&self, packet: &'p mut [u8]) -> Result<&'p [u8], DecodeError> {
+        let packet = self.strip_label(packet)?;
         let label = self.label.as_bytes();
         let packet = if self.keys.is_empty() { packet } else { self.decrypt(packet, label)? };
         let [CHECKSUM, sum @ ..] = packet else { return Ok(packet) };
-        let (sum, packet) = sum.split_first_chunk().ok_or(Rejected::Invalid)?;
-        if u32::from_be_bytes(*sum) == crc32(packet) { Ok(packet) } else { Err(Rejected::Checksum) }
+        let (sum, packet) = sum.split_first_chunk().ok_or(DecodeError::Invalid)?;
+        if u32::from_be_bytes(*sum) == crc32(packet) {
+            Ok(packet)
+        } else {
+            Err(DecodeError::ChecksumMismatch)
+        }
     }
 
-    /// Writes a packet with what `write` writes. Returns its length; `None` if it does not fit.
+    /// Writes a packet to `buffer`, with the content that `write` produces. Returns the packet's
+    /// length, or `None` if it does not fit.
     ///
-    /// Each nonce must be used once only.
+    /// A nonce must never be reused.
     pub(crate) fn write_packet(
         &self,
         buffer: &mut [u8],
         nonce: [u8; NONCE_LEN],
         write: impl FnOnce(&mut Writer<'_>),
     ) -> Option<usize> {
-        let mut head = Slice::new(buffer);
-        self.write_label(&mut head);
+        let mut header = SliceSink::new(buffer);
+        self.write_label(&mut header);
         if !self.keys.is_empty() {
-            Writer(&mut head).byte(ENCRYPTION_VERSION).raw(&nonce);
+            Writer(&mut header).byte(ENCRYPTION_VERSION).raw(&nonce);
         }
-        let start = head.len()?;
-        let mut text = Slice::new(buffer.get_mut(start..)?);
-        write(&mut Writer(&mut text));
-        let end = start.checked_add(text.len()?)?;
+        let start = header.len()?;
+        let mut payload = SliceSink::new(buffer.get_mut(start..)?);
+        write(&mut Writer(&mut payload));
+        let end = start.checked_add(payload.len()?)?;
         let Some(key) = self.keys.first() else { return Some(end) };
         let (packet, rest) = buffer.split_at_mut_checked(end)?;
         let tag = key.encrypt(nonce, self.label.as_bytes(), packet.get_mut(start..)?)?;
@@ -99,53 +107,55 @@ impl Envelope<'_> {
         end.checked_add(TAG_LEN)
     }
 
-    pub(crate) fn write_label(&self, output: &mut dyn Output) {
+    pub(crate) fn write_label(&self, output: &mut dyn ByteSink) {
         if !self.label.is_empty() {
             let mut writer = Writer(output);
             writer.byte(LABEL).byte(self.label.len() as u8).raw(self.label.as_bytes());
         }
     }
 
-    /// Removes the label.
-    fn without_label<'p>(&self, packet: &'p mut [u8]) -> Result<&'p mut [u8], Rejected> {
-        let start = self.label_end(packet)?.ok_or(Rejected::Invalid)?;
-        packet.get_mut(start..).ok_or(Rejected::Invalid)
+    /// Checks the label and returns the rest of the packet.
+    fn strip_label<'p>(&self, packet: &'p mut [u8]) -> Result<&'p mut [u8], DecodeError> {
+        let start = self.check_label(packet)?.ok_or(DecodeError::Invalid)?;
+        packet.get_mut(start..).ok_or(DecodeError::Invalid)
     }
 
-    /// Where the label of a packet or of a stream ends; `None` if there must be more bytes.
-    pub(crate) fn label_end(&self, bytes: &[u8]) -> Result<Option<usize>, Rejected> {
+    /// Checks the label of a packet or stream and returns the offset at which it ends, or `None` if
+    /// more bytes are needed.
+    pub(crate) fn check_label(&self, bytes: &[u8]) -> Result<Option<usize>, DecodeError> {
         let label = match bytes {
             [] | [LABEL] => return Ok(None),
             [LABEL, len, rest @ ..] => rest.get(..usize::from(*len)),
             _ => Some(&[][..]),
         };
         match label {
-            Some(label) if label != self.label.as_bytes() => Err(Rejected::Label),
+            Some(label) if label != self.label.as_bytes() => Err(DecodeError::LabelMismatch),
             label => Ok(label.map(|_| self.label_len())),
         }
     }
 
-    /// Decrypts version, nonce, text and tag in place. `associated` is authenticated too.
+    /// Decrypts `bytes` in place, which must consist of the version, nonce, ciphertext and tag.
+    /// `associated` is the additional authenticated data.
     pub(crate) fn decrypt<'p>(
         &self,
         bytes: &'p mut [u8],
         associated: &[u8],
-    ) -> Result<&'p [u8], Rejected> {
-        let (version, rest) = bytes.split_first_mut().ok_or(Rejected::Invalid)?;
+    ) -> Result<&'p [u8], DecodeError> {
+        let (version, rest) = bytes.split_first_mut().ok_or(DecodeError::Invalid)?;
         if *version != ENCRYPTION_VERSION {
-            return Err(Rejected::NotEncrypted);
+            return Err(DecodeError::NotEncrypted);
         }
-        let (nonce, rest) = rest.split_first_chunk_mut().ok_or(Rejected::NotEncrypted)?;
-        let (text, tag) = rest.split_last_chunk_mut().ok_or(Rejected::NotEncrypted)?;
+        let (nonce, rest) = rest.split_first_chunk_mut().ok_or(DecodeError::NotEncrypted)?;
+        let (payload, tag) = rest.split_last_chunk_mut().ok_or(DecodeError::NotEncrypted)?;
         let mut keys = self.keys.iter();
-        match keys.any(|key| key.decrypt(*nonce, associated, text, *tag)) {
-            true => Ok(text),
-            false => Err(Rejected::Key),
+        match keys.any(|key| key.decrypt(*nonce, associated, payload, *tag)) {
+            true => Ok(payload),
+            false => Err(DecodeError::UnknownKey),
         }
     }
 }
 
-/// CRC-32 of IEEE 802.3.
+/// Computes the CRC-32 checksum (IEEE 802.3).
 fn crc32(bytes: &[u8]) -> u32 {
     !bytes.iter().fold(!0, |sum, byte| {
         (0..8).fold(sum ^ u32::from(*byte), |sum, _| {
@@ -154,53 +164,58 @@ fn crc32(bytes: &[u8]) -> u32 {
     })
 }
 
-/// Memory to decompress packets.
+/// A reusable buffer for decompressing packets.
 #[derive(Debug)]
-pub(crate) struct Unpacked<const LEN: usize, const TABLE: usize> {
+pub(crate) struct DecompressBuffer<const LEN: usize, const TABLE: usize> {
     table: [u32; TABLE],
     bytes: [u8; LEN],
 }
 
-impl<const LEN: usize, const TABLE: usize> Unpacked<LEN, TABLE> {
+impl<const LEN: usize, const TABLE: usize> DecompressBuffer<LEN, TABLE> {
     pub(crate) const fn new() -> Self {
         Self { table: [0; TABLE], bytes: [0; LEN] }
     }
 
-    /// The messages in a packet that was opened.
-    pub(crate) fn messages<'a>(&'a mut self, packet: &'a [u8]) -> Result<Messages<'a>, ReadError> {
+    /// Returns an iterator over the messages in a decrypted packet, decompressing the packet if
+    /// necessary.
+    pub(crate) fn decompress_messages<'a>(
+        &'a mut self,
+        packet: &'a [u8],
+    ) -> Result<PacketMessageIter<'a>, ReadError> {
         let packet = match packet {
             [COMPRESSED, map @ ..] => {
-                lzw::decompress(compressed(map)?, &mut self.table, &mut self.bytes)?
+                lzw::decompress(compressed_payload(map)?, &mut self.table, &mut self.bytes)?
             }
             _ => packet,
         };
         let [COMPOUND, compound @ ..] = packet else {
-            return Ok(Messages { lens: None, parts: Reader(packet) });
+            return Ok(PacketMessageIter { lens: None, parts: Reader(packet) });
         };
         let mut parts = Reader(compound);
-        let count = parts.number(1)? as usize;
-        Ok(Messages { lens: Some(parts.take(count.saturating_mul(2))?), parts })
+        let count = parts.read_uint(1)? as usize;
+        Ok(PacketMessageIter { lens: Some(parts.take(count.saturating_mul(2))?), parts })
     }
 }
 
-/// The bytes in a compressed message, which is a map.
-pub(crate) fn compressed(map: &[u8]) -> Result<&[u8], ReadError> {
-    let fields = Reader(map).value()?.map()?;
-    match fields.get("Algo").number()? {
-        0u8 => fields.get("Buf").bytes(),
+/// Extracts the LZW data from the msgpack map of a compressed message.
+pub(crate) fn compressed_payload(map: &[u8]) -> Result<&[u8], ReadError> {
+    let fields = Reader(map).read_value()?.as_map()?;
+    match fields.get("Algo").as_uint()? {
+        0u8 => fields.get("Buf").as_bytes(),
         _ => Err(ReadError::Invalid),
     }
 }
 
-/// The messages of a packet, one after another. An invalid one is an error, the others are read.
+/// An iterator over the messages in a packet. An invalid message yields an error, and iteration
+/// continues with the next message.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Messages<'a> {
-    /// The lengths of the parts; `None` if the packet is one message.
+pub(crate) struct PacketMessageIter<'a> {
+    /// The length table of a compound message, or `None` if the packet holds a single message.
     lens: Option<&'a [u8]>,
     parts: Reader<'a>,
 }
 
-impl<'a> Iterator for Messages<'a> {
+impl<'a> Iterator for PacketMessageIter<'a> {
     type Item = Result<Message<'a>, ReadError>;
 
     fn next(&mut self) -> Option<Self::Item> {

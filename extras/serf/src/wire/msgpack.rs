@@ -1,23 +1,24 @@
-//! The msgpack of memberlist and Serf. Reading takes no memory: values borrow the bytes.
+//! A msgpack reader and writer for memberlist and Serf. Reading does not allocate, because values
+//! borrow from the input.
 //!
-//! Releases differ in how they write numbers, so every format is read. Strings and bytes are
-//! written in the old raw format, which all releases read, and which libraries do not write any
-//! more.
+//! Serf releases encode integers differently, so the reader accepts every integer format. The
+//! writer encodes strings and bytes in msgpack's legacy raw format, because all Serf releases can
+//! read it. Current msgpack libraries no longer write that format.
 
 use std::net::{IpAddr, SocketAddr};
 
-use super::memberlist::NAME_LEN_MAX;
+use super::memberlist::MAX_NAME_LEN;
 
-/// Maximum number of values in one value. The table of 10 000 members has 200 000. One byte can be
-/// a value, and each takes time.
-const VALUES_MAX: usize = 1 << 20;
+/// The maximum number of values nested in a single value. The limit bounds parsing time, because a
+/// value can be as short as one byte. The push/pull state of 10 000 members has 200 000 values.
+const MAX_VALUES: usize = 1 << 20;
 
-/// Bytes could not be read. Nothing has changed.
+/// The error returned when bytes cannot be parsed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReadError {
-    /// The bytes end too early: at least this many are missing.
+    /// The input is truncated, and at least this many more bytes are needed.
     Incomplete(usize),
-    /// The bytes are no message of memberlist or Serf, or exceed a limit.
+    /// The input is not a valid memberlist or Serf message, or exceeds a limit.
     Invalid,
 }
 
@@ -26,25 +27,25 @@ pub(crate) enum Value<'a> {
     Nil,
     Bool(bool),
     Number(u64),
-    /// A string or bytes.
+    /// A string or a byte array.
     Bytes(&'a [u8]),
-    Array(Items<'a>),
-    /// Keys and values in turn.
-    Map(Items<'a>),
-    /// A negative number or a fraction. No field that is read here has one.
+    Array(ValueSeq<'a>),
+    /// A map, as alternating keys and values.
+    Map(ValueSeq<'a>),
+    /// A negative integer or a float. None of the fields that this crate reads has such a value.
     Other,
 }
 
-/// Values one after another, which are complete.
+/// A sequence of complete encoded values, which are decoded during iteration.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Items<'a>(&'a [u8]);
+pub(crate) struct ValueSeq<'a>(&'a [u8]);
 
-/// The bytes that are not read yet.
+/// A cursor over the bytes that have not been read yet.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Reader<'a>(pub &'a [u8]);
 
-/// The beginning of a value.
-enum Head<'a> {
+/// The header of a value: either a complete scalar, or the number of values in an array or map.
+enum ValueHeader<'a> {
     Value(Value<'a>),
     Array(usize),
     Map(usize),
@@ -58,102 +59,107 @@ impl<'a> Reader<'a> {
         Ok(taken)
     }
 
-    /// A big-endian number of at most eight bytes.
-    pub(crate) fn number(&mut self, len: usize) -> Result<u64, ReadError> {
+    /// Reads a big-endian unsigned integer of `len` bytes, where `len` is at most 8.
+    pub(crate) fn read_uint(&mut self, len: usize) -> Result<u64, ReadError> {
         Ok(self.take(len)?.iter().fold(0, |number, byte| number << 8 | u64::from(*byte)))
     }
 
-    pub(crate) fn value(&mut self) -> Result<Value<'a>, ReadError> {
-        let head = self.head()?;
+    pub(crate) fn read_value(&mut self) -> Result<Value<'a>, ReadError> {
+        let header = self.read_header()?;
         let content = self.0;
-        let (Head::Array(mut count) | Head::Map(mut count)) = head else {
-            let Head::Value(value) = head else { return Err(ReadError::Invalid) };
+        let (ValueHeader::Array(mut count) | ValueHeader::Map(mut count)) = header else {
+            let ValueHeader::Value(value) = header else { return Err(ReadError::Invalid) };
             return Ok(value);
         };
-        self.skip(&mut count)?;
+        self.skip_values(&mut count)?;
         let len = content.len().saturating_sub(self.0.len());
-        let items = Items(content.get(..len).unwrap_or_default());
-        Ok(if matches!(head, Head::Map(_)) { Value::Map(items) } else { Value::Array(items) })
+        let items = ValueSeq(content.get(..len).unwrap_or_default());
+        Ok(if matches!(header, ValueHeader::Map(_)) {
+            Value::Map(items)
+        } else {
+            Value::Array(items)
+        })
     }
 
-    /// Skips values with all that they contain. If some are missing, `open` is the number of those
-    /// that follow what has been skipped.
-    pub(crate) fn skip(&mut self, open: &mut usize) -> Result<(), ReadError> {
+    /// Skips `remaining` values, including their nested values. If the input is incomplete,
+    /// `remaining` is left at the number of values that still have to be skipped, so that the call
+    /// can be resumed.
+    pub(crate) fn skip_values(&mut self, remaining: &mut usize) -> Result<(), ReadError> {
         let mut skipped = 0usize;
-        while *open > 0 {
+        while *remaining > 0 {
             skipped = skipped.saturating_add(1);
-            if skipped > VALUES_MAX {
+            if skipped > MAX_VALUES {
                 return Err(ReadError::Invalid);
             }
-            // Each value has a byte at least, so a count that lies is found at once.
-            if *open > self.0.len() {
-                return Err(ReadError::Incomplete(open.saturating_sub(self.0.len())));
+            // Every value takes at least one byte, so a forged count is detected immediately.
+            if *remaining > self.0.len() {
+                return Err(ReadError::Incomplete(remaining.saturating_sub(self.0.len())));
             }
             let mut after = *self;
-            let inner = match after.head()? {
-                Head::Array(count) | Head::Map(count) => count,
-                Head::Value(_) => 0,
+            let inner = match after.read_header()? {
+                ValueHeader::Array(count) | ValueHeader::Map(count) => count,
+                ValueHeader::Value(_) => 0,
             };
-            (*self, *open) = (after, open.saturating_sub(1).saturating_add(inner));
+            (*self, *remaining) = (after, remaining.saturating_sub(1).saturating_add(inner));
         }
         Ok(())
     }
 
-    fn head(&mut self) -> Result<Head<'a>, ReadError> {
-        let format = self.number(1)? as u8;
+    fn read_header(&mut self) -> Result<ValueHeader<'a>, ReadError> {
+        let format = self.read_uint(1)? as u8;
         let low = |mask: u8| usize::from(format & mask);
-        Ok(Head::Value(match format {
+        Ok(ValueHeader::Value(match format {
             0x00..=0x7f => Value::Number(format.into()),
-            0x80..=0x8f => return Ok(Head::Map(low(15).saturating_mul(2))),
-            0x90..=0x9f => return Ok(Head::Array(low(15))),
+            0x80..=0x8f => return Ok(ValueHeader::Map(low(15).saturating_mul(2))),
+            0x90..=0x9f => return Ok(ValueHeader::Array(low(15))),
             0xa0..=0xbf => Value::Bytes(self.take(low(31))?),
             0xc0 => Value::Nil,
             0xc2 | 0xc3 => Value::Bool(format == 0xc3),
-            0xc4 | 0xd9 => self.bytes(1)?,
-            0xc5 | 0xda => self.bytes(2)?,
-            0xc6 | 0xdb => self.bytes(4)?,
+            0xc4 | 0xd9 => self.read_bytes(1)?,
+            0xc5 | 0xda => self.read_bytes(2)?,
+            0xc6 | 0xdb => self.read_bytes(4)?,
             0xca => self.take(4).map(|_| Value::Other)?,
             0xcb => self.take(8).map(|_| Value::Other)?,
-            0xcc..=0xcf => Value::Number(self.number(1 << low(3))?),
-            0xd0..=0xd3 => self.signed(1 << low(3))?,
-            0xdc => return Ok(Head::Array(self.number(2)? as usize)),
-            0xdd => return Ok(Head::Array(self.number(4)? as usize)),
-            0xde => return Ok(Head::Map((self.number(2)? as usize).saturating_mul(2))),
-            0xdf => return Ok(Head::Map((self.number(4)? as usize).saturating_mul(2))),
+            0xcc..=0xcf => Value::Number(self.read_uint(1 << low(3))?),
+            0xd0..=0xd3 => self.read_signed(1 << low(3))?,
+            0xdc => return Ok(ValueHeader::Array(self.read_uint(2)? as usize)),
+            0xdd => return Ok(ValueHeader::Array(self.read_uint(4)? as usize)),
+            0xde => return Ok(ValueHeader::Map((self.read_uint(2)? as usize).saturating_mul(2))),
+            0xdf => return Ok(ValueHeader::Map((self.read_uint(4)? as usize).saturating_mul(2))),
             0xe0..=0xff => Value::Other,
             _ => return Err(ReadError::Invalid),
         }))
     }
 
-    fn bytes(&mut self, len_len: usize) -> Result<Value<'a>, ReadError> {
-        let len = self.number(len_len)? as usize;
+    fn read_bytes(&mut self, prefix_len: usize) -> Result<Value<'a>, ReadError> {
+        let len = self.read_uint(prefix_len)? as usize;
         self.take(len).map(Value::Bytes)
     }
 
-    fn signed(&mut self, len: usize) -> Result<Value<'a>, ReadError> {
+    fn read_signed(&mut self, len: usize) -> Result<Value<'a>, ReadError> {
         let is_negative = self.0.first().is_some_and(|byte| byte & 0x80 != 0);
-        let number = self.number(len)?;
+        let number = self.read_uint(len)?;
         Ok(if is_negative { Value::Other } else { Value::Number(number) })
     }
 }
 
-impl<'a> Iterator for Items<'a> {
+impl<'a> Iterator for ValueSeq<'a> {
     type Item = Value<'a>;
 
     fn next(&mut self) -> Option<Value<'a>> {
         let mut reader = Reader(self.0);
-        let value = reader.value().ok();
+        let value = reader.read_value().ok();
         self.0 = reader.0;
         value
     }
 }
 
-impl<'a> Items<'a> {
-    /// The values in these bytes.
+impl<'a> ValueSeq<'a> {
+    /// Checks that `bytes` is a sequence of complete values, and wraps it.
     pub(crate) fn new(bytes: &'a [u8]) -> Result<Self, ReadError> {
         let mut reader = Reader(bytes);
         while !reader.0.is_empty() {
-            reader.value()?;
+            reader.read_value()?;
         }
         Ok(Self(bytes))
     }
@@ -162,39 +168,40 @@ impl<'a> Items<'a> {
         self.0
     }
 
-    /// The keys and values of a map.
+    /// Returns the key-value pairs of a map.
     pub(crate) fn pairs(mut self) -> impl Iterator<Item = (Value<'a>, Value<'a>)> {
         std::iter::from_fn(move || Some((self.next()?, self.next()?)))
     }
 
-    /// The value of a key in a map; `Nil` if there is none.
+    /// Returns the value of `key` in a map, or `Nil` if the key is missing.
     pub(crate) fn get(self, key: &str) -> Value<'a> {
         let mut pairs = self.pairs();
         let found = pairs.find(|(name, _)| *name == Value::Bytes(key.as_bytes()));
         found.map_or(Value::Nil, |(_, value)| value)
     }
 
-    /// The IP address and the port under these keys; `None` if there is no address.
-    pub(crate) fn address(self, ip: &str, port: &str) -> Result<Option<SocketAddr>, ReadError> {
-        let bytes = self.get(ip).bytes()?;
+    /// Reads a socket address from the map keys `ip` and `port`. Returns `None` if the IP address
+    /// is missing or empty.
+    pub(crate) fn get_address(self, ip: &str, port: &str) -> Result<Option<SocketAddr>, ReadError> {
+        let bytes = self.get(ip).as_bytes()?;
         let ip = match (<[u8; 4]>::try_from(bytes), <[u8; 16]>::try_from(bytes)) {
             (Ok(ip), _) => IpAddr::from(ip),
             (_, Ok(ip)) => IpAddr::from(ip).to_canonical(),
             _ if bytes.is_empty() => return Ok(None),
             _ => return Err(ReadError::Invalid),
         };
-        Ok(Some((ip, self.get(port).number()?).into()))
+        Ok(Some((ip, self.get(port).as_uint()?).into()))
     }
 }
 
 impl<'a> Value<'a> {
-    pub(crate) fn number<T: TryFrom<u64>>(self) -> Result<T, ReadError> {
+    pub(crate) fn as_uint<T: TryFrom<u64>>(self) -> Result<T, ReadError> {
         let Self::Number(number) = self else { return Err(ReadError::Invalid) };
         number.try_into().map_err(|_| ReadError::Invalid)
     }
 
-    /// Bytes; none if the value is `Nil`.
-    pub(crate) fn bytes(self) -> Result<&'a [u8], ReadError> {
+    /// Returns the value as bytes, treating `Nil` as empty.
+    pub(crate) fn as_bytes(self) -> Result<&'a [u8], ReadError> {
         match self {
             Self::Bytes(bytes) => Ok(bytes),
             Self::Nil => Ok(&[]),
@@ -202,77 +209,78 @@ impl<'a> Value<'a> {
         }
     }
 
-    pub(crate) fn text(self) -> Result<&'a str, ReadError> {
-        std::str::from_utf8(self.bytes()?).map_err(|_| ReadError::Invalid)
+    pub(crate) fn as_str(self) -> Result<&'a str, ReadError> {
+        std::str::from_utf8(self.as_bytes()?).map_err(|_| ReadError::Invalid)
     }
 
-    /// The name of a member.
-    pub(crate) fn name(self) -> Result<&'a str, ReadError> {
-        self.text().and_then(|name| match name.len() {
-            0..=NAME_LEN_MAX => Ok(name),
+    /// Returns the value as a member name, checking its length.
+    pub(crate) fn as_member_name(self) -> Result<&'a str, ReadError> {
+        self.as_str().and_then(|name| match name.len() {
+            0..=MAX_NAME_LEN => Ok(name),
             _ => Err(ReadError::Invalid),
         })
     }
 
-    pub(crate) fn array(self) -> Result<Items<'a>, ReadError> {
+    pub(crate) fn as_array(self) -> Result<ValueSeq<'a>, ReadError> {
         match self {
             Self::Array(items) => Ok(items),
-            Self::Nil => Ok(Items::default()),
+            Self::Nil => Ok(ValueSeq::default()),
             _ => Err(ReadError::Invalid),
         }
     }
 
-    pub(crate) fn map(self) -> Result<Items<'a>, ReadError> {
+    pub(crate) fn as_map(self) -> Result<ValueSeq<'a>, ReadError> {
         match self {
             Self::Map(items) => Ok(items),
-            Self::Nil => Ok(Items::default()),
+            Self::Nil => Ok(ValueSeq::default()),
             _ => Err(ReadError::Invalid),
         }
     }
 }
 
-/// Where a message is written to.
-pub(crate) trait Output {
+/// A destination for encoded bytes.
+pub(crate) trait ByteSink {
     fn put(&mut self, bytes: &[u8]);
 }
 
-impl Output for Vec<u8> {
+impl ByteSink for Vec<u8> {
     fn put(&mut self, bytes: &[u8]) {
         self.extend_from_slice(bytes);
     }
 }
 
-/// A buffer of fixed length.
+/// A [`ByteSink`] that writes to a fixed-size buffer.
 #[derive(Debug)]
-pub(crate) struct Slice<'a> {
+pub(crate) struct SliceSink<'a> {
     buffer: &'a mut [u8],
-    /// Bytes that were written, also those for which there was no room.
+    /// The total number of bytes written, including those that did not fit in the buffer.
     len: usize,
 }
 
-impl<'a> Slice<'a> {
+impl<'a> SliceSink<'a> {
     pub(crate) fn new(buffer: &'a mut [u8]) -> Self {
         Self { buffer, len: 0 }
     }
 
-    /// The length in bytes; `None` if the buffer is too short.
+    /// Returns the number of bytes written, or `None` if the buffer has overflowed.
     pub(crate) fn len(&self) -> Option<usize> {
         (self.len <= self.buffer.len()).then_some(self.len)
     }
 }
 
-impl Output for Slice<'_> {
+impl ByteSink for SliceSink<'_> {
     fn put(&mut self, bytes: &[u8]) {
         let start = self.len;
         self.len = start.saturating_add(bytes.len());
-        if let Some(room) = self.buffer.get_mut(start..self.len) {
-            room.copy_from_slice(bytes);
+        if let Some(target) = self.buffer.get_mut(start..self.len) {
+            target.copy_from_slice(bytes);
         }
     }
 }
 
-/// Writes values one after another. The caller sees to it that maps get as many as they announce.
-pub(crate) struct Writer<'a>(pub &'a mut dyn Output);
+/// Writes a sequence of msgpack values. The caller must write as many entries as each map header
+/// declares.
+pub(crate) struct Writer<'a>(pub &'a mut dyn ByteSink);
 
 impl Writer<'_> {
     pub(crate) fn byte(&mut self, byte: u8) -> &mut Self {
@@ -280,25 +288,25 @@ impl Writer<'_> {
         self
     }
 
-    /// Bytes as they are, without their length.
+    /// Writes bytes verbatim, without a length prefix.
     pub(crate) fn raw(&mut self, bytes: &[u8]) -> &mut Self {
         self.0.put(bytes);
         self
     }
 
     pub(crate) fn map(&mut self, len: usize) -> &mut Self {
-        self.head((0x80, 16), 0xde, len)
+        self.write_header((0x80, 16), 0xde, len)
     }
 
     pub(crate) fn array(&mut self, len: usize) -> &mut Self {
-        self.head((0x90, 16), 0xdc, len)
+        self.write_header((0x90, 16), 0xdc, len)
     }
 
     pub(crate) fn bytes(&mut self, bytes: &[u8]) -> &mut Self {
-        self.head((0xa0, 32), 0xda, bytes.len()).raw(bytes)
+        self.write_header((0xa0, 32), 0xda, bytes.len()).raw(bytes)
     }
 
-    pub(crate) fn text(&mut self, text: &str) -> &mut Self {
+    pub(crate) fn string(&mut self, text: &str) -> &mut Self {
         self.bytes(text.as_bytes())
     }
 
@@ -306,7 +314,7 @@ impl Writer<'_> {
         self.byte(0xc0)
     }
 
-    pub(crate) fn flag(&mut self, flag: bool) -> &mut Self {
+    pub(crate) fn boolean(&mut self, flag: bool) -> &mut Self {
         self.byte(0xc2 | u8::from(flag))
     }
 
@@ -323,21 +331,27 @@ impl Writer<'_> {
         self.byte(format).raw(bytes.get(bytes.len().saturating_sub(len)..).unwrap_or_default())
     }
 
-    /// The IP address and the port of a socket under these keys.
-    pub(crate) fn address(&mut self, ip: &str, address: SocketAddr, port: &str) -> &mut Self {
-        self.ip(ip, address).text(port).number(address.port())
+    /// Writes a socket address as two map entries with the keys `ip` and `port`.
+    pub(crate) fn address_entries(
+        &mut self,
+        ip: &str,
+        address: SocketAddr,
+        port: &str,
+    ) -> &mut Self {
+        self.ip_entry(ip, address).string(port).number(address.port())
     }
 
-    pub(crate) fn ip(&mut self, key: &str, address: SocketAddr) -> &mut Self {
+    pub(crate) fn ip_entry(&mut self, key: &str, address: SocketAddr) -> &mut Self {
         match address.ip() {
-            IpAddr::V4(ip) => self.text(key).bytes(&ip.octets()),
-            IpAddr::V6(ip) => self.text(key).bytes(&ip.octets()),
+            IpAddr::V4(ip) => self.string(key).bytes(&ip.octets()),
+            IpAddr::V6(ip) => self.string(key).bytes(&ip.octets()),
         }
     }
 
-    /// `short` has the format for lengths below a limit, `long` that for two bytes; the next one is
-    /// for four.
-    fn head(&mut self, short: (u8, usize), long: u8, len: usize) -> &mut Self {
+    /// Writes a length header. `short` holds the marker of the single-byte format and its exclusive
+    /// length limit. `long` is the marker for 16-bit lengths, and `long + 1` is the marker for
+    /// 32-bit lengths.
+    fn write_header(&mut self, short: (u8, usize), long: u8, len: usize) -> &mut Self {
         if len < short.1 {
             return self.byte(short.0 | len as u8);
         }

@@ -1,14 +1,16 @@
-//! The messages of Serf, which memberlist carries as bytes.
+//! The wire format of Serf messages, which memberlist carries as opaque user messages.
 
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use super::msgpack::{Items, ReadError, Reader, Value, Writer};
+use super::msgpack::{ReadError, Reader, Value, ValueSeq, Writer};
 
-/// Maximum length of a message in bytes. Agents send none that is longer than a packet.
-pub(crate) const MESSAGE_LEN_MAX: usize = 1_400;
-/// Maximum number of filters of a query. Each can be a regular expression.
-const FILTERS_MAX: usize = 16;
+/// The maximum length of a Serf message in bytes. Agents never send a message that is longer than a
+/// packet.
+pub(crate) const MAX_MESSAGE_LEN: usize = 1_400;
+/// The maximum number of filters in a query. The limit is needed because each filter can be a
+/// regular expression.
+const MAX_FILTERS: usize = 16;
 
 const LEAVE: u8 = 0;
 const JOIN: u8 = 1;
@@ -18,9 +20,9 @@ const QUERY: u8 = 4;
 const RESPONSE: u8 = 5;
 pub(crate) const RELAY: u8 = 9;
 
-/// Flags of a query and its answers.
-const ACK: u32 = 1;
-const NO_BROADCAST: u32 = 2;
+/// The flag bits of queries and responses.
+const ACK_FLAG: u32 = 1;
+const NO_BROADCAST_FLAG: u32 = 2;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Message<'a> {
@@ -28,20 +30,21 @@ pub(crate) enum Message<'a> {
     UserEvent(UserEvent<'a>),
     Query(Query<'a>),
     Response(Response<'a>),
-    /// `message` is for another member. It lacks the type byte of memberlist.
+    /// A request to forward `message` to another member. `message` does not include the memberlist
+    /// type byte.
     Relay {
         to: SocketAddr,
         message: &'a [u8],
     },
 }
 
-/// A member leaves, or stays.
+/// A join or leave intent, which announces that a member is staying in or leaving the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Intent<'a> {
     pub time: u64,
     pub node: &'a str,
     pub is_leave: bool,
-    /// Whether to forget the member.
+    /// Whether to remove the member from the table entirely.
     pub prune: bool,
 }
 
@@ -58,74 +61,76 @@ pub(crate) struct Query<'a> {
     pub id: u32,
     pub name: &'a str,
     pub payload: &'a [u8],
-    /// The member that asks, and where it expects the answers.
+    /// The name of the member that sent the query. Responses go to `address`.
     pub source: &'a str,
     pub address: SocketAddr,
-    /// Which members answer: those that fit all filters. [`Filter::read`] reads each.
-    pub filters: Items<'a>,
+    /// The encoded filters, all of which a member must match in order to respond. Decode each with
+    /// [`Filter::read`].
+    pub filters: ValueSeq<'a>,
     pub wants_ack: bool,
-    /// Whether to pass it on.
+    /// Whether receivers should gossip the query to other members.
     pub is_broadcast: bool,
-    /// The members that pass on each answer, besides the direct way.
+    /// The number of members through which each response is relayed, in addition to being sent
+    /// directly.
     pub relay_factor: u8,
     pub timeout: Duration,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Filter<'a> {
-    /// The names of members.
-    Nodes(Items<'a>),
-    /// The value of a tag matches a regular expression.
+    /// Matches the members with these names.
+    Nodes(ValueSeq<'a>),
+    /// Matches the members whose value for a tag matches a regular expression.
     Tag { name: &'a str, expression: &'a str },
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Response<'a> {
-    /// Time and id of the query.
+    /// The Lamport time of the query, which identifies the query together with `id`.
     pub time: u64,
     pub id: u32,
     pub from: &'a str,
-    /// The answer; `None` for a confirmation that the query has arrived.
+    /// The response payload, or `None` if the message only acks the query.
     pub payload: Option<&'a [u8]>,
 }
 
 impl<'a> Message<'a> {
     /// # Errors
     ///
-    /// The bytes are no message, or not all of one, or exceed a limit.
+    /// Returns a [`ReadError`] if the bytes are not a valid, complete message or exceed a limit.
     pub(crate) fn read(bytes: &'a [u8]) -> Result<Self, ReadError> {
-        if bytes.len() > MESSAGE_LEN_MAX {
+        if bytes.len() > MAX_MESSAGE_LEN {
             return Err(ReadError::Invalid);
         }
         let (&kind, body) = bytes.split_first().ok_or(ReadError::Incomplete(1))?;
         let mut reader = Reader(body);
-        let fields = reader.value()?.map()?;
-        let time = || fields.get("LTime").number();
+        let fields = reader.read_value()?.as_map()?;
+        let time = || fields.get("LTime").as_uint();
         Ok(match kind {
             LEAVE | JOIN => Self::Intent(Intent {
                 time: time()?,
-                node: fields.get("Node").name()?,
+                node: fields.get("Node").as_member_name()?,
                 is_leave: kind == LEAVE,
                 prune: fields.get("Prune") == Value::Bool(true),
             }),
             USER_EVENT => Self::UserEvent(UserEvent {
                 time: time()?,
-                name: fields.get("Name").text()?,
-                payload: fields.get("Payload").bytes()?,
+                name: fields.get("Name").as_str()?,
+                payload: fields.get("Payload").as_bytes()?,
             }),
             QUERY => Self::Query(Query::read(fields, time()?)?),
             RESPONSE => {
-                let is_ack = fields.get("Flags").number::<u32>()? & ACK != 0;
-                let payload = fields.get("Payload").bytes()?;
+                let is_ack = fields.get("Flags").as_uint::<u32>()? & ACK_FLAG != 0;
+                let payload = fields.get("Payload").as_bytes()?;
                 Self::Response(Response {
                     time: time()?,
-                    id: fields.get("ID").number()?,
-                    from: fields.get("From").name()?,
+                    id: fields.get("ID").as_uint()?,
+                    from: fields.get("From").as_member_name()?,
                     payload: (!is_ack).then_some(payload),
                 })
             }
             RELAY => {
-                let to = fields.get("DestAddr").map()?.address("IP", "Port")?;
+                let to = fields.get("DestAddr").as_map()?.get_address("IP", "Port")?;
                 Self::Relay { to: to.ok_or(ReadError::Invalid)?, message: reader.0 }
             }
             _ => return Err(ReadError::Invalid),
@@ -136,16 +141,16 @@ impl<'a> Message<'a> {
         match self {
             Self::Intent(intent) => intent.write(writer),
             Self::UserEvent(event) => {
-                writer.byte(USER_EVENT).map(4).text("CC").flag(false);
-                writer.text("LTime").number(event.time).text("Name").text(event.name);
-                writer.text("Payload").bytes(event.payload);
+                writer.byte(USER_EVENT).map(4).string("CC").boolean(false);
+                writer.string("LTime").number(event.time).string("Name").string(event.name);
+                writer.string("Payload").bytes(event.payload);
             }
             Self::Query(query) => query.write(writer),
             Self::Response(response) => response.write(writer),
             Self::Relay { to, message } => {
-                writer.byte(RELAY).map(2).text("DestAddr").map(3);
-                writer.address("IP", *to, "Port").text("Zone").text("");
-                writer.text("DestName").text("").raw(message);
+                writer.byte(RELAY).map(2).string("DestAddr").map(3);
+                writer.address_entries("IP", *to, "Port").string("Zone").string("");
+                writer.string("DestName").string("").raw(message);
             }
         }
     }
@@ -154,57 +159,67 @@ impl<'a> Message<'a> {
 impl Intent<'_> {
     fn write(&self, writer: &mut Writer<'_>) {
         let (kind, len) = if self.is_leave { (LEAVE, 3) } else { (JOIN, 2) };
-        writer.byte(kind).map(len).text("LTime").number(self.time).text("Node").text(self.node);
+        writer
+            .byte(kind)
+            .map(len)
+            .string("LTime")
+            .number(self.time)
+            .string("Node")
+            .string(self.node);
         if self.is_leave {
-            writer.text("Prune").flag(self.prune);
+            writer.string("Prune").boolean(self.prune);
         }
     }
 }
 
 impl<'a> Query<'a> {
-    fn read(fields: Items<'a>, time: u64) -> Result<Self, ReadError> {
-        let flags: u32 = fields.get("Flags").number()?;
-        let filters = fields.get("Filters").array()?;
-        if filters.count() > FILTERS_MAX {
+    fn read(fields: ValueSeq<'a>, time: u64) -> Result<Self, ReadError> {
+        let flags: u32 = fields.get("Flags").as_uint()?;
+        let filters = fields.get("Filters").as_array()?;
+        if filters.count() > MAX_FILTERS {
             return Err(ReadError::Invalid);
         }
         Ok(Self {
             time,
-            id: fields.get("ID").number()?,
-            name: fields.get("Name").text()?,
-            payload: fields.get("Payload").bytes()?,
-            source: fields.get("SourceNode").name()?,
-            address: fields.address("Addr", "Port")?.ok_or(ReadError::Invalid)?,
+            id: fields.get("ID").as_uint()?,
+            name: fields.get("Name").as_str()?,
+            payload: fields.get("Payload").as_bytes()?,
+            source: fields.get("SourceNode").as_member_name()?,
+            address: fields.get_address("Addr", "Port")?.ok_or(ReadError::Invalid)?,
             filters,
-            wants_ack: flags & ACK != 0,
-            is_broadcast: flags & NO_BROADCAST == 0,
-            relay_factor: fields.get("RelayFactor").number()?,
-            timeout: Duration::from_nanos(fields.get("Timeout").number()?),
+            wants_ack: flags & ACK_FLAG != 0,
+            is_broadcast: flags & NO_BROADCAST_FLAG == 0,
+            relay_factor: fields.get("RelayFactor").as_uint()?,
+            timeout: Duration::from_nanos(fields.get("Timeout").as_uint()?),
         })
     }
 
     fn write(&self, writer: &mut Writer<'_>) {
-        let flags = if self.wants_ack { ACK } else { 0 };
-        let flags = if self.is_broadcast { flags } else { flags | NO_BROADCAST };
-        writer.byte(QUERY).map(11).address("Addr", self.address, "Port");
-        writer.text("Filters").array(self.filters.count()).raw(self.filters.as_bytes());
-        writer.text("Flags").number(flags).text("ID").number(self.id);
-        writer.text("LTime").number(self.time).text("Name").text(self.name);
-        writer.text("Payload").bytes(self.payload).text("RelayFactor").number(self.relay_factor);
-        writer.text("SourceNode").text(self.source);
-        writer.text("Timeout").number(self.timeout.as_nanos() as u64);
+        let flags = if self.wants_ack { ACK_FLAG } else { 0 };
+        let flags = if self.is_broadcast { flags } else { flags | NO_BROADCAST_FLAG };
+        writer.byte(QUERY).map(11).address_entries("Addr", self.address, "Port");
+        writer.string("Filters").array(self.filters.count()).raw(self.filters.as_bytes());
+        writer.string("Flags").number(flags).string("ID").number(self.id);
+        writer.string("LTime").number(self.time).string("Name").string(self.name);
+        writer
+            .string("Payload")
+            .bytes(self.payload)
+            .string("RelayFactor")
+            .number(self.relay_factor);
+        writer.string("SourceNode").string(self.source);
+        writer.string("Timeout").number(self.timeout.as_nanos() as u64);
     }
 }
 
 impl<'a> Filter<'a> {
-    /// `None` if the filter is not known here. Then no member fits.
+    /// Decodes a filter. Returns `None` for an invalid or unknown filter, which matches no member.
     pub(crate) fn read(filter: Value<'a>) -> Option<Self> {
-        let (&kind, body) = filter.bytes().ok()?.split_first()?;
-        match (kind, Reader(body).value().ok()?) {
+        let (&kind, body) = filter.as_bytes().ok()?.split_first()?;
+        match (kind, Reader(body).read_value().ok()?) {
             (0, Value::Array(names)) => Some(Self::Nodes(names)),
             (1, Value::Map(fields)) => Some(Self::Tag {
-                name: fields.get("Tag").text().ok()?,
-                expression: fields.get("Expr").text().ok()?,
+                name: fields.get("Tag").as_str().ok()?,
+                expression: fields.get("Expr").as_str().ok()?,
             }),
             _ => None,
         }
@@ -213,9 +228,9 @@ impl<'a> Filter<'a> {
 
 impl Response<'_> {
     fn write(&self, writer: &mut Writer<'_>) {
-        let flags = if self.payload.is_none() { ACK } else { 0 };
-        writer.byte(RESPONSE).map(5).text("Flags").number(flags).text("From").text(self.from);
-        writer.text("ID").number(self.id).text("LTime").number(self.time).text("Payload");
+        let flags = if self.payload.is_none() { ACK_FLAG } else { 0 };
+        writer.byte(RESPONSE).map(5).string("Flags").number(flags).string("From").string(self.from);
+        writer.string("ID").number(self.id).string("LTime").number(self.time).string("Payload");
         match self.payload {
             Some(payload) => writer.bytes(payload),
             None => writer.nil(),

@@ -1,55 +1,59 @@
-//! What is sent over a TCP connection: one request and one answer.
+//! The wire format of TCP streams. Each connection carries one request and one response.
 
-use super::envelope::{ENCRYPTION_LEN, ENCRYPTION_VERSION, Envelope, Rejected, compressed};
-use super::key::NONCE_LEN;
+use super::encryption_key::NONCE_LEN;
+use super::envelope::{
+    DecodeError, ENCRYPTION_OVERHEAD, ENCRYPTION_VERSION, EnvelopeCodec, compressed_payload,
+};
 use super::lzw;
 use super::memberlist::{ACK, COMPRESSED, Node, PING, Ping, USER};
-use super::msgpack::{Items, ReadError, Reader, Value, Writer};
+use super::msgpack::{ReadError, Reader, Value, ValueSeq, Writer};
 
 const PUSH_PULL: u8 = 6;
 const ENCRYPTED: u8 = 10;
 const ERROR: u8 = 13;
-/// The type and the length of an encrypted stream.
-const STREAM_HEAD_LEN: usize = 5;
-/// Maximum length of a request or an answer in bytes, also when it is decompressed. Serf needs
-/// about 250 for each member.
-pub(crate) const STREAM_LEN_MAX: usize = 8 << 20;
-/// Maximum length of a request or an answer that is no table, in bytes.
-const SHORT_LEN_MAX: usize = 4_096;
+/// The length of an encrypted stream's header, which holds the message type and the payload length.
+const STREAM_HEADER_LEN: usize = 5;
+/// The maximum length of a request or response in bytes, both before and after decompression. Serf
+/// needs about 250 bytes per member.
+pub(crate) const MAX_STREAM_LEN: usize = 8 << 20;
+/// The maximum length in bytes of a request or response that is not a push/pull message.
+const MAX_SMALL_STREAM_LEN: usize = 4_096;
 
-/// Why a request or an answer cannot be read.
+/// The reason why a request or response cannot be decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum StreamError {
-    /// There must be at least as many bytes.
+pub(crate) enum StreamDecodeError {
+    /// The stream is incomplete, and must be at least this many bytes long in total.
     Incomplete(usize),
-    Rejected(Rejected),
+    Rejected(DecodeError),
 }
 
-/// What has arrived on a connection, from its beginning.
+/// The bytes received so far on a TCP connection, along with the parser's progress.
 ///
-/// Append to `bytes`, and hand it over again: what has been read already is not read anew.
+/// Append new data to `bytes` and pass the same buffer in again, so that parsing resumes where it
+/// stopped.
 #[derive(Clone, Debug, Default)]
-pub struct Received {
-    /// All bytes so far.
+pub struct ReceiveBuffer {
+    /// All bytes received since the connection was opened.
     pub bytes: Vec<u8>,
-    progress: Progress,
+    progress: IncrementalParser,
 }
 
-impl From<Vec<u8>> for Received {
+impl From<Vec<u8>> for ReceiveBuffer {
     fn from(bytes: Vec<u8>) -> Self {
-        Self { bytes, progress: Progress::default() }
+        Self { bytes, progress: IncrementalParser::default() }
     }
 }
 
-impl From<Rejected> for StreamError {
-    fn from(rejected: Rejected) -> Self {
+impl From<DecodeError> for StreamDecodeError {
+    fn from(rejected: DecodeError) -> Self {
         Self::Rejected(rejected)
     }
 }
 
-impl Envelope<'_> {
-    /// Writes a request or an answer. Only requests begin with the label.
-    pub(crate) fn write_stream(
+impl EnvelopeCodec<'_> {
+    /// Encodes a request or response, encrypting it if there is a key. Only requests start with the
+    /// label.
+    pub(crate) fn encode_stream(
         &self,
         nonce: [u8; NONCE_LEN],
         is_request: bool,
@@ -63,85 +67,91 @@ impl Envelope<'_> {
             stream.extend(content);
             return stream;
         };
-        let len = content.len().saturating_add(ENCRYPTION_LEN) as u32;
-        let head = [&[ENCRYPTED], &len.to_be_bytes()[..]].concat();
-        let (mut text, associated) = (content.to_vec(), [&head, self.label.as_bytes()].concat());
-        // The cipher refuses only texts of 64 GiB.
-        let tag = key.encrypt(nonce, &associated, &mut text).unwrap_or_default();
+        let len = content.len().saturating_add(ENCRYPTION_OVERHEAD) as u32;
+        let header = [&[ENCRYPTED], &len.to_be_bytes()[..]].concat();
+        let (mut payload, associated) =
+            (content.to_vec(), [&header, self.label.as_bytes()].concat());
+        // Encryption only fails for plaintexts of 64 GiB or more.
+        let tag = key.encrypt(nonce, &associated, &mut payload).unwrap_or_default();
         let mut writer = Writer(&mut stream);
-        writer.raw(&head).byte(ENCRYPTION_VERSION).raw(&nonce).raw(&text).raw(&tag);
+        writer.raw(&header).byte(ENCRYPTION_VERSION).raw(&nonce).raw(&payload).raw(&tag);
         stream
     }
 
-    /// The content of a request or an answer of which these bytes have arrived.
-    pub(crate) fn open_stream(
+    /// Decrypts and decompresses a request or response, or reports that more bytes are needed.
+    pub(crate) fn decode_stream(
         &self,
-        received: &mut Received,
+        received: &mut ReceiveBuffer,
         is_request: bool,
-    ) -> Result<Vec<u8>, StreamError> {
-        let Received { bytes: received, progress } = received;
-        let incomplete = |missing| StreamError::Incomplete(received.len().saturating_add(missing));
+    ) -> Result<Vec<u8>, StreamDecodeError> {
+        let ReceiveBuffer { bytes: received, progress } = received;
+        let incomplete =
+            |missing| StreamDecodeError::Incomplete(received.len().saturating_add(missing));
         let more = incomplete(1);
-        let start = if is_request { self.label_end(received)?.ok_or(more)? } else { 0 };
+        let start = if is_request { self.check_label(received)?.ok_or(more)? } else { 0 };
         let stream = received.get(start..).unwrap_or_default();
         let is_encrypted = stream.first().ok_or(more)? == &ENCRYPTED;
         let content = match (is_encrypted, self.keys.is_empty()) {
-            (true, true) => return Err(Rejected::Encrypted.into()),
-            (false, false) => return Err(Rejected::NotEncrypted.into()),
+            (true, true) => return Err(DecodeError::Encrypted.into()),
+            (false, false) => return Err(DecodeError::NotEncrypted.into()),
             (true, false) => {
-                let (head, text) = stream.split_first_chunk::<STREAM_HEAD_LEN>().ok_or(more)?;
-                let len = head.last_chunk().map_or(0, |len| u32::from_be_bytes(*len)) as usize;
-                if len > STREAM_LEN_MAX {
-                    return Err(Rejected::Invalid.into());
+                let (header, payload) =
+                    stream.split_first_chunk::<STREAM_HEADER_LEN>().ok_or(more)?;
+                let len = header.last_chunk().map_or(0, |len| u32::from_be_bytes(*len)) as usize;
+                if len > MAX_STREAM_LEN {
+                    return Err(DecodeError::Invalid.into());
                 }
-                let missing = len.saturating_sub(text.len());
-                let mut text = text.get(..len).ok_or(incomplete(missing))?.to_vec();
-                unpack(self.decrypt(&mut text, &[head, self.label.as_bytes()].concat())?)
+                let missing = len.saturating_sub(payload.len());
+                let mut payload = payload.get(..len).ok_or(incomplete(missing))?.to_vec();
+                maybe_decompress(
+                    self.decrypt(&mut payload, &[header, self.label.as_bytes()].concat())?,
+                )
             }
-            (false, true) => match progress.read(stream) {
+            (false, true) => match progress.resume_parsing(stream) {
                 Err(ReadError::Incomplete(missing)) => return Err(incomplete(missing)),
-                read => read.and_then(|()| unpack(stream)),
+                read => read.and_then(|()| maybe_decompress(stream)),
             },
         };
-        content.map_err(|_| Rejected::Invalid.into())
+        content.map_err(|_| DecodeError::Invalid.into())
     }
 }
 
-/// How far a stream that is not encrypted has been read. Only its values tell where it ends.
+/// The state of the incremental parser for an unencrypted stream. Such a stream has no length
+/// prefix, so its end can only be found by parsing its values.
 #[derive(Clone, Copy, Debug, Default)]
-struct Progress {
-    /// Bytes that have been read.
+struct IncrementalParser {
+    /// The number of bytes parsed so far.
     len: usize,
-    /// Values that are still to come.
+    /// The number of values that remain to be parsed.
     values: usize,
-    /// Bytes that follow the values; `None` until the first value is complete, which has their
-    /// number.
+    /// The number of raw bytes that follow the values. This is `None` until the first value, which
+    /// declares that length, has been parsed.
     tail_len: Option<usize>,
 }
 
-impl Progress {
-    /// Goes on where it ended the last time.
-    fn read(&mut self, stream: &[u8]) -> Result<(), ReadError> {
+impl IncrementalParser {
+    /// Resumes parsing where the previous call stopped. Returns `Ok` once the stream is complete.
+    fn resume_parsing(&mut self, stream: &[u8]) -> Result<(), ReadError> {
         if self.len == 0 {
             (self.len, self.values) = (1, 1);
         }
         loop {
             let mut reader = Reader(stream.get(self.len..).unwrap_or_default());
-            let skipped = reader.skip(&mut self.values);
+            let skipped = reader.skip_values(&mut self.values);
             self.len = stream.len().saturating_sub(reader.0.len());
             let tail_len = self.tail_len.unwrap_or_default();
             let missing = match skipped {
                 Err(ReadError::Incomplete(missing)) => missing.saturating_add(tail_len),
                 skipped => skipped.map(|()| tail_len.saturating_sub(reader.0.len()))?,
             };
-            if stream.len().saturating_add(missing) > len_max(stream) {
+            if stream.len().saturating_add(missing) > max_stream_len(stream) {
                 return Err(ReadError::Invalid);
             }
             match self.tail_len {
                 _ if missing > 0 => return Err(ReadError::Incomplete(missing)),
                 Some(_) => return Ok(()),
                 None => {
-                    let (values, tail_len) = Stream::rest(stream)?;
+                    let (values, tail_len) = StreamMessage::body_layout(stream)?;
                     (self.values, self.tail_len) = (values, Some(tail_len));
                 }
             }
@@ -149,66 +159,68 @@ impl Progress {
     }
 }
 
-/// Maximum length of a stream that begins like this one, in bytes.
-fn len_max(stream: &[u8]) -> usize {
+/// Returns the maximum length of a stream in bytes, based on the message type in its first byte.
+fn max_stream_len(stream: &[u8]) -> usize {
     match stream.first() {
-        Some(&(PUSH_PULL | COMPRESSED)) => STREAM_LEN_MAX,
-        _ => SHORT_LEN_MAX,
+        Some(&(PUSH_PULL | COMPRESSED)) => MAX_STREAM_LEN,
+        _ => MAX_SMALL_STREAM_LEN,
     }
 }
 
-/// Decompresses the content.
-fn unpack(content: &[u8]) -> Result<Vec<u8>, ReadError> {
+/// Decompresses `content` if it is a compressed message, and copies it otherwise.
+fn maybe_decompress(content: &[u8]) -> Result<Vec<u8>, ReadError> {
     let [COMPRESSED, map @ ..] = content else { return Ok(content.to_vec()) };
-    // The system provides memory only for what is written.
-    let mut output = vec![0; STREAM_LEN_MAX];
-    let len = lzw::decompress(compressed(map)?, &mut vec![0; lzw::TABLE_LEN], &mut output)?.len();
+    // The large buffer is cheap, because the operating system only commits the pages that are
+    // written.
+    let mut output = vec![0; MAX_STREAM_LEN];
+    let len =
+        lzw::decompress(compressed_payload(map)?, &mut vec![0; lzw::TABLE_LEN], &mut output)?.len();
     output.truncate(len);
     Ok(output)
 }
 
-/// What memberlist knows of a member.
+/// The state of a node in memberlist.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum State {
+pub(crate) enum NodeState {
     Alive,
     Suspect,
     Dead,
     Left,
 }
 
-/// The request or the answer of a TCP connection.
+/// A request or response that is sent over a TCP connection.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Stream<'a> {
+pub(crate) enum StreamMessage<'a> {
     PushPull(PushPull<'a>),
     Ping {
         sequence: u32,
         node: &'a str,
     },
     Ack,
-    /// A message of Serf.
+    /// A user message, which carries an encoded Serf message.
     User(&'a [u8]),
-    /// Why the other member refuses the request.
+    /// The error message with which the peer rejected the request.
     Error(&'a str),
 }
 
-/// The table of a member.
+/// A push/pull message, which holds the sender's full member table.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct PushPull<'a> {
     pub is_join: bool,
-    nodes: Items<'a>,
-    /// What Serf adds.
+    nodes: ValueSeq<'a>,
+    /// The encoded Serf state that follows memberlist's node list.
     pub user_state: &'a [u8],
 }
 
-impl<'a> Stream<'a> {
-    /// Reads a complete stream.
+impl<'a> StreamMessage<'a> {
+    /// Decodes a message from a complete, decrypted and decompressed stream.
     pub(crate) fn read(bytes: &'a [u8]) -> Result<Self, ReadError> {
-        if bytes.len() > len_max(bytes) {
+        if bytes.len() > max_stream_len(bytes) {
             return Err(ReadError::Invalid);
         }
         let mut reader = Reader(bytes);
-        let kind = reader.number(1)? as u8;
-        let fields = reader.value()?.map()?;
+        let kind = reader.read_uint(1)? as u8;
+        let fields = reader.read_value()?.as_map()?;
         Ok(match kind {
             PING => {
                 let ping = Ping::read(fields)?;
@@ -216,41 +228,42 @@ impl<'a> Stream<'a> {
             }
             ACK => Self::Ack,
             PUSH_PULL => {
-                let user_state_len = fields.get("UserStateLen").number()?;
+                let user_state_len = fields.get("UserStateLen").as_uint()?;
                 let nodes_len = reader.0.len().checked_sub(user_state_len);
-                let nodes = Items::new(reader.take(nodes_len.ok_or(ReadError::Invalid)?)?)?;
+                let nodes = ValueSeq::new(reader.take(nodes_len.ok_or(ReadError::Invalid)?)?)?;
                 let is_join = fields.get("Join") == Value::Bool(true);
                 Self::PushPull(PushPull { is_join, nodes, user_state: reader.0 })
             }
-            USER => Self::User(reader.take(fields.get("UserMsgLen").number()?)?),
-            ERROR => Self::Error(fields.get("Error").text()?),
+            USER => Self::User(reader.take(fields.get("UserMsgLen").as_uint()?)?),
+            ERROR => Self::Error(fields.get("Error").as_str()?),
             _ => return Err(ReadError::Invalid),
         })
     }
 
-    /// How many values follow the first one, and how many bytes follow them.
-    fn rest(bytes: &[u8]) -> Result<(usize, usize), ReadError> {
+    /// Returns the number of values that follow the message header, and the number of raw bytes
+    /// that follow those values.
+    fn body_layout(bytes: &[u8]) -> Result<(usize, usize), ReadError> {
         let mut reader = Reader(bytes);
-        let kind = reader.number(1)? as u8;
-        let fields = reader.value()?.map()?;
+        let kind = reader.read_uint(1)? as u8;
+        let fields = reader.read_value()?.as_map()?;
         Ok(match kind {
-            PUSH_PULL => (fields.get("Nodes").number()?, fields.get("UserStateLen").number()?),
-            USER => (0, fields.get("UserMsgLen").number()?),
+            PUSH_PULL => (fields.get("Nodes").as_uint()?, fields.get("UserStateLen").as_uint()?),
+            USER => (0, fields.get("UserMsgLen").as_uint()?),
             _ => (0, 0),
         })
     }
 }
 
 impl<'a> PushPull<'a> {
-    /// The members and their states. Those that are invalid are left out.
-    pub(crate) fn nodes(&self) -> impl Iterator<Item = (Node<'a>, State)> {
+    /// Returns the nodes and their states, skipping invalid entries.
+    pub(crate) fn nodes(&self) -> impl Iterator<Item = (Node<'a>, NodeState)> {
         self.nodes.filter_map(|value| {
-            let fields = value.map().ok()?;
-            let state = match fields.get("State").number::<u8>().ok()? {
-                0 => State::Alive,
-                1 => State::Suspect,
-                2 => State::Dead,
-                3 => State::Left,
+            let fields = value.as_map().ok()?;
+            let state = match fields.get("State").as_uint::<u8>().ok()? {
+                0 => NodeState::Alive,
+                1 => NodeState::Suspect,
+                2 => NodeState::Dead,
+                3 => NodeState::Left,
                 _ => return None,
             };
             Some((Node::read(fields, "Name").ok()?, state))
@@ -258,19 +271,19 @@ impl<'a> PushPull<'a> {
     }
 }
 
-/// Writes the table of a member: its nodes, and what Serf adds.
+/// Writes a push/pull message, consisting of the node list and the encoded Serf state.
 pub(crate) fn write_push_pull<'a>(
     writer: &mut Writer<'_>,
     is_join: bool,
-    nodes: impl ExactSizeIterator<Item = (Node<'a>, State)>,
+    nodes: impl ExactSizeIterator<Item = (Node<'a>, NodeState)>,
     user_state: &[u8],
 ) {
-    writer.byte(PUSH_PULL).map(3).text("Join").flag(is_join);
-    writer.text("Nodes").number(nodes.len() as u64);
-    writer.text("UserStateLen").number(user_state.len() as u64);
+    writer.byte(PUSH_PULL).map(3).string("Join").boolean(is_join);
+    writer.string("Nodes").number(nodes.len() as u64);
+    writer.string("UserStateLen").number(user_state.len() as u64);
     for (node, state) in nodes {
         node.write(writer.map(7), "Name");
-        writer.text("State").number(state as u8);
+        writer.string("State").number(state as u8);
     }
     writer.raw(user_state);
 }

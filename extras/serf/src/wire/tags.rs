@@ -1,32 +1,33 @@
-//! The tags of a member, as the metadata of memberlist.
+//! Encodes and decodes a member's tags, which Serf stores in memberlist's node metadata.
 
-use super::msgpack::{Items, Reader, Value, Writer};
+use super::msgpack::{Reader, Value, ValueSeq, Writer};
 
-/// The first byte of tags. Very old releases had only a role, without it.
-const TAGS: u8 = 0xff;
+/// The magic byte that precedes encoded tags. Very old Serf releases stored only a role, without
+/// this byte.
+const TAG_MAGIC_BYTE: u8 = 0xff;
 
-/// The tags in encoded metadata. Invalid ones are left out.
+/// Returns the tags in the encoded metadata, skipping invalid entries.
 pub(crate) fn read(meta: &[u8]) -> impl Iterator<Item = (&str, &str)> {
     let value = match meta.split_first() {
-        Some((&TAGS, map)) => Reader(map).value().ok(),
+        Some((&TAG_MAGIC_BYTE, map)) => Reader(map).read_value().ok(),
         _ => None,
     };
-    let map = if let Some(Value::Map(map)) = value { map } else { Items::default() };
-    map.pairs().filter_map(|(key, value)| Some((key.text().ok()?, value.text().ok()?)))
+    let map = if let Some(Value::Map(map)) = value { map } else { ValueSeq::default() };
+    map.pairs().filter_map(|(key, value)| Some((key.as_str().ok()?, value.as_str().ok()?)))
 }
 
-/// The value of a key. One that is there twice has the last of its values.
+/// Returns the value of the tag `key`. If the key appears more than once, the last value wins.
 pub(crate) fn get<'a>(meta: &'a [u8], key: &str) -> Option<&'a str> {
     read(meta).filter(|(known, _)| *known == key).last().map(|(_, value)| value)
 }
 
-/// Writes tags as metadata.
+/// Encodes tags as node metadata.
 pub(crate) fn write<'a>(
     writer: &mut Writer<'_>,
     tags: impl ExactSizeIterator<Item = (&'a str, &'a str)>,
 ) {
-    writer.byte(TAGS).map(tags.len());
+    writer.byte(TAG_MAGIC_BYTE).map(tags.len());
     for (key, value) in tags {
-        writer.text(key).text(value);
+        writer.string(key).string(value);
     }
 }

@@ -1,19 +1,20 @@
-//! Packets of real agents: serf 0.9.4 (files 01 to 37) and the release of 2026 (38 to 42).
+//! Tests with packets captured from real agents: Serf 0.9.4 (files 01 to 37) and the 2026 release
+//! (38 to 42).
 
 use std::fmt::Write;
 use std::fs;
 use std::path::Path;
 
-use super::envelope::{Envelope, Unpacked};
-use super::key::Key;
+use super::encryption_key::Key;
+use super::envelope::{DecompressBuffer, EnvelopeCodec};
 use super::lzw;
 use super::memberlist::Message;
 use super::msgpack::Writer;
+use super::push_pull_state::SerfState;
 use super::serf;
-use super::stream::{Stream, StreamError};
-use super::table::Table;
+use super::stream::{StreamDecodeError, StreamMessage};
 
-/// A packet, or all that one side has sent over a TCP connection.
+/// A captured packet, or everything that one side sent over a TCP connection.
 struct Captured {
     name: String,
     bytes: Vec<u8>,
@@ -52,23 +53,27 @@ fn captured() -> Vec<Captured> {
 }
 
 impl Captured {
-    fn envelope(&self) -> Envelope<'_> {
-        Envelope { label: self.label, keys: self.key.as_slice() }
+    fn envelope(&self) -> EnvelopeCodec<'_> {
+        EnvelopeCodec { label: self.label, keys: self.key.as_slice() }
     }
 
-    /// What the bytes say, in a line for each message.
+    /// Decodes the bytes and describes them, with one line per message.
     fn describe(&self, bytes: &[u8]) -> String {
         let mut lines = String::new();
         if self.is_stream {
-            match self.envelope().open_stream(&mut bytes.to_vec().into(), self.is_request) {
+            match self.envelope().decode_stream(&mut bytes.to_vec().into(), self.is_request) {
                 Ok(content) => describe_stream(&content, &mut lines),
                 Err(error) => writeln!(lines, "{error:?}").unwrap(),
             }
             return lines;
         }
         let mut bytes = bytes.to_vec();
-        let mut unpacked = Unpacked::<4_096, { lzw::TABLE_LEN }>::new();
-        match self.envelope().open_packet(&mut bytes).map(|packet| unpacked.messages(packet)) {
+        let mut unpacked = DecompressBuffer::<4_096, { lzw::TABLE_LEN }>::new();
+        match self
+            .envelope()
+            .unwrap_packet(&mut bytes)
+            .map(|packet| unpacked.decompress_messages(packet))
+        {
             Ok(Ok(messages)) => messages.for_each(|message| describe(message, &mut lines)),
             error => writeln!(lines, "{error:?}").unwrap(),
         }
@@ -89,20 +94,20 @@ fn describe(message: Result<Message<'_>, super::msgpack::ReadError>, lines: &mut
 }
 
 fn describe_stream(content: &[u8], lines: &mut String) {
-    match Stream::read(content) {
-        Ok(Stream::PushPull(table)) => {
+    match StreamMessage::read(content) {
+        Ok(StreamMessage::PushPull(table)) => {
             writeln!(lines, "join: {}", table.is_join).unwrap();
             table.nodes().for_each(|node| writeln!(lines, "{node:?}").unwrap());
-            writeln!(lines, "{:?}", Table::read(table.user_state, 100)).unwrap();
+            writeln!(lines, "{:?}", SerfState::read(table.user_state, 100)).unwrap();
         }
         Ok(stream) => writeln!(lines, "{stream:?}").unwrap(),
         Err(error) => writeln!(lines, "{error:?}").unwrap(),
     }
 }
 
-/// `SWIM_WRITE_VECTORS=1` writes the expected text again.
+/// Set `SWIM_WRITE_VECTORS=1` to regenerate the expected output.
 #[test]
-fn packets_of_real_agents_are_understood() {
+fn packets_from_real_agents_are_decoded() {
     let mut text = String::new();
     for captured in captured() {
         let lines = captured.describe(&captured.bytes);
@@ -116,7 +121,7 @@ fn packets_of_real_agents_are_understood() {
 }
 
 #[test]
-fn a_packet_that_ends_early_or_has_changed_does_no_harm() {
+fn truncated_or_corrupted_packets_are_harmless() {
     let mut random = fastrand::Rng::with_seed(1);
     for captured in captured() {
         for len in 0..captured.bytes.len() {
@@ -124,9 +129,9 @@ fn a_packet_that_ends_early_or_has_changed_does_no_harm() {
             if captured.is_stream {
                 let opened = captured
                     .envelope()
-                    .open_stream(&mut beginning.to_vec().into(), captured.is_request);
+                    .decode_stream(&mut beginning.to_vec().into(), captured.is_request);
                 let is_incomplete =
-                    matches!(opened, Err(StreamError::Incomplete(more)) if more > len);
+                    matches!(opened, Err(StreamDecodeError::Incomplete(more)) if more > len);
                 assert!(is_incomplete, "{} cut at {len}: {opened:?}", captured.name);
             } else {
                 captured.describe(beginning);

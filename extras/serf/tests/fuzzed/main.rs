@@ -1,5 +1,5 @@
-//! The drivers of the fuzz targets, with the corpus and with random bytes. So every test run covers
-//! what the fuzzer has found.
+//! Runs the fuzz target drivers on the corpus and on random bytes, so that every test run covers
+//! the fuzzer's findings.
 
 mod serf;
 mod serf_tcp;
@@ -9,8 +9,8 @@ use std::panic::catch_unwind;
 use std::path::Path;
 
 /// Maximum number of files and total bytes for each target, to keep the repository small.
-const FILES_MAX: usize = 300;
-const BYTES_MAX: usize = 200_000;
+const MAX_FILES: usize = 300;
+const MAX_BYTES: usize = 200_000;
 
 type Driver = fn(&[u8]);
 
@@ -29,13 +29,13 @@ fn the_fuzz_corpus_passes_for_every_target() {
             files += 1;
             bytes += input.len();
         }
-        assert!((1..=FILES_MAX).contains(&files), "{name}: {files} files");
-        assert!(bytes <= BYTES_MAX, "{name}: {bytes} bytes");
+        assert!((1..=MAX_FILES).contains(&files), "{name}: {files} files");
+        assert!(bytes <= MAX_BYTES, "{name}: {bytes} bytes");
     }
 }
 
 #[test]
-fn random_programs_break_no_rule() {
+fn random_programs_violate_no_invariant() {
     let mut rng = fastrand::Rng::with_seed(1);
     for (_, run) in TARGETS {
         for _ in 0..50 {

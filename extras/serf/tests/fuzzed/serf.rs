@@ -1,28 +1,28 @@
-//! Packets, requests and answers for members of a Serf cluster.
+//! Fuzzes Serf members with packets, requests and responses.
 
 use std::net::SocketAddr;
 use std::time::Duration;
 
 use swim_protocol::Instant;
-use swim_serf::{Event, PACKET_LEN_MAX, Serf, Settings};
+use swim_serf::{Event, MAX_PACKET_LEN, Serf, Settings};
 
-/// Each packet has a byte for its kind and two for its length before it.
+/// Each packet in the input is preceded by one byte for its kind and two bytes for its length.
 ///
 /// # Panics
 ///
-/// A member panics.
+/// Panics if a member panics.
 pub fn serf(input: &[u8]) {
     let address = |last| SocketAddr::from(([127, 0, 0, last], 7_946));
     let mut now = Instant::from_secs(1);
     let settings = Settings { is_watchdog: true, ..Settings::new("s0", address(9)) };
     let mut serf = Serf::new(settings, 1, now).expect("the settings are valid");
     serf.join(address(1), now);
-    let (mut rest, mut buffer) = (input, [0; PACKET_LEN_MAX]);
+    let (mut rest, mut buffer) = (input, [0; MAX_PACKET_LEN]);
     while let [kind, high, low, more @ ..] = rest {
         let len = usize::from(u16::from_be_bytes([*high, *low])).min(more.len());
         let (bytes, more) = more.split_at(len);
         rest = more;
-        now = now.after(Duration::from_millis(100));
+        now = now.saturating_add(Duration::from_millis(100));
         match kind % 3 {
             0 => _ = serf.handle_datagram(address(1), &mut bytes.to_vec(), now),
             1 => drop(serf.handle_request(&mut bytes.to_vec().into(), now)),

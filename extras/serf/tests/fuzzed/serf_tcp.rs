@@ -1,38 +1,38 @@
-//! Requests and answers over TCP for a member of a Serf cluster, of up to a megabyte.
+//! Fuzzes a Serf member with TCP requests and responses of up to one megabyte.
 
 use std::net::SocketAddr;
 use std::time::Duration;
 
 use swim_protocol::Instant;
-use swim_serf::{Received, Serf, Settings, StreamAction};
+use swim_serf::{ReceiveBuffer, Serf, Settings, StreamAction};
 
-/// Length of a request or an answer, in bytes, at most. Members accept eight times as much, which
-/// takes too long for many inputs.
-const STREAM_LEN_MAX: usize = 1 << 20;
-/// Requests and answers of one input, at most: long ones take time.
-const STREAMS_MAX: usize = 8;
+/// The maximum length of a request or response in bytes. Members accept eight times as much, but
+/// that would be too slow to fuzz.
+const MAX_STREAM_LEN: usize = 1 << 20;
+/// The maximum number of requests and responses per input, because long streams are slow.
+const MAX_STREAMS: usize = 8;
 
-/// Each stream has a byte for its kind, then steps until a zero. A step from 1 to 127 is the number
-/// of bytes that follow. A higher one, less 128, is how often to double what is there, from the
-/// position in the next byte on.
+/// Each stream in the input is one byte for its kind, followed by steps up to a zero byte. A step
+/// from 1 to 127 appends that many literal bytes. A higher step, minus 128, is the number of times
+/// to double the stream's content, starting at the position given by the next byte.
 ///
 /// # Panics
 ///
-/// A member panics.
+/// Panics if a member panics.
 pub fn serf_tcp(input: &[u8]) {
     let address = |last| SocketAddr::from(([127, 0, 0, last], 7_946));
     let mut now = Instant::from_secs(1);
-    let settings = Settings { members_max: 1_000, ..Settings::new("s0", address(9)) };
+    let settings = Settings { max_members: 1_000, ..Settings::new("s0", address(9)) };
     let mut serf = Serf::new(settings, 1, now).expect("the settings are valid");
     let (mut rest, mut stream) = (input, Vec::new());
-    for _ in 0..STREAMS_MAX {
+    for _ in 0..MAX_STREAMS {
         let Some((kind, steps)) = rest.split_first() else { return };
         stream.clear();
         rest = build(steps, &mut stream);
         if kind & 1 != 0 {
             stream = compressed(&stream);
         }
-        now = now.after(Duration::from_secs(1));
+        now = now.saturating_add(Duration::from_secs(1));
         if kind & 2 == 0 {
             deliver(&stream, |received| serf.handle_request(received, now));
         } else {
@@ -42,12 +42,12 @@ pub fn serf_tcp(input: &[u8]) {
             }
         }
         serf.handle_timeout(now);
-        while serf.poll_transmit(&mut [0; swim_serf::PACKET_LEN_MAX]).is_some() {}
+        while serf.poll_transmit(&mut [0; swim_serf::MAX_PACKET_LEN]).is_some() {}
         while serf.poll_event().is_some() {}
     }
 }
 
-/// Carries out steps. Returns what follows them.
+/// Builds a stream by executing steps, and returns the remaining input.
 fn build<'a>(mut steps: &'a [u8], stream: &mut Vec<u8>) -> &'a [u8] {
     loop {
         match steps {
@@ -62,7 +62,7 @@ fn build<'a>(mut steps: &'a [u8], stream: &mut Vec<u8>) -> &'a [u8] {
                 let (start, rest) = rest.split_first().unwrap_or((&0, &[]));
                 for _ in 128..*doublings {
                     let start = usize::from(*start).min(stream.len());
-                    if stream.len() * 2 - start <= STREAM_LEN_MAX {
+                    if stream.len() * 2 - start <= MAX_STREAM_LEN {
                         stream.extend_from_within(start..);
                     }
                 }
@@ -72,9 +72,9 @@ fn build<'a>(mut steps: &'a [u8], stream: &mut Vec<u8>) -> &'a [u8] {
     }
 }
 
-/// Hands over what has arrived, as often as the member wants more.
-fn deliver(stream: &[u8], mut handle: impl FnMut(&mut Received) -> StreamAction) {
-    let (mut received, mut len) = (Received::default(), 1);
+/// Passes the stream to the member incrementally, for as long as the member asks for more bytes.
+fn deliver(stream: &[u8], mut handle: impl FnMut(&mut ReceiveBuffer) -> StreamAction) {
+    let (mut received, mut len) = (ReceiveBuffer::default(), 1);
     while let Some(more) = stream.get(received.bytes.len()..len) {
         received.bytes.extend(more);
         match handle(&mut received) {
@@ -87,7 +87,7 @@ fn deliver(stream: &[u8], mut handle: impl FnMut(&mut Received) -> StreamAction)
     }
 }
 
-/// A stream that is compressed in form only: each byte is a code of nine bits.
+/// Wraps a stream in the LZW format without compressing it: each byte becomes a 9-bit code.
 fn compressed(stream: &[u8]) -> Vec<u8> {
     const CLEAR: u32 = 256;
     const END: u32 = 257;
@@ -100,7 +100,7 @@ fn compressed(stream: &[u8]) -> Vec<u8> {
             (bits, bits_len) = (bits >> 8, bits_len - 8);
         }
     };
-    // Codes become longer if there are more of them after `CLEAR`.
+    // Emit `CLEAR` regularly, because codes would otherwise grow wider than 9 bits.
     for bytes in stream.chunks(200) {
         write(CLEAR);
         bytes.iter().for_each(|byte| write(u32::from(*byte)));

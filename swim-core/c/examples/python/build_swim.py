@@ -1,4 +1,4 @@
-"""Makes the module `_swim` of libswim.a and the headers. No library is needed when it runs."""
+"""Builds the `_swim` module from the headers and libswim.a, which is linked statically."""
 import os
 import re
 from pathlib import Path
@@ -8,11 +8,11 @@ from cffi import FFI
 include = Path(__file__).resolve().parent / "../../include"
 header = (include / "swim.h").read_text()
 ffi = FFI()
-# cffi reads only the part without a preprocessor.
+# cffi has no preprocessor, so pass it only the plain declarations.
 ffi.cdef(re.search(r'extern "C" \{\n#endif\n(.*?)#ifdef', header, re.S)[1])
 ffi.cdef("""
     int swim_node_udp_start(swim_node *, size_t, const struct swim_node_settings *);
-    int swim_node_udp_turn(swim_node *, int);
+    int swim_node_udp_process(swim_node *, int);
     uint64_t swim_node_udp_now(void);""")
 ffi.set_source(
     "_swim",

@@ -1,139 +1,151 @@
-//! A member sends no more to an unproven address than it has received from there.
+//! A member sends no more bytes to an unverified address than it has received from that address.
 
 use super::*;
-use crate::frame::{self, Cookie, Digest, Number, Part, Pull};
-use crate::stamp::Stamp;
+use crate::frame::{self, Cookie, Digest, DigestBucket, Pull, PullRequestId};
+use crate::timestamp::Timestamp;
 
-/// A third machine, which is no member.
+/// The address of a third machine that is not a member.
 const VICTIM: u16 = 600;
-const INVENTED: NodeId = NodeId::new(0xabcdef);
+const FAKE_ID: NodeId = NodeId::new(0xabcdef);
 
-/// Sends packets of an invented member at the address of the victim, as long as possible. Returns
-/// the bytes that were sent to the victim for each byte of the attacker.
-fn factor(room: &mut Room, fill: impl Fn(&mut PacketWriter<'_>)) -> usize {
-    room.invent(INVENTED, VICTIM, 1, 1);
-    let (before, mut spent) = (room.bytes_to(VICTIM), 1);
+/// Sends maximum-size packets from a fake member at the victim's address. Returns the amplification
+/// factor: bytes sent to the victim per byte sent by the attacker.
+fn amplification_factor(cluster: &mut TestCluster, fill: impl Fn(&mut PacketWriter<'_>)) -> usize {
+    cluster.add_fake_member(FAKE_ID, VICTIM, 1, 1);
+    let (before, mut spent) = (cluster.bytes_to(VICTIM), 1);
     for _ in 0..50 {
-        let packet = room.forge(INVENTED, 1, &fill);
+        let packet = cluster.forge(FAKE_ID, 1, &fill);
         spent += packet.len();
-        room.attack(1, &packet);
-        room.pass(20);
+        cluster.attack(1, &packet);
+        cluster.pass(20);
     }
-    (room.bytes_to(VICTIM) - before) / spent
+    (cluster.bytes_to(VICTIM) - before) / spent
 }
 
 #[test]
 fn forged_requests_flood_no_address() {
     for members in [3, 60] {
-        let mut room = Room::new(false, members);
+        let mut cluster = TestCluster::new(false, members);
         for member in 1..=members {
-            room.broadcast(member, &vec![1; if member == 1 { 64 << 10 } else { 9 }]);
+            cluster.broadcast(member, &vec![1; if member == 1 { 64 << 10 } else { 9 }]);
         }
-        room.pass(10_000);
-        let log = room.log_of(1, Lane::All).into();
-        let (cookie, number) = (Cookie(7), Number::new(room.now, 0));
+        cluster.pass(10_000);
+        let log = cluster.log_of(1, LogKind::Broadcast).into();
+        let (cookie, request_id) = (Cookie(7), PullRequestId::new(cluster.now, 0));
         let gaps: heapless::Vec<_, _> = [(0, 60_000)].into_iter().collect();
-        let pull = Pull { log, proof: cookie, number, from: 0, gaps, since: Stamp::default() };
+        let pull =
+            Pull { log, proof: cookie, request_id, from: 0, gaps, since: Timestamp::default() };
         let seek = Pull { gaps: heapless::Vec::new(), ..pull.clone() };
         let sums: heapless::Vec<_, _> = [7].into_iter().collect();
-        let digest = Digest { cookie, proof: cookie, part: Part::ALL, sums };
-        let unproven = Digest { proof: Cookie::default(), ..digest.clone() };
+        let digest = Digest { cookie, proof: cookie, bucket: DigestBucket::ALL, sums };
+        let unverified = Digest { proof: Cookie::default(), ..digest.clone() };
         let divided = Digest { sums: (0..16).collect(), ..digest.clone() };
         let list = Digest { sums: heapless::Vec::new(), ..digest.clone() };
         let all = |writer: &mut PacketWriter<'_>, request, count: usize| {
             for _ in 0..count {
                 match request {
-                    "bytes" => writer.frame(frame::PULL, &pull),
-                    "a beginning" => writer.frame(frame::PULL, &seek),
+                    "bytes" => writer.write_frame(frame::PULL, &pull),
+                    "a beginning" => writer.write_frame(frame::PULL, &seek),
                     "a comparison" => {
-                        writer.frame(frame::DIGEST, &digest)
-                            && writer.frame(frame::DIGEST, &unproven)
+                        writer.write_frame(frame::DIGEST, &digest)
+                            && writer.write_frame(frame::DIGEST, &unverified)
                     }
                     _ => {
-                        writer.frame(frame::DIGEST, &list) && writer.frame(frame::DIGEST, &divided)
+                        writer.write_frame(frame::DIGEST, &list)
+                            && writer.write_frame(frame::DIGEST, &divided)
                     }
                 };
             }
         };
         for request in ["bytes", "a beginning", "a comparison", "missing logs"] {
             for count in [1, 40] {
-                let factor = factor(&mut room, |writer| all(writer, request, count));
-                assert!(factor <= 1, "{request}, {count} frames: {factor}");
+                let amplification_factor =
+                    amplification_factor(&mut cluster, |writer| all(writer, request, count));
+                assert!(
+                    amplification_factor <= 1,
+                    "{request}, {count} frames: {amplification_factor}"
+                );
             }
         }
     }
 }
 
-/// The attacker gets a cookie at its own address, and then lets the invented member move.
+/// The attacker obtains a cookie at its own address, and then moves the fake member to the victim's
+/// address.
 #[test]
-fn a_cookie_is_worth_nothing_at_another_address() {
-    let mut room = Room::new(false, 4);
-    room.broadcast(1, &[5; 64 << 10]);
-    room.pass(3_000);
-    room.invent(INVENTED, OUTSIDE, 1, 1);
-    let log = room.log_of(1, Lane::All).into();
-    let number = Number::new(room.now, 0);
+fn a_cookie_is_invalid_at_another_address() {
+    let mut cluster = TestCluster::new(false, 4);
+    cluster.broadcast(1, &[5; 64 << 10]);
+    cluster.pass(3_000);
+    cluster.add_fake_member(FAKE_ID, OUTSIDE, 1, 1);
+    let log = cluster.log_of(1, LogKind::Broadcast).into();
+    let request_id = PullRequestId::new(cluster.now, 0);
     let request = |cookie: u32| Pull {
         log,
         proof: Cookie(cookie),
-        number,
+        request_id,
         from: 0,
         gaps: [(0, 60_000)].into_iter().collect(),
-        since: Stamp::default(),
+        since: Timestamp::default(),
     };
-    let (mut cookie, mut buffer, now) = (0, [0; 1_400], room.now);
-    let node = &mut room.members.get_mut(&1).unwrap().0;
-    // Each packet to the attacker has it.
-    let _ = node.write_to(INVENTED, now, &mut buffer, |writer| cookie = writer.cookie());
-    assert!(room.members.get_mut(&1).unwrap().0.check_cookie(INVENTED, cookie, room.now));
-    room.invent(INVENTED, VICTIM, 2, 1);
-    let factor = factor(&mut room, |writer| {
-        assert!(writer.frame(frame::PULL, &request(cookie)));
+    let (mut cookie, mut buffer, now) = (0, [0; 1_400], cluster.now);
+    let node = &mut cluster.members.get_mut(&1).unwrap().0;
+    // Every packet to the attacker carries the cookie.
+    let _ = node.write_layer_packet(FAKE_ID, now, &mut buffer, |writer| cookie = writer.cookie());
+    assert!(cluster.members.get_mut(&1).unwrap().0.check_cookie(FAKE_ID, cookie, cluster.now));
+    cluster.add_fake_member(FAKE_ID, VICTIM, 2, 1);
+    let amplification_factor = amplification_factor(&mut cluster, |writer| {
+        assert!(writer.write_frame(frame::PULL, &request(cookie)));
     });
-    assert!(factor <= 1, "{factor}");
+    assert!(amplification_factor <= 1, "{amplification_factor}");
 }
 
-/// Every packet of an encrypted cluster is repeated from a foreign address.
+/// Every packet of an encrypted cluster is replayed from a different address.
 #[test]
-fn no_recorded_packet_is_answered_with_more_bytes() {
-    let mut room = Room::new(true, 12);
+fn no_replayed_packet_gets_a_larger_response() {
+    let mut cluster = TestCluster::new(true, 12);
     for member in 1..=12u16 {
-        room.broadcast(member, &vec![1; 300 * usize::from(member)]);
-        room.pass(30);
+        cluster.broadcast(member, &vec![1; 300 * usize::from(member)]);
+        cluster.pass(30);
     }
-    (2..=6).for_each(|member| room.send(1, member, &[2; 3_000]));
-    room.pass(3_000);
-    for Sent { to, bytes, .. } in room.sent.clone().into_iter().rev().take(2_000) {
-        let before = room.sent.len();
-        room.attack(to, &bytes);
-        let answers = room.sent[before..].iter().filter(|sent| sent.from == to);
-        let answered: usize = answers.map(|sent| sent.bytes.len()).sum();
-        assert!(answered <= bytes.len(), "{answered} bytes for {}", bytes.len());
-        room.pass(5);
+    (2..=6).for_each(|member| cluster.send(1, member, &[2; 3_000]));
+    cluster.pass(3_000);
+    for Sent { to, bytes, .. } in cluster.sent.clone().into_iter().rev().take(2_000) {
+        let before = cluster.sent.len();
+        cluster.attack(to, &bytes);
+        let responses = cluster.sent[before..].iter().filter(|sent| sent.from == to);
+        let response_len: usize = responses.map(|sent| sent.bytes.len()).sum();
+        assert!(response_len <= bytes.len(), "{response_len} bytes for {}", bytes.len());
+        cluster.pass(5);
     }
 }
 
-/// The answer needs the ages of all messages.
+/// Responding requires scanning the ages of all messages.
 #[test]
 fn requests_for_the_beginning_of_a_log_cost_little_time() {
-    for (messages, is_answered) in [(100, true), (100_000, false)] {
-        let mut room = Room::new(false, 3);
-        let now = room.now;
-        let owner = &mut room.members.get_mut(&1).unwrap().1;
+    for (messages, expects_response) in [(100, true), (100_000, false)] {
+        let mut cluster = TestCluster::new(false, 3);
+        let now = cluster.now;
+        let owner = &mut cluster.members.get_mut(&1).unwrap().1;
         (0..messages).for_each(|_| owner.broadcast(b"", now).unwrap());
-        room.pass(3_000);
-        let (mut cookie, mut buffer, now) = (0, [0; 1_400], room.now);
-        let node = &mut room.members.get_mut(&1).unwrap().0;
-        let _ = node.write_to(id(3), now, &mut buffer, |writer| cookie = writer.cookie());
-        let (log, since) = (room.log_of(1, Lane::All).into(), Stamp::new(now));
-        let (proof, number, gaps) = (Cookie(cookie), Number::new(now, 0), heapless::Vec::new());
-        let pull = Pull { log, proof, number, from: 0, gaps, since };
-        let packet = room.forge(id(3), 1, |writer| {
-            (0..40).for_each(|_| assert!(writer.frame(frame::PULL, &pull)));
+        cluster.pass(3_000);
+        let (mut cookie, mut buffer, now) = (0, [0; 1_400], cluster.now);
+        let node = &mut cluster.members.get_mut(&1).unwrap().0;
+        let _ = node.write_layer_packet(id(3), now, &mut buffer, |writer| cookie = writer.cookie());
+        let (log, since) = (cluster.log_of(1, LogKind::Broadcast).into(), Timestamp::new(now));
+        let (proof, request_id, gaps) =
+            (Cookie(cookie), PullRequestId::new(now, 0), heapless::Vec::new());
+        let pull = Pull { log, proof, request_id, from: 0, gaps, since };
+        let packet = cluster.forge(id(3), 1, |writer| {
+            (0..40).for_each(|_| assert!(writer.write_frame(frame::PULL, &pull)));
         });
-        let before = room.bytes_to(3);
-        room.attack(1, &packet);
-        let answered = room.bytes_to(3) - before;
-        assert_eq!(answered > 40 * 20, is_answered, "{messages} messages: {answered} bytes");
+        let before = cluster.bytes_to(3);
+        cluster.attack(1, &packet);
+        let response_len = cluster.bytes_to(3) - before;
+        assert_eq!(
+            response_len > 40 * 20,
+            expects_response,
+            "{messages} messages: {response_len} bytes"
+        );
     }
 }

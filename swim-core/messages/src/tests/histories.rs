@@ -1,24 +1,27 @@
-//! All histories of one log, however long: an owner that appends, honest members, lost packets, and
-//! an attacker that sends any words, in the name of the owner too, but cannot answer requests.
+//! Exhaustively explores all histories of one log, of any length. The model has an owner that
+//! appends, honest members, packet loss, and an attacker that can forge any advertisement, even in
+//! the owner's name, but cannot respond to requests.
 //!
-//! In every state, no message was delivered twice. From every state, if the attacker is silent, the
-//! reader soon has the end of the log, lacks nothing without a report, and gets the next message
-//! once.
+//! In every state, no message has been delivered twice. From every state, once the attacker stops,
+//! the reader soon reaches the end of the log, has reported every loss, and receives the next
+//! message exactly once.
 
 use std::collections::{HashSet, VecDeque};
 
-use crate::word::{Here, Stage, Step, Word, judge};
+use crate::log_compare::{
+    AdvertisementAction, LocalCopySummary, LogReadStage, PeerAdvertisement, compare_advertisement,
+};
 
-/// The length of a record. Odd positions are within one.
+/// The length of a record. Odd positions are inside a record.
 const LEN: u64 = 2;
-const RECORDS_MAX: usize = 4;
+const MAX_RECORDS: usize = 4;
 /// This record was written before the reader started.
 const OLD: usize = 0;
-/// Requests that may follow from one announcement.
-const REQUESTS_MAX: usize = 8;
-/// The attacker makes no state longer.
-const FORGED_END_MAX: u64 = 10;
-const ANNOUNCEMENTS_MAX: usize = 10;
+/// Maximum number of requests that one announcement may trigger.
+const MAX_REQUESTS: usize = 8;
+/// The attacker never extends a state beyond this position.
+const MAX_FORGED_END: u64 = 10;
+const MAX_ANNOUNCEMENTS: usize = 10;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum Kind {
@@ -31,8 +34,8 @@ enum Kind {
 enum Request {
     Seek,
     Pull,
-    /// Whether the log of the owner reaches as far as the one here.
-    Doubt,
+    /// Asks whether the owner's log is as long as the local copy.
+    Verify,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -45,15 +48,15 @@ struct World {
     next: u64,
     reach: u64,
     is_unread: bool,
-    /// Whether a state has other contents than that of the owner.
+    /// Whether the local copy of a state differs from the owner's.
     is_wrong: bool,
-    /// Of messages: where the forged bytes begin.
+    /// In a message log, the position at which the forged bytes start.
     forged_from: Option<u64>,
     /// Whether the record at `next` begins within a real one.
     is_garbage: bool,
-    delivered: [u8; RECORDS_MAX],
+    delivered: [u8; MAX_RECORDS],
     is_reported: bool,
-    /// With `reach` at that time.
+    /// The outstanding request, with the implied end of the log when it was sent.
     request: Option<(Request, u64)>,
 }
 
@@ -63,10 +66,10 @@ enum Event {
     Drop,
     Announce,
     Relay(usize),
-    Forge(Word),
+    Forge(PeerAdvertisement),
     ForgeBytes(u64),
-    /// What looks like the header of a record within another one gives any length.
-    Answer {
+    /// Payload bytes that are misread as a record header can yield any length.
+    Response {
         garbage: u64,
     },
     Lose,
@@ -85,7 +88,7 @@ impl World {
             is_wrong: false,
             forged_from: None,
             is_garbage: false,
-            delivered: [0; RECORDS_MAX],
+            delivered: [0; MAX_RECORDS],
             is_reported: false,
             request: None,
         }
@@ -95,45 +98,55 @@ impl World {
         self.records as u64 * LEN
     }
 
-    /// The truth, up to a record.
-    fn word(&self, is_owner: bool, records: usize) -> Word {
-        Word {
+    /// Returns a truthful advertisement of the first `records` records.
+    fn advertisement(&self, is_owner: bool, records: usize) -> PeerAdvertisement {
+        PeerAdvertisement {
             is_owner,
-            is_answer: false,
-            is_beginning: self.kind != Kind::Events,
+            is_response: false,
+            can_start_reading: self.kind != Kind::Events,
             first: self.dropped.min(records) as u64 * LEN,
             next: records as u64 * LEN,
             is_old: records <= OLD + 1,
-            is_different: false,
+            has_conflict: false,
         }
     }
 
-    /// As `Messages::hear`.
-    fn hear(&mut self, mut word: Word, asked_reach: Option<u64>) {
+    /// Models `Messages::apply_advertisement`.
+    fn apply_advertisement(
+        &mut self,
+        mut advertisement: PeerAdvertisement,
+        requested_end: Option<u64>,
+    ) {
         for _ in 0..2 {
-            let is_equal = self.next == word.next && self.is_read;
+            let is_equal = self.next == advertisement.next && self.is_read;
             let is_partial = self.next < self.reach;
-            word.is_different =
+            advertisement.has_conflict =
                 self.kind == Kind::State && is_equal && (self.is_wrong || is_partial);
-            let stage = if self.is_read { Stage::Read } else { Stage::Heard };
-            let reach = asked_reach.filter(|_| word.is_answer).unwrap_or(self.reach);
-            let here = Here { stage, next: self.next, reach, is_unread: self.is_unread };
+            let stage = if self.is_read { LogReadStage::Reading } else { LogReadStage::Advertised };
+            let min_owner_end =
+                requested_end.filter(|_| advertisement.is_response).unwrap_or(self.reach);
+            let local = LocalCopySummary {
+                stage,
+                next: self.next,
+                min_owner_end,
+                is_unread: self.is_unread,
+            };
             let (is_events, is_read) = (self.kind == Kind::Events, self.is_read);
-            match judge(here, word) {
-                Step::Fetch => {
+            match compare_advertisement(local, advertisement) {
+                AdvertisementAction::Fetch => {
                     return self.ask(if is_read { Request::Pull } else { Request::Seek });
                 }
-                Step::Verify => return self.ask(Request::Doubt),
-                Step::Lack => return,
-                Step::Hear => (self.next, self.reach) = (word.next, 0),
-                Step::Begin => self.begin(word.first),
-                Step::Skip => {
-                    self.begin(word.first);
+                AdvertisementAction::Verify => return self.ask(Request::Verify),
+                AdvertisementAction::NothingToFetch => return,
+                AdvertisementAction::TrackEnd => (self.next, self.reach) = (advertisement.next, 0),
+                AdvertisementAction::StartReading => self.begin(advertisement.first),
+                AdvertisementAction::Skip => {
+                    self.begin(advertisement.first);
                     self.is_reported = true;
                 }
-                Step::Reread => {
-                    self.begin(if is_events { word.next } else { word.first });
-                    (self.is_reported, word.is_answer) = (true, false);
+                AdvertisementAction::Resync => {
+                    self.begin(if is_events { advertisement.next } else { advertisement.first });
+                    (self.is_reported, advertisement.is_response) = (true, false);
                 }
             }
         }
@@ -170,28 +183,34 @@ impl World {
         }
     }
 
-    /// The owner answers.
-    fn answer(&mut self, garbage: u64) {
+    /// Models the owner's response to the outstanding request.
+    fn respond(&mut self, garbage: u64) {
         let Some((request, reach)) = self.request.take() else { return };
-        let mut word = Word { is_answer: true, ..self.word(true, self.records) };
-        let is_there = |at: u64| word.first <= at && at < word.next;
+        let mut advertisement =
+            PeerAdvertisement { is_response: true, ..self.advertisement(true, self.records) };
+        let is_there = |at: u64| advertisement.first <= at && at < advertisement.next;
         match request {
-            // The bytes before are different.
+            // The overlapping bytes differ.
             Request::Pull if is_there(self.next) && self.forged_from.is_some() => {
-                self.ask(Request::Doubt);
+                self.ask(Request::Verify);
             }
-            Request::Doubt if self.forged_from.is_some_and(|at| is_there(at.max(word.first))) => {
-                self.begin(self.forged_from.unwrap_or(0).max(word.first));
+            Request::Verify
+                if self.forged_from.is_some_and(|at| is_there(at.max(advertisement.first))) =>
+            {
+                self.begin(self.forged_from.unwrap_or(0).max(advertisement.first));
                 self.is_reported = true;
                 self.arrive(garbage);
             }
             Request::Pull if is_there(self.next) => self.arrive(garbage),
-            Request::Pull | Request::Doubt => self.hear(word, Some(reach)),
+            Request::Pull | Request::Verify => self.apply_advertisement(advertisement, Some(reach)),
             Request::Seek => {
                 let wanted = if self.kind == Kind::Events { OLD + 1 } else { 0 };
                 self.is_reported |= self.dropped > wanted;
-                word.first = wanted.clamp(self.dropped, self.records) as u64 * LEN;
-                self.hear(Word { is_beginning: true, ..word }, Some(reach));
+                advertisement.first = wanted.clamp(self.dropped, self.records) as u64 * LEN;
+                self.apply_advertisement(
+                    PeerAdvertisement { can_start_reading: true, ..advertisement },
+                    Some(reach),
+                );
             }
         }
     }
@@ -202,12 +221,16 @@ impl World {
             Event::Append => world.records += 1,
             Event::Drop => {
                 world.dropped += 1;
-                // The hash of a state is that of the records that are left.
+                // The hash of a state covers only the remaining records.
                 world.is_wrong |= world.kind == Kind::State && world.is_unread;
             }
-            Event::Announce => world.hear(self.word(true, self.records), None),
-            Event::Relay(records) => world.hear(self.word(false, records), None),
-            Event::Forge(word) => world.hear(word, None),
+            Event::Announce => {
+                world.apply_advertisement(self.advertisement(true, self.records), None)
+            }
+            Event::Relay(records) => {
+                world.apply_advertisement(self.advertisement(false, records), None)
+            }
+            Event::Forge(advertisement) => world.apply_advertisement(advertisement, None),
             Event::ForgeBytes(len) => {
                 (world.next, world.reach) = (self.next + len, self.next + len);
                 (world.is_read, world.is_unread) = (true, false);
@@ -216,7 +239,7 @@ impl World {
                     _ => world.forged_from = self.forged_from.or(Some(self.next)),
                 }
             }
-            Event::Answer { garbage } => world.answer(garbage),
+            Event::Response { garbage } => world.respond(garbage),
             Event::Lose => world.request = None,
         }
         world
@@ -224,40 +247,46 @@ impl World {
 
     fn events(&self) -> Vec<Event> {
         let mut events = vec![Event::Announce, Event::Lose];
-        events.extend([1, 7].map(|garbage| Event::Answer { garbage }));
-        events.extend((self.records < RECORDS_MAX - 1).then_some(Event::Append));
+        events.extend([1, 7].map(|garbage| Event::Response { garbage }));
+        events.extend((self.records < MAX_RECORDS - 1).then_some(Event::Append));
         events.extend((self.dropped + 1 < self.records).then_some(Event::Drop));
         if self.kind != Kind::Direct {
             events.extend((self.dropped..=self.records).map(Event::Relay));
         }
         let is_at_record = (self.is_read || self.next == 0) && self.reach == self.next;
-        // The owner drops what the only reader of a log has, so that nothing comes again.
-        if is_at_record && self.kind != Kind::Direct && self.next < FORGED_END_MAX {
+        // The owner discards what the only reader of a log has confirmed, so nothing is sent again.
+        if is_at_record && self.kind != Kind::Direct && self.next < MAX_FORGED_END {
             events.extend([1, 2, 3].map(Event::ForgeBytes));
         }
-        let places = [0, 1, 2, 5, 9];
-        for (first, next) in places.iter().flat_map(|first| places.map(|next| (*first, next))) {
+        let positions = [0, 1, 2, 5, 9];
+        for (first, next) in positions.iter().flat_map(|first| positions.map(|next| (*first, next)))
+        {
             for (is_owner, is_old) in [(false, false), (false, true), (true, false), (true, true)] {
-                // No third member has a log for one reader.
+                // No third member has a copy of a direct log.
                 if first <= next && (is_owner || self.kind != Kind::Direct) {
-                    let word = self.word(is_owner, 0);
-                    events.push(Event::Forge(Word { first, next, is_old, ..word }));
+                    let advertisement = self.advertisement(is_owner, 0);
+                    events.push(Event::Forge(PeerAdvertisement {
+                        first,
+                        next,
+                        is_old,
+                        ..advertisement
+                    }));
                 }
             }
         }
         events
     }
 
-    /// The attacker is silent, and the owner announces its log until the reader has it. Returns
-    /// whether that happens.
+    /// The attacker stops, and the owner announces its log until the reader has it. Returns `true`
+    /// if the reader converges.
     fn settle(&mut self, garbage: u64) -> bool {
-        for _ in 0..ANNOUNCEMENTS_MAX {
-            self.hear(self.word(true, self.records), None);
+        for _ in 0..MAX_ANNOUNCEMENTS {
+            self.apply_advertisement(self.advertisement(true, self.records), None);
             if self.request.is_none() {
                 let is_whole = !self.is_read || self.reach == self.next;
                 return self.next == self.end() && is_whole && !self.is_wrong;
             }
-            (0..REQUESTS_MAX).for_each(|_| self.answer(garbage));
+            (0..MAX_REQUESTS).for_each(|_| self.respond(garbage));
         }
         false
     }
@@ -286,7 +315,7 @@ impl World {
     fn has_hidden_loss(&self) -> bool {
         let is_wanted = |record: &usize| self.kind != Kind::Events || *record > OLD;
         let mut wanted = (self.dropped..self.records).filter(is_wanted);
-        // A message to one member is not confirmed then, which is the report.
+        // A lost direct message is never confirmed, which counts as reporting the loss.
         let is_reported = self.is_reported || self.kind == Kind::Direct;
         !is_reported && wanted.any(|record| self.delivered[record] == 0)
     }
@@ -313,11 +342,11 @@ fn explore(kind: Kind) {
 }
 
 #[test]
-fn wrong_words_repeat_and_hide_no_message() {
+fn forged_advertisements_neither_repeat_nor_hide_messages() {
     [Kind::Events, Kind::Direct].into_iter().for_each(explore);
 }
 
 #[test]
-fn wrong_words_and_bytes_damage_no_state_for_long() {
+fn forged_advertisements_and_bytes_do_no_lasting_damage_to_a_state() {
     explore(Kind::State);
 }

@@ -1,55 +1,57 @@
-//! The experiments of `swim-sim`: detection times, false deaths, equal member tables and traffic.
+//! The `swim-sim` experiments, which measure detection time, false deaths, convergence and traffic.
 //!
-//! An experiment is a scenario, and what to measure in it. It plays once for each seed, on all
-//! processors, and the results are combined to [`Figure`]s with their confidence intervals.
-//! [`measure`] takes a command line. Each option can have several values, separated by commas:
-//! every combination is a [`Column`] of the result.
+//! An experiment defines a scenario and what to measure in it. The scenario runs once per random
+//! seed, in parallel on all CPUs, and the measurements are aggregated into [`Metric`]s with
+//! confidence intervals. [`measure`] runs an experiment from a command line. Each option accepts
+//! several comma-separated values, and every combination of values produces one
+//! [`ExperimentResult`].
 //!
 //! ```
 //! use swim_experiments::measure;
 //!
 //! let columns = measure("crash --nodes 8,16 --seeds 3")?;
 //! assert_eq!(columns.len(), 2);
-//! assert!(columns[0].get("first_detection_p50_s") < columns[0].get("full_dissemination_max_s"));
+//! let first_detection = columns[0].metric_value("first_detection_p50_s");
+//! assert!(first_detection < columns[0].metric_value("full_dissemination_max_s"));
 //! # Ok::<(), swim_experiments::Error>(())
 //! ```
 //!
-//! # Figures
+//! # Metrics
 //!
-//! - **first detection**: from a failure to the first `MemberDead` event of any member;
-//! - **full dissemination**: until no healthy member lists the failed one as live;
-//! - **false deaths**: how often a running member was declared dead, counted once for each of its
-//!   incarnations;
-//! - **false suspicions**: `MemberSuspected` events about running members, even slow or paused
-//!   ones, at all members;
-//! - **packets** and **bytes**: what the nodes have sent, without headers of UDP and IP.
+//! - **first detection**: the time from a failure to the first `MemberDead` event on any member;
+//! - **full dissemination**: the time from a failure until no healthy member lists the failed
+//!   member as live;
+//! - **false deaths**: how often a running member was declared dead, counted once per incarnation;
+//! - **false suspicions**: the number of `MemberSuspected` events about running members (including
+//!   slow or paused ones), summed over all members;
+//! - **packets** and **bytes**: the traffic that the nodes sent, excluding UDP and IP headers.
 //!
-//! Unless an experiment says otherwise, all nodes know each other at the start, and have run for a
-//! minute or longer with clocks that drift by up to 200 ppm.
+//! Unless an experiment says otherwise, it starts from a converged cluster that has run for at
+//! least a minute, with clocks that drift by up to 200 ppm.
 
-mod batches;
-mod check;
-mod crash;
-mod flaps;
-mod leases;
-mod markdown;
-mod messages;
-mod options;
-mod overlay;
+mod broadcast_experiment;
+mod change_debouncing;
+mod check_results;
+mod common_options;
+mod confidence_intervals;
+mod crash_detection;
+mod flapping_experiment;
+mod format_results;
+mod markdown_tables;
+mod metric_aggregation;
+mod multi_region;
+mod overlay_graph;
+mod parallel_runner;
 mod partial_views;
-mod pauses;
-mod phi;
-mod quiet;
-mod radio;
-mod reading;
-mod regions;
-mod run;
-mod stage;
-mod statistics;
-mod table;
-mod tables;
-mod trace;
-mod views;
+mod phi_accrual;
+mod process_pauses;
+mod radio_link;
+mod rapid_and_failover;
+mod steady_state;
+mod table_convergence;
+mod testbed;
+mod trace_file;
+mod wait_for_convergence;
 
 use std::cell::Cell;
 use std::ffi::OsString;
@@ -60,51 +62,54 @@ use swim_protocol::Config;
 use swim_sim::Failure;
 use swim_trace::Trace;
 
-use check::Check;
-use options::{Defaults, Options};
+use check_results::CheckResultsCommand;
+use common_options::{CommonOptions, ExperimentDefaults};
 
-pub use reading::{Figure, Reading, Unit, Value};
-pub use run::{Column, measure};
-pub use statistics::Estimate;
+pub use confidence_intervals::Estimate;
+pub use metric_aggregation::{MeasuredValue, Measurement, Metric, Unit};
+pub use parallel_runner::{ExperimentResult, measure};
 
-/// A scenario, and what to measure in it. Its fields are the options of its command.
+/// A scenario and the measurements to take in it. The fields of an implementing type are the
+/// options of its subcommand.
 trait Experiment: Sync {
-    /// Values of the options of all experiments that are not given.
-    fn defaults(&self) -> Defaults {
-        Defaults::default()
+    /// Returns this experiment's defaults for the common options.
+    fn defaults(&self) -> ExperimentDefaults {
+        ExperimentDefaults::default()
     }
 
-    /// The number of members that the scenario disturbs. At least one must be left.
-    fn affected(&self) -> usize {
+    /// Returns the number of members that the scenario injects faults into. It must be less than
+    /// the cluster size.
+    fn faulty_node_count(&self) -> usize {
         0
     }
 
-    /// Plays the scenario once.
+    /// Runs the scenario once and returns its measurements.
     ///
     /// # Errors
     ///
-    /// An invariant of the simulator was violated: a bug in the core.
-    fn run(&self, trial: &Trial) -> Result<Vec<Reading>, Failure>;
+    /// Returns [`Failure`] if a simulator invariant was violated, which indicates a bug in the
+    /// protocol core.
+    fn run(&self, trial: &Trial) -> Result<Vec<Measurement>, Failure>;
 }
 
-/// One run of an experiment. Equal trials have equal readings.
+/// The parameters of one run of an experiment. Identical trials produce identical measurements.
 struct Trial {
-    /// The settings of every node.
+    /// The configuration of every node.
     config: Config,
     nodes: usize,
     loss_permille: u16,
-    /// The seed of all random numbers.
+    /// The seed for all random number generators.
     seed: u64,
-    /// Records the first cluster. Further ones are not recorded, because their nodes have the same
-    /// numbers.
+    /// The trace that records the first cluster that this trial creates. Later clusters are not
+    /// recorded, because their node indices would collide with those of the first cluster.
     trace: Cell<Option<Trace>>,
 }
 
-/// Measure simulated clusters: detection time, false deaths, equal member tables, traffic.
+/// Measure simulated clusters: detection time, false deaths, convergence and traffic.
 ///
-/// A run depends on its seed only and gives the same result on every machine. An option can have
-/// several values, separated by commas: each combination is a column of the table. Results go to
-/// standard output, progress to standard error.
+/// A run depends only on its seed and gives the same result on every machine. An option accepts
+/// several comma-separated values, and each combination of values becomes a column of the output
+/// table. Results go to standard output, progress to standard error.
 #[derive(Parser)]
 #[command(name = "swim-sim", version, max_term_width = 100, after_help = EXAMPLES)]
 #[command(args_override_self = true)]
@@ -117,73 +122,76 @@ const EXAMPLES: &str = "\
 Examples:
   swim-sim crash --nodes 8,128
   swim-sim pauses --pause 2s,3s,4s --pause-tolerance 1s,2.5s
-  swim-sim views partition --cut 10m --nodes 50
+  swim-sim views partition --duration 10m --nodes 50
   swim-sim crash --nodes 16 --seeds 1 --trace crash.trace    then: swim replay crash.trace
   swim-sim check
 
 Exit status: 0 success, 1 a file could not be read or written, an invariant of the simulator was
-violated, or `check` found a difference, 2 wrong usage.";
+violated, or `check` found a difference, 2 invalid usage.";
 
 #[derive(clap::Subcommand)]
 enum Command {
-    Crash(WithOptions<crash::Crash>),
-    Pauses(WithOptions<pauses::Pauses>),
-    Flaps(WithOptions<flaps::Flaps>),
-    Batches(WithOptions<batches::Batches>),
-    Loss(WithOptions<quiet::Loss>),
-    Phi(WithOptions<phi::Phi>),
-    Views(WithOptions<views::Views>),
-    PartialViews(WithOptions<partial_views::PartialViews>),
-    Rapid(WithOptions<leases::Rapid>),
-    Failover(WithOptions<leases::Failover>),
-    Idle(WithOptions<quiet::Idle>),
-    Regions(WithOptions<regions::Regions>),
-    Radio(WithOptions<radio::Radio>),
-    Messages(WithOptions<messages::Messages>),
-    Check(Check),
+    Crash(WithCommonOptions<crash_detection::CrashExperiment>),
+    Pauses(WithCommonOptions<process_pauses::PauseExperiment>),
+    Flaps(WithCommonOptions<flapping_experiment::FlappingExperiment>),
+    Batches(WithCommonOptions<change_debouncing::BatchingExperiment>),
+    Loss(WithCommonOptions<steady_state::PacketLossExperiment>),
+    Phi(WithCommonOptions<phi_accrual::PhiAccrualExperiment>),
+    Views(WithCommonOptions<table_convergence::ConvergenceExperiment>),
+    PartialViews(WithCommonOptions<partial_views::PartialViewsExperiment>),
+    Rapid(WithCommonOptions<rapid_and_failover::RapidPaperExperiment>),
+    Failover(WithCommonOptions<rapid_and_failover::FailoverExperiment>),
+    Idle(WithCommonOptions<steady_state::IdleExperiment>),
+    Regions(WithCommonOptions<multi_region::MultiRegionExperiment>),
+    Radio(WithCommonOptions<radio_link::RadioExperiment>),
+    Messages(WithCommonOptions<broadcast_experiment::BroadcastExperiment>),
+    Check(CheckResultsCommand),
 }
 
-// No documentation comment: it would replace the help text of the experiment.
+// This struct has no doc comment, because clap would show it instead of the experiment's help text.
 #[derive(clap::Args)]
-struct WithOptions<T: clap::Args> {
+struct WithCommonOptions<T: clap::Args> {
     #[command(flatten)]
     experiment: T,
     #[command(flatten)]
-    options: Options,
+    options: CommonOptions,
 }
 
 impl Command {
-    /// The experiment with its options. `None` for `check`.
-    fn experiment(&self) -> Option<(&dyn Experiment, &Options)> {
-        fn parts<T: clap::Args + Experiment>(it: &WithOptions<T>) -> (&dyn Experiment, &Options) {
+    /// Returns the experiment and the common options, or `None` for the `check` subcommand.
+    fn experiment_and_options(&self) -> Option<(&dyn Experiment, &CommonOptions)> {
+        fn split_experiment_and_options<T: clap::Args + Experiment>(
+            it: &WithCommonOptions<T>,
+        ) -> (&dyn Experiment, &CommonOptions) {
             (&it.experiment, &it.options)
         }
         Some(match self {
-            Self::Crash(command) => parts(command),
-            Self::Pauses(command) => parts(command),
-            Self::Flaps(command) => parts(command),
-            Self::Batches(command) => parts(command),
-            Self::Loss(command) => parts(command),
-            Self::Phi(command) => parts(command),
-            Self::Views(command) => parts(command),
-            Self::PartialViews(command) => parts(command),
-            Self::Rapid(command) => parts(command),
-            Self::Failover(command) => parts(command),
-            Self::Idle(command) => parts(command),
-            Self::Regions(command) => parts(command),
-            Self::Radio(command) => parts(command),
-            Self::Messages(command) => parts(command),
+            Self::Crash(command) => split_experiment_and_options(command),
+            Self::Pauses(command) => split_experiment_and_options(command),
+            Self::Flaps(command) => split_experiment_and_options(command),
+            Self::Batches(command) => split_experiment_and_options(command),
+            Self::Loss(command) => split_experiment_and_options(command),
+            Self::Phi(command) => split_experiment_and_options(command),
+            Self::Views(command) => split_experiment_and_options(command),
+            Self::PartialViews(command) => split_experiment_and_options(command),
+            Self::Rapid(command) => split_experiment_and_options(command),
+            Self::Failover(command) => split_experiment_and_options(command),
+            Self::Idle(command) => split_experiment_and_options(command),
+            Self::Regions(command) => split_experiment_and_options(command),
+            Self::Radio(command) => split_experiment_and_options(command),
+            Self::Messages(command) => split_experiment_and_options(command),
             Self::Check(_) => return None,
         })
     }
 }
 
-/// The reason why a command failed.
+/// The error returned when a `swim-sim` command fails.
 #[derive(Debug)]
 pub enum Error {
-    /// The command line is wrong, or asks for help.
+    /// The command line is invalid or requests help.
     Usage(Box<clap::Error>),
-    /// A file could not be read or written, an invariant was violated, or figures differ.
+    /// A file could not be read or written, an invariant was violated, or `check` found a metric
+    /// that differs.
     Failed(String),
 }
 
@@ -198,21 +206,26 @@ impl fmt::Display for Error {
 
 impl std::error::Error for Error {}
 
-/// Runs a command of `swim-sim`, given without the name of the program. Returns what it prints.
+/// Runs a `swim-sim` command and returns its output. `args` must not include the program name.
 ///
 /// # Errors
 ///
-/// See [`Error`].
-pub fn command(words: impl IntoIterator<Item = OsString>) -> Result<String, Error> {
-    let mut words = words.into_iter().map(|word| word.to_string_lossy().into_owned());
-    let words: Vec<_> = words.by_ref().collect();
-    let columns = run::columns(&words)?;
+/// Returns [`Error::Usage`] if the arguments are invalid, and [`Error::Failed`] if the command
+/// fails.
+pub fn run_command(args: impl IntoIterator<Item = OsString>) -> Result<String, Error> {
+    let mut args = args.into_iter().map(|arg| arg.to_string_lossy().into_owned());
+    let args: Vec<_> = args.by_ref().collect();
+    let columns = parallel_runner::expand_option_combinations(&args)?;
     match &columns[0].arguments.command {
         Command::Check(check) => check.run(),
         command => {
-            let is_json = command.experiment().is_some_and(|(_, options)| options.json);
-            let columns = run::run_all(columns)?;
-            Ok(if is_json { table::json(&columns) } else { table::text(&columns) })
+            let is_json = command.experiment_and_options().is_some_and(|(_, options)| options.json);
+            let columns = parallel_runner::run_planned_experiments(columns)?;
+            Ok(if is_json {
+                format_results::format_json(&columns)
+            } else {
+                format_results::format_table(&columns)
+            })
         }
     }
 }

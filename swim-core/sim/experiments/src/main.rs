@@ -1,14 +1,14 @@
-//! `swim-sim`: experiments on simulated clusters.
+//! `swim-sim`: runs experiments on simulated clusters.
 
 #![forbid(unsafe_code)]
 
 use std::io::{self, Write};
 use std::process::ExitCode;
 
-use swim_experiments::{Error, command};
+use swim_experiments::{Error, run_command};
 
 fn main() -> ExitCode {
-    match command(std::env::args_os().skip(1)) {
+    match run_command(std::env::args_os().skip(1)) {
         Ok(text) => match io::stdout().lock().write_all(text.as_bytes()) {
             Err(error) if error.kind() != io::ErrorKind::BrokenPipe => {
                 eprintln!("swim-sim: cannot write to standard output: {error}");

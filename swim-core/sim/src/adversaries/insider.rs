@@ -1,242 +1,274 @@
-//! Faulty members, which have the key.
+//! Byzantine members, which hold the cluster key and send forged packets.
 
 use crate::cluster::Cluster;
-use crate::queue::{Flight, FlightId};
+use crate::event_queue::{InFlightPacket, PacketId};
 use crate::scenario::SimAddress;
 use swim_protocol::wire::{
-    Ack, DigestResult, KnownState, Message, Nack, Packet, Page, Ping, PingRequest, Pull, Sync,
-    SyncReply, Update,
+    Ack, DigestComparison, KnownTargetState, Message, Nack, Packet, Page, Ping, PingRequest, Pull,
+    Sync, SyncReply, Update,
 };
 use swim_protocol::{Instant, MemberState, NodeId};
 
-use super::forger::{Forger, alive};
-use super::{Contact, contact};
+use super::packet_forger::{PacketForger, alive_update};
+use super::{KnownMember, to_known_member};
 
-/// Maximum number of updates in one packet. A datagram has room for fewer.
-const UPDATES_MAX: usize = 128;
+/// Maximum number of updates to generate for one packet. The limit is higher than the number that
+/// fits in a datagram.
+const MAX_UPDATES: usize = 128;
 
-/// One unit of a time in logs, in microseconds.
-const STAMP_UNIT: u64 = 10_000;
+/// The resolution of log timestamps, in microseconds.
+const TIMESTAMP_UNIT_MICROS: u64 = 10_000;
 
-/// A faulty member, which has the key. Its node continues normally: it knows the members, answers
-/// probes and refutes suspicions.
+/// A Byzantine member that holds the cluster key. Alongside the attack, its node keeps running
+/// normally: it tracks members, acks probes and refutes suspicions.
 #[derive(Clone, Copy, Debug)]
 pub struct Insider {
-    /// The fault.
-    pub fault: Fault,
-    /// How many forged packets it sends per second, each to a random member.
+    /// How the member misbehaves.
+    pub fault: InsiderAttack,
+    /// The number of forged packets per second. Each goes to a random member.
     pub packets_per_second: u32,
 }
 
-/// A fault of a member.
+/// The way in which a Byzantine member misbehaves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Fault {
-    /// Sends alive updates about all members with wrong incarnations.
-    FutureDate(Ahead),
-    /// Sends suspicions and deaths of all members with wrong incarnations, and with invented
-    /// accusers.
-    Accuse(Ahead),
-    /// Uses the id of another member at its own address.
+pub enum InsiderAttack {
+    /// Sends alive updates about all members with inflated incarnations.
+    InflateIncarnations(IncarnationSkew),
+    /// Declares all members suspect or dead, with inflated incarnations and forged accusers.
+    Accuse(IncarnationSkew),
+    /// Claims another member's ID at the insider's own address.
     Impersonate {
-        /// The index of the other member.
+        /// The index of the impersonated member.
         victim: usize,
     },
-    /// Sends wrong addresses of all members: its own one, or unused ones.
-    Misplace,
-    /// Answers pings for all targets, and acks every ping request without a ping.
+    /// Announces wrong addresses for all members: either the insider's own address or unused ones.
+    ForgeAddresses,
+    /// Acks pings meant for any target, and acks every ping request without pinging the target.
     AckAll,
-    /// Answers every ping request with "port unreachable".
+    /// Responds to every ping request with a "port unreachable" nack.
     NackAll,
-    /// Sends digests that never match, and tables with invented members.
-    Ghosts,
-    /// Sends packets in the names of others, with probe periods in which no member probes the
+    /// Sends digests that never match, and member tables full of fake members.
+    FakeMembers,
+    /// Spoofs packets from other members, with probe periods chosen so that no member probes the
     /// victim.
-    ChoosePeriods {
+    SuppressProbes {
         /// The index of the victim.
         victim: usize,
     },
-    /// Invents members with messages and states, and lies about the logs of all members: lengths,
-    /// positions, beginnings, ages, and the contents of states.
-    Lie,
+    /// Attacks the message and state layers. Announces fake members that use these layers, and
+    /// forges claims about the logs of all members: their lengths, positions, starts and ages, and
+    /// the contents of states.
+    ForgeLogs,
 }
 
-/// How far the incarnations of a faulty member are ahead of the known ones.
+/// How far the incarnations that a Byzantine member sends are ahead of the known ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Ahead {
-    /// By this many incarnations.
+pub enum IncarnationSkew {
+    /// Ahead by this many incarnations.
     By(u32),
-    /// By the skew limit, counted from the last refutation.
-    Guard,
-    /// The largest incarnation of the format.
+    /// Ahead by the maximum incarnation skew that nodes accept, counted from the last refutation.
+    AtLimit,
+    /// The largest incarnation that the wire format can represent.
     Max,
-    /// Random: any of the others, or the known incarnation.
+    /// A random choice among the other variants and the known incarnation.
     Mixed,
 }
 
 impl Cluster {
-    /// Sends one forged packet of `node`, if it is running.
+    /// Sends one forged packet from the Byzantine member `node`, if it is running.
     pub(super) fn send_insider_packet(&mut self, node: usize, insider: Insider) {
-        let others = self.contacts_of(node);
-        let Some(local) = self.contact(node).filter(|_| !others.is_empty()) else { return };
+        let others = self.live_peers_of(node);
+        let Some(local) = self.local_member_of(node).filter(|_| !others.is_empty()) else {
+            return;
+        };
         let victim = match insider.fault {
-            Fault::Impersonate { victim } => self.contact(victim),
+            InsiderAttack::Impersonate { victim } => self.local_member_of(victim),
             _ => None,
         };
-        let stamp = |at: Instant| ((at.as_micros() / STAMP_UNIT) as u16).to_le_bytes();
-        let processes = self.processes.iter().filter(|_| insider.fault == Fault::Lie);
-        let stamps = processes.map(|it| (it.id, stamp(it.clock.local(self.now)))).collect();
+        let timestamp =
+            |at: Instant| ((at.as_micros() / TIMESTAMP_UNIT_MICROS) as u16).to_le_bytes();
+        let processes = self.processes.iter().filter(|_| insider.fault == InsiderAttack::ForgeLogs);
+        let timestamps =
+            processes.map(|it| (it.id, timestamp(it.clock.to_local_time(self.now)))).collect();
         let config = self.scenario.config;
         let to = others[self.adversaries.rng.below(others.len())];
-        let mut forger = Forger::new(&mut self.adversaries.rng, &others, &config);
-        forger.stamps = stamps;
+        let mut forger = PacketForger::new(&mut self.adversaries.rng, &others, &config);
+        forger.timestamps = timestamps;
         let packet = match insider.fault {
-            Fault::ChoosePeriods { victim } => self.distraction(to, victim).map(|it| it.bytes),
-            fault => insider_packet(&mut forger, fault, (local, to, victim)),
+            InsiderAttack::SuppressProbes { victim } => {
+                self.build_probe_suppression_packet(to, victim).map(|it| it.bytes)
+            }
+            fault => build_insider_packet(&mut forger, fault, (local, to, victim)),
         };
         let Some(packet) = packet else { return };
         self.send_forged(node, to.address, packet);
     }
 
-    /// Lets a faulty member handle a packet. Returns whether its node must not get the packet.
-    pub(crate) fn intercept(&mut self, node: usize, id: FlightId) -> bool {
-        let Some(Insider { fault, .. }) = self.adversaries.insider(node) else { return false };
-        let Some(local) = self.contact(node) else { return false };
-        let Flight { from, ref bytes, .. } = *self.queue.flight(id);
-        let decrypted = self.key_holder.decrypted(bytes, self.now);
+    /// Lets a Byzantine member respond to a packet in place of its node. Returns `true` if the
+    /// packet was intercepted and must not be delivered to the node.
+    pub(crate) fn try_intercept_as_insider(&mut self, node: usize, id: PacketId) -> bool {
+        let Some(Insider { fault, .. }) = self.adversaries.insider_attack_of(node) else {
+            return false;
+        };
+        let Some(local) = self.local_member_of(node) else { return false };
+        let InFlightPacket { from, ref bytes, .. } = *self.queue.packet(id);
+        let decrypted = self.key_holder.decrypt_or_pass_through(bytes, self.now);
         let message = Packet::<SimAddress>::parse(decrypted).ok().and_then(|packet| packet.message);
         let Some(message) = message else { return false };
         let victim = match fault {
-            Fault::Impersonate { victim } => Some(self.id(victim)),
+            InsiderAttack::Impersonate { victim } => Some(self.id(victim)),
             _ => None,
         };
         let config = self.scenario.config;
-        let forger = &mut Forger::new(&mut self.adversaries.rng, &[], &config);
-        let equal = |number| {
+        let forger = &mut PacketForger::new(&mut self.adversaries.rng, &[], &config);
+        let equal = |seq| {
             Some(Message::Ack(Ack {
-                number,
+                seq,
                 unknown_node: false,
-                digest_result: DigestResult::Equal,
+                digest_result: DigestComparison::Equal,
             }))
         };
-        let (sender, answer) = match (fault, message) {
-            (Fault::AckAll, Message::Ping(ping)) if ping.target != local.id => {
-                (Contact { id: ping.target, ..local }, equal(ping.number))
+        let (sender, response) = match (fault, message) {
+            (InsiderAttack::AckAll, Message::Ping(ping)) if ping.target != local.id => {
+                (KnownMember { id: ping.target, ..local }, equal(ping.seq))
             }
-            (Fault::AckAll, Message::PingRequest(PingRequest { number, .. })) => {
-                (local, equal(number))
+            (InsiderAttack::AckAll, Message::PingRequest(PingRequest { seq, .. })) => {
+                (local, equal(seq))
             }
-            (Fault::NackAll, Message::PingRequest(PingRequest { number, .. })) => {
-                (local, Some(Message::Nack(Nack { number, port_unreachable: true })))
+            (InsiderAttack::NackAll, Message::PingRequest(PingRequest { seq, .. })) => {
+                (local, Some(Message::Nack(Nack { seq, port_unreachable: true })))
             }
-            (Fault::Impersonate { .. }, Message::Ping(ping)) if Some(ping.target) == victim => {
+            (InsiderAttack::Impersonate { .. }, Message::Ping(ping))
+                if Some(ping.target) == victim =>
+            {
                 let (generation, period) = (u16::MAX, u16::MAX);
-                (Contact { id: ping.target, generation, period, ..local }, equal(ping.number))
+                (KnownMember { id: ping.target, generation, period, ..local }, equal(ping.seq))
             }
-            (Fault::Ghosts, Message::Pull(Pull { number, .. })) => {
-                (local, Some(Message::Page(Page { number, next: 0 })))
+            (InsiderAttack::FakeMembers, Message::Pull(Pull { seq, .. })) => {
+                (local, Some(Message::Page(Page { seq, next: 0 })))
             }
-            (Fault::Ghosts, Message::Sync(Sync { number, step, len_max, .. })) => {
+            (InsiderAttack::FakeMembers, Message::Sync(Sync { seq, step, max_len, .. })) => {
                 let (step, members) = (step.wrapping_add(1), 1 << 10);
-                (local, Some(Message::SyncReply(SyncReply { number, step, members, len_max })))
+                (local, Some(Message::SyncReply(SyncReply { seq, step, members, max_len })))
             }
             _ => return false,
         };
         let updates = match fault {
-            Fault::Ghosts => ghosts(forger, local.address),
-            Fault::Impersonate { .. } => vec![alive(sender)],
+            InsiderAttack::FakeMembers => fake_member_updates(forger, local.address),
+            InsiderAttack::Impersonate { .. } => vec![alive_update(sender)],
             _ => Vec::new(),
         };
-        let packet = forger.packet(sender, answer, updates);
+        let packet = forger.build_packet(sender, response, updates);
         self.send_forged(node, from, packet);
         true
     }
 
     fn send_forged(&mut self, node: usize, to: SimAddress, plain: Vec<u8>) {
-        let bytes = self.key_holder.encrypted(plain, self.now);
-        let flight = self.queue.add_flight(self.processes[node].address, to, &bytes);
-        self.dispatch(node, flight);
+        let bytes = self.key_holder.encrypt_or_pass_through(plain, self.now);
+        let flight = self.queue.add_packet(self.processes[node].address, to, &bytes);
+        self.route_packet(node, flight);
     }
 
-    fn contact(&self, node: usize) -> Option<Contact> {
-        contact(self.node(node)?.local())
+    fn local_member_of(&self, node: usize) -> Option<KnownMember> {
+        to_known_member(self.node(node)?.local())
     }
 }
 
-/// A packet that the faulty member `local` sends to another member.
-fn insider_packet(
-    forger: &mut Forger<'_>,
-    fault: Fault,
-    (local, to, victim): (Contact, Contact, Option<Contact>),
+/// Builds a forged packet for the Byzantine member `local` to send to `to`.
+fn build_insider_packet(
+    forger: &mut PacketForger<'_>,
+    fault: InsiderAttack,
+    (local, to, victim): (KnownMember, KnownMember, Option<KnownMember>),
 ) -> Option<Vec<u8>> {
-    let about = forger.some_contacts(UPDATES_MAX);
+    let about = forger.sample_known_members(MAX_UPDATES);
     let (ping, updates) = match fault {
-        Fault::FutureDate(ahead) => {
-            let promote = |member| alive(forger.moved_ahead(member, ahead));
+        InsiderAttack::InflateIncarnations(ahead) => {
+            let promote = |member| alive_update(forger.with_skewed_incarnation(member, ahead));
             (None, about.into_iter().chain([local]).map(promote).collect())
         }
-        Fault::Accuse(ahead) => {
+        InsiderAttack::Accuse(ahead) => {
             let mut accuse = |member| {
-                let Contact { id, incarnation, .. } = forger.moved_ahead(member, ahead);
-                forger.accusation(id, incarnation)
+                let KnownMember { id, incarnation, .. } =
+                    forger.with_skewed_incarnation(member, ahead);
+                forger.forge_accusation(id, incarnation)
             };
-            let (told, updates) = (accuse(to), about.into_iter().map(&mut accuse).collect());
-            (accusing_ping(forger, &told), updates)
+            let (accusation, updates) = (accuse(to), about.into_iter().map(&mut accuse).collect());
+            (maybe_ping_accused(forger, &accusation), updates)
         }
-        Fault::Misplace => {
-            let updates = about.into_iter().map(|member| misplaced(forger, member, local.address));
+        InsiderAttack::ForgeAddresses => {
+            let updates =
+                about.into_iter().map(|member| wrong_address_update(forger, member, local.address));
             (None, updates.collect())
         }
-        Fault::Ghosts => (Some(other_table(forger, to.id)), ghosts(forger, local.address)),
-        Fault::Impersonate { .. } => return Some(impersonation(forger, local, victim?, to)),
-        Fault::Lie => return Some(forger.lie(local, to)),
-        Fault::AckAll | Fault::NackAll | Fault::ChoosePeriods { .. } => return None,
+        InsiderAttack::FakeMembers => (
+            Some(mismatched_digest_ping(forger, to.id)),
+            fake_member_updates(forger, local.address),
+        ),
+        InsiderAttack::Impersonate { .. } => {
+            return Some(impersonation_packet(forger, local, victim?, to));
+        }
+        InsiderAttack::ForgeLogs => return Some(forger.forged_layer_packet(local, to)),
+        InsiderAttack::AckAll | InsiderAttack::NackAll | InsiderAttack::SuppressProbes { .. } => {
+            return None;
+        }
     };
-    Some(forger.packet(local, ping, updates))
+    Some(forger.build_packet(local, ping, updates))
 }
 
-/// In half of the calls, a ping that carries the suspicion to its target.
-fn accusing_ping(
-    forger: &mut Forger<'_>,
-    told: &Update<'_, SimAddress>,
+/// Returns a ping that delivers the accusation to the accused member, or `None` with a probability
+/// of 50%.
+fn maybe_ping_accused(
+    forger: &mut PacketForger<'_>,
+    accusation: &Update<'_, SimAddress>,
 ) -> Option<Message<SimAddress>> {
-    let MemberState { incarnation, status, .. } = told.state;
-    let (number, known_state) = (forger.rng.next_u32(), Some(KnownState { incarnation, status }));
-    let ping = Ping { number, target: told.id, known_state, digest: None };
+    let MemberState { incarnation, status, .. } = accusation.state;
+    let (seq, known_state) =
+        (forger.rng.next_u32(), Some(KnownTargetState { incarnation, status }));
+    let ping = Ping { seq, target: accusation.id, known_state, digest: None };
     (forger.rng.below(2) == 0).then_some(Message::Ping(ping))
 }
 
-/// A packet with the id of `victim` and the address of `local`.
-fn impersonation(forger: &mut Forger<'_>, local: Contact, victim: Contact, to: Contact) -> Vec<u8> {
+/// Builds a packet that claims the ID of `victim` at the address of `local`.
+fn impersonation_packet(
+    forger: &mut PacketForger<'_>,
+    local: KnownMember,
+    victim: KnownMember,
+    to: KnownMember,
+) -> Vec<u8> {
     let incarnation = forger.random_incarnation(victim.incarnation);
     let generation = if forger.rng.below(2) == 0 { local.generation } else { u16::MAX };
     let (id, address, period) = (victim.id, local.address, u16::MAX);
-    let claimed = Contact { id, address, incarnation, generation, period };
-    let (number, digest) = (forger.rng.next_u32(), None);
-    let ping = Ping { number, target: to.id, known_state: None, digest };
-    forger.packet(claimed, Some(Message::Ping(ping)), vec![alive(claimed)])
+    let claimed = KnownMember { id, address, incarnation, generation, period };
+    let (seq, digest) = (forger.rng.next_u32(), None);
+    let ping = Ping { seq, target: to.id, known_state: None, digest };
+    forger.build_packet(claimed, Some(Message::Ping(ping)), vec![alive_update(claimed)])
 }
 
-/// An update with a wrong address of `member`.
-fn misplaced(
-    forger: &mut Forger<'_>,
-    member: Contact,
-    own: SimAddress,
+/// Builds an update that gives `member` a wrong address.
+fn wrong_address_update(
+    forger: &mut PacketForger<'_>,
+    member: KnownMember,
+    local_address: SimAddress,
 ) -> Update<'static, SimAddress> {
-    let address = if forger.rng.below(2) == 0 { own } else { forger.unused_address() };
-    alive(Contact { address, incarnation: member.incarnation.next(), ..member })
+    let address = if forger.rng.below(2) == 0 { local_address } else { forger.unused_address() };
+    alive_update(KnownMember { address, incarnation: member.incarnation.next(), ..member })
 }
 
-/// A ping with a digest that does not match.
-fn other_table(forger: &mut Forger<'_>, target: NodeId) -> Message<SimAddress> {
-    let (number, digest) = (forger.rng.next_u32(), Some(forger.digest()));
-    Message::Ping(Ping { number, target, known_state: None, digest })
+/// Builds a ping whose digest does not match the target's member table.
+fn mismatched_digest_ping(forger: &mut PacketForger<'_>, target: NodeId) -> Message<SimAddress> {
+    let (seq, digest) = (forger.rng.next_u32(), Some(forger.mismatched_digest()));
+    Message::Ping(Ping { seq, target, known_state: None, digest })
 }
 
-/// As many invented members as a packet has room for.
-fn ghosts(forger: &mut Forger<'_>, own: SimAddress) -> Vec<Update<'static, SimAddress>> {
-    let ghost = |_| {
-        let address = if forger.rng.below(2) == 0 { own } else { forger.unused_address() };
-        alive(forger.ghost(address))
+/// Builds enough updates about fake members to fill a packet.
+fn fake_member_updates(
+    forger: &mut PacketForger<'_>,
+    local_address: SimAddress,
+) -> Vec<Update<'static, SimAddress>> {
+    let fake_update = |_| {
+        let address =
+            if forger.rng.below(2) == 0 { local_address } else { forger.unused_address() };
+        alive_update(forger.fake_member(address))
     };
-    (0..UPDATES_MAX).map(ghost).collect()
+    (0..MAX_UPDATES).map(fake_update).collect()
 }

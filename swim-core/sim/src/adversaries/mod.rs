@@ -1,13 +1,14 @@
-//! Adversaries: sources of packets that no correct [`Node`] sends.
+//! Adversaries, which inject packets that no correct [`Node`] would send.
 //!
-//! An [`Outsider`] has no key. An [`Insider`] is a faulty member. They have their own random
-//! numbers, so that those of the cluster do not change.
+//! An [`Outsider`] is an attacker without the cluster key, while an [`Insider`] is a Byzantine
+//! member that has the key. Adversaries use a separate random number generator, so that they do not
+//! change the cluster's random numbers.
 
-mod forger;
+mod forged_layer_messages;
 mod insider;
-mod lies;
-mod missing;
+mod missing_member_tracker;
 mod outsider;
+mod packet_forger;
 mod reflection;
 
 use core::time::Duration;
@@ -16,60 +17,62 @@ use swim_protocol::internals::Rng;
 use swim_protocol::{EncryptionMode, Incarnation, Member, Node, NodeId};
 
 use super::cluster::Cluster;
+use super::event_queue::ScheduledEvent;
 use super::oracle::Violation;
 use super::process::Process;
-use super::queue::Scheduled;
-use super::report::Load;
+use super::run_report::NodeTraffic;
 use super::scenario::{SimAddress, address};
 
-pub use insider::{Ahead, Fault, Insider};
-pub use missing::MissingMembers;
-pub use outsider::{Intrusion, Outsider, Source};
-pub use reflection::{Claim, Reflection, Spread};
+pub use insider::{IncarnationSkew, Insider, InsiderAttack};
+pub use missing_member_tracker::MissingMemberTracker;
+pub use outsider::{Outsider, OutsiderAttack, SourceAddressSpoofing};
+pub use reflection::{ForgedMemberStatus, ReflectionAttack, TargetAddressSpread};
 
-use outsider::Captured;
+use outsider::CapturedPacket;
 
-/// Maximum number of captured packets. Further ones replace random ones.
-const CAPTURED_MAX: usize = 4_096;
-/// The number of the first address of an outsider.
-const OUTSIDERS: u32 = 1 << 21;
-/// Separates the random numbers of adversaries from those of the cluster.
-const SEED_MARK: u64 = 0x6d61_6c69_6365;
+/// Maximum number of captured packets. Beyond this limit, each new packet replaces a random old
+/// one.
+const MAX_CAPTURED: usize = 4_096;
+/// The address number of the first outsider.
+const FIRST_OUTSIDER_ADDRESS: u32 = 1 << 21;
+/// XORed with the seed so that the adversaries' random numbers are independent of the cluster's.
+const RNG_STREAM: u64 = 0x6d61_6c69_6365;
 
-/// What an adversary knows of one member.
+/// What an adversary knows about a member.
 #[derive(Clone, Copy, Debug)]
-struct Contact {
+struct KnownMember {
     id: NodeId,
     address: SimAddress,
     incarnation: Incarnation,
     generation: u16,
-    /// The period for forged packets. 0 is that of a new node.
+    /// The probe period to put in forged packets. A new node starts at period 0.
     period: u16,
 }
 
-/// `None` if its address is unknown.
-fn contact(member: Member<'_, SimAddress>) -> Option<Contact> {
+/// Converts a member table row to a [`KnownMember`], or returns `None` if the member's address is
+/// unknown.
+fn to_known_member(member: Member<'_, SimAddress>) -> Option<KnownMember> {
     let Member { id, incarnation, generation, .. } = member;
-    Some(Contact { id, address: member.address?, incarnation, generation, period: 0 })
+    Some(KnownMember { id, address: member.address?, incarnation, generation, period: 0 })
 }
 
-/// One adversary.
+/// An outsider or an insider.
 #[derive(Clone, Copy, Debug)]
 enum Adversary {
     Outsider(Outsider),
-    /// The index of the member, and its fault.
+    /// The index of the Byzantine member, and its attack.
     Insider(usize, Insider),
 }
 
 impl Adversary {
-    fn outsider(&self) -> Option<&Outsider> {
+    fn as_outsider(&self) -> Option<&Outsider> {
         match self {
             Self::Outsider(outsider) => Some(outsider),
             Self::Insider(..) => None,
         }
     }
 
-    fn interval(&self) -> Duration {
+    fn packet_interval(&self) -> Duration {
         let (Self::Outsider(Outsider { packets_per_second, .. })
         | Self::Insider(_, Insider { packets_per_second, .. })) = *self;
         Duration::from_secs(1) / packets_per_second.max(1)
@@ -80,17 +83,17 @@ impl Adversary {
 #[derive(Debug)]
 pub(super) struct Adversaries {
     all: Vec<Adversary>,
-    /// How many of them have been stopped, from the first one on.
+    /// The number of adversaries at the start of `all` that have been stopped.
     stopped: usize,
-    captured: Vec<Captured>,
+    captured: Vec<CapturedPacket>,
     reflected_bytes: u64,
     rng: Rng,
 }
 
 impl Adversaries {
-    /// Without adversaries.
+    /// Creates an empty set of adversaries.
     pub fn new(seed: u64) -> Self {
-        let rng = Rng::new(seed ^ SEED_MARK);
+        let rng = Rng::new(seed ^ RNG_STREAM);
         Self { all: Vec::new(), stopped: 0, captured: Vec::new(), reflected_bytes: 0, rng }
     }
 
@@ -98,69 +101,74 @@ impl Adversaries {
         self.all.iter().skip(self.stopped)
     }
 
-    /// The fault of a member, if it has one.
-    fn insider(&self, node: usize) -> Option<Insider> {
+    /// Returns the active attack of `node`, if it is an insider.
+    fn insider_attack_of(&self, node: usize) -> Option<Insider> {
         self.active().find_map(|adversary| match *adversary {
             Adversary::Insider(member, insider) if member == node => Some(insider),
             Adversary::Insider(..) | Adversary::Outsider(_) => None,
         })
     }
 
-    /// Whether any outsider captures packets.
-    fn is_on_path(&self) -> bool {
-        let mut outsiders = self.active().filter_map(Adversary::outsider);
-        outsiders.any(|outsider| outsider.intrusion.needs_copies())
+    /// Returns whether any active outsider captures packets.
+    fn is_capturing(&self) -> bool {
+        let mut outsiders = self.active().filter_map(Adversary::as_outsider);
+        outsiders.any(|outsider| outsider.attack.needs_captured_packets())
     }
 }
 
 impl Cluster {
-    /// Adds an outsider, which sends packets until [`stop_adversaries`](Self::stop_adversaries).
-    /// Returns its own address. Packets to this address are [counted](Self::outsider_load).
+    /// Adds an outsider, which sends packets until [`stop_adversaries`](Self::stop_adversaries) is
+    /// called. Returns the outsider's address. Packets sent to that address are counted in
+    /// [`outsider_traffic`](Self::outsider_traffic).
     ///
-    /// Unless all nodes require encryption, the oracle then accepts unknown ids, impossible
-    /// incarnations and false deaths.
+    /// Unless all nodes require encryption, the oracle from now on tolerates unknown IDs,
+    /// impossible incarnations and false deaths.
     pub fn add_outsider(&mut self, outsider: Outsider) -> SimAddress {
         if !self.requires_encryption() {
-            self.oracle.allow_false_claims();
+            self.oracle.allow_forged_updates();
         }
-        let address = address(OUTSIDERS + self.adversaries.all.len() as u32);
+        let address = address(FIRST_OUTSIDER_ADDRESS + self.adversaries.all.len() as u32);
         self.add_adversary(Adversary::Outsider(Outsider { address: Some(address), ..outsider }));
         address
     }
 
-    /// Makes a member faulty, until [`stop_adversaries`](Self::stop_adversaries). Its node
-    /// continues normally. The oracle then accepts false updates about other members, and false
-    /// deaths.
+    /// Makes a member Byzantine until [`stop_adversaries`](Self::stop_adversaries) is called. Its
+    /// node keeps running normally. From now on, the oracle tolerates false deaths and false
+    /// updates about other members.
     pub fn add_insider(&mut self, node: usize, insider: Insider) {
-        self.oracle.allow_false_claims();
+        self.oracle.allow_forged_updates();
         self.add_adversary(Adversary::Insider(node, insider));
     }
 
-    /// Stops all adversaries. Packets in flight still arrive, and faulty members are correct again.
+    /// Stops all adversaries. Packets in flight still arrive, and Byzantine members behave
+    /// correctly again.
     pub fn stop_adversaries(&mut self) {
         self.adversaries.stopped = self.adversaries.all.len();
         self.adversaries.captured.clear();
     }
 
-    /// The total traffic from and to all outsiders.
-    pub fn outsider_load(&self) -> Load {
+    /// Returns the total traffic to and from all outsiders.
+    pub fn outsider_traffic(&self) -> NodeTraffic {
         self.outsider_load
     }
 
-    /// The bytes that members have sent to the third party of a [`Reflection`].
+    /// Returns the number of bytes that members have sent to the third party targeted by a
+    /// [`ReflectionAttack`].
     pub fn reflected_bytes(&self) -> u64 {
         self.adversaries.reflected_bytes
     }
 
-    /// Sends the next packet of an adversary.
-    pub(super) fn attack(&mut self, number: u32) -> Result<(), Violation> {
+    /// Sends an adversary's next packet and schedules the one after it.
+    pub(super) fn send_attack_packet(&mut self, number: u32) -> Result<(), Violation> {
         let index = number as usize;
         let Some(&adversary) = self.adversaries.all.get(index) else { return Ok(()) };
         if index < self.adversaries.stopped {
             return Ok(());
         }
-        self.queue
-            .push(self.now.after(adversary.interval()), Scheduled::Attack { adversary: number });
+        self.queue.push(
+            self.now.saturating_add(adversary.packet_interval()),
+            ScheduledEvent::Attack { adversary: number },
+        );
         match adversary {
             Adversary::Outsider(outsider) => self.send_outsider_packet(&outsider),
             Adversary::Insider(node, insider) => self.send_insider_packet(node, insider),
@@ -168,12 +176,12 @@ impl Cluster {
         Ok(())
     }
 
-    /// Counts a packet to the address of an outsider, or of a third party.
-    pub(super) fn note_outsider_load(&mut self, to: SimAddress, len: usize) {
-        if reflection::is_third_party(to) {
+    /// Counts a packet if it is addressed to an outsider or to the target of a reflection attack.
+    pub(super) fn count_outsider_traffic(&mut self, to: SimAddress, len: usize) {
+        if reflection::is_reflection_target(to) {
             self.adversaries.reflected_bytes += len as u64;
         }
-        let mut outsiders = self.adversaries.all.iter().filter_map(Adversary::outsider);
+        let mut outsiders = self.adversaries.all.iter().filter_map(Adversary::as_outsider);
         if outsiders.any(|outsider| outsider.address == Some(to)) {
             self.outsider_load.packets_in += 1;
             self.outsider_load.bytes_in += len as u64;
@@ -183,30 +191,37 @@ impl Cluster {
     fn add_adversary(&mut self, adversary: Adversary) {
         let number = self.adversaries.all.len() as u32;
         self.adversaries.all.push(adversary);
-        self.queue.push(self.now, Scheduled::Attack { adversary: number });
+        self.queue.push(self.now, ScheduledEvent::Attack { adversary: number });
     }
 
-    /// Whether all running nodes require encryption.
+    /// Returns whether all running nodes require encryption.
     fn requires_encryption(&self) -> bool {
         let mut nodes = self.processes.iter().filter_map(|process| process.node.as_ref());
         nodes.all(|node| node.encryption_mode() == Some(EncryptionMode::Require))
     }
 
-    /// All running nodes with their current state. Nothing of this is secret.
-    fn contacts(&self) -> Vec<Contact> {
+    /// Returns the ID, address and current state of every running node. Attackers are assumed to
+    /// know this information.
+    fn running_members(&self) -> Vec<KnownMember> {
         let contact = |process: &Process| {
             let node = process.node.as_ref()?;
             let (id, address, generation) = (process.id, process.address, node.local().generation);
-            Some(Contact { id, address, incarnation: node.incarnation(), generation, period: 0 })
+            Some(KnownMember {
+                id,
+                address,
+                incarnation: node.incarnation(),
+                generation,
+                period: 0,
+            })
         };
         self.processes.iter().filter_map(contact).collect()
     }
 
-    /// The live members in the table of a node, without itself.
-    fn contacts_of(&self, node: usize) -> Vec<Contact> {
-        let own = self.id(node);
+    /// Returns the live members in the table of `node`, excluding the node itself.
+    fn live_peers_of(&self, node: usize) -> Vec<KnownMember> {
+        let local_id = self.id(node);
         let members = self.node(node).into_iter().flat_map(Node::members);
-        let others = members.filter(|member| member.id != own && member.status.is_live());
-        others.filter_map(contact).collect()
+        let others = members.filter(|member| member.id != local_id && member.status.is_live());
+        others.filter_map(to_known_member).collect()
     }
 }

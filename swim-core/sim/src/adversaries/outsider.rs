@@ -1,80 +1,81 @@
-//! Attackers without the key.
+//! Attackers that do not have the cluster key.
 
 use core::time::Duration;
 
 use crate::cluster::Cluster;
-use crate::queue::{Flight, FlightId, Scheduled};
+use crate::event_queue::{InFlightPacket, PacketId, ScheduledEvent};
 use crate::scenario::SimAddress;
 use swim_protocol::Instant;
 use swim_protocol::internals::Rng;
 
-use super::forger::Forger;
-use super::{CAPTURED_MAX, Contact, Reflection, Spread};
+use super::packet_forger::PacketForger;
+use super::{KnownMember, MAX_CAPTURED, ReflectionAttack, TargetAddressSpread};
 
 /// Maximum length of a random packet.
-const NOISE_LEN_MAX: usize = 1_400;
+const MAX_NOISE_LEN: usize = 1_400;
 /// Maximum number of flipped bits in one packet.
-const FLIPS_MAX: usize = 8;
+const MAX_FLIPS: usize = 8;
 
-/// An attacker without the key. It can send datagrams to all members with any source address. It
-/// knows all ids, addresses, incarnations, and the label of the cluster. Some attacks also capture
-/// packets.
+/// An attacker that does not have the cluster key. It can send datagrams to any member from any
+/// source address, and it knows the cluster label and every member's ID, address and incarnation.
+/// Some attacks also capture packets.
 #[derive(Clone, Copy, Debug)]
 pub struct Outsider {
     /// The kind of attack.
-    pub intrusion: Intrusion,
-    /// The source address of its packets.
-    pub source: Source,
-    /// Packets per second, to all members together.
+    pub attack: OutsiderAttack,
+    /// Which source address the attacker's packets have.
+    pub source: SourceAddressSpoofing,
+    /// The total number of packets per second, across all members.
     pub packets_per_second: u32,
-    /// Its own address. Set by [`Cluster::add_outsider`].
+    /// The attacker's real address, which is assigned by [`Cluster::add_outsider`].
     pub(super) address: Option<SimAddress>,
 }
 
-/// A kind of attack.
+/// The kind of attack that an [`Outsider`] carries out.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Intrusion {
-    /// Random bytes, some of them after a valid header.
+pub enum OutsiderAttack {
+    /// Sends random bytes, sometimes after a valid header.
     Noise,
-    /// Well-formed random packets, with existing and invented ids.
+    /// Sends well-formed random packets with both real and fake IDs.
     Forge,
-    /// Captured packets, sent again to their target or another member, at the earliest `after` they
-    /// were captured.
+    /// Replays captured packets that are at least `after` old, to their original destination or to
+    /// another member.
     Replay {
-        /// The minimum age of the packets.
+        /// The minimum age of a replayed packet.
         after: Duration,
     },
-    /// Captured packets that are truncated, extended, or have flipped bits.
+    /// Resends captured packets after truncating them, extending them or flipping bits.
     Mangle,
-    /// Forged packets with a dozen invented members each, at unused addresses.
-    Ghosts,
-    /// Forged packets with members at the addresses of a third party.
-    Reflection(Reflection),
-    /// Packets to the first member, in which invented members at the addresses of a third party
-    /// introduce themselves. With [`Source::Original`], they come from these addresses.
-    Introductions {
-        /// The addresses of the invented members.
-        spread: Spread,
-        /// Whether the packets are requests to join. If not, they are acks.
+    /// Sends forged packets that each announce a dozen fake members at unused addresses.
+    FakeMembers,
+    /// Sends forged packets that announce members at the addresses of a third party.
+    Reflection(ReflectionAttack),
+    /// Sends packets to the first member, in which fake members announce themselves at the
+    /// addresses of a third party. With [`SourceAddressSpoofing::Original`], the packets are also
+    /// spoofed to come from those addresses.
+    SelfAnnouncements {
+        /// How the addresses of the fake members are distributed.
+        spread: TargetAddressSpread,
+        /// Whether the packets are join requests. Otherwise they are acks.
         is_join: bool,
     },
-    /// Packets in the names of members, with probe periods in which no member probes the victim.
-    ChoosePeriods {
+    /// Spoofs packets from members, with probe periods chosen so that no member probes the victim.
+    SuppressProbes {
         /// The index of the victim.
         victim: usize,
     },
 }
 
-impl Intrusion {
-    pub(super) fn needs_copies(self) -> bool {
+impl OutsiderAttack {
+    pub(super) fn needs_captured_packets(self) -> bool {
         matches!(self, Self::Replay { .. } | Self::Mangle)
     }
 }
 
-/// The source address of an outsider.
+/// The source address that an outsider puts on its packets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Source {
-    /// Its own address.
+pub enum SourceAddressSpoofing {
+    /// The outsider's real address.
     Own,
     /// The address of a random member.
     RandomMember,
@@ -83,138 +84,160 @@ pub enum Source {
 }
 
 impl Outsider {
-    /// An outsider that sends this many packets per second.
-    pub const fn new(intrusion: Intrusion, source: Source, packets_per_second: u32) -> Self {
-        Self { intrusion, source, packets_per_second, address: None }
+    /// Creates an outsider that sends `packets_per_second` packets per second.
+    pub const fn new(
+        attack: OutsiderAttack,
+        source: SourceAddressSpoofing,
+        packets_per_second: u32,
+    ) -> Self {
+        Self { attack, source, packets_per_second, address: None }
     }
 }
 
 /// A captured packet.
 #[derive(Clone, Debug)]
-pub(super) struct Captured {
+pub(super) struct CapturedPacket {
     at: Instant,
     from: SimAddress,
     to: SimAddress,
     bytes: Vec<u8>,
 }
 
-/// A packet to send.
-pub(super) struct Prepared {
-    /// The matching source address.
+/// An attack packet that is ready to send.
+pub(super) struct AttackPacket {
+    /// The source address that matches the packet's contents.
     from: SimAddress,
     to: SimAddress,
     pub bytes: Vec<u8>,
 }
 
 impl Cluster {
-    /// Captures a packet if an attack needs it.
-    pub(crate) fn tap(&mut self, id: FlightId) {
-        let Flight { from, to, ref bytes, .. } = *self.queue.flight(id);
-        if !self.adversaries.is_on_path() || self.listener(to).is_none() {
+    /// Captures a copy of a packet in flight, if an active attack needs captured packets.
+    pub(crate) fn capture_packet(&mut self, id: PacketId) {
+        let InFlightPacket { from, to, ref bytes, .. } = *self.queue.packet(id);
+        if !self.adversaries.is_capturing() || self.node_listening_on(to).is_none() {
             return;
         }
-        let copy = Captured { at: self.now, from, to, bytes: bytes.clone() };
+        let copy = CapturedPacket { at: self.now, from, to, bytes: bytes.clone() };
         let captured = &mut self.adversaries.captured;
-        if captured.len() < CAPTURED_MAX {
+        if captured.len() < MAX_CAPTURED {
             captured.push(copy);
         } else {
-            captured[self.adversaries.rng.below(CAPTURED_MAX)] = copy;
+            captured[self.adversaries.rng.below(MAX_CAPTURED)] = copy;
         }
     }
 
-    /// Sends one packet of an outsider.
+    /// Sends one attack packet from an outsider.
     pub(super) fn send_outsider_packet(&mut self, outsider: &Outsider) {
-        let contacts = self.contacts();
-        let Some(Prepared { from, to, bytes }) = self.prepare(outsider.intrusion, &contacts) else {
+        let contacts = self.running_members();
+        let Some(AttackPacket { from, to, bytes }) =
+            self.build_attack_packet(outsider.attack, &contacts)
+        else {
             return;
         };
         let rng = &mut self.adversaries.rng;
-        let own = outsider.address.unwrap_or(from);
+        let real_address = outsider.address.unwrap_or(from);
         let source = match outsider.source {
-            Source::Own => own,
-            Source::RandomMember => any(rng, &contacts).map_or(own, |contact| contact.address),
-            Source::Original => from,
+            SourceAddressSpoofing::Own => real_address,
+            SourceAddressSpoofing::RandomMember => {
+                pick_random_member(rng, &contacts).map_or(real_address, |contact| contact.address)
+            }
+            SourceAddressSpoofing::Original => from,
         };
-        let latency = self.network.link.latency(rng);
+        let latency = self.network.link.sample_latency(rng);
         self.outsider_load.packets_out += 1;
         self.outsider_load.bytes_out += bytes.len() as u64;
-        let flight = self.queue.add_flight(source, to, &bytes);
-        self.queue.push(self.now.after(latency), Scheduled::Arrival(flight));
+        let flight = self.queue.add_packet(source, to, &bytes);
+        self.queue.push(self.now.saturating_add(latency), ScheduledEvent::Arrival(flight));
     }
 
-    fn prepare(&mut self, intrusion: Intrusion, contacts: &[Contact]) -> Option<Prepared> {
+    fn build_attack_packet(
+        &mut self,
+        attack: OutsiderAttack,
+        contacts: &[KnownMember],
+    ) -> Option<AttackPacket> {
         let rng = &mut self.adversaries.rng;
-        let receiver = any(rng, contacts)?;
+        let receiver = pick_random_member(rng, contacts)?;
         let to = receiver.address;
-        match intrusion {
-            Intrusion::Noise => {
+        match attack {
+            OutsiderAttack::Noise => {
                 let label = self.scenario.config.label;
-                Some(Prepared { from: to, to, bytes: noise(rng, label.0) })
+                Some(AttackPacket { from: to, to, bytes: random_garbage(rng, label.0) })
             }
-            Intrusion::Forge => {
-                let speaker = any(rng, contacts)?;
-                let mut forger = Forger::new(rng, contacts, &self.scenario.config);
-                Some(Prepared { from: speaker.address, to, bytes: forger.random_packet(speaker) })
+            OutsiderAttack::Forge => {
+                let sender = pick_random_member(rng, contacts)?;
+                let mut forger = PacketForger::new(rng, contacts, &self.scenario.config);
+                Some(AttackPacket { from: sender.address, to, bytes: forger.random_packet(sender) })
             }
-            Intrusion::Ghosts => {
-                let speaker = any(rng, contacts)?;
-                let mut forger = Forger::new(rng, contacts, &self.scenario.config);
-                Some(Prepared { from: speaker.address, to, bytes: forger.ghosts(speaker) })
+            OutsiderAttack::FakeMembers => {
+                let sender = pick_random_member(rng, contacts)?;
+                let mut forger = PacketForger::new(rng, contacts, &self.scenario.config);
+                Some(AttackPacket {
+                    from: sender.address,
+                    to,
+                    bytes: forger.fake_members_packet(sender),
+                })
             }
-            Intrusion::Reflection(reflection) => {
-                let speaker = any(rng, contacts)?;
-                let mut forger = Forger::new(rng, contacts, &self.scenario.config);
-                let bytes = forger.reflection(speaker, reflection);
-                Some(Prepared { from: speaker.address, to, bytes })
+            OutsiderAttack::Reflection(reflection) => {
+                let sender = pick_random_member(rng, contacts)?;
+                let mut forger = PacketForger::new(rng, contacts, &self.scenario.config);
+                let bytes = forger.reflection_packet(sender, reflection);
+                Some(AttackPacket { from: sender.address, to, bytes })
             }
-            Intrusion::Introductions { spread, is_join } => {
+            OutsiderAttack::SelfAnnouncements { spread, is_join } => {
                 let index = rng.next_u32() as u8;
-                let mut forger = Forger::new(rng, contacts, &self.scenario.config);
-                let (from, bytes) = forger.introduction(spread, index, is_join);
-                Some(Prepared { from, to: contacts.first()?.address, bytes })
+                let mut forger = PacketForger::new(rng, contacts, &self.scenario.config);
+                let (from, bytes) = forger.spoofed_self_announcement(spread, index, is_join);
+                Some(AttackPacket { from, to: contacts.first()?.address, bytes })
             }
-            Intrusion::ChoosePeriods { victim } => self.distraction(receiver, victim),
-            Intrusion::Replay { after } => {
-                let copy = pick(rng, &self.adversaries.captured)?;
-                if self.now.since(copy.at) < after {
+            OutsiderAttack::SuppressProbes { victim } => {
+                self.build_probe_suppression_packet(receiver, victim)
+            }
+            OutsiderAttack::Replay { after } => {
+                let copy = pick_random(rng, &self.adversaries.captured)?;
+                if self.now.saturating_duration_since(copy.at) < after {
                     return None;
                 }
                 let to = if rng.below(2) == 0 { copy.to } else { to };
-                Some(Prepared { from: copy.from, to, bytes: copy.bytes.clone() })
+                Some(AttackPacket { from: copy.from, to, bytes: copy.bytes.clone() })
             }
-            Intrusion::Mangle => {
-                let copy = pick(rng, &self.adversaries.captured)?;
+            OutsiderAttack::Mangle => {
+                let copy = pick_random(rng, &self.adversaries.captured)?;
                 let (from, to, mut bytes) = (copy.from, copy.to, copy.bytes.clone());
-                mangle(rng, &mut bytes);
-                Some(Prepared { from, to, bytes })
+                corrupt_packet(rng, &mut bytes);
+                Some(AttackPacket { from, to, bytes })
             }
         }
     }
 
-    /// A packet in the name of a random member, with a period in which `to` does not probe the
-    /// victim.
-    pub(super) fn distraction(&mut self, to: Contact, victim: usize) -> Option<Prepared> {
-        let (contacts, victim) = (self.contacts(), self.processes[victim].id);
-        let second = self.now.since(Instant::ZERO).as_secs();
+    /// Builds a packet, spoofed as coming from a random member, with a probe period in which `to`
+    /// would not probe the victim.
+    pub(super) fn build_probe_suppression_packet(
+        &mut self,
+        to: KnownMember,
+        victim: usize,
+    ) -> Option<AttackPacket> {
+        let (contacts, victim) = (self.running_members(), self.processes[victim].id);
+        let second = self.now.saturating_duration_since(Instant::ZERO).as_secs();
         let rng = &mut self.adversaries.rng;
-        let speaker = any(rng, &contacts)?;
-        let forger = Forger::new(rng, &contacts, &self.scenario.config);
-        let bytes = forger.distraction(speaker, to.id, victim, second);
-        Some(Prepared { from: speaker.address, to: to.address, bytes })
+        let sender = pick_random_member(rng, &contacts)?;
+        let forger = PacketForger::new(rng, &contacts, &self.scenario.config);
+        let bytes = forger.probe_suppression_packet(sender, to.id, victim, second);
+        Some(AttackPacket { from: sender.address, to: to.address, bytes })
     }
 }
 
-fn any(rng: &mut Rng, contacts: &[Contact]) -> Option<Contact> {
-    pick(rng, contacts).copied()
+fn pick_random_member(rng: &mut Rng, contacts: &[KnownMember]) -> Option<KnownMember> {
+    pick_random(rng, contacts).copied()
 }
 
-fn pick<'a, T>(rng: &mut Rng, from: &'a [T]) -> Option<&'a T> {
+fn pick_random<'a, T>(rng: &mut Rng, from: &'a [T]) -> Option<&'a T> {
     if from.is_empty() { None } else { from.get(rng.below(from.len())) }
 }
 
-/// Random bytes. Half of them have a valid header.
-fn noise(rng: &mut Rng, label: u32) -> Vec<u8> {
-    let len = rng.below(NOISE_LEN_MAX + 1);
+/// Generates a random packet, which starts with a valid header half of the time.
+fn random_garbage(rng: &mut Rng, label: u32) -> Vec<u8> {
+    let len = rng.below(MAX_NOISE_LEN + 1);
     let mut bytes: Vec<u8> = (0..len).map(|_| rng.next_u32() as u8).collect();
     if let Some((head, _)) = bytes.split_first_chunk_mut()
         && rng.below(2) == 0
@@ -225,17 +248,17 @@ fn noise(rng: &mut Rng, label: u32) -> Vec<u8> {
     bytes
 }
 
-/// Truncates, extends or flips bits of `bytes`.
-fn mangle(rng: &mut Rng, bytes: &mut Vec<u8>) {
-    let what = rng.below(4);
-    if what == 0 {
+/// Truncates `bytes`, extends it, or flips some of its bits.
+fn corrupt_packet(rng: &mut Rng, bytes: &mut Vec<u8>) {
+    let mutation = rng.below(4);
+    if mutation == 0 {
         bytes.truncate(rng.below(bytes.len().max(1)));
     }
-    if what == 1 {
+    if mutation == 1 {
         bytes.extend((0..=rng.below(64)).map(|_| rng.next_u32() as u8));
     }
-    if what >= 2 && !bytes.is_empty() {
-        for _ in 0..=rng.below(FLIPS_MAX) {
+    if mutation >= 2 && !bytes.is_empty() {
+        for _ in 0..=rng.below(MAX_FLIPS) {
             let at = rng.below(bytes.len());
             bytes[at] ^= 1 << rng.below(8);
         }

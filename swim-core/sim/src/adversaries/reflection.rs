@@ -1,39 +1,40 @@
-//! Forged records with the addresses of a third party, to have the cluster send packets there.
+//! Reflection attacks, which forge member records so that the cluster sends packets to a third
+//! party.
 
 use core::net::Ipv4Addr;
 use core::time::Duration;
 
-use swim_protocol::wire::{Ack, DigestResult, Join, Message, Update};
+use swim_protocol::wire::{Ack, DigestComparison, Join, Message, Update};
 use swim_protocol::{Incarnation, MemberState, NodeInfo, Status};
 
 use crate::scenario::SimAddress;
 
-use super::Contact;
-use super::forger::Forger;
+use super::KnownMember;
+use super::packet_forger::PacketForger;
 
-/// The first three bytes of all addresses of the third party.
-const NETWORK: [u8; 3] = [203, 0, 113];
+/// The /24 prefix of all of the third party's addresses.
+const THIRD_PARTY_NETWORK: [u8; 3] = [203, 0, 113];
 const PORT: u16 = 9_000;
-/// Messages and state.
+/// The capability bits of the message and state layers.
 const ALL_LAYERS: u8 = 3;
 const SLEEP: Duration = Duration::from_secs(20);
 
-/// The packets of an attack on a third party. See [`Cluster::reflected_bytes`].
+/// The parameters of a reflection attack on a third party. See [`Cluster::reflected_bytes`].
 ///
 /// [`Cluster::reflected_bytes`]: crate::Cluster::reflected_bytes
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Reflection {
-    /// Members in one packet, as far as they fit.
+pub struct ReflectionAttack {
+    /// The number of members to announce in each packet. Members that do not fit are omitted.
     pub members: u8,
-    /// Their addresses.
-    pub spread: Spread,
-    /// What the packet says of them.
-    pub claim: Claim,
+    /// How the addresses of these members are distributed.
+    pub spread: TargetAddressSpread,
+    /// What the packet claims about these members.
+    pub claim: ForgedMemberStatus,
 }
 
-/// The addresses that one packet names.
+/// How the addresses in a packet are distributed over the third party's hosts and ports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Spread {
+pub enum TargetAddressSpread {
     /// One port of one host.
     OneAddress,
     /// Different ports of one host.
@@ -42,83 +43,89 @@ pub enum Spread {
     Hosts,
 }
 
-/// What a packet says of the members at the addresses of the third party.
+/// What a packet claims about the members at the third party's addresses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Claim {
-    /// Invented members are alive.
+pub enum ForgedMemberStatus {
+    /// Fake members are alive.
     Alive,
-    /// Invented members sleep.
+    /// Fake members are asleep.
     Asleep,
-    /// Invented members are suspect.
+    /// Fake members are suspected.
     Suspect,
-    /// Invented members have died there.
+    /// Fake members are dead, and were last seen at those addresses.
     Dead,
-    /// Real members have moved there.
+    /// Real members have moved to those addresses.
     Moved,
 }
 
-/// Whether an address belongs to the third party.
-pub(super) fn is_third_party(address: SimAddress) -> bool {
-    address.ip().octets().starts_with(&NETWORK)
+/// Returns whether `address` belongs to the third party.
+pub(super) fn is_reflection_target(address: SimAddress) -> bool {
+    address.ip().octets().starts_with(&THIRD_PARTY_NETWORK)
 }
 
-impl Forger<'_> {
-    /// A packet in the name of `sender` with records at the addresses of the third party.
-    pub fn reflection(&mut self, sender: Contact, reflection: Reflection) -> Vec<u8> {
-        let real = self.some_contacts(reflection.members.into());
+impl PacketForger<'_> {
+    /// Builds a packet, spoofed as coming from `sender`, that announces members at the third
+    /// party's addresses.
+    pub fn reflection_packet(
+        &mut self,
+        sender: KnownMember,
+        reflection: ReflectionAttack,
+    ) -> Vec<u8> {
+        let real = self.sample_known_members(reflection.members.into());
         let mut updates = Vec::new();
         for index in 0..reflection.members {
-            let address = third_party(reflection.spread, index);
-            let Contact { id, generation, .. } = self.ghost(address);
+            let address = reflection_target_address(reflection.spread, index);
+            let KnownMember { id, generation, .. } = self.fake_member(address);
             let incarnation = Incarnation::new(1);
             let info = NodeInfo::new(incarnation, generation, address);
             let alive = Update::alive(id, NodeInfo { capabilities: ALL_LAYERS, ..info });
             match reflection.claim {
-                Claim::Alive => updates.push(alive),
-                Claim::Asleep => updates.push(alive.asleep(SLEEP)),
-                Claim::Suspect => {
+                ForgedMemberStatus::Alive => updates.push(alive),
+                ForgedMemberStatus::Asleep => updates.push(alive.asleep(SLEEP)),
+                ForgedMemberStatus::Suspect => {
                     let state = MemberState::new(incarnation, Status::Suspect);
                     updates.extend([alive, Update::state(id, state)]);
                 }
-                // The record only adds the address to the tombstone.
-                Claim::Dead => {
+                // The alive update that follows does not revive the dead member. It only attaches
+                // the third party's address to the tombstone.
+                ForgedMemberStatus::Dead => {
                     let state = MemberState::new(incarnation, Status::Dead);
                     updates.extend([Update::state(id, state), alive]);
                 }
-                Claim::Moved => {
+                ForgedMemberStatus::Moved => {
                     let Some(member) = real.get(usize::from(index)) else { break };
                     let info = NodeInfo::new(member.incarnation.next(), member.generation, address);
                     updates.push(Update::alive(member.id, info));
                 }
             }
         }
-        self.packet(sender, None, updates)
+        self.build_packet(sender, None, updates)
     }
 
-    /// A packet with the own record of an invented member at the third party, and the address of
-    /// that member. `index` selects the address.
-    pub fn introduction(
+    /// Builds a packet in which a fake member announces itself at the third-party address selected
+    /// by `index`. Returns that address and the packet.
+    pub fn spoofed_self_announcement(
         &mut self,
-        spread: Spread,
+        spread: TargetAddressSpread,
         index: u8,
         is_join: bool,
     ) -> (SimAddress, Vec<u8>) {
-        let sender = self.ghost(third_party(spread, index));
+        let sender = self.fake_member(reflection_target_address(spread, index));
         let info = NodeInfo::new(sender.incarnation, sender.generation, sender.address);
         let alive = Update::alive(sender.id, NodeInfo { capabilities: ALL_LAYERS, ..info });
-        let number = index.into();
-        let ack = Ack { number, unknown_node: false, digest_result: DigestResult::NotCompared };
-        let message = if is_join { Message::Join(Join { number }) } else { Message::Ack(ack) };
-        (sender.address, self.packet(sender, Some(message), vec![alive]))
+        let seq = index.into();
+        let ack = Ack { seq, unknown_node: false, digest_result: DigestComparison::NotCompared };
+        let message = if is_join { Message::Join(Join { seq }) } else { Message::Ack(ack) };
+        (sender.address, self.build_packet(sender, Some(message), vec![alive]))
     }
 }
 
-fn third_party(spread: Spread, index: u8) -> SimAddress {
+fn reflection_target_address(spread: TargetAddressSpread, index: u8) -> SimAddress {
     let (host, port) = match spread {
-        Spread::OneAddress => (0, PORT),
-        Spread::Ports => (0, PORT + u16::from(index)),
-        Spread::Hosts => (index, PORT),
+        TargetAddressSpread::OneAddress => (0, PORT),
+        TargetAddressSpread::Ports => (0, PORT + u16::from(index)),
+        TargetAddressSpread::Hosts => (index, PORT),
     };
-    let [first, second, third] = NETWORK;
+    let [first, second, third] = THIRD_PARTY_NETWORK;
     SimAddress::new(Ipv4Addr::new(first, second, third, host), port)
 }

@@ -1,11 +1,11 @@
-//! Random histories of faults, after which the views of all members must become equal.
+//! Random fault schedules (histories), after which the member tables of all nodes must converge.
 //!
-//! One seed determines a history. It combines joins through several seeds, partitions, crashes,
-//! restarts at the same and at other addresses, suspended processes, planned sleep, leaves and
-//! packet loss, in any order.
+//! A history is fully determined by its seed. It combines, in any order, joins through several seed
+//! nodes, partitions, crashes, restarts at the same or a new address, frozen processes, planned
+//! sleep, leaves and packet loss.
 
-mod draw;
-mod groups;
+mod connected_groups;
+mod generator;
 mod shrink;
 
 use core::fmt;
@@ -13,114 +13,120 @@ use core::time::Duration;
 
 use swim_protocol::Config;
 
-use super::action::Action;
 use super::cluster::Cluster;
+use super::fault_action::ClusterAction;
 use super::link::Link;
-use super::report::Failure;
-use super::scenario::{Checks, Scenario};
+use super::run_report::Failure;
+use super::scenario::{CheckLevel, Scenario};
 use crate::storage;
-use groups::Groups;
+use connected_groups::ConnectedGroups;
 
-/// For how long after the last fault views may differ.
-pub const SETTLING_TIME: Duration = Duration::from_secs(30);
-/// Maximum time until the others find a restarted node that knows no member, if it is one of many
-/// lost peers.
-const SEARCH_TIME: Duration = Duration::from_secs(300);
-/// For how long views must stay equal to count as settled.
-const QUIET_TIME: Duration = Duration::from_secs(3);
-/// How often views are compared.
-const LOOK_INTERVAL: Duration = Duration::from_millis(100);
-/// No node is suspended or asleep for longer.
-const AWAKE_AFTER_MAX: Duration = Duration::from_secs(120);
-const MEMBERS_MAX: usize = 256;
-const METADATA_LEN_MAX: usize = 16;
+/// How long the member tables may differ after the last fault.
+pub const MAX_SETTLING_TIME: Duration = Duration::from_secs(30);
+/// Maximum time for the cluster to rediscover a restarted node that does not know any members. The
+/// limit allows for the node being one of many dead members that the cluster retries.
+const MAX_REDISCOVERY_TIME: Duration = Duration::from_secs(300);
+/// How long the member tables must stay equal to count as converged.
+const MIN_STABLE_TIME: Duration = Duration::from_secs(3);
+/// How often the member tables are compared.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// Maximum time that any node stays frozen or asleep.
+const MAX_RESUME_TIME: Duration = Duration::from_secs(120);
+const MAX_MEMBERS: usize = 256;
+const MAX_METADATA_LEN: usize = 16;
 
-/// Everything that is done to a cluster, from its first node to its last fault.
+/// A fault schedule: every action applied to a cluster, from adding its first node to its last
+/// fault.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct History {
-    /// Seed of the nodes and of the network.
+pub struct FaultHistory {
+    /// The random seed for the nodes and the network.
     pub seed: u64,
-    /// The steps, in this order.
-    pub actions: Vec<Action>,
+    /// The actions, in the order in which they are applied.
+    pub actions: Vec<ClusterAction>,
 }
 
-/// How a history ended.
+/// The result of running a [`FaultHistory`].
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Ending {
-    /// The time from the last fault until all views were equal and stayed equal. `None` if that
-    /// took longer than [`SETTLING_TIME`].
+pub struct ConvergenceOutcome {
+    /// The time from the last fault until all member tables became equal and stayed equal, or
+    /// `None` if that took longer than [`MAX_SETTLING_TIME`].
     pub settled_after: Option<Duration>,
     /// The number of running members.
     pub members: usize,
-    /// The number of groups whose members cannot find those of another group.
+    /// The number of groups of members that cannot discover each other.
     pub groups: usize,
-    /// The remaining differences between the views, one a line.
+    /// The remaining differences between the member tables, one per line.
     pub differences: Vec<String>,
     /// A hash of every packet and event.
     pub trace_hash: u64,
 }
 
-impl History {
-    /// Runs the history and measures how long the views then take to become equal.
+impl FaultHistory {
+    /// Runs the history, and then measures how long the member tables take to converge.
     ///
     /// # Errors
     ///
-    /// The core broke a rule of the simulator's oracle.
-    pub fn run(&self) -> Result<Ending, Failure> {
-        let mut cluster = self.begin();
-        self.actions.iter().try_for_each(|action| cluster.apply(*action))?;
-        end_faults(&mut cluster, self.scenario().link)?;
-        let mut groups = Groups::of(&cluster);
-        let settled_after = settle(&mut cluster, &mut groups)?;
+    /// Returns a [`Failure`] if the core violates an invariant that the oracle checks.
+    pub fn run(&self) -> Result<ConvergenceOutcome, Failure> {
+        let mut cluster = self.initial_cluster();
+        self.actions.iter().try_for_each(|action| cluster.apply_action(*action))?;
+        clear_all_faults(&mut cluster, self.scenario().link)?;
+        let mut groups = ConnectedGroups::from_cluster(&cluster);
+        let settled_after = measure_convergence(&mut cluster, &mut groups)?;
         let differences = match settled_after {
             Some(_) => Vec::new(),
-            None => groups.differences(&cluster),
+            None => groups.table_differences(&cluster),
         };
-        Ok(Ending {
+        Ok(ConvergenceOutcome {
             settled_after,
-            members: groups.members(),
+            members: groups.member_count(),
             groups: groups.len(),
             differences,
             trace_hash: cluster.trace_hash(),
         })
     }
 
-    /// The cluster at the beginning of the history: a single node.
-    pub fn begin(&self) -> Cluster {
+    /// Creates the cluster that the history starts from, which has a single node.
+    pub fn initial_cluster(&self) -> Cluster {
         let mut cluster = Cluster::new(self.scenario());
-        cluster.add_many(1);
+        cluster.add_nodes(1);
         cluster
     }
 
-    /// Half of the clusters have links that lose a little.
+    /// Returns the scenario for this history. Half of all random seeds produce slightly lossy
+    /// links.
     fn scenario(&self) -> Scenario {
         let loss_permille = [0, 0, 5, 20][self.seed as usize % 4];
         Scenario {
             config: Config::lan(),
-            link: Link::lan().losing(loss_permille),
-            drift_ppm_max: 200,
-            checks: Checks::Light,
+            link: Link::lan().with_loss(loss_permille),
+            max_drift_ppm: 200,
+            checks: CheckLevel::Light,
             false_deaths_forbidden: false,
-            ..Scenario::new("histories", self.seed, storage::server(MEMBERS_MAX, METADATA_LEN_MAX))
+            ..Scenario::new("histories", self.seed, storage::server(MAX_MEMBERS, MAX_METADATA_LEN))
         }
     }
 }
 
-/// Ends all faults that last, and waits until no node is suspended or asleep. The last node that
-/// wakes is the last fault. A node may have announced its sleep a moment ago.
-fn end_faults(cluster: &mut Cluster, link: Link) -> Result<(), Failure> {
-    cluster.network.heal();
+/// Clears all persistent faults, and waits until no node is frozen or asleep. The last wake-up
+/// counts as the last fault. The cluster runs briefly first, because a node may have only just
+/// announced its sleep.
+fn clear_all_faults(cluster: &mut Cluster, link: Link) -> Result<(), Failure> {
+    cluster.network.heal_partitions();
     cluster.network.link = link;
-    (0..cluster.len()).for_each(|node| cluster.end_read_delay(node));
-    cluster.run_for(LOOK_INTERVAL)?;
-    let awake = cluster.run_until(AWAKE_AFTER_MAX, Cluster::is_awake)?;
+    (0..cluster.len()).for_each(|node| cluster.clear_read_delay(node));
+    cluster.run_for(POLL_INTERVAL)?;
+    let awake = cluster.run_until(MAX_RESUME_TIME, Cluster::are_all_nodes_awake)?;
     cluster.expect("all processes run again", awake.is_some())
 }
 
-/// Runs the cluster until all views are equal and stay equal. Returns the time since the last
-/// fault, or since two groups met whose members could not find each other before, or since a node
-/// got its id back from another that is gone.
-fn settle(cluster: &mut Cluster, groups: &mut Groups) -> Result<Option<Duration>, Failure> {
+/// Runs the cluster until all member tables become equal and stay equal, and returns how long that
+/// took. The time is measured from the last fault. The measurement restarts when two disconnected
+/// groups discover each other, or when a node reclaims its ID from a conflicting node that is gone.
+fn measure_convergence(
+    cluster: &mut Cluster,
+    groups: &mut ConnectedGroups,
+) -> Result<Option<Duration>, Failure> {
     let mut start = cluster.now();
     let mut equal_since = None;
     loop {
@@ -128,26 +134,31 @@ fn settle(cluster: &mut Cluster, groups: &mut Groups) -> Result<Option<Duration>
         if groups.update(cluster) {
             start = now;
         }
-        equal_since = groups.agree(cluster).then(|| equal_since.unwrap_or(now));
+        equal_since = groups.tables_agree(cluster).then(|| equal_since.unwrap_or(now));
         match equal_since {
-            Some(since) if now.since(since) >= QUIET_TIME && !groups.seek_each_other(cluster) => {
-                return Ok(Some(since.since(start)));
+            Some(since)
+                if now.saturating_duration_since(since) >= MIN_STABLE_TIME
+                    && !groups.has_pending_reconnect(cluster) =>
+            {
+                return Ok(Some(since.saturating_duration_since(start)));
             }
-            Some(_) if now.since(start) >= SEARCH_TIME => return Ok(None),
-            None if now.since(start) >= SETTLING_TIME => return Ok(None),
-            _ => cluster.run_for(LOOK_INTERVAL)?,
+            Some(_) if now.saturating_duration_since(start) >= MAX_REDISCOVERY_TIME => {
+                return Ok(None);
+            }
+            None if now.saturating_duration_since(start) >= MAX_SETTLING_TIME => return Ok(None),
+            _ => cluster.run_for(POLL_INTERVAL)?,
         }
     }
 }
 
-impl fmt::Display for History {
+impl fmt::Display for FaultHistory {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { seed, actions } = self;
-        write!(f, "History {{ seed: {seed}, actions: vec!{actions:?} }}")
+        write!(f, "FaultHistory {{ seed: {seed}, actions: vec!{actions:?} }}")
     }
 }
 
-impl fmt::Display for Ending {
+impl fmt::Display for ConvergenceOutcome {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { members, groups, differences, .. } = self;
         match self.settled_after {

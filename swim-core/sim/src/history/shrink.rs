@@ -1,18 +1,19 @@
-//! Shorter histories that fail as well.
+//! Shrinks a failing history to a shorter one that still fails.
 
-use super::History;
+use super::FaultHistory;
 
-impl History {
-    /// The history with only some of its acts, given by their places. Places beyond its end are
-    /// ignored.
+impl FaultHistory {
+    /// Returns a history that contains only the actions at the indices in `kept`. Out-of-range
+    /// indices are ignored.
     #[must_use]
-    pub fn only(&self, kept: &[usize]) -> Self {
-        let actions = kept.iter().filter_map(|&place| self.actions.get(place)).copied().collect();
+    pub fn select_actions(&self, kept: &[usize]) -> Self {
+        let actions = kept.iter().filter_map(|&index| self.actions.get(index)).copied().collect();
         Self { seed: self.seed, actions }
     }
 
-    /// Some of the places in `kept` whose acts fail without the others. Removes acts as long as the
-    /// rest still fails: half of them at once, then a quarter, and so on.
+    /// Returns a subset of the action indices in `kept` that still makes the history fail. Removes
+    /// chunks of actions for as long as the remainder fails: first halves, then quarters, and so
+    /// on.
     #[must_use]
     pub fn shrink(&self, mut kept: Vec<usize>) -> Vec<usize> {
         let mut len = kept.len().div_ceil(2);
@@ -22,12 +23,13 @@ impl History {
             while from < kept.len() {
                 let mut fewer = kept.clone();
                 fewer.drain(from..kept.len().min(from + len));
-                match self.only(&fewer).fails() {
+                match self.select_actions(&fewer).fails() {
                     true => kept = fewer,
                     false => from += len,
                 }
             }
-            // Single acts are tried again: one may be needed only because of another.
+            // Repeat the pass over single actions until nothing changes, because removing one
+            // action can make another unnecessary.
             if len > 1 || kept.len() == count {
                 len /= 2;
             }
@@ -36,6 +38,6 @@ impl History {
     }
 
     fn fails(&self) -> bool {
-        self.run().map_or(true, |ending| ending.settled_after.is_none())
+        self.run().map_or(true, |outcome| outcome.settled_after.is_none())
     }
 }

@@ -1,93 +1,94 @@
-//! Consistent views and leases in a cluster: commands, and the disks of the voters.
+//! Simulation of consistent views and leases: commands for the views layer, and the voters' disks.
 
-mod history;
+mod fault_history;
 mod oracle;
 
 use core::time::Duration;
 
 use swim_protocol::{Instant, Node};
-use swim_views::{Bootstrap, BootstrapError, Candidacy, Settings, Views};
+use swim_views::{Bootstrap, BootstrapError, Candidacy, Views, ViewsConfig};
 
 use super::cluster::Cluster;
-use super::commands::UNIX_TIME;
+use super::event_queue::ScheduledEvent;
+use super::node_commands::START_UNIX_TIME;
 use super::oracle::Violation;
-use super::queue::Scheduled;
 use super::scenario::SimAddress;
 use super::storage::SimStorage;
-pub use history::{ViewHistory, run_view_history};
-pub use oracle::Right;
+pub use fault_history::{ViewHistoryStats, run_view_history};
+pub use oracle::LeaseTarget;
 pub(super) use oracle::ViewOracle;
 
 /// The role that simulated applications campaign for.
 pub const ROLE: &str = "job";
-/// How often a save that cannot complete is tried again.
-const SAVE_RETRY: Duration = Duration::from_millis(100);
+/// The retry interval for a disk write that cannot complete yet.
+const SAVE_RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The views layer of a scenario, which also needs [keys](super::Scenario::keys).
+/// The configuration of the views layer in a scenario. The layer also requires
+/// [keys](super::Scenario::keys).
 #[derive(Clone, Copy, Debug)]
 pub struct ViewScenario {
-    /// The settings of all nodes.
-    pub settings: Settings,
-    /// Only nodes with an index below this may vote. Default: all.
+    /// The views configuration of every node.
+    pub config: ViewsConfig,
+    /// Only nodes with an index below this value may vote. Default: all nodes.
     pub voting_nodes: usize,
-    /// A save takes up to this long. Default: 10 ms.
+    /// Maximum duration of a disk write. Default: 10 ms.
     pub max_save_time: Duration,
 }
 
 impl Default for ViewScenario {
     fn default() -> Self {
         let max_save_time = Duration::from_millis(10);
-        Self { settings: Settings::default(), voting_nodes: usize::MAX, max_save_time }
+        Self { config: ViewsConfig::default(), voting_nodes: usize::MAX, max_save_time }
     }
 }
 
-/// What a disk does with a save.
+/// How a voter's simulated disk handles a write.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum DiskFault {
-    /// It stores it.
+    /// The write succeeds.
     #[default]
     None,
-    /// It reports an error, and may or may not have stored it.
+    /// The write reports an error, and the data may or may not have been stored.
     Failing,
-    /// It does not finish.
+    /// The write hangs.
     Hung,
-    /// The host crashes during the next save, before or after the data is durable.
+    /// The host crashes during the next write, either before or after the data is durable.
     CrashDuringSave,
 }
 
-/// What a process has besides its node if it runs the layer.
+/// The per-process state that the views layer needs outside the node, such as the simulated disk.
 #[derive(Default)]
-pub(super) struct ViewHost {
-    /// Survives a crash.
-    file: Option<Vec<u8>>,
-    /// The save that is running, and when it ends.
-    saving: Option<(Vec<u8>, Instant)>,
+pub(super) struct ViewsProcessState {
+    /// The contents of the vote file, which survive a crash.
+    vote_file: Option<Vec<u8>>,
+    /// The disk write in progress, and its completion time.
+    pending_save: Option<(Vec<u8>, Instant)>,
     fault: DiskFault,
-    /// Counts the starts of the process.
-    starts: u32,
+    /// The number of times the process has started.
+    start_count: u32,
     candidacy: Option<Candidacy>,
-    /// The number of the view that the oracle has checked last.
+    /// The number of the last view that the oracle checked.
     checked_number: u64,
     pub bytes_sent: u64,
 }
 
 impl Cluster {
-    /// The layer of a running node.
+    /// Returns the views layer of a running node.
     pub fn views(&self, node: usize) -> Option<&Views> {
         self.processes[node].node.as_ref()?.layers.1.1.as_ref()
     }
 
-    /// Bootstraps at a node. `None` if it is down or frozen.
+    /// Bootstraps the views layer on a node. Returns `None` if the node is down or frozen.
     pub fn bootstrap_views(
         &mut self,
         node: usize,
         purpose: Bootstrap,
     ) -> Option<Result<u64, BootstrapError>> {
-        let unix_time = UNIX_TIME + self.now.since(Instant::ZERO);
+        let unix_time = START_UNIX_TIME + self.now.saturating_duration_since(Instant::ZERO);
         self.with_views(node, |views, node, now| views.bootstrap(node, purpose, unix_time, now))
     }
 
-    /// Makes a node a candidate for [`ROLE`], unless it is one.
+    /// Makes a node a candidate for [`ROLE`], unless it already is one.
     pub fn campaign(&mut self, node: usize) {
         if self.processes[node].view_host.candidacy.is_none() {
             let candidacy = self.with_views(node, |views, _, now| views.campaign(ROLE, now).ok());
@@ -95,7 +96,7 @@ impl Cluster {
         }
     }
 
-    /// Lets the application of a node stop its work for [`ROLE`], and resign.
+    /// Makes a node's application stop its work for [`ROLE`] and resign.
     pub fn resign(&mut self, node: usize) {
         if self.processes[node].is_responsive()
             && let Some(candidacy) = self.processes[node].view_host.candidacy.take()
@@ -105,8 +106,9 @@ impl Cluster {
         }
     }
 
-    /// Lets the application of a node stop all work under leases, and [leave](Self::leave).
-    pub fn release_and_leave(&mut self, node: usize) {
+    /// Makes a node's application stop all work that depends on leases, and then
+    /// [leave](Self::leave).
+    pub fn release_leases_and_leave(&mut self, node: usize) {
         if self.processes[node].is_responsive() {
             self.release_leases(node, None);
             self.with_views(node, |views, _, now| views.leave(now));
@@ -114,21 +116,21 @@ impl Cluster {
         }
     }
 
-    /// Whether a node is running, and holds a lease now.
-    pub fn holds(&self, node: usize, right: Right) -> bool {
+    /// Returns whether a node is running and currently holds the lease on `target`.
+    pub fn holds_lease(&self, node: usize, target: LeaseTarget) -> bool {
         let process = &self.processes[node];
-        let now = process.clock.local(self.now);
-        let lease = |views| right.lease(views, process.view_host.candidacy, now);
+        let now = process.clock.to_local_time(self.now);
+        let lease = |views| target.held_lease(views, process.view_host.candidacy, now);
         process.is_responsive() && self.views(node).and_then(lease).is_some()
     }
 
-    /// Whether a running node has a quorum.
+    /// Returns whether a node is running and has a quorum.
     pub fn has_quorum(&self, node: usize) -> bool {
-        let now = self.processes[node].clock.local(self.now);
+        let now = self.processes[node].clock.to_local_time(self.now);
         self.views(node).is_some_and(|views| views.has_quorum(now))
     }
 
-    /// Whether these nodes have the same view, and are exactly its members.
+    /// Returns whether `nodes` all have the same view, and are exactly the members of that view.
     pub fn agree_on_view(&self, nodes: &[usize]) -> bool {
         let view = |&node: &usize| self.views(node)?.view();
         let Some(first) = nodes.first().and_then(view) else { return false };
@@ -138,25 +140,26 @@ impl Cluster {
             && nodes.iter().all(|&node| first.members().any(|id| id == self.id(node)))
     }
 
-    /// The number of different views that nodes have had so far.
-    pub fn view_count(&self) -> usize {
+    /// Returns the number of distinct views that nodes have installed so far.
+    pub fn installed_view_count(&self) -> usize {
         self.view_oracle.view_count()
     }
 
-    /// Bytes that the layer of a node has sent, with encryption but without IP and UDP headers.
+    /// Returns the number of bytes that a node's views layer has sent, including encryption
+    /// overhead but excluding IP and UDP headers.
     pub fn view_bytes_sent(&self, node: usize) -> u64 {
         self.processes[node].view_host.bytes_sent
     }
 
-    /// Sets how the disk of a node behaves, also after a restart.
+    /// Sets the behavior of a node's disk. The setting persists across restarts.
     pub fn set_disk_fault(&mut self, node: usize, fault: DiskFault) {
         self.processes[node].view_host.fault = fault;
     }
 
-    /// Crashes a node, and deletes or damages the file with its votes.
-    pub fn lose_votes(&mut self, node: usize) {
-        self.crash(node);
-        let file = &mut self.processes[node].view_host.file;
+    /// Crashes a node, and deletes or corrupts its vote file.
+    pub fn destroy_vote_file(&mut self, node: usize) {
+        self.crash_host(node);
+        let file = &mut self.processes[node].view_host.vote_file;
         match file.as_mut().filter(|_| self.rng.below(2) == 0) {
             Some(bytes) => {
                 let position = self.rng.below(bytes.len());
@@ -166,67 +169,72 @@ impl Cluster {
         }
     }
 
-    /// The layer for a process that starts now. `None` if the scenario has none.
+    /// Creates the views layer for a process that is starting, or returns `None` if the scenario
+    /// does not enable the layer.
     pub(super) fn start_views(
         &mut self,
         index: usize,
         node: &Node<SimAddress, SimStorage>,
         now: Instant,
     ) -> Option<Views> {
-        let ViewScenario { settings, voting_nodes, .. } = self.scenario.views?;
-        let settings = Settings { may_vote: index < voting_nodes, ..settings };
+        let ViewScenario { config, voting_nodes, .. } = self.scenario.views?;
+        let config = ViewsConfig { may_vote: index < voting_nodes, ..config };
         let host = &mut self.processes[index].view_host;
-        host.starts += 1;
+        host.start_count += 1;
         host.candidacy = None;
         host.checked_number = 0;
-        let views = Views::new(node, settings, host.file.as_deref(), self.rng.next_u64(), now);
+        let views = Views::new(node, config, host.vote_file.as_deref(), self.rng.next_u64(), now);
         Some(views.expect("a scenario with views must have keys"))
     }
 
-    /// A process has stopped. A save that was running may or may not be durable.
-    pub(super) fn interrupt_save(&mut self, index: usize) {
+    /// Interrupts any disk write in progress, as when the process stops. The data may or may not
+    /// become durable.
+    pub(super) fn interrupt_disk_write(&mut self, index: usize) {
         let host = &mut self.processes[index].view_host;
-        if let Some((bytes, _)) = host.saving.take()
+        if let Some((bytes, _)) = host.pending_save.take()
             && self.rng.below(2) == 0
         {
-            host.file = Some(bytes);
+            host.vote_file = Some(bytes);
         }
     }
 
-    /// After each input: starts a save if one is due, and checks the guarantees.
-    pub(super) fn drain_views(&mut self, index: usize) -> Result<(), Violation> {
+    /// Starts a disk write if the views layer requests one, and checks the guarantees. Called after
+    /// each input.
+    pub(super) fn poll_and_check_views(&mut self, index: usize) -> Result<(), Violation> {
         let Some(scenario) = self.scenario.views else { return Ok(()) };
         let process = &mut self.processes[index];
         let views = process.node.as_mut().and_then(|node| node.layers.1.1.as_mut());
         if let Some(bytes) = views.and_then(Views::poll_save) {
-            let ends_at = self.now.after(self.rng.up_to(scenario.max_save_time));
-            process.view_host.saving = Some((bytes, ends_at));
-            self.queue.push(ends_at, Scheduled::Save { process: index as u32 });
+            let completes_at =
+                self.now.saturating_add(self.rng.duration_below(scenario.max_save_time));
+            process.view_host.pending_save = Some((bytes, completes_at));
+            self.queue.push(completes_at, ScheduledEvent::SaveDone { process: index as u32 });
         }
         self.check_views(index)
     }
 
-    pub(super) fn end_save(&mut self, index: usize) -> Result<(), Violation> {
+    pub(super) fn complete_disk_write(&mut self, index: usize) -> Result<(), Violation> {
         let is_frozen = self.processes[index].is_frozen();
         let host = &mut self.processes[index].view_host;
-        // Otherwise this event belongs to an earlier process.
-        let Some((_, ends_at)) = host.saving.as_mut().filter(|(_, at)| *at == self.now) else {
+        // Ignore a completion event that belongs to an earlier process.
+        let Some((_, completes_at)) = host.pending_save.as_mut().filter(|(_, at)| *at == self.now)
+        else {
             return Ok(());
         };
         if is_frozen || host.fault == DiskFault::Hung {
-            *ends_at = self.now.after(SAVE_RETRY);
-            self.queue.push(*ends_at, Scheduled::Save { process: index as u32 });
+            *completes_at = self.now.saturating_add(SAVE_RETRY_INTERVAL);
+            self.queue.push(*completes_at, ScheduledEvent::SaveDone { process: index as u32 });
             return Ok(());
         }
         let is_durable = host.fault == DiskFault::None;
         match host.fault {
             DiskFault::CrashDuringSave => {
                 host.fault = DiskFault::None;
-                self.crash(index);
+                self.crash_host(index);
                 return Ok(());
             }
-            DiskFault::Failing => self.interrupt_save(index),
-            _ => host.file = host.saving.take().map(|(bytes, _)| bytes),
+            DiskFault::Failing => self.interrupt_disk_write(index),
+            _ => host.vote_file = host.pending_save.take().map(|(bytes, _)| bytes),
         }
         self.with_views(index, |views, node, now| views.handle_save_result(node, is_durable, now));
         Ok(())
@@ -237,10 +245,10 @@ impl Cluster {
         node: usize,
         method: impl FnOnce(&mut Views, &Node<SimAddress, SimStorage>, Instant) -> R,
     ) -> Option<R> {
-        self.command_layered(node, |layered, now| {
-            let views = layered.layers.1.1.as_mut().expect("the node has views");
+        self.with_layered_node(node, |layered, now| {
+            let views = layered.layers.1.1.as_mut().expect("the node must have a views layer");
             let result = method(views, &layered.node, now);
-            // A command can make the layer's timer due at once.
+            // A command can make the layer's timer due immediately.
             layered.handle_timeout(now);
             result
         })

@@ -1,5 +1,5 @@
-//! Runs the fuzz drivers without a fuzzer: on the corpus, so that every test run covers what the
-//! fuzzer has found, and on random programs.
+//! Runs the fuzz drivers without a fuzzer, on random programs and on the corpus, so that every test
+//! run covers the inputs that the fuzzer has found.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -8,22 +8,23 @@ use std::path::{Path, PathBuf};
 
 use proptest::prelude::*;
 use swim_protocol::Stats;
-use swim_sim::drive::{self, TARGETS};
+use swim_sim::fuzz_targets::{self, TARGETS};
 
 use crate::random_cases::random_cases;
 
-/// Counters that no input of the fuzz targets `node` and `cluster` can raise.
+/// Counters that no input to the `node` and `cluster` fuzz targets can increment.
 const UNREACHABLE_COUNTERS: [&str; 1] = [
-    // All addresses of these targets are reachable. Only boards on IPv4 have others.
+    // All addresses in these targets are reachable. Only IPv4-only embedded devices see unreachable
+    // ones.
     "ignored_unreachable",
 ];
 
-/// A changed driver gives the same bytes another meaning, and a new rule has no input yet. Both
-/// show as a counter that stays zero.
+/// Detects a stale corpus. After a driver change the same bytes mean something else, and a new
+/// protocol rule has no input yet. In both cases a counter stays at zero.
 #[test]
-fn the_fuzz_corpus_passes_and_raises_every_counter_of_a_node() {
-    let mut stats = replay("node", drive::node_stats);
-    stats.extend(replay("cluster", drive::cluster_stats).into_iter().flatten());
+fn the_fuzz_corpus_passes_and_increments_every_node_counter() {
+    let mut stats = replay("node", fuzz_targets::fuzz_node_with_stats);
+    stats.extend(replay("cluster", fuzz_targets::fuzz_cluster_with_stats).into_iter().flatten());
     let raised = stats.into_iter().flatten().filter(|&(_, value)| value > 0);
     let raised: BTreeSet<_> = raised.map(|(name, _)| name).collect();
     let names = Stats::<u64>::default().into_iter().map(|(name, _)| name);
@@ -40,7 +41,8 @@ fn the_fuzz_corpus_passes_for_all_other_targets() {
 
 #[test]
 fn every_fuzz_target_has_a_driver() {
-    let manifest = fs::read_to_string(fuzz().join("Cargo.toml")).expect("fuzz/Cargo.toml");
+    let manifest =
+        fs::read_to_string(fuzz_directory().join("Cargo.toml")).expect("fuzz/Cargo.toml");
     let listed = manifest.lines().filter_map(|line| line.strip_prefix("path = \"fuzz_targets/"));
     let listed: BTreeSet<_> = listed.filter_map(|rest| rest.strip_suffix(".rs\"")).collect();
     assert_eq!(listed, TARGETS.iter().map(|target| target.name).collect());
@@ -56,11 +58,11 @@ proptest! {
     fn a_node_keeps_its_invariants_for_any_input(
         program in prop::collection::vec(any::<u8>(), 0..1_000),
     ) {
-        drive::node(&program);
+        fuzz_targets::fuzz_node(&program);
     }
 
     #[test]
-    fn random_programs_break_no_rule(
+    fn random_programs_violate_no_invariant(
         target in prop::sample::select(TARGETS),
         program in prop::collection::vec(any::<u8>(), 0..400),
     ) {
@@ -68,9 +70,9 @@ proptest! {
     }
 }
 
-/// Runs each file in the corpus of a target.
+/// Runs every file in the corpus of `target`.
 fn replay<T>(target: &str, run: fn(&[u8]) -> T) -> Vec<T> {
-    let directory = fuzz().join("corpus").join(target);
+    let directory = fuzz_directory().join("corpus").join(target);
     let entries = fs::read_dir(&directory).unwrap_or_else(|error| panic!("{directory:?}: {error}"));
     let mut paths: Vec<_> = entries.map(|entry| entry.expect("an entry").path()).collect();
     assert!(!paths.is_empty(), "{target} has no corpus");
@@ -84,6 +86,6 @@ fn replay<T>(target: &str, run: fn(&[u8]) -> T) -> Vec<T> {
     results
 }
 
-fn fuzz() -> PathBuf {
+fn fuzz_directory() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../../fuzz")
 }

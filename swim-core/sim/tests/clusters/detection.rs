@@ -1,4 +1,4 @@
-//! Detection times and false deaths in simulated clusters. Every loop over seeds prints its
+//! Failure detection times and false deaths in simulated clusters. Every loop over seeds prints its
 //! measurements.
 
 use std::collections::BTreeMap;
@@ -7,7 +7,8 @@ use std::time::Duration;
 use swim_protocol::wire::{Message, Packet};
 use swim_protocol::{Config, Event, Identity, Instant, Node, NodeId};
 use swim_sim::{
-    Checks, Cluster, Failure, Link, Scenario, SimAddress, SimStorage, address, seeds, storage,
+    CheckLevel, Cluster, Failure, Link, Scenario, SimAddress, SimStorage, address, storage,
+    test_rng_seeds,
 };
 
 type Outcome = Result<(), Failure>;
@@ -15,12 +16,12 @@ type Outcome = Result<(), Failure>;
 const SECOND: Duration = Duration::from_secs(1);
 const MILLION: u64 = 1_000_000;
 
-/// `count` nodes that joined some time ago.
+/// Creates a cluster of `count` nodes that converged ten seconds ago.
 fn settled(scenario: Scenario, count: usize) -> Result<Cluster, Failure> {
-    let mut cluster = Cluster::new(Scenario { checks: Checks::Light, ..scenario });
-    cluster.add_many(count);
+    let mut cluster = Cluster::new(Scenario { checks: CheckLevel::Light, ..scenario });
+    cluster.add_nodes(count);
     cluster.join_all(0);
-    let met = cluster.run_until(SECOND * 60, Cluster::views_complete)?;
+    let met = cluster.run_until(SECOND * 60, Cluster::all_tables_complete)?;
     cluster.expect("all nodes converge within a minute", met.is_some())?;
     cluster.run_for(SECOND * 10)?;
     Ok(cluster)
@@ -28,48 +29,51 @@ fn settled(scenario: Scenario, count: usize) -> Result<Cluster, Failure> {
 
 const TABLE: SimStorage = storage::server(128, 0);
 
-/// The deaths since `start`, with the time since then.
+/// Returns the deaths reported since `start`, each with its delay from `start`.
 fn deaths(cluster: &Cluster, start: Instant) -> Vec<(Duration, NodeId)> {
     let told = cluster.events().iter().filter(|heard| heard.at >= start);
     told.filter_map(|heard| match heard.event {
-        Event::MemberDead(id) => Some((heard.at.since(start), id)),
+        Event::MemberDead(id) => Some((heard.at.saturating_duration_since(start), id)),
         _ => None,
     })
     .collect()
 }
 
-/// From the crash to the first event about the death, and to the last one.
-fn crash(name: &'static str, seed: u64) -> Result<(Duration, Duration), Failure> {
+/// Crashes one node and returns the times until the first and the last member report its death.
+fn measure_crash_detection(name: &'static str, seed: u64) -> Result<(Duration, Duration), Failure> {
     let config = Config { pause_tolerance: Duration::from_millis(1_500), ..Config::lan() };
-    let link = Link::lan().losing(10);
+    let link = Link::lan().with_loss(10);
     let scenario = Scenario { config, link, ..Scenario::new(name, seed, TABLE) };
     let mut cluster = settled(scenario, 64)?;
-    // A different time within the period for every seed.
+    // Each seed crashes the node at a different point in the probe period.
     cluster.run_for(Duration::from_millis(seed * 379 % 1_000))?;
     let (victim, start) = (cluster.id(33), cluster.now());
-    cluster.crash(33);
+    cluster.crash_host(33);
     cluster.run_for(SECOND * 15)?;
     let told = deaths(&cluster, start);
     cluster.expect("no other node is declared dead", told.iter().all(|&(_, id)| id == victim))?;
     cluster.expect(
         "there were no earlier deaths",
-        cluster.report().counts.deaths == told.len() as u64,
+        cluster.run_summary().counts.deaths == told.len() as u64,
     )?;
     cluster.expect("every survivor knows", told.len() == 63)?;
     Ok((told[0].0, told[62].0))
 }
 
 #[test]
-fn a_crash_is_known_within_3_1_seconds_in_the_median() -> Outcome {
-    let name = "a_crash_is_known_within_3_1_seconds_in_the_median";
-    let mut times = seeds(1..41).map(|seed| crash(name, seed)).collect::<Result<Vec<_>, _>>()?;
+fn the_median_crash_detection_time_is_at_most_3_1_seconds() -> Outcome {
+    let name = "the_median_crash_detection_time_is_at_most_3_1_seconds";
+    let mut times = test_rng_seeds(1..41)
+        .map(|seed| measure_crash_detection(name, seed))
+        .collect::<Result<Vec<_>, _>>()?;
     times.sort_unstable();
     let median = times[times.len() / 2].0;
     let (least, most) = (times[0].0, times[times.len() - 1].0);
     let all = times.iter().map(|time| time.1).max();
     println!("first: {least:?} {median:?} {most:?}; all know at most after {all:?}");
     assert!(median <= Duration::from_millis(3_100), "{median:?}");
-    // The minimum suspicion, and not less: a pause of this length must not cause a death.
+    // Detection must take at least the minimum suspicion timeout, because a pause of that length
+    // must not cause a death.
     assert!(least >= Duration::from_millis(1_500), "{least:?}");
     Ok(())
 }
@@ -77,37 +81,37 @@ fn a_crash_is_known_within_3_1_seconds_in_the_median() -> Outcome {
 #[test]
 fn no_member_that_pauses_for_two_seconds_is_declared_dead_with_the_lan_preset() -> Outcome {
     let name = "no_member_that_pauses_for_two_seconds_is_declared_dead_with_the_lan_preset";
-    for seed in seeds(1..4) {
+    for seed in test_rng_seeds(1..4) {
         let mut cluster = settled(Scenario::new(name, seed, TABLE), 32)?;
         for pause in 0..20 {
             cluster.freeze(pause, SECOND * 2);
             cluster.run_for(Duration::from_millis(7_210))?;
         }
-        let report = cluster.report();
+        let report = cluster.run_summary();
         println!("{report}");
         cluster.expect("some were suspected", report.counts.suspicions > 0)?;
         cluster.expect("no node was declared dead", report.counts.deaths == 0)?;
-        cluster.expect("and all see all", cluster.views_complete())?;
+        cluster.expect("and all see all", cluster.all_tables_complete())?;
     }
     Ok(())
 }
 
-/// Randomness in the rules: all ten pings of a verification fail for a live member once in 850
-/// times (0.51 to the tenth). So a single observer may declare a false death in these runs, but the
-/// others must not adopt it.
+/// Detection is probabilistic: all ten verification pings to a live member fail once in 850 times
+/// (0.51^10). A single observer may therefore declare a false death in these runs, but the other
+/// members must not adopt it.
 #[test]
 #[ignore = "slow"]
 fn false_deaths_are_rare_at_thirty_percent_loss() -> Outcome {
     let name = "false_deaths_are_rare_at_thirty_percent_loss";
     let (mut false_deaths, mut suspicions) = (0, 0);
-    for seed in seeds(1..11) {
+    for seed in test_rng_seeds(1..11) {
         let mut cluster = settled(Scenario::new(name, seed, TABLE), 64)?;
-        let (start, before) = (cluster.now(), cluster.report().counts);
-        cluster.network.link = Link::lan().losing(300);
+        let (start, before) = (cluster.now(), cluster.run_summary().counts);
+        cluster.network.link = Link::lan().with_loss(300);
         cluster.run_for(SECOND * 600)?;
-        let counts = cluster.report().counts;
+        let counts = cluster.run_summary().counts;
         let rate = (counts.bytes_sent - before.bytes_sent) / (64 * 600);
-        println!("seed {seed}: {rate} B/s per node, {}", cluster.report());
+        println!("seed {seed}: {rate} B/s per node, {}", cluster.run_summary());
         cluster.expect("packets are lost", counts.lost > before.lost)?;
         let mut dead: Vec<_> = deaths(&cluster, start).into_iter().map(|(_, id)| id).collect();
         let told = dead.len();
@@ -115,10 +119,10 @@ fn false_deaths_are_rare_at_thirty_percent_loss() -> Outcome {
         dead.dedup();
         cluster.expect("no other member adopts a false death", told == dead.len())?;
         cluster.network.link = Link::lan();
-        let met = cluster.run_until(SECOND * 60, Cluster::views_agree)?;
+        let met = cluster.run_until(SECOND * 60, Cluster::all_tables_agree)?;
         cluster.expect("all views agree soon after", met.is_some())?;
         false_deaths += told;
-        suspicions += cluster.total(|stats| stats.suspicions_raised);
+        suspicions += cluster.sum_stat(|stats| stats.suspicions_raised);
     }
     println!("{false_deaths} false deaths after {suspicions} accusations");
     assert!(suspicions > 100, "the network was too good");
@@ -126,16 +130,16 @@ fn false_deaths_are_rare_at_thirty_percent_loss() -> Outcome {
     Ok(())
 }
 
-/// Nodes with clock drift, on a network without latency that records all probe targets.
-struct Drifting {
+/// Nodes with clock drift on a zero-latency network that records all probe targets.
+struct DriftingCluster {
     nodes: Vec<(Node<SimAddress, SimStorage>, i64)>,
     now: u64,
     /// The number of probes for each period and target.
     probes: BTreeMap<(u16, usize), u32>,
 }
 
-impl Drifting {
-    /// `count` nodes that know each other. Their clocks drift by up to `ppm`.
+impl DriftingCluster {
+    /// Creates `count` nodes that join through the first one. Their clocks drift by up to `ppm`.
     fn new(count: usize, ppm: i64, seed: u64) -> Self {
         let mut nodes: Vec<_> = (0..count)
             .map(|index| {
@@ -166,7 +170,7 @@ impl Drifting {
         }
     }
 
-    /// The next timer: its time and its node.
+    /// Returns the deadline and the node index of the next timer.
     fn next_due(&self) -> Option<(u64, usize)> {
         let due = |(index, (node, _)): (usize, &(Node<_, _>, i64))| {
             let due = self.global(node.poll_timeout()?, index);
@@ -175,7 +179,7 @@ impl Drifting {
         self.nodes.iter().enumerate().filter_map(due).min()
     }
 
-    /// Delivers all packets of a node. Returns the receivers.
+    /// Delivers all pending packets of node `from` and returns their receivers.
     fn deliver(&mut self, from: usize) -> Vec<usize> {
         let (mut buffer, mut heard) = ([0; 1_400], Vec::new());
         let now = self.local(self.now, from);
@@ -198,7 +202,7 @@ impl Drifting {
         Instant::from_micros(at * self.rate(index) / MILLION)
     }
 
-    /// The first time at which the clock of a node shows `local`.
+    /// Returns the earliest global time at which the clock of node `index` reads `local`.
     fn global(&self, local: Instant, index: usize) -> u64 {
         (local.as_micros() * MILLION).div_ceil(self.rate(index))
     }
@@ -215,8 +219,8 @@ fn micros(duration: Duration) -> u64 {
 #[test]
 fn clock_drift_does_not_disturb_the_probe_order() {
     const COUNT: usize = 48;
-    for seed in seeds(1..4) {
-        let mut drifting = Drifting::new(COUNT, 200, seed);
+    for seed in test_rng_seeds(1..4) {
+        let mut drifting = DriftingCluster::new(COUNT, 200, seed);
         drifting.run_to(SECOND * 30);
         assert!(drifting.nodes.iter().all(|(node, _)| node.live_count() == COUNT));
         let first = drifting.nodes[0].0.stats().probes;
@@ -240,24 +244,25 @@ fn clock_drift_does_not_disturb_the_probe_order() {
     }
 }
 
-/// R11: also a member that has missed the gossip. `SWIM_SEED=1..2001` kills as many processes.
+/// R11: this includes members that missed the gossip. `SWIM_SEED=1..2001` kills one process per
+/// seed.
 #[test]
-fn all_members_know_of_a_killed_process_within_three_seconds() -> Outcome {
-    let name = "all_members_know_of_a_killed_process_within_three_seconds";
+fn all_members_detect_a_killed_process_within_three_seconds() -> Outcome {
+    let name = "all_members_detect_a_killed_process_within_three_seconds";
     let mut times = Vec::new();
-    for seed in seeds(1..101) {
+    for seed in test_rng_seeds(1..101) {
         let members = [8, 16, 32, 64][seed as usize % 4];
-        let link = Link::lan().losing(10);
+        let link = Link::lan().with_loss(10);
         let mut cluster = Cluster::new(Scenario {
-            checks: Checks::Light,
+            checks: CheckLevel::Light,
             link,
             ..Scenario::new(name, seed, TABLE)
         });
-        cluster.add_many(members);
+        cluster.add_nodes(members);
         cluster.fill_tables();
         cluster.run_for(SECOND * 10 + Duration::from_millis(seed * 379 % 1_000))?;
         let (victim, start) = (cluster.id(3), cluster.now());
-        cluster.kill(3);
+        cluster.kill_process(3);
         cluster.run_for(SECOND * 15)?;
         let told = deaths(&cluster, start);
         cluster.expect("no other node is declared dead", told.iter().all(|it| it.1 == victim))?;

@@ -1,14 +1,14 @@
-//! Checks which ICMP messages "port unreachable" are accepted, because they can be forged.
+//! Checks which ICMP port unreachable messages a node accepts, given that they can be forged.
 
 use std::time::Duration;
 
 use swim_protocol::wire::{Header, PacketWriter, TAG_LEN, Update};
 use swim_protocol::{
     Config, EncryptionMode, Identity, Incarnation, Instant, Key, KeyRing, Label, Node, NodeId,
-    NodeInfo, Nonces,
+    NodeInfo, NonceParams,
 };
 use swim_sim::{
-    Checks, Cluster, Failure, Link, Scenario, SimAddress, SimStorage, address, storage,
+    CheckLevel, Cluster, Failure, Link, Scenario, SimAddress, SimStorage, address, storage,
 };
 use swim_trace::Traced;
 
@@ -17,7 +17,7 @@ const OUTSIDER: SimAddress = address(66);
 
 type Member = Node<SimAddress, SimStorage>;
 
-/// A node that knows one other node.
+/// Creates the node under test. `introduce` adds its only peer.
 fn node() -> Member {
     let identity = Identity::new(NodeId::new(1), address(1));
     let storage = storage::server(16, 0);
@@ -29,12 +29,12 @@ fn introduce(node: &mut Member) {
     let header = Header { label: Label::default(), sender, incarnation, period: 0 };
     let mut packet = [0; 200];
     let mut writer = PacketWriter::new(&mut packet, &header).unwrap();
-    assert!(writer.update(&Update::alive(sender, NodeInfo::new(incarnation, 0, MEMBER))));
+    assert!(writer.write_update(&Update::alive(sender, NodeInfo::new(incarnation, 0, MEMBER))));
     let len = writer.finish();
     node.handle_datagram(MEMBER, &mut packet[..len], Instant::ZERO).unwrap();
 }
 
-/// The ping of the node, and its time.
+/// Runs the node until it starts a probe, and returns the ping and its send time.
 fn ping(node: &mut Member) -> (Vec<u8>, Instant) {
     let mut buffer = [0; 1_400];
     loop {
@@ -53,7 +53,7 @@ fn ping(node: &mut Member) -> (Vec<u8>, Instant) {
     }
 }
 
-/// A packet of an outsider, long enough for a hint as answer.
+/// Returns an outsider's packet that is long enough to elicit a key hint.
 fn junk() -> Vec<u8> {
     let (sender, incarnation) = (NodeId::new(99), Incarnation::new(0));
     let header = Header { label: Label::default(), sender, incarnation, period: 0 };
@@ -64,7 +64,7 @@ fn junk() -> Vec<u8> {
     packet[..len].to_vec()
 }
 
-fn draw_hint(node: &mut Member, now: Instant) -> Vec<u8> {
+fn elicit_key_hint(node: &mut Member, now: Instant) -> Vec<u8> {
     assert!(node.handle_datagram(OUTSIDER, &mut junk(), now).is_err());
     let mut hint = [0; 200];
     let transmit = node.poll_transmit(now, &mut hint).unwrap();
@@ -73,7 +73,7 @@ fn draw_hint(node: &mut Member, now: Instant) -> Vec<u8> {
 }
 
 fn set_keys(node: &mut Member) {
-    let nonces = Nonces { salt: 77, seconds: 1_000_000 };
+    let nonces = NonceParams { salt: 77, seconds: 1_000_000 };
     let keys = KeyRing::new(Key::new([7; 32]));
     node.set_keys(keys, EncryptionMode::Send, nonces, Instant::ZERO).unwrap();
 }
@@ -93,13 +93,13 @@ fn a_port_unreachable_message_is_accepted_if_it_quotes_a_pending_ping() {
         }
         assert!(node.handle_quoted_port_unreachable(MEMBER, &ping[..end], now));
         assert_eq!(
-            (node.stats().port_unreachable_received, node.stats().port_unreachable_unproven),
+            (node.stats().port_unreachable_received, node.stats().port_unreachable_unverified),
             (1, 4)
         );
     }
 }
 
-/// The answer to an invalid packet is a freshly encrypted packet.
+/// The response to an invalid packet is a freshly encrypted packet, which an attacker can quote.
 #[test]
 fn a_port_unreachable_message_with_any_other_quote_is_ignored() {
     let mut node = node();
@@ -107,9 +107,9 @@ fn a_port_unreachable_message_with_any_other_quote_is_ignored() {
     introduce(&mut node);
     let (_, now) = ping(&mut node);
     node.set_encryption_mode(EncryptionMode::Require).unwrap();
-    let hint = draw_hint(&mut node, now);
+    let hint = elicit_key_hint(&mut node, now);
     assert!(!node.handle_quoted_port_unreachable(MEMBER, &hint, now), "a hint");
-    // Its content is known, so its key stream is known.
+    // The hint's plaintext is known, so the attacker can recover its keystream.
     let text = hint.len() - TAG_LEN - 2;
     for number in 0..1_000u32 {
         let mut forged = hint[..text].to_vec();
@@ -125,8 +125,8 @@ fn a_port_unreachable_message_with_any_other_quote_is_ignored() {
     assert_eq!(node.stats().port_unreachable_received, 0);
 }
 
-/// The answer of a simulated member to an outsider.
-fn answer_to_junk(member: &mut Traced<SimAddress, SimStorage>, now: Instant) -> Option<Vec<u8>> {
+/// Returns a simulated member's response to an outsider's invalid packet.
+fn response_to_junk(member: &mut Traced<SimAddress, SimStorage>, now: Instant) -> Option<Vec<u8>> {
     assert!(member.handle_datagram(OUTSIDER, &mut junk(), now).is_err());
     let mut buffer = [0; 1_400];
     std::iter::from_fn(|| member.poll_transmit(now, &mut buffer).map(|sent| (sent, buffer)))
@@ -134,43 +134,43 @@ fn answer_to_junk(member: &mut Traced<SimAddress, SimStorage>, now: Instant) -> 
         .map(|(sent, packet)| packet[..sent.len].to_vec())
 }
 
-/// Members with latencies of 1 to 50 ms. An outsider that knows the address of one of them sends
-/// 2 500 forged port unreachable messages a second to each of the others. They quote the latest
-/// packets that it can make them send to it. After 20 s the member pauses for 1.5 s, and after 25 s
-/// the network begins to lose 30 % of all packets.
+/// The links have latencies of 1 to 50 ms. An outsider that knows the victim's address sends 2 500
+/// forged port unreachable messages per second to each of the other members, quoting the latest
+/// packet that it could elicit from that member. After 20 s the victim pauses for 1.5 s, and after
+/// 25 s the network starts to lose 30 % of all packets.
 #[test]
 fn ten_thousand_forged_port_unreachable_messages_a_second_cause_no_death() -> Result<(), Failure> {
     const VICTIM: usize = 4;
     const PERIOD: Duration = Duration::from_micros(400);
     let name = "ten_thousand_forged_port_unreachable_messages_a_second_cause_no_death";
     let link = Link {
-        latency_min: Duration::from_millis(1),
-        latency_max: Duration::from_millis(50),
+        min_latency: Duration::from_millis(1),
+        max_latency: Duration::from_millis(50),
         ..Link::lan()
     };
     let keys = |_| (KeyRing::new(Key::new([7; 32])), EncryptionMode::Require);
     let scenario = Scenario::new(name, 1, storage::server(64, 0));
-    let scenario = Scenario { keys: Some(keys), link, checks: Checks::Light, ..scenario };
+    let scenario = Scenario { keys: Some(keys), link, checks: CheckLevel::Light, ..scenario };
     let mut cluster = Cluster::new(scenario);
-    cluster.add_many(5);
+    cluster.add_nodes(5);
     cluster.fill_tables();
     cluster.run_for(Duration::from_secs(10))?;
     let victim = cluster.address(VICTIM);
     let mut hints = vec![Vec::new(); VICTIM];
     for turn in 0..87_500 {
         if turn == 50_000 {
-            let suspected = cluster.total(|stats| stats.suspected);
+            let suspected = cluster.sum_stat(|stats| stats.suspected);
             cluster.expect("no member was suspected", suspected == 0)?;
             cluster.freeze(VICTIM, Duration::from_millis(1_500));
         }
         if turn == 62_500 {
-            cluster.network.link = cluster.network.link.losing(300);
+            cluster.network.link = cluster.network.link.with_loss(300);
         }
         for (node, hint) in hints.iter_mut().enumerate() {
             if turn % 1_000 == 0 {
-                *hint = cluster.command(node, answer_to_junk).flatten().unwrap();
+                *hint = cluster.with_node(node, response_to_junk).flatten().unwrap();
             }
-            let accepted = cluster.command(node, |member, now| {
+            let accepted = cluster.with_node(node, |member, now| {
                 member.handle_quoted_port_unreachable(victim, hint, now)
             });
             assert_eq!(accepted, Some(false));
@@ -178,5 +178,5 @@ fn ten_thousand_forged_port_unreachable_messages_a_second_cause_no_death() -> Re
         cluster.run_for(PERIOD)?;
     }
     assert!(hints.iter().all(|hint| hint.len() > 50));
-    cluster.expect("no member was declared dead", cluster.total(|stats| stats.died) == 0)
+    cluster.expect("no member was declared dead", cluster.sum_stat(|stats| stats.died) == 0)
 }

@@ -1,12 +1,12 @@
-//! The commands of `swim-sim`, each with few nodes and runs.
+//! Tests of the `swim-sim` commands, each with few nodes and runs.
 
 use std::ffi::OsString;
 use std::fs;
 use std::path::PathBuf;
 
-use swim_experiments::{Column, Error, command, measure};
+use swim_experiments::{Error, ExperimentResult, measure, run_command};
 
-/// Every experiment with little to do.
+/// A short-running command line for every experiment.
 const SHORT: [&str; 23] = [
     "crash --loss 0,20 --regions --burst 5",
     "crash --crashed 2 --processes",
@@ -18,14 +18,14 @@ const SHORT: [&str; 23] = [
     "views joins",
     "views restarts --within 1s --gone 0,1 --port-unreachable",
     "views outage --within 1s --gone 1",
-    "views partition --cut 1m --minority 2 --known-seeds 0,1",
+    "views partition --duration 1m --minority 2 --known-seeds 0,1",
     "views islands --first 3 --age 3s",
     "views lost-rows --rows 1,3",
     "partial-views --rows 4 --age 10s --duration 10s",
     "idle --changes 0,0.5 --duration 20s",
     "regions --phase 10s --crashes 12",
     "radio --crashes 3 --loss 200 --duration 60s",
-    "messages --event steady,cut",
+    "messages --event steady,partition",
     "messages --event restarts",
     "flaps --fault lossy,partition --duration 20s --then recover,kill",
     "batches --crashed 2",
@@ -33,21 +33,25 @@ const SHORT: [&str; 23] = [
     "failover --event leave,restart-all",
 ];
 
-fn measured(line: &str) -> Vec<Column> {
+fn run_experiment(line: &str) -> Vec<ExperimentResult> {
     measure(line).unwrap_or_else(|error| panic!("{line}: {error}"))
 }
 
 fn run(line: &str) -> Result<String, Error> {
-    command(line.split_whitespace().map(OsString::from))
+    run_command(line.split_whitespace().map(OsString::from))
 }
 
 #[test]
 fn the_command_of_a_column_computes_the_same_column() {
     for experiment in SHORT {
-        for column in measured(&format!("{experiment} --nodes 8 --seeds 2 --first-seed 5")) {
-            let again = measured(&column.command);
-            assert_eq!(again[0].figures, column.figures, "{}", column.command);
-            assert!(column.get("bytes_per_node_and_second") > Some(1.0), "{}", column.command);
+        for column in run_experiment(&format!("{experiment} --nodes 8 --seeds 2 --first-seed 5")) {
+            let again = run_experiment(&column.command);
+            assert_eq!(again[0].metrics, column.metrics, "{}", column.command);
+            assert!(
+                column.metric_value("bytes_per_node_and_second") > Some(1.0),
+                "{}",
+                column.command
+            );
         }
     }
 }
@@ -55,51 +59,55 @@ fn the_command_of_a_column_computes_the_same_column() {
 #[test]
 fn other_seeds_give_other_results() {
     let [one, other] = [1, 2].map(|seed| {
-        measured(&format!("crash --nodes 8 --seeds 1 --first-seed {seed}"))[0].figures.clone()
+        run_experiment(&format!("crash --nodes 8 --seeds 1 --first-seed {seed}"))[0].metrics.clone()
     });
     assert_ne!(one, other);
 }
 
 #[test]
 fn full_dissemination_is_no_sooner_than_the_first_detection() {
-    for column in measured("crash --nodes 6,9 --crashed 2 --seeds 6") {
-        let figure = |name: &str| column.get(name).expect("all crashes are detected");
-        assert!(figure("first_detection_p50_s") <= figure("full_dissemination_p50_s"));
-        assert!(figure("first_detection_max_s") <= figure("full_dissemination_max_s"));
-        assert!(figure("first_detection_p50_s") > 0.1);
-        assert_eq!(figure("full_dissemination_missed"), 0.0);
+    for column in run_experiment("crash --nodes 6,9 --crashed 2 --seeds 6") {
+        let metric = |name: &str| column.metric_value(name).expect("all crashes are detected");
+        assert!(metric("first_detection_p50_s") <= metric("full_dissemination_p50_s"));
+        assert!(metric("first_detection_max_s") <= metric("full_dissemination_max_s"));
+        assert!(metric("first_detection_p50_s") > 0.1);
+        assert_eq!(metric("full_dissemination_missed"), 0.0);
     }
 }
 
 #[test]
 fn partial_views_reconnect_after_most_members_have_crashed() {
     let line = "partial-views --nodes 120 --rows 24 --failed 70 --age 30s --duration 2m --seeds 2";
-    let column = &measured(line)[0];
-    let figure = |name: &str| column.get(name).unwrap_or_else(|| panic!("{name}: never"));
-    assert!(figure("stragglers_just_after_the_failure") > 0.0, "there is nothing to repair");
-    assert!(figure("first_strongly_connected_max_s") <= 100.0);
-    assert_eq!(figure("isolated_survivors"), 0.0);
-    assert!(figure("survivors_per_view") > 20.0);
-    assert!(figure("holders_with_an_update") > 0.9);
+    let column = &run_experiment(line)[0];
+    let metric = |name: &str| column.metric_value(name).unwrap_or_else(|| panic!("{name}: never"));
+    assert!(metric("stragglers_just_after_the_failure") > 0.0, "there is nothing to repair");
+    assert!(metric("first_strongly_connected_max_s") <= 100.0);
+    assert_eq!(metric("isolated_survivors"), 0.0);
+    assert!(metric("survivors_per_view") > 20.0);
+    assert!(metric("holders_with_an_update") > 0.9);
 }
 
 #[test]
 fn only_long_pauses_cause_a_death() {
-    let columns = measured("pauses --pause 1s,1m --nodes 12 --seeds 2");
-    let killed = |column: &Column| column.get("paused_members_declared_dead");
+    let columns = run_experiment("pauses --pause 1s,1m --nodes 12 --seeds 2");
+    let killed = |column: &ExperimentResult| column.metric_value("paused_members_declared_dead");
     assert_eq!(columns.iter().map(killed).collect::<Vec<_>>(), [Some(0.0), Some(1.0)]);
 }
 
 #[test]
-fn a_long_cut_kills_the_minority_and_ends_with_equal_tables() {
-    let columns = measured("views partition --minority 4 --cut 40s --nodes 12 --seeds 2");
-    assert_eq!(columns[0].get("affected_members_declared_dead"), Some(1.0));
-    assert!(columns[0].get("all_views_correct_max_s") > Some(0.0));
-    assert!(columns[0].get("false_deaths") >= Some(12.0), "each half declares the other one dead");
+fn a_long_partition_kills_the_minority_and_tables_converge_afterwards() {
+    let columns =
+        run_experiment("views partition --minority 4 --duration 40s --nodes 12 --seeds 2");
+    assert_eq!(columns[0].metric_value("affected_members_declared_dead"), Some(1.0));
+    assert!(columns[0].metric_value("all_views_correct_max_s") > Some(0.0));
+    assert!(
+        columns[0].metric_value("false_deaths") >= Some(12.0),
+        "each half declares the other one dead"
+    );
 }
 
 #[test]
-fn several_values_are_columns_of_a_table_or_objects_of_json() {
+fn multiple_values_become_table_columns_or_json_objects() {
     let line = "crash --nodes 6,8 --loss 0,20 --seeds 1";
     let text = run(line).expect("an experiment");
     let loss = text.lines().find(|line| line.starts_with("loss")).expect("a line for the option");
@@ -111,7 +119,7 @@ fn several_values_are_columns_of_a_table_or_objects_of_json() {
 }
 
 #[test]
-fn wrong_command_lines_are_explained() {
+fn invalid_command_lines_are_explained() {
     for (line, reason) in [
         ("", "Usage: swim-sim"),
         ("dance", "unrecognized subcommand 'dance'"),
@@ -120,8 +128,8 @@ fn wrong_command_lines_are_explained() {
         ("crash --loss 1001", "1001 is not in 0..=1000"),
         ("crash --profile warp", "possible values: lan"),
         ("crash --probe-interval 0s", "probe_interval"),
-        ("crash --crashed 8 --nodes 8,9", "8 affected members leave none in a cluster of 8"),
-        ("pauses --every 9s --nodes 9", "9 affected members leave none in a cluster of 9"),
+        ("crash --crashed 8 --nodes 8,9", "cannot inject faults into 8 of 8 nodes"),
+        ("pauses --every 9s --nodes 9", "cannot inject faults into 9 of 9 nodes"),
         ("loss --duration 5", "expected a duration such as 250ms"),
         ("views", "joins"),
         ("messages --event applause", "possible values: steady"),
@@ -138,7 +146,7 @@ fn file(name: &str) -> PathBuf {
 }
 
 #[test]
-fn a_trace_is_a_new_file() {
+fn a_trace_is_written_to_a_new_file() {
     let file = file("crash.trace");
     let line = format!("crash --nodes 6 --seeds 1 --trace {}", file.display());
     run(&line).expect("an experiment");
@@ -149,7 +157,7 @@ fn a_trace_is_a_new_file() {
 }
 
 #[test]
-fn check_fails_if_a_figure_differs_and_writes_new_values_on_demand() {
+fn check_fails_if_a_metric_differs_and_writes_new_values_on_demand() {
     let file = file("headline.csv");
     let lines = |late| {
         format!(
@@ -159,14 +167,14 @@ fn check_fails_if_a_figure_differs_and_writes_new_values_on_demand() {
     };
     fs::write(&file, lines("3")).expect("a folder for tests");
     let check = format!("check {}", file.display());
-    let difference = run(&check).expect_err("a figure differs").to_string();
-    assert!(difference.contains("seeds 2: false_deaths 3 -> 0\n1 of 2 figures"), "{difference}");
+    let difference = run(&check).expect_err("a metric differs").to_string();
+    assert!(difference.contains("seeds 2: false_deaths 3 -> 0\n1 of 2 metrics"), "{difference}");
     run(&format!("{check} --write")).expect("the file can be written");
     assert_eq!(fs::read_to_string(&file).expect("the file"), lines("0"));
-    assert!(run(&check).expect("no difference").contains("all 2 figures are the same"));
+    assert!(run(&check).expect("no difference").contains("all 2 metrics match"));
     for (line, reason) in [
         ("crush,false_deaths,1", "unrecognized subcommand"),
-        ("crash --nodes 6 --seeds 1,joy,1", "has no figure joy; `--json` lists"),
+        ("crash --nodes 6 --seeds 1,joy,1", "has no metric joy; `--json` lists"),
         ("crash", "expected `command,figure,value`"),
     ] {
         fs::write(&file, line).expect("a folder for tests");

@@ -1,9 +1,9 @@
-//! R15: members that are slow, pause or lose packets announce that they are unstable.
+//! R15: members that are slow, pause or lose packets announce that they are unstable (flapping).
 
 use std::time::Duration;
 
 use swim_protocol::Status;
-use swim_sim::{Checks, Cluster, Failure, Link, Scenario, seeds, storage};
+use swim_sim::{CheckLevel, Cluster, Failure, Link, Scenario, storage, test_rng_seeds};
 
 type Outcome = Result<(), Failure>;
 
@@ -13,9 +13,9 @@ const FAULTY: usize = 3;
 
 fn settled(name: &'static str, seed: u64) -> Result<Cluster, Failure> {
     let scenario = Scenario::new(name, seed, storage::server(16, 0));
-    let link = Link::lan().losing(10);
-    let mut cluster = Cluster::new(Scenario { checks: Checks::Light, link, ..scenario });
-    cluster.add_many(MEMBERS);
+    let link = Link::lan().with_loss(10);
+    let mut cluster = Cluster::new(Scenario { checks: CheckLevel::Light, link, ..scenario });
+    cluster.add_nodes(MEMBERS);
     cluster.fill_tables();
     cluster.run_for(10 * SECOND)?;
     Ok(cluster)
@@ -29,8 +29,8 @@ fn pause_repeatedly(cluster: &mut Cluster, times: usize) -> Outcome {
     Ok(())
 }
 
-/// The number of nodes whose list of healthy members has the faulty one.
-fn listings(cluster: &Cluster) -> usize {
+/// Returns the number of nodes that list the faulty member as healthy.
+fn healthy_listing_count(cluster: &Cluster) -> usize {
     let nodes = cluster.live_nodes().filter_map(|node| cluster.node(node));
     nodes
         .filter(|node| node.healthy_members(|_| true).any(|it| it.id == cluster.id(FAULTY)))
@@ -38,20 +38,20 @@ fn listings(cluster: &Cluster) -> usize {
 }
 
 #[test]
-fn a_pausing_member_leaves_all_lists_is_no_longer_suspected_and_returns_after_a_minute() -> Outcome
-{
-    let name =
-        "a_pausing_member_leaves_all_lists_is_no_longer_suspected_and_returns_after_a_minute";
-    for seed in seeds(0..5) {
+fn a_flapping_member_is_unlisted_and_not_suspected_until_stable_for_a_minute() -> Outcome {
+    let name = "a_flapping_member_is_unlisted_and_not_suspected_until_stable_for_a_minute";
+    for seed in test_rng_seeds(0..5) {
         let mut cluster = settled(name, seed)?;
         pause_repeatedly(&mut cluster, 3)?;
-        cluster.expect("it is in no list", listings(&cluster) == 0)?;
+        cluster.expect("it is in no list", healthy_listing_count(&cluster) == 0)?;
         cluster.take_events();
-        // With loss, a probe whose pings are all lost can still end in a later pause.
+        // Disable loss, because a probe whose pings are all lost could still extend into a later
+        // pause.
         cluster.network.link = Link::lan();
         pause_repeatedly(&mut cluster, 10)?;
         cluster.expect("nothing is reported", cluster.events().is_empty())?;
-        let time = cluster.run_until(65 * SECOND, |cluster| listings(cluster) == MEMBERS)?;
+        let time =
+            cluster.run_until(65 * SECOND, |cluster| healthy_listing_count(cluster) == MEMBERS)?;
         cluster.expect("it returns after a minute", time > Some(50 * SECOND))?;
     }
     Ok(())
@@ -60,17 +60,19 @@ fn a_pausing_member_leaves_all_lists_is_no_longer_suspected_and_returns_after_a_
 #[test]
 fn an_unstable_member_that_hangs_or_is_killed_is_still_declared_dead() -> Outcome {
     let name = "an_unstable_member_that_hangs_or_is_killed_is_still_declared_dead";
-    for seed in seeds(0..6) {
+    for seed in test_rng_seeds(0..6) {
         let mut cluster = settled(name, seed)?;
         pause_repeatedly(&mut cluster, 3)?;
         let limit = if seed % 2 == 0 {
             cluster.freeze(FAULTY, 60 * SECOND);
             20 * SECOND
         } else {
-            cluster.kill(FAULTY);
+            cluster.kill_process(FAULTY);
             3 * SECOND
         };
-        let is_dead = |it: &Cluster| it.statuses(FAULTY).all(|(_, it)| it == Some(Status::Dead));
+        let is_dead = |it: &Cluster| {
+            it.statuses_seen_by_peers(FAULTY).all(|(_, it)| it == Some(Status::Dead))
+        };
         let time = cluster.run_until(limit, is_dead)?;
         cluster.expect("all know of its death", time.is_some())?;
     }
@@ -79,12 +81,12 @@ fn an_unstable_member_that_hangs_or_is_killed_is_still_declared_dead() -> Outcom
 
 #[test]
 fn repeated_partitions_do_not_make_the_majority_unstable() -> Outcome {
-    for seed in seeds(0..5) {
+    for seed in test_rng_seeds(0..5) {
         let mut cluster = settled("repeated_partitions_do_not_make_the_majority_unstable", seed)?;
         for _ in 0..4 {
             cluster.network.partition(&[&[0, 1]]);
             cluster.run_for(10 * SECOND)?;
-            cluster.network.heal();
+            cluster.network.heal_partitions();
             cluster.run_for(10 * SECOND)?;
             let mut majority = (2..MEMBERS).filter_map(|node| cluster.node(node));
             cluster.expect("it is stable", majority.all(|node| !node.local().is_unstable()))?;

@@ -1,4 +1,4 @@
-//! After a random history of faults, all member tables become equal.
+//! Checks that all member tables converge after a random history of faults.
 
 use std::num::NonZero;
 use std::ops::Range;
@@ -6,13 +6,13 @@ use std::sync::Mutex;
 use std::thread;
 use std::time::Duration;
 
-use swim_sim::Action::{self, *};
-use swim_sim::{History, seeds};
+use swim_sim::ClusterAction::{self, *};
+use swim_sim::{FaultHistory, test_rng_seeds};
 
-/// The number of nodes in a large history. Most are smaller.
-const NODES_MAX: usize = 40;
-/// Maximum number of failures that are printed completely.
-const SHOWN_MAX: usize = 3;
+/// The number of nodes in a large history. Most histories have fewer.
+const MAX_NODES: usize = 40;
+/// The maximum number of failures that are printed in full.
+const MAX_SHOWN: usize = 3;
 
 #[test]
 fn member_tables_converge_after_any_history() {
@@ -25,94 +25,115 @@ fn member_tables_converge_after_ten_thousand_histories() {
     run_all(1..10_001);
 }
 
-/// Histories in which two nodes had the same id, by seed, and the errors that they caused.
-const CONTESTED_IDS: [(u64, &[Action]); 7] = [
-    // One of the two knew a member that knew the other one, and was not notified.
+/// Regression cases in which two nodes had the same ID, by seed. Each comment describes the bug
+/// that the history exposed.
+const ID_CONFLICT_HISTORIES: [(u64, &[ClusterAction]); 7] = [
+    // One duplicate knew a member that knew the other duplicate, but was not notified.
     (
         408,
         &[
-            Add,
-            Add,
-            Add,
+            AddNode,
+            AddNode,
+            AddNode,
             Join(3, 2),
-            Add,
+            AddNode,
             Join(4, 3),
-            Add,
+            AddNode,
             Join(5, 3),
             Wait(2829),
-            Duplicate(5, 2),
+            AddDuplicateId(5, 2),
             RestartAtAnotherAddress(2, 6),
             Join(2, 4),
         ],
     ),
-    // A member knew only the node that lost the id.
-    (683, &[Add, Add, Add, Add, Add, Add, Duplicate(2, 0), RestartOnAnotherPort(7, 2), Join(7, 3)]),
-    // The same.
+    // A member knew only the node that lost the ID.
+    (
+        683,
+        &[
+            AddNode,
+            AddNode,
+            AddNode,
+            AddNode,
+            AddNode,
+            AddNode,
+            AddDuplicateId(2, 0),
+            RestartOnAnotherPort(7, 2),
+            Join(7, 3),
+        ],
+    ),
+    // As in the previous case, a member knew only the node that lost the ID.
     (
         546,
         &[
-            Add,
-            Add,
-            Duplicate(2, 1),
+            AddNode,
+            AddNode,
+            AddDuplicateId(2, 1),
             ReuseAddress(0, 2, 1),
             Join(0, 2),
             Wait(1627),
-            Restore(2),
+            RestartFromSnapshot(2),
             RestartAtAnotherAddress(1, 2),
         ],
     ),
-    // Both kept the id: one of them counted requests of a former process of the other one.
+    // Both nodes kept the ID, because one counted requests from a former process of the other.
     (
         1311,
         &[
-            Add,
+            AddNode,
             Join(1, 0),
-            Add,
+            AddNode,
             Join(2, 0),
-            Add,
+            AddNode,
             Join(3, 0),
-            Add,
+            AddNode,
             Wait(936),
             Freeze(3, 6210),
             Wait(3404),
-            Duplicate(3, 2),
+            AddDuplicateId(3, 2),
             Join(5, 3),
             Wait(4866),
             Restart(2, 5),
             ReuseAddress(5, 5, 0),
         ],
     ),
-    // Only a third node with this id knew both, and had lost it itself.
+    // Only a third node with the same ID knew both duplicates, and it had lost the ID itself.
     (
         25813,
-        &[Duplicate(3, 9), Join(14, 7), Wait(23957), Restore(14), Duplicate(3, 14), Join(15, 11)],
+        &[
+            AddDuplicateId(3, 9),
+            Join(14, 7),
+            Wait(23957),
+            RestartFromSnapshot(14),
+            AddDuplicateId(3, 14),
+            Join(15, 11),
+        ],
     ),
-    // The same.
+    // As in the previous case, only a third duplicate knew the other two.
     (
         29590,
         &[
-            Add,
-            Add,
-            Duplicate(0, 2),
+            AddNode,
+            AddNode,
+            AddDuplicateId(0, 2),
             Crash(2),
-            Duplicate(0, 2),
-            Duplicate(5, 2),
+            AddDuplicateId(0, 2),
+            AddDuplicateId(5, 2),
             RestartAtAnotherAddress(6, 4),
-            Add,
+            AddNode,
             Join(7, 6),
             Wait(22750),
             RestartAtAnotherAddress(0, 6),
             Join(0, 5),
         ],
     ),
-    // Only the node that lost the id had the address of a member, as an unreachable seed.
+    // Only the node that lost the ID had a member's address, as an unreachable seed.
     (
         33510,
         &[
-            Add,
-            Add,
-            Add,
-            Duplicate(4, 2),
+            AddNode,
+            AddNode,
+            AddNode,
+            AddDuplicateId(4, 2),
             Freeze(0, 52088),
             Wait(25485),
             RestartAtAnotherAddress(1, 0),
@@ -129,18 +150,21 @@ const CONTESTED_IDS: [(u64, &[Action]); 7] = [
 
 #[test]
 fn an_id_conflict_leaves_no_member_isolated() {
-    for (seed, actions) in CONTESTED_IDS {
-        let ending = History { seed, actions: actions.to_vec() }.run().expect("no rule is broken");
+    for (seed, actions) in ID_CONFLICT_HISTORIES {
+        let ending =
+            FaultHistory { seed, actions: actions.to_vec() }.run().expect("no rule is broken");
         assert!(ending.settled_after.is_some(), "seed {seed}: {ending}");
     }
 }
 
-/// Runs the history of each seed on all cores, and prints the convergence times. The environment
-/// variable `SWIM_SEED` selects other seeds, and `SWIM_ACTIONS` some actions of each history.
+/// Runs the history of each seed on all cores and prints the convergence times. The `SWIM_SEED`
+/// environment variable selects other seeds, and `SWIM_ACTIONS` selects a subset of each history's
+/// actions.
 fn run_all(default: Range<u64>) {
-    let waiting = Mutex::new(seeds(default));
+    let waiting = Mutex::new(test_rng_seeds(default));
     let next = || waiting.lock().expect("no thread panics").next();
-    let run = || std::iter::from_fn(next).map(|seed| (seed, settling(seed))).collect::<Vec<_>>();
+    let run =
+        || std::iter::from_fn(next).map(|seed| (seed, convergence_time(seed))).collect::<Vec<_>>();
     let threads = thread::available_parallelism().map_or(1, NonZero::get);
     let mut outcomes = thread::scope(|scope| {
         let running: Vec<_> = (0..threads).map(|_| scope.spawn(run)).collect();
@@ -156,18 +180,21 @@ fn run_all(default: Range<u64>) {
     }
     let failed = outcomes.iter().filter(|(_, time)| time.is_none()).map(|(seed, _)| *seed);
     let failed: Vec<u64> = failed.collect();
-    let shown: Vec<String> = failed.iter().take(SHOWN_MAX).map(|&seed| explain(seed)).collect();
+    let shown: Vec<String> =
+        failed.iter().take(MAX_SHOWN).map(|&seed| describe_failure(seed)).collect();
     assert!(failed.is_empty(), "seeds {failed:?}\n\n{}", shown.join("\n\n"));
 }
 
-/// The convergence time. `None` if the tables stay different or an invariant is violated.
-fn settling(seed: u64) -> Option<Duration> {
-    let history = History::draw(seed, NODES_MAX);
-    history.only(&selected(&history)).run().ok()?.settled_after
+/// Returns the convergence time, or `None` if the tables do not converge or an invariant is
+/// violated.
+fn convergence_time(seed: u64) -> Option<Duration> {
+    let history = FaultHistory::generate(seed, MAX_NODES);
+    history.select_actions(&selected_actions(&history)).run().ok()?.settled_after
 }
 
-/// The indices of the actions that `SWIM_ACTIONS` selects, such as `0,7,12`, or of all actions.
-fn selected(history: &History) -> Vec<usize> {
+/// Returns the action indices listed in `SWIM_ACTIONS` (such as `0,7,12`), or all indices by
+/// default.
+fn selected_actions(history: &FaultHistory) -> Vec<usize> {
     let Ok(places) = std::env::var("SWIM_ACTIONS") else {
         return (0..history.actions.len()).collect();
     };
@@ -175,13 +202,14 @@ fn selected(history: &History) -> Vec<usize> {
     places.expect("SWIM_ACTIONS has numbers with commas between them")
 }
 
-/// The errors, a short history that fails too, and the command that runs only this one.
-fn explain(seed: u64) -> String {
-    let history = History::draw(seed, NODES_MAX);
-    let places = selected(&history);
-    let whole = history.only(&places);
+/// Describes a failure: the errors, a shorter history that also fails, and the command to run only
+/// that history.
+fn describe_failure(seed: u64) -> String {
+    let history = FaultHistory::generate(seed, MAX_NODES);
+    let places = selected_actions(&history);
+    let whole = history.select_actions(&places);
     let places = history.shrink(places);
-    let short = history.only(&places);
+    let short = history.select_actions(&places);
     let [whole, end] = [whole, short.clone()].map(|history| match history.run() {
         Ok(ending) => ending.to_string(),
         Err(failure) => failure.to_string(),

@@ -1,29 +1,32 @@
-//! What an application sees while its member hears no other, and afterwards.
+//! Checks what an application sees while its node is isolated from all other members, and
+//! afterwards.
 
 use std::time::Duration;
 
 use swim_protocol::{Config, Event, Status};
-use swim_sim::{Checks, Cluster, Failure, Link, Scenario, SimAddress, seeds, storage};
+use swim_sim::{CheckLevel, Cluster, Failure, Link, Scenario, SimAddress, storage, test_rng_seeds};
 use swim_state::{Entry, Limits};
 
 type Outcome = Result<(), Failure>;
 
-/// Longer than a member of eight needs to give up on all others, and than tombstones last.
+/// Longer than a node in a cluster of eight takes to give up on all the others, and longer than the
+/// tombstone timeout.
 const OUTAGE: Duration = Duration::from_secs(1_200);
-/// After an outage, the members that run have returned by then, and the others are reported.
-const RETURN: Duration = Duration::from_secs(60);
+/// The time after an outage within which running members have returned and failed ones have been
+/// reported.
+const RECOVERY_TIME: Duration = Duration::from_secs(60);
 
-/// After a long outage, the addresses of lost members can get no packets for so long.
+/// After a long outage, lost peers may receive no packets for up to this long.
 const QUIET_TIME: Duration = Duration::from_secs(200);
 
 fn scenario(name: &'static str, seed: u64) -> Scenario {
     Scenario { state: Some(Limits::default()), ..Scenario::new(name, seed, storage::server(16, 0)) }
 }
 
-/// A converged cluster in which each member has an entry.
+/// Creates a converged cluster in which each member has one state entry.
 fn start(scenario: Scenario, members: usize) -> Result<Cluster, Failure> {
     let mut cluster = Cluster::new(scenario);
-    cluster.add_many(members);
+    cluster.add_nodes(members);
     cluster.join_all(1);
     for node in 0..members {
         cluster.update_state(node, &[Entry { key: "grpc", value: Some(b"5000") }]).unwrap();
@@ -44,16 +47,16 @@ fn deaths(cluster: &Cluster, node: usize) -> usize {
 #[test]
 fn an_isolated_member_keeps_all_others_and_later_reports_each_missing_one_once() -> Outcome {
     let name = "an_isolated_member_keeps_all_others_and_later_reports_each_missing_one_once";
-    for seed in seeds(0..6) {
+    for seed in test_rng_seeds(0..6) {
         let members = [4, 5, 8][seed as usize % 3];
-        let link = Link::lan().losing([0, 100][seed as usize % 2]);
+        let link = Link::lan().with_loss([0, 100][seed as usize % 2]);
         let mut cluster = start(Scenario { link, ..scenario(name, seed) }, members)?;
         let failed = members - 1;
         cluster.network.partition(&[&[0]]);
-        cluster.crash(failed);
+        cluster.crash_host(failed);
         cluster.run_for(OUTAGE)?;
 
-        let (node, state) = (cluster.node(0).unwrap(), cluster.state(0).unwrap());
+        let (node, state) = (cluster.node(0).unwrap(), cluster.replicated_state(0).unwrap());
         cluster.expect("it knows that it is isolated", node.is_isolated())?;
         cluster.expect("it says so once", count(&cluster, 0, |it| it == Event::Isolated) == 1)?;
         cluster.expect("it reports no death", deaths(&cluster, 0) == 0)?;
@@ -62,15 +65,15 @@ fn an_isolated_member_keeps_all_others_and_later_reports_each_missing_one_once()
         let has_entries = (0..members).all(|it| state.get(cluster.id(it), "grpc").is_some());
         cluster.expect("it keeps their entries", has_entries)?;
 
-        cluster.network.heal();
-        cluster.run_for(QUIET_TIME + RETURN)?;
+        cluster.network.heal_partitions();
+        cluster.run_for(QUIET_TIME + RECOVERY_TIME)?;
         let dead = Event::MemberDead(cluster.id(failed));
         let is_reported = count(&cluster, 0, |it| it == dead) == 1 && deaths(&cluster, 0) == 1;
         cluster.expect("it reports the failed member, and no other", is_reported)?;
         let has_ended = count(&cluster, 0, |it| it == Event::IsolationEnded) == 1;
         cluster
             .expect("the isolation ends", has_ended && !cluster.node(0).unwrap().is_isolated())?;
-        cluster.run_until_converged()?;
+        cluster.heal_and_converge()?;
     }
     Ok(())
 }
@@ -78,18 +81,18 @@ fn an_isolated_member_keeps_all_others_and_later_reports_each_missing_one_once()
 #[test]
 fn a_return_from_isolation_causes_no_death_and_no_suspicion_of_others() -> Outcome {
     let name = "a_return_from_isolation_causes_no_death_and_no_suspicion_of_others";
-    // The last one has a partial view, so anti-entropy cannot revive its members.
+    // In the last case the node has a partial view, so anti-entropy cannot revive its members.
     let cases = [
         (Config::lan(), 24, storage::server(32, 0)),
-        (Config::radio(), 8, storage::board(16, 0)),
-        (Config::lan(), 40, storage::board(24, 0)),
+        (Config::radio(), 8, storage::embedded(16, 0)),
+        (Config::lan(), 40, storage::embedded(24, 0)),
     ];
     for (config, members, storage) in cases {
         let scenario = Scenario::new(name, 0, storage::server(64, 0));
-        let mut cluster = Cluster::new(Scenario { config, checks: Checks::Light, ..scenario });
+        let mut cluster = Cluster::new(Scenario { config, checks: CheckLevel::Light, ..scenario });
         let id = cluster.random_id();
-        cluster.add_with(id, storage);
-        cluster.add_many(members - 1);
+        cluster.add_node_with_storage(id, storage);
+        cluster.add_nodes(members - 1);
         cluster.join_all(1);
         cluster.run_for(60 * config.probe_interval)?;
         cluster.network.partition(&[&[0]]);
@@ -97,7 +100,7 @@ fn a_return_from_isolation_causes_no_death_and_no_suspicion_of_others() -> Outco
         cluster.run_until(2_000 * config.probe_interval, is_alone)?.expect("all are withheld");
 
         cluster.take_events();
-        cluster.network.heal();
+        cluster.network.heal_partitions();
         cluster.run_for(QUIET_TIME + 100 * config.probe_interval)?;
         let node = cluster.node(0).unwrap();
         cluster.expect("all have returned", !node.is_isolated() && node.withheld_count() == 0)?;
@@ -112,11 +115,11 @@ fn a_return_from_isolation_causes_no_death_and_no_suspicion_of_others() -> Outco
 fn a_write_of_a_lone_survivor_needs_an_ack_until_an_operator_bootstraps_it() -> Outcome {
     let name = "a_write_of_a_lone_survivor_needs_an_ack_until_an_operator_bootstraps_it";
     let mut cluster = start(scenario(name, 0), 3)?;
-    (1..3).for_each(|node| cluster.crash(node));
+    (1..3).for_each(|node| cluster.crash_host(node));
     cluster.run_for(Duration::from_secs(300))?;
     assert!(!cluster.with_replica(0, |replica, node, _| replica.is_only_replica(node)));
     cluster.with_replica(0, |replica, _, _| replica.bootstrap());
-    cluster.run_for(RETURN)?;
+    cluster.run_for(RECOVERY_TIME)?;
     assert!(cluster.with_replica(0, |replica, node, _| replica.is_only_replica(node)));
     Ok(())
 }
@@ -127,7 +130,7 @@ fn deaths_are_reported_in_a_cluster_of_two_and_if_withholding_is_off() -> Outcom
     for (members, withhold_deaths) in [(2, true), (4, false)] {
         let config = Config { withhold_deaths, ..Config::lan() };
         let mut cluster = start(Scenario { config, ..scenario(name, 0) }, members)?;
-        (1..members).for_each(|node| cluster.crash(node));
+        (1..members).for_each(|node| cluster.crash_host(node));
         cluster.run_for(Duration::from_secs(300))?;
         cluster.expect("all are dead", deaths(&cluster, 0) == members - 1)?;
         cluster.expect("no member is left to miss", !cluster.node(0).unwrap().is_isolated())?;
@@ -139,45 +142,46 @@ fn deaths_are_reported_in_a_cluster_of_two_and_if_withholding_is_off() -> Outcom
 fn an_operator_can_remove_the_members_that_a_lone_survivor_withholds() -> Outcome {
     let name = "an_operator_can_remove_the_members_that_a_lone_survivor_withholds";
     let mut cluster = start(scenario(name, 0), 3)?;
-    (1..3).for_each(|node| cluster.crash(node));
+    (1..3).for_each(|node| cluster.crash_host(node));
     cluster.run_for(Duration::from_secs(300))?;
     for id in [cluster.id(1), cluster.id(2)] {
         cluster.expect("it is isolated", cluster.node(0).unwrap().is_isolated())?;
-        assert_eq!(cluster.command(0, |node, now| node.remove(id, now)), Some(Ok(())));
+        assert_eq!(cluster.with_node(0, |node, now| node.remove(id, now)), Some(Ok(())));
     }
     let node = cluster.node(0).unwrap();
     cluster.expect("it is alone", !node.is_isolated() && node.live_count() == 1)
 }
 
 #[test]
-fn a_full_table_replaces_withheld_members_by_those_of_a_new_cluster() -> Outcome {
-    let name = "a_full_table_replaces_withheld_members_by_those_of_a_new_cluster";
+fn a_full_table_replaces_withheld_members_with_those_of_a_new_cluster() -> Outcome {
+    let name = "a_full_table_replaces_withheld_members_with_those_of_a_new_cluster";
     let mut cluster = start(Scenario { storage: storage::server(4, 0), ..scenario(name, 0) }, 4)?;
-    (1..4).for_each(|node| cluster.crash(node));
+    (1..4).for_each(|node| cluster.crash_host(node));
     cluster.run_for(Duration::from_secs(300))?;
-    cluster.add_many(1);
+    cluster.add_nodes(1);
     cluster.join(4, 0);
-    cluster.run_for(RETURN)?;
+    cluster.run_for(RECOVERY_TIME)?;
     let forgotten = count(&cluster, 0, |it| matches!(it, Event::MemberForgotten(_)));
     cluster.expect("each member has one event", (forgotten, deaths(&cluster, 0)) == (1, 2))?;
-    cluster.expect("the newcomer is a member", cluster.status(0, 4) == Some(Status::Alive))
+    cluster.expect("the new node is a member", cluster.status_seen_by(0, 4) == Some(Status::Alive))
 }
 
 #[test]
-fn a_newcomer_gets_the_values_that_only_withheld_members_carried() -> Outcome {
-    let name = "a_newcomer_gets_the_values_that_only_withheld_members_carried";
+fn a_new_member_gets_the_values_that_only_withheld_members_replicated() -> Outcome {
+    let name = "a_new_member_gets_the_values_that_only_withheld_members_replicated";
     let mut cluster = start(scenario(name, 0), 5)?;
     let keys = Vec::from_iter((0..20).map(|number| number.to_string()));
     let values = Vec::from_iter(keys.iter().map(|key| Entry { key, value: Some(b"on") }));
-    cluster.update_values(1, &values).unwrap();
-    cluster.run_for(RETURN)?;
-    (1..5).for_each(|node| cluster.crash(node));
+    cluster.update_kv(1, &values).unwrap();
+    cluster.run_for(RECOVERY_TIME)?;
+    (1..5).for_each(|node| cluster.crash_host(node));
     cluster.run_for(OUTAGE)?;
-    cluster.add_many(1);
+    cluster.add_nodes(1);
     cluster.join(5, 0);
-    let time = cluster.run_until(RETURN, |cluster| cluster.replica(5).unwrap().is_complete())?;
-    let count = cluster.replica(5).unwrap().values().stats().values;
-    cluster.expect("it has all values when it is synchronised", time.is_some() && count == 20)
+    let time = cluster
+        .run_until(RECOVERY_TIME, |cluster| cluster.replica(5).unwrap().is_synchronized())?;
+    let count = cluster.replica(5).unwrap().kv().stats().values;
+    cluster.expect("it has all values when it is synchronized", time.is_some() && count == 20)
 }
 
 #[test]
@@ -186,13 +190,13 @@ fn among_sleeping_members_the_first_silent_one_is_reported_and_later_ones_are_wi
     let name =
         "among_sleeping_members_the_first_silent_one_is_reported_and_later_ones_are_withheld";
     let mut cluster = Cluster::new(Scenario::new(name, 0, storage::server(16, 0)));
-    cluster.add_many(4);
+    cluster.add_nodes(4);
     cluster.join_all(0);
     cluster.run_for(Duration::from_secs(30))?;
     cluster.sleep(1, Duration::from_secs(400));
     cluster.sleep(2, Duration::from_secs(800));
     cluster.run_for(Duration::from_secs(5))?;
-    (1..4).for_each(|node| cluster.crash(node));
+    (1..4).for_each(|node| cluster.crash_host(node));
     cluster.run_for(Duration::from_secs(300))?;
     cluster.expect("the one member that should respond is dead", deaths(&cluster, 0) == 1)?;
     cluster.run_for(OUTAGE)?;

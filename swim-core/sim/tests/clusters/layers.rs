@@ -1,11 +1,11 @@
-//! A node with messages and a replica, driven as one object: leaves, TTLs and synchronisation.
+//! A node driven together with its messaging layer and replica: leaves, TTLs and synchronization.
 
 use std::time::Duration;
 
-use swim_messages::{Kind, Server, Settings};
+use swim_messages::{HeapMemory, Kind, MessagesConfig};
 use swim_protocol::Lifecycle;
-use swim_sim::{Cluster, Failure, Link, MailContent, Scenario, seeds, storage};
-use swim_state::{Entry, Limits, ValueUpdateError};
+use swim_sim::{Cluster, Failure, Link, MessageEventKind, Scenario, storage, test_rng_seeds};
+use swim_state::{Entry, KvUpdateError, Limits};
 
 type Outcome = Result<(), Failure>;
 
@@ -16,7 +16,7 @@ const FLAG: Entry<'static> = Entry { key: "flag", value: Some(b"on") };
 
 fn new_cluster(name: &'static str, seed: u64) -> Cluster {
     Cluster::new(Scenario {
-        messaging: Some(|_| (Settings::lan(), Server::default())),
+        messaging: Some(|_| (MessagesConfig::lan(), HeapMemory::default())),
         state: Some(Limits::default()),
         ..Scenario::new(name, seed, storage::server(16, 0))
     })
@@ -24,37 +24,41 @@ fn new_cluster(name: &'static str, seed: u64) -> Cluster {
 
 fn start(name: &'static str, seed: u64) -> Result<Cluster, Failure> {
     let mut cluster = new_cluster(name, seed);
-    cluster.add_many(MEMBERS);
+    cluster.add_nodes(MEMBERS);
     cluster.join_all(1);
     cluster.run_for(SETTLE_TIME)?;
     Ok(cluster)
 }
 
-/// Lets the first node leave, and ends its process as soon as it may. Returns how long that took.
+/// Makes the first node leave and stops its process as soon as the leave completes. Returns the
+/// time that this took.
 fn leave_and_exit(cluster: &mut Cluster) -> Result<Duration, Failure> {
     cluster.leave(0);
     let has_left = |cluster: &Cluster| cluster.node(0).unwrap().lifecycle() == Lifecycle::Left;
     let time = cluster.run_until(SETTLE_TIME, has_left)?.expect("the leave ends");
-    cluster.crash(0);
+    cluster.crash_host(0);
     cluster.run_for(SETTLE_TIME)?;
     Ok(time)
 }
 
 fn has_message(cluster: &mut Cluster, node: usize) -> bool {
-    cluster.take_mail(node).iter().any(|mail| matches!(mail.content, MailContent::Message(..)))
+    cluster
+        .take_message_events(node)
+        .iter()
+        .any(|mail| matches!(mail.kind, MessageEventKind::Message(..)))
 }
 
 #[test]
-fn what_a_member_writes_just_before_it_leaves_arrives_despite_loss() -> Outcome {
-    let name = "what_a_member_writes_just_before_it_leaves_arrives_despite_loss";
-    for seed in seeds(0..24) {
+fn writes_just_before_a_leave_arrive_despite_loss() -> Outcome {
+    let name = "writes_just_before_a_leave_arrive_despite_loss";
+    for seed in test_rng_seeds(0..24) {
         let mut cluster = start(name, seed)?;
-        cluster.network.link = Link::lan().losing([0, 100][seed as usize / 3 % 2]);
+        cluster.network.link = Link::lan().with_loss([0, 100][seed as usize / 3 % 2]);
         let arrives = match seed % 3 {
             0 => {
-                cluster.update_values(0, &[FLAG]).unwrap();
+                cluster.update_kv(0, &[FLAG]).unwrap();
                 leave_and_exit(&mut cluster)?;
-                (1..MEMBERS).all(|it| cluster.replica(it).unwrap().values().get("flag").is_some())
+                (1..MEMBERS).all(|it| cluster.replica(it).unwrap().kv().get("flag").is_some())
             }
             1 => {
                 cluster.broadcast(0, b"bye").unwrap();
@@ -63,7 +67,7 @@ fn what_a_member_writes_just_before_it_leaves_arrives_despite_loss() -> Outcome 
             }
             _ => {
                 let (to, message) = (cluster.id(3), (Kind::Message, &[7; 5_000][..]));
-                let sent = cluster.with_messages(0, |messages, node, now| {
+                let sent = cluster.with_messaging_layer(0, |messages, node, now| {
                     messages.send_to(node, to, message, SETTLE_TIME, now)
                 });
                 sent.unwrap();
@@ -79,7 +83,7 @@ fn what_a_member_writes_just_before_it_leaves_arrives_despite_loss() -> Outcome 
 #[test]
 fn a_leave_waits_for_a_long_broadcast_on_a_slow_link_and_for_stalled_receivers() -> Outcome {
     let name = "a_leave_waits_for_a_long_broadcast_on_a_slow_link_and_for_stalled_receivers";
-    for seed in seeds(0..6) {
+    for seed in test_rng_seeds(0..6) {
         let mut cluster = start(name, seed)?;
         for node in 1..MEMBERS {
             match seed % 2 {
@@ -116,11 +120,11 @@ fn a_leave_waits_only_if_there_is_something_to_flush_and_only_for_a_limited_time
     assert_eq!(cluster.node(2).unwrap().lifecycle(), Lifecycle::Leaving);
 
     cluster.network.drop_inbound(0);
-    cluster.update_values(0, &[FLAG]).unwrap();
+    cluster.update_kv(0, &[FLAG]).unwrap();
     cluster.leave(0);
     cluster.run_for(Duration::from_secs(7))?;
     assert!(cluster.node(0).unwrap().is_leave_pending());
-    assert_eq!(cluster.update_values(0, &[FLAG]), Err(ValueUpdateError::Leaving));
+    assert_eq!(cluster.update_kv(0, &[FLAG]), Err(KvUpdateError::Leaving));
     cluster.run_for(Duration::from_secs(2))?;
     assert_ne!(cluster.node(0).unwrap().lifecycle(), Lifecycle::Alive);
     assert_eq!(cluster.replica(0).unwrap().unconfirmed_at_leave(), 1);
@@ -134,14 +138,16 @@ fn rejoin_cancels_a_leave_that_waits_for_the_layers() -> Outcome {
     cluster.leave(0);
     cluster.rejoin(0);
     cluster.run_for(SETTLE_TIME)?;
-    cluster.expect("it is still a member", cluster.is_member(0) && cluster.views_agree())
+    cluster
+        .expect("it is still a member", cluster.is_running_member(0) && cluster.all_tables_agree())
 }
 
 #[test]
 fn an_entry_expires_after_its_ttl_unless_it_is_set_again() -> Outcome {
     let mut cluster = start("an_entry_expires_after_its_ttl_unless_it_is_set_again", 0)?;
-    let is_listed =
-        |cluster: &Cluster| cluster.state(2).unwrap().get(cluster.id(0), "flag").is_some();
+    let is_listed = |cluster: &Cluster| {
+        cluster.replicated_state(2).unwrap().get(cluster.id(0), "flag").is_some()
+    };
     for _ in 0..3 {
         let ttl = Some(Duration::from_secs(10));
         cluster
@@ -159,15 +165,15 @@ fn an_entry_expires_after_its_ttl_unless_it_is_set_again() -> Outcome {
 fn a_member_bootstraps_without_seeds_but_not_while_its_seed_is_missing() -> Outcome {
     let name = "a_member_bootstraps_without_seeds_but_not_while_its_seed_is_missing";
     let mut cluster = new_cluster(name, 0);
-    let is_complete = |cluster: &Cluster, node| cluster.replica(node).unwrap().is_complete();
-    cluster.add_many(2);
-    cluster.network.block(1, 0);
+    let is_complete = |cluster: &Cluster, node| cluster.replica(node).unwrap().is_synchronized();
+    cluster.add_nodes(2);
+    cluster.network.block_link(1, 0);
     cluster.join(1, 0);
     cluster.run_for(Duration::from_secs(2))?;
     assert!(!is_complete(&cluster, 0), "a running cluster may still contact it");
     cluster.run_for(SETTLE_TIME)?;
     assert!(is_complete(&cluster, 0) && !is_complete(&cluster, 1));
-    cluster.network.heal();
+    cluster.network.heal_partitions();
     cluster.run_for(SETTLE_TIME)?;
     assert!(is_complete(&cluster, 1));
     Ok(())
@@ -176,12 +182,12 @@ fn a_member_bootstraps_without_seeds_but_not_while_its_seed_is_missing() -> Outc
 #[test]
 fn a_majority_of_the_seeds_bootstraps_without_the_others() -> Outcome {
     let mut cluster = new_cluster("a_majority_of_the_seeds_bootstraps_without_the_others", 0);
-    cluster.add_many(3);
-    cluster.crash(2);
+    cluster.add_nodes(3);
+    cluster.crash_host(2);
     for node in 0..2 {
         (0..3).for_each(|seed| _ = cluster.join(node, seed));
     }
-    let is_complete = |cluster: &Cluster| cluster.replica(0).unwrap().is_complete();
+    let is_complete = |cluster: &Cluster| cluster.replica(0).unwrap().is_synchronized();
     let time = cluster.run_until(SETTLE_TIME, is_complete)?;
     cluster.expect("it waits 20 s for the third seed", time >= Some(Duration::from_secs(20)))
 }

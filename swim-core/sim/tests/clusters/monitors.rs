@@ -1,9 +1,9 @@
-//! φ-accrual monitors in whole clusters.
+//! Tests of φ-accrual monitors in whole clusters.
 
 use std::time::Duration;
 
 use swim_protocol::{EncryptionMode, Key, KeyRing, Status};
-use swim_sim::{Cluster, Failure, Link, Scenario, seeds, storage};
+use swim_sim::{Cluster, Failure, Link, Scenario, storage, test_rng_seeds};
 
 type Outcome = Result<(), Failure>;
 
@@ -13,11 +13,11 @@ const INTERVAL: Duration = Duration::from_millis(100);
 const SECOND: Duration = Duration::from_secs(1);
 
 #[test]
-fn a_hang_is_detected_in_a_third_of_a_second_without_mistakes_despite_loss_and_stalls() -> Outcome {
-    for seed in seeds(0..3) {
+fn a_hang_is_detected_in_a_third_of_a_second_and_loss_or_stalls_cause_no_alarm() -> Outcome {
+    for seed in test_rng_seeds(0..3) {
         let name = "a_hang_is_detected_in_a_third_of_a_second";
         let mut cluster =
-            monitored(Scenario { link: Link::lan().losing(50), ..scenario(name, seed) })?;
+            monitored(Scenario { link: Link::lan().with_loss(50), ..scenario(name, seed) })?;
         for _ in 0..10 {
             cluster.freeze(OBSERVER, SECOND);
             cluster.run_for(5 * SECOND)?;
@@ -25,10 +25,11 @@ fn a_hang_is_detected_in_a_third_of_a_second_without_mistakes_despite_loss_and_s
         let start = cluster.now();
         cluster.freeze(SUBJECT, 5 * SECOND);
         cluster.run_for(SECOND)?;
-        let log = &cluster.monitors(OBSERVER)[0];
-        let detection = log.reached_at(8).expect("a detection").since(start);
+        let log = &cluster.phi_monitors(OBSERVER)[0];
+        let detection =
+            log.threshold_reached_at(8).expect("a detection").saturating_duration_since(start);
         assert!(detection <= Duration::from_millis(350), "seed {seed}: {detection:?}");
-        assert!(log.mistakes(8) == 0 && log.mistakes(1) > 0, "seed {seed}: {log:?}");
+        assert!(log.false_positives(8) == 0 && log.false_positives(1) > 0, "seed {seed}: {log:?}");
     }
     Ok(())
 }
@@ -41,9 +42,9 @@ fn a_monitor_follows_its_member_through_restarts_and_address_changes() -> Outcom
         let mut scenario = scenario(name, seed);
         scenario.keys = Some(|_| (KeyRing::new(Key::new([7; 32])), EncryptionMode::Require));
         let mut cluster = monitored(scenario)?;
-        cluster.crash(SUBJECT);
+        cluster.crash_host(SUBJECT);
         cluster.run_for(10 * SECOND)?;
-        assert!(cluster.monitors(OBSERVER)[0].reached_at(100).is_some());
+        assert!(cluster.phi_monitors(OBSERVER)[0].threshold_reached_at(100).is_some());
         restart(&mut cluster, SUBJECT);
         cluster.join(SUBJECT, 2);
         assert_responds_soon(&mut cluster)?;
@@ -53,15 +54,16 @@ fn a_monitor_follows_its_member_through_restarts_and_address_changes() -> Outcom
     Ok(())
 }
 
-/// With one probe a minute, only the probe that the monitor starts can find the death.
+/// With one regular probe per minute, only the probe that the monitor triggers can detect the
+/// death.
 #[test]
 fn port_unreachable_for_a_monitor_starts_the_probe_that_declares_the_death() -> Outcome {
     let mut scenario = scenario("port_unreachable_for_a_monitor", 1);
     scenario.config.probe_interval = 60 * SECOND;
     let mut cluster = monitored(scenario)?;
-    cluster.kill(SUBJECT);
+    cluster.kill_process(SUBJECT);
     cluster.run_for(SECOND)?;
-    assert_eq!(cluster.status(OBSERVER, SUBJECT), Some(Status::Dead));
+    assert_eq!(cluster.status_seen_by(OBSERVER, SUBJECT), Some(Status::Dead));
     Ok(())
 }
 
@@ -71,20 +73,20 @@ fn scenario(name: &'static str, seed: u64) -> Scenario {
 
 fn monitored(scenario: Scenario) -> Result<Cluster, Failure> {
     let mut cluster = Cluster::new(scenario);
-    cluster.add_many(5);
+    cluster.add_nodes(5);
     cluster.join_all(0);
     cluster.run_for(20 * SECOND)?;
-    assert!(cluster.views_complete());
-    cluster.monitor(OBSERVER, SUBJECT, INTERVAL);
+    assert!(cluster.all_tables_complete());
+    cluster.add_phi_monitor(OBSERVER, SUBJECT, INTERVAL);
     cluster.run_for(SECOND)?;
     Ok(cluster)
 }
 
 fn assert_responds_soon(cluster: &mut Cluster) -> Outcome {
     cluster.run_for(10 * SECOND)?;
-    let acks = cluster.monitors(OBSERVER)[0].acks();
+    let acks = cluster.phi_monitors(OBSERVER)[0].ack_count();
     cluster.run_for(SECOND)?;
-    let log = &cluster.monitors(OBSERVER)[0];
-    assert!(log.acks() >= acks + 9 && log.reached_at(1).is_none(), "{log:?}");
+    let log = &cluster.phi_monitors(OBSERVER)[0];
+    assert!(log.ack_count() >= acks + 9 && log.threshold_reached_at(1).is_none(), "{log:?}");
     Ok(())
 }

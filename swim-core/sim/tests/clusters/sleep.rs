@@ -1,41 +1,42 @@
-//! Planned sleep in whole clusters: a sleeping member is not suspected during the announced time.
-//! The oracle of the simulator checks its invariants after every step.
+//! Planned sleep in whole clusters: a sleeping member must not be suspected during its announced
+//! sleep. The simulator's oracle checks its invariants after every step.
 
 use std::time::Duration;
 
 use swim_protocol::{Config, Event, Instant, Node};
-use swim_sim::{Cluster, Failure, Link, Scenario, SimStorage, seeds, storage};
+use swim_sim::{Cluster, Failure, Link, Scenario, SimStorage, storage, test_rng_seeds};
 
 type Outcome = Result<(), Failure>;
 type Sleepers = Cluster;
 
 const NODES: usize = 20;
-/// With 30 % loss, one sleep in about 1 500 is mistaken for a crash.
+/// The loss rates to test, in permille. At 30 % loss, about one sleep in 1 500 is mistaken for a
+/// crash.
 const LOSSES: [u16; 3] = [0, 100, 200];
-/// From the end of the announced sleep to the first event about the death: the margin, and the
-/// normal detection time.
-const DECLARED_MAX: Duration = seconds(2 + 10);
+/// The maximum time from the end of the announced sleep to the first death event: the margin plus
+/// the normal detection time.
+const MAX_DETECTION_TIME: Duration = seconds(2 + 10);
 
 const fn seconds(count: u64) -> Duration {
     Duration::from_secs(count)
 }
 
-/// A converged cluster.
+/// Creates a converged cluster.
 fn settled(
     name: &'static str,
     seed: u64,
     (config, loss_permille): (Config, u16),
 ) -> Result<Sleepers, Failure> {
-    let link = Link::lan().losing(loss_permille);
+    let link = Link::lan().with_loss(loss_permille);
     let scenario = Scenario::new(name, seed, storage::server(32, 0));
-    let mut cluster = Cluster::new(Scenario { config, link, drift_ppm_max: 100, ..scenario });
-    cluster.add_many(NODES);
+    let mut cluster = Cluster::new(Scenario { config, link, max_drift_ppm: 100, ..scenario });
+    cluster.add_nodes(NODES);
     cluster.fill_tables();
     cluster.run_for(config.probe_interval * 30)?;
     Ok(cluster)
 }
 
-/// Lets a node announce its sleep and fall asleep. Returns the end of the sleep.
+/// Makes a node announce its sleep and fall asleep. Returns the announced wake time.
 fn put_to_sleep(
     cluster: &mut Sleepers,
     node: usize,
@@ -55,8 +56,8 @@ fn put_to_sleep(
     Ok(due.unwrap_or_default())
 }
 
-/// The first time of `event` in a time range.
-fn first_heard(
+/// Returns the time at which `event` first occurred, at or after `since`.
+fn first_event_time(
     cluster: &Sleepers,
     event: Event<std::net::SocketAddrV4>,
     since: Instant,
@@ -66,9 +67,9 @@ fn first_heard(
     heard[first..].iter().find(|heard| heard.event == event).map(|heard| heard.at)
 }
 
-/// Three nodes sleep one after the other, and wake in time. Before their sleep, they may be
-/// suspected normally with high loss.
-fn sleepers_keep_their_word(
+/// Checks three nodes that fall asleep one after another and wake on time. At high loss, they may
+/// still be suspected before they fall asleep.
+fn check_punctual_sleepers(
     name: &'static str,
     seed: u64,
     config: Config,
@@ -79,13 +80,13 @@ fn sleepers_keep_their_word(
         let mut sleepers = Vec::new();
         for sleeper in 3..6 {
             let due = put_to_sleep(&mut cluster, sleeper, nap)?;
-            cluster.switch_off(sleeper, due);
+            cluster.power_off(sleeper, due);
             sleepers.push((sleeper, cluster.now(), due));
         }
         for (sleeper, start, due) in sleepers {
-            cluster.run_for(due.since(cluster.now()))?;
+            cluster.run_for(due.saturating_duration_since(cluster.now()))?;
             let suspected = Event::MemberSuspected(cluster.id(sleeper));
-            let suspected = first_heard(&cluster, suspected, start);
+            let suspected = first_event_time(&cluster, suspected, start);
             cluster.expect("no sleeping member is suspected", suspected.is_none())?;
         }
         let back = cluster.run_until(config.probe_interval * 30, |cluster| {
@@ -98,7 +99,7 @@ fn sleepers_keep_their_word(
             "seed {seed}, {loss_permille} permille lost: all know they are back after {back:?}"
         );
         cluster.expect("all know that they are back", back.is_some())?;
-        cluster.expect("there was no false death", cluster.report().false_deaths == 0)?;
+        cluster.expect("there was no false death", cluster.run_summary().false_deaths == 0)?;
     }
     Ok(())
 }
@@ -106,8 +107,8 @@ fn sleepers_keep_their_word(
 #[test]
 fn a_member_that_wakes_in_time_is_never_suspected() -> Outcome {
     let name = "a_member_that_wakes_in_time_is_never_suspected";
-    for seed in seeds(1..11) {
-        sleepers_keep_their_word(name, seed, Config::lan(), seconds(30))?;
+    for seed in test_rng_seeds(1..11) {
+        check_punctual_sleepers(name, seed, Config::lan(), seconds(30))?;
     }
     Ok(())
 }
@@ -115,8 +116,8 @@ fn a_member_that_wakes_in_time_is_never_suspected() -> Outcome {
 #[test]
 fn devices_that_wake_in_time_are_never_suspected() -> Outcome {
     let name = "devices_that_wake_in_time_are_never_suspected";
-    for seed in seeds(1..6) {
-        sleepers_keep_their_word(name, seed, Config::radio(), seconds(900))?;
+    for seed in test_rng_seeds(1..6) {
+        check_punctual_sleepers(name, seed, Config::radio(), seconds(900))?;
     }
     Ok(())
 }
@@ -124,54 +125,59 @@ fn devices_that_wake_in_time_are_never_suspected() -> Outcome {
 #[test]
 fn a_member_that_dies_asleep_is_declared_dead_soon_after_its_sleep() -> Outcome {
     let name = "a_member_that_dies_asleep_is_declared_dead_soon_after_its_sleep";
-    for seed in seeds(1..4) {
+    for seed in test_rng_seeds(1..4) {
         for loss_permille in LOSSES {
             let config = Config::lan();
             let mut cluster = settled(name, seed, (config, loss_permille))?;
             let due = put_to_sleep(&mut cluster, 4, seconds(30))?;
             let start = cluster.now();
             cluster.run_for(seconds(5))?;
-            cluster.crash(4);
+            cluster.crash_host(4);
             cluster.run_for(seconds(90))?;
             let id = cluster.id(4);
-            let suspected = first_heard(&cluster, Event::MemberSuspected(id), start);
-            let dead = first_heard(&cluster, Event::MemberDead(id), start);
-            let known = cluster.statuses(4).all(|(_, status)| status.is_none_or(|s| !s.is_live()));
+            let suspected = first_event_time(&cluster, Event::MemberSuspected(id), start);
+            let dead = first_event_time(&cluster, Event::MemberDead(id), start);
+            let known = cluster
+                .statuses_seen_by_peers(4)
+                .all(|(_, status)| status.is_none_or(|s| !s.is_live()));
             println!(
                 "seed {seed}, {loss_permille} permille lost: suspected {:?}, dead {:?}",
-                suspected.map(|at| at.since(due)),
-                dead.map(|at| at.since(due))
+                suspected.map(|at| at.saturating_duration_since(due)),
+                dead.map(|at| at.saturating_duration_since(due))
             );
             cluster.expect("all know of its death", known)?;
             cluster.expect(
                 "its time and the margin are granted",
                 suspected.is_some_and(|at| at >= due),
             )?;
-            let bound = due.after(DECLARED_MAX);
+            let bound = due.saturating_add(MAX_DETECTION_TIME);
             cluster.expect("and no more than a death takes", dead.is_some_and(|at| at <= bound))?;
         }
     }
     Ok(())
 }
 
-/// A node that sleeps four times as long as announced is suspected and declared dead normally, and
-/// is a member again when it wakes.
+/// A node that sleeps four times as long as announced is suspected and declared dead as usual, and
+/// becomes a member again when it wakes.
 #[test]
 fn a_member_that_oversleeps_is_suspected_and_returns() -> Outcome {
     let name = "a_member_that_oversleeps_is_suspected_and_returns";
-    for seed in seeds(1..6) {
+    for seed in test_rng_seeds(1..6) {
         for loss_permille in LOSSES {
             let config = Config::lan();
             let mut cluster = settled(name, seed, (config, loss_permille))?;
             let due = put_to_sleep(&mut cluster, 4, seconds(10))?;
             let start = cluster.now();
-            cluster.switch_off(4, due.after(seconds(30)));
-            cluster.run_for(due.after(seconds(30)).since(cluster.now()))?;
-            let dead = first_heard(&cluster, Event::MemberDead(cluster.id(4)), start);
-            let (from, to) = (due.after(config.sleep_margin()), due.after(DECLARED_MAX));
+            cluster.power_off(4, due.saturating_add(seconds(30)));
+            cluster.run_for(
+                due.saturating_add(seconds(30)).saturating_duration_since(cluster.now()),
+            )?;
+            let dead = first_event_time(&cluster, Event::MemberDead(cluster.id(4)), start);
+            let (from, to) =
+                (due.saturating_add(config.sleep_margin()), due.saturating_add(MAX_DETECTION_TIME));
             let in_time = dead.is_some_and(|at| from <= at && at <= to);
             cluster.expect("it is declared dead after its time, and soon", in_time)?;
-            let back = cluster.run_until(seconds(60), Cluster::views_agree)?;
+            let back = cluster.run_until(seconds(60), Cluster::all_tables_agree)?;
             println!("seed {seed}, {loss_permille} permille lost: all have it back after {back:?}");
             cluster.expect("it is back", back.is_some())?;
         }
@@ -179,18 +185,18 @@ fn a_member_that_oversleeps_is_suspected_and_returns() -> Outcome {
     Ok(())
 }
 
-/// A joining node learns of a sleeping member, and does not suspect it.
+/// A joining node learns that a member is asleep, and does not suspect it.
 #[test]
 fn joining_nodes_learn_which_members_sleep() -> Outcome {
     let name = "joining_nodes_learn_which_members_sleep";
-    for seed in seeds(1..6) {
+    for seed in test_rng_seeds(1..6) {
         for loss_permille in LOSSES {
             let mut cluster = settled(name, seed, (Config::lan(), loss_permille))?;
             let due = put_to_sleep(&mut cluster, 4, seconds(60))?;
             let start = cluster.now();
-            cluster.switch_off(4, due);
+            cluster.power_off(4, due);
             cluster.run_for(seconds(5))?;
-            cluster.add_many(1);
+            cluster.add_nodes(1);
             cluster.join(NODES, 0);
             let sleeper = cluster.id(4);
             let learnt = cluster.run_until(seconds(20), |cluster| {
@@ -199,21 +205,22 @@ fn joining_nodes_learn_which_members_sleep() -> Outcome {
             })?;
             println!("seed {seed}, {loss_permille} permille lost: learnt after {learnt:?}");
             cluster.expect("the joiner learns of the sleeper", learnt.is_some())?;
-            cluster.run_for(due.since(cluster.now()))?;
-            let suspected = first_heard(&cluster, Event::MemberSuspected(sleeper), start);
+            cluster.run_for(due.saturating_duration_since(cluster.now()))?;
+            let suspected = first_event_time(&cluster, Event::MemberSuspected(sleeper), start);
             cluster.expect("it is not suspected", suspected.is_none())?;
-            let back = cluster.run_until(seconds(60), Cluster::views_agree)?;
+            let back = cluster.run_until(seconds(60), Cluster::all_tables_agree)?;
             cluster.expect("it is back", back.is_some())?;
         }
     }
     Ok(())
 }
 
-/// A node that restarts during its sleep, such as a device after a reset, is awake for all members.
+/// When a node restarts during its sleep, for example after a device reset, all members list it as
+/// awake.
 #[test]
-fn a_restart_ends_a_sleep() -> Outcome {
-    let name = "a_restart_ends_a_sleep";
-    for seed in seeds(1..6) {
+fn a_restart_cancels_a_sleep() -> Outcome {
+    let name = "a_restart_cancels_a_sleep";
+    for seed in test_rng_seeds(1..6) {
         for loss_permille in LOSSES {
             let mut cluster = settled(name, seed, (Config::lan(), loss_permille))?;
             put_to_sleep(&mut cluster, 4, seconds(600))?;

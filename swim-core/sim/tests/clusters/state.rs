@@ -1,32 +1,33 @@
-//! The state of members: every member has exactly the entries of each living one, whatever happens
-//! to the cluster.
+//! Per-node state: every member must hold exactly the entries of each live member, regardless of
+//! cluster faults.
 
-mod board;
-mod hard_conditions;
-mod hoarders;
-mod lies;
+mod byzantine;
+mod embedded;
+mod memory_exhaustion;
+mod stress;
 
 use core::time::Duration;
 use std::collections::BTreeMap;
 
 use swim_protocol::internals::Rng;
-use swim_sim::{Checks, Cluster, Line, Link, Scenario, seeds, storage};
+use swim_sim::{BandwidthLimit, CheckLevel, Cluster, Link, Scenario, storage, test_rng_seeds};
 use swim_state::{Entry, Limits, State};
 
 type Sim = Cluster;
 type Entries = BTreeMap<String, Vec<u8>>;
 
-/// Long enough for anything here.
+/// A timeout that is long enough for every test in this module.
 const LIMIT: Duration = Duration::from_secs(300);
 
-/// Members with a state, 0.25 to 0.75 ms apart, on lines of 1 Gbit/s.
+/// Creates an empty cluster with the state layer, on 1 Gbit/s links with latencies of 0.25 to
+/// 0.75 ms.
 fn cluster(loss_permille: u16, seed: u64) -> Sim {
     let scenario = Scenario::new("state", seed, storage::server(2_000, 0));
-    let (latency_min, latency_max) = (Duration::from_micros(250), Duration::from_micros(750));
-    let link = Link { latency_min, latency_max, ..Link::lan().losing(loss_permille) };
-    let (checks, state) = (Checks::Light, Some(Limits::default()));
+    let (min_latency, max_latency) = (Duration::from_micros(250), Duration::from_micros(750));
+    let link = Link { min_latency, max_latency, ..Link::lan().with_loss(loss_permille) };
+    let (checks, state) = (CheckLevel::Light, Some(Limits::default()));
     let mut cluster = Cluster::new(Scenario { link, checks, state, ..scenario });
-    cluster.network.limit_lines(Line::gigabit());
+    cluster.network.limit_bandwidth(BandwidthLimit::gigabit());
     cluster
 }
 
@@ -38,16 +39,16 @@ impl Model {
     fn set(&mut self, cluster: &mut Sim, node: usize, entries: &[(String, Option<Vec<u8>>)]) {
         let changes = entries.iter().map(|(key, value)| Entry { key, value: value.as_deref() });
         cluster.update_state(node, &changes.collect::<Vec<_>>()).unwrap();
-        let own = self.0.entry(node).or_default();
+        let expected = self.0.entry(node).or_default();
         for (key, value) in entries.iter().cloned() {
             match value {
-                Some(value) => drop(own.insert(key, value)),
-                None => drop(own.remove(&key)),
+                Some(value) => drop(expected.insert(key, value)),
+                None => drop(expected.remove(&key)),
             }
         }
     }
 
-    /// So many short entries, and so many of 10 kB.
+    /// Sets `short` small entries and `long` entries of 10 kB.
     fn fill(&mut self, cluster: &mut Sim, node: usize, (short, long): (usize, usize)) {
         let mut rng = Rng::new(node as u64 + 1);
         let mut value = |len: usize| Some((0..len).map(|_| rng.next_u64() as u8).collect());
@@ -58,49 +59,53 @@ impl Model {
         }
     }
 
-    /// Whether a node has exactly the entries of all living nodes.
-    fn is_at(&self, cluster: &Sim, viewer: usize) -> bool {
-        let Some(state) = cluster.state(viewer) else { return true };
-        let living = self.0.iter().filter(|(node, _)| cluster.is_member(**node));
-        let mut living = living.map(|(node, entries)| (cluster.id(*node), entries));
-        living.all(|(id, entries)| {
+    /// Returns `true` if `viewer` holds exactly the entries of all live nodes.
+    fn matches_at(&self, cluster: &Sim, viewer: usize) -> bool {
+        let Some(state) = cluster.replicated_state(viewer) else { return true };
+        let live = self.0.iter().filter(|(node, _)| cluster.is_running_member(**node));
+        let mut live = live.map(|(node, entries)| (cluster.id(*node), entries));
+        live.all(|(id, entries)| {
             let theirs = state.entries(id, "").map(|(key, value)| (&**key, &**value));
             theirs.eq(entries.iter().map(|(key, value)| (&**key, &**value)))
         })
     }
 
-    fn is_everywhere(&self, cluster: &Sim) -> bool {
-        (0..cluster.len()).all(|viewer| self.is_at(cluster, viewer))
+    fn matches_everywhere(&self, cluster: &Sim) -> bool {
+        (0..cluster.len()).all(|viewer| self.matches_at(cluster, viewer))
     }
 
-    /// The time until all have everything.
-    fn spread(&self, cluster: &mut Sim) -> Duration {
-        run_until(cluster, |cluster| self.is_everywhere(cluster))
+    /// Runs the cluster until every node holds every entry, and returns the elapsed time.
+    fn run_until_replicated(&self, cluster: &mut Sim) -> Duration {
+        run_until(cluster, |cluster| self.matches_everywhere(cluster))
     }
 }
 
-/// As [`Cluster::run_until`], but looks only every 5 ms: a comparison of all entries takes long.
-fn run_until(cluster: &mut Sim, is_over: impl Fn(&Sim) -> bool) -> Duration {
+/// Like [`Cluster::run_until`], but checks only every 5 ms, because comparing all entries is slow.
+fn run_until(cluster: &mut Sim, is_done: impl Fn(&Sim) -> bool) -> Duration {
     let start = cluster.now();
-    while !is_over(cluster) {
-        assert!(cluster.now().since(start) < LIMIT, "{:?}", cluster.report());
+    while !is_done(cluster) {
+        assert!(
+            cluster.now().saturating_duration_since(start) < LIMIT,
+            "{:?}",
+            cluster.run_summary()
+        );
         cluster.run_for(Duration::from_millis(5)).unwrap();
     }
-    cluster.now().since(start)
+    cluster.now().saturating_duration_since(start)
 }
 
 fn has_one_of_each(state: &State, cluster: &Sim, nodes: usize) -> bool {
     (0..nodes).all(|node| state.entries(cluster.id(node), "").next().is_some())
 }
 
-/// Members that know each other and all their entries.
+/// Creates a cluster whose members know each other and hold all of each other's entries.
 fn filled(nodes: usize, loss_permille: u16, lens: (usize, usize)) -> (Sim, Model) {
     let (mut cluster, mut model) = (cluster(loss_permille, 1), Model::default());
-    cluster.add_many(nodes);
+    cluster.add_nodes(nodes);
     cluster.fill_tables();
     cluster.run_for(Duration::from_secs(5)).unwrap();
     (0..nodes).for_each(|node| model.fill(&mut cluster, node, lens));
-    let spread = model.spread(&mut cluster);
+    let spread = model.run_until_replicated(&mut cluster);
     println!("{nodes} members have all entries after {spread:?}");
     (cluster, model)
 }
@@ -111,7 +116,7 @@ fn millis(millis: u64) -> Duration {
 
 #[test]
 #[ignore = "slow"]
-fn a_newcomer_has_an_entry_of_each_member_at_once_and_the_rest_soon() {
+fn a_new_member_gets_one_entry_per_member_first_and_the_rest_soon_after() {
     const NODES: usize = 50;
     let (mut cluster, model) = filled(NODES, 10, (20, 10));
     cluster.run_for(Duration::from_secs(60)).unwrap();
@@ -119,20 +124,24 @@ fn a_newcomer_has_an_entry_of_each_member_at_once_and_the_rest_soon() {
     let mut first_times = Vec::new();
     for turn in 0..5 {
         let id = cluster.random_id();
-        let node = cluster.add(id);
+        let node = cluster.add_node(id);
         cluster.join(node, turn * 13);
-        let has_one = |cluster: &Sim| has_one_of_each(cluster.state(node).unwrap(), cluster, NODES);
+        let has_one = |cluster: &Sim| {
+            has_one_of_each(cluster.replicated_state(node).unwrap(), cluster, NODES)
+        };
         let first = run_until(&mut cluster, has_one);
-        let all = first + run_until(&mut cluster, |cluster| model.is_at(cluster, node));
-        let received = cluster.load(node).bytes_in as f64 / bytes as f64;
+        let all = first + run_until(&mut cluster, |cluster| model.matches_at(cluster, node));
+        let received = cluster.node_traffic(node).bytes_in as f64 / bytes as f64;
         println!("one of each after {first:?}, all after {all:?}, {received:.2} times the bytes");
         assert!(all <= millis(2_000) && received <= 1.1);
         first_times.push(first);
         assert!(
-            run_until(&mut cluster, |it| it.state(node).unwrap().is_complete()) < millis(2_000)
+            run_until(&mut cluster, |it| it.replicated_state(node).unwrap().is_synchronized())
+                < millis(2_000)
         );
     }
-    // A lost packet is repeated after some hundred milliseconds.
+    // Check the median, because a lost packet is only retransmitted after a few hundred
+    // milliseconds.
     first_times.sort();
     assert!(first_times[2] <= millis(300), "{first_times:?}");
 }
@@ -145,10 +154,10 @@ fn a_change_reaches_all_within_50_ms_and_an_equal_value_sends_nothing() {
     for turn in 0..20u8 {
         let change = [("service-000".to_owned(), Some(vec![turn; 20]))];
         model.set(&mut cluster, usize::from(turn), &change);
-        assert!(model.spread(&mut cluster) <= millis(50));
+        assert!(model.run_until_replicated(&mut cluster) <= millis(50));
         cluster.run_for(millis(500)).unwrap();
     }
-    let sent = |cluster: &Sim| cluster.state(3).unwrap().stats().bytes_sent;
+    let sent = |cluster: &Sim| cluster.replicated_state(3).unwrap().stats().bytes_sent;
     let before = sent(&cluster);
     model.set(&mut cluster, 3, &[("service-000".to_owned(), Some(vec![3; 20]))]);
     cluster.run_for(millis(500)).unwrap();
@@ -160,17 +169,17 @@ fn a_change_reaches_all_within_50_ms_and_an_equal_value_sends_nothing() {
 fn members_that_start_together_have_all_entries_despite_thirty_percent_loss() {
     for loss_permille in [10, 300] {
         let (mut cluster, mut model) = (cluster(loss_permille, 3), Model::default());
-        cluster.add_many(50);
+        cluster.add_nodes(50);
         cluster.join_all(0);
         (0..50).for_each(|node| model.fill(&mut cluster, node, (20, 2)));
-        let spread = model.spread(&mut cluster);
+        let spread = model.run_until_replicated(&mut cluster);
         println!("{loss_permille} permille lost: {spread:?}");
         assert!(spread < Duration::from_secs(if loss_permille == 300 { 30 } else { 5 }));
     }
 }
 
 #[test]
-fn both_sides_of_a_partition_have_what_has_changed_on_the_other_one() {
+fn both_sides_of_a_healed_partition_get_each_others_changes() {
     let (mut cluster, mut model) = filled(40, 10, (20, 1));
     cluster.network.partition(&[&(0..20).collect::<Vec<_>>()]);
     for turn in 0..60 {
@@ -180,17 +189,17 @@ fn both_sides_of_a_partition_have_what_has_changed_on_the_other_one() {
         model.set(&mut cluster, node, &keys.into_iter().zip(values).collect::<Vec<_>>());
         cluster.run_for(Duration::from_secs(10)).unwrap();
     }
-    cluster.network.heal();
-    assert!(model.spread(&mut cluster) < Duration::from_secs(60));
+    cluster.network.heal_partitions();
+    assert!(model.run_until_replicated(&mut cluster) < Duration::from_secs(60));
 }
 
 #[test]
-fn a_restarted_member_has_no_entry_of_its_former_run() {
+fn a_restarted_member_has_no_entries_from_its_former_process() {
     let (mut cluster, mut model) = filled(20, 10, (20, 0));
     let mut rng = Rng::new(5);
     for turn in 0..200usize {
         let node = 1 + rng.below(19);
-        cluster.kill(node);
+        cluster.kill_process(node);
         cluster.run_for(millis(rng.below(300) as u64)).unwrap();
         cluster.restart(node);
         cluster.join(node, 0);
@@ -205,28 +214,29 @@ fn a_restarted_member_has_no_entry_of_its_former_run() {
     for node in 1..20 {
         model.0.entry(node).or_default();
     }
-    assert!(model.spread(&mut cluster) < Duration::from_secs(30));
+    assert!(model.run_until_replicated(&mut cluster) < Duration::from_secs(30));
 }
 
-/// Entries are set and removed while members crash, restart and are cut off, and packets are lost.
+/// Entries are set and removed while members crash, restart and are partitioned, and while packets
+/// are lost.
 #[test]
-fn random_histories_end_in_equal_states() {
+fn random_histories_converge_to_equal_states() {
     const NODES: usize = 12;
-    for seed in seeds(0..3) {
+    for seed in test_rng_seeds(0..3) {
         let (mut cluster, mut model) = (cluster(10, seed), Model::default());
         let mut rng = Rng::new(seed);
-        cluster.add_many(NODES);
+        cluster.add_nodes(NODES);
         cluster.join_all(0);
         for _ in 0..150 {
             let node = rng.below(NODES);
             match rng.below(12) {
-                0 if node > 0 && cluster.is_member(node) => cluster.kill(node),
-                1 => cluster.network.heal(),
+                0 if node > 0 && cluster.is_running_member(node) => cluster.kill_process(node),
+                1 => cluster.network.heal_partitions(),
                 2 => {
                     let others: Vec<_> = (0..NODES).filter(|_| rng.below(2) == 0).collect();
                     cluster.network.partition(&[&others]);
                 }
-                _ if cluster.is_member(node) => {
+                _ if cluster.is_running_member(node) => {
                     let key = format!("key-{}", rng.below(8));
                     let len = if rng.below(8) == 0 { 20_000 } else { 30 };
                     let value = (rng.below(4) > 0).then(|| vec![rng.next_u64() as u8; len]);
@@ -240,8 +250,8 @@ fn random_histories_end_in_equal_states() {
             }
             cluster.run_for(millis(rng.below(3_000) as u64)).unwrap();
         }
-        cluster.network.heal();
-        let spread = model.spread(&mut cluster);
+        cluster.network.heal_partitions();
+        let spread = model.run_until_replicated(&mut cluster);
         assert!(spread < Duration::from_secs(90), "seed {seed}: {spread:?}");
     }
 }

@@ -1,15 +1,15 @@
-use super::request::PAGES_MAX;
+use super::state::MAX_PAGES;
 use super::*;
-use crate::storage::{SYNC_SESSIONS_MAX as SESSIONS_MAX, Server};
-use crate::wire::{Binding, Digest, HashHalf};
+use crate::storage::{MAX_SYNC_SESSIONS as MAX_SESSIONS, ServerLimits};
+use crate::wire::{Digest, HashHalf, ReceiverBinding};
 
-type Small = SyncSessions<u16, Server>;
+type Small = SyncScheduler<u16, ServerLimits>;
 
-const PEER: SyncPeer<u16> = SyncPeer { address: 7, receiver: Binding::NONE, cookie: 0 };
-const LASTING: Duration = Duration::from_secs(2);
+const PEER: SyncPeer<u16> = SyncPeer { address: 7, receiver: ReceiverBinding::NONE, cookie: 0 };
+const PERSISTENCE_TIME: Duration = Duration::from_secs(2);
 const BACKOFF: SyncBackoff =
-    SyncBackoff { timeout: milliseconds(100), delay_min: milliseconds(20), delay_max: DELAY_MAX };
-const DELAY_MAX: Duration = Duration::from_secs(16);
+    SyncBackoff { timeout: milliseconds(100), min_delay: milliseconds(20), max_delay: MAX_DELAY };
+const MAX_DELAY: Duration = Duration::from_secs(16);
 const PULL: SyncKind = SyncKind::Pull { from: 10, last: 99, pages: 0 };
 const RECONCILE: SyncKind = SyncKind::Reconcile { step: 0 };
 
@@ -22,43 +22,47 @@ const fn at(millisecond: u64) -> Instant {
 }
 
 fn converged() -> Small {
-    let mut sync = SyncSessions::new(at(0), BACKOFF.delay_min, &Server);
+    let mut sync = SyncScheduler::new(at(0), BACKOFF.min_delay, &ServerLimits);
     (sync.is_converged, sync.diverged_at) = (true, None);
     sync
 }
 
 /// A digest with a different value each time, as while gossip is in transit.
 fn differ(sync: &mut Small, now: Instant) -> bool {
-    let sum = now.elapsed(Instant::ZERO).as_micros() as u32;
+    let sum = now.duration_since(Instant::ZERO).as_micros() as u32;
     recur(sync, sum.wrapping_mul(0x9e37_79b9), now)
 }
 
 /// A digest that differs by `fingerprint`.
 fn recur(sync: &mut Small, fingerprint: u32, now: Instant) -> bool {
     let [mine, theirs] = [0, fingerprint].map(|fingerprint| Digest { members: 9, fingerprint });
-    sync.note_difference(Difference::between(mine, theirs, HashHalf::Low), LASTING, now)
+    sync.record_digest_mismatch(
+        DigestDifference::between(mine, theirs, HashHalf::Low),
+        PERSISTENCE_TIME,
+        now,
+    )
 }
 
-fn start(sync: &mut Small, number: u32, kind: SyncKind, now: Instant) -> Option<Session<u16>> {
-    sync.start((number, PEER), kind, BACKOFF.timeout, now)
+fn start(sync: &mut Small, seq: u32, kind: SyncKind, now: Instant) -> Option<SyncSession<u16>> {
+    sync.start_session((seq, PEER), kind, BACKOFF.timeout, now)
 }
 
 /// Runs a session that transfers `rows`.
-fn session(sync: &mut Small, rows: usize, now: Instant) -> Ended {
+fn session(sync: &mut Small, rows: usize, now: Instant) -> SyncOutcome {
     assert!(start(sync, 1, RECONCILE, now).is_some());
-    sync.note_rows(rows, 0);
-    sync.close(1, BACKOFF, &mut Rng::new(1), now)
+    sync.record_transferred_rows(rows, 0);
+    sync.finish_session(1, BACKOFF, &mut Rng::new(1), now)
 }
 
-/// Runs a session that gets no answer. Returns when it failed.
+/// Runs a session that gets no response. Returns the time at which it failed.
 fn lost_session(sync: &mut Small, rng: &mut Rng, mut now: Instant) -> Instant {
     assert!(start(sync, 1, RECONCILE, now).is_some());
     loop {
-        now = now.after(BACKOFF.timeout);
-        match sync.step(BACKOFF, rng, now) {
-            Some(SyncStep::Repeat(session)) => assert_eq!(session.number, 1),
+        now = now.saturating_add(BACKOFF.timeout);
+        match sync.poll_action(BACKOFF, rng, now) {
+            Some(SyncAction::Retransmit(session)) => assert_eq!(session.seq, 1),
             other => {
-                assert_eq!(other, Some(SyncStep::Lost));
+                assert_eq!(other, Some(SyncAction::TimedOut));
                 return now;
             }
         }
@@ -67,23 +71,23 @@ fn lost_session(sync: &mut Small, rng: &mut Rng, mut now: Instant) -> Instant {
 
 /// Whether the delay after a session that ended at `now` is `delay`, with its jitter.
 fn is_delay(sync: &Small, now: Instant, delay: Duration) -> bool {
-    let free_at = |at: Duration| sync.may_start(now.after(at));
-    !free_at(delay.part(2).saturating_sub(Duration::from_micros(1)))
-        && free_at(delay.times(3).part(2))
+    let free_at = |at: Duration| sync.may_start_session(now.saturating_add(at));
+    !free_at(delay.div_by(2).saturating_sub(Duration::from_micros(1)))
+        && free_at(delay.saturating_mul(3).div_by(2))
 }
 
 #[test]
-fn a_session_uses_short_packets_after_two_requests_without_an_answer() {
+fn a_session_uses_short_packets_after_two_requests_without_a_response() {
     let (mut sync, mut rng) = (converged(), Rng::new(1));
     assert!(start(&mut sync, 1, PULL, at(0)).is_some());
-    let mut repeated = |sync: &mut Small, now| match sync.step(BACKOFF, &mut rng, now) {
-        Some(SyncStep::Repeat(session)) => session.len_max,
+    let mut repeated = |sync: &mut Small, now| match sync.poll_action(BACKOFF, &mut rng, now) {
+        Some(SyncAction::Retransmit(session)) => session.max_len,
         other => panic!("{other:?}"),
     };
     assert_eq!(repeated(&mut sync, at(100)), u16::MAX);
-    assert_eq!(repeated(&mut sync, at(200)), SHORT_DATAGRAM_LEN);
-    let answered = sync.answered(1, BACKOFF.timeout, at(210)).expect("the session goes on");
-    assert_eq!(answered.len_max, SHORT_DATAGRAM_LEN);
+    assert_eq!(repeated(&mut sync, at(200)), SAFE_DATAGRAM_LEN);
+    let answered = sync.record_response(1, BACKOFF.timeout, at(210)).expect("the session goes on");
+    assert_eq!(answered.max_len, SAFE_DATAGRAM_LEN);
 }
 
 #[test]
@@ -101,7 +105,7 @@ fn a_converged_node_reconciles_after_three_differences_over_two_seconds() {
 fn an_equal_digest_restarts_the_count() {
     let mut sync = converged();
     assert!(!differ(&mut sync, at(0)) && !differ(&mut sync, at(1_000)));
-    sync.note_equal(BACKOFF.delay_min);
+    sync.record_digest_match(BACKOFF.min_delay);
     assert!(!differ(&mut sync, at(3_000)));
     assert!(!differ(&mut sync, at(4_000)));
     assert!(!differ(&mut sync, at(4_999)), "two seconds since the equal one are not over");
@@ -114,16 +118,16 @@ fn a_constant_difference_persists_despite_equal_digests() {
     for nth in 0..20 {
         let now = at(nth * 100);
         assert!(!recur(&mut sync, 77, now), "not long enough");
-        sync.note_equal(BACKOFF.delay_min);
+        sync.record_digest_match(BACKOFF.min_delay);
     }
     assert!(recur(&mut sync, 77, at(2_000)));
     assert!(!recur(&mut sync, 99, at(2_100)), "another one");
 }
 
 #[test]
-fn a_node_that_diverged_lately_reconciles_after_two_differences() {
+fn a_recently_diverged_node_reconciles_after_two_differences() {
     let after_two = |now: Instant| {
-        let mut sync = Small::new(at(0), BACKOFF.delay_min, &Server);
+        let mut sync = Small::new(at(0), BACKOFF.min_delay, &ServerLimits);
         assert!(!differ(&mut sync, at(9_000)), "only the first");
         differ(&mut sync, now)
     };
@@ -133,26 +137,26 @@ fn a_node_that_diverged_lately_reconciles_after_two_differences() {
 
 #[test]
 fn a_node_is_diverged_after_its_start_and_after_many_new_rows() {
-    assert!(!Small::new(at(0), BACKOFF.delay_min, &Server).is_converged);
+    assert!(!Small::new(at(0), BACKOFF.min_delay, &ServerLimits).is_converged);
     let mut sync = converged();
-    assert_eq!(session(&mut sync, MOVED_MIN - 1, at(0)), Ended::Useful);
+    assert_eq!(session(&mut sync, MIN_ROWS_TO_DIVERGE - 1, at(0)), SyncOutcome::RowsTransferred);
     assert!(sync.is_converged, "too few rows");
-    assert_eq!(session(&mut sync, MOVED_MIN, at(60_000)), Ended::Useful);
+    assert_eq!(session(&mut sync, MIN_ROWS_TO_DIVERGE, at(60_000)), SyncOutcome::RowsTransferred);
     assert!(!sync.is_converged);
 }
 
 #[test]
-fn a_diverged_node_reconciles_with_growing_delays_until_it_has_converged() {
-    let mut sync = Small::new(at(0), BACKOFF.delay_min, &Server);
+fn a_diverged_node_reconciles_with_backoff_until_it_has_converged() {
+    let mut sync = Small::new(at(0), BACKOFF.min_delay, &ServerLimits);
     let (mut now, mut rng, mut sessions) = (at(0), Rng::new(1), 1);
     session(&mut sync, 0, now);
     while sync.deadline() < Instant::MAX {
         assert!(!sync.is_converged);
         now = sync.deadline();
-        assert_eq!(sync.step(BACKOFF, &mut rng, now), Some(SyncStep::Start));
+        assert_eq!(sync.poll_action(BACKOFF, &mut rng, now), Some(SyncAction::Start));
         assert!(start(&mut sync, 1, RECONCILE, now).is_some());
-        sync.note_equal(BACKOFF.delay_min);
-        sync.close(1, BACKOFF, &mut rng, now);
+        sync.record_digest_match(BACKOFF.min_delay);
+        sync.finish_session(1, BACKOFF, &mut rng, now);
         sessions += 1;
     }
     assert!(sync.is_converged);
@@ -161,12 +165,12 @@ fn a_diverged_node_reconciles_with_growing_delays_until_it_has_converged() {
 
 #[test]
 fn an_equal_table_makes_a_node_without_planned_sessions_converge() {
-    let mut sync = Small::new(at(0), BACKOFF.delay_min, &Server);
-    sync.schedule(at(0));
-    sync.note_equal(BACKOFF.delay_min);
+    let mut sync = Small::new(at(0), BACKOFF.min_delay, &ServerLimits);
+    sync.schedule_session(at(0));
+    sync.record_digest_match(BACKOFF.min_delay);
     assert!(!sync.is_converged, "a session is to come");
-    sync.clear();
-    sync.note_equal(BACKOFF.delay_min);
+    sync.cancel_all();
+    sync.record_digest_match(BACKOFF.min_delay);
     assert!(sync.is_converged);
 }
 
@@ -174,11 +178,11 @@ fn an_equal_table_makes_a_node_without_planned_sessions_converge() {
 fn no_session_starts_during_another_or_its_delay() {
     let mut sync = converged();
     assert!(start(&mut sync, 1, RECONCILE, at(0)).is_some());
-    assert!(!sync.may_start(at(50)));
-    sync.schedule(at(50));
-    assert_eq!(sync.close(1, BACKOFF, &mut Rng::new(1), at(50)), Ended::Useless);
-    assert!(!sync.may_start(at(51)));
-    assert!(sync.may_start(at(50 + 60)));
+    assert!(!sync.may_start_session(at(50)));
+    sync.schedule_session(at(50));
+    assert_eq!(sync.finish_session(1, BACKOFF, &mut Rng::new(1), at(50)), SyncOutcome::Empty);
+    assert!(!sync.may_start_session(at(51)));
+    assert!(sync.may_start_session(at(50 + 60)));
     assert!(
         (at(52)..Instant::MAX).contains(&sync.deadline()),
         "the planned session comes after the delay"
@@ -189,41 +193,41 @@ fn no_session_starts_during_another_or_its_delay() {
 fn a_planned_session_starts_once_when_it_is_due_and_no_other_runs() {
     let mut sync = converged();
     let mut rng = Rng::new(1);
-    sync.schedule(at(50));
-    assert_eq!(sync.step(BACKOFF, &mut rng, at(49)), None, "not yet");
+    sync.schedule_session(at(50));
+    assert_eq!(sync.poll_action(BACKOFF, &mut rng, at(49)), None, "not yet");
     start(&mut sync, 1, RECONCILE, at(49));
-    assert_eq!(sync.step(BACKOFF, &mut rng, at(50)), None, "another is running");
+    assert_eq!(sync.poll_action(BACKOFF, &mut rng, at(50)), None, "another is running");
     sync.remove(1);
-    assert_eq!(sync.step(BACKOFF, &mut rng, at(50)), Some(SyncStep::Start));
-    assert_eq!(sync.step(BACKOFF, &mut rng, at(50)), None, "once");
+    assert_eq!(sync.poll_action(BACKOFF, &mut rng, at(50)), Some(SyncAction::Start));
+    assert_eq!(sync.poll_action(BACKOFF, &mut rng, at(50)), None, "once");
 }
 
 #[test]
-fn delays_double_after_useless_sessions_and_are_reset_by_many_rows() {
+fn delays_double_after_empty_sessions_and_are_reset_by_many_rows() {
     let mut sync = converged();
-    let (mut now, mut delay) = (at(0), BACKOFF.delay_min);
+    let (mut now, mut delay) = (at(0), BACKOFF.min_delay);
     for _ in 0..20 {
-        assert_eq!(session(&mut sync, 0, now), Ended::Useless);
-        delay = delay.times(2).min(DELAY_MAX);
+        assert_eq!(session(&mut sync, 0, now), SyncOutcome::Empty);
+        delay = delay.saturating_mul(2).min(MAX_DELAY);
         assert!(is_delay(&sync, now, delay), "{delay:?}");
         assert_eq!(sync.deadline(), Instant::MAX, "the next one needs a digest");
-        now = now.after(DELAY_MAX.times(2));
+        now = now.saturating_add(MAX_DELAY.saturating_mul(2));
     }
-    assert_eq!(delay, DELAY_MAX);
-    session(&mut sync, MOVED_MIN, now);
-    assert!(is_delay(&sync, now, BACKOFF.delay_min));
+    assert_eq!(delay, MAX_DELAY);
+    session(&mut sync, MIN_ROWS_TO_DIVERGE, now);
+    assert!(is_delay(&sync, now, BACKOFF.min_delay));
     let next = sync.deadline();
-    assert_eq!(sync.step(BACKOFF, &mut Rng::new(1), next), Some(SyncStep::Start));
-    assert_eq!(sync.step(BACKOFF, &mut Rng::new(1), next), None, "once");
+    assert_eq!(sync.poll_action(BACKOFF, &mut Rng::new(1), next), Some(SyncAction::Start));
+    assert_eq!(sync.poll_action(BACKOFF, &mut Rng::new(1), next), None, "once");
 }
 
 #[test]
 fn an_equal_table_resets_the_delay() {
     let mut sync = converged();
     (0..10).for_each(|nth| _ = session(&mut sync, 0, at(nth * 60_000)));
-    sync.note_equal(BACKOFF.delay_min);
+    sync.record_digest_match(BACKOFF.min_delay);
     session(&mut sync, 0, at(999_000));
-    assert!(is_delay(&sync, at(999_000), BACKOFF.delay_min.times(2)));
+    assert!(is_delay(&sync, at(999_000), BACKOFF.min_delay.saturating_mul(2)));
 }
 
 #[test]
@@ -231,29 +235,32 @@ fn a_session_fails_after_six_attempts() {
     let mut sync = converged();
     start(&mut sync, 1, RECONCILE, at(0));
     let mut rng = Rng::new(1);
-    for nth in 1..u64::from(TRIES_MAX) {
+    for nth in 1..u64::from(MAX_ATTEMPTS) {
         assert_eq!(sync.deadline(), at(100 * nth));
-        assert_eq!(sync.step(BACKOFF, &mut rng, at(100 * nth - 1)), None, "not yet");
-        let step = sync.step(BACKOFF, &mut rng, at(100 * nth));
-        assert!(matches!(step, Some(SyncStep::Repeat(session)) if session.number == 1));
+        assert_eq!(sync.poll_action(BACKOFF, &mut rng, at(100 * nth - 1)), None, "not yet");
+        let step = sync.poll_action(BACKOFF, &mut rng, at(100 * nth));
+        assert!(matches!(step, Some(SyncAction::Retransmit(session)) if session.seq == 1));
     }
-    let lost_at = at(100 * u64::from(TRIES_MAX));
-    assert_eq!(sync.step(BACKOFF, &mut rng, lost_at), Some(SyncStep::Lost));
+    let lost_at = at(100 * u64::from(MAX_ATTEMPTS));
+    assert_eq!(sync.poll_action(BACKOFF, &mut rng, lost_at), Some(SyncAction::TimedOut));
     assert_eq!(sync.find(1), None);
 }
 
 #[test]
-fn an_answer_resets_the_attempts() {
+fn a_response_resets_the_attempts() {
     let mut sync = converged();
     start(&mut sync, 1, RECONCILE, at(0));
     let mut rng = Rng::new(1);
     let mut now = at(0);
     for _ in 0..50 {
-        now = now.after(BACKOFF.timeout);
-        assert!(matches!(sync.step(BACKOFF, &mut rng, now), Some(SyncStep::Repeat(_))));
-        assert!(sync.answered(1, BACKOFF.timeout, now).is_some());
+        now = now.saturating_add(BACKOFF.timeout);
+        assert!(matches!(
+            sync.poll_action(BACKOFF, &mut rng, now),
+            Some(SyncAction::Retransmit(_))
+        ));
+        assert!(sync.record_response(1, BACKOFF.timeout, now).is_some());
     }
-    assert_eq!(sync.answered(2, BACKOFF.timeout, now), None);
+    assert_eq!(sync.record_response(2, BACKOFF.timeout, now), None);
 }
 
 #[test]
@@ -261,55 +268,59 @@ fn failed_sessions_are_retried_soon_but_a_limited_number_of_times() {
     let mut sync = converged();
     let mut rng = Rng::new(1);
     let mut now = at(0);
-    for nth in 1..=LOST_IN_A_ROW_MAX {
+    for nth in 1..=MAX_CONSECUTIVE_FAILURES {
         now = lost_session(&mut sync, &mut rng, now);
-        let delay = BACKOFF.delay_min.times(2u32.pow(nth.min(10).into())).min(milliseconds(400));
+        let delay =
+            BACKOFF.min_delay.saturating_mul(2u32.pow(nth.min(10).into())).min(milliseconds(400));
         assert!(is_delay(&sync, now, delay), "{nth}");
         let next = sync.deadline();
-        assert_eq!(sync.step(BACKOFF, &mut rng, next), Some(SyncStep::Start));
+        assert_eq!(sync.poll_action(BACKOFF, &mut rng, next), Some(SyncAction::Start));
         now = next;
     }
     now = lost_session(&mut sync, &mut rng, now);
     assert_eq!(sync.deadline(), Instant::MAX, "the next one needs a digest");
-    session(&mut sync, 0, now.after(DELAY_MAX));
-    lost_session(&mut sync, &mut rng, now.after(DELAY_MAX.times(9)));
+    session(&mut sync, 0, now.saturating_add(MAX_DELAY));
+    lost_session(&mut sync, &mut rng, now.saturating_add(MAX_DELAY.saturating_mul(9)));
     assert!(sync.deadline() < Instant::MAX, "an answer has reset the count");
 }
 
 #[test]
-fn failed_sessions_have_shorter_delays_than_useless_ones() {
+fn failed_sessions_have_shorter_delays_than_empty_ones() {
     let mut sync = converged();
     let mut rng = Rng::new(1);
     let now = lost_session(&mut sync, &mut rng, at(0));
     start(&mut sync, 2, RECONCILE, now);
-    sync.note_failure();
-    sync.close(2, BACKOFF, &mut rng, now);
-    assert!(is_delay(&sync, now, BACKOFF.delay_min.times(4)));
+    sync.record_failure();
+    sync.finish_session(2, BACKOFF, &mut rng, now);
+    assert!(is_delay(&sync, now, BACKOFF.min_delay.saturating_mul(4)));
     assert!(sync.deadline() < Instant::MAX, "another try");
 }
 
 #[test]
 fn the_number_of_sessions_is_limited_and_their_results_are_combined() {
     let mut sync = converged();
-    for number in 0..SESSIONS_MAX as u32 {
-        assert!(start(&mut sync, number, PULL, at(0)).is_some());
+    for seq in 0..MAX_SESSIONS as u32 {
+        assert!(start(&mut sync, seq, PULL, at(0)).is_some());
     }
     assert_eq!(start(&mut sync, 99, PULL, at(0)), None);
     let mut rng = Rng::new(1);
-    for number in 1..SESSIONS_MAX as u32 {
-        sync.note_rows(MOVED_MIN / 2, 0);
-        assert_eq!(sync.close(number, BACKOFF, &mut rng, at(10)), Ended::StillRunning);
+    for seq in 1..MAX_SESSIONS as u32 {
+        sync.record_transferred_rows(MIN_ROWS_TO_DIVERGE / 2, 0);
+        assert_eq!(sync.finish_session(seq, BACKOFF, &mut rng, at(10)), SyncOutcome::StillRunning);
     }
-    assert_eq!(sync.close(0, BACKOFF, &mut rng, at(10)), Ended::Useful);
+    assert_eq!(sync.finish_session(0, BACKOFF, &mut rng, at(10)), SyncOutcome::RowsTransferred);
     assert!(sync.deadline() < Instant::MAX, "their rows are added up");
 }
 
 #[test]
-fn rows_given_to_a_peer_are_useful_but_do_not_diverge_this_node() {
+fn rows_sent_to_a_peer_count_as_transferred_but_do_not_mark_this_node_as_diverged() {
     let mut sync = converged();
     start(&mut sync, 1, RECONCILE, at(0));
-    sync.note_rows(0, 99);
-    assert_eq!(sync.close(1, BACKOFF, &mut Rng::new(1), at(0)), Ended::Useful);
+    sync.record_transferred_rows(0, 99);
+    assert_eq!(
+        sync.finish_session(1, BACKOFF, &mut Rng::new(1), at(0)),
+        SyncOutcome::RowsTransferred
+    );
     assert_eq!(sync.deadline(), Instant::MAX);
     assert!(!differ(&mut sync, at(1_000)));
 }
@@ -318,88 +329,88 @@ fn rows_given_to_a_peer_are_useful_but_do_not_diverge_this_node() {
 fn pages_only_advance() {
     let mut sync = converged();
     start(&mut sync, 1, PULL, at(0));
-    assert_eq!(sync.page(2, 50), PageStep::Stale, "of no session");
-    assert_eq!(sync.page(1, 50), PageStep::More);
-    assert_eq!(sync.page(1, 50), PageStep::Stale, "once more");
-    assert_eq!(sync.page(1, 20), PageStep::Stale);
-    let Some(Session { kind: SyncKind::Pull { from, last, pages }, .. }) = sync.find(1) else {
+    assert_eq!(sync.record_page(2, 50), PageOutcome::Stale, "of no session");
+    assert_eq!(sync.record_page(1, 50), PageOutcome::More);
+    assert_eq!(sync.record_page(1, 50), PageOutcome::Stale, "once more");
+    assert_eq!(sync.record_page(1, 20), PageOutcome::Stale);
+    let Some(SyncSession { kind: SyncKind::Pull { from, last, pages }, .. }) = sync.find(1) else {
         panic!("a pull");
     };
     assert_eq!((from, last, pages), (50, 99, 1));
-    assert_eq!(sync.page(1, 99), PageStep::More);
-    assert_eq!(sync.page(1, 100), PageStep::Last, "beyond the slice");
-    assert_eq!(sync.page(1, 0), PageStep::Last);
+    assert_eq!(sync.record_page(1, 99), PageOutcome::More);
+    assert_eq!(sync.record_page(1, 100), PageOutcome::Last, "beyond the slice");
+    assert_eq!(sync.record_page(1, 0), PageOutcome::Last);
     start(&mut sync, 3, RECONCILE, at(0));
-    assert_eq!(sync.page(3, 50), PageStep::Stale, "not a pull");
+    assert_eq!(sync.record_page(3, 50), PageOutcome::Stale, "not a pull");
 }
 
 #[test]
 fn the_number_of_pages_is_limited() {
     let mut sync = converged();
     start(&mut sync, 1, SyncKind::Pull { from: 0, last: u64::MAX, pages: 0 }, at(0));
-    let pages = (1..).take_while(|&next| sync.page(1, next) == PageStep::More).count();
-    assert_eq!(pages, usize::from(PAGES_MAX));
+    let pages = (1..).take_while(|&next| sync.record_page(1, next) == PageOutcome::More).count();
+    assert_eq!(pages, usize::from(MAX_PAGES));
 }
 
 #[test]
 fn a_pull_with_few_rows_is_followed_by_a_reconciliation() {
     let mut sync = converged();
     let mut rng = Rng::new(1);
-    assert!(sync.may_pull());
+    assert!(sync.may_pull_pages());
     start(&mut sync, 1, PULL, at(0));
-    sync.note_rows(MOVED_MIN - 1, 0);
-    sync.close(1, BACKOFF, &mut rng, at(0));
-    sync.note_equal(BACKOFF.delay_min);
-    assert!(!sync.may_pull());
+    sync.record_transferred_rows(MIN_ROWS_TO_DIVERGE - 1, 0);
+    sync.finish_session(1, BACKOFF, &mut rng, at(0));
+    sync.record_digest_match(BACKOFF.min_delay);
+    assert!(!sync.may_pull_pages());
     session(&mut sync, 0, at(0));
-    assert!(sync.may_pull());
+    assert!(sync.may_pull_pages());
     start(&mut sync, 2, PULL, at(0));
-    sync.note_failure();
-    sync.close(2, BACKOFF, &mut rng, at(0));
-    assert!(sync.may_pull(), "a lost one says nothing");
+    sync.record_failure();
+    sync.finish_session(2, BACKOFF, &mut rng, at(0));
+    assert!(sync.may_pull_pages(), "a lost one says nothing");
     start(&mut sync, 3, SyncKind::Pull { from: 9, last: 9, pages: 0 }, at(0));
-    sync.close(3, BACKOFF, &mut rng, at(0));
-    assert!(sync.may_pull(), "nor does one of a single row");
+    sync.finish_session(3, BACKOFF, &mut rng, at(0));
+    assert!(sync.may_pull_pages(), "nor does one of a single row");
 }
 
 #[test]
 fn a_pull_with_many_rows_may_be_followed_by_another() {
     let mut sync = converged();
     start(&mut sync, 1, PULL, at(0));
-    sync.note_rows(MOVED_MIN, 0);
-    sync.close(1, BACKOFF, &mut Rng::new(1), at(0));
-    assert!(sync.may_pull());
+    sync.record_transferred_rows(MIN_ROWS_TO_DIVERGE, 0);
+    sync.finish_session(1, BACKOFF, &mut Rng::new(1), at(0));
+    assert!(sync.may_pull_pages());
 }
 
 #[test]
-fn a_failed_session_is_not_reported_as_useless() {
+fn a_failed_session_is_not_reported_as_empty() {
     let mut sync = converged();
     start(&mut sync, 1, RECONCILE, at(0));
-    sync.note_failure();
-    assert_ne!(sync.close(1, BACKOFF, &mut Rng::new(1), at(0)), Ended::Useless);
+    sync.record_failure();
+    assert_ne!(sync.finish_session(1, BACKOFF, &mut Rng::new(1), at(0)), SyncOutcome::Empty);
 }
 
 #[test]
-fn a_session_ends_after_too_many_busy_answers() {
+fn a_session_ends_after_too_many_busy_responses() {
     let mut sync = converged();
     start(&mut sync, 1, PULL, at(0));
-    for _ in 1..TRIES_MAX {
-        assert!(sync.declined(1).is_some());
+    for _ in 1..MAX_ATTEMPTS {
+        assert!(sync.record_declined_request(1).is_some());
     }
-    assert_eq!(sync.declined(1), None);
-    assert_eq!(sync.declined(2), None, "of no session");
+    assert_eq!(sync.record_declined_request(1), None);
+    assert_eq!(sync.record_declined_request(2), None, "of no session");
 }
 
 #[test]
-fn many_rows_from_a_peers_session_start_one_here() {
+fn many_rows_from_a_peers_session_schedule_a_local_session() {
     let mut sync = converged();
     let mut rng = Rng::new(1);
-    sync.mark_diverged(MOVED_MIN - 1, BACKOFF, &mut rng, at(0));
+    sync.record_rows_from_peer_session(MIN_ROWS_TO_DIVERGE - 1, BACKOFF, &mut rng, at(0));
     assert_eq!(sync.deadline(), Instant::MAX);
-    sync.mark_diverged(MOVED_MIN, BACKOFF, &mut rng, at(0));
+    sync.record_rows_from_peer_session(MIN_ROWS_TO_DIVERGE, BACKOFF, &mut rng, at(0));
     let next = sync.deadline();
     assert!(next >= at(10) && next < at(30), "{next:?}");
-    sync.mark_diverged(MOVED_MIN, BACKOFF, &mut rng, at(5));
+    sync.record_rows_from_peer_session(MIN_ROWS_TO_DIVERGE, BACKOFF, &mut rng, at(5));
     assert_eq!(sync.deadline(), next, "not put off");
     assert!(!sync.is_converged);
 }
@@ -408,8 +419,8 @@ fn many_rows_from_a_peers_session_start_one_here() {
 fn clear_discards_the_results_of_sessions() {
     let mut sync = converged();
     start(&mut sync, 1, PULL, at(0));
-    sync.note_rows(MOVED_MIN, 0);
-    sync.clear();
+    sync.record_transferred_rows(MIN_ROWS_TO_DIVERGE, 0);
+    sync.cancel_all();
     assert_eq!((sync.deadline(), sync.find(1)), (Instant::MAX, None));
-    assert_eq!(session(&mut sync, 0, at(0)), Ended::Useless, "not what was brought before");
+    assert_eq!(session(&mut sync, 0, at(0)), SyncOutcome::Empty, "not what was brought before");
 }

@@ -1,18 +1,19 @@
-//! What "synchronised" and "acknowledged" promise, and that deleted keys stay deleted.
+//! Tests of what "synchronized" and "acknowledged" guarantee, and that deleted keys stay deleted.
 
+use super::kv::HOUR;
 use super::net::{Net, ROWS};
-use super::values::HOUR;
-use crate::{Limits, ValueUpdateError, WriteId};
+use crate::{KvUpdateError, Limits, WriteId};
 
 impl Net {
     fn request_ack(&mut self, at: u16) -> WriteId {
         let (node, state) = self.members.get_mut(&at).unwrap();
-        let write = self.values.get_mut(&at).unwrap().request_ack(state, node, self.now);
+        let write = self.kv_stores.get_mut(&at).unwrap().request_ack(state, node, self.now);
         self.poll(at);
         write
     }
 
-    /// The milliseconds until a write is acknowledged. `None` if it is not within 2 s.
+    /// Returns the milliseconds until a write is acknowledged, or `None` if that takes more than
+    /// 2 s.
     fn wait_for_ack(&mut self, at: u16, write: WriteId) -> Option<u64> {
         (1..=2_000).find(|_| {
             self.pass(1);
@@ -20,8 +21,8 @@ impl Net {
         })
     }
 
-    /// Deletes the keys of the round before, and sets 3 250 new ones: nearly the whole capacity.
-    fn replace_keys(&mut self, at: u16, round: usize) -> Result<(), ValueUpdateError> {
+    /// Deletes the previous round's keys and sets 3,250 new ones, which nearly fills the store.
+    fn replace_keys(&mut self, at: u16, round: usize) -> Result<(), KvUpdateError> {
         let (former, keys) = (keys_of(round - 1), keys_of(round));
         let deletions = former.iter().filter(|_| round > 1).map(|key| (&**key, None));
         self.try_values(at, &deletions.collect::<Vec<_>>()).expect("a deletion is never refused");
@@ -38,7 +39,7 @@ fn keys_of(round: usize) -> Vec<String> {
 }
 
 #[test]
-fn members_that_restart_together_are_complete_only_with_the_values() {
+fn members_that_restart_together_are_synchronized_only_with_the_values() {
     let mut net = Net::new(10);
     let keys: Vec<_> = (0..100).map(|key| key.to_string()).collect();
     let changes: Vec<_> = keys.iter().map(|key| (&**key, Some(&[1; 5_000][..]))).collect();
@@ -50,24 +51,24 @@ fn members_that_restart_together_are_complete_only_with_the_values() {
     (2..=10).for_each(|at| net.restart(at, Limits::default(), &[]));
     for _ in 0..3_000 {
         net.pass(10);
-        for at in (2..=10).filter(|at| net.is_complete(*at)) {
-            assert_eq!(net.values[&at].stats().values, 100, "member {at}");
+        for at in (2..=10).filter(|at| net.is_synchronized(*at)) {
+            assert_eq!(net.kv_stores[&at].stats().values, 100, "member {at}");
         }
     }
-    assert!((2..=10).all(|at| net.is_complete(at)));
+    assert!((2..=10).all(|at| net.is_synchronized(at)));
 }
 
 #[test]
 fn members_without_a_majority_of_their_seeds_wait_however_long_it_takes() {
     let mut net = Net::new(3);
     net.set_value(1, "db", b"db-7");
-    net.cut.extend([4, 5]);
+    net.partitioned.extend([4, 5]);
     net.start_with_seeds(4, Limits::default(), ROWS, &[1, 2, 5]);
     net.start_with_seeds(5, Limits::default(), ROWS, &[1, 2, 4]);
     net.pass(120_000);
-    assert!(!net.is_complete(4) && !net.is_complete(5));
-    net.cut.clear();
-    assert!(net.complete(4, 60_000) && net.complete(5, 60_000));
+    assert!(!net.is_synchronized(4) && !net.is_synchronized(5));
+    net.partitioned.clear();
+    assert!(net.wait_synchronized(4, 60_000) && net.wait_synchronized(5, 60_000));
     net.assert_everywhere("db", Some(b"db-7"));
 }
 
@@ -94,7 +95,7 @@ fn an_acknowledged_write_survives_its_writer() {
         }
         net.kill(1);
         net.pass(60_000);
-        assert!((2..=4).all(|at| net.values[&at].stats().values == 20), "{loss_percent} % loss");
+        assert!((2..=4).all(|at| net.kv_stores[&at].stats().values == 20), "{loss_percent} % loss");
     }
 }
 
@@ -102,7 +103,7 @@ fn an_acknowledged_write_survives_its_writer() {
 fn a_write_is_acknowledged_by_the_only_member_that_can_be_reached() {
     for other in 2..=12 {
         let mut net = Net::new(12);
-        net.cut.extend([1, other]);
+        net.partitioned.extend([1, other]);
         net.set_value(1, "flag", b"on");
         let write = net.request_ack(1);
         assert!(net.wait_for_ack(1, write).is_some());
@@ -112,17 +113,17 @@ fn a_write_is_acknowledged_by_the_only_member_that_can_be_reached() {
 
 #[test]
 fn a_member_that_has_not_stored_a_write_does_not_acknowledge_it() {
-    // It only passes logs on.
+    // The peer only forwards logs.
     let mut net = Net::new(2);
-    net.values.remove(&2);
+    net.kv_stores.remove(&2);
     net.set_value(1, "flag", b"on");
     let write = net.request_ack(1);
     assert_eq!(net.wait_for_ack(1, write), None);
 
-    // It has no capacity for the log.
+    // The peer has no capacity for the log.
     let mut net = Net::new(1);
-    net.restart(2, Limits { others: 10_000, ..Limits::default() }, &[]);
-    assert!(net.complete(2, 5_000));
+    net.restart(2, Limits { max_remote_len: 10_000, ..Limits::default() }, &[]);
+    assert!(net.wait_synchronized(2, 5_000));
     net.set_value(1, "plan", &[7; 100_000]);
     let write = net.request_ack(1);
     assert_eq!(net.wait_for_ack(1, write), None);
@@ -134,22 +135,22 @@ fn deleted_keys_stay_deleted_when_all_keys_are_replaced_ten_times() {
     let mut net = Net::new(3);
     net.replace_keys(1, 1).unwrap();
     net.pass(3_000);
-    net.cut.insert(3);
+    net.partitioned.insert(3);
     (2..=11).for_each(|round| net.replace_keys(1, round).unwrap());
     net.pass(30_000);
-    net.cut.clear();
+    net.partitioned.clear();
     net.pass(120_000);
     for at in 1..=3 {
-        let stats = net.values[&at].stats();
-        assert_eq!((stats.values, stats.removals), (3_250, 32_500), "member {at}");
+        let stats = net.kv_stores[&at].stats();
+        assert_eq!((stats.values, stats.tombstones), (3_250, 32_500), "member {at}");
     }
 
-    // The store fills up: new keys are refused, and nothing is forgotten early.
+    // The store fills up: new keys are rejected, and no tombstone is purged early.
     net.replace_keys(1, 12).unwrap();
-    assert_eq!(net.replace_keys(1, 13), Err(ValueUpdateError::TooManyTombstones));
+    assert_eq!(net.replace_keys(1, 13), Err(KvUpdateError::TooManyTombstones));
     net.pass(HOUR / 2);
-    assert_eq!(net.values[&2].stats().removals, 39_000);
+    assert_eq!(net.kv_stores[&2].stats().tombstones, 39_000);
     net.pass(HOUR);
-    assert!((1..=3).all(|at| net.values[&at].stats().removals < 3_400));
+    assert!((1..=3).all(|at| net.kv_stores[&at].stats().tombstones < 3_400));
     net.replace_keys(1, 14).unwrap();
 }

@@ -1,13 +1,13 @@
-//! Members that are behind, that return, or that have too little room.
+//! Tests of members that lag behind, rejoin, or run out of memory.
 
 use core::time::Duration;
 use std::collections::BTreeSet;
 
-use swim_messages::{Board, Layer, Messages, Settings};
+use swim_messages::{FixedMemory, LayerKind, Messages, MessagesConfig};
 use swim_protocol::{Config, Instant};
 
 use super::net::{Net, ROWS, id};
-use crate::{Entry, Limits, Published};
+use crate::{Entry, Limits, StatePublisher};
 
 type Changes<'a> = Vec<(&'a str, Option<&'a [u8]>)>;
 
@@ -64,16 +64,16 @@ fn constant_entries_stay_at_a_reader_that_is_behind() {
 }
 
 #[test]
-fn updates_stay_whole_after_a_partition() {
+fn updates_stay_atomic_after_a_partition() {
     let mut net = Net::new(4);
     net.jitter = 3;
     let mut seen = BTreeSet::new();
     for round in 0..10 {
         net.update(1, &[("a", Some(&[round])), ("b", Some(&[round; 60_000]))]);
         net.pass(2_000);
-        net.cut.insert(2);
+        net.partitioned.insert(2);
     }
-    net.cut.clear();
+    net.partitioned.clear();
     for _ in 0..10_000 {
         net.pass(1);
         seen.insert(["a", "b"].map(|key| net.get(2, 1, key).map(|value| value[0])));
@@ -82,9 +82,9 @@ fn updates_stay_whole_after_a_partition() {
 }
 
 #[test]
-fn updates_of_long_entries_in_a_row_stay_whole() {
+fn consecutive_updates_of_long_entries_stay_atomic() {
     let mut net = Net::new(2);
-    // The last one removes so many keys that the names alone fill a state.
+    // The last update removes so many keys that the keys alone fill a state.
     let keys: Vec<_> = (0..4_000).map(|key| format!("{key:0>230}")).collect();
     let set = |net: &mut Net, round: u8, others: Option<&[u8]>| {
         let value = vec![round; 300_000];
@@ -132,22 +132,22 @@ fn a_process_that_returns_after_another_one_with_its_id_has_its_entries() {
 
 #[test]
 fn members_that_return_soon_after_they_were_forgotten_have_their_entries() {
-    let (tombstone_time, reconnect_interval) =
+    let (tombstone_timeout, reconnect_interval) =
         (Duration::from_secs(20), Duration::from_millis(200));
-    let mut net = Net::with(Config { tombstone_time, reconnect_interval, ..Config::lan() }, 3);
+    let mut net = Net::with(Config { tombstone_timeout, reconnect_interval, ..Config::lan() }, 3);
     net.update(2, &[("load", Some(b"1"))]);
     net.pass(10_000);
-    net.cut.insert(2);
+    net.partitioned.insert(2);
     while net.count(1, 2) > 0 {
         net.pass(10);
     }
-    net.cut.clear();
+    net.partitioned.clear();
     net.pass(300_000);
     assert_eq!((net.members[&1].0.live_count(), net.count(1, 2)), (3, 1));
 }
 
 #[test]
-fn a_newcomer_is_complete_soon_after_a_death() {
+fn a_new_member_is_synchronized_soon_after_a_death() {
     let mut net = Net::new(6);
     (1..=6).for_each(|of| net.update(of, &[("load", Some(b"1"))]));
     net.pass(5_000);
@@ -155,28 +155,28 @@ fn a_newcomer_is_complete_soon_after_a_death() {
     net.pass(60_000);
     net.start(7, Limits::default(), ROWS);
     net.pass(5_000);
-    assert!(net.is_complete(7));
+    assert!(net.is_synchronized(7));
 }
 
 #[test]
-fn members_that_start_together_are_not_complete_too_early() {
+fn members_that_start_together_are_not_synchronized_too_early() {
     let mut net = Net::new(4);
     (1..=4).for_each(|of| net.update(of, &[("load", Some(b"1")), ("plan", Some(&[1; 50_000]))]));
     net.pass(20_000);
     (5..=12).for_each(|new| net.start(new, Limits::default(), ROWS));
     for _ in 0..5_000 {
         net.pass(1);
-        let complete = (5..=12).filter(|at| net.is_complete(*at));
+        let complete = (5..=12).filter(|at| net.is_synchronized(*at));
         let early: Vec<_> =
             complete.filter(|at| (1..=4).any(|of| net.count(*at, of) < 2)).collect();
         assert!(early.is_empty(), "{early:?}");
     }
-    assert!((5..=12).all(|at| net.is_complete(at)));
+    assert!((5..=12).all(|at| net.is_synchronized(at)));
 }
 
-/// Virtual time: the limit does not depend on this machine.
+/// The test uses virtual time, so the limit does not depend on the machine.
 #[test]
-fn a_cluster_that_starts_at_once_is_complete_within_half_a_second_and_not_too_early() {
+fn a_cluster_that_starts_together_synchronizes_within_half_a_second_and_not_too_early() {
     for (count, latency, has_first) in
         [(2, 1, true), (5, 1, true), (2, 1, false), (5, 1, false), (5, 20, false), (20, 1, false)]
     {
@@ -192,7 +192,7 @@ fn a_cluster_that_starts_at_once_is_complete_within_half_a_second_and_not_too_ea
         let mut complete_at = std::collections::BTreeMap::new();
         for millis in 1..=500 {
             net.pass(1);
-            for at in (1..=count).filter(|at| net.is_complete(*at)) {
+            for at in (1..=count).filter(|at| net.is_synchronized(*at)) {
                 // The first member cannot know that others follow.
                 let others = if has_first && at == 1 { 1..=1 } else { 1..=count };
                 complete_at.entry(at).or_insert_with(|| {
@@ -208,9 +208,9 @@ fn a_cluster_that_starts_at_once_is_complete_within_half_a_second_and_not_too_ea
 }
 
 #[test]
-fn the_limit_of_own_entries_does_not_limit_others() {
+fn the_limit_on_local_entries_does_not_limit_remote_entries() {
     let mut net = Net::new(3);
-    net.start(4, Limits { own: 1_000, ..Limits::default() }, ROWS);
+    net.start(4, Limits { max_local_len: 1_000, ..Limits::default() }, ROWS);
     net.update(1, &[("plan", Some(&[7; 200_000]))]);
     net.pass(10_000);
     assert_eq!((net.count(2, 1), net.count(4, 1)), (1, 1));
@@ -223,7 +223,7 @@ fn states_that_fit_are_loaded_though_others_do_not() {
         (0..100).for_each(|key| net.update(of, &[(&format!("k{key}"), Some(&[1; 3_000]))]));
     }
     net.pass(30_000);
-    net.start(11, Limits { others: 1_000_000, ..Limits::default() }, ROWS);
+    net.start(11, Limits { max_remote_len: 1_000_000, ..Limits::default() }, ROWS);
     net.pass(30_000);
     let counts: Vec<_> = (1..=10).map(|of| net.count(11, of)).collect();
     assert!(counts.iter().filter(|count| **count == 100).count() >= 2, "{counts:?}");
@@ -231,28 +231,28 @@ fn states_that_fit_are_loaded_though_others_do_not() {
 }
 
 #[test]
-fn changes_use_up_no_room() {
+fn changes_do_not_leak_capacity() {
     let mut net = Net::new(3);
-    net.start(4, Limits { others: 1_000_000, ..Limits::default() }, ROWS);
+    net.start(4, Limits { max_remote_len: 1_000_000, ..Limits::default() }, ROWS);
     for turn in 0..600 {
         net.update(1, &[(&format!("k{}", turn % 5), Some(&[turn as u8; 20_000]))]);
         net.pass(100);
-        assert_eq!(net.members[&4].1.refused().next(), None, "turn {turn}");
+        assert_eq!(net.members[&4].1.rejected_members().next(), None, "turn {turn}");
     }
 }
 
 #[test]
-fn a_refused_state_is_left_out_and_then_all_is_quiet() {
+fn a_rejected_state_is_omitted_and_causes_no_further_traffic() {
     let mut net = Net::new(3);
-    net.start(4, Limits { others: 50_000, ..Limits::default() }, ROWS);
+    net.start(4, Limits { max_remote_len: 50_000, ..Limits::default() }, ROWS);
     net.update(1, &[("leader", Some(b"old"))]);
     net.pass(10_000);
     net.update(1, &[("leader", Some(b"new")), ("plan", Some(&[1; 100_000]))]);
     net.pass(300_000);
-    assert_eq!((net.members[&4].1.refused().count(), net.get(4, 1, "leader")), (1, None));
+    assert_eq!((net.members[&4].1.rejected_members().count(), net.get(4, 1, "leader")), (1, None));
     let before = net.sent;
     net.pass(60_000);
-    assert!(net.is_complete(4) && net.sent - before < 60, "{} packets", net.sent - before);
+    assert!(net.is_synchronized(4) && net.sent - before < 60, "{} packets", net.sent - before);
 }
 
 #[test]
@@ -269,16 +269,16 @@ fn a_member_with_a_small_table_has_the_entries_of_the_members_in_it() {
     let (with, without): (Vec<_>, Vec<_>) =
         known.partition(|member| state.get(member.id, "load").is_some());
     assert!(with.len() >= 4 && without.len() <= 1, "{} and {}", with.len(), without.len());
-    // Other members take the place of some in the table.
+    // Some members in the table are replaced by others.
     assert!(net.changes.len() < 100, "{} changes", net.changes.len());
 }
 
 #[test]
-fn a_board_is_not_stuck_after_a_state_that_is_too_long() {
+fn an_embedded_node_is_not_stuck_after_a_state_that_is_too_long() {
     let now = Instant::from_secs(9);
-    let settings = Settings { layer: Layer::State, ..Settings::board() };
-    let mut messages = Messages::new(settings, Board::<4, 200, 200>, (id(1), 1), 4, now);
-    let mut published = Published::default();
+    let settings = MessagesConfig { layer: LayerKind::State, ..MessagesConfig::embedded() };
+    let mut messages = Messages::new(settings, FixedMemory::<4, 200, 200>, (id(1), 1), 4, now);
+    let mut published = StatePublisher::default();
     let mut replace = |len| {
         let entry = Entry { key: "k", value: Some(&[1; 90][..len]) };
         published.replace(&mut messages, [entry], &mut [0; 200], now)
@@ -312,44 +312,47 @@ fn set_short_entries(net: &mut Net, at: u16, count: usize) {
 }
 
 #[test]
-fn a_state_that_is_longer_than_an_own_one_can_be_is_refused_until_it_is_shorter() {
+fn a_remote_state_above_the_local_limit_is_rejected_until_it_shrinks() {
     let mut net = Net::new(2);
-    net.start(3, Limits { own: 4 << 20, ..Limits::default() }, ROWS);
+    net.start(3, Limits { max_local_len: 4 << 20, ..Limits::default() }, ROWS);
     for key in ["a", "b", "c"] {
         net.update(3, &[(key, Some(&[1; 500_000]))]);
     }
     net.pass(20_000);
-    assert_eq!((net.members[&1].1.refused().count(), net.count(1, 3)), (1, 0));
+    assert_eq!((net.members[&1].1.rejected_members().count(), net.count(1, 3)), (1, 0));
     let before = net.sent;
     net.pass(30_000);
     assert!(net.sent - before < 60, "{} packets", net.sent - before);
     net.update(3, &[("a", None), ("b", None)]);
     net.pass(30_000);
-    assert_eq!((net.members[&1].1.refused().count(), net.count(1, 3)), (0, 1));
+    assert_eq!((net.members[&1].1.rejected_members().count(), net.count(1, 3)), (0, 1));
 }
 
 #[test]
-fn short_entries_count_with_their_memory_and_the_largest_state_makes_room() {
+fn short_entries_count_with_their_memory_and_the_largest_state_is_evicted() {
     let mut net = Net::new(2);
-    net.start(3, Limits { others: 1_000_000, ..Limits::default() }, ROWS);
+    net.start(3, Limits { max_remote_len: 1_000_000, ..Limits::default() }, ROWS);
     set_short_entries(&mut net, 1, 6_000);
     net.pass(5_000);
     assert_eq!(net.count(3, 1), 6_000);
     set_short_entries(&mut net, 2, 3_000);
     net.pass(30_000);
     assert_eq!((net.count(3, 1), net.count(3, 2)), (0, 3_000));
-    assert_eq!(net.members[&3].1.refused().map(|(member, _)| member).collect::<Vec<_>>(), [id(1)]);
-    // A restart without entries frees the room.
+    assert_eq!(
+        net.members[&3].1.rejected_members().map(|(member, _)| member).collect::<Vec<_>>(),
+        [id(1)]
+    );
+    // A restart without entries frees the memory.
     net.start(2, Limits::default(), ROWS);
     net.pass(60_000);
     assert_eq!((net.count(3, 1), net.count(3, 2)), (6_000, 0));
 }
 
 #[test]
-fn long_logs_that_fill_the_room_do_not_keep_a_short_one_out() {
+fn long_logs_that_fill_the_memory_do_not_keep_a_short_one_out() {
     let mut net = Net::new(3);
-    net.start(4, Limits { others: 100_000, ..Limits::default() }, ROWS);
-    // Outdated values stay in a log, so it takes more room than the entries.
+    net.start(4, Limits { max_remote_len: 100_000, ..Limits::default() }, ROWS);
+    // Obsolete values stay in a log, so the log takes more space than the entries.
     for value in 0..2 {
         net.update(1, &[("a", Some(&[value; 24_500]))]);
         net.update(2, &[("a", Some(&[value; 24_500]))]);

@@ -1,21 +1,21 @@
-//! Members and a network that loses and delays packets, in virtual time.
+//! A simulated network of members that loses and delays packets, in virtual time.
 
 use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};
 
-use swim_messages::Layer;
+use swim_messages::LayerKind;
 use swim_protocol::internals::Rng;
 use swim_protocol::storage::Growable;
 use swim_protocol::{Config, Identity, Instant, Node, NodeId};
 use swim_test_node::TestNode;
 
-use crate::{Change, Entry, Limits, SeedCount, State, VALUES_CAPABILITY, Values};
+use crate::{Change, Entry, KV_CAPABILITY, KvStore, Limits, SeedCount, State};
 
 pub type Member = (TestNode, State);
 type Flight = (u16, u16, Vec<u8>);
 
 pub const ROWS: usize = 4_096;
-/// What the clocks show at first, in milliseconds since 1970.
+/// The initial time of all clocks, in milliseconds since the Unix epoch.
 pub const UNIX_TIME: u64 = 1_800_000_000_000;
 
 pub fn id(address: u16) -> NodeId {
@@ -27,32 +27,33 @@ pub struct Net {
     pub now: Instant,
     config: Config,
     pub members: BTreeMap<u16, Member>,
-    /// By the time of their arrival, and their number.
+    /// The packets in flight, keyed by arrival time and sequence number.
     flights: BTreeMap<(Instant, u64), Flight>,
     number: u64,
     starts: u64,
-    /// Members that no packet reaches or leaves.
-    pub cut: BTreeSet<u16>,
+    /// The members that can neither send nor receive packets.
+    pub partitioned: BTreeSet<u16>,
     pub loss_percent: usize,
     /// In milliseconds.
     pub latency: u64,
     pub jitter: usize,
     rng: Rng,
-    /// Packets of the state.
+    /// The number of packets sent by the state layer.
     pub sent: usize,
-    /// Their bytes, by sender.
+    /// The bytes sent by the state layer, per sender.
     pub bytes_sent: BTreeMap<u16, usize>,
     pub changes: Vec<(u16, Change)>,
-    /// The values of the members that have them.
-    pub values: BTreeMap<u16, Values>,
-    /// The time since 1970 at [`Instant::ZERO`], and what each clock is ahead, in milliseconds.
+    /// The KV stores of the members that run one.
+    pub kv_stores: BTreeMap<u16, KvStore>,
+    /// The Unix time at [`Instant::ZERO`], and how far each member's clock is ahead, in
+    /// milliseconds.
     pub epoch: u64,
     pub ahead: BTreeMap<u16, i64>,
     seeds: BTreeMap<u16, Vec<u16>>,
 }
 
 impl Net {
-    /// Members 1 to `count`, which know each other.
+    /// Creates members 1 to `count`, which all know each other.
     pub fn new(count: u16) -> Self {
         Self::with(Config::lan(), count)
     }
@@ -65,7 +66,7 @@ impl Net {
             flights: BTreeMap::new(),
             number: 0,
             starts: 0,
-            cut: BTreeSet::new(),
+            partitioned: BTreeSet::new(),
             loss_percent: 0,
             latency: 1,
             jitter: 1,
@@ -73,7 +74,7 @@ impl Net {
             sent: 0,
             bytes_sent: BTreeMap::new(),
             changes: Vec::new(),
-            values: BTreeMap::new(),
+            kv_stores: BTreeMap::new(),
             epoch: UNIX_TIME,
             ahead: BTreeMap::new(),
             seeds: BTreeMap::new(),
@@ -84,14 +85,14 @@ impl Net {
         net
     }
 
-    /// Starts a member with a table of so many rows, which joins the first one.
+    /// Starts a member whose table has `rows` rows, and joins it to the first member.
     pub fn start(&mut self, address: u16, limits: Limits, rows: usize) {
         self.start_with_seeds(address, limits, rows, if address > 1 { &[1] } else { &[] });
     }
 
     pub fn start_with_seeds(&mut self, address: u16, limits: Limits, rows: usize, seeds: &[u16]) {
         self.starts += 1;
-        let capabilities = Layer::State.capability() | VALUES_CAPABILITY;
+        let capabilities = LayerKind::State.capability() | KV_CAPABILITY;
         let identity = Identity { capabilities, ..Identity::new(id(address), address) };
         let secret = u128::from(self.starts) << 64 | 5;
         let storage = Growable::new(rows, 64);
@@ -102,7 +103,7 @@ impl Net {
             node.join(*seed, self.now).unwrap();
         }
         self.seeds.insert(address, seeds.to_vec());
-        self.values.insert(address, Values::new(self.now));
+        self.kv_stores.insert(address, KvStore::new(self.now));
         self.members.insert(address, (node, state));
         self.poll(address);
     }
@@ -112,13 +113,13 @@ impl Net {
         while rest > 0 {
             let step = self.idle_millis().clamp(1, rest);
             rest -= step;
-            self.now = self.now.after(Duration::from_millis(step));
+            self.now = self.now.saturating_add(Duration::from_millis(step));
             let now = self.now;
             while let Some(flight) = self.flights.first_entry().filter(|it| it.key().0 <= now) {
                 let (from, to, mut bytes) = flight.remove();
                 let Some((node, state)) = self.members.get_mut(&to) else { continue };
                 if let Ok(received) = node.handle_datagram(from, &mut bytes, now) {
-                    state.handle(node, &received, now);
+                    state.handle_frames(node, &received, now);
                 }
                 self.poll(to);
             }
@@ -133,31 +134,34 @@ impl Net {
         }
     }
 
-    /// Whole milliseconds until the next packet arrives, or a timer is due.
+    /// Returns the whole milliseconds until the next packet arrives or a timer is due.
     fn idle_millis(&self) -> u64 {
         let arrival = self.flights.first_key_value().map(|((at, _), _)| *at);
         let timers = self.members.keys().filter_map(|address| self.deadline(*address));
-        timers.chain(arrival).min().map_or(u64::MAX, |at| at.since(self.now).as_millis() as u64)
+        timers
+            .chain(arrival)
+            .min()
+            .map_or(u64::MAX, |at| at.saturating_duration_since(self.now).as_millis() as u64)
     }
 
     fn deadline(&self, address: u16) -> Option<Instant> {
         let (node, state) = &self.members[&address];
-        let values = self.values.get(&address).and_then(Values::poll_timeout);
+        let values = self.kv_stores.get(&address).and_then(KvStore::poll_timeout);
         [node.poll_timeout(), state.poll_timeout(), values].into_iter().flatten().min()
     }
 
-    /// What the clock of a member shows.
+    /// Returns the time on a member's system clock.
     pub fn unix_time(&self, at: u16) -> Duration {
         let ahead = self.ahead.get(&at).copied().unwrap_or_default();
-        self.now.since(Instant::ZERO)
+        self.now.saturating_duration_since(Instant::ZERO)
             + Duration::from_millis(self.epoch.saturating_add_signed(ahead))
     }
 
-    /// Gives events and changes to the values of a member.
+    /// Passes a member's events and changes to its KV store.
     fn poll_events(&mut self, address: u16) {
         let (unix_time, now) = (self.unix_time(address), self.now);
         let (node, state) = self.members.get_mut(&address).unwrap();
-        if !state.is_complete() {
+        if !state.is_synchronized() {
             let seeds = &self.seeds[&address];
             let is_live =
                 |seed: &&u16| node.member(id(**seed)).is_some_and(|it| it.status.is_live());
@@ -165,10 +169,10 @@ impl Net {
             let seeds = SeedCount { joined, missing: seeds.len() - joined, includes_self: false };
             state.try_bootstrap(node, seeds, crate::BOOTSTRAP_DELAY, now);
         }
-        let mut values = self.values.get_mut(&address);
+        let mut values = self.kv_stores.get_mut(&address);
         while let Some(event) = node.poll_event() {
             if let (Some(values), Some(member)) = (&mut values, event.member()) {
-                values.handle_member(state, member);
+                values.handle_member_change(state, member);
             }
         }
         while let Some(change) = state.poll_change() {
@@ -191,19 +195,20 @@ impl Net {
             let (node, state) = self.members.get_mut(&address).unwrap();
             let sent = node.poll_transmit(now, &mut buffer).or_else(|| {
                 self.sent += 1;
-                let sent = state
-                    .poll_transmit(now, |to, fill| node.write_to(to, now, &mut buffer, fill))?;
+                let sent = state.poll_transmit(now, |to, fill| {
+                    node.write_layer_packet(to, now, &mut buffer, fill)
+                })?;
                 *self.bytes_sent.entry(address).or_default() += sent.len;
                 Some(sent)
             });
             let Some(sent) = sent else { return self.sent -= 1 };
-            let is_cut = self.cut.contains(&address) != self.cut.contains(&sent.to);
+            let is_cut = self.partitioned.contains(&address) != self.partitioned.contains(&sent.to);
             if is_cut || self.rng.below(100) < self.loss_percent {
                 continue;
             }
             self.number += 1;
             let delay = self.latency + self.rng.below(self.jitter) as u64;
-            let at = now.after(Duration::from_millis(delay));
+            let at = now.saturating_add(Duration::from_millis(delay));
             self.flights.insert((at, self.number), (address, sent.to, buffer[..sent.len].to_vec()));
         }
     }
@@ -223,7 +228,7 @@ impl Net {
         self.members[&at].1.entries(id(of), "").count()
     }
 
-    pub fn is_complete(&self, at: u16) -> bool {
-        self.members[&at].1.is_complete()
+    pub fn is_synchronized(&self, at: u16) -> bool {
+        self.members[&at].1.is_synchronized()
     }
 }

@@ -1,4 +1,5 @@
-//! Catching up: a member that lags fetches the changes that it lacks, or the whole view in pages.
+//! Catch-up for lagging members, which fetch the changes that they missed or load the whole view in
+//! pages.
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
@@ -6,51 +7,55 @@ use alloc::vec::Vec;
 use swim_protocol::{Instant, NodeId};
 
 use super::Views;
-use crate::frame::{Body, MAX_SEATS_LEN, Page};
-use crate::view::{Change, MAX_SEATS, View};
+use crate::frame::{FrameBody, MAX_SEATS_LEN, ViewPage};
+use crate::membership_view::{MAX_SEATS, View, ViewChange};
 
-/// The number of changes that are kept for members that lag.
+/// The number of recent changes that are kept for lagging members.
 const MAX_LOG_LEN: usize = 64;
-/// A member without a view trusts that there is none once it has heard this many frames without
-/// one. A single peer may just have started too.
+/// The number of frames from peers without a view that a member must receive before it concludes
+/// that no view exists. One frame is not enough, because its sender may have just started and not
+/// found the view yet.
 const MIN_FRAMES_HEARD: u8 = 4;
 
 #[derive(Clone, Debug, Default)]
-pub(super) struct CatchUp {
+pub(super) struct CatchUpState {
     /// The changes that led to the current view, oldest first.
-    log: VecDeque<Change>,
-    /// A view whose last seats are still missing.
+    log: VecDeque<ViewChange>,
+    /// The view being loaded in pages, whose last seats are still missing.
     loading: Option<View>,
-    /// No further request is sent before this time, unless the last one is answered.
+    /// The earliest time for the next fetch request, unless the previous request gets a response
+    /// first.
     next_fetch_at: Instant,
-    /// The member that was asked last, and its cookie.
+    /// The member that the last fetch was sent to, and that member's cookie.
     source: Option<(NodeId, u32)>,
-    /// The greatest view number that a peer has shown.
-    greatest_number: u64,
+    /// The greatest view number seen in a frame from a peer.
+    highest_peer_view_number: u64,
     frames_heard: u8,
 }
 
 impl Views {
-    /// Whether this member's view is to be replaced by the given one. The number decides, also
-    /// between two bootstraps, so that tokens never fall.
+    /// Returns whether the local view should be replaced by the view with this `number` and
+    /// `lineage`. The greater view number wins even if the views come from different bootstraps, so
+    /// that fencing tokens never decrease.
     pub(super) fn is_older_than(&self, number: u64, lineage: u32) -> bool {
         (self.view.number, self.view.lineage) < (number, lineage)
     }
 
-    pub(super) fn fetch(&mut self, from: NodeId) {
+    pub(super) fn send_fetch(&mut self, from: NodeId) {
         if self.now < self.catch_up.next_fetch_at {
             return;
         }
-        self.catch_up.next_fetch_at = self.now.after(self.tick_interval() / 2);
-        let CatchUp { loading, source, .. } = &self.catch_up;
+        self.catch_up.next_fetch_at = self.now.saturating_add(self.tick_interval() / 2);
+        let CatchUpState { loading, source, .. } = &self.catch_up;
         let loading = loading.as_ref().map_or((0, 0), |it| (it.number, it.seats.len() as u16));
-        // Without the right cookie, the answer is a hint that has it.
+        // If the cookie is wrong, the peer responds with a hint that contains the right one.
         let cookie = source.filter(|&(peer, _)| peer == from).map_or(0, |(_, cookie)| cookie);
         self.catch_up.source = Some((from, cookie));
-        self.send(from, Body::Fetch { cookie, loading });
+        self.send(from, FrameBody::Fetch { cookie, loading });
     }
 
-    /// `parent` is the number of the requester's view, if that is of the same lineage.
+    /// Responds to a fetch with the next change or with a page of the view. `parent` is the number
+    /// of the requester's view, if that view has the same lineage as the local one.
     pub(super) fn handle_fetch(&mut self, from: NodeId, parent: Option<u64>, loading: (u64, u16)) {
         if self.view().is_none() || parent >= Some(self.view.number) {
             return;
@@ -59,14 +64,14 @@ impl Views {
             let behind = usize::try_from(self.view.number - parent).ok()?;
             let log = &self.catch_up.log;
             let change = log.get(log.len().checked_sub(behind)?)?.clone();
-            Some(Body::Chosen { parent, change })
+            Some(FrameBody::Chosen { parent, change })
         });
         let (number, received) = loading;
         let offset = if number == self.view.number { received } else { 0 };
-        self.send(from, chosen.unwrap_or_else(|| Body::Page(self.page(offset))));
+        self.send(from, chosen.unwrap_or_else(|| FrameBody::Page(self.build_page(offset))));
     }
 
-    fn page(&self, offset: u16) -> Page {
+    fn build_page(&self, offset: u16) -> ViewPage {
         let mut seats = Vec::new();
         let mut len = 0;
         for seat in self.view.seats.iter().skip(offset.into()) {
@@ -78,10 +83,10 @@ impl Views {
         }
         let voters = self.view.voters.clone();
         let total = self.view.seats.len() as u16;
-        Page { offset, total, part: View { seats, voters, ..self.view } }
+        ViewPage { offset, total, part: View { seats, voters, ..self.view } }
     }
 
-    pub(super) fn handle_page(&mut self, Page { offset, total, part }: Page) {
+    pub(super) fn handle_page(&mut self, ViewPage { offset, total, part }: ViewPage) {
         let end = usize::from(offset) + part.seats.len();
         if end > usize::from(total).min(MAX_SEATS) || !part.is_valid() {
             self.stats.frames_rejected += 1;
@@ -92,12 +97,12 @@ impl Views {
             Some(view) if is_same(view) && view.seats.len() == usize::from(offset) => {
                 view.seats.extend(part.seats);
             }
-            // A repeated page must not restart the load.
+            // A duplicate page must not restart the load.
             Some(view) if is_same(view) => return,
             loading if offset == 0 => *loading = Some(part),
             _ => return,
         }
-        self.catch_up.resume();
+        self.catch_up.allow_next_fetch();
         if let Some(view) = self.catch_up.loading.take_if(|_| end == usize::from(total)) {
             self.stats.views_loaded += 1;
             self.replace_view(view);
@@ -105,47 +110,48 @@ impl Views {
     }
 }
 
-impl CatchUp {
-    pub(super) fn note_peer(&mut self, number: u64) {
-        self.greatest_number = self.greatest_number.max(number);
+impl CatchUpState {
+    pub(super) fn note_peer_view_number(&mut self, number: u64) {
+        self.highest_peer_view_number = self.highest_peer_view_number.max(number);
         self.frames_heard = self.frames_heard.saturating_add(1);
     }
 
-    /// Keeps the cookie of the member that is being fetched from, or of any member between fetches.
+    /// Stores a peer's cookie. While a fetch is outstanding, only the cookie of the member being
+    /// fetched from is accepted.
     pub(super) fn note_cookie(&mut self, from: NodeId, cookie: u32, now: Instant) {
         let is_waiting = now < self.next_fetch_at;
         match self.source {
             Some((peer, _)) if peer != from && is_waiting => {}
-            // If the same cookie were tried again at once, a refusal would repeat without end.
+            // Retrying the same cookie immediately would repeat a rejected fetch forever.
             Some(source) if source == (from, cookie) => {}
             _ => {
                 self.source = Some((from, cookie));
-                self.resume();
+                self.allow_next_fetch();
             }
         }
     }
 
-    pub(super) fn greatest_number(&self) -> u64 {
-        self.greatest_number
+    pub(super) fn highest_peer_view_number(&self) -> u64 {
+        self.highest_peer_view_number
     }
 
-    pub(super) fn has_heard_peers(&self) -> bool {
+    pub(super) fn has_heard_enough_frames(&self) -> bool {
         self.frames_heard >= MIN_FRAMES_HEARD
     }
 
-    pub(super) fn remember(&mut self, change: Change) {
+    pub(super) fn record_change(&mut self, change: ViewChange) {
         if self.log.len() == MAX_LOG_LEN {
             self.log.pop_front();
         }
         self.log.push_back(change);
     }
 
-    pub(super) fn forget_changes(&mut self) {
+    pub(super) fn clear_change_log(&mut self) {
         self.log.clear();
     }
 
-    /// The last request has been answered.
-    pub(super) fn resume(&mut self) {
+    /// Allows the next fetch to be sent immediately, because the previous one got a response.
+    pub(super) fn allow_next_fetch(&mut self) {
         self.next_fetch_at = Instant::ZERO;
     }
 }

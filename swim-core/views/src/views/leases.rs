@@ -1,10 +1,10 @@
-//! Candidacies, and the rules for when they hold a lease.
+//! Candidacies for roles, and the rules that determine when a candidate holds a lease.
 //!
-//! Voters keep no record of leases. A voter grants only until it accepts a next view, and a lease
-//! needs a majority and is counted from when the member *asked*. So every lease on a view began
-//! before the next view was chosen, and has expired one lease duration after any member has learned
-//! of a later view. A seat that gains a role or a key waits that long. What stays with its holder
-//! is not interrupted.
+//! Voters keep no record of leases. A voter grants leases only until it accepts a next view. A
+//! lease needs grants from a majority, and is counted from when the member *requested* it. Every
+//! lease on a view therefore began before the next view was chosen, and has expired one lease
+//! duration after any member learns of a later view. A candidate that gains a role or a key waits
+//! one lease duration before using it. Roles and keys that keep their holder are not interrupted.
 
 use alloc::collections::BTreeMap;
 use alloc::string::String;
@@ -14,31 +14,33 @@ use swim_protocol::{Instant, NodeId};
 
 use super::Views;
 use crate::error::CampaignError;
-use crate::frame::Request;
-use crate::view::{ALL_MEMBERS, Change, MAX_SEATS, Seat, fnv1a, is_valid_role, score};
+use crate::frame::CandidacyRequest;
+use crate::membership_view::{
+    ALL_MEMBERS, MAX_SEATS, Seat, ViewChange, fnv1a, is_valid_role, rendezvous_score,
+};
 
-/// The maximum number of candidacies of one member at a time.
+/// The maximum number of candidacies that one member can have at a time.
 pub const MAX_CANDIDACIES: usize = 16;
-/// A wait is longer than a lease by one part in this many, which covers two clocks that are wrong
-/// by 3 % in opposite directions.
-const DRIFT_PARTS: u32 = 16;
+/// A successor waits one lease duration plus a margin, which is the lease duration divided by this
+/// number. The margin covers two clocks that drift by 3% in opposite directions.
+const DRIFT_MARGIN_DIVISOR: u32 = 16;
 
 /// The exclusive right to act as the leader of a role or the owner of a key, for a limited time.
 ///
-/// It cannot stop a process that pauses after checking it. Send the token with every write, and let
-/// the store reject tokens below the greatest one that it has seen.
+/// A lease cannot stop a process that pauses after checking it. Send the fencing token with every
+/// write, and have the store reject tokens lower than the greatest one that it has seen.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Lease {
-    /// The fencing token, which is greater than that of every earlier holder. It is the number of
-    /// the current view, so it can also grow while one member holds the lease.
+    /// The fencing token, which is greater than the token of every earlier holder. The token is the
+    /// number of the current view, so it can also increase while one member holds the lease.
     pub token: u64,
-    /// No other candidate gets the lease before this time, unless this one resigns. Renewals extend
-    /// it, so ask again.
+    /// The time before which no other candidate can get the lease, unless the holder resigns.
+    /// Renewals extend the lease, so fetch it again for the latest value.
     pub expires_at: Instant,
 }
 
-/// This member's candidacy for a role: see [`Views::campaign`].
+/// A handle for one of the local node's candidacies for a role. See [`Views::campaign`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Candidacy(u32);
 
@@ -48,21 +50,21 @@ impl Candidacy {
 }
 
 #[derive(Clone, Debug, Default)]
-pub(super) struct Leases {
+pub(super) struct LeaseTracker {
     /// The roles that the application campaigns for, by ticket.
     wanted: BTreeMap<u32, String>,
     last_ticket: u32,
-    /// This process's seats in the view, by ticket, and when all leases from before each existed
-    /// have expired.
+    /// The local process's seats in the view, keyed by ticket. Each value is the time by which all
+    /// leases that predate the seat have expired.
     ready_at: BTreeMap<u32, Instant>,
-    predecessors: Vec<Predecessor>,
-    leave: Option<Leave>,
+    predecessors: Vec<PreviousLeaseHolder>,
+    leave: Option<LeaveState>,
 }
 
-/// A removed seat that may still use a lease.
+/// A seat that was removed from the view but whose process may still be using a lease.
 #[derive(Clone, Debug)]
-struct Predecessor {
-    /// This process's seat for the same role.
+struct PreviousLeaseHolder {
+    /// The ticket of the local process's seat for the same role.
     ticket: u32,
     id: NodeId,
     was_older: bool,
@@ -70,19 +72,22 @@ struct Predecessor {
 }
 
 #[derive(Clone, Copy, Debug, Default)]
-struct Leave {
+struct LeaveState {
     is_released: bool,
-    /// The node has begun to leave too. If it is a member again after that, it has rejoined.
+    /// Whether the SWIM node has also started to leave. If the node is active again later, it has
+    /// rejoined.
     is_node_leaving: bool,
 }
 
 impl Views {
-    /// Makes this member a candidate for a role. The oldest candidate leads, and all candidates
-    /// share the role's keys. A member can be a candidate for the same role more than once.
+    /// Makes the local node a candidate for `role`. The oldest candidate is the leader, and the
+    /// role's keys are distributed over all candidates. A member can be a candidate for the same
+    /// role more than once.
     ///
     /// # Errors
     ///
-    /// The name is invalid, or the member has too many candidacies.
+    /// Returns [`CampaignError::InvalidRole`] if the role name is invalid, or
+    /// [`CampaignError::TooMany`] if the member has too many candidacies.
     pub fn campaign(&mut self, role: &str, now: Instant) -> Result<Candidacy, CampaignError> {
         if !is_valid_role(role) {
             return Err(CampaignError::InvalidRole);
@@ -92,44 +97,48 @@ impl Views {
         let ticket = ticket.ok_or(CampaignError::TooMany)?;
         self.leases.last_ticket = ticket;
         self.leases.wanted.insert(ticket, role.into());
-        self.renew_soon(now);
+        self.force_renewal(now);
         Ok(Candidacy(ticket))
     }
 
-    /// Ends a candidacy and releases its leases, so that a successor need not wait for them.
+    /// Withdraws a candidacy and releases its leases, so that a successor does not have to wait for
+    /// them to expire.
     ///
-    /// **Stop all work under these leases first.** If you cannot be sure of that, stop asking for
-    /// leases and resign when the last one has expired. [`Candidacy::MEMBER`] ends only with
-    /// [`leave`](Self::leave).
+    /// **Stop all work under these leases first.** If you cannot be sure that the work has stopped,
+    /// stop asking for leases and resign after the last one has expired. [`Candidacy::MEMBER`] can
+    /// only be withdrawn with [`leave`](Self::leave).
     pub fn resign(&mut self, candidacy: Candidacy, now: Instant) {
         if self.leases.wanted.remove(&candidacy.0).is_some() {
-            self.renew_soon(now);
+            self.force_renewal(now);
         }
     }
 
     /// Leaves the view and releases all leases. **Stop all work under them first.**
     ///
-    /// Follow this with [`Layered::leave`](swim_protocol::Layered::leave). That alone leaves the
-    /// view too, but successors then wait for the leases to expire. Candidacies become active again
-    /// if the node rejoins.
+    /// Call [`Layered::leave`](swim_protocol::Layered::leave) afterwards. Calling only
+    /// `Layered::leave` also leaves the view, but successors then have to wait for the leases to
+    /// expire. Candidacies become active again if the node rejoins.
     pub fn leave(&mut self, now: Instant) {
         self.leases.leave.get_or_insert_default().is_released = true;
-        self.renew_soon(now);
+        self.force_renewal(now);
     }
 
-    /// The lease on the leadership of a candidacy's role, if it holds that lease now.
+    /// Returns the leadership lease for the candidacy's role, or `None` if the candidacy does not
+    /// currently hold it.
     pub fn leadership(&self, candidacy: Candidacy, now: Instant) -> Option<Lease> {
-        let leader = self.view.leading_seat(self.role_of(candidacy)?)?;
-        self.lease(candidacy, leader, now, |predecessor| predecessor.was_older)
+        let leader = self.view.leader_seat(self.role_of(candidacy)?)?;
+        self.lease_if_held(candidacy, leader, now, |predecessor| predecessor.was_older)
     }
 
-    /// The lease on a key of a candidacy's role, if it holds that lease now. This takes time in
-    /// proportion to the size of the view.
+    /// Returns the lease on `key` within the candidacy's role, or `None` if the candidacy does not
+    /// currently hold it. Runs in time linear in the size of the view.
     pub fn ownership(&self, candidacy: Candidacy, key: &[u8], now: Instant) -> Option<Lease> {
-        let owner = self.view.owning_seat(self.role_of(candidacy)?, key)?;
+        let owner = self.view.key_owner_seat(self.role_of(candidacy)?, key)?;
         let hash = fnv1a(key);
-        let own_score = score(self.id, hash);
-        self.lease(candidacy, owner, now, |predecessor| score(predecessor.id, hash) >= own_score)
+        let local_score = rendezvous_score(self.id, hash);
+        self.lease_if_held(candidacy, owner, now, |predecessor| {
+            rendezvous_score(predecessor.id, hash) >= local_score
+        })
     }
 
     fn role_of(&self, Candidacy(ticket): Candidacy) -> Option<&str> {
@@ -140,15 +149,17 @@ impl Views {
         }
     }
 
-    /// `could_hold` says whether a removed seat would have had the right in place of this one.
-    fn lease(
+    /// Returns the lease if `holder` is this candidacy's seat and the leases of all earlier holders
+    /// have expired. `could_hold` tells whether a removed seat would have held the lease instead of
+    /// this seat.
+    fn lease_if_held(
         &self,
         Candidacy(ticket): Candidacy,
         holder: &Seat,
         now: Instant,
-        could_hold: impl Fn(&Predecessor) -> bool,
+        could_hold: impl Fn(&PreviousLeaseHolder) -> bool,
     ) -> Option<Lease> {
-        if !self.is_own(holder) || holder.ticket != ticket || self.is_leaving() {
+        if !self.is_local_seat(holder) || holder.ticket != ticket || self.is_leaving() {
             return None;
         }
         let is_ready = now >= *self.leases.ready_at.get(&ticket)?;
@@ -159,24 +170,33 @@ impl Views {
         (is_ready && !must_wait && now < expires_at).then_some(lease)
     }
 
-    /// Remembers the seats that a change removes from the roles of this process.
-    pub(super) fn note_removals(&mut self, change: &Change) {
-        let (now, expires_at) = (self.now, self.all_expired_at());
+    /// Records the seats that `change` removes from the roles that the local process is a candidate
+    /// for.
+    pub(super) fn record_removed_holders(&mut self, change: &ViewChange) {
+        let (now, expires_at) = (self.now, self.earlier_leases_expire_at());
         let seats = &self.view.seats;
-        let removals = self.view.removals(change);
-        let own: Vec<_> = seats.iter().enumerate().filter(|(_, seat)| self.is_own(seat)).collect();
+        let removals = self.view.seat_removal_flags(change);
+        let local: Vec<_> =
+            seats.iter().enumerate().filter(|(_, seat)| self.is_local_seat(seat)).collect();
         let predecessors = &mut self.leases.predecessors;
         predecessors.retain(|predecessor| now < predecessor.expires_at);
         for (position, (seat, removal)) in seats.iter().zip(removals).enumerate() {
             if removal != Some(false) {
                 continue;
             }
-            for (own_position, own) in own.iter().filter(|(_, own)| own.role == seat.role) {
-                let was_older = position < *own_position;
-                let ticket = own.ticket;
-                predecessors.push(Predecessor { ticket, id: seat.id, was_older, expires_at });
+            for (local_position, local) in local.iter().filter(|(_, local)| local.role == seat.role)
+            {
+                let was_older = position < *local_position;
+                let ticket = local.ticket;
+                predecessors.push(PreviousLeaseHolder {
+                    ticket,
+                    id: seat.id,
+                    was_older,
+                    expires_at,
+                });
             }
-            // One wait for everything is as safe as the list, and needs no memory.
+            // Bound the memory use: making every local seat wait is as safe as tracking each
+            // predecessor.
             if predecessors.len() > MAX_SEATS {
                 predecessors.clear();
                 self.leases.ready_at.values_mut().for_each(|ready_at| *ready_at = expires_at);
@@ -184,57 +204,62 @@ impl Views {
         }
     }
 
-    /// Starts the wait of each new seat of this process, and its probation if it was removed.
-    pub(super) fn update_own_seats(&mut self) {
+    /// Starts the wait for earlier leases to expire, for each new seat of the local process. Also
+    /// starts the probation period if the process was removed from the view.
+    pub(super) fn start_waits_for_new_seats(&mut self) {
         let was_member = self.is_member();
-        let expired_at = self.all_expired_at();
-        let own = self.view.seats.iter().filter(|seat| self.is_own(seat));
+        let expired_at = self.earlier_leases_expire_at();
+        let local = self.view.seats.iter().filter(|seat| self.is_local_seat(seat));
         let ready_at = |seat: &Seat| *self.leases.ready_at.get(&seat.ticket).unwrap_or(&expired_at);
-        self.leases.ready_at = own.map(|seat| (seat.ticket, ready_at(seat))).collect();
+        self.leases.ready_at = local.map(|seat| (seat.ticket, ready_at(seat))).collect();
         if was_member != self.is_member() {
-            let probation_end = was_member.then(|| self.now.after(self.settings.probation));
-            self.renewal.set_probation(probation_end);
+            let probation_end =
+                was_member.then(|| self.now.saturating_add(self.settings.probation));
+            self.renewal.set_probation_end(probation_end);
         }
     }
 
-    /// What to request of the next view, or `None` if this view has the right seats.
-    pub(super) fn request(&self) -> Option<Request> {
-        let Leases { wanted, ready_at, last_ticket, .. } = &self.leases;
-        let can_vote = self.settings.may_vote && self.disk.is_usable(self.now);
+    /// Returns the seats to request in the next view, or `None` if the current view already has the
+    /// right seats.
+    pub(super) fn seat_request(&self) -> Option<CandidacyRequest> {
+        let LeaseTracker { wanted, ready_at, last_ticket, .. } = &self.leases;
+        let can_vote = self.settings.may_vote && self.disk.can_become_voter(self.now);
         let disk = can_vote.then_some(self.disk_id);
-        let seat = self.view.seats.iter().find(|seat| self.is_own(seat) && seat.is_member());
+        let seat = self.view.seats.iter().find(|seat| self.is_local_seat(seat) && seat.is_member());
         let seated_candidacies = ready_at.keys().filter(|&&ticket| ticket != 0);
         if seat.is_some_and(|seat| seat.disk == disk) && seated_candidacies.eq(wanted.keys()) {
             return None;
         }
         let candidacies = wanted.iter().map(|(&ticket, role)| (ticket, role.clone())).collect();
-        Some(Request { disk, candidacies, last_ticket: *last_ticket })
+        Some(CandidacyRequest { disk, candidacies, last_ticket: *last_ticket })
     }
 
-    /// Leaves the view when the node leaves the cluster, and returns when it rejoins.
-    pub(super) fn follow_lifecycle(&mut self, is_node_active: bool) {
+    /// Leaves the view when the node leaves the cluster, and joins it again when the node rejoins.
+    pub(super) fn sync_with_node_lifecycle(&mut self, is_node_active: bool) {
         let has_seen_leave = self.leases.leave.is_some_and(|leave| leave.is_node_leaving);
         if !is_node_active && !has_seen_leave {
             self.leases.leave.get_or_insert_default().is_node_leaving = true;
-            self.renew_soon(self.now);
+            self.force_renewal(self.now);
         } else if is_node_active && has_seen_leave {
-            // A release is final for a run, however late it arrives. So the member needs a new one.
-            self.run = self.draw() as u32;
+            // Voters treat the release of a run ID's leases as permanent, even if the release is
+            // delayed. The rejoining member therefore needs a new run ID.
+            self.run = self.next_random() as u32;
             self.leases.leave = None;
-            self.leases.restart_waits();
-            self.renewal.set_probation(None);
+            self.leases.restart_lease_waits();
+            self.renewal.set_probation_end(None);
         }
     }
 
-    /// Whether the cluster no longer needs this process: a majority of the voters has a view in
-    /// which it is not a member, and it is not a voter unless no other member can vote.
+    /// Returns whether the cluster no longer needs the local process. A majority of the voters must
+    /// have saved a view in which the process is not a member. The process must not be a voter in
+    /// that view either, unless no other member can vote.
     pub(super) fn has_left(&self) -> bool {
         let is_last = self.view.seats.iter().all(|seat| seat.disk.is_none());
-        !self.is_member() && self.is_view_confirmed() && (is_last || !self.is_voter())
+        !self.is_member() && self.is_view_saved_by_quorum() && (is_last || !self.is_voter())
     }
 
-    /// `Some` while leaving, with whether the leases were released.
-    pub(super) fn leave_state(&self) -> Option<bool> {
+    /// Returns `Some(is_released)` while the local process is leaving, and `None` otherwise.
+    pub(super) fn leave_releases_leases(&self) -> Option<bool> {
         self.leases.leave.map(|leave| leave.is_released)
     }
 
@@ -246,26 +271,26 @@ impl Views {
         self.leases.ready_at.contains_key(&0)
     }
 
-    /// Whether this process has been a member for long enough to hold leases.
-    pub(super) fn is_established(&self) -> bool {
+    /// Returns whether the local process has been a member for long enough to hold leases.
+    pub(super) fn is_established_member(&self) -> bool {
         self.leases.ready_at.get(&0).is_some_and(|&ready_at| self.now >= ready_at)
     }
 
-    fn is_own(&self, seat: &Seat) -> bool {
+    fn is_local_seat(&self, seat: &Seat) -> bool {
         seat.id == self.id && seat.run == self.run
     }
 
-    /// When all leases that began before now have expired, on any clock.
-    fn all_expired_at(&self) -> Instant {
+    /// Returns the time by which all leases granted so far have expired, allowing for clock drift.
+    fn earlier_leases_expire_at(&self) -> Instant {
         let lease = self.view.lease_duration();
-        self.now.after(lease + lease / DRIFT_PARTS)
+        self.now.saturating_add(lease + lease / DRIFT_MARGIN_DIVISOR)
     }
 }
 
-impl Leases {
-    /// Makes all seats of this process wait like new ones, because it does not know who has held
-    /// their leases meanwhile.
-    pub(super) fn restart_waits(&mut self) {
+impl LeaseTracker {
+    /// Makes all local seats wait one lease duration as if they were new, because the process does
+    /// not know which members have held their leases in the meantime.
+    pub(super) fn restart_lease_waits(&mut self) {
         self.ready_at.clear();
     }
 }

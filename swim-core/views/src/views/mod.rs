@@ -1,13 +1,13 @@
-//! The state machine of the layer: its commands, and the dispatch of frames and timers.
+//! The [`Views`] state machine: its public commands, and the dispatch of frames and timers.
 
 mod catch_up;
-mod layer;
+mod layer_impl;
+mod lease_renewal;
 mod leases;
 mod paxos;
-mod planner;
-mod renewal;
 #[cfg(test)]
 mod tests;
+mod view_change_planner;
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
@@ -17,49 +17,59 @@ use swim_protocol::storage::Storage;
 use swim_protocol::{Address, EncryptionMode, Instant, KeyId, Label, Node, NodeId};
 
 use crate::CAPABILITY;
-use crate::disk::{Disk, DiskStatus, Owner, Restored, Saved};
 use crate::error::{BootstrapError, StartError};
-use crate::frame::{Body, Frame, Vote};
-use crate::table::Table;
-use crate::view::{ALL_MEMBERS, Change, DiskId, LEASE_MILLIS, MAX_SEATS, Seat, View, Voter, mix};
-use catch_up::CatchUp;
-use leases::Leases;
+use crate::frame::{AcceptorState, Frame, FrameBody};
+use crate::member_lookup::MemberLookup;
+use crate::membership_view::{
+    ALL_MEMBERS, DiskId, LEASE_MILLIS, MAX_SEATS, Seat, View, ViewChange, Voter,
+    splitmix64_finalize,
+};
+use crate::voter_persistence::{
+    DiskStatus, RestoreOutcome, SaveTracker, SavedStateIdentity, SavedVoterState,
+};
+use catch_up::CatchUpState;
+use lease_renewal::RenewalState;
+use leases::LeaseTracker;
 pub use leases::{Candidacy, Lease, MAX_CANDIDACIES};
-use paxos::Round;
-use planner::Planner;
-use renewal::Renewal;
+use paxos::PaxosRound;
+use view_change_planner::ViewChangePlanner;
 
-/// The shortest `datagram_len_max` into which all frames fit.
+/// The smallest `max_datagram_len` that fits every frame of this layer.
 pub(crate) const MIN_DATAGRAM_LEN: u16 = 1_200;
-/// A chosen change goes to all members at once.
+/// The outbox must have a slot for every member, because a chosen change is sent to all of them at
+/// once.
 const MAX_OUTBOX_LEN: usize = MAX_SEATS + 64;
-const MAX_HELD_LEN: usize = 64;
-/// Timers run, and unanswered frames are repeated, this many times in a lease duration.
+const MAX_HELD_FRAMES: usize = 64;
+/// The number of ticks per lease duration. Each tick runs the timers and retransmits frames that
+/// got no response.
 const TICKS_PER_LEASE: u32 = 16;
 /// A forced bootstrap skips at least this many view numbers, because the lost voters may have
-/// chosen views that the survivor has not heard of.
+/// chosen views that the bootstrapping member has not heard of.
 const MIN_BOOTSTRAP_GAP: u64 = 1_000_000;
 
-/// The settings of one member. Write `Settings { may_vote: false, ..Settings::default() }`, because
-/// later releases may add fields.
+/// The configuration of the views layer on one member.
+///
+/// Always construct it with struct update syntax, as in `ViewsConfig { may_vote: false,
+/// ..ViewsConfig::default() }`, because later releases may add fields.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub struct Settings {
-    /// Whether this member may become a voter, for which it needs a disk. To spread the voters over
-    /// zones, allow only three or five members to vote. Default: true.
+pub struct ViewsConfig {
+    /// Whether this member may become a voter, which requires a disk. To spread the voters across
+    /// zones, allow only three or five members to vote. Default: `true`.
     pub may_vote: bool,
-    /// How long a lease lasts, and so how long the successor of a failed leader waits. The value of
-    /// the member that bootstraps applies to all. From 500 ms to one hour, and at least eight times
-    /// the round trip to the voters and the time of a save. Default: 4 s.
+    /// How long a lease lasts, which is also how long the successor of a failed leader waits. The
+    /// bootstrapping member's value applies to the whole cluster. The value must be between 500 ms
+    /// and one hour. It should be at least eight times the RTT to the voters, and eight times the
+    /// duration of a save. Default: 4 s.
     pub lease_duration: Duration,
-    /// A voter proposes a view once the membership has been unchanged and without suspects for this
-    /// time, but waits at most six times as long. Default: 1 s.
+    /// How long the membership must be unchanged and free of suspects before a voter proposes a new
+    /// view. A voter waits at most six times this long in total. Default: 1 s.
     pub quiet_period: Duration,
-    /// A process that was removed from the view returns after it has reached the voters reliably
-    /// for this time. A new process joins at once. Default: 30 s.
+    /// How long a process that was removed from the view must reach the voters reliably before it
+    /// rejoins the view. A new process joins immediately. Default: 30 s.
     pub probation: Duration,
 }
 
-impl Default for Settings {
+impl Default for ViewsConfig {
     fn default() -> Self {
         Self {
             may_vote: true,
@@ -70,16 +80,17 @@ impl Default for Settings {
     }
 }
 
-/// The purpose of a [bootstrap](Views::bootstrap).
+/// Whether a [bootstrap](Views::bootstrap) creates the first view or replaces an existing one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Bootstrap {
-    /// Creates the first view of a cluster. Refused if a view is known.
+    /// Creates the first view of a cluster. Fails if a view is already known.
     First,
     /// Replaces the view after a majority of its voters has been permanently lost.
     ///
-    /// If that majority is in fact still running, for example behind a partition, both sides grant
-    /// leases until they meet. If the former view is known, its lease duration is kept as a
-    /// minimum. If not, wait for that time first.
+    /// If that majority is in fact still running, for example on the other side of a partition,
+    /// both sides grant leases until they reconnect. If the previous view is known, its lease
+    /// duration is kept as a minimum. Otherwise, wait for the previous view's lease duration before
+    /// forcing a bootstrap.
     Force,
 }
 
@@ -91,7 +102,7 @@ pub struct Stats {
     pub changes_applied: u64,
     /// Views that were loaded as a whole.
     pub views_loaded: u64,
-    /// Rounds of Paxos that this member has started.
+    /// Paxos rounds that the local node has started.
     pub rounds_started: u64,
     /// Saves that failed.
     pub saves_failed: u64,
@@ -101,31 +112,33 @@ pub struct Stats {
     pub frames_dropped: u64,
 }
 
-/// Consistent views and leases for one member: see the [crate documentation](crate).
+/// The state machine that provides consistent views and leases on one member. See the [crate
+/// documentation](crate).
 #[derive(Debug)]
-// A copy of a voter could vote twice.
+// Only tests may clone this type, because a cloned voter could vote twice.
 #[cfg_attr(test, derive(Clone))]
 pub struct Views {
-    settings: Settings,
+    settings: ViewsConfig,
     label: Label,
     primary_key: KeyId,
     id: NodeId,
     run: u32,
     disk_id: DiskId,
-    restored: Restored,
+    restored: RestoreOutcome,
     view: View,
-    vote: Vote,
-    disk: Disk,
-    round: Option<Round>,
-    planner: Planner,
-    renewal: Renewal,
-    leases: Leases,
-    catch_up: CatchUp,
+    vote: AcceptorState,
+    disk: SaveTracker,
+    round: Option<PaxosRound>,
+    planner: ViewChangePlanner,
+    renewal: RenewalState,
+    leases: LeaseTracker,
+    catch_up: CatchUpState,
     outbox: VecDeque<(NodeId, Frame)>,
-    /// Frames to this member itself, which is one of the voters that it asks.
+    /// Frames addressed to the local node, which sends requests to itself when it is a voter.
     loopback: VecDeque<Frame>,
-    /// Paxos frames, each with the version of the state that must be on disk before it leaves.
-    held: VecDeque<(u64, NodeId, Frame)>,
+    /// Paxos frames that are waiting for a save, each with the version of the state that must be on
+    /// disk before the frame is sent.
+    held_frames: VecDeque<(u64, NodeId, Frame)>,
     /// The time of the latest input.
     now: Instant,
     tick_at: Instant,
@@ -134,20 +147,21 @@ pub struct Views {
 }
 
 impl Views {
-    /// Creates the layer for a node. The member joins the view as soon as it finds one.
+    /// Creates the views layer for `node`. The member joins the cluster's view as soon as it finds
+    /// one.
     ///
-    /// `saved` is what [`poll_save`](Self::poll_save) returned last in the previous run, if
-    /// anything. **Never pass an older copy**, such as one from a backup: a voter that has
-    /// forgotten a vote breaks all guarantees. Pass `None` instead. `seed` must be random for each
-    /// process.
+    /// `saved` is the last state that [`poll_save`](Self::poll_save) returned in the previous
+    /// process, if any. **Never pass an older copy**, such as one from a backup, because a voter
+    /// that has forgotten a vote breaks all guarantees. Pass `None` instead. `seed` must be random
+    /// for each process.
     ///
     /// # Errors
     ///
-    /// The node or the settings are not suitable. Invalid `saved` bytes are not an error: see
-    /// [`restored`](Self::restored).
+    /// Returns a [`StartError`] if the node or the configuration is unsuitable. Invalid `saved`
+    /// bytes are not an error; see [`restored`](Self::restored).
     pub fn new<A: Address, S: Storage>(
         node: &Node<A, S>,
-        settings: Settings,
+        settings: ViewsConfig,
         saved: Option<&[u8]>,
         seed: u64,
         now: Instant,
@@ -160,33 +174,35 @@ impl Views {
         if node.local().capabilities & CAPABILITY == 0 {
             return Err(StartError::MissingCapability);
         }
-        if config.datagram_len_max < MIN_DATAGRAM_LEN {
+        if config.max_datagram_len < MIN_DATAGRAM_LEN {
             return Err(StartError::DatagramTooShort);
         }
         if !LEASE_MILLIS.contains(&lease_millis(&settings)) {
             return Err(StartError::InvalidLeaseDuration);
         }
-        let owner = Owner {
+        let owner = SavedStateIdentity {
             id: node.id(),
             label: config.label,
             primary_key: ring.primary(),
             keys: ring.ids().collect(),
         };
-        Ok(Self::start(&owner, settings, saved, seed, now))
+        Ok(Self::from_saved_state(&owner, settings, saved, seed, now))
     }
 
-    /// Creates a view with this member as its only member and voter, and returns its number. All
-    /// other members then join it.
+    /// Creates a view with the local node as its only member and voter, and returns the view's
+    /// number. All other members then join that view.
     ///
-    /// Call this on the command of an operator, and never automatically at startup: a member that
-    /// starts with an empty disk during a partition would create a second cluster.
+    /// Call this only when an operator asks for it, never automatically at startup. Otherwise a
+    /// member that starts with an empty disk during a partition would create a second cluster.
     ///
-    /// `unix_time` is the time since 1970. Its microseconds become the view number, so that tokens
-    /// keep growing even if all disks were lost, provided that the clock is right.
+    /// `unix_time` is the time since the Unix epoch. Its value in microseconds becomes the view
+    /// number, so fencing tokens keep increasing even if all disks were lost, provided that the
+    /// clock is correct.
     ///
     /// # Errors
     ///
-    /// See [`BootstrapError`]. Nothing has changed.
+    /// Returns a [`BootstrapError`] if a bootstrap is not allowed now. No view is created in that
+    /// case.
     pub fn bootstrap<A: Address, S: Storage>(
         &mut self,
         node: &Node<A, S>,
@@ -198,12 +214,14 @@ impl Views {
         self.bootstrap_with_seeds(node, has_missing_seeds, purpose, unix_time, now)
     }
 
-    /// Like [`bootstrap`](Self::bootstrap), for a driver that manages the seeds itself, for example
-    /// because they are host names. `has_missing_seeds` says whether any is not a live member.
+    /// Like [`bootstrap`](Self::bootstrap), but for a driver that manages the seeds itself, for
+    /// example because they are host names. Set `has_missing_seeds` if any seed is not a live
+    /// member.
     ///
     /// # Errors
     ///
-    /// See [`BootstrapError`]. Nothing has changed.
+    /// Returns a [`BootstrapError`] if a bootstrap is not allowed now. No view is created in that
+    /// case.
     pub fn bootstrap_with_seeds<A: Address, S: Storage>(
         &mut self,
         node: &Node<A, S>,
@@ -212,43 +230,43 @@ impl Views {
         unix_time: Duration,
         now: Instant,
     ) -> Result<u64, BootstrapError> {
-        self.advance(now);
-        self.check_bootstrap(node, purpose, has_missing_seeds)?;
-        Ok(self.create_view(node, unix_time))
+        self.advance_clock(now);
+        self.check_bootstrap_allowed(node, purpose, has_missing_seeds)?;
+        Ok(self.create_bootstrap_view(node, unix_time))
     }
 
-    /// The latest view that this member knows, or `None` before it has found one. It can be
-    /// outdated, and need not contain this member.
+    /// Returns the latest view known to the local node, or `None` if it has not found one yet. The
+    /// view can be outdated, and may not include the local node.
     pub fn view(&self) -> Option<&View> {
         Some(&self.view).filter(|view| view.number > 0)
     }
 
-    /// Whether this member is one of the voters of its view. A member that has lost its saved state
-    /// is not, even while the view still lists its id.
+    /// Returns whether the local node is a voter in its current view. A member that has lost its
+    /// saved state is not a voter, even while the view still lists its ID.
     pub fn is_voter(&self) -> bool {
-        // A member that is no longer willing to vote serves until it has been replaced.
-        self.view.voters.contains(&self.voter())
+        // A member that is no longer willing to vote remains a voter until it has been replaced.
+        self.view.voters.contains(&self.local_voter())
     }
 
-    /// What became of the saved state.
-    pub fn restored(&self) -> Restored {
+    /// Returns the result of restoring the saved state that was passed to [`new`](Self::new).
+    pub fn restored(&self) -> RestoreOutcome {
         self.restored
     }
 
     /// Returns the state to save, if it has changed. Call this after each input.
     ///
     /// Replace the previous state atomically, sync it to disk, and then call
-    /// [`handle_save_result`](Self::handle_save_result). Until then this returns `None`, and votes
-    /// that depend on the state are not sent. A member that has never been allowed to vote saves
-    /// nothing.
+    /// [`handle_save_result`](Self::handle_save_result). Until then, this method returns `None` and
+    /// votes that depend on the state are held back. A member that has never been allowed to vote
+    /// saves nothing.
     pub fn poll_save(&mut self) -> Option<Vec<u8>> {
         if !self.disk.begin_save(self.now) {
             return None;
         }
-        let saved = Saved {
+        let saved = SavedVoterState {
             label: self.label,
             key: self.primary_key,
-            voter: self.voter(),
+            voter: self.local_voter(),
             view: self.view.clone(),
             vote: self.vote.clone(),
         };
@@ -266,24 +284,24 @@ impl Views {
         self.end_save(node, is_durable, now);
     }
 
-    /// Whether this member can save its votes.
+    /// Returns whether the local node is able to save its votes.
     pub fn disk_status(&self, now: Instant) -> DiskStatus {
         if self.uses_disk() { self.disk.status(now) } else { DiskStatus::Unused }
     }
 
-    /// Whether all state has been saved, such as the view of a bootstrap.
+    /// Returns whether all state has been saved, including the view created by a bootstrap.
     pub fn is_saved(&self) -> bool {
         self.disk.has_saved(self.disk.version())
     }
 
-    /// The counters.
+    /// Returns the layer's counters.
     pub fn stats(&self) -> Stats {
         self.stats
     }
 
-    fn start(
-        owner: &Owner,
-        settings: Settings,
+    fn from_saved_state(
+        owner: &SavedStateIdentity,
+        settings: ViewsConfig,
         saved: Option<&[u8]>,
         seed: u64,
         now: Instant,
@@ -295,25 +313,25 @@ impl Views {
             id: owner.id,
             run: 0,
             disk_id: 0,
-            restored: Restored::Intact,
-            view: View::none(lease_millis(&settings)),
-            vote: Vote::default(),
-            disk: Disk::default(),
+            restored: RestoreOutcome::Intact,
+            view: View::empty(lease_millis(&settings)),
+            vote: AcceptorState::default(),
+            disk: SaveTracker::default(),
             round: None,
-            planner: Planner::default(),
-            renewal: Renewal::default(),
-            leases: Leases::default(),
-            catch_up: CatchUp::default(),
+            planner: ViewChangePlanner::default(),
+            renewal: RenewalState::default(),
+            leases: LeaseTracker::default(),
+            catch_up: CatchUpState::default(),
             outbox: VecDeque::new(),
             loopback: VecDeque::new(),
-            held: VecDeque::new(),
+            held_frames: VecDeque::new(),
             now,
             tick_at: now,
             rng: seed,
             stats: Stats::default(),
         };
-        views.run = views.draw() as u32;
-        match Saved::decode(saved, owner) {
+        views.run = views.next_random() as u32;
+        match SavedVoterState::decode(saved, owner) {
             Ok(saved) => {
                 views.primary_key = saved.key;
                 views.disk_id = saved.voter.disk;
@@ -324,18 +342,18 @@ impl Views {
             }
             Err(reason) => {
                 views.restored = reason;
-                views.disk_id = views.draw() as u32;
+                views.disk_id = views.next_random() as u32;
                 if settings.may_vote {
-                    views.disk.note_new_id();
+                    views.disk.note_new_disk_id();
                 }
             }
         }
         views
     }
 
-    fn check_bootstrap(
+    fn check_bootstrap_allowed(
         &self,
-        table: &dyn Table,
+        table: &dyn MemberLookup,
         purpose: Bootstrap,
         has_missing_seeds: bool,
     ) -> Result<(), BootstrapError> {
@@ -346,26 +364,27 @@ impl Views {
             return Err(BootstrapError::Leaving);
         }
         if purpose == Bootstrap::First {
-            let number = self.greatest_known_number();
+            let number = self.highest_known_view_number();
             if number > 0 {
                 return Err(BootstrapError::ViewExists { number });
             }
-            let has_peers = table.next_after(self.id).is_some();
-            if has_missing_seeds || (has_peers && !self.catch_up.has_heard_peers()) {
+            let has_peers = table.next_live_member_after(self.id).is_some();
+            if has_missing_seeds || (has_peers && !self.catch_up.has_heard_enough_frames()) {
                 return Err(BootstrapError::PeersUnknown);
             }
         }
-        if !self.disk.is_usable(self.now) {
+        if !self.disk.can_become_voter(self.now) {
             return Err(BootstrapError::DiskUnavailable);
         }
         Ok(())
     }
 
-    fn create_view(&mut self, table: &dyn Table, unix_time: Duration) -> u64 {
+    fn create_bootstrap_view(&mut self, table: &dyn MemberLookup, unix_time: Duration) -> u64 {
         let micros = u64::try_from(unix_time.as_micros()).unwrap_or(u64::MAX);
-        let number = micros.max(self.greatest_known_number().saturating_add(MIN_BOOTSTRAP_GAP));
-        let lineage = self.draw() as u32 | 1;
-        // Leases on the former view may still be running, and the waits must cover them.
+        let number = micros.max(self.highest_known_view_number().saturating_add(MIN_BOOTSTRAP_GAP));
+        let lineage = self.next_random() as u32 | 1;
+        // Leases on the previous view may still be valid, so the new lease duration must be at
+        // least as long as the previous one.
         let lease_millis = lease_millis(&self.settings).max(self.view.lease_millis);
         let disk = Some(self.disk_id);
         let seat = Seat { id: self.id, run: self.run, ticket: 0, role: ALL_MEMBERS.into(), disk };
@@ -373,28 +392,30 @@ impl Views {
             lineage,
             number,
             lease_millis,
-            voters: [self.voter()].into(),
+            voters: [self.local_voter()].into(),
             seats: [seat].into(),
         });
         self.tick_at = self.now;
 
-        // If two members bootstrap at once, they must meet before either uses a lease.
-        let first = table.next_after(self.id);
-        let following = |&id: &NodeId| table.next_after(id).filter(|&next| Some(next) != first);
+        // Notify all peers, so that two members that bootstrap at the same time discover each other
+        // before either uses a lease.
+        let first = table.next_live_member_after(self.id);
+        let following =
+            |&id: &NodeId| table.next_live_member_after(id).filter(|&next| Some(next) != first);
         for peer in core::iter::successors(first, following).take(MAX_SEATS) {
-            self.send_hint(peer);
+            self.send_view_hint(peer);
         }
         number
     }
 
-    fn greatest_known_number(&self) -> u64 {
-        self.view.number.max(self.catch_up.greatest_number())
+    fn highest_known_view_number(&self) -> u64 {
+        self.view.number.max(self.catch_up.highest_peer_view_number())
     }
 
-    /// `is_cookie_valid` is about the cookie of a `Fetch`.
+    /// Dispatches a received frame. `is_cookie_valid` applies only to `Fetch` frames.
     fn handle_frame(
         &mut self,
-        table: &dyn Table,
+        table: &dyn MemberLookup,
         from: NodeId,
         frame: Frame,
         is_cookie_valid: bool,
@@ -403,80 +424,84 @@ impl Views {
         let is_same_lineage = lineage == self.view.lineage;
         let is_current = is_same_lineage && number == self.view.number;
         if from != self.id {
-            self.catch_up.note_peer(number);
+            self.catch_up.note_peer_view_number(number);
         }
         match body {
-            Body::Renew { stamp, run, generation, intent } => {
+            FrameBody::Renew { timestamp, run, generation, intent } => {
                 if table.generation(from) == Some(generation) {
-                    self.note_intent(table, from, run, intent);
+                    self.record_member_intent(table, from, run, intent);
                 }
-                self.handle_renew(from, stamp, is_current);
+                self.handle_renew(from, timestamp, is_current);
             }
-            Body::Grant { stamp, is_saved } if is_current => {
-                self.handle_grant(from, stamp, is_saved)
+            FrameBody::Grant { timestamp, is_saved } if is_current => {
+                self.handle_grant(from, timestamp, is_saved)
             }
-            Body::Hint { cookie } => self.catch_up.note_cookie(from, cookie, self.now),
-            Body::Fetch { loading, .. } if is_cookie_valid => {
+            FrameBody::Hint { cookie } => self.catch_up.note_cookie(from, cookie, self.now),
+            FrameBody::Fetch { loading, .. } if is_cookie_valid => {
                 self.handle_fetch(from, is_same_lineage.then_some(number), loading);
             }
-            // The answer is much longer than the request, and could flood a spoofed address.
-            Body::Fetch { .. } => self.send_hint(from),
-            Body::Chosen { parent, change } if is_same_lineage && parent == self.view.number => {
+            // The response is much longer than the request, so without a valid cookie it could be
+            // used to flood a spoofed address.
+            FrameBody::Fetch { .. } => self.send_view_hint(from),
+            FrameBody::Chosen { parent, change }
+                if is_same_lineage && parent == self.view.number =>
+            {
                 self.apply_change(change);
             }
-            Body::Page(page) if self.is_older_than(page.part.number, page.part.lineage) => {
+            FrameBody::Page(page) if self.is_older_than(page.part.number, page.part.lineage) => {
                 self.handle_page(page);
             }
-            Body::Paxos(message) if is_current => self.handle_paxos(table, from, message),
-            Body::Paxos(_) => self.send_hint(from),
-            Body::Grant { .. } | Body::Chosen { .. } | Body::Page(_) => {}
+            FrameBody::Paxos(message) if is_current => self.handle_paxos(table, from, message),
+            FrameBody::Paxos(_) => self.send_view_hint(from),
+            FrameBody::Grant { .. } | FrameBody::Chosen { .. } | FrameBody::Page(_) => {}
         }
         if self.is_older_than(number, lineage) {
-            self.fetch(from);
+            self.send_fetch(from);
         }
     }
 
-    fn tick(&mut self, table: &dyn Table) {
-        self.tick_at = self.now.after(self.tick_interval());
-        self.renew(table);
+    fn tick(&mut self, table: &dyn MemberLookup) {
+        self.tick_at = self.now.saturating_add(self.tick_interval());
+        self.send_renewals(table);
         self.drive_paxos(table);
         self.drain_loopback(table);
     }
 
-    fn end_save(&mut self, table: &dyn Table, is_durable: bool, now: Instant) {
-        self.advance(now);
+    fn end_save(&mut self, table: &dyn MemberLookup, is_durable: bool, now: Instant) {
+        self.advance_clock(now);
         self.disk.end_save(is_durable, self.now);
         self.stats.saves_failed += u64::from(!is_durable);
-        while self.held.front().is_some_and(|(version, ..)| self.disk.has_saved(*version)) {
-            if let Some((_, to, frame)) = self.held.pop_front() {
+        while self.held_frames.front().is_some_and(|(version, ..)| self.disk.has_saved(*version)) {
+            if let Some((_, to, frame)) = self.held_frames.pop_front() {
                 self.enqueue(to, frame);
             }
         }
         self.drain_loopback(table);
     }
 
-    /// Terminates, because each frame to this member leads at most to the next step of one round.
-    fn drain_loopback(&mut self, table: &dyn Table) {
+    /// Handles the frames that the local node has sent to itself. The loop terminates because each
+    /// such frame leads at most to the next step of one Paxos round.
+    fn drain_loopback(&mut self, table: &dyn MemberLookup) {
         while let Some(frame) = self.loopback.pop_front() {
             self.handle_frame(table, self.id, frame, false);
         }
     }
 
-    fn send(&mut self, to: NodeId, body: Body) {
+    fn send(&mut self, to: NodeId, body: FrameBody) {
         let View { lineage, number, .. } = self.view;
         let frame = Frame { lineage, number, body };
-        if !matches!(frame.body, Body::Paxos(_)) || self.is_saved() {
+        if !matches!(frame.body, FrameBody::Paxos(_)) || self.is_saved() {
             self.enqueue(to, frame);
-        } else if self.held.len() < MAX_HELD_LEN {
-            self.held.push_back((self.disk.version(), to, frame));
+        } else if self.held_frames.len() < MAX_HELD_FRAMES {
+            self.held_frames.push_back((self.disk.version(), to, frame));
         } else {
             self.stats.frames_dropped += 1;
         }
     }
 
-    fn send_hint(&mut self, to: NodeId) {
-        // The cookie is known only when the packet is written.
-        self.send(to, Body::Hint { cookie: 0 });
+    fn send_view_hint(&mut self, to: NodeId) {
+        // The real cookie is filled in when the packet is written.
+        self.send(to, FrameBody::Hint { cookie: 0 });
     }
 
     fn enqueue(&mut self, to: NodeId, frame: Frame) {
@@ -489,44 +514,45 @@ impl Views {
         }
     }
 
-    /// Moves to the next view.
-    fn apply_change(&mut self, change: Change) {
+    /// Applies a chosen change and installs the resulting view.
+    fn apply_change(&mut self, change: ViewChange) {
         let Some(next) = self.view.apply(&change) else {
             self.stats.frames_rejected += 1;
             return;
         };
         self.stats.changes_applied += 1;
-        self.note_removals(&change);
-        self.catch_up.remember(change);
-        self.install(next);
+        self.record_removed_holders(&change);
+        self.catch_up.record_change(change);
+        self.install_view(next);
     }
 
-    /// Moves to a view without knowing those in between.
+    /// Installs a view without knowing the changes that led to it.
     fn replace_view(&mut self, view: View) {
-        self.catch_up.forget_changes();
-        self.leases.restart_waits();
+        self.catch_up.clear_change_log();
+        self.leases.restart_lease_waits();
         self.renewal.forget_quorum();
-        self.install(view);
+        self.install_view(view);
     }
 
-    fn install(&mut self, view: View) {
+    fn install_view(&mut self, view: View) {
         let was_voter = self.is_voter();
         self.view = view;
-        self.vote = Vote::default();
+        self.vote = AcceptorState::default();
         self.round = None;
         if was_voter || self.is_voter() {
-            self.disk.note_change();
+            self.disk.mark_dirty();
         }
-        self.planner.restart();
-        self.catch_up.resume();
+        self.planner.reset();
+        self.catch_up.allow_next_fetch();
         self.renewal.forget_grants();
-        self.update_own_seats();
+        self.start_waits_for_new_seats();
     }
 
-    /// The saved state must follow a key rotation, or it would look foreign after a restart.
+    /// Records a key rotation. The state must be saved again with the new key, or it would be
+    /// rejected as foreign after a restart.
     fn set_primary_key(&mut self, key: KeyId) {
         if self.primary_key != key && self.uses_disk() {
-            self.disk.note_change();
+            self.disk.mark_dirty();
         }
         self.primary_key = key;
     }
@@ -535,11 +561,11 @@ impl Views {
         self.settings.may_vote || self.is_voter()
     }
 
-    fn voter(&self) -> Voter {
+    fn local_voter(&self) -> Voter {
         Voter { id: self.id, disk: self.disk_id }
     }
 
-    fn advance(&mut self, now: Instant) {
+    fn advance_clock(&mut self, now: Instant) {
         self.now = self.now.max(now);
     }
 
@@ -547,13 +573,13 @@ impl Views {
         self.view.lease_duration() / TICKS_PER_LEASE
     }
 
-    /// SplitMix64.
-    fn draw(&mut self) -> u64 {
+    /// Returns the next number from a SplitMix64 generator.
+    fn next_random(&mut self) -> u64 {
         self.rng = self.rng.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        mix(self.rng)
+        splitmix64_finalize(self.rng)
     }
 }
 
-fn lease_millis(settings: &Settings) -> u32 {
+fn lease_millis(settings: &ViewsConfig) -> u32 {
     u32::try_from(settings.lease_duration.as_millis()).unwrap_or(u32::MAX)
 }

@@ -1,5 +1,5 @@
-//! One instance of Paxos for each view, in which its voters choose the change to the next one.
-//! Because each instance has its own voters, any set of voters can follow any other (Lamport,
+//! Single-decree Paxos, run once per view so that the view's voters choose the change to the next
+//! view. Each instance has its own voters, so any set of voters can succeed any other (Lamport,
 //! Malkhi and Zhou, "Reconfiguring a State Machine", 2010).
 
 use alloc::collections::BTreeSet;
@@ -8,29 +8,30 @@ use alloc::vec::Vec;
 use swim_protocol::NodeId;
 
 use super::Views;
-use crate::frame::{Ballot, Body, Paxos};
-use crate::table::Table;
-use crate::view::Change;
+use crate::frame::{Ballot, FrameBody, PaxosMessage};
+use crate::member_lookup::MemberLookup;
+use crate::membership_view::ViewChange;
 
-/// A round that this voter leads.
+/// A Paxos round in which the local node is the proposer.
 #[derive(Clone, Debug, Hash)]
-pub(super) struct Round {
+pub(super) struct PaxosRound {
     ballot: Ballot,
-    phase: Phase,
-    /// The voters that have answered in this phase.
-    answered: Vec<NodeId>,
+    phase: PaxosPhase,
+    /// The voters that have responded in the current phase.
+    responders: Vec<NodeId>,
 }
 
 #[derive(Clone, Debug, Hash)]
-enum Phase {
-    /// With the highest accepted proposal among the promises so far.
-    Preparing(Option<(Ballot, Change)>),
-    Accepting(Change),
+enum PaxosPhase {
+    /// The prepare phase, with the highest-numbered accepted proposal among the promises received
+    /// so far.
+    Preparing(Option<(Ballot, ViewChange)>),
+    Accepting(ViewChange),
 }
 
 impl Views {
-    /// Begins a round if one is due, and repeats what has not been answered.
-    pub(super) fn drive_paxos(&mut self, table: &dyn Table) {
+    /// Starts a Paxos round if one is due, and retransmits to the voters that have not responded.
+    pub(super) fn drive_paxos(&mut self, table: &dyn MemberLookup) {
         self.planner.expire_intents(self.view.lease_duration(), self.now);
         if !self.can_vote() {
             self.round = None;
@@ -39,58 +40,67 @@ impl Views {
         if self.round.is_none() && self.should_propose(table) {
             self.begin_round();
         }
-        self.send_round();
+        self.send_to_pending_voters();
     }
 
     pub(super) fn begin_round(&mut self) {
         self.stats.rounds_started += 1;
         let ballot = (self.vote.promised.0.saturating_add(1), self.id);
-        // Promising first holds the Prepare back until the ballot is saved. So this voter never
-        // uses a ballot twice, not even after a crash.
+        // Promise the ballot locally first, which delays the `Prepare` until the ballot is saved to
+        // disk. This voter then never reuses a ballot, even after a crash.
         self.promise(ballot);
-        self.round = Some(Round { ballot, phase: Phase::Preparing(None), answered: Vec::new() });
+        self.round =
+            Some(PaxosRound { ballot, phase: PaxosPhase::Preparing(None), responders: Vec::new() });
     }
 
-    pub(super) fn send_round(&mut self) {
-        let Some(Round { ballot, phase, answered }) = &self.round else { return };
+    pub(super) fn send_to_pending_voters(&mut self) {
+        let Some(PaxosRound { ballot, phase, responders }) = &self.round else { return };
         let message = match phase {
-            Phase::Preparing(_) => Paxos::Prepare(*ballot),
-            Phase::Accepting(change) => Paxos::Accept(*ballot, change.clone()),
+            PaxosPhase::Preparing(_) => PaxosMessage::Prepare(*ballot),
+            PaxosPhase::Accepting(change) => PaxosMessage::Accept(*ballot, change.clone()),
         };
-        let missing: Vec<_> = self.view.voters().filter(|id| !answered.contains(id)).collect();
+        let missing: Vec<_> = self.view.voters().filter(|id| !responders.contains(id)).collect();
         for voter in missing {
-            self.send(voter, Body::Paxos(message.clone()));
+            self.send(voter, FrameBody::Paxos(message.clone()));
         }
     }
 
-    pub(super) fn handle_paxos(&mut self, table: &dyn Table, from: NodeId, message: Paxos) {
+    pub(super) fn handle_paxos(
+        &mut self,
+        table: &dyn MemberLookup,
+        from: NodeId,
+        message: PaxosMessage,
+    ) {
         if !self.can_vote() || !self.view.has_voter(from) {
             return;
         }
         let reply = match message {
-            Paxos::Prepare(ballot) | Paxos::Accept(ballot, _) if ballot < self.vote.promised => {
-                Paxos::Reject(self.vote.promised)
+            PaxosMessage::Prepare(ballot) | PaxosMessage::Accept(ballot, _)
+                if ballot < self.vote.promised =>
+            {
+                PaxosMessage::Reject(self.vote.promised)
             }
-            Paxos::Prepare(ballot) => {
+            PaxosMessage::Prepare(ballot) => {
                 self.promise(ballot);
-                Paxos::Promise(ballot, self.vote.accepted.clone())
+                PaxosMessage::Promise(ballot, self.vote.accepted.clone())
             }
-            // Once accepted, a change that cannot be applied would block this view for ever.
-            Paxos::Accept(_, change) if self.view.apply(&change).is_none() => {
+            // Reject a change that cannot be applied, because accepting it would block this view
+            // forever.
+            PaxosMessage::Accept(_, change) if self.view.apply(&change).is_none() => {
                 self.stats.frames_rejected += 1;
                 return;
             }
-            Paxos::Accept(ballot, change) => {
+            PaxosMessage::Accept(ballot, change) => {
                 self.accept(ballot, change);
-                Paxos::Accepted(ballot)
+                PaxosMessage::Accepted(ballot)
             }
-            Paxos::Reject(ballot) => return self.promise(ballot),
-            Paxos::Promise(ballot, accepted) => {
+            PaxosMessage::Reject(ballot) => return self.promise(ballot),
+            PaxosMessage::Promise(ballot, accepted) => {
                 return self.handle_promise(table, from, ballot, accepted);
             }
-            Paxos::Accepted(ballot) => return self.handle_accepted(from, ballot),
+            PaxosMessage::Accepted(ballot) => return self.handle_accepted(from, ballot),
         };
-        self.send(from, Body::Paxos(reply));
+        self.send(from, FrameBody::Paxos(reply));
     }
 
     fn promise(&mut self, ballot: Ballot) {
@@ -98,55 +108,55 @@ impl Views {
             return;
         }
         self.vote.promised = ballot;
-        self.disk.note_change();
+        self.disk.mark_dirty();
         self.round = None;
-        let random = self.draw();
+        let random = self.next_random();
         self.planner.back_off(self.tick_interval(), random, self.now);
     }
 
-    fn accept(&mut self, ballot: Ballot, change: Change) {
+    fn accept(&mut self, ballot: Ballot, change: ViewChange) {
         self.promise(ballot);
-        // A repeated Accept must not start another save, or a slow disk would never catch up.
+        // A duplicate `Accept` must not start another save, or a slow disk would never catch up.
         if self.vote.accepted.as_ref().is_none_or(|(accepted, _)| *accepted != ballot) {
             self.vote.accepted = Some((ballot, change));
-            self.disk.note_change();
+            self.disk.mark_dirty();
         }
     }
 
     fn handle_promise(
         &mut self,
-        table: &dyn Table,
+        table: &dyn MemberLookup,
         from: NodeId,
         ballot: Ballot,
-        accepted: Option<(Ballot, Change)>,
+        accepted: Option<(Ballot, ViewChange)>,
     ) {
-        let Some(round) = self.round.as_mut().filter(|round| round.awaits(from, ballot)) else {
+        let Some(round) = self.round.as_mut().filter(|round| round.is_waiting_for(from, ballot))
+        else {
             return;
         };
-        let Phase::Preparing(highest) = &mut round.phase else { return };
+        let PaxosPhase::Preparing(highest) = &mut round.phase else { return };
         *highest = highest.take().into_iter().chain(accepted).max_by_key(|(ballot, _)| *ballot);
-        round.answered.push(from);
-        if round.answered.len() < self.view.majority() {
+        round.responders.push(from);
+        if round.responders.len() < self.view.quorum_size() {
             return;
         }
         // A change that any voter has accepted may already be chosen, so it takes precedence.
         let adopted = highest.take().map(|(_, change)| change);
-        let promised = core::mem::take(&mut round.answered);
-        self.round = adopted.or_else(|| self.plan(table, &promised)).map(|change| Round {
-            ballot,
-            phase: Phase::Accepting(change),
-            answered: Vec::new(),
+        let promised = core::mem::take(&mut round.responders);
+        self.round = adopted.or_else(|| self.plan_change(table, &promised)).map(|change| {
+            PaxosRound { ballot, phase: PaxosPhase::Accepting(change), responders: Vec::new() }
         });
-        self.send_round();
+        self.send_to_pending_voters();
     }
 
     fn handle_accepted(&mut self, from: NodeId, ballot: Ballot) {
-        let Some(round) = self.round.as_mut().filter(|round| round.awaits(from, ballot)) else {
+        let Some(round) = self.round.as_mut().filter(|round| round.is_waiting_for(from, ballot))
+        else {
             return;
         };
-        let Phase::Accepting(change) = &round.phase else { return };
-        round.answered.push(from);
-        if round.answered.len() < self.view.majority() {
+        let PaxosPhase::Accepting(change) = &round.phase else { return };
+        round.responders.push(from);
+        if round.responders.len() < self.view.quorum_size() {
             return;
         }
         let change = change.clone();
@@ -156,19 +166,19 @@ impl Views {
         self.round = None;
         self.apply_change(change.clone());
         for id in learners {
-            self.send(id, Body::Chosen { parent, change: change.clone() });
+            self.send(id, FrameBody::Chosen { parent, change: change.clone() });
         }
-        // More changes may be waiting than fit into one.
-        self.tick_at = self.tick_at.min(self.now.after(self.tick_interval() / 8));
+        // Tick again soon, because the pending changes may not all have fit in this view change.
+        self.tick_at = self.tick_at.min(self.now.saturating_add(self.tick_interval() / 8));
     }
 
     fn can_vote(&self) -> bool {
-        self.is_voter() && self.disk.is_usable(self.now)
+        self.is_voter() && self.disk.can_become_voter(self.now)
     }
 }
 
-impl Round {
-    fn awaits(&self, voter: NodeId, ballot: Ballot) -> bool {
-        self.ballot == ballot && !self.answered.contains(&voter)
+impl PaxosRound {
+    fn is_waiting_for(&self, voter: NodeId, ballot: Ballot) -> bool {
+        self.ballot == ballot && !self.responders.contains(&voter)
     }
 }

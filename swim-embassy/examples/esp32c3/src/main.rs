@@ -1,5 +1,5 @@
-//! An ESP32-C3 as a member of a cluster, over Wi-Fi. It prints the events of the cluster on its
-//! serial port. README.md has the steps.
+//! Joins an ESP32-C3 to a cluster over Wi-Fi and prints cluster events on the serial port. See
+//! README.md for instructions.
 
 #![no_std]
 #![no_main]
@@ -16,28 +16,28 @@ use esp_radio::wifi::sta::StationConfig;
 use esp_radio::wifi::{self, AuthenticationMethodConfig, Interface, WifiController};
 use static_cell::{ConstStaticCell, StaticCell};
 use swim_embassy::swim_protocol::{
-    Config, EncryptionMode, Identity, KeyRing, NodeId, Nonces, TagsBuf,
+    Config, EncryptionMode, Identity, KeyRing, NodeId, NonceParams, TagsBuf,
 };
 use swim_embassy::{Demux, Endpoint, Options, Resources, Swim};
 
 const NETWORK: &str = "my-network";
 const PASSWORD: &str = "my-password";
-/// Any member of the cluster: `swim agent` on a server, or another board.
+/// The address of any cluster member, such as `swim agent` on a server or another microcontroller.
 const SEED: Endpoint = Endpoint::new(Ipv4Address::new(192, 168, 1, 10), 7946);
-/// Must be unique in the cluster.
+/// The name of this member, which must be unique in the cluster.
 const NAME: &str = "esp32-1";
-/// The contents of the cluster's key file. Without it, packets are not encrypted.
+/// The contents of the cluster's key file. If unset, packets are not encrypted.
 const KEYS: Option<&str> = option_env!("SWIM_KEYS");
-/// The pause between two attempts to connect to the access point.
+/// The delay between attempts to connect to the access point.
 const RECONNECT_DELAY: Duration = Duration::from_secs(1);
 
-/// Validated at compile time, so that the firmware does not contain the checks.
+/// The options are validated at compile time, which keeps the validation code out of the firmware.
 const OPTIONS: Options = match Options::new(Config::lan()) {
     Ok(options) => options,
     Err(_) => panic!("invalid settings"),
 };
 
-/// 32 members, this one included, with up to 32 bytes of name and tags each.
+/// Memory for 32 members (including this one), each with up to 32 bytes of name and tags.
 static MEMBERS: ConstStaticCell<Resources<32, 32>> = ConstStaticCell::new(Resources::new());
 
 // The bootloader only starts an image that has this descriptor.
@@ -46,8 +46,8 @@ esp_bootloader_esp_idf::esp_app_desc!();
 #[esp_rtos::main]
 async fn main(spawner: Spawner) {
     let chip = esp_hal::init(esp_hal::Config::default().with_cpu_clock(CpuClock::max()));
-    // The Wi-Fi driver needs a heap and a scheduler; the member needs neither. The first region is
-    // the RAM that the bootloader has used.
+    // The Wi-Fi driver needs a heap and a scheduler; SWIM needs neither. The first heap region
+    // reclaims the bootloader's RAM.
     esp_alloc::heap_allocator!(#[esp_hal::ram(reclaimed)] size: 64 * 1024);
     esp_alloc::heap_allocator!(size: 36 * 1024);
     esp_rtos::start(TimerGroup::new(chip.TIMG0).timer0, chip.FROM_CPU_INTR0);
@@ -58,45 +58,46 @@ async fn main(spawner: Spawner) {
         .with_authentication(AuthenticationMethodConfig::Wpa2Personal(password));
     let mut radio = WifiController::new(chip.WIFI, Default::default()).expect("a working radio");
     radio.set_config(&wifi::Config::Station(station)).expect("valid Wi-Fi settings");
-    spawner.spawn(stay_connected(radio).expect("it runs once"));
+    spawner.spawn(maintain_wifi_connection(radio).expect("it runs once"));
 
     let (device, attachment) = swim_embassy::attach(Interface::station(), MEMBERS.take());
-    // One socket for DHCP. The member needs none.
+    // One socket for DHCP. SWIM does not use a socket from the network stack.
     static SOCKETS: StaticCell<StackResources<1>> = StaticCell::new();
     let sockets = SOCKETS.init(StackResources::new());
     let dhcp = embassy_net::Config::dhcpv4(Default::default());
-    let (stack, runner) = embassy_net::new(device, dhcp, sockets, random());
-    spawner.spawn(run_network(runner).expect("it runs once"));
+    let (stack, runner) = embassy_net::new(device, dhcp, sockets, hardware_random_u64());
+    spawner.spawn(run_network_stack(runner).expect("it runs once"));
     stack.wait_config_up().await;
-    // Only the first address is needed here. The member announces later ones by itself.
+    // Only the initial address is needed here. The runner announces address changes automatically.
     let address = stack.config_v4().expect("an address from DHCP").address.address();
     println!("{NAME} has address {address}, joining {SEED}");
 
     let tags = TagsBuf::<32>::new(NAME).expect("a short name");
     let identity = Identity::new(NodeId::from_name(NAME), Endpoint::new(address, 7946));
     let identity = Identity { metadata: tags.as_bytes(), ..identity };
-    let secret = u128::from(random()) << 64 | u128::from(random());
+    let secret = u128::from(hardware_random_u64()) << 64 | u128::from(hardware_random_u64());
     let (swim, runner) =
         swim_embassy::new(stack, attachment, identity, OPTIONS, secret).expect("valid settings");
     if let Some(text) = KEYS {
         let keys = KeyRing::from_text(text).expect("keys from `swim keygen`");
-        // The board has no calendar time. It adopts the time of the other members.
-        let nonces = Nonces { salt: random(), seconds: 0 };
+        // This device has no wall clock, so it adopts the time of the other members.
+        let nonces = NonceParams { salt: hardware_random_u64(), seconds: 0 };
         swim.set_keys(keys, EncryptionMode::Require, nonces).expect("short metadata");
     }
-    spawner.spawn(run_member(runner).expect("it runs once"));
+    spawner.spawn(run_swim_node(runner).expect("it runs once"));
     swim.join(SEED).expect("a valid seed");
     print_events(swim).await
 }
 
-/// Call this only while the radio is on. Without its noise, the generator is pseudo-random.
-fn random() -> u64 {
+/// Returns a hardware random number. Call this only while the radio is on, because the generator is
+/// only pseudo-random without RF noise.
+fn hardware_random_u64() -> u64 {
     let mut bytes = [0; 8];
     Rng::new().read(&mut bytes);
     u64::from_le_bytes(bytes)
 }
 
-/// The application: replace it with your own.
+/// Prints every cluster event. Replace this function with your application.
 async fn print_events(swim: Swim<'static, 32, 32>) -> ! {
     let mut events = swim.events().expect("the first subscriber");
     loop {
@@ -107,15 +108,16 @@ async fn print_events(swim: Swim<'static, 32, 32>) -> ! {
             },
             Err(lagged) => println!("{lagged}"),
         }
-        // Printing blocks for some milliseconds. Let the member answer pings during a burst.
+        // Printing blocks for a few milliseconds. Yield so that the runner can ack pings during a
+        // burst of events.
         yield_now().await;
     }
 }
 
-/// Connects to the access point, and again whenever the connection is lost. DHCP and the member
-/// resume by themselves when the link is back.
+/// Connects to the access point, and reconnects whenever the connection is lost. DHCP and SWIM
+/// resume automatically once the link is back up.
 #[embassy_executor::task]
-async fn stay_connected(mut radio: WifiController<'static>) -> ! {
+async fn maintain_wifi_connection(mut radio: WifiController<'static>) -> ! {
     loop {
         match radio.connect_async().await {
             Ok(_) => {
@@ -131,17 +133,19 @@ async fn stay_connected(mut radio: WifiController<'static>) -> ! {
 }
 
 #[embassy_executor::task]
-async fn run_network(mut runner: embassy_net::Runner<'static, Demux<'static, Interface>>) -> ! {
+async fn run_network_stack(
+    mut runner: embassy_net::Runner<'static, Demux<'static, Interface>>,
+) -> ! {
     runner.run().await
 }
 
 #[embassy_executor::task]
-async fn run_member(runner: swim_embassy::Runner<'static, 32, 32>) -> ! {
+async fn run_swim_node(runner: swim_embassy::Runner<'static, 32, 32>) -> ! {
     runner.run().await
 }
 
 #[panic_handler]
-fn restart(info: &core::panic::PanicInfo<'_>) -> ! {
+fn restart_on_panic(info: &core::panic::PanicInfo<'_>) -> ! {
     println!("{info}");
     esp_hal::system::software_reset()
 }

@@ -1,5 +1,5 @@
-//! A Raspberry Pi Pico W as a member of a cluster, over Wi-Fi. Its LED is on while another member
-//! is alive. README.md has the steps.
+//! Joins a Raspberry Pi Pico W to a cluster over Wi-Fi. The LED is on while at least one other
+//! member is alive. See README.md for instructions.
 
 #![no_std]
 #![no_main]
@@ -21,13 +21,13 @@ use swim_embassy::{Demux, Endpoint, Options, Resources};
 
 const NETWORK: &str = "my-network";
 const PASSWORD: &str = "my-password";
-/// Any member of the cluster: `swim agent` on a server, or another board.
+/// The address of any cluster member, such as `swim agent` on a server or another microcontroller.
 const SEED: Endpoint = Endpoint::new(Ipv4Address::new(192, 168, 1, 10), 7946);
 const NAME: &str = "pico-1";
-/// Without an address after this time, the access point is joined again.
+/// How long to wait for an IP address before reconnecting to the access point.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// 32 members, this one included, with up to 32 bytes of name and tags each.
+/// Memory for 32 members (including this one), each with up to 32 bytes of name and tags.
 static MEMBERS: ConstStaticCell<Resources<32, 32>> = ConstStaticCell::new(Resources::new());
 
 type Device = Demux<'static, cyw43::NetDriver<'static>>;
@@ -58,18 +58,18 @@ async fn main(spawner: Spawner) {
     static RADIO: StaticCell<cyw43::State> = StaticCell::new();
     let state = RADIO.init(cyw43::State::new());
     let (device, mut control, runner) = cyw43::new(state, power, spi, firmware, nvram).await;
-    spawner.spawn(run_radio(runner).expect("it runs once"));
+    spawner.spawn(run_wifi_driver(runner).expect("it runs once"));
     control.init(include_bytes!(concat!(env!("OUT_DIR"), "/43439A0_clm.bin"))).await;
     control.set_power_management(PowerManagementMode::Performance).await;
 
     let (device, attachment) = swim_embassy::attach(device, MEMBERS.take());
-    // One socket for DHCP. The member needs none.
+    // One socket for DHCP. SWIM does not use a socket from the network stack.
     static SOCKETS: StaticCell<StackResources<1>> = StaticCell::new();
     let sockets = SOCKETS.init(StackResources::new());
     let dhcp = embassy_net::Config::dhcpv4(Default::default());
     let (stack, runner) = embassy_net::new(device, dhcp, sockets, RoscRng.next_u64());
-    spawner.spawn(run_network(runner).expect("it runs once"));
-    connect(&mut control, stack).await;
+    spawner.spawn(run_network_stack(runner).expect("it runs once"));
+    connect_wifi(&mut control, stack).await;
     let address = stack.config_v4().expect("an address from DHCP").address.address();
 
     let tags = TagsBuf::<32>::new(NAME).expect("a short name");
@@ -79,24 +79,24 @@ async fn main(spawner: Spawner) {
     let secret = u128::from(RoscRng.next_u64()) << 64 | u128::from(RoscRng.next_u64());
     let (swim, runner) =
         swim_embassy::new(stack, attachment, identity, options, secret).expect("valid settings");
-    spawner.spawn(run_member(runner).expect("it runs once"));
+    spawner.spawn(run_swim_node(runner).expect("it runs once"));
     swim.join(SEED).expect("a valid seed");
 
     let mut events = swim.events().expect("the first subscriber");
     loop {
         control.gpio_set(0, swim.live_count() > 1).await;
-        // An error means that events were lost. The table is complete all the same.
+        // An error only means that events were missed. The member table is still up to date.
         select(events.next(), stack.wait_link_down()).await;
         if !stack.is_link_up() {
             control.gpio_set(0, false).await;
-            // The member continues by itself, also if DHCP assigns another address.
-            connect(&mut control, stack).await;
+            // SWIM resumes automatically, even if DHCP assigns a different address.
+            connect_wifi(&mut control, stack).await;
         }
     }
 }
 
-/// Joins the access point and waits for an address, however many attempts that takes.
-async fn connect(control: &mut cyw43::Control<'_>, stack: Stack<'_>) {
+/// Joins the access point and waits for an IP address, retrying until both succeed.
+async fn connect_wifi(control: &mut cyw43::Control<'_>, stack: Stack<'_>) {
     loop {
         let attempt = async {
             if control.join(NETWORK, JoinOptions::new(PASSWORD.as_bytes())).await.is_ok() {
@@ -112,21 +112,21 @@ async fn connect(control: &mut cyw43::Control<'_>, stack: Stack<'_>) {
 }
 
 #[embassy_executor::task]
-async fn run_radio(runner: cyw43::Runner<'static, Radio>) -> ! {
+async fn run_wifi_driver(runner: cyw43::Runner<'static, Radio>) -> ! {
     runner.run().await
 }
 
 #[embassy_executor::task]
-async fn run_network(mut runner: embassy_net::Runner<'static, Device>) -> ! {
+async fn run_network_stack(mut runner: embassy_net::Runner<'static, Device>) -> ! {
     runner.run().await
 }
 
 #[embassy_executor::task]
-async fn run_member(runner: swim_embassy::Runner<'static, 32, 32>) -> ! {
+async fn run_swim_node(runner: swim_embassy::Runner<'static, 32, 32>) -> ! {
     runner.run().await
 }
 
 #[panic_handler]
-fn restart(_: &core::panic::PanicInfo<'_>) -> ! {
+fn restart_on_panic(_: &core::panic::PanicInfo<'_>) -> ! {
     cortex_m::peripheral::SCB::sys_reset()
 }

@@ -1,5 +1,5 @@
-//! An STM32F407 as a member of a cluster, over Ethernet. It prints the events of the cluster on a
-//! serial port. README.md has the wiring and the steps.
+//! Joins an STM32F407 to a cluster over Ethernet and prints cluster events on a serial port. See
+//! README.md for the wiring and instructions.
 
 #![no_std]
 #![no_main]
@@ -17,27 +17,27 @@ use embassy_stm32::usart::UartTx;
 use embassy_stm32::{bind_interrupts, rcc};
 use static_cell::{ConstStaticCell, StaticCell};
 use swim_embassy::swim_protocol::{
-    Config, EncryptionMode, Identity, KeyRing, NodeId, Nonces, TagsBuf,
+    Config, EncryptionMode, Identity, KeyRing, NodeId, NonceParams, TagsBuf,
 };
 use swim_embassy::{Demux, Endpoint, Options, Resources, Swim};
 
-/// Any member of the cluster: `swim agent` on a server, or another board.
+/// The address of any cluster member, such as `swim agent` on a server or another microcontroller.
 const SEED: Endpoint = Endpoint::new(Ipv4Address::new(192, 168, 1, 10), 7946);
-/// Must be unique in the cluster.
+/// The name of this member, which must be unique in the cluster.
 const NAME: &str = "stm32-1";
-/// Must be unique in the network. The chip has no address of its own; 0x02 marks this one as
-/// locally administered.
+/// The MAC address, which must be unique on the network. The chip has no factory-assigned address;
+/// the leading 0x02 marks this one as locally administered.
 const MAC: [u8; 6] = [0x02, 0, 0, 0, 0, 1];
-/// The contents of the cluster's key file. Without it, packets are not encrypted.
+/// The contents of the cluster's key file. If unset, packets are not encrypted.
 const KEYS: Option<&str> = option_env!("SWIM_KEYS");
 
-/// Validated at compile time, so that the firmware does not contain the checks.
+/// The options are validated at compile time, which keeps the validation code out of the firmware.
 const OPTIONS: Options = match Options::new(Config::lan()) {
     Ok(options) => options,
     Err(_) => panic!("invalid settings"),
 };
 
-/// 32 members, this one included, with up to 32 bytes of name and tags each.
+/// Memory for 32 members (including this one), each with up to 32 bytes of name and tags.
 static MEMBERS: ConstStaticCell<Resources<32, 32>> = ConstStaticCell::new(Resources::new());
 
 type Device = Demux<'static, Ethernet<'static, ETH, GenericPhy<Sma<'static, ETH_SMA>>>>;
@@ -49,9 +49,9 @@ bind_interrupts!(struct Interrupts {
 
 #[embassy_executor::main]
 async fn main(spawner: Spawner) {
-    let chip = embassy_stm32::init(clocks());
+    let chip = embassy_stm32::init(clock_config());
     let uart = UartTx::new_blocking(chip.USART3, chip.PD8, Default::default());
-    let mut console = Console(uart.expect("a valid baud rate"));
+    let mut console = SerialConsole(uart.expect("a valid baud rate"));
     let mut rng = Rng::new(chip.RNG, Interrupts);
 
     static PACKETS: StaticCell<PacketQueue<4, 4>> = StaticCell::new();
@@ -73,15 +73,15 @@ async fn main(spawner: Spawner) {
     );
 
     let (device, attachment) = swim_embassy::attach(device, MEMBERS.take());
-    // One socket for DHCP. The member needs none.
+    // One socket for DHCP. SWIM does not use a socket from the network stack.
     static SOCKETS: StaticCell<StackResources<1>> = StaticCell::new();
     let sockets = SOCKETS.init(StackResources::new());
     let dhcp = embassy_net::Config::dhcpv4(Default::default());
     let (stack, runner) = embassy_net::new(device, dhcp, sockets, rng.next_u64());
-    spawner.spawn(run_network(runner).expect("it runs once"));
+    spawner.spawn(run_network_stack(runner).expect("it runs once"));
     console.print("waiting for DHCP");
     stack.wait_config_up().await;
-    // Only the first address is needed here. The member announces later ones by itself.
+    // Only the initial address is needed here. The runner announces address changes automatically.
     let address = stack.config_v4().expect("an address from DHCP").address.address();
     console.print(format_args!("{NAME} has address {address}, joining {SEED}"));
 
@@ -93,18 +93,18 @@ async fn main(spawner: Spawner) {
         swim_embassy::new(stack, attachment, identity, OPTIONS, secret).expect("valid settings");
     if let Some(text) = KEYS {
         let keys = KeyRing::from_text(text).expect("keys from `swim keygen`");
-        // The board has no calendar time. It adopts the time of the other members.
-        let nonces = Nonces { salt: rng.next_u64(), seconds: 0 };
+        // This device has no wall clock, so it adopts the time of the other members.
+        let nonces = NonceParams { salt: rng.next_u64(), seconds: 0 };
         swim.set_keys(keys, EncryptionMode::Require, nonces).expect("short metadata");
     }
-    spawner.spawn(run_member(runner).expect("it runs once"));
+    spawner.spawn(run_swim_node(runner).expect("it runs once"));
     swim.join(SEED).expect("a valid seed");
     print_events(swim, &mut console).await
 }
 
-/// 168 MHz for the processor, and the 48 MHz that the random number generator needs. The source is
-/// the internal oscillator, because boards differ in their crystals.
-fn clocks() -> embassy_stm32::Config {
+/// Configures 168 MHz for the CPU and 48 MHz for the random number generator. The clock source is
+/// the internal oscillator, because crystals differ between boards.
+fn clock_config() -> embassy_stm32::Config {
     let mut config = embassy_stm32::Config::default();
     config.rcc.pll_src = rcc::PllSource::HSI;
     config.rcc.pll = Some(rcc::Pll {
@@ -120,8 +120,8 @@ fn clocks() -> embassy_stm32::Config {
     config
 }
 
-/// The application: replace it with your own.
-async fn print_events(swim: Swim<'static, 32, 32>, console: &mut Console) -> ! {
+/// Prints every cluster event. Replace this function with your application.
+async fn print_events(swim: Swim<'static, 32, 32>, console: &mut SerialConsole) -> ! {
     let mut events = swim.events().expect("the first subscriber");
     loop {
         match events.next().await {
@@ -131,38 +131,39 @@ async fn print_events(swim: Swim<'static, 32, 32>, console: &mut Console) -> ! {
             },
             Err(lagged) => console.print(lagged),
         }
-        // Printing blocks for some milliseconds. Let the member answer pings during a burst.
+        // Printing blocks for a few milliseconds. Yield so that the runner can ack pings during a
+        // burst of events.
         yield_now().await;
     }
 }
 
 #[embassy_executor::task]
-async fn run_network(mut runner: embassy_net::Runner<'static, Device>) -> ! {
+async fn run_network_stack(mut runner: embassy_net::Runner<'static, Device>) -> ! {
     runner.run().await
 }
 
 #[embassy_executor::task]
-async fn run_member(runner: swim_embassy::Runner<'static, 32, 32>) -> ! {
+async fn run_swim_node(runner: swim_embassy::Runner<'static, 32, 32>) -> ! {
     runner.run().await
 }
 
 /// Text output on a serial port, at 115 200 baud.
-struct Console(UartTx<'static, Blocking>);
+struct SerialConsole(UartTx<'static, Blocking>);
 
-impl Console {
+impl SerialConsole {
     fn print(&mut self, line: impl fmt::Display) {
-        // There is nowhere else to report a failure of the console.
+        // Ignore write errors, because the console is the only way to report them.
         let _ = write!(self, "{line}\r\n");
     }
 }
 
-impl Write for Console {
+impl Write for SerialConsole {
     fn write_str(&mut self, text: &str) -> fmt::Result {
         self.0.blocking_write(text.as_bytes()).map_err(|_| fmt::Error)
     }
 }
 
 #[panic_handler]
-fn restart(_: &core::panic::PanicInfo<'_>) -> ! {
+fn restart_on_panic(_: &core::panic::PanicInfo<'_>) -> ! {
     cortex_m::peripheral::SCB::sys_reset()
 }

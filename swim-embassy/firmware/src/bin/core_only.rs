@@ -1,5 +1,5 @@
-//! A minimal program with all of `swim-core`, to measure its size. It is linked, not run. It calls
-//! every method of a node with arguments that the compiler does not know.
+//! A minimal binary for measuring the code size of `swim-core`. It is linked but never run. It
+//! calls every `Node` method with arguments that are opaque to the optimizer.
 
 #![no_std]
 #![no_main]
@@ -8,32 +8,32 @@ use core::hint::black_box;
 use core::panic::PanicInfo;
 use core::time::Duration;
 
-// Provides critical sections.
+// Provides the `critical-section` implementation.
 use cortex_m as _;
 use static_cell::StaticCell;
 use swim_protocol::storage::Fixed;
-use swim_protocol::{Config, Identity, Instant, NewError, Node, NodeId, Settings, Setup};
+use swim_protocol::{Config, Identity, InitError, Instant, Node, NodeId, Setup, ValidatedConfig};
 
-type Small = Node<u16, Fixed<32, 0>>;
+type SmallNode = Node<u16, Fixed<32, 0>>;
 
-const DATAGRAM_LEN_MAX: usize = 127;
+const MAX_DATAGRAM_LEN: usize = 127;
 
-const SETTINGS: Settings = match Config::radio().check() {
+const SETTINGS: ValidatedConfig = match Config::radio().validate() {
     Ok(settings) => settings,
     Err(_) => panic!("invalid configuration"),
 };
 
 #[cortex_m_rt::entry]
 fn main() -> ! {
-    static NODE: StaticCell<Small> = StaticCell::new();
+    static NODE: StaticCell<SmallNode> = StaticCell::new();
     if let Ok(setup) = setup() {
         let node = NODE.init_with(|| setup.start(black_box(1), now()));
         loop {
-            input(node);
-            output(node);
-            command(node);
-            keys(node);
-            read(node);
+            call_handle_methods(node);
+            call_poll_methods(node);
+            call_command_methods(node);
+            call_key_methods(node);
+            call_getters(node);
         }
     }
     loop {
@@ -41,51 +41,51 @@ fn main() -> ! {
     }
 }
 
-/// The settings are checked by the compiler, but it does not know them in the program. So it cannot
-/// remove any rule of a detector.
+/// Prepares the node. The configuration is validated at compile time but hidden from the optimizer,
+/// so that no failure detector code is optimized away.
 #[inline(never)]
-fn setup() -> Result<Setup<'static, u16, Fixed<32, 0>>, NewError> {
-    Setup::new(Identity::new(id(), address()), black_box(SETTINGS), Fixed::new())
+fn setup() -> Result<Setup<'static, u16, Fixed<32, 0>>, InitError> {
+    Setup::new(Identity::new(opaque_id(), opaque_address()), black_box(SETTINGS), Fixed::new())
 }
 
-fn input(node: &mut Small) {
-    let mut datagram = black_box([0; DATAGRAM_LEN_MAX]);
+fn call_handle_methods(node: &mut SmallNode) {
+    let mut datagram = black_box([0; MAX_DATAGRAM_LEN]);
     match black_box(0) {
-        0 => drop(black_box(node.handle_datagram(address(), &mut datagram, now()))),
+        0 => drop(black_box(node.handle_datagram(opaque_address(), &mut datagram, now()))),
         1 => node.handle_timeout(now()),
-        _ => node.handle_port_unreachable(address(), now()),
+        _ => node.handle_port_unreachable(opaque_address(), now()),
     }
 }
 
-fn output(node: &mut Small) {
-    let mut buffer = [0; DATAGRAM_LEN_MAX];
+fn call_poll_methods(node: &mut SmallNode) {
+    let mut buffer = [0; MAX_DATAGRAM_LEN];
     black_box(node.poll_transmit(now(), &mut buffer));
     black_box(&buffer);
     black_box(node.poll_event());
     black_box(node.poll_timeout());
 }
 
-fn command(node: &mut Small) {
+fn call_command_methods(node: &mut SmallNode) {
     match black_box(0) {
-        0 => drop(black_box(node.join(address(), now()))),
-        1 => drop(black_box(node.cancel_join(address()))),
+        0 => drop(black_box(node.join(opaque_address(), now()))),
+        1 => drop(black_box(node.cancel_join(opaque_address()))),
         2 => node.leave(now()),
         3 => node.rejoin(now()),
         4 => drop(black_box(node.set_metadata(black_box(&[]), now()))),
-        5 => drop(black_box(node.set_address(address(), now()))),
+        5 => drop(black_box(node.set_address(opaque_address(), now()))),
         6 => drop(black_box(node.sleep(black_box(Duration::ZERO), now()))),
         7 => node.wake(now()),
-        _ => drop(black_box(node.add_lost_peer(id(), address(), now()))),
+        _ => drop(black_box(node.add_lost_peer(opaque_id(), opaque_address(), now()))),
     }
 }
 
-/// The compiler does not know the keys.
+/// Calls the key management methods with keys that are opaque to the optimizer.
 #[cfg(feature = "crypto")]
-fn keys(node: &mut Small) {
-    use swim_protocol::{EncryptionMode, Key, KeyRing, Nonces};
+fn call_key_methods(node: &mut SmallNode) {
+    use swim_protocol::{EncryptionMode, Key, KeyRing, NonceParams};
 
     let key = || Key::new(black_box([1; 32]));
-    let nonces = Nonces { salt: black_box(1), seconds: black_box(0) };
+    let nonces = NonceParams { salt: black_box(1), seconds: black_box(0) };
     let mode = black_box(EncryptionMode::Require);
     _ = black_box(node.set_keys(KeyRing::new(key()), mode, nonces, now()));
     _ = black_box(node.set_encryption_mode(black_box(EncryptionMode::Send)));
@@ -95,22 +95,22 @@ fn keys(node: &mut Small) {
 }
 
 #[cfg(not(feature = "crypto"))]
-fn keys(_: &mut Small) {}
+fn call_key_methods(_: &mut SmallNode) {}
 
-fn read(node: &Small) {
+fn call_getters(node: &SmallNode) {
     black_box(node.local());
-    black_box(node.member(id()));
+    black_box(node.member(opaque_id()));
     node.members_after(black_box(None)).for_each(|member| _ = black_box(member));
     node.snapshot().for_each(|record| _ = black_box(record));
     black_box((node.live_count(), node.lifecycle(), node.grace_period(), node.health_score()));
     black_box((node.is_alone(), node.is_leaf(), node.is_isolated(), node.stats()));
 }
 
-fn id() -> NodeId {
+fn opaque_id() -> NodeId {
     NodeId::new(black_box(1))
 }
 
-fn address() -> u16 {
+fn opaque_address() -> u16 {
     black_box(1)
 }
 

@@ -1,4 +1,4 @@
-//! SIGHUP: reads the keys, the token and the settings again.
+//! Reloads the key file, the HTTP token and the configuration on SIGHUP.
 
 use std::sync::Arc;
 
@@ -6,51 +6,51 @@ use clap::FromArgMatches;
 use swim_tokio::{TagsBuf, blocking};
 use tokio::sync::mpsc;
 
-use super::{Args, check_state, tags};
-use crate::agent::sources::keys;
-use crate::agent::{Agent, Definition, KeySource};
-use crate::configuration::CommandLine;
-use crate::failure::Failure;
-use crate::report::AgentEvent;
-use crate::signals::Hangups;
+use super::{Args, reject_reserved_state_keys, tag_args};
+use crate::agent_event::AgentEvent;
+use crate::cli_error::CliError;
+use crate::configuration::MergedCommandLine;
+use crate::daemon::sources::key_events;
+use crate::daemon::{Agent, EncryptionArgs, ServiceDefinition};
+use crate::signals::SighupListener;
 
-/// The settings that take effect without a restart.
-const IN_FORCE_AT_ONCE: [&str; 6] =
+/// The options whose changes take effect without a restart.
+const RELOADABLE_OPTIONS: [&str; 6] =
     ["tag", "state", "service", "on", "handler-timeout", "handlers-without-key"];
 
-/// What can be read again while an agent runs.
-pub struct Reload {
+/// Reloads a running agent's configuration, and tracks the values that are currently applied.
+pub struct ConfigReloader {
     pub agent: Agent,
-    /// The settings with which the agent was started.
-    pub line: Arc<CommandLine>,
-    /// The options for encryption, which only a restart changes.
-    pub keys: KeySource,
-    /// The name and the tags of the settings in force.
+    /// The command line and configuration that the agent was started with.
+    pub command_line: Arc<MergedCommandLine>,
+    /// The encryption options. Changing them requires a restart.
+    pub keys: EncryptionArgs,
+    /// The name and tags from the current configuration.
     pub tags: TagsBuf,
-    /// The entries of the settings in force.
+    /// The state entries from the current configuration.
     pub state: Vec<(String, String)>,
-    /// The services of the settings in force.
-    pub services: Vec<Definition>,
+    /// The services from the current configuration.
+    pub services: Vec<ServiceDefinition>,
 }
 
-impl Reload {
-    /// Reads everything again after each signal, and sends the results. Runs until the agent ends.
-    pub async fn run(mut self, mut hangups: Hangups, results: mpsc::Sender<AgentEvent>) {
+impl ConfigReloader {
+    /// Reloads after each SIGHUP and sends the outcome to `results`. Runs until the agent exits.
+    pub async fn run(mut self, mut hangups: SighupListener, results: mpsc::Sender<AgentEvent>) {
         loop {
             hangups.next().await;
-            let mut results_now = match self.agent.keys.has_file() {
-                true => keys::reload(&self.agent.keys).await,
+            let mut events = match self.agent.keys.has_file() {
+                true => key_events::reload_key_file(&self.agent.keys).await,
                 false => Vec::new(),
             };
             let token = match self.agent.token.clone() {
-                Some(token) => off_thread(move || token.reload()).await,
+                Some(token) => run_blocking(move || token.reload()).await,
                 None => Ok(()),
             };
             let failure =
-                |failure: Failure| AgentEvent::ReloadError { reason: failure.to_string() };
-            results_now.extend(token.err().map(failure));
-            results_now.push(self.read_settings().await.unwrap_or_else(failure));
-            for result in results_now {
+                |failure: CliError| AgentEvent::ReloadError { reason: failure.to_string() };
+            events.extend(token.err().map(failure));
+            events.push(self.reload_config().await.unwrap_or_else(failure));
+            for result in events {
                 if results.send(result).await.is_err() {
                     return;
                 }
@@ -58,41 +58,42 @@ impl Reload {
         }
     }
 
-    async fn read_settings(&mut self) -> Result<AgentEvent, Failure> {
-        let first = Arc::clone(&self.line);
-        let line = off_thread(move || first.read_again()).await?;
-        let differences = line.differences(&self.line);
-        let args = line.agent().map(Args::from_arg_matches).transpose();
-        let args = args.map_err(|error| Failure::Usage(error.to_string()))?;
+    async fn reload_config(&mut self) -> Result<AgentEvent, CliError> {
+        let original = Arc::clone(&self.command_line);
+        let line = run_blocking(move || original.reload()).await?;
+        let differences = line.changed_options(&self.command_line);
+        let args = line.agent_arg_matches().map(Args::from_arg_matches).transpose();
+        let args = args.map_err(|error| CliError::Usage(error.to_string()))?;
         if let Some(args) = args {
-            self.take_over(args).await?;
+            self.apply_config(args).await?;
         }
-        let takes_effect = |option: &String| IN_FORCE_AT_ONCE.contains(&option.as_str());
+        let takes_effect = |option: &String| RELOADABLE_OPTIONS.contains(&option.as_str());
         let (changed, needs_restart) = differences.into_iter().partition(takes_effect);
         Ok(AgentEvent::Reloaded { changed, needs_restart })
     }
 
-    /// All or nothing.
-    async fn take_over(&mut self, args: Args) -> Result<(), Failure> {
+    /// Applies the reloadable options in `args`. If any of them fails, none is applied.
+    async fn apply_config(&mut self, args: Args) -> Result<(), CliError> {
         let agent = &self.agent;
         let keys = self.keys.clone();
-        // This runs a shell, which looks for the programs on disk.
-        let args = off_thread(move || args.handlers.check(&keys).map(|()| args)).await?;
-        args.services.check()?;
-        check_state(&args.state)?;
-        let tags = tags::tags(self.tags.as_tags().name(), &args.tag)?;
-        let followed = agent.tags.follow(&agent.swim, &self.tags, &tags).await;
-        followed.map_err(Failure::Runtime)?;
-        if let Err(error) = agent.state.follow(&self.state, &args.state).await {
-            // The former tags fit.
-            let _ = agent.tags.follow(&agent.swim, &tags, &self.tags).await;
-            return Err(Failure::Runtime(format!("--state: {error}")));
+        // Validating the handlers is a blocking operation, because it runs a shell to find each
+        // handler's program on disk.
+        let args = run_blocking(move || args.handlers.validate(&keys).map(|()| args)).await?;
+        args.services.validate()?;
+        reject_reserved_state_keys(&args.state)?;
+        let tags = tag_args::parse_tags(self.tags.as_tags().name(), &args.tag)?;
+        let followed = agent.tags.apply_config_change(&agent.swim, &self.tags, &tags).await;
+        followed.map_err(CliError::Runtime)?;
+        if let Err(error) = agent.state.apply_config_change(&self.state, &args.state).await {
+            // Roll back. Restoring the previous tags cannot exceed the size limit.
+            let _ = agent.tags.apply_config_change(&agent.swim, &tags, &self.tags).await;
+            return Err(CliError::Runtime(format!("--state: {error}")));
         }
-        if let Err(error) = agent.services.follow(&self.services, &args.services.service).await {
-            // The former entries and tags fit.
-            let _ = agent.state.follow(&args.state, &self.state).await;
-            let _ = agent.tags.follow(&agent.swim, &tags, &self.tags).await;
-            return Err(Failure::Runtime(format!("--service: {error}")));
+        if let Err(error) = agent.services.reload(&self.services, &args.services.service).await {
+            // Roll back. Restoring the previous entries and tags cannot exceed the size limits.
+            let _ = agent.state.apply_config_change(&args.state, &self.state).await;
+            let _ = agent.tags.apply_config_change(&agent.swim, &tags, &self.tags).await;
+            return Err(CliError::Runtime(format!("--service: {error}")));
         }
         (self.tags, self.state, self.services) = (tags, args.state, args.services.service);
         agent.handlers.replace(&args.handlers);
@@ -100,10 +101,10 @@ impl Reload {
     }
 }
 
-/// Runs `work`, which accesses the disk, away from the thread that serves checks and DNS.
-async fn off_thread<T: Send + 'static>(
-    work: impl FnOnce() -> Result<T, Failure> + Send + 'static,
-) -> Result<T, Failure> {
-    let outcome = blocking::run(move || Ok(work())).await;
-    outcome.map_err(|error| Failure::Runtime(error.to_string()))?
+/// Runs `work` on a blocking thread, so that its disk I/O cannot delay health checks and DNS.
+async fn run_blocking<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T, CliError> + Send + 'static,
+) -> Result<T, CliError> {
+    let outcome = blocking::run_on_thread(move || Ok(work())).await;
+    outcome.map_err(|error| CliError::Runtime(error.to_string()))?
 }

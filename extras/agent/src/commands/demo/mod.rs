@@ -1,6 +1,6 @@
-//! `swim demo`: a cluster of five processes, in which one is killed and one leaves.
+//! `swim demo`: runs a cluster of five processes, kills and restarts one, and makes another leave.
 
-mod process;
+mod agent_process;
 
 use std::io;
 use std::net::SocketAddr;
@@ -10,139 +10,145 @@ use swim_tokio::{NodeId, Status};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until};
 
-use crate::commands::{print, runtime};
-use crate::failure::Failure;
-use crate::report::AgentEvent;
-use crate::signals::Signals;
-use process::{Process, ProcessOutput};
+use crate::agent_event::AgentEvent;
+use crate::cli_error::CliError;
+use crate::commands::print;
+use crate::runtime::single_threaded_runtime;
+use crate::signals::ShutdownSignals;
+use agent_process::{AgentProcess, AgentProcessEvent};
 
 const NAMES: [&str; 5] = ["node-1", "node-2", "node-3", "node-4", "node-5"];
-/// All other agents join through this one.
-const SEED: usize = 0;
-/// The agent that is killed and restarted.
-const VICTIM: usize = 1;
-/// The agent that leaves.
-const LEAVER: usize = 2;
+/// The index of the agent that all other agents join through.
+const SEED_AGENT: usize = 0;
+/// The index of the agent that is killed and restarted.
+const KILLED_AGENT: usize = 1;
+/// The index of the agent that leaves gracefully.
+const LEAVING_AGENT: usize = 2;
 
-/// Maximum time of one step. Ten times what a slow machine takes.
-const STEP_LIMIT: Duration = Duration::from_secs(60);
-/// Maximum number of messages that wait to be handled. Agents that print more wait with their
-/// output, not with their protocol.
-const MESSAGES_MAX: usize = 1_024;
+/// The timeout for each step of the demo: ten times what a slow machine needs.
+const STEP_TIMEOUT: Duration = Duration::from_secs(60);
+/// The maximum number of queued events from the agents. When the queue is full, the agents' output
+/// is blocked, but their protocol threads keep running.
+const MAX_QUEUED_EVENTS: usize = 1_024;
 
-/// Run five agents on this machine, and show how they detect a crash.
+/// Run five agents on this machine and show how they detect a crash.
 ///
-/// The agents listen on free loopback ports, with `--profile local`. When all of them see each
-/// other, one is killed (SIGKILL) and started again with the same name, and another one leaves. All
-/// processes end with the demo.
+/// The agents listen on free loopback ports and use `--profile local`. Once they all see each
+/// other, one is killed (SIGKILL) and restarted under the same name, and another leaves. All agents
+/// exit when the demo does.
 #[derive(clap::Args)]
 pub struct Args;
 
 /// # Errors
 ///
-/// A step timed out, a running agent was declared dead, a process ended unexpectedly, or a signal
-/// ended the demo.
-pub fn run() -> Result<(), Failure> {
-    runtime()?.block_on(async { Demo::new()?.run().await })
+/// Returns an error if a step times out, a running agent is declared dead, an agent exits
+/// unexpectedly, or a signal interrupts the demo.
+pub fn run() -> Result<(), CliError> {
+    single_threaded_runtime()?.block_on(async { DemoCluster::new()?.run().await })
 }
 
-fn cannot_start(error: io::Error) -> Failure {
-    Failure::Runtime(format!("cannot start: {error}"))
+fn startup_error(error: io::Error) -> CliError {
+    CliError::Runtime(format!("cannot start: {error}"))
 }
 
-/// An agent, and what it reports of the others.
+/// One agent in the demo, and the statuses that it reports for the other agents.
 #[derive(Default)]
-struct Agent {
-    /// `None` before the first start.
-    process: Option<Process>,
-    /// `None` until it listens.
+struct DemoAgent {
+    /// The agent's child process, or `None` before it is first started.
+    process: Option<AgentProcess>,
+    /// The agent's address, or `None` until it is listening.
     address: Option<SocketAddr>,
-    /// The real status. `None` before the first start.
+    /// The agent's actual status, or `None` before it is first started.
     status: Option<Status>,
-    /// The reported status of each agent.
+    /// The status that this agent last reported for each agent.
     reported: [Option<Status>; NAMES.len()],
 }
 
-struct Demo {
-    agents: [Agent; NAMES.len()],
-    signals: Signals,
-    sender: mpsc::Sender<ProcessOutput>,
-    messages: mpsc::Receiver<ProcessOutput>,
+struct DemoCluster {
+    agents: [DemoAgent; NAMES.len()],
+    signals: ShutdownSignals,
+    sender: mpsc::Sender<AgentProcessEvent>,
+    messages: mpsc::Receiver<AgentProcessEvent>,
 }
 
-impl Demo {
-    fn new() -> Result<Self, Failure> {
-        let (sender, messages) = mpsc::channel(MESSAGES_MAX);
+impl DemoCluster {
+    fn new() -> Result<Self, CliError> {
+        let (sender, messages) = mpsc::channel(MAX_QUEUED_EVENTS);
         Ok(Self {
             agents: Default::default(),
-            signals: Signals::listen().map_err(cannot_start)?,
+            signals: ShutdownSignals::listen().map_err(startup_error)?,
             sender,
             messages,
         })
     }
 
-    async fn run(mut self) -> Result<(), Failure> {
-        self.start(SEED)?;
-        self.wait(|demo| demo.agents[SEED].address.is_some()).await?;
-        (SEED + 1..NAMES.len()).try_for_each(|agent| self.start(agent))?;
-        self.measure("five agents start").await?;
+    async fn run(mut self) -> Result<(), CliError> {
+        self.start_agent(SEED_AGENT)?;
+        self.wait_until(|demo| demo.agents[SEED_AGENT].address.is_some()).await?;
+        (SEED_AGENT + 1..NAMES.len()).try_for_each(|agent| self.start_agent(agent))?;
+        self.measure_convergence("five agents start").await?;
 
-        self.agents[VICTIM].status = Some(Status::Dead);
-        // The process ends when it is dropped.
-        self.agents[VICTIM].process = None;
-        self.measure(&format!("{} is killed", NAMES[VICTIM])).await?;
+        self.agents[KILLED_AGENT].status = Some(Status::Dead);
+        // Dropping the process handle kills the agent.
+        self.agents[KILLED_AGENT].process = None;
+        self.measure_convergence(&format!("{} is killed", NAMES[KILLED_AGENT])).await?;
 
-        self.start(VICTIM)?;
-        self.measure(&format!("{} starts again", NAMES[VICTIM])).await?;
+        self.start_agent(KILLED_AGENT)?;
+        self.measure_convergence(&format!("{} starts again", NAMES[KILLED_AGENT])).await?;
 
-        self.agents[LEAVER].status = Some(Status::Left);
-        self.agents[LEAVER].process.as_mut().map(Process::request_leave);
-        self.measure(&format!("{} leaves", NAMES[LEAVER])).await
+        self.agents[LEAVING_AGENT].status = Some(Status::Left);
+        self.agents[LEAVING_AGENT].process.as_mut().map(AgentProcess::request_leave);
+        self.measure_convergence(&format!("{} leaves", NAMES[LEAVING_AGENT])).await
     }
 
-    fn start(&mut self, agent: usize) -> Result<(), Failure> {
-        let seed = self.agents[SEED].address;
-        let process = Process::start(NAMES[agent], seed, self.sender.clone());
-        let (process, status) = (Some(process.map_err(cannot_start)?), Some(Status::Alive));
-        self.agents[agent] = Agent { process, status, ..Agent::default() };
+    fn start_agent(&mut self, agent: usize) -> Result<(), CliError> {
+        let seed = self.agents[SEED_AGENT].address;
+        let process = AgentProcess::spawn(NAMES[agent], seed, self.sender.clone());
+        let (process, status) = (Some(process.map_err(startup_error)?), Some(Status::Alive));
+        self.agents[agent] = DemoAgent { process, status, ..DemoAgent::default() };
         Ok(())
     }
 
-    /// Prints how long it takes until every running agent knows the real status of all others.
-    async fn measure(&mut self, change: &str) -> Result<(), Failure> {
-        let begun = Instant::now();
-        self.wait(|demo| (0..NAMES.len()).all(|agent| demo.knows_all(agent))).await?;
-        let seconds = begun.elapsed().as_secs_f32();
+    /// Prints how long it takes for every running agent to learn the actual status of all other
+    /// agents.
+    async fn measure_convergence(&mut self, change: &str) -> Result<(), CliError> {
+        let started = Instant::now();
+        self.wait_until(|demo| (0..NAMES.len()).all(|agent| demo.has_converged(agent))).await?;
+        let seconds = started.elapsed().as_secs_f32();
         print(&format!("{change:<20}known to all others after {seconds:.2} s"))
     }
 
-    /// Whether an agent reports the real status of all others, or does not run.
-    fn knows_all(&self, observer: usize) -> bool {
-        let Agent { status, reported, .. } = &self.agents[observer];
+    /// Returns whether `observer` reports the actual status of all other agents. Returns `true` if
+    /// `observer` is not running.
+    fn has_converged(&self, observer: usize) -> bool {
+        let DemoAgent { status, reported, .. } = &self.agents[observer];
         let mut others = self.agents.iter().zip(reported).enumerate();
         *status != Some(Status::Alive)
             || others.all(|(other, (agent, known))| other == observer || *known == agent.status)
     }
 
-    /// Handles messages until `done`.
-    async fn wait(&mut self, done: impl Fn(&Self) -> bool) -> Result<(), Failure> {
-        let deadline = Instant::now() + STEP_LIMIT;
+    /// Handles the agents' output until `done` returns `true`.
+    async fn wait_until(&mut self, done: impl Fn(&Self) -> bool) -> Result<(), CliError> {
+        let deadline = Instant::now() + STEP_TIMEOUT;
         while !done(self) {
             tokio::select! {
-                Some(message) = self.messages.recv() => self.handle(message).await?,
-                signal = self.signals.next() => return Err(Failure::Interrupted(signal)),
+                Some(message) = self.messages.recv() => self.handle_agent_output(message).await?,
+                signal = self.signals.next() => return Err(CliError::Interrupted(signal)),
                 () = sleep_until(deadline) => {
-                    let reason = format!("a step took more than {} s", STEP_LIMIT.as_secs());
-                    return Err(Failure::Runtime(reason));
+                    let reason = format!("a step took more than {} s", STEP_TIMEOUT.as_secs());
+                    return Err(CliError::Runtime(reason));
                 }
             }
         }
         Ok(())
     }
 
-    async fn handle(&mut self, ProcessOutput { pid, event }: ProcessOutput) -> Result<(), Failure> {
-        let is_sender = |agent: &Agent| agent.process.as_ref().is_some_and(|it| it.pid == pid);
-        // The last lines of a killed process arrive after its end.
+    async fn handle_agent_output(
+        &mut self,
+        AgentProcessEvent { pid, event }: AgentProcessEvent,
+    ) -> Result<(), CliError> {
+        let is_sender = |agent: &DemoAgent| agent.process.as_ref().is_some_and(|it| it.pid == pid);
+        // Ignore output that arrives from a process after it has been killed.
         let Some(observer) = self.agents.iter().position(is_sender) else { return Ok(()) };
         let agent = &mut self.agents[observer];
         match event {
@@ -151,27 +157,33 @@ impl Demo {
                 agent.address = Some(address);
                 Ok(())
             }
-            Some(event) => match event.known_state() {
-                Some((member, status)) => self.note(observer, &member.id, status),
+            Some(event) => match event.member_status() {
+                Some((member, status)) => self.record_reported_status(observer, &member.id, status),
                 None => Ok(()),
             },
             None => {
                 let Some(process) = agent.process.take() else { return Ok(()) };
-                let end = process.end().await;
-                Err(Failure::Runtime(format!("{} ended unexpectedly: {end}", NAMES[observer])))
+                let end = process.wait_for_exit().await;
+                Err(CliError::Runtime(format!("{} exited unexpectedly: {end}", NAMES[observer])))
             }
         }
     }
 
-    /// An agent reports the status of another one.
-    fn note(&mut self, observer: usize, id: &str, status: Status) -> Result<(), Failure> {
+    /// Records the status that `observer` reports for the agent `id`. Fails if a running agent is
+    /// reported as dead.
+    fn record_reported_status(
+        &mut self,
+        observer: usize,
+        id: &str,
+        status: Status,
+    ) -> Result<(), CliError> {
         let has_id = |name: &&str| NodeId::from_name(name).to_string() == id;
         let Some(member) = NAMES.iter().position(has_id) else { return Ok(()) };
         self.agents[observer].reported[member] = Some(status);
         let (by, name) = (NAMES[observer], NAMES[member]);
         if status == Status::Dead && self.agents[member].status == Some(Status::Alive) {
-            let reason = format!("{by} declares {name} dead, which is running");
-            return Err(Failure::Runtime(reason));
+            let reason = format!("{by} declared {name} dead, although it is running");
+            return Err(CliError::Runtime(reason));
         }
         Ok(())
     }

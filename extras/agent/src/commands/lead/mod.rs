@@ -1,16 +1,18 @@
-//! `swim lead`: runs a command only while it holds the lease on a role.
+//! `swim lead`: runs a command only while holding the leader lease for a role.
 //!
-//! Three processes take part. The agent holds the candidacy (`agent/campaigns.rs`). `swim lead`
-//! polls it and turns each response into deadlines (`client.rs`). A supervisor runs the command and
-//! enforces the deadlines (`supervisor.rs`). The last two both adopt orphans (`tree.rs`), so either
-//! can kill the command's process tree if the other is killed or stopped.
+//! Three processes are involved. The agent takes part in the leader election
+//! (`daemon/leader_campaigns.rs`). `swim lead` polls the agent and computes from each response when
+//! the command must be stopped (`campaign.rs`). A supervisor runs the command and enforces those
+//! deadlines (`supervisor.rs`). Both `swim lead` and the supervisor adopt orphaned processes
+//! (`process_tree.rs`), so either can kill the command's process tree if the other is killed or
+//! stopped.
 
 #[cfg(target_os = "linux")]
-mod client;
+mod campaign;
+#[cfg(target_os = "linux")]
+mod process_tree;
 #[cfg(target_os = "linux")]
 pub mod supervisor;
-#[cfg(target_os = "linux")]
-mod tree;
 
 use std::ffi::OsString;
 use std::time::Duration;
@@ -21,22 +23,24 @@ use serde::{Deserialize, Serialize};
 use swim_tokio::CallError;
 use swim_tokio::views::CampaignError;
 
-use super::views::views_of;
-use crate::agent::{Agent, Standing};
-use crate::control::input::{Input, Refusal};
+use super::views::require_views_enabled;
+use crate::control::extractors::{ApiError, JsonBody};
+use crate::daemon::{Agent, CampaignState};
 #[cfg(target_os = "linux")]
-pub use client::run;
+pub use campaign::run;
 
-/// Run a command on one machine at a time: only while this one leads a role.
+/// Run a command on one machine at a time, only while that machine is the leader of a role.
 ///
-/// A lease cannot stop a paused machine, so the command gets a fencing token in SWIM_FENCING_TOKEN,
-/// which is greater for each new leader. Only a store that rejects older tokens is safe from a
-/// former leader that wakes up. SWIM_ROLE has the role. Standard input is /dev/null.
+/// A lease cannot stop a paused machine, so the command receives a fencing token in
+/// SWIM_FENCING_TOKEN, which increases with each new leader. A data store is safe from a former
+/// leader that wakes up only if it rejects older tokens. SWIM_ROLE is set to the role, and standard
+/// input is /dev/null.
 ///
-/// If the lease is not renewed, all processes of the command get SIGTERM, and SIGKILL before the
-/// lease expires. The command starts again when this machine leads again. If it exits by itself,
-/// its remaining processes are killed, the next candidate takes over, and `swim lead` exits with
-/// its status. Needs Linux, and an agent with --views.
+/// If the lease is not renewed, all of the command's processes receive SIGTERM, followed by SIGKILL
+/// before the lease expires. The command is restarted when this machine becomes the leader again.
+/// If the command exits on its own, its remaining processes are killed, the next candidate takes
+/// over, and `swim lead` exits with the command's status. Requires Linux and an agent running with
+/// --views.
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
@@ -44,15 +48,16 @@ Examples:
   swim lead report -- sh -c 'while sleep 60; do ./report.sh; done'")]
 #[cfg_attr(not(target_os = "linux"), allow(dead_code))]
 pub struct Args {
-    /// The role: 1 to 32 ASCII letters, digits, '-', '_', '.' or '/'.
+    /// The name of the role: 1 to 32 ASCII letters, digits, '-', '_', '.' or '/'.
     role: String,
 
-    /// How long the command has between SIGTERM and SIGKILL, provided that the lease lasts so long.
+    /// The time between SIGTERM and SIGKILL when stopping the command, if the lease lasts that
+    /// long.
     #[arg(long, value_name = "TIME", default_value = "10s",
         value_parser = humantime::parse_duration)]
     stop_timeout: Duration,
 
-    /// The program and its arguments.
+    /// The program to run, and its arguments.
     #[arg(last = true, required = true)]
     command: Vec<OsString>,
 }
@@ -68,33 +73,40 @@ pub struct CampaignId {
     campaign: String,
 }
 
-/// Other systems cannot find the processes of a command that have detached from it.
+/// Always fails, because `swim lead` has to find processes that have detached from the command,
+/// which is possible only on Linux.
 #[cfg(not(target_os = "linux"))]
-pub async fn run(_: Args, _: &super::Target) -> Result<(), crate::failure::Failure> {
+pub async fn run(_: Args, _: &super::AgentTarget) -> Result<(), crate::cli_error::CliError> {
     let reason = "`swim lead` is unsupported on this system: only on Linux can it find and stop \
                   all processes of a command";
-    Err(crate::failure::Failure::Runtime(reason.to_owned()))
+    Err(crate::cli_error::CliError::Runtime(reason.to_owned()))
 }
 
-pub async fn campaign(
+pub async fn handle_start_campaign(
     State(agent): State<Agent>,
-    Input(CampaignRequest { role }): Input<CampaignRequest>,
-) -> Result<Json<CampaignId>, Refusal> {
-    match agent.campaigns.start(views_of(&agent)?, &role) {
+    JsonBody(CampaignRequest { role }): JsonBody<CampaignRequest>,
+) -> Result<Json<CampaignId>, ApiError> {
+    match agent.campaigns.start(require_views_enabled(&agent)?, &role) {
         Ok(campaign) => Ok(Json(CampaignId { campaign })),
         Err(CallError::Rejected(error @ CampaignError::InvalidRole)) => {
-            Err(Refusal::invalid(error))
+            Err(ApiError::bad_request(error))
         }
-        Err(CallError::Rejected(error)) => Err(Refusal::conflict(error)),
-        Err(_) => Err(Refusal::ended()),
+        Err(CallError::Rejected(error)) => Err(ApiError::conflict(error)),
+        Err(_) => Err(ApiError::shutting_down()),
     }
 }
 
-pub async fn poll(State(agent): State<Agent>, Input(id): Input<CampaignId>) -> Json<Standing> {
-    Json(agent.campaigns.poll(&id.campaign).await)
+pub async fn handle_poll_campaign(
+    State(agent): State<Agent>,
+    JsonBody(id): JsonBody<CampaignId>,
+) -> Json<CampaignState> {
+    Json(agent.campaigns.wait_for_state(&id.campaign).await)
 }
 
-pub async fn resign(State(agent): State<Agent>, Input(id): Input<CampaignId>) -> Json<Standing> {
+pub async fn handle_resign(
+    State(agent): State<Agent>,
+    JsonBody(id): JsonBody<CampaignId>,
+) -> Json<CampaignState> {
     agent.campaigns.resign(&id.campaign).await;
-    Json(Standing::Ended)
+    Json(CampaignState::Ended)
 }

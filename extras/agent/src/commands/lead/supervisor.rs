@@ -1,8 +1,9 @@
-//! The process between `swim lead` and its command, which stops the command before the lease
-//! expires even if `swim lead` has been killed or stopped.
+//! The supervisor process, which sits between `swim lead` and its command. It stops the command
+//! before the lease expires, even if `swim lead` has been killed or stopped.
 //!
-//! Its standard input is a socket. `swim lead` sends [`Deadlines`] over it, and the supervisor
-//! responds with one [`Outcome`] when no process of the command is left. Both are lines of JSON.
+//! The supervisor's standard input is a socket. `swim lead` sends [`KillDeadlines`] over it, and
+//! the supervisor responds with one [`CommandOutcome`] once all of the command's processes have
+//! exited. Each message is one line of JSON.
 
 use std::cell::Cell;
 use std::ffi::OsString;
@@ -21,15 +22,16 @@ use tokio::io::{AsyncBufReadExt, BufReader, Lines};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::sleep;
 
-use super::tree::{self, Tree};
-use crate::commands::runtime;
-use crate::failure::Failure;
-use crate::signals::ignore_others;
+use super::process_tree::{self, ProcessTree};
+use crate::cli_error::CliError;
+use crate::runtime::single_threaded_runtime;
+use crate::signals::ignore_non_shutdown_signals;
 
-/// The hidden subcommand, and the name of the process. It does not contain "swim", so that
-/// `pkill -9 swim` leaves the supervisor alive to clean up.
-pub const NAME: &str = "lead-supervisor";
-/// Timers stand still while the machine is suspended, so the clock is read at least this often.
+/// The name of the hidden subcommand and of the supervisor process. The name does not contain
+/// "swim", so that `pkill -9 swim` leaves the supervisor alive to clean up.
+pub const PROCESS_NAME: &str = "lead-supervisor";
+/// The longest sleep between reads of the clock, because timers do not advance while the machine is
+/// suspended.
 const MAX_SLEEP: Duration = Duration::from_millis(100);
 
 /// The arguments of the supervisor process.
@@ -41,61 +43,65 @@ pub struct Args {
     command: Vec<OsString>,
 }
 
-/// When to stop the command, on the clock of [`now`]. The times are absolute, so it does not matter
-/// how late they are read.
+/// The times at which to send SIGTERM and SIGKILL to the command, as time since boot (see
+/// [`time_since_boot`]). The times are absolute, so they stay correct even if the supervisor
+/// receives them late.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub struct Deadlines {
+pub struct KillDeadlines {
     pub terminate_at: Duration,
     pub kill_at: Duration,
 }
 
-/// How a command has ended.
+/// The reason why the supervised command is no longer running.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Outcome {
-    /// By itself, with this status in the convention of shells.
+pub enum CommandOutcome {
+    /// The command exited on its own with this status, encoded as a shell would.
     Exited(u8),
-    /// It was stopped, or the lease ran out before it could start.
+    /// The command was stopped, or the lease expired before it could start.
     Stopped,
     NotStarted(String),
 }
 
-/// A supervisor process, as seen from `swim lead`.
-pub struct Supervisor {
+/// The handle through which `swim lead` controls a supervisor process.
+pub struct SupervisorHandle {
     socket: UnixStream,
-    deadlines: Cell<Deadlines>,
+    deadlines: Cell<KillDeadlines>,
     stop_timeout: Duration,
-    /// When the stop timeout ends. This process enforces it too, in case the supervisor is stopped.
+    /// When the stop timeout expires. `swim lead` also enforces this timeout, in case the
+    /// supervisor has been stopped.
     timeout_at: Cell<Duration>,
     /// The supervisor and its descendants.
-    tree: Tree,
+    tree: ProcessTree,
 }
 
-/// One direction of the socket.
-struct Receiver(Lines<BufReader<tokio::net::UnixStream>>);
+/// Reads JSON messages from the socket between `swim lead` and the supervisor.
+struct JsonLineReader(Lines<BufReader<tokio::net::UnixStream>>);
 
-/// The time since boot, including suspensions. All processes of `swim lead` share this clock.
-pub fn now() -> Duration {
-    // Linux has had this clock since 2.6.39. Without it, every deadline would count as missed.
+/// Returns the time since boot, including time spent suspended. All `swim lead` processes share
+/// this clock.
+pub fn time_since_boot() -> Duration {
+    // Linux has had `CLOCK_BOOTTIME` since 2.6.39. If it is unavailable, every deadline counts as
+    // missed.
     clock_gettime(ClockId::CLOCK_BOOTTIME).map_or(Duration::from_secs(u64::MAX / 2), Duration::from)
 }
 
-impl Supervisor {
+impl SupervisorHandle {
     /// Starts a supervisor, which starts the command.
-    pub fn start(args: &super::Args, token: u64, deadlines: Deadlines) -> io::Result<Self> {
+    pub fn start(args: &super::Args, token: u64, deadlines: KillDeadlines) -> io::Result<Self> {
         let (socket, remote) = UnixStream::pair()?;
         socket.set_nonblocking(true)?;
-        send(&socket, &deadlines)?;
-        let tree = Tree::of_future_children()?;
+        send_message(&socket, &deadlines)?;
+        let tree = ProcessTree::excluding_current_children()?;
         let stop_timeout_ms = u64::try_from(args.stop_timeout.as_millis()).unwrap_or(u64::MAX);
-        // This path stays valid when a package upgrade replaces the program.
+        // `/proc/self/exe` stays valid even if a package upgrade replaces the executable.
         Command::new("/proc/self/exe")
-            .arg0(NAME)
-            .args([NAME, &stop_timeout_ms.to_string(), "--"])
+            .arg0(PROCESS_NAME)
+            .args([PROCESS_NAME, &stop_timeout_ms.to_string(), "--"])
             .args(&args.command)
             .env("SWIM_FENCING_TOKEN", token.to_string())
             .env("SWIM_ROLE", &args.role)
             .stdin(OwnedFd::from(remote))
-            // Out of reach of signals to the process group of `swim lead`.
+            // Keep the supervisor from receiving signals sent to the process group of `swim lead`.
             .process_group(0)
             .spawn()?;
         Ok(Self {
@@ -107,26 +113,28 @@ impl Supervisor {
         })
     }
 
-    /// Postpones the deadlines. A command that is being stopped only gets more time for that.
-    pub fn extend(&self, mut deadlines: Deadlines) {
+    /// Extends the deadlines. If the command is already being stopped, the stop is not canceled,
+    /// but the command gets more time to shut down.
+    pub fn extend_deadlines(&self, mut deadlines: KillDeadlines) {
         if self.deadlines.get().terminate_at.is_zero() {
             deadlines.terminate_at = Duration::ZERO;
         }
-        self.set(deadlines);
+        self.set_deadlines(deadlines);
     }
 
-    /// Has the command terminated now.
-    pub fn stop(&self) {
-        self.timeout_at.set(self.timeout_at.get().min(now().saturating_add(self.stop_timeout)));
-        self.set(Deadlines { terminate_at: Duration::ZERO, ..self.deadlines.get() });
+    /// Tells the supervisor to terminate the command now.
+    pub fn stop_command(&self) {
+        self.timeout_at
+            .set(self.timeout_at.get().min(time_since_boot().saturating_add(self.stop_timeout)));
+        self.set_deadlines(KillDeadlines { terminate_at: Duration::ZERO, ..self.deadlines.get() });
     }
 
-    /// Waits until no process of the command is left.
-    pub async fn wait(&self) -> Outcome {
-        let reported = async { Receiver::new(&self.socket).ok()?.next().await };
+    /// Waits until all of the command's processes have exited.
+    pub async fn wait_for_command_exit(&self) -> CommandOutcome {
+        let reported = async { JsonLineReader::new(&self.socket).ok()?.next().await };
         let expired = async {
-            while now() < self.kill_at() {
-                sleep_towards(self.kill_at()).await;
+            while time_since_boot() < self.kill_at() {
+                sleep_until_next_check(self.kill_at()).await;
             }
         };
         let outcome = tokio::select! {
@@ -134,19 +142,20 @@ impl Supervisor {
             outcome = reported => outcome,
             () = expired => None,
         };
-        // Without an outcome, the supervisor has been killed or stopped, or is about to kill too.
-        self.tree.kill().await;
-        outcome.unwrap_or(Outcome::Stopped)
+        // If the supervisor sent no outcome, it was killed or stopped, or it is about to kill the
+        // command itself.
+        self.tree.kill_all_and_wait().await;
+        outcome.unwrap_or(CommandOutcome::Stopped)
     }
 
     fn kill_at(&self) -> Duration {
         self.deadlines.get().kill_at.min(self.timeout_at.get())
     }
 
-    fn set(&self, deadlines: Deadlines) {
+    fn set_deadlines(&self, deadlines: KillDeadlines) {
         self.deadlines.set(deadlines);
-        // A supervisor that misses this keeps its earlier deadlines, which is safe.
-        let _ = send(&self.socket, &deadlines);
+        // If this update is lost, the supervisor keeps its earlier deadlines, which is safe.
+        let _ = send_message(&self.socket, &deadlines);
     }
 }
 
@@ -154,55 +163,64 @@ impl Supervisor {
 ///
 /// # Errors
 ///
-/// Standard input is not the socket of `swim lead`, or that process has gone.
-pub fn run(args: &Args) -> Result<(), Failure> {
-    let supervised = runtime()?.block_on(async {
-        // Service managers signal all processes at once, and `swim lead` decides what follows.
-        ignore_others();
+/// Returns an error if standard input is not a socket connected to `swim lead`, or if `swim lead`
+/// has exited.
+pub fn run(args: &Args) -> Result<(), CliError> {
+    let supervised = single_threaded_runtime()?.block_on(async {
+        // Service managers signal all processes at once, so ignore signals and let `swim lead`
+        // decide what to do.
+        ignore_non_shutdown_signals();
         let socket = UnixStream::from(io::stdin().as_fd().try_clone_to_owned()?);
         socket.set_nonblocking(true)?;
-        let outcome = supervise(args, Receiver::new(&socket)?).await.unwrap_or_else(|error| {
-            let program = args.command.first().cloned().unwrap_or_default();
-            Outcome::NotStarted(format!("cannot run {}: {error}", program.display()))
-        });
-        send(&socket, &outcome)
+        let outcome =
+            supervise_command(args, JsonLineReader::new(&socket)?).await.unwrap_or_else(|error| {
+                let program = args.command.first().cloned().unwrap_or_default();
+                CommandOutcome::NotStarted(format!("cannot run {}: {error}", program.display()))
+            });
+        send_message(&socket, &outcome)
     });
-    supervised.map_err(|_| Failure::Status(1))
+    supervised.map_err(|_| CliError::ChildExit(1))
 }
 
-/// Fails only before the command has started.
-async fn supervise(args: &Args, mut receiver: Receiver) -> io::Result<Outcome> {
-    nix::sys::prctl::set_name(&std::ffi::CString::new(NAME)?)?;
-    tree::adopt_orphans()?;
-    let tree = Tree::of_future_children()?;
+/// Runs the command and enforces the deadlines. Can fail only before the command has started.
+async fn supervise_command(
+    args: &Args,
+    mut receiver: JsonLineReader,
+) -> io::Result<CommandOutcome> {
+    nix::sys::prctl::set_name(&std::ffi::CString::new(PROCESS_NAME)?)?;
+    process_tree::become_subreaper()?;
+    let tree = ProcessTree::excluding_current_children()?;
     let mut child_exits = signal(SignalKind::child())?;
     let (program, arguments) = args.command.split_first().ok_or(io::ErrorKind::InvalidInput)?;
-    let first = receiver.next::<Deadlines>().await;
-    let Some(mut deadlines) = first.filter(|deadlines| now() < deadlines.terminate_at) else {
-        return Ok(Outcome::Stopped);
+    let first = receiver.next::<KillDeadlines>().await;
+    let Some(mut deadlines) = first.filter(|deadlines| time_since_boot() < deadlines.terminate_at)
+    else {
+        return Ok(CommandOutcome::Stopped);
     };
-    // In a process group of its own, so that `kill 0` in a script does not hit the supervisor.
+    // Give the command its own process group, so that `kill 0` in a script does not hit the
+    // supervisor.
     let pid =
         Command::new(program).args(arguments).stdin(Stdio::null()).process_group(0).spawn()?.id();
 
     let mut is_connected = true;
-    // Set when SIGTERM has been sent.
+    // When the stop timeout expires. Set once SIGTERM has been sent.
     let mut timeout_at = None;
     let outcome = loop {
-        let reaped = tree::reap(pid);
+        let reaped = process_tree::reap_children(pid);
         match reaped.status {
-            Some(status) if timeout_at.is_none() => break Outcome::Exited(status),
-            _ if !reaped.has_children => break Outcome::Stopped,
+            Some(status) if timeout_at.is_none() => break CommandOutcome::Exited(status),
+            _ if !reaped.has_children => break CommandOutcome::Stopped,
             _ => {}
         }
         let kill_at = deadlines.kill_at.min(timeout_at.unwrap_or(Duration::MAX));
-        // If `swim lead` was killed, this process may be next. So there is no time for SIGTERM.
-        if now() >= kill_at || !is_connected {
-            break Outcome::Stopped;
+        // If `swim lead` was killed, the supervisor may be killed next, so skip SIGTERM and kill
+        // the command immediately.
+        if time_since_boot() >= kill_at || !is_connected {
+            break CommandOutcome::Stopped;
         }
-        if timeout_at.is_none() && now() >= deadlines.terminate_at {
-            timeout_at = Some(now() + Duration::from_millis(args.stop_timeout_ms));
-            tree.signal(Signal::SIGTERM);
+        if timeout_at.is_none() && time_since_boot() >= deadlines.terminate_at {
+            timeout_at = Some(time_since_boot() + Duration::from_millis(args.stop_timeout_ms));
+            tree.signal_all(Signal::SIGTERM);
             continue;
         }
         let next_deadline = if timeout_at.is_some() { kill_at } else { deadlines.terminate_at };
@@ -213,34 +231,36 @@ async fn supervise(args: &Args, mut receiver: Receiver) -> io::Result<Outcome> {
                 None => is_connected = false,
             },
             _ = child_exits.recv() => {}
-            () = sleep_towards(next_deadline) => {}
+            () = sleep_until_next_check(next_deadline) => {}
         }
     };
-    // Without children the group is empty, and its id may have been reused.
-    if tree::reap(pid).has_children {
-        tree::kill_group(pid);
+    // Kill the process group only if children remain. Otherwise the group is empty, and its ID may
+    // have been reused.
+    if process_tree::reap_children(pid).has_children {
+        process_tree::kill_group(pid);
     }
-    tree.kill().await;
+    tree.kill_all_and_wait().await;
     Ok(outcome)
 }
 
-async fn sleep_towards(deadline: Duration) {
-    sleep(deadline.saturating_sub(now()).min(MAX_SLEEP)).await;
+async fn sleep_until_next_check(deadline: Duration) {
+    sleep(deadline.saturating_sub(time_since_boot()).min(MAX_SLEEP)).await;
 }
 
-fn send(mut socket: &UnixStream, message: &impl Serialize) -> io::Result<()> {
+fn send_message(mut socket: &UnixStream, message: &impl Serialize) -> io::Result<()> {
     let mut line = serde_json::to_vec(message)?;
     line.push(b'\n');
     socket.write_all(&line)
 }
 
-impl Receiver {
+impl JsonLineReader {
     fn new(socket: &UnixStream) -> io::Result<Self> {
         let socket = tokio::net::UnixStream::from_std(socket.try_clone()?)?;
         Ok(Self(BufReader::new(socket).lines()))
     }
 
-    /// `None` if the other process has gone. Cancel safe.
+    /// Returns the next message, or `None` if the other process has exited. This method is cancel
+    /// safe.
     async fn next<T: DeserializeOwned>(&mut self) -> Option<T> {
         serde_json::from_str(&self.0.next_line().await.ok()??).ok()
     }

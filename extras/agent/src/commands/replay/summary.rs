@@ -1,4 +1,4 @@
-//! The members in a trace with events other than joins.
+//! Summarizes the members in a trace that were suspected, died, restarted or left.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -6,35 +6,38 @@ use std::collections::BTreeMap;
 use serde::Serialize;
 use swim_tokio::NodeId;
 
-use super::pass::{Place, Recorded};
+use super::verify::{PrintableAddress, VerifiedTrace};
 
-/// Events for which a member is listed. Members are sorted by the first ones.
-const NOTABLE: [&str; 5] = ["dead", "suspected", "recovered", "restarted", "left"];
+/// The events that cause a member to be listed, in order of priority for sorting.
+const NOTABLE_EVENTS: [&str; 5] = ["dead", "suspected", "recovered", "restarted", "left"];
 
 #[derive(Serialize)]
-struct Row<'r> {
+struct SummaryRow<'r> {
     id: String,
     name: String,
     address: Option<String>,
     events: &'r BTreeMap<&'static str, u64>,
 }
 
-/// A line for each member with notable events, and in words the number of the others.
-pub fn lines<A: Place>(
-    Recorded { events, directory, .. }: &Recorded<A>,
+/// Returns one line for each member with notable events. Text output also gives the number of
+/// remaining members.
+pub fn format_member_summaries<A: PrintableAddress>(
+    VerifiedTrace { events, directory, .. }: &VerifiedTrace<A>,
     json: bool,
 ) -> Vec<String> {
-    let is_notable = |events: &BTreeMap<_, _>| NOTABLE.iter().any(|kind| events.contains_key(kind));
+    let is_notable =
+        |events: &BTreeMap<_, _>| NOTABLE_EVENTS.iter().any(|kind| events.contains_key(kind));
     let (mut notable, others): (Vec<_>, Vec<_>) =
         events.iter().partition(|(_, events)| is_notable(events));
     let count = |events: &BTreeMap<_, _>, kind| events.get(kind).copied().unwrap_or(0);
-    notable.sort_by_key(|(_, events)| Reverse(NOTABLE.map(|kind| count(events, kind))));
+    notable.sort_by_key(|(_, events)| Reverse(NOTABLE_EVENTS.map(|kind| count(events, kind))));
     let line = |(id, events): &(&NodeId, &BTreeMap<&'static str, u64>)| {
         let (name, address) = (directory.name(**id), directory.address(**id));
         let (id, address) = (id.to_string(), address.map(|address| address.to_string()));
         if json {
-            // Texts and numbers can be written as JSON.
-            return serde_json::to_string(&Row { id, name, address, events }).unwrap_or_default();
+            // Serializing strings and numbers to JSON cannot fail.
+            return serde_json::to_string(&SummaryRow { id, name, address, events })
+                .unwrap_or_default();
         }
         let counts: Vec<_> =
             events.iter().map(|(event, count)| format!("{event} {count}")).collect();

@@ -1,4 +1,4 @@
-//! The timeline of one member, as text or JSON.
+//! Builds the timeline of one member in a trace, as text or JSON.
 
 use std::io::Read;
 
@@ -8,49 +8,53 @@ use swim_protocol::{Event, Instant, Node, NodeId};
 use swim_tokio::swim_protocol;
 use swim_trace::{Reader, ReplayOptions};
 
-use super::directory::Directory;
-use super::pass::{Place, name, replay_all, seconds};
-use crate::failure::Failure;
-use crate::print::{Names, Reasons, subject};
+use super::member_index::MemberIndex;
+use super::verify::{PrintableAddress, event_name, replay_to_end, seconds_since_start};
+use crate::cli_error::CliError;
+use crate::print::{DecisionFormatter, NameResolver, decision_subject_id};
 
-/// Replays the trace, and calls `tell` for each line in the timeline of `member`.
-pub fn timeline<A: Place>(
+/// Replays the trace and calls `emit` for each line in the timeline of `member`.
+pub fn replay_timeline<A: PrintableAddress>(
     reader: Reader<impl Read>,
     options: ReplayOptions<A, Growable>,
     member: NodeId,
-    directory: &Directory<A>,
-    mut tell: impl FnMut(Line) -> Result<(), Failure>,
-) -> Result<(), Failure> {
-    let reasons = Reasons(directory);
-    // The number of the member's own node, while it runs.
-    let mut own = None;
-    replay_all(reader, options, |replay, entry, event| {
-        let (at, node) = (replay.time_of(entry), entry.node());
+    directory: &MemberIndex<A>,
+    mut emit: impl FnMut(TimelineEntry) -> Result<(), CliError>,
+) -> Result<(), CliError> {
+    let reasons = DecisionFormatter(directory);
+    // The node number of the member itself in the trace, while that node is running.
+    let mut member_node = None;
+    replay_to_end(reader, options, |replay, entry, event| {
+        let (at, node) = (replay.entry_time(entry), entry.node());
         let Some(viewer) = replay.node(node).map(Node::id) else {
-            return match own.take_if(|own| *own == node) {
-                Some(_) => tell(Line { at, node, viewer: member, text: "ends".to_owned() }),
+            return match member_node.take_if(|member_node| *member_node == node) {
+                Some(_) => {
+                    emit(TimelineEntry { at, node, viewer: member, text: "stops".to_owned() })
+                }
                 None => Ok(()),
             };
         };
-        let mut tell = |text| tell(Line { at, node, viewer, text });
-        if viewer == member && own.replace(node) != Some(node) {
-            tell("starts".to_owned())?;
+        let mut emit = |text| emit(TimelineEntry { at, node, viewer, text });
+        if viewer == member && member_node.replace(node) != Some(node) {
+            emit("starts".to_owned())?;
         }
         while let Some(decision) = replay.poll_decision(node) {
-            if subject(&decision, viewer) == Some(member) {
-                tell(reasons.text(&decision))?;
+            if decision_subject_id(&decision, viewer) == Some(member) {
+                emit(reasons.describe(&decision))?;
             }
         }
-        match event.filter(|event| event.member() == Some(member) && !has_reason(event)) {
-            Some(event) => tell(name(&event).to_owned()),
+        match event
+            .filter(|event| event.member() == Some(member) && !is_redundant_with_decision(event))
+        {
+            Some(event) => emit(event_name(&event).to_owned()),
             None => Ok(()),
         }
     })
     .map(drop)
 }
 
-/// Whether a decision tells of the change, and why.
-const fn has_reason<A>(event: &Event<A>) -> bool {
+/// Returns whether a recorded decision already reports this event, together with its reason.
+const fn is_redundant_with_decision<A>(event: &Event<A>) -> bool {
     matches!(
         event,
         Event::MemberSuspected(_)
@@ -60,23 +64,23 @@ const fn has_reason<A>(event: &Event<A>) -> bool {
     )
 }
 
-impl<A: Place> Names for &Directory<A> {
+impl<A: PrintableAddress> NameResolver for &MemberIndex<A> {
     fn name(&self, id: NodeId) -> String {
-        Directory::name(self, id)
+        MemberIndex::name(self, id)
     }
 }
 
-/// What a node of the trace has noticed of the member.
-pub struct Line {
+/// One observation of the member by a node in the trace.
+pub struct TimelineEntry {
     at: Instant,
-    /// The number of the node.
+    /// The number of the observing node in the trace.
     pub node: u32,
     viewer: NodeId,
     text: String,
 }
 
 #[derive(Serialize)]
-struct Record<'l> {
+struct TimelineJson<'l> {
     at_s: f64,
     node: u32,
     viewer: String,
@@ -84,15 +88,15 @@ struct Record<'l> {
     text: &'l str,
 }
 
-impl Line {
-    pub fn text<A: Place>(&self, json: bool, directory: &Directory<A>) -> String {
+impl TimelineEntry {
+    pub fn format<A: PrintableAddress>(&self, json: bool, directory: &MemberIndex<A>) -> String {
         let Self { at, node, viewer, text } = self;
-        let (at_s, name) = (seconds(*at), directory.name(*viewer));
+        let (at_s, name) = (seconds_since_start(*at), directory.name(*viewer));
         if !json {
             return format!("{at_s:>14.6}  node {node:<4} {name:<22} {text}");
         }
-        let record = Record { at_s, node: *node, viewer: viewer.to_string(), name, text };
-        // Texts and numbers can be written as JSON.
+        let record = TimelineJson { at_s, node: *node, viewer: viewer.to_string(), name, text };
+        // Serializing strings and numbers to JSON cannot fail.
         serde_json::to_string(&record).unwrap_or_default()
     }
 }

@@ -1,4 +1,4 @@
-//! `swim state set` and `swim state delete`.
+//! `swim state set` and `swim state delete`: change the agent's own state entries.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -9,23 +9,25 @@ use axum::Json;
 use axum::extract::{Path, Query, State};
 use serde::{Deserialize, Serialize};
 
-use super::{NamedEntry, Parameters, encoded, in_words};
-use crate::agent::{Agent, Change, SERVICES, SavedEntry};
-use crate::commands::{Target, key_and_value};
-use crate::control::input::{BODY_LEN_MAX, Content, Input, Refusal};
-use crate::failure::Failure;
-use crate::print::{Names, printable, quoted};
+use super::{StateEntryRecord, StateQueryParams, format_entry, percent_encode};
+use crate::cli_error::CliError;
+use crate::commands::{AgentTarget, parse_key_value};
+use crate::control::extractors::{ApiError, JsonBody, MAX_BODY_LEN, RawBody};
+use crate::daemon::{Agent, ChangeSet, SERVICE_KEY_PREFIX, SavedEntry};
+use crate::print::{NameResolver, escape_unprintable, quote_if_needed};
 
-/// Set and delete entries of the agent. Other members see all of these changes together.
+/// Set and delete the agent's own entries. Other members see all of the changes together.
 ///
-/// An agent with --data-dir keeps them after a restart, but for entries that its --state sets then.
+/// An agent with --data-dir keeps the changes across restarts, except for keys that its --state
+/// options set at startup.
 #[derive(clap::Args)]
 pub struct SetArgs {
-    /// The key, at most 255 bytes, and the value. With --file, only the key.
+    /// The key (at most 255 bytes) and its value. With --file, give only the key.
     #[arg(value_name = "KEY=VALUE", required_unless_present = "delete")]
     entries: Vec<String>,
 
-    /// Set the entry KEY to the content of a file: any bytes, up to 1 MiB. - is standard input.
+    /// Set KEY to the contents of a file, which may be binary and up to 1 MiB. Use - for standard
+    /// input.
     #[arg(long, value_name = "PATH", conflicts_with = "delete")]
     file: Option<PathBuf>,
 
@@ -33,78 +35,85 @@ pub struct SetArgs {
     #[arg(long, value_name = "KEY")]
     delete: Vec<String>,
 
-    /// Forget these entries when the machine starts again. For a service that sets its own entry
-    /// whenever it starts. On other systems than Linux, the agent forgets them when it ends.
+    /// Discard these entries when the machine reboots. This is useful for a service that sets its
+    /// own entry each time it starts. On systems other than Linux, the entries are discarded when
+    /// the agent exits.
     #[arg(long)]
     until_reboot: bool,
 }
 
-/// Delete entries of the agent, all together. It is no error if there are none.
+/// Delete the agent's own entries in a single update. Deleting a key that does not exist is not an
+/// error.
 #[derive(clap::Args)]
 pub struct DeleteArgs {
     #[arg(value_name = "KEY", required = true)]
     keys: Vec<String>,
 }
 
-pub async fn set(args: SetArgs, target: &Target) -> Result<(), Failure> {
+pub async fn set(args: SetArgs, target: &AgentTarget) -> Result<(), CliError> {
     let SetArgs { entries, file, delete, until_reboot } = args;
     let Some(file) = file else {
-        let set = entries.iter().map(|entry| key_and_value(entry));
+        let set = entries.iter().map(|entry| parse_key_value(entry));
         let set =
-            set.collect::<Result<_, _>>().map_err(|error| Failure::Usage(error.to_owned()))?;
-        return send(target, StateChange { delete, set, until_reboot }).await;
+            set.collect::<Result<_, _>>().map_err(|error| CliError::Usage(error.to_owned()))?;
+        return send_update(target, StateUpdateRequest { delete, set, until_reboot }).await;
     };
     let [key] = &entries[..] else {
-        return Err(Failure::Usage("--file sets one entry: expected one KEY".to_owned()));
+        return Err(CliError::Usage(
+            "--file sets a single entry, so it needs exactly one KEY".to_owned(),
+        ));
     };
-    let content = read_file(&file)?;
-    let path = format!("/v1/state-value/{}?until_reboot={until_reboot}", encoded(key));
-    let written: Written = target.client().await?.post_content(&path, content).await?;
-    target.print(&written, |Written { name, key, len }| {
-        format!("{}  {}: {len} bytes", quoted(name), printable(key))
+    let content = read_value_file(&file)?;
+    let path = format!("/v1/state-value/{}?until_reboot={until_reboot}", percent_encode(key));
+    let written: SetEntryResponse = target.client().await?.post_bytes(&path, content).await?;
+    target.print_text_or_json(&written, |SetEntryResponse { name, key, len }| {
+        format!("{}  {}: {len} bytes", quote_if_needed(name), escape_unprintable(key))
     })
 }
 
-pub async fn delete(DeleteArgs { keys }: DeleteArgs, target: &Target) -> Result<(), Failure> {
-    send(target, StateChange { delete: keys, ..StateChange::default() }).await
+pub async fn delete(DeleteArgs { keys }: DeleteArgs, target: &AgentTarget) -> Result<(), CliError> {
+    send_update(target, StateUpdateRequest { delete: keys, ..StateUpdateRequest::default() }).await
 }
 
-async fn send(target: &Target, change: StateChange) -> Result<(), Failure> {
-    let entries: Vec<NamedEntry> = target.client().await?.post("/v1/state", &change).await?;
-    entries.iter().try_for_each(|entry| target.print(entry, in_words))
+async fn send_update(target: &AgentTarget, change: StateUpdateRequest) -> Result<(), CliError> {
+    let entries: Vec<StateEntryRecord> = target.client().await?.post("/v1/state", &change).await?;
+    entries.iter().try_for_each(|entry| target.print_text_or_json(entry, format_entry))
 }
 
-/// The content of a file, or of standard input.
-pub fn read_file(file: &path::Path) -> Result<Vec<u8>, Failure> {
-    read(file).map_err(|error| Failure::Runtime(format!("cannot read {}: {error}", file.display())))
+/// Reads a value from `file`, or from standard input if `file` is `-`.
+pub fn read_value_file(file: &path::Path) -> Result<Vec<u8>, CliError> {
+    read_with_size_limit(file)
+        .map_err(|error| CliError::Runtime(format!("cannot read {}: {error}", file.display())))
 }
 
-/// An agent may refuse what is too long before the reason can be read, so nothing is sent then.
-fn read(file: &path::Path) -> io::Result<Vec<u8>> {
-    let (mut content, len_max) = (Vec::new(), BODY_LEN_MAX as u64 + 1);
+/// Reads `file`, and fails if it exceeds the request size limit. The client checks the limit
+/// itself, because it may be unable to read the agent's error response while it is still sending an
+/// oversized request.
+fn read_with_size_limit(file: &path::Path) -> io::Result<Vec<u8>> {
+    let (mut content, max_len) = (Vec::new(), MAX_BODY_LEN as u64 + 1);
     match file == path::Path::new("-") {
-        true => io::stdin().take(len_max).read_to_end(&mut content)?,
-        false => File::open(file)?.take(len_max).read_to_end(&mut content)?,
+        true => io::stdin().take(max_len).read_to_end(&mut content)?,
+        false => File::open(file)?.take(max_len).read_to_end(&mut content)?,
     };
-    match content.len() > BODY_LEN_MAX {
-        true => Err(io::Error::other(format!("it is longer than {BODY_LEN_MAX} bytes"))),
+    match content.len() > MAX_BODY_LEN {
+        true => Err(io::Error::other(format!("input longer than {MAX_BODY_LEN} bytes"))),
         false => Ok(content),
     }
 }
 
-/// An entry that was set to any bytes.
+/// The response to `POST /v1/state-value/KEY`, which sets an entry to raw bytes.
 #[derive(Debug, Serialize, Deserialize)]
-pub struct Written {
+pub struct SetEntryResponse {
     name: String,
     key: String,
-    /// Length of the value, in bytes.
+    /// The length of the value, in bytes.
     len: usize,
 }
 
-/// What a client changes.
+/// The body of `POST /v1/state`: the entries to delete and to set.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct StateChange {
+pub struct StateUpdateRequest {
     #[serde(default)]
     delete: Vec<String>,
     #[serde(default)]
@@ -113,42 +122,43 @@ pub struct StateChange {
     until_reboot: bool,
 }
 
-/// Sets an entry to any bytes.
-pub async fn set_value(
+/// Handles `POST /v1/state-value/KEY`, which sets an entry to the raw bytes of the request body.
+pub async fn handle_set(
     State(agent): State<Agent>,
     Path(key): Path<String>,
-    Query(Parameters { until_reboot, .. }): Query<Parameters>,
-    Content(value): Content,
-) -> Result<Json<Written>, Refusal> {
+    Query(StateQueryParams { until_reboot, .. }): Query<StateQueryParams>,
+    RawBody(value): RawBody,
+) -> Result<Json<SetEntryResponse>, ApiError> {
     let len = value.len();
     let entry = SavedEntry::new(value.to_vec(), until_reboot);
-    let change = Change { delete: Vec::new(), set: BTreeMap::from([(key.clone(), entry)]) };
-    let name = update(&agent, change).await?;
-    Ok(Json(Written { name, key, len }))
+    let change = ChangeSet { delete: Vec::new(), set: BTreeMap::from([(key.clone(), entry)]) };
+    let name = apply_change(&agent, change).await?;
+    Ok(Json(SetEntryResponse { name, key, len }))
 }
 
-/// Returns the entries that were set.
-pub async fn change(
+/// Handles `POST /v1/state`, and responds with the entries that were set.
+pub async fn handle_update(
     State(agent): State<Agent>,
-    Input(StateChange { delete, set, until_reboot }): Input<StateChange>,
-) -> Result<Json<Vec<NamedEntry>>, Refusal> {
+    JsonBody(StateUpdateRequest { delete, set, until_reboot }): JsonBody<StateUpdateRequest>,
+) -> Result<Json<Vec<StateEntryRecord>>, ApiError> {
     let saved = |(key, value): (&String, &String)| {
         (key.clone(), SavedEntry::new(value.clone().into_bytes(), until_reboot))
     };
-    let change = Change { delete, set: set.iter().map(saved).collect() };
-    let name = update(&agent, change).await?;
+    let change = ChangeSet { delete, set: set.iter().map(saved).collect() };
+    let name = apply_change(&agent, change).await?;
     let entry = |(key, value): (&String, &String)| {
-        NamedEntry::new(name.clone(), key, Some(value.as_bytes()))
+        StateEntryRecord::new(name.clone(), key, Some(value.as_bytes()))
     };
     Ok(Json(set.iter().map(entry).collect()))
 }
 
-/// Returns the name of the agent.
-async fn update(agent: &Agent, change: Change<SavedEntry>) -> Result<String, Refusal> {
-    if change.delete.iter().chain(change.set.keys()).any(|key| key.starts_with(SERVICES)) {
-        let reason = "the agent checks what is below service/: use `swim service`";
-        return Err(Refusal::conflict(reason));
+/// Applies `change` to the agent's entries, and returns the agent's name.
+async fn apply_change(agent: &Agent, change: ChangeSet<SavedEntry>) -> Result<String, ApiError> {
+    if change.delete.iter().chain(change.set.keys()).any(|key| key.starts_with(SERVICE_KEY_PREFIX))
+    {
+        let reason = "keys under service/ are managed by the agent; use `swim service` instead";
+        return Err(ApiError::conflict(reason));
     }
-    agent.state.change(change).await?;
+    agent.state.apply_change(change).await?;
     Ok(agent.swim.name(agent.swim.id()))
 }

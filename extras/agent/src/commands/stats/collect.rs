@@ -1,7 +1,9 @@
-//! Queries all agents, and relates their monotonic clocks to that of this agent.
+//! Queries all agents for their statistics, and maps their monotonic clocks onto this agent's
+//! clock.
 //!
-//! An agent writes its response after the query was sent and before the response arrives. That
-//! bounds the offset of its clock, as in Cristian's algorithm, without assuming symmetric delays.
+//! An agent writes its response after the query is sent and before the response arrives. As in
+//! Cristian's algorithm, the send time and the arrival time bound the offset of that agent's clock,
+//! without assuming symmetric delays.
 
 use std::time::Duration;
 
@@ -10,51 +12,56 @@ use swim_tokio::{MemberInfo, NodeId, Status, Swim};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
 
-use super::Parameters;
-use crate::agent::stats::{STATS, StatsRequest, StatsResponse};
-use crate::agent::{Agent, UNKNOWN};
-use crate::control::input::Refusal;
-use crate::print::name_of;
+use super::StatsQueryParams;
+use crate::control::extractors::ApiError;
+use crate::daemon::stats::{STATS_QUERY, StatsRequest, StatsResponse};
+use crate::daemon::{Agent, UNKNOWN_QUERY_RESPONSE};
+use crate::print::member_name;
 
-/// The incidents requested from all agents together, which bounds the responses to a few MB.
+/// The total number of incidents requested from all agents, which limits the responses to a few MB.
 const INCIDENT_BUDGET: usize = 32_768;
-/// Each agent may report this many incidents, however large the cluster is.
+/// Each agent may report at least this many incidents, regardless of the cluster size.
 const MIN_INCIDENTS_PER_AGENT: usize = 16;
-/// Agents report this much more than the window. Otherwise a death at the start of the window would
-/// be reported only by those that learned of it last.
+/// How much further back than the requested window the agents report incidents. Without this
+/// margin, a death at the start of the window would be reported only by the agents that learned of
+/// it last.
 const WINDOW_MARGIN_MS: u64 = 60_000;
-/// A clock whose offset is less certain than this is read again with a direct request.
+/// If the error of an agent's clock offset exceeds this, the clock is read again with a direct
+/// request.
 const MAX_CLOCK_ERROR_MS: f64 = 10.0;
-/// Few direct requests are in flight at a time, so that they do not queue behind each other.
+/// The limit on concurrent clock requests, which is low so that they do not queue behind each
+/// other.
 const MAX_CONCURRENT_CLOCK_READS: usize = 4;
-/// No further clock is read after this time. The least certain ones come first.
+/// The time after which no further clock reads are started. The clocks with the largest offset
+/// error are read first.
 const CLOCK_READ_BUDGET: Duration = Duration::from_secs(2);
 const CLOCK_READ_TIMEOUT: Duration = Duration::from_secs(1);
 /// The assumed worst rate error of a monotonic clock: 50 ppm, the tolerance of a common crystal.
 const MAX_DRIFT: f64 = 50e-6;
-/// Responses contain whole milliseconds.
+/// The error caused by rounding the times in responses to whole milliseconds.
 const ROUNDING_ERROR_MS: f64 = 1.0;
 
-/// The valid response of one agent.
-pub struct Report {
+/// A valid statistics response from one agent.
+pub struct AgentStatsReport {
     pub id: NodeId,
     pub name: String,
     pub response: StatsResponse,
     /// When the agent measured the uptime and the ages in its response.
-    pub written: Moment,
+    pub measured_at: TimeBounds,
 }
 
-/// A time in milliseconds after the query was sent, on this agent's clock, with error bounds.
+/// The earliest and latest possible time of an event, in milliseconds after the query was sent, on
+/// this agent's clock.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
-pub struct Moment {
+pub struct TimeBounds {
     pub earliest: f64,
     pub latest: f64,
 }
 
-/// Which members the figures cover. All lists have names, in order.
+/// Which members the statistics cover. Each list contains sorted member names.
 #[derive(Debug, Default, Serialize, Deserialize)]
-pub struct Coverage {
-    /// The number of valid responses, including that of the agent that asked.
+pub struct ResponseCoverage {
+    /// The number of valid responses, including that of the querying agent.
     pub responded: usize,
     /// Members that did not respond in time, or died, left or restarted during the query.
     pub no_response: Vec<String>,
@@ -62,21 +69,22 @@ pub struct Coverage {
     pub invalid: Vec<String>,
     /// Members that keep no statistics: embedded devices, gateways, applications, older agents.
     pub unsupported: Vec<String>,
-    /// Members that were not asked because they are dead, which includes those beyond a partition.
+    /// Members that were not queried because they are dead, including those on the other side of a
+    /// partition.
     pub dead: Vec<String>,
     /// Agents that could not report all incidents in the window.
     pub truncated: Vec<String>,
 }
 
-/// Returns the reports of this agent and of all others that respond in time.
+/// Returns the reports of this agent and of all other agents that respond in time.
 ///
 /// # Errors
 ///
-/// The query cannot be sent.
-pub async fn query_all(
+/// Returns an error if the query cannot be sent.
+pub async fn query_all_agents(
     agent: &Agent,
-    parameters: Parameters,
-) -> Result<(Vec<Report>, Coverage), Refusal> {
+    parameters: StatsQueryParams,
+) -> Result<(Vec<AgentStatsReport>, ResponseCoverage), ApiError> {
     let swim = &agent.swim;
     let members = swim.members();
     let live = members.iter().filter(|member| member.status.is_live()).count();
@@ -86,48 +94,54 @@ pub async fn query_all(
         max_incidents: (INCIDENT_BUDGET / live.max(1)).max(MIN_INCIDENTS_PER_AGENT),
     };
     let sent = Instant::now();
-    let mut reports = vec![Report {
+    let mut reports = vec![AgentStatsReport {
         id: swim.id(),
         name: agent.feed.name_or_id(swim.id()),
-        response: agent.stats.response(&request),
-        written: Moment::between(sent, Instant::now(), sent),
+        response: agent.stats.build_response(&request),
+        measured_at: TimeBounds::between(sent, Instant::now(), sent),
     }];
-    let mut coverage = Coverage::default();
+    let mut coverage = ResponseCoverage::default();
 
-    let mut query = swim.query("", STATS, encode(&request)).await?;
+    let mut query = swim.query("", STATS_QUERY, encode_request(&request)).await?;
     let deadline = sent + Duration::from_millis(parameters.timeout_ms);
-    while let Ok(Some(answer)) = timeout_at(deadline, query.next()).await {
-        let written = Moment::between(sent, Instant::now(), sent);
-        let name = name_of(&answer.from);
-        // Applications are told to send an empty response to queries that they do not know.
-        if answer.payload.is_empty() || *answer.payload == *UNKNOWN.as_bytes() {
+    while let Ok(Some(reply)) = timeout_at(deadline, query.next()).await {
+        let measured_at = TimeBounds::between(sent, Instant::now(), sent);
+        let name = member_name(&reply.from);
+        // By convention, applications send an empty response to queries that they do not recognize.
+        if reply.payload.is_empty() || *reply.payload == *UNKNOWN_QUERY_RESPONSE.as_bytes() {
             coverage.unsupported.push(name);
             continue;
         }
-        match StatsResponse::parse(&answer.payload, &request) {
-            Ok(response) => reports.push(Report { id: answer.from.id, name, response, written }),
+        match StatsResponse::parse(&reply.payload, &request) {
+            Ok(response) => {
+                reports.push(AgentStatsReport { id: reply.from.id, name, response, measured_at })
+            }
             Err(error) => {
-                tracing::info!("the statistics of {name:?} are ignored: {error}");
+                tracing::info!("ignoring the statistics of {name:?}: {error}");
                 coverage.invalid.push(name);
             }
         }
     }
-    coverage.no_response.extend(query.missing().iter().chain(&query.gone()).map(name_of));
-    coverage.unsupported.extend(query.unsupported().iter().map(name_of));
-    coverage.complete(&reports, &members);
+    coverage
+        .no_response
+        .extend(query.missing().iter().chain(&query.departed_members()).map(member_name));
+    coverage.unsupported.extend(query.unsupported().iter().map(member_name));
+    coverage.finalize_member_lists(&reports, &members);
 
-    refine_clocks(swim, &mut reports, sent).await;
+    refine_clock_offsets(swim, &mut reports, sent).await;
     Ok((reports, coverage))
 }
 
-/// A broadcast query and a long response can take much longer than a round trip, especially if the
-/// agent was paused. A direct request for its uptime narrows the bounds.
-async fn refine_clocks(swim: &Swim, reports: &mut [Report], origin: Instant) {
-    reports.sort_by(|a, b| b.written.error().total_cmp(&a.written.error()));
+/// Improves imprecise clock offsets by requesting each affected agent's uptime directly. A direct
+/// request gives tighter bounds than the broadcast query, whose long response can take much more
+/// than one RTT, especially if the agent was paused.
+async fn refine_clock_offsets(swim: &Swim, reports: &mut [AgentStatsReport], origin: Instant) {
+    reports.sort_by(|a, b| b.measured_at.max_error().total_cmp(&a.measured_at.max_error()));
     let imprecise = reports.iter().enumerate().filter(|(_, report)| {
-        // Only the times of deaths are compared between agents.
+        // Only agents that report deaths need a precise clock offset, because no other times are
+        // compared between agents.
         let has_deaths = report.response.incidents.iter().any(|it| it.dead_age_ms.is_some());
-        has_deaths && report.id != swim.id() && report.written.error() > MAX_CLOCK_ERROR_MS
+        has_deaths && report.id != swim.id() && report.measured_at.max_error() > MAX_CLOCK_ERROR_MS
     });
     let imprecise: Vec<_> = imprecise.map(|(index, report)| (index, report.id)).collect();
     let mut waiting = imprecise.into_iter();
@@ -139,35 +153,36 @@ async fn refine_clocks(swim: &Swim, reports: &mut [Report], origin: Instant) {
             && let Some((index, id)) = waiting.next()
         {
             let swim = swim.clone();
-            reads.spawn(async move { (index, read_clock(&swim, id, origin).await) });
+            reads.spawn(async move { (index, query_agent_uptime(&swim, id, origin).await) });
         }
         let Some(result) = reads.join_next().await else { return };
         if let Ok((index, Some((uptime_ms, read)))) = result {
-            reports[index].refine(uptime_ms, read);
+            reports[index].refine_measurement_time(uptime_ms, read);
         }
     }
 }
 
-/// The uptime of an agent, and when it was measured.
-async fn read_clock(swim: &Swim, id: NodeId, origin: Instant) -> Option<(u64, Moment)> {
+/// Returns an agent's uptime in milliseconds, and when it was measured.
+async fn query_agent_uptime(swim: &Swim, id: NodeId, origin: Instant) -> Option<(u64, TimeBounds)> {
     let request = StatsRequest::default();
     let sent = Instant::now();
-    let payload = swim.request_within(id, STATS, encode(&request), CLOCK_READ_TIMEOUT).await;
-    let read = Moment::between(sent, Instant::now(), origin);
+    let payload =
+        swim.request_within(id, STATS_QUERY, encode_request(&request), CLOCK_READ_TIMEOUT).await;
+    let read = TimeBounds::between(sent, Instant::now(), origin);
     let response = StatsResponse::parse(&payload.ok()?, &request).ok()?;
     Some((response.uptime_ms, read))
 }
 
-fn encode(request: &StatsRequest) -> Vec<u8> {
-    // A request can always be written as JSON.
+fn encode_request(request: &StatsRequest) -> Vec<u8> {
+    // Serializing a request to JSON cannot fail.
     serde_json::to_vec(request).unwrap_or_default()
 }
 
-impl Coverage {
-    fn complete(&mut self, reports: &[Report], members: &[MemberInfo]) {
+impl ResponseCoverage {
+    fn finalize_member_lists(&mut self, reports: &[AgentStatsReport], members: &[MemberInfo]) {
         self.responded = reports.len();
         let dead = members.iter().filter(|member| member.status == Status::Dead);
-        self.dead = dead.map(name_of).collect();
+        self.dead = dead.map(member_name).collect();
         let truncated = reports.iter().filter(|report| report.response.is_truncated);
         self.truncated = truncated.map(|report| report.name.clone()).collect();
         self.no_response.sort();
@@ -178,31 +193,32 @@ impl Coverage {
     }
 }
 
-impl Report {
-    /// When something happened that had this age in the response.
-    pub fn moment_of(&self, age_ms: u64) -> Moment {
-        self.written.before(age_ms as f64)
+impl AgentStatsReport {
+    /// Converts an age in the agent's response to a time on the local clock.
+    pub fn age_to_local_time(&self, age_ms: u64) -> TimeBounds {
+        self.measured_at.subtract_remote_elapsed(age_ms as f64)
     }
 
-    /// Narrows `written` with a later reading of the agent's uptime.
-    pub fn refine(&mut self, uptime_ms: u64, read: Moment) {
-        let implied = read.before(uptime_ms as f64 - self.response.uptime_ms as f64);
-        let earliest = self.written.earliest.max(implied.earliest);
-        let latest = self.written.latest.min(implied.latest);
+    /// Narrows `measured_at` using a later reading of the agent's uptime.
+    pub fn refine_measurement_time(&mut self, uptime_ms: u64, read: TimeBounds) {
+        let implied =
+            read.subtract_remote_elapsed(uptime_ms as f64 - self.response.uptime_ms as f64);
+        let earliest = self.measured_at.earliest.max(implied.earliest);
+        let latest = self.measured_at.latest.min(implied.latest);
         // The readings contradict each other if the agent has restarted in between.
         if earliest <= latest {
-            self.written = Moment { earliest, latest };
+            self.measured_at = TimeBounds { earliest, latest };
         }
     }
 }
 
-impl Moment {
+impl TimeBounds {
     pub fn midpoint(self) -> f64 {
         self.earliest.midpoint(self.latest)
     }
 
-    /// The largest possible distance from the midpoint.
-    pub fn error(self) -> f64 {
+    /// Returns the largest possible distance from the midpoint.
+    pub fn max_error(self) -> f64 {
         (self.latest - self.earliest) / 2.0
     }
 
@@ -213,8 +229,9 @@ impl Moment {
         }
     }
 
-    /// The moment that is `elapsed_ms` earlier by the clock of another agent.
-    fn before(self, elapsed_ms: f64) -> Self {
+    /// Returns the time that is `elapsed_ms` earlier according to another agent's clock, widening
+    /// the bounds for drift and rounding.
+    fn subtract_remote_elapsed(self, elapsed_ms: f64) -> Self {
         let error = elapsed_ms.abs() * MAX_DRIFT + ROUNDING_ERROR_MS;
         Self {
             earliest: self.earliest - elapsed_ms - error,

@@ -1,14 +1,14 @@
-//! `swim stats`: the cost, speed and accuracy of failure detection in the whole cluster.
+//! `swim stats`: measures the cost, speed and accuracy of failure detection across the cluster.
 //!
-//! `collect` queries all agents, `summary` merges their responses, and `text` and `metrics` present
-//! the result. Each agent records its part in `agent/stats`.
+//! `collect` queries all agents, `aggregate` merges their responses, and `text_report` and
+//! `prometheus` render the result. Each agent records its own statistics in `daemon/stats`.
 
+mod aggregate;
 mod collect;
-mod metrics;
-mod summary;
+mod prometheus;
 #[cfg(test)]
 mod tests;
-mod text;
+mod text_report;
 
 use std::time::Duration;
 
@@ -18,28 +18,30 @@ use axum::http::header::CONTENT_TYPE;
 use axum::response::IntoResponse;
 use serde::Deserialize;
 
-use super::Target;
-use super::metrics::CONTENT;
-use super::query::TIMEOUT_MAX;
-use crate::agent::Agent;
-use crate::agent::stats::MAX_TRAFFIC_WINDOW;
-use crate::clock::millis;
-use crate::control::input::Refusal;
-use crate::duration::within;
-use crate::failure::Failure;
-use summary::ClusterStats;
+use super::AgentTarget;
+use super::metrics_endpoint::PROMETHEUS_CONTENT_TYPE;
+use super::query::MAX_TIMEOUT;
+use crate::cli_error::CliError;
+use crate::control::extractors::ApiError;
+use crate::daemon::Agent;
+use crate::daemon::stats::MAX_TRAFFIC_WINDOW;
+use crate::duration::parse_in_range;
+use crate::unix_time::duration_to_ms;
+use aggregate::ClusterStats;
 
 const MIN_WINDOW: Duration = Duration::from_secs(1);
 const MAX_WINDOW: Duration = Duration::from_secs(24 * 3_600);
 const MIN_TIMEOUT: Duration = Duration::from_millis(1);
 
-/// Measure the cluster: traffic, how fast deaths became known, and false positives.
+/// Show cluster-wide statistics: traffic, how quickly deaths were disseminated, and false
+/// positives.
 ///
-/// Queries all agents, and merges what they have recorded since they started. Membership traffic
-/// is probes, gossip, joins and anti-entropy; messages, queries and state are counted separately.
-/// A suspicion or death is false if the same process refuted it, and counts once however many
-/// agents saw it. No wall clocks are compared. The exit status is 1 if a live member did not
-/// respond or sent an invalid response; the figures of the others are still printed.
+/// Queries all agents and merges what they have recorded since they started. Membership traffic
+/// consists of probes, gossip, joins and anti-entropy; messages, queries and state are counted
+/// separately. A suspicion or death is a false positive if the same process refuted it, and it
+/// counts once no matter how many agents saw it. The results do not depend on wall clocks. Exits
+/// with status 1 if a live member did not respond or sent an invalid response, but still prints the
+/// statistics of the others.
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
@@ -47,23 +49,23 @@ Examples:
   swim stats --window 24h --traffic-window 10m
   swim stats --json | jq .traffic.membership")]
 pub struct Args {
-    /// Report the suspicions and deaths of this period, at most 24h. [default: 1h]
-    #[arg(long, value_name = "TIME", value_parser = window)]
+    /// Report suspicions and deaths within this period, at most 24h. [default: 1h]
+    #[arg(long, value_name = "TIME", value_parser = parse_window)]
     window: Option<Duration>,
 
     /// Average the traffic over this period, at most 10m. [default: 1m]
-    #[arg(long, value_name = "TIME", value_parser = traffic_window)]
+    #[arg(long, value_name = "TIME", value_parser = parse_traffic_window)]
     traffic_window: Option<Duration>,
 
     /// How long to wait for responses, at most 10s. [default: 5s]
-    #[arg(long, value_name = "TIME", value_parser = timeout)]
+    #[arg(long, value_name = "TIME", value_parser = parse_timeout)]
     timeout: Option<Duration>,
 }
 
-/// The query parameters of both HTTP paths.
+/// The query parameters of `GET /v1/stats` and `GET /metrics/cluster`.
 #[derive(Clone, Copy, Debug, Deserialize)]
 #[serde(default)]
-pub struct Parameters {
+pub struct StatsQueryParams {
     window_ms: u64,
     traffic_window_ms: u64,
     timeout_ms: u64,
@@ -71,80 +73,85 @@ pub struct Parameters {
 
 /// # Errors
 ///
-/// The agent does not respond, or another member does not.
-pub async fn run(args: Args, target: &Target) -> Result<(), Failure> {
-    let defaults = Parameters::default();
+/// Returns an error if the agent or another live member does not respond.
+pub async fn run(args: Args, target: &AgentTarget) -> Result<(), CliError> {
+    let defaults = StatsQueryParams::default();
     let path = format!(
         "/v1/stats?window_ms={}&traffic_window_ms={}&timeout_ms={}",
-        args.window.map_or(defaults.window_ms, millis),
-        args.traffic_window.map_or(defaults.traffic_window_ms, millis),
-        args.timeout.map_or(defaults.timeout_ms, millis),
+        args.window.map_or(defaults.window_ms, duration_to_ms),
+        args.traffic_window.map_or(defaults.traffic_window_ms, duration_to_ms),
+        args.timeout.map_or(defaults.timeout_ms, duration_to_ms),
     );
     let stats: ClusterStats = target.client().await?.get(&path).await?;
-    target.print(&stats, text::render)?;
+    target.print_text_or_json(&stats, text_report::render)?;
     match stats.agents.no_response.len() + stats.agents.invalid.len() {
         0 => Ok(()),
-        count => Err(Failure::Runtime(format!(
-            "the figures are incomplete: no valid response from {count} of the live members"
+        count => Err(CliError::Runtime(format!(
+            "the statistics are incomplete: no valid response from {count} of the live members"
         ))),
     }
 }
 
-/// `GET /v1/stats`.
-pub async fn show(
+/// Handles `GET /v1/stats`.
+pub async fn handle_stats(
     State(agent): State<Agent>,
-    Query(parameters): Query<Parameters>,
-) -> Result<Json<ClusterStats>, Refusal> {
-    Ok(Json(measure(&agent, parameters).await?))
+    Query(parameters): Query<StatsQueryParams>,
+) -> Result<Json<ClusterStats>, ApiError> {
+    Ok(Json(collect_stats(&agent, parameters).await?))
 }
 
-/// `GET /metrics/cluster`: the same figures for Prometheus.
-pub async fn show_metrics(
+/// Handles `GET /metrics/cluster`, which returns the cluster statistics in the Prometheus text
+/// format.
+pub async fn handle_cluster_metrics(
     State(agent): State<Agent>,
-    Query(parameters): Query<Parameters>,
-) -> Result<impl IntoResponse, Refusal> {
-    let stats = measure(&agent, parameters).await?;
-    Ok(([(CONTENT_TYPE, CONTENT)], metrics::render(&stats)))
+    Query(parameters): Query<StatsQueryParams>,
+) -> Result<impl IntoResponse, ApiError> {
+    let stats = collect_stats(&agent, parameters).await?;
+    Ok(([(CONTENT_TYPE, PROMETHEUS_CONTENT_TYPE)], prometheus::render(&stats)))
 }
 
-async fn measure(agent: &Agent, parameters: Parameters) -> Result<ClusterStats, Refusal> {
+async fn collect_stats(
+    agent: &Agent,
+    parameters: StatsQueryParams,
+) -> Result<ClusterStats, ApiError> {
     parameters.validate()?;
-    let (reports, agents) = collect::query_all(agent, parameters).await?;
+    let (reports, agents) = collect::query_all_agents(agent, parameters).await?;
     Ok(ClusterStats::new(&reports, agents, parameters))
 }
 
-impl Default for Parameters {
-    /// The timeout and the clock reads after it fit the default scrape timeout of Prometheus, 10 s.
+impl Default for StatsQueryParams {
+    /// The default timeout, plus the clock reads that follow it, fits within Prometheus's default
+    /// scrape timeout of 10 s.
     fn default() -> Self {
         Self { window_ms: 3_600_000, traffic_window_ms: 60_000, timeout_ms: 5_000 }
     }
 }
 
-impl Parameters {
-    fn validate(self) -> Result<(), Refusal> {
+impl StatsQueryParams {
+    fn validate(self) -> Result<(), ApiError> {
         for (name, value, min, max) in [
             ("window_ms", self.window_ms, MIN_WINDOW, MAX_WINDOW),
             ("traffic_window_ms", self.traffic_window_ms, MIN_WINDOW, MAX_TRAFFIC_WINDOW),
-            ("timeout_ms", self.timeout_ms, MIN_TIMEOUT, TIMEOUT_MAX),
+            ("timeout_ms", self.timeout_ms, MIN_TIMEOUT, MAX_TIMEOUT),
         ] {
-            let range = millis(min)..=millis(max);
+            let range = duration_to_ms(min)..=duration_to_ms(max);
             if !range.contains(&value) {
                 let reason = format!("{name} must be from {} to {}", range.start(), range.end());
-                return Err(Refusal::invalid(reason));
+                return Err(ApiError::bad_request(reason));
             }
         }
         Ok(())
     }
 }
 
-fn window(text: &str) -> Result<Duration, String> {
-    within(text, MIN_WINDOW..=MAX_WINDOW)
+fn parse_window(text: &str) -> Result<Duration, String> {
+    parse_in_range(text, MIN_WINDOW..=MAX_WINDOW)
 }
 
-fn traffic_window(text: &str) -> Result<Duration, String> {
-    within(text, MIN_WINDOW..=MAX_TRAFFIC_WINDOW)
+fn parse_traffic_window(text: &str) -> Result<Duration, String> {
+    parse_in_range(text, MIN_WINDOW..=MAX_TRAFFIC_WINDOW)
 }
 
-fn timeout(text: &str) -> Result<Duration, String> {
-    within(text, MIN_TIMEOUT..=TIMEOUT_MAX)
+fn parse_timeout(text: &str) -> Result<Duration, String> {
+    parse_in_range(text, MIN_TIMEOUT..=MAX_TIMEOUT)
 }

@@ -1,26 +1,26 @@
-//! Figures from given reports.
+//! Tests of the statistics computed from given reports.
 
 use swim_tokio::NodeId;
 
-use super::collect::{Coverage, Moment, Report};
-use super::summary::{AccusedMember, ClusterStats, MAX_LISTED, Rate};
-use super::{Parameters, metrics, text};
-use crate::agent::stats::{Incident, Outcome, StatsResponse, Traffic};
+use super::aggregate::{ClusterStats, MAX_LISTED, MemberFalsePositives, TrafficRate};
+use super::collect::{AgentStatsReport, ResponseCoverage, TimeBounds};
+use super::{StatsQueryParams, prometheus, text_report};
+use crate::daemon::stats::{Incident, IncidentOutcome, StatsResponse, TrafficCounters};
 
 const HOUR_MS: u64 = 3_600_000;
 
-/// The report of an agent that has run for two hours, and responds without delay.
-fn report(name: &str, incidents: impl IntoIterator<Item = Incident>) -> Report {
+/// Creates the report of an agent that has been running for two hours and responds without delay.
+fn report(name: &str, incidents: impl IntoIterator<Item = Incident>) -> AgentStatsReport {
     let response = StatsResponse {
         uptime_ms: 2 * HOUR_MS,
         incidents: incidents.into_iter().collect(),
         ..StatsResponse::default()
     };
-    let written = Moment::default();
-    Report { id: NodeId::from_name(name), name: name.to_owned(), response, written }
+    let measured_at = TimeBounds::default();
+    AgentStatsReport { id: NodeId::from_name(name), name: name.to_owned(), response, measured_at }
 }
 
-fn death(member: &str, age_ms: u64, outcome: Outcome) -> Incident {
+fn death(member: &str, age_ms: u64, outcome: IncidentOutcome) -> Incident {
     Incident {
         member: member.to_owned(),
         generation: 7,
@@ -31,25 +31,31 @@ fn death(member: &str, age_ms: u64, outcome: Outcome) -> Incident {
     }
 }
 
-fn suspicion(member: &str, incarnation: u32, outcome: Outcome) -> Incident {
+fn suspicion(member: &str, incarnation: u32, outcome: IncidentOutcome) -> Incident {
     let death = death(member, 0, outcome);
     Incident { incarnation, suspect_age_ms: Some(1_000), dead_age_ms: None, ..death }
 }
 
-fn summary(reports: &[Report]) -> ClusterStats {
-    ClusterStats::new(reports, Coverage::default(), Parameters::default())
+fn summary(reports: &[AgentStatsReport]) -> ClusterStats {
+    ClusterStats::new(reports, ResponseCoverage::default(), StatsQueryParams::default())
 }
 
 #[test]
 fn a_suspicion_counts_once_however_many_agents_report_it() {
-    let twice = [0, 1, 1].map(|incarnation| suspicion("x", incarnation, Outcome::Refuted));
+    let twice = [0, 1, 1].map(|incarnation| suspicion("x", incarnation, IncidentOutcome::Refuted));
     let stats = summary(&[
         report("a", twice.clone()),
         report("b", twice),
-        report("c", [suspicion("x", 1, Outcome::Open), suspicion("y", 0, Outcome::Refuted)]),
-        report("d", [suspicion("z", 0, Outcome::Open), suspicion("w", 0, Outcome::Left)]),
+        report(
+            "c",
+            [suspicion("x", 1, IncidentOutcome::Open), suspicion("y", 0, IncidentOutcome::Refuted)],
+        ),
+        report(
+            "d",
+            [suspicion("z", 0, IncidentOutcome::Open), suspicion("w", 0, IncidentOutcome::Left)],
+        ),
     ]);
-    let accused = |member: &str, suspicions, observers, sole: Option<&str>| AccusedMember {
+    let accused = |member: &str, suspicions, observers, sole: Option<&str>| MemberFalsePositives {
         member: member.to_owned(),
         suspicions,
         deaths: 0,
@@ -63,8 +69,8 @@ fn a_suspicion_counts_once_however_many_agents_report_it() {
 
 #[test]
 fn a_restart_is_not_a_false_death_even_if_the_new_process_refutes_it() {
-    let inherited = Incident { generation: 8, ..death("x", 900, Outcome::Refuted) };
-    let restarted = report("a", [death("x", 1_000, Outcome::Restarted(8))]);
+    let inherited = Incident { generation: 8, ..death("x", 900, IncidentOutcome::Refuted) };
+    let restarted = report("a", [death("x", 1_000, IncidentOutcome::Restarted(8))]);
     let stats = summary(&[restarted, report("b", [inherited.clone()])]);
     assert_eq!((stats.deaths.count, stats.false_positives.deaths), (1, 0));
     assert_eq!(summary(&[report("b", [inherited])]).false_positives.deaths, 1);
@@ -72,11 +78,12 @@ fn a_restart_is_not_a_false_death_even_if_the_new_process_refutes_it() {
 
 #[test]
 fn dissemination_is_corrected_for_the_delay_of_the_query() {
-    let first = report("a", [death("x", 10_000, Outcome::Open)]);
-    // It knew 600 ms later, at another incarnation, and responds after a pause of 3 s.
+    let first = report("a", [death("x", 10_000, IncidentOutcome::Open)]);
+    // This agent learned of the death 600 ms later, at a different incarnation, and responds after
+    // a pause of 3 s.
     let mut paused =
-        report("b", [Incident { incarnation: 1, ..death("x", 12_400, Outcome::Open) }]);
-    paused.written = Moment { earliest: 0.0, latest: 3_002.0 };
+        report("b", [Incident { incarnation: 1, ..death("x", 12_400, IncidentOutcome::Open) }]);
+    paused.measured_at = TimeBounds { earliest: 0.0, latest: 3_002.0 };
     let mut newcomer = report("c", []);
     newcomer.response.uptime_ms = 5_000;
     let mut reports = [first, paused, newcomer, report("unaware", [])];
@@ -84,11 +91,11 @@ fn dissemination_is_corrected_for_the_delay_of_the_query() {
     assert!(rough.dissemination_ms.abs_diff(600) <= rough.uncertainty_ms, "{rough:?}");
     assert!(rough.uncertainty_ms > 1_000, "{rough:?}");
 
-    let read = Moment { earliest: 3_099.0, latest: 3_101.0 };
+    let read = TimeBounds { earliest: 3_099.0, latest: 3_101.0 };
     // The uptime of a new process says nothing about the old one.
-    reports[1].refine(20, read);
-    assert_eq!(reports[1].written, Moment { earliest: 0.0, latest: 3_002.0 });
-    reports[1].refine(2 * HOUR_MS + 100, read);
+    reports[1].refine_measurement_time(20, read);
+    assert_eq!(reports[1].measured_at, TimeBounds { earliest: 0.0, latest: 3_002.0 });
+    reports[1].refine_measurement_time(2 * HOUR_MS + 100, read);
     let deaths = summary(&reports).deaths;
     let death = deaths.slowest.unwrap();
     assert_eq!((deaths.count, death.dissemination_ms, death.uncertainty_ms), (1, 600, 6));
@@ -98,8 +105,9 @@ fn dissemination_is_corrected_for_the_delay_of_the_query() {
 
 #[test]
 fn a_death_that_began_before_the_window_is_left_out_entirely() {
-    let early = report("a", [death("x", HOUR_MS + 100, Outcome::Refuted)]);
-    let stats = summary(&[early, report("b", [death("x", HOUR_MS - 100, Outcome::Refuted)])]);
+    let early = report("a", [death("x", HOUR_MS + 100, IncidentOutcome::Refuted)]);
+    let stats =
+        summary(&[early, report("b", [death("x", HOUR_MS - 100, IncidentOutcome::Refuted)])]);
     assert_eq!((stats.deaths.count, stats.false_positives.member_count), (0, 0));
 }
 
@@ -111,27 +119,28 @@ fn the_join_of_a_new_agent_is_averaged_over_the_whole_period() {
     reports[1].response.traffic.layer_bytes = 600;
     reports[1].response.uptime_ms = 0;
     let traffic = summary(&reports).traffic;
-    assert_eq!(traffic.membership, Rate { packets_per_second: 3.0, bytes_per_second: 0.0 });
-    assert_eq!(traffic.layers, Rate { packets_per_second: 0.0, bytes_per_second: 10.0 });
+    assert_eq!(traffic.membership, TrafficRate { packets_per_second: 3.0, bytes_per_second: 0.0 });
+    assert_eq!(traffic.layers, TrafficRate { packets_per_second: 0.0, bytes_per_second: 10.0 });
     assert_eq!(summary(&reports[1..]).traffic.membership.packets_per_second, 60.0);
 }
 
 #[test]
 fn hostile_reports_give_bounded_and_escaped_output() {
     let names = (0..100).map(|number| format!("\"}} 1\n\u{1b}[2J\\{number}"));
-    let incidents: Vec<_> = names.map(|name| death(&name, 5, Outcome::Refuted)).collect();
+    let incidents: Vec<_> = names.map(|name| death(&name, 5, IncidentOutcome::Refuted)).collect();
     let mut reports = [report("a\nb", incidents.clone()), report("c\nd", incidents)];
     for report in &mut reports {
-        report.response.traffic = Traffic { membership_bytes: u64::MAX, ..Traffic::default() };
+        report.response.traffic =
+            TrafficCounters { membership_bytes: u64::MAX, ..TrafficCounters::default() };
     }
     let stats = summary(&reports);
     assert!(stats.traffic.membership.bytes_per_second > u64::MAX as f64 / 31.0);
     assert_eq!((stats.deaths.count, stats.false_positives.deaths), (100, 100));
 
-    let text = text::render(&stats);
+    let text = text_report::render(&stats);
     assert_eq!(text.lines().count(), 2 * MAX_LISTED + 16, "{text}");
     assert_eq!(text.matches("and 68 more").count(), 2, "{text}");
-    let metrics = metrics::render(&stats);
+    let metrics = prometheus::render(&stats);
     assert_eq!(metrics.matches("{member=").count(), 2 * MAX_LISTED);
     let line = r#"swim_cluster_member_false_deaths{member="\"} 1\\n\\u{1b}[2J\\\\0"} 1"#;
     assert!(metrics.lines().any(|it| it == line), "{metrics}");

@@ -1,4 +1,5 @@
-//! Scripts that keep lists of members and entries: what they are told adds up to what is true.
+//! Scripts that maintain lists of members and entries. The events they receive must add up to the
+//! actual state.
 
 use std::fs;
 use std::process::Command;
@@ -23,7 +24,7 @@ fn a_slow_handler_gets_all_entries_that_have_changed_meanwhile() {
     machine.start_with("a", &["--state", "k/0=x"], &[("state:k/", &print)]);
     machine.output(&["state", "set", "k/1=x"]);
     let plan = machine.runtime.join("plan");
-    // Together longer than what waits for other handlers.
+    // In total, these entries exceed the queue limit of other handlers.
     for number in 0..18 {
         fs::write(&plan, vec![number; 1_000_000]).unwrap();
         machine.output(&["state", "set", "k/plan", "--file", plan.to_str().unwrap()]);
@@ -34,7 +35,7 @@ fn a_slow_handler_gets_all_entries_that_have_changed_meanwhile() {
 }
 
 #[test]
-fn a_handler_learns_when_it_has_everything_that_was_there() {
+fn a_handler_is_told_when_it_has_the_initial_state() {
     let mut machine = Machine::new("complete");
     let seed = machine.start("a", &["--state", "k/1=x", "--state", "k/2=x"]);
     let print = r#"cat >>/dev/null; echo "$SERF_EVENT $SWIM_STATE_KEY" >>log"#;
@@ -47,35 +48,34 @@ fn a_handler_learns_when_it_has_everything_that_was_there() {
 }
 
 #[test]
-fn a_handler_gets_the_values_that_are_there_and_each_change_of_their_bytes() {
+fn a_handler_gets_the_existing_values_and_each_change_to_their_bytes() {
     let mut machine = Machine::new("value-handler");
     let seed = machine.start("a", &[]);
     machine.start("b", &["--join", &seed]);
-    let set = ["values", "set", "flags/a=1", "other=1", "--agent", "a"];
+    let set = ["kv", "set", "flags/a=1", "other=1", "--agent", "a"];
     let deadline = Instant::now() + TIMEOUT;
-    // An agent that has just started refuses.
+    // An agent that has just started rejects the write.
     while !machine.swim(&set).status.success() {
         assert!(Instant::now() < deadline);
     }
-    machine.wait_for_output(&["values", "get", "other", "--agent", "b"], "1");
-    let print =
-        "echo $SERF_EVENT $SWIM_VALUE_KEY $SWIM_VALUE_WRITER $SWIM_VALUE_REMOVED $(cat) >>log";
-    machine.start_with("c", &["--join", &seed], &[("value:flags/,complete", print)]);
-    let mut log = "value flags/a a 1\ncomplete\n".to_owned();
+    machine.wait_for_output(&["kv", "get", "other", "--agent", "b"], "1");
+    let print = "echo $SERF_EVENT $SWIM_KV_KEY $SWIM_KV_WRITER $SWIM_KV_REMOVED $(cat) >>log";
+    machine.start_with("c", &["--join", &seed], &[("kv:flags/,complete", print)]);
+    let mut log = "kv flags/a a 1\ncomplete\n".to_owned();
     machine.wait_for_file("log", &log);
     for (change, line) in [
-        (["set", "flags/a=1", "flags/b=2"], "value flags/b b 2\n"),
-        (["set", "flags/a=3", "other=3"], "value flags/a b 3\n"),
-        (["delete", "flags/b", "flags/none"], "value flags/b b 1\n"),
+        (["set", "flags/a=1", "flags/b=2"], "kv flags/b b 2\n"),
+        (["set", "flags/a=3", "other=3"], "kv flags/a b 3\n"),
+        (["delete", "flags/b", "flags/none"], "kv flags/b b 1\n"),
     ] {
-        machine.output(&[&["values"], &change[..], &["--agent", "b"]].concat());
+        machine.output(&[&["kv"], &change[..], &["--agent", "b"]].concat());
         log += line;
         machine.wait_for_file("log", &log);
     }
 }
 
 #[test]
-fn a_reload_with_another_time_limit_tells_a_handler_nothing_again() {
+fn a_reload_that_changes_the_timeout_does_not_replay_events() {
     let mut machine = Machine::new("new-limit");
     let command = format!("{WAIT}; {LOG}");
     machine.write_settings("member-join,member-failed", &command, "20s");
@@ -104,9 +104,9 @@ fn a_command_that_a_reload_runs_for_other_events_waits_for_its_former_ones() {
     machine.wait_for_file("log", "start\nend\nstart\nend\n");
 }
 
-/// The new worker begins with what is there, and hears nothing of what went before.
+/// The new worker starts from the current state, and gets no events about earlier changes.
 #[test]
-fn an_entry_that_ends_during_the_last_run_before_a_reload_is_reported_as_removed() {
+fn an_entry_deleted_during_the_last_run_before_a_reload_is_reported_as_removed() {
     let mut machine = Machine::new("last-run");
     let directory = machine.runtime.clone();
     let go = |run: u8| fs::write(directory.join(format!("go{run}")), "").unwrap();
@@ -131,14 +131,14 @@ impl Machine {
         self.runtime.join("swim.toml").to_str().unwrap().to_owned()
     }
 
-    /// Settings with one handler.
+    /// Writes a config file with one handler.
     fn write_settings(&self, types: &str, command: &str, timeout: &str) {
         let on = format!("on = '{types}=cd {}; {command}'", self.runtime.display());
         let others = format!("handlers-without-key = true\nhandler-timeout = '{timeout}'\n");
         fs::write(self.settings(), format!("{on}\n{others}")).unwrap();
     }
 
-    /// Lets the first agent read its settings again.
+    /// Makes the first agent reload its configuration.
     fn reload(&self, events: &Receiver<String>) {
         let agent = self.agents[0].id().to_string();
         assert!(Command::new("kill").args(["-HUP", &agent]).status().unwrap().success());
@@ -163,7 +163,7 @@ fn a_list_has_the_new_address_of_a_member_that_moves() {
     machine.wait_for_file("servers", "server web 127.0.0.2:80 check\n");
 }
 
-/// Keeps the lists `members` and `entries`, slowly.
+/// Maintains the lists `members` and `entries`, slowly.
 const KEEP_LISTS: &str = r#"#!/bin/sh
 touch members entries
 without() { grep -vF "$1" "$2" >"$2.new"; mv "$2.new" "$2"; }
@@ -172,7 +172,8 @@ case $SERF_EVENT in
     member-leave|member-failed) cut -f1,2 | while read -r line; do without "$line" members; done ;;
     state)
         without "$SWIM_STATE_MEMBER/$SWIM_STATE_KEY " entries
-        [ -n "$SWIM_STATE_REMOVED" ] || echo "$SWIM_STATE_MEMBER/$SWIM_STATE_KEY $(cat)" >>entries ;;
+        [ -n "$SWIM_STATE_REMOVED" ] ||
+            echo "$SWIM_STATE_MEMBER/$SWIM_STATE_KEY $(cat)" >>entries ;;
 esac
 sleep 0.1
 "#;
@@ -224,7 +225,7 @@ fn lists_of_scripts_are_right_after_any_history() {
 }
 
 impl Machine {
-    /// The members and the entries in the lists of [`KEEP_LISTS`].
+    /// Returns the members and the entries in the lists of [`KEEP_LISTS`].
     fn kept_lists(&self) -> [Vec<String>; 2] {
         ["members", "entries"].map(|list| {
             let text = fs::read_to_string(self.runtime.join(list)).unwrap_or_default();
@@ -232,7 +233,7 @@ impl Machine {
         })
     }
 
-    /// The same lists, as commands show them.
+    /// Returns the same lists as the CLI reports them.
     fn true_lists(&self) -> [Vec<String>; 2] {
         let lines = |command: &[&str]| {
             json_lines(&text(&self.swim(&[command, &["--json", "--agent", "lb"]].concat()).stdout))

@@ -27,7 +27,8 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// Starts them, and waits until they know each other. `None` if the system refuses namespaces.
+    /// Starts the members, and waits until they know each other. Returns `None` if namespaces are
+    /// unavailable.
     pub fn start(count: usize) -> Option<Self> {
         let network = Network::new()?;
         let machine = network.machine("10.0.0.1/24");
@@ -42,7 +43,7 @@ impl Cluster {
         wait_for("all know all", || self.processes.iter().all(|it| it.log().members == count));
     }
 
-    /// Drops one of ten packets from now on.
+    /// Drops one in ten packets from now on.
     pub fn lose_packets(&self) {
         self.machine.run(
             "nft add table inet loss
@@ -53,7 +54,7 @@ impl Cluster {
 
     /// Kills a process. It can be started again.
     pub fn kill(&mut self, number: usize) {
-        self.processes[number].end();
+        self.processes[number].stop();
     }
 
     pub fn restart(&mut self, number: usize) {
@@ -77,7 +78,8 @@ pub struct Log {
     members: usize,
     /// By the name of the sender.
     pub arrivals: BTreeMap<String, Vec<Arrival>>,
-    /// Bytes of messages that it has sent, and that have arrived again.
+    /// The message bytes that the process has sent, and the bytes that it has received as
+    /// duplicates.
     pub counters: Option<(u64, u64)>,
     /// Lines that no process should print.
     pub others: Vec<String>,
@@ -103,7 +105,7 @@ impl Log {
                 let arrivals = self.arrivals.entry(from.to_owned()).or_default();
                 arrivals.push(Arrival { number, len, sent, arrived });
             }
-            // Of the test harness.
+            // Output of the test harness.
             "" | "running" | "test" => {}
             _ => self.others.push(line.to_owned()),
         }
@@ -146,8 +148,8 @@ impl Process {
         self.log.lock().expect("valid lines")
     }
 
-    /// The processor time that it has used.
-    pub fn processor_time(&self) -> Duration {
+    /// Returns the CPU time that the process has used.
+    pub fn cpu_time(&self) -> Duration {
         let threads = fs::read_dir(format!("/proc/{}/task", self.child.id())).expect("it runs");
         let used = threads.map(|thread| {
             let path = thread.expect("readable").path().join("schedstat");
@@ -157,7 +159,7 @@ impl Process {
         Duration::from_nanos(used.sum())
     }
 
-    fn end(&mut self) {
+    fn stop(&mut self) {
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
@@ -165,11 +167,11 @@ impl Process {
 
 impl Drop for Process {
     fn drop(&mut self) {
-        self.end();
+        self.stop();
     }
 }
 
-/// Waits until something is true.
+/// Waits until a condition holds.
 pub fn wait_for(what: &str, is_true: impl Fn() -> bool) {
     let deadline = Instant::now() + TIMEOUT;
     while !is_true() {

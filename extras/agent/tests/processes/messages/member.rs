@@ -1,4 +1,4 @@
-//! A member as a process of its own: this test binary, started again with [`ADDRESSES`].
+//! A member in its own process: this test binary, started again with [`ADDRESSES`].
 
 use std::env;
 use std::time::{Duration, UNIX_EPOCH};
@@ -7,15 +7,15 @@ use fastrand::Rng;
 use swim_tokio::{Message, MessageOptions, SendError, Swim};
 use tokio::io::{AsyncBufReadExt, BufReader, stdin};
 
-/// The variable with the own address, and that of a seed.
+/// The environment variable that holds the member's own address and the address of a seed.
 pub const ADDRESSES: &str = "SWIM_TEST_MEMBER";
-/// The name of the test that is the program.
+/// The name of the test that serves as the member's entry point.
 pub const PROGRAM: &str = "messages::member::program";
 
-/// Room for all pieces of a long file: a sender drops the first one after 5 s if it needs the room,
-/// even if slow members still fetch it.
+/// Enough memory for all pieces of a large file. A sender that needs the space drops the first
+/// piece after 5 s, even if slow members are still fetching it.
 const MEMORY: usize = 16 << 20;
-/// The interval before a message is sent again that had no room.
+/// The delay before retrying a message that did not fit in the send buffer.
 const FULL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Reads commands from standard input: `send COUNT LEN INTERVAL`, with an interval in microseconds,
@@ -24,18 +24,18 @@ const FULL_INTERVAL: Duration = Duration::from_millis(20);
 #[ignore = "not a test: other tests run it as a process"]
 fn program() {
     let Ok(addresses) = env::var(ADDRESSES) else { return };
-    let (own, seed) = addresses.split_once(' ').expect("two addresses");
+    let (local_address, seed) = addresses.split_once(' ').expect("two addresses");
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    runtime.expect("a runtime").block_on(run(own, seed));
+    runtime.expect("a runtime").block_on(run(local_address, seed));
 }
 
-async fn run(own: &str, seed: &str) {
-    let messages = Some(MessageOptions { own_len_max: MEMORY, ..MessageOptions::default() });
-    let builder = Swim::builder(own).bind(own).join(seed);
+async fn run(local_address: &str, seed: &str) {
+    let messages = Some(MessageOptions { max_local_len: MEMORY, ..MessageOptions::default() });
+    let builder = Swim::builder(local_address).bind(local_address).join(seed);
     let builder = builder.options(|options| options.messages = messages);
     let swim = builder.start().await.expect("it starts");
     let (mut events, mut messages) = (swim.events(), swim.messages());
-    // The test harness may have begun a line.
+    // The test harness may have printed a partial line.
     println!("\nstarted {}", micros());
     let mut commands = BufReader::new(stdin()).lines();
     loop {
@@ -70,7 +70,7 @@ async fn send(swim: Swim, command: String) {
     }
 }
 
-/// Prints the sender, number and length of a message, when it was sent, and the present time.
+/// Prints the sender, number and length of a message, when it was sent, and the current time.
 fn print(message: &Message) {
     let Message::Bytes { from, bytes } = message else { return println!("{message:?}") };
     let field = |at: usize| u64::from_le_bytes(bytes[at..at + 8].try_into().expect("8 bytes"));
@@ -80,7 +80,7 @@ fn print(message: &Message) {
     println!("message {from} {number} {} {sent} {}", bytes.len(), micros());
 }
 
-/// The number and the time, and then random bytes.
+/// Builds a payload from the number and the send time, followed by random bytes.
 fn content(number: u64, len: usize, sent: u64) -> Vec<u8> {
     let mut content = vec![0; len];
     Rng::with_seed(number).fill(&mut content[16..]);
@@ -89,7 +89,7 @@ fn content(number: u64, len: usize, sent: u64) -> Vec<u8> {
     content
 }
 
-/// The time, which all processes of a machine share.
+/// Returns the time in microseconds, on a clock that all processes of a machine share.
 fn micros() -> u64 {
     UNIX_EPOCH.elapsed().expect("after 1970").as_micros() as u64
 }

@@ -14,12 +14,12 @@ use std::time::Duration;
 
 use cluster::{Arrival, Cluster, Process, wait_for};
 
-/// The length of a usual message.
+/// The length of a typical message.
 const LEN: usize = 1_000;
-/// The maximum with the default memory.
-const LEN_MAX: usize = (4 << 20) - 8;
-/// A process may get what was sent shortly before it has started: members know the age of a message
-/// only roughly, above all on a loaded machine.
+/// The maximum message length with the default memory limit.
+const MAX_LEN: usize = (4 << 20) - 8;
+/// A process may receive messages that were sent shortly before it started, because members only
+/// know the approximate age of a message, especially on a loaded machine.
 const START_MARGIN: Duration = Duration::from_secs(2);
 
 #[test]
@@ -36,26 +36,26 @@ fn eight_processes_get_all_messages_in_order_despite_losses_and_a_restart() {
 fn sixty_four_processes_get_all_messages_in_order_despite_losses_and_a_restart() {
     let Some(mut cluster) = Cluster::start(64) else { return };
     Burst { senders: 10, count: 100, len: LEN, interval: Duration::ZERO }.run(&mut cluster);
-    // The memory of a sender has room for one of these, so the second one waits for the first.
-    Burst { senders: 1, count: 2, len: LEN_MAX, interval: Duration::ZERO }.run(&mut cluster);
+    // A sender's memory only fits one of these messages, so the second one waits for the first.
+    Burst { senders: 1, count: 2, len: MAX_LEN, interval: Duration::ZERO }.run(&mut cluster);
     cluster.lose_packets();
     let steady = Burst { senders: 10, count: 100, len: LEN, interval: Duration::from_millis(100) };
     steady.run_with_restart(&mut cluster);
 }
 
-/// Messages of the first processes at once.
+/// A burst of messages, sent concurrently by the first `senders` processes.
 #[derive(Clone, Copy, Debug)]
 struct Burst {
     senders: usize,
-    /// Messages of each sender.
+    /// Messages per sender.
     count: usize,
     len: usize,
-    /// Between two messages of a sender.
+    /// The interval between two messages from one sender.
     interval: Duration,
 }
 
 impl Burst {
-    /// All processes get all messages.
+    /// Sends the burst, and checks that all processes get all messages.
     fn run(self, cluster: &mut Cluster) {
         let before = self.send(cluster);
         self.wait_for_latest(cluster);
@@ -78,10 +78,10 @@ impl Burst {
         self.report(others, before);
     }
 
-    /// Returns the processor time of each process until now.
+    /// Starts sending, and returns the CPU time that each process had used before.
     fn send(self, cluster: &mut Cluster) -> Vec<Duration> {
         let Self { senders, count, len, interval } = self;
-        let before = cluster.processes.iter().map(Process::processor_time).collect();
+        let before = cluster.processes.iter().map(Process::cpu_time).collect();
         cluster.processes.iter().for_each(|process| process.log().arrivals.clear());
         for sender in &mut cluster.processes[..senders] {
             sender.command(&format!("send {count} {len} {}", interval.as_micros()));
@@ -90,11 +90,11 @@ impl Burst {
     }
 
     fn wait_for_latest(self, cluster: &Cluster) {
-        let has_latest = |(place, process): (usize, &Process)| {
+        let has_latest = |(index, process): (usize, &Process)| {
             let log = process.log();
             let latest = log.arrivals.values().filter_map(|arrivals| arrivals.last());
             let complete = latest.filter(|latest| latest.number + 1 == self.count as u64).count();
-            complete == self.senders - usize::from(place < self.senders)
+            complete == self.senders - usize::from(index < self.senders)
         };
         let processes = &cluster.processes;
         wait_for("all have the latest", || processes.iter().enumerate().all(has_latest));
@@ -128,9 +128,9 @@ impl Burst {
         }
     }
 
-    /// Prints how long the messages took until all had them, and what they cost.
+    /// Prints how long the messages took to reach all processes, and what they cost.
     fn report(self, processes: &mut [Process], before: Vec<Duration>) {
-        let used = processes.iter().zip(before).map(|(it, before)| it.processor_time() - before);
+        let used = processes.iter().zip(before).map(|(it, before)| it.cpu_time() - before);
         let used = used.sum::<Duration>() / processes.len() as u32;
         let (sent, again) = counters(processes);
         let taken = delays(processes);
@@ -144,7 +144,7 @@ impl Burst {
     }
 }
 
-/// From the sending of each message until all processes had it, in order.
+/// Returns the sorted times that the messages took to reach all processes.
 fn delays(processes: &[Process]) -> Vec<Duration> {
     let mut delays: BTreeMap<(String, u64), Duration> = BTreeMap::new();
     for process in processes {

@@ -1,7 +1,8 @@
 //! Links between networks that delay packets.
 //!
-//! Not every kernel can delay packets (`tc netem`). Here the programs of Debian's package `vde2` do
-//! it. They end when their standard input is closed, so none remains when a test is killed.
+//! Not every kernel can delay packets (`tc netem`), so these links use the programs in Debian's
+//! `vde2` package. The programs exit when their standard input is closed, so none is left behind
+//! when a test is killed.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -11,10 +12,10 @@ use std::time::Duration;
 use super::{Network, POLL_INTERVAL};
 use crate::skip::skip;
 
-/// A link between the switches of two networks, which form one network with it.
+/// A link between the switches of two networks, which joins them into one network.
 pub struct DelayedLink {
     programs: [Child; 3],
-    /// For the sockets between the programs.
+    /// The directory for the sockets between the programs.
     directory: PathBuf,
 }
 
@@ -33,7 +34,7 @@ impl DelayedLink {
     /// Packets take `delay` longer in each direction.
     pub fn new(one: &Network, other: &Network, delay: Duration) -> Self {
         let ids = [one, other].map(|network| network.switch.holder.id());
-        // The name of a socket may have 107 bytes, too few for the directory of the build.
+        // A socket path is limited to 107 bytes, which is too short for the build directory.
         let directory = std::env::temp_dir().join(format!("swim-link-{}-{}", ids[0], ids[1]));
         let _ = fs::remove_dir_all(&directory);
         fs::create_dir(&directory).expect("a temporary directory");
@@ -61,7 +62,7 @@ impl Drop for DelayedLink {
 fn start_end(network: &Network, interface: &str, socket: &Path) -> Child {
     let mut command = network.switch.command("vde_switch");
     let mut end = start(command.args(["--tap", interface, "--sock"]).arg(socket));
-    // It makes the socket first, and then the interface.
+    // The program creates the socket first, and then the interface.
     let mut show = network.switch.command("ip");
     show.args(["link", "show", interface]);
     while !socket.join("ctl").exists() || !show.output().expect("nsenter").status.success() {

@@ -19,7 +19,7 @@ use serde_json::Value;
 use crate::skip::skip;
 
 /// Maximum lifetime of a machine in seconds. Longer than any test.
-const LIFE_SECS: &str = "600";
+const LIFETIME_SECS: &str = "600";
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// A switch that connects machines.
@@ -28,7 +28,7 @@ pub struct Network {
 }
 
 impl Network {
-    /// `None` if the system refuses namespaces. The test is then reported as skipped.
+    /// Returns `None` if namespaces are unavailable. The test is then reported as skipped.
     pub fn new() -> Option<Self> {
         let allowed = Command::new("unshare").args(["--net", "nft", "list", "ruleset"]).output();
         if !allowed.is_ok_and(|output| output.status.success()) {
@@ -90,9 +90,10 @@ impl Machine {
     }
 
     /// Disconnects all interfaces, as in a power failure.
-    pub fn switch_off(&self) {
+    pub fn power_off(&self) {
         self.run(
-            "for link in $(ip -o link | cut -d: -f2 | cut -d@ -f1); do ip link set $link down; done",
+            "for link in $(ip -o link | cut -d: -f2 | cut -d@ -f1); do \
+             ip link set $link down; done",
         );
     }
 
@@ -126,7 +127,7 @@ impl Machine {
         }
     }
 
-    /// A program that runs on this machine.
+    /// Creates a command that runs on this machine.
     pub fn command(&self, program: impl AsRef<OsStr>) -> Command {
         self.namespace.command(program)
     }
@@ -134,7 +135,7 @@ impl Machine {
     /// Starts `swim agent` on this machine.
     pub fn agent(&self, name: &str, args: &[&str]) -> Agent {
         let mut command = self.namespace.command(env!("CARGO_BIN_EXE_swim"));
-        // The agent also ends when the test is killed.
+        // The agent also exits when the test is killed.
         command
             .args(["agent", "--json", "--leave-on-stdin-close", "--no-control", "--name", name])
             .args(args);
@@ -183,8 +184,8 @@ impl Agent {
         assert!(Command::new("kill").args([name, &pid]).status().expect("kill").success());
     }
 
-    /// Waits until its process ends. `None` after the timeout.
-    pub fn end(&mut self, limit: Duration) -> Option<ExitStatus> {
+    /// Waits for the agent's process to exit. Returns `None` on timeout.
+    pub fn wait_for_exit(&mut self, limit: Duration) -> Option<ExitStatus> {
         let deadline = Instant::now() + limit;
         loop {
             let ended = self.process.try_wait().expect("it is a child");
@@ -195,7 +196,7 @@ impl Agent {
         }
     }
 
-    /// Waits for an event that `fits`. `None` after the timeout.
+    /// Waits for an event that matches `fits`. Returns `None` on timeout.
     pub fn wait_for(&self, limit: Duration, fits: impl Fn(&Value) -> bool) -> Option<Value> {
         let deadline = Instant::now() + limit;
         loop {
@@ -207,7 +208,7 @@ impl Agent {
         }
     }
 
-    /// When it first reported an event about another agent. `None` if it has not.
+    /// Returns when the agent first reported `event` about `member`, or `None` if it has not.
     pub fn time_of(&self, event: &str, member: &str) -> Option<Instant> {
         let events = self.events.lock().unwrap();
         let first = events.iter().find(|(_, it)| it["event"] == event && it["name"] == member);
@@ -240,7 +241,7 @@ struct Namespace {
 impl Namespace {
     fn new() -> Self {
         let own = fs::read_link("/proc/self/ns/net").expect("namespaces");
-        let holder = Command::new("unshare").args(["--net", "sleep", LIFE_SECS]).spawn();
+        let holder = Command::new("unshare").args(["--net", "sleep", LIFETIME_SECS]).spawn();
         let namespace = Self { holder: holder.expect("unshare starts") };
         while fs::read_link(namespace.path()).expect("the holder lives") == own {
             std::thread::sleep(Duration::from_millis(1));

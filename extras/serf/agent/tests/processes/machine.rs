@@ -1,4 +1,4 @@
-//! Agents of swim on this machine, and the output of processes.
+//! Test harness that runs swim agents on this machine and reads process output.
 
 use std::fs;
 use std::io::{BufRead, BufReader};
@@ -21,8 +21,8 @@ mod free_address;
 /// Far longer than any step of a test takes, so that only a hang reaches it.
 pub const TIMEOUT: Duration = Duration::from_secs(120);
 
-/// The program `swim`, beside the `swim-serf` under test. It is in another workspace, so the first
-/// call builds it.
+/// Returns the path of the `swim` binary next to the `swim-serf` under test. The binary belongs to
+/// another workspace, so the first call builds it.
 pub fn swim_program() -> &'static Path {
     static PROGRAM: OnceLock<PathBuf> = OnceLock::new();
     PROGRAM.get_or_init(|| {
@@ -46,7 +46,7 @@ pub struct Machine {
 }
 
 impl Machine {
-    /// The path of a socket is short, so the directory is not below that of the build.
+    /// Socket paths have a length limit, so the directory is not inside the build directory.
     pub fn new(test: &str) -> Self {
         let runtime = std::env::temp_dir().join(format!("swim-{test}-{}", std::process::id()));
         fs::create_dir_all(&runtime).unwrap();
@@ -60,19 +60,19 @@ impl Machine {
         command
     }
 
-    /// Runs a command to its end.
+    /// Runs a command to completion.
     pub fn swim(&self, args: &[&str]) -> Output {
         self.command(args).output().unwrap()
     }
 
-    /// The standard output of a command that succeeds.
+    /// Returns the standard output of a command that must succeed.
     pub fn output(&self, args: &[&str]) -> String {
         let output = self.swim(args);
         assert_eq!(output.status.code(), Some(0), "{args:?}: {}", text(&output.stderr));
         text(&output.stdout)
     }
 
-    /// The last line of standard error of a command that fails.
+    /// Returns the standard error of a command that must fail with `status`.
     pub fn failure(&self, args: &[&str], status: i32) -> String {
         let output = self.swim(args);
         assert_eq!(output.status.code(), Some(status), "{args:?}: {}", text(&output.stderr));
@@ -93,7 +93,7 @@ impl Machine {
         self.wait_until(agent, "alive", count);
     }
 
-    /// Waits until an agent knows this number of members with a status.
+    /// Waits until an agent lists `count` members with the given status.
     pub fn wait_until(&self, agent: &str, status: &str, count: usize) {
         let deadline = Instant::now() + TIMEOUT;
         let members = ["members", "--status", status, "--json", "--agent", agent];
@@ -114,7 +114,7 @@ impl Drop for Machine {
     }
 }
 
-/// Reads until this event.
+/// Reads lines until the given event appears, and returns it.
 pub fn next(lines: &Receiver<String>, event: &str) -> Value {
     loop {
         let line = lines.recv_timeout(TIMEOUT).unwrap_or_else(|error| panic!("{event}: {error}"));
@@ -125,14 +125,14 @@ pub fn next(lines: &Receiver<String>, event: &str) -> Value {
     }
 }
 
-/// Waits for the end of a process.
+/// Waits for a process to exit.
 pub fn wait(process: &mut Child) -> ExitStatus {
     let deadline = Instant::now() + TIMEOUT;
     loop {
         if let Some(status) = process.try_wait().unwrap() {
             return status;
         }
-        assert!(Instant::now() < deadline, "the process does not end");
+        assert!(Instant::now() < deadline, "the process did not exit");
         std::thread::sleep(Duration::from_millis(20));
     }
 }
@@ -154,7 +154,7 @@ pub fn text(bytes: &[u8]) -> String {
     String::from_utf8(bytes.to_vec()).unwrap()
 }
 
-/// The IPv4 addresses of a name.
+/// Resolves a name to its IPv4 addresses.
 pub fn addresses_in_dns(server: SocketAddr, name: &str) -> Vec<IpAddr> {
     let mut request = Packet::new_query(7);
     let name = Name::new(name).unwrap();

@@ -1,5 +1,5 @@
-//! `swim-serf`, started by `swim serf`: what it refuses, what it prints of others, and the gateway
-//! among agents of swim.
+//! Tests `swim-serf` as started by `swim serf`: rejected options, escaping of remote input, and the
+//! gateway alongside swim agents.
 
 #![cfg(unix)]
 
@@ -30,7 +30,7 @@ fn write(machine: &Machine, name: &str, text: &str, mode: u32) -> String {
 }
 
 #[test]
-fn a_keyring_file_that_others_may_read_is_refused() {
+fn a_keyring_file_that_others_can_read_is_rejected() {
     let machine = Machine::new("keyring");
     let bind = free_address().to_string();
     for mode in [0o644, 0o640, 0o604, 0o620] {
@@ -61,7 +61,7 @@ fn a_gateway_between_an_open_and_an_encrypted_cluster_needs_consent() {
     runs(gateway);
 }
 
-/// The command runs until it is told to leave.
+/// Asserts that the command starts and keeps running.
 fn runs(args: Vec<&str>) {
     let mut process = start(&args);
     let lines = lines_of(BufReader::new(process.stdout.take().unwrap()));
@@ -77,7 +77,7 @@ fn start(args: &[&str]) -> Child {
 }
 
 #[test]
-fn names_tags_and_events_of_others_do_not_change_the_terminal() {
+fn remote_names_tags_and_events_cannot_control_the_terminal() {
     const EVIL: &str = "x\u{1b}[2J\u{9b}31m\u{202e}\r\u{8}y";
     let [first, second] = [free_address(), free_address()].map(|address| address.to_string());
     let agent =
@@ -111,7 +111,7 @@ fn signal(process: &Child, signal: Signal) {
     kill_process(pid, signal).unwrap();
 }
 
-/// A process that ends with the test.
+/// A process that is killed when the test finishes.
 struct Running(Child);
 
 impl Drop for Running {
@@ -121,7 +121,7 @@ impl Drop for Running {
     }
 }
 
-/// A member of a Serf cluster, and its address.
+/// Starts a Serf member, and returns it with its address.
 fn serf_agent(name: &str, join: &str, more: &[&str]) -> (Running, String) {
     let bind = free_address().to_string();
     let agent = ["serf", "agent", "--name", name, "--bind", &bind, "--join", join];
@@ -145,8 +145,8 @@ fn a_gateway_takes_part_in_queries_and_key_changes() {
 
     assert!(machine.output(&["query", "uptime"]).starts_with("gateway  "));
     assert!(machine.output(&["ping"]).starts_with("gateway  "));
-    assert!(machine.failure(&["query", "load"], 1).contains("no member knows"));
-    assert!(machine.failure(&["ping", "serf-s1"], 1).contains("take no messages: serf-s1"));
+    assert!(machine.failure(&["query", "load"], 1).contains("no member handles"));
+    assert!(machine.failure(&["ping", "serf-s1"], 1).contains("not supported by serf-s1"));
 
     let new = machine.output(&["keys", "--install"]);
     let new = new.split(' ').next().unwrap();
@@ -189,7 +189,7 @@ fn a_member_whose_seed_has_no_address_yet_waits_for_it() {
         let lines = lines_of(BufReader::new(process.stderr.take().unwrap()));
         let line = lines.recv_timeout(TIMEOUT).unwrap();
         assert!(line.contains("--join seed.invalid") && line.contains("trying again"), "{line}");
-        assert_eq!(process.try_wait().unwrap(), None, "it has ended");
+        assert_eq!(process.try_wait().unwrap(), None, "the process has exited");
         signal(&process, Signal::TERM);
         assert_eq!(wait(&mut process).code(), Some(0));
     }
@@ -202,11 +202,11 @@ fn too_many_tags_are_reported_as_such() {
     let tag = format!("a={long}");
     let agent = ["serf", "agent", "--bind", &bind, "--join", &bind, "--tag", &tag];
     let failure = machine.failure(&agent, 2);
-    assert!(failure.contains("the tags take more than 512 bytes"), "{failure}");
+    assert!(failure.contains("the encoded tags exceed 512 bytes"), "{failure}");
 }
 
 #[test]
-fn a_gateway_says_once_which_members_it_leaves_out() {
+fn a_gateway_warns_once_about_each_member_that_it_cannot_mirror() {
     let mut machine = Machine::new("gateway-omissions");
     let seed = machine.start("a", &[]);
     let long = "n".repeat(125);
@@ -219,15 +219,15 @@ fn a_gateway_says_once_which_members_it_leaves_out() {
     let mut gateway = Running(gateway.spawn().unwrap());
     let lines = lines_of(BufReader::new(gateway.0.stderr.take().unwrap()));
     machine.wait_for_members("a", 3);
-    // It compares the members several times.
+    // Give the gateway time to reconcile the members several times.
     thread::sleep(Duration::from_secs(1));
     let said: Vec<_> = lines.try_iter().collect();
     assert_eq!(said.len(), 1, "{said:?}");
-    assert!(said[0].contains(&format!("serf-{long} is not shown: the name is too long")));
+    assert!(said[0].contains(&format!("cannot mirror serf-{long}: the name is too long")));
 }
 
 #[test]
-fn a_gateway_shows_no_member_that_it_does_not_find_any_more() {
+fn a_gateway_stops_mirroring_a_member_that_no_longer_qualifies() {
     let mut machine = Machine::new("gateway-gone");
     let seed = machine.start("a", &[]);
     let (mut reader, serf) = serf_agent("s1", "127.0.0.1:1", &["--json"]);
@@ -244,7 +244,7 @@ fn a_gateway_shows_no_member_that_it_does_not_find_any_more() {
 }
 
 #[test]
-fn a_gateway_shows_no_member_under_the_name_of_another_one() {
+fn a_gateway_does_not_mirror_a_member_whose_name_is_taken() {
     let mut machine = Machine::new("gateway-names");
     let seed = machine.start("serf-db", &[]);
     let runtime = tokio::runtime::Runtime::new().unwrap();
@@ -270,9 +270,9 @@ fn a_gateway_shows_no_member_under_the_name_of_another_one() {
     for name in ["WEB", "DB"] {
         others.push(serf_agent(name, &serf, &[]));
         let line = said.recv_timeout(TIMEOUT).unwrap();
-        assert!(line.contains(&format!("serf-{name} is not shown: a live member has")), "{line}");
+        assert!(line.contains(&format!("cannot mirror serf-{name}: a live member")), "{line}");
     }
-    // The name is free when its member has ended.
+    // The name becomes available once its member has died.
     drop(reader);
     let deadline = Instant::now() + TIMEOUT;
     let members = ["members", "--status", "alive", "--name", "serf-WEB", "--json"];
@@ -283,7 +283,7 @@ fn a_gateway_shows_no_member_under_the_name_of_another_one() {
 }
 
 #[test]
-fn a_member_that_a_gateway_shows_has_its_own_address_in_dns() {
+fn a_mirrored_member_has_its_real_address_in_dns() {
     let mut machine = Machine::new("gateway-dns");
     let server = free_address();
     let seed = machine.start("a", &["--dns", &server.to_string()]);
@@ -303,12 +303,12 @@ fn a_member_that_a_gateway_shows_has_its_own_address_in_dns() {
 }
 
 #[test]
-fn a_tag_that_consul_reads_is_refused() {
+fn a_tag_reserved_by_consul_is_rejected() {
     let machine = Machine::new("consul-tags");
     let bind = free_address().to_string();
     let agent = ["serf", "agent", "--bind", &bind, "--join", &bind, "--consul-datacenter", "dc1"];
     let failure = machine.failure(&[&agent[..], &["--tag", "role=billing"]].concat(), 2);
-    assert!(failure.contains("Consul reads the tag role itself"), "{failure}");
+    assert!(failure.contains("the tag role is reserved by Consul"), "{failure}");
 }
 
 #[test]

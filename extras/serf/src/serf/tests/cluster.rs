@@ -1,4 +1,4 @@
-//! Members in virtual time.
+//! A simulated cluster that runs in virtual time.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -7,17 +7,17 @@ use fastrand::Rng;
 use swim_protocol::Instant;
 
 use crate::serf::{
-    ConnectError, Event, MemberChange, PACKET_LEN_MAX, Serf, Settings, Status, StreamAction,
+    Event, MAX_PACKET_LEN, MemberChange, Serf, Settings, Status, StreamAction, TcpRequestError,
 };
 
-/// How far the time advances between two looks at all members.
+/// How far virtual time advances between two polls of all members.
 const STEP: Duration = Duration::from_millis(10);
 
 pub struct Process {
     pub serf: Serf,
     pub address: SocketAddr,
     pub events: Vec<Event>,
-    /// An ended process refuses connections, one that stands still does not answer.
+    /// An exited process refuses connections, whereas a suspended process does not respond.
     pub is_running: bool,
     pub has_ended: bool,
 }
@@ -26,10 +26,10 @@ pub struct Cluster {
     pub processes: Vec<Process>,
     pub now: Instant,
     random: Rng,
-    /// Lost packets of a hundred.
+    /// The packet loss in percent.
     pub loss: u8,
-    /// Members with a number below it do not reach the others.
-    pub divided_at: usize,
+    /// Members with an index below this value are partitioned from the rest.
+    pub partition_at: usize,
 }
 
 pub fn address(number: usize) -> SocketAddr {
@@ -41,14 +41,14 @@ pub fn name(number: usize) -> String {
 }
 
 impl Process {
-    /// How many members it sees alive.
+    /// Returns how many members this process considers alive.
     fn live(&self) -> usize {
         self.serf.members().filter(|it| it.status == Status::Alive).count()
     }
 }
 
 impl Cluster {
-    /// Members that know each other.
+    /// Creates a cluster whose members all know each other.
     pub fn new(count: usize, change: impl Fn(usize, &mut Settings)) -> Self {
         let mut cluster = Self::start_at_once(count, 7, change);
         cluster.run(Duration::from_secs(2));
@@ -56,11 +56,11 @@ impl Cluster {
         cluster
     }
 
-    /// Members that have just started. All join the first one.
+    /// Starts all members at the same time, each joining the first one.
     pub fn start_at_once(count: usize, seed: u64, change: impl Fn(usize, &mut Settings)) -> Self {
         let (processes, random) = (Vec::new(), Rng::with_seed(seed));
         let mut cluster =
-            Self { processes, now: Instant::from_secs(1), random, loss: 0, divided_at: 0 };
+            Self { processes, now: Instant::from_secs(1), random, loss: 0, partition_at: 0 };
         for number in 0..count {
             let mut settings = Settings::new(name(number), address(number));
             change(number, &mut settings);
@@ -69,12 +69,12 @@ impl Cluster {
         cluster
     }
 
-    /// Whether all see all.
+    /// Returns whether every member sees every other member.
     pub fn is_complete(&self) -> bool {
         self.processes.iter().all(|process| process.live() == self.processes.len())
     }
 
-    /// Starts a member, or one again, which joins the first one.
+    /// Starts or restarts a member, which joins the first one.
     pub fn start(&mut self, settings: Settings) {
         let address = settings.address;
         let mut serf = Serf::new(settings, self.random.u64(..), self.now).unwrap();
@@ -95,9 +95,9 @@ impl Cluster {
     }
 
     pub fn run(&mut self, duration: Duration) {
-        let end = self.now.after(duration);
+        let end = self.now.saturating_add(duration);
         while self.now < end {
-            self.now = self.now.after(STEP);
+            self.now = self.now.saturating_add(STEP);
             for number in 0..self.processes.len() {
                 if self.processes[number].is_running {
                     self.processes[number].serf.handle_timeout(self.now);
@@ -107,9 +107,9 @@ impl Cluster {
         }
     }
 
-    /// Delivers what a member has sent. Returns whether there was anything.
+    /// Delivers a member's outgoing traffic. Returns whether there was any.
     fn deliver(&mut self, number: usize) -> bool {
-        let (now, mut buffer, mut was_active) = (self.now, [0; PACKET_LEN_MAX], false);
+        let (now, mut buffer, mut was_active) = (self.now, [0; MAX_PACKET_LEN], false);
         let Process { address: from, is_running: true, .. } = self.processes[number] else {
             return false;
         };
@@ -124,22 +124,22 @@ impl Cluster {
         }
         while let Some(connect) = self.processes[number].serf.poll_connect() {
             was_active = true;
-            let answer = match self.reached(number, connect.to) {
-                Some(to) if to.has_ended => Err(ConnectError::Refused),
+            let response = match self.reached(number, connect.to) {
+                Some(to) if to.has_ended => Err(TcpRequestError::Refused),
                 Some(to) if to.is_running => {
                     Ok(to.serf.handle_request(&mut connect.request.into(), now))
                 }
-                _ => Err(ConnectError::TimedOut),
+                _ => Err(TcpRequestError::TimedOut),
             };
             let serf = &mut self.processes[number].serf;
-            match answer {
-                Ok(StreamAction::Write(answer)) => {
+            match response {
+                Ok(StreamAction::Write(response)) => {
                     assert_eq!(
-                        serf.handle_response(connect.id, &mut answer.into(), now),
+                        serf.handle_response(connect.id, &mut response.into(), now),
                         StreamAction::Close
                     );
                 }
-                Ok(_) => serf.handle_connect_error(connect.id, ConnectError::Closed, now),
+                Ok(_) => serf.handle_connect_error(connect.id, TcpRequestError::Closed, now),
                 Err(error) => serf.handle_connect_error(connect.id, error, now),
             }
         }
@@ -150,11 +150,12 @@ impl Cluster {
 
     fn reached(&mut self, from: usize, address: SocketAddr) -> Option<&mut Process> {
         let to = self.processes.iter().position(|it| it.address == address)?;
-        let is_same_side = (from < self.divided_at) == (to < self.divided_at);
+        let is_same_side = (from < self.partition_at) == (to < self.partition_at);
         Some(&mut self.processes[to]).filter(|_| is_same_side)
     }
 
-    /// How the others have seen this member change, which must be the same for all.
+    /// Returns the changes that the other members reported for a member, which must be the same for
+    /// all of them.
     pub fn changes(&self, number: usize) -> Vec<MemberChange> {
         let others = self.processes.iter().filter(|it| it.address != address(number));
         let mut all = others.map(|process| {
@@ -169,7 +170,7 @@ impl Cluster {
         first
     }
 
-    /// Whether any member has seen such a change of this one.
+    /// Returns whether any member has reported the expected change for a member.
     pub fn changes_somewhere(&self, number: usize, expected: MemberChange) -> bool {
         self.processes.iter().flat_map(|process| &process.events).any(|event| {
             matches!(event, Event::Member(change, member)
@@ -177,7 +178,7 @@ impl Cluster {
         })
     }
 
-    /// What each member thinks of a member.
+    /// Returns the status of a member as seen by each member.
     pub fn statuses(&self, number: usize) -> Vec<Status> {
         let running = self.processes.iter().filter(|process| process.is_running);
         let status = |process: &Process| {

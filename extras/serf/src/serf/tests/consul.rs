@@ -1,4 +1,4 @@
-//! Members among agents of Consul.
+//! Tests of members in a Consul cluster.
 
 use std::time::Duration;
 
@@ -10,18 +10,18 @@ fn seconds(seconds: u64) -> Duration {
     Duration::from_secs(seconds)
 }
 
-/// A server of Consul in this datacenter.
+/// Configures a member as a Consul server in the given datacenter.
 fn make_server(settings: &mut Settings, datacenter: &str) {
     let tags = [("role", "consul"), ("dc", datacenter), ("vsn", "2")];
     settings.tags.extend(tags.map(|(key, value)| (key.to_owned(), value.to_owned())));
 }
 
 fn client(number: usize, datacenter: &str) -> Settings {
-    Settings::new(name(number), address(number)).consul(datacenter).unwrap()
+    Settings::new(name(number), address(number)).with_consul_datacenter(datacenter).unwrap()
 }
 
 #[test]
-fn a_watchdog_reports_no_server_with_a_vote_while_it_restarts() {
+fn a_watchdog_does_not_report_a_restarting_raft_server() {
     for role in ["consul", "nomad"] {
         let mut cluster = Cluster::new(8, |number, settings| {
             settings.is_watchdog = number == 7;
@@ -38,14 +38,14 @@ fn a_watchdog_reports_no_server_with_a_vote_while_it_restarts() {
 }
 
 #[test]
-fn a_member_of_another_datacenter_says_so_and_does_not_join() {
+fn a_datacenter_mismatch_is_reported_and_prevents_the_join() {
     let mut cluster = Cluster::new(3, |_, settings| make_server(settings, "dc1"));
     cluster.start(client(3, "dc2"));
     cluster.start(client(4, "DC1"));
     cluster.run(seconds(2));
     let [stray, member] = [3, 4].map(|number| &cluster.processes[number].events);
-    let (datacenter, own) = ("dc1".to_owned(), "dc2".to_owned());
-    let reason = JoinError::OtherDatacenter { datacenter, own };
+    let (datacenter, local) = ("dc1".to_owned(), "dc2".to_owned());
+    let reason = JoinError::DatacenterMismatch { datacenter, local };
     assert_eq!(stray[0], Event::JoinFailed { address: address(0), reason });
     assert!(!stray.iter().any(|event| matches!(event, Event::Joined { .. })));
     assert!(!cluster.changes_somewhere(3, MemberChange::Join));
@@ -53,7 +53,7 @@ fn a_member_of_another_datacenter_says_so_and_does_not_join() {
 }
 
 #[test]
-fn agents_of_serf_may_have_datacenters_of_their_own() {
+fn plain_serf_agents_may_have_different_datacenter_tags() {
     let mut cluster = Cluster::new(2, |_, settings| {
         settings.tags = [("role", "node"), ("dc", "a")].map(|(k, v)| (k.into(), v.into())).into();
     });
@@ -63,14 +63,14 @@ fn agents_of_serf_may_have_datacenters_of_their_own() {
 }
 
 #[test]
-fn a_tag_that_consul_reads_is_not_replaced_in_silence() {
+fn a_tag_reserved_by_consul_is_not_silently_replaced() {
     let with = |key: &str, value: &str| {
         let mut settings = Settings::new("a", address(0));
         settings.tags.insert(key.to_owned(), value.to_owned());
-        settings.consul("dc1").map(|settings| settings.tags[key].clone())
+        settings.with_consul_datacenter("dc1").map(|settings| settings.tags[key].clone())
     };
-    assert_eq!(with("role", "billing"), Err(SettingsError::ConsulTag("role")));
-    assert_eq!(with("dc", "dc2"), Err(SettingsError::ConsulTag("dc")));
+    assert_eq!(with("role", "billing"), Err(SettingsError::ReservedConsulTag("role")));
+    assert_eq!(with("dc", "dc2"), Err(SettingsError::ReservedConsulTag("dc")));
     assert_eq!(with("role", "node"), Ok("node".to_owned()));
     assert_eq!(with("service", "billing"), Ok("billing".to_owned()));
 }

@@ -1,48 +1,48 @@
-//! Members of another cluster, which a gateway shows.
+//! Tests of the members that a gateway mirrors from another cluster.
 
 use std::time::Duration;
 
 use super::cluster::{Cluster, address, name};
 use crate::serf::{Serf, Settings, Status};
 
-const SHOWN: &str = "swim-a";
+const MIRRORED: &str = "swim-a";
 
 fn seconds(seconds: u64) -> Duration {
     Duration::from_secs(seconds)
 }
 
 fn statuses(cluster: &Cluster) -> Vec<Status> {
-    let status = |serf: &Serf| serf.members().find(|it| &*it.name == SHOWN).unwrap().status;
+    let status = |serf: &Serf| serf.members().find(|it| &*it.name == MIRRORED).unwrap().status;
     cluster.processes.iter().filter(|it| it.is_running).map(|it| status(&it.serf)).collect()
 }
 
-/// Four members. The last one is a gateway, which shows a member.
+/// Creates a cluster of four members. The last one is a gateway that mirrors one member.
 fn cluster() -> Cluster {
     let mut cluster = Cluster::new(4, |_, _| {});
     let now = cluster.now;
-    cluster.processes[3].serf.mirror(SHOWN, &[("gateway", "s3")], now).unwrap();
+    cluster.processes[3].serf.mirror(MIRRORED, &[("gateway", "s3")], now).unwrap();
     cluster.run(seconds(2));
     assert_eq!(statuses(&cluster), [Status::Alive; 4]);
     cluster
 }
 
 #[test]
-fn a_member_that_was_away_for_a_moment_is_shown_again_at_once() {
+fn a_briefly_absent_member_is_mirrored_again_immediately() {
     for has_left in [false, true] {
         let mut cluster = cluster();
         let now = cluster.now;
-        cluster.processes[3].serf.unmirror(SHOWN, has_left, now);
+        cluster.processes[3].serf.unmirror(MIRRORED, has_left, now);
         cluster.run(seconds(3));
         assert!(!statuses(&cluster).contains(&Status::Alive));
         let now = cluster.now;
-        cluster.processes[3].serf.mirror(SHOWN, &[], now).unwrap();
+        cluster.processes[3].serf.mirror(MIRRORED, &[], now).unwrap();
         cluster.run(seconds(2));
         assert_eq!(statuses(&cluster), [Status::Alive; 4]);
     }
 }
 
 #[test]
-fn a_gateway_that_restarts_shows_its_members_at_once() {
+fn a_restarted_gateway_mirrors_its_members_immediately() {
     for away in [Duration::ZERO, seconds(3), seconds(20)] {
         let mut cluster = cluster();
         cluster.kill(3);
@@ -50,7 +50,7 @@ fn a_gateway_that_restarts_shows_its_members_at_once() {
         cluster.start(Settings::new(name(3), address(3)));
         cluster.run(Duration::from_millis(500));
         let now = cluster.now;
-        cluster.processes[3].serf.mirror(SHOWN, &[], now).unwrap();
+        cluster.processes[3].serf.mirror(MIRRORED, &[], now).unwrap();
         cluster.run(seconds(2));
         assert_eq!(statuses(&cluster), [Status::Alive; 4], "{away:?}");
     }
@@ -60,25 +60,25 @@ fn a_gateway_that_restarts_shows_its_members_at_once() {
 fn a_name_of_a_member_at_another_address_is_taken() {
     let mut cluster = cluster();
     let now = cluster.now;
-    assert!(cluster.processes[2].serf.mirror(SHOWN, &[], now).is_err());
+    assert!(cluster.processes[2].serf.mirror(MIRRORED, &[], now).is_err());
     assert!(cluster.processes[3].serf.mirror(&name(1), &[], now).is_err());
 }
 
 #[test]
-fn tags_without_room_are_left_out_alone() {
+fn only_the_tags_that_do_not_fit_are_omitted() {
     let long = "x".repeat(240);
     let tags = [("gateway", "s3"), ("a", &*long), ("b", &long), ("c", &long), ("role", "db")];
     let mut cluster = cluster();
     let now = cluster.now;
-    cluster.processes[3].serf.mirror(SHOWN, &tags, now).unwrap();
+    cluster.processes[3].serf.mirror(MIRRORED, &tags, now).unwrap();
     cluster.run(seconds(2));
-    let member = cluster.processes[0].serf.members().find(|it| &*it.name == SHOWN).unwrap();
+    let member = cluster.processes[0].serf.members().find(|it| &*it.name == MIRRORED).unwrap();
     let keys: Vec<_> = member.tags.iter().map(|(key, _)| key).collect();
     assert_eq!(keys, ["gateway", "a", "b", "role"]);
 }
 
 #[test]
-fn many_members_that_are_shown_at_once_are_seen_by_all() {
+fn many_members_that_are_mirrored_at_once_are_seen_by_all() {
     for delay in [Duration::ZERO, seconds(2)] {
         let mut cluster = Cluster::new(8, |_, _| {});
         cluster.start(Settings::new(name(8), address(8)));
@@ -91,7 +91,7 @@ fn many_members_that_are_shown_at_once_are_seen_by_all() {
         cluster.run(seconds(5));
         for process in &cluster.processes {
             let live = process.serf.members().filter(|it| it.status == Status::Alive).count();
-            assert_eq!(live, 109, "{}, shown after {delay:?}", process.address);
+            assert_eq!(live, 109, "{}, mirrored after {delay:?}", process.address);
         }
     }
 }

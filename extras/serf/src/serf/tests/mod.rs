@@ -1,16 +1,16 @@
-//! Members among themselves, and hostile input.
+//! Tests of simulated clusters and of hostile input.
 
 mod cluster;
 mod consul;
 mod hostile;
 mod mirror;
-mod proof;
 mod replays;
+mod verification;
 
 use std::time::Duration;
 
 use super::{Event, JoinError, MemberChange, QueryFilter, Settings, Status, StreamAction};
-use crate::{Key, Rejected};
+use crate::{DecodeError, Key};
 use cluster::{Cluster, address, name};
 
 const fn seconds(seconds: u64) -> Duration {
@@ -18,7 +18,7 @@ const fn seconds(seconds: u64) -> Duration {
 }
 
 #[test]
-fn a_crash_is_a_failure_and_a_leave_is_none() {
+fn a_crash_is_a_failure_but_a_leave_is_not() {
     let mut cluster = Cluster::new(8, |_, _| {});
     cluster.kill(3);
     cluster.run(seconds(15));
@@ -52,16 +52,16 @@ fn a_watchdog_tells_all_of_a_crash_within_a_second() {
 }
 
 #[test]
-fn a_watchdog_reports_neither_a_pause_nor_a_firewall_nor_its_own_absence() {
+fn a_watchdog_reports_neither_a_pause_nor_a_firewall_nor_its_own_isolation() {
     let mut cluster = Cluster::new(6, |number, settings| settings.is_watchdog = number == 0);
     cluster.processes[3].is_running = false;
     cluster.run(seconds(3));
     cluster.processes[3].is_running = true;
     cluster.run(seconds(1));
-    // The watchdog alone does not reach the others.
-    cluster.divided_at = 1;
+    // Partition the watchdog from all other members.
+    cluster.partition_at = 1;
     cluster.run(seconds(3));
-    cluster.divided_at = 0;
+    cluster.partition_at = 0;
     cluster.run(seconds(30));
     for number in 0..6 {
         let failed = cluster.changes_somewhere(number, MemberChange::Failed);
@@ -70,12 +70,12 @@ fn a_watchdog_reports_neither_a_pause_nor_a_firewall_nor_its_own_absence() {
 }
 
 #[test]
-fn members_that_did_not_reach_each_other_find_back() {
+fn a_partition_heals() {
     let mut cluster = Cluster::new(6, |_, _| {});
-    cluster.divided_at = 3;
+    cluster.partition_at = 3;
     cluster.run(seconds(90));
     assert_eq!(cluster.statuses(0).iter().filter(|it| **it == Status::Failed).count(), 3);
-    cluster.divided_at = 0;
+    cluster.partition_at = 0;
     cluster.run(seconds(60));
     for number in 0..6 {
         assert_eq!(cluster.statuses(number), [Status::Alive; 6], "{}", name(number));
@@ -83,7 +83,7 @@ fn members_that_did_not_reach_each_other_find_back() {
 }
 
 #[test]
-fn lost_packets_are_no_failures() {
+fn packet_loss_causes_no_false_failures() {
     let mut cluster = Cluster::new(10, |_, _| {});
     cluster.loss = 20;
     cluster.run(seconds(300));
@@ -99,19 +99,19 @@ fn a_member_that_leaves_while_it_joins_has_left() {
         cluster.start(Settings::new(name(3), address(3)));
         let serf = &mut cluster.processes[3].serf;
         let look = serf.poll_connect().unwrap();
-        let answer =
+        let response =
             cluster.processes[0].serf.handle_request(&mut look.request.into(), cluster.now);
-        let StreamAction::Write(answer) = answer else { panic!("it is answered") };
+        let StreamAction::Write(response) = response else { panic!("it is answered") };
         let serf = &mut cluster.processes[3].serf;
-        serf.handle_response(look.id, &mut answer.into(), cluster.now);
+        serf.handle_response(look.id, &mut response.into(), cluster.now);
         let connect = serf.poll_connect().unwrap();
         serf.leave(cluster.now);
-        // The others see it from here on.
-        let answer =
+        // From this point on, the other members see the joining member.
+        let response =
             cluster.processes[0].serf.handle_request(&mut connect.request.into(), cluster.now);
-        let StreamAction::Write(answer) = answer else { panic!("it is answered") };
+        let StreamAction::Write(response) = response else { panic!("it is answered") };
         cluster.run(delay);
-        cluster.processes[3].serf.handle_response(connect.id, &mut answer.into(), cluster.now);
+        cluster.processes[3].serf.handle_response(connect.id, &mut response.into(), cluster.now);
         cluster.run(seconds(8));
         let lefts = cluster.processes[3].events.iter().filter(|event| **event == Event::Left);
         assert_eq!(lefts.count(), 1);
@@ -122,7 +122,7 @@ fn a_member_that_leaves_while_it_joins_has_left() {
 }
 
 #[test]
-fn an_event_arrives_once_and_a_query_is_answered_by_those_that_it_is_for() {
+fn an_event_arrives_once_and_only_matching_members_respond_to_a_query() {
     let mut cluster = Cluster::new(12, |number, settings| {
         settings.tags.insert("role".into(), if number < 4 { "db" } else { "web" }.into());
     });
@@ -151,29 +151,29 @@ fn a_member_that_joins_skips_earlier_events_unless_it_wants_them() {
     let mut cluster = Cluster::new(3, |_, _| {});
     cluster.processes[0].serf.send_event("old", b"").unwrap();
     cluster.run(seconds(1));
-    for (number, replays_events) in [(3, false), (4, true)] {
+    for (number, replay_events) in [(3, false), (4, true)] {
         let settings = Settings::new(name(number), address(number));
-        cluster.start(Settings { replays_events, ..settings });
+        cluster.start(Settings { replay_events, ..settings });
         cluster.run(seconds(2));
         let events = &cluster.processes[number].events;
-        assert_eq!(events.iter().any(|event| matches!(event, Event::User(_))), replays_events);
+        assert_eq!(events.iter().any(|event| matches!(event, Event::User(_))), replay_events);
     }
 }
 
 #[test]
-fn an_event_after_a_quiet_time_is_no_pause_of_the_process() {
+fn an_event_after_an_idle_period_is_not_mistaken_for_a_stall() {
     let mut cluster = Cluster::new(2, |_, _| {});
     let (start, serf) = (cluster.now, &mut cluster.processes[0].serf);
-    serf.detector.degrade(7);
-    let quiet_until = start.after(seconds(5));
+    serf.detector.degrade_local_health(7);
+    let quiet_until = start.saturating_add(seconds(5));
     while serf.poll_timeout() < quiet_until {
         serf.handle_timeout(serf.poll_timeout());
     }
-    let probed = serf.detector.probed();
+    let probed = serf.detector.pending_probe_sequence();
     assert!(probed.is_some(), "a probe takes up to eight seconds now");
     serf.send_event("deploy", b"").unwrap();
     serf.handle_timeout(quiet_until);
-    assert_eq!(serf.detector.probed(), probed, "its answer is still awaited");
+    assert_eq!(serf.detector.pending_probe_sequence(), probed, "its answer is still awaited");
 }
 
 #[test]
@@ -194,10 +194,12 @@ fn a_member_whose_name_is_taken_harms_no_other() {
 }
 
 #[test]
-fn a_refused_join_says_why() {
+fn a_rejected_join_reports_the_reason() {
     let key = |byte| Key::new(&[byte; 32]).unwrap();
     let cluster = Cluster::new(2, |_, settings| settings.keys = vec![key(1)]);
-    for (keys, rejected) in [(vec![], Rejected::Encrypted), (vec![key(2)], Rejected::Key)] {
+    for (keys, rejected) in
+        [(vec![], DecodeError::Encrypted), (vec![key(2)], DecodeError::UnknownKey)]
+    {
         let serf = &mut super::Serf::new(
             Settings { keys, ..Settings::new("x", address(9)) },
             1,
@@ -206,10 +208,11 @@ fn a_refused_join_says_why() {
         let serf = serf.as_mut().unwrap();
         serf.join(address(0), cluster.now);
         let connect = serf.poll_connect().unwrap();
-        let answer = cluster.processes[0].serf.table(true, |_| true);
-        let answer = cluster.processes[0].serf.envelope().write_stream([0; 12], false, &answer);
-        serf.handle_response(connect.id, &mut answer.into(), cluster.now);
-        let reason = JoinError::Answer(rejected);
+        let response = cluster.processes[0].serf.encode_push_pull(true, |_| true);
+        let response =
+            cluster.processes[0].serf.envelope().encode_stream([0; 12], false, &response);
+        serf.handle_response(connect.id, &mut response.into(), cluster.now);
+        let reason = JoinError::InvalidResponse(rejected);
         assert_eq!(serf.poll_event(), Some(Event::JoinFailed { address: address(0), reason }));
     }
 }

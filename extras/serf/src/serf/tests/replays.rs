@@ -1,10 +1,10 @@
-//! Packets that were recorded and are sent again. The keys of a cluster do not stop them.
+//! Tests of replayed packets, which encryption does not prevent.
 
 use std::time::Duration;
 
 use super::cluster::{Cluster, address, name};
 use crate::Key;
-use crate::serf::{Event, Settings, encode_serf};
+use crate::serf::{Event, Settings, encode_serf_message};
 use crate::wire::memberlist::Message;
 use crate::wire::msgpack::Writer;
 use crate::wire::serf::{self, Query, UserEvent};
@@ -15,9 +15,9 @@ fn settings() -> Settings {
 }
 
 #[test]
-fn a_member_that_starts_again_ignores_what_was_sent_before() {
+fn a_restarted_member_ignores_messages_from_before_the_restart() {
     let mut payload = vec![7];
-    Writer(&mut payload).map(1).text("Key").bytes(&[2; 32]);
+    Writer(&mut payload).map(1).string("Key").bytes(&[2; 32]);
     let query = Query {
         time: 3,
         id: 7,
@@ -45,9 +45,9 @@ fn a_member_that_starts_again_ignores_what_was_sent_before() {
             cluster.run(Duration::from_secs(1));
         }
         for message in &recorded {
-            let message = encode_serf(message);
+            let message = encode_serf_message(message);
             let (serf, now) = (&mut cluster.processes[2].serf, cluster.now);
-            serf.handle(address(1), Message::read(&message).unwrap(), now);
+            serf.handle_memberlist_message(address(1), Message::read(&message).unwrap(), now);
         }
         cluster.run(Duration::from_secs(1));
         let restarted = &cluster.processes[2];
@@ -57,7 +57,7 @@ fn a_member_that_starts_again_ignores_what_was_sent_before() {
 }
 
 #[test]
-fn an_answer_from_before_a_restart_answers_no_later_ping() {
+fn an_ack_from_before_a_restart_matches_no_later_ping() {
     let mut cluster = Cluster::new(3, |_, _| {});
     let sequence = cluster.processes[2].serf.random.u32(..);
     cluster.start(settings());

@@ -1,6 +1,6 @@
 //! The traffic of a reconciliation with few differences in a large table, in both directions.
 
-use super::harness::{End, Pair, Record, Side, random_ids};
+use super::harness::{Pair, Record, SessionEnd, Side, random_ids};
 use crate::rng::Rng;
 use crate::storage::Growable;
 
@@ -8,15 +8,15 @@ const MEMBERS: usize = 10_000;
 
 type Two = Pair<Growable, Growable>;
 
-/// Two tables of [`MEMBERS`] members with `differences`: by thirds missing here, missing there, or
-/// newer on one side.
-fn two_tables(seed: u64, differences: usize, len_max: usize) -> Two {
+/// Creates two tables of [`MEMBERS`] members with `differences` differing rows: a third are missing
+/// from each table, and a third are newer in one of them.
+fn two_tables(seed: u64, differences: usize, max_len: usize) -> Two {
     let mut rng = Rng::new(seed);
     let records: Vec<_> = random_ids(MEMBERS, &mut rng).into_iter().map(Record::new).collect();
     let side = |local: usize| {
-        let mut side = Side::new(Growable::new(20_000, 16), &records[local], len_max);
+        let mut side = Side::new(Growable::new(20_000, 16), &records[local], max_len);
         for (index, record) in records.iter().enumerate() {
-            // The first two members are the sides themselves.
+            // The first two members are the two peers themselves.
             let differs = (2..2 + differences).contains(&index);
             match (index as u64 + seed) % 3 {
                 kind if differs && kind == local as u64 => {}
@@ -31,28 +31,28 @@ fn two_tables(seed: u64, differences: usize, len_max: usize) -> Two {
     Pair::new(side(0), side(1))
 }
 
-/// The mean number of bytes that it takes to remove `differences`.
-fn mean_bytes(differences: usize, len_max: usize, runs: u64) -> usize {
-    let (mut bytes, mut packets, mut sessions_max) = (0, 0, 0);
+/// Returns the mean number of bytes needed to repair `differences` differing rows.
+fn mean_bytes(differences: usize, max_len: usize, runs: u64) -> usize {
+    let (mut bytes, mut packets, mut max_sessions) = (0, 0, 0);
     for seed in 0..runs {
-        let mut pair = two_tables(seed, differences, len_max);
+        let mut pair = two_tables(seed, differences, max_len);
         assert_eq!(pair.unresolved().len(), differences);
         for number in 0.. {
             if pair.is_equal() {
                 break;
             }
             assert!(number < 50, "too many sessions");
-            assert_ne!(pair.session(number + seed as u32, || false), End::Lost);
+            assert_ne!(pair.session(number + seed as u32, || false), SessionEnd::Lost);
         }
         assert_eq!(pair.unresolved(), []);
         bytes += pair.traffic.bytes;
         packets += pair.traffic.packets;
-        sessions_max = sessions_max.max(pair.traffic.sessions);
+        max_sessions = max_sessions.max(pair.traffic.sessions);
     }
     let runs = runs as usize;
     println!(
-        "{differences} differences in {MEMBERS} rows, {len_max}-byte datagrams: {} bytes, \
-         {:.1} packets, at most {sessions_max} sessions (mean of {runs})",
+        "{differences} differences in {MEMBERS} rows, {max_len}-byte datagrams: {} bytes, \
+         {:.1} packets, at most {max_sessions} sessions (mean of {runs})",
         bytes / runs,
         packets as f64 / runs as f64,
     );
@@ -83,8 +83,8 @@ fn twenty_differences_cost_four_and_a_half_kilobytes_in_small_datagrams() {
 fn the_cost_of_each_difference_falls_with_their_number() {
     let limits = [(5, 1_400, 300), (100, 1_400, 130), (1_000, 1_400, 85)];
     let limits_small = [(5, 127, 300), (100, 127, 200), (1_000, 127, 150)];
-    for (differences, len_max, each) in limits.into_iter().chain(limits_small) {
-        assert!(mean_bytes(differences, len_max, 3) <= differences * each);
+    for (differences, max_len, each) in limits.into_iter().chain(limits_small) {
+        assert!(mean_bytes(differences, max_len, 3) <= differences * each);
     }
 }
 
@@ -92,8 +92,8 @@ fn the_cost_of_each_difference_falls_with_their_number() {
 fn a_session_between_equal_tables_takes_two_packets() {
     let mut pair = two_tables(0, 0, 1_400);
     assert!(pair.is_equal());
-    // If a digest is wrong, an unnecessary session costs one request and an empty answer.
-    assert_eq!(pair.session(0, || false), End::Finished);
+    // If a digest is wrong, an unnecessary session costs one request and an empty response.
+    assert_eq!(pair.session(0, || false), SessionEnd::Finished);
     assert_eq!(pair.traffic.packets, 2);
     assert!(pair.traffic.bytes < 200);
 }

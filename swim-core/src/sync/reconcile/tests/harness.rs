@@ -7,12 +7,12 @@ use std::collections::BTreeSet;
 use crate::address::Address;
 use crate::config::Label;
 use crate::member::{Accuser, Incarnation, NodeId, Status, mix};
-use crate::members::{Row, Table};
-use crate::merge::{Accusers, MemberState, NodeInfo, StateMerge};
+use crate::members::{MemberTable, Row};
+use crate::merge::{Accusers, MemberState, NodeInfo, StateMergeAction};
 use crate::rng::Rng;
 use crate::storage::Storage;
-use crate::sync::reconcile::{ROWS_VISITED_MAX, ReplyBuilder};
-use crate::sync::session::{STEPS_MAX, TRIES_MAX};
+use crate::sync::reconcile::{MAX_ROWS_VISITED, ReplyBuilder};
+use crate::sync::session::{MAX_ATTEMPTS, MAX_STEPS};
 use crate::time::Instant;
 use crate::wire::{Header, Message, Packet, PacketWriter, Sync, SyncReply, Update};
 
@@ -31,7 +31,7 @@ pub struct Record {
     pub generation: u16,
     pub status: Status,
     pub metadata: Vec<u8>,
-    /// Whether more than the end of the member is known.
+    /// Whether the member's `NodeInfo` is known, rather than only a tombstone.
     pub introduced: bool,
 }
 
@@ -58,7 +58,7 @@ fn address_of(id: NodeId) -> Ip {
     SocketAddrV4::new(Ipv4Addr::from(mix(id.number()) as u32), 7_946)
 }
 
-/// `count` distinct random 56-bit ids.
+/// `count` distinct random 56-bit IDs.
 pub fn random_ids(count: usize, rng: &mut Rng) -> Vec<NodeId> {
     let mut ids = BTreeSet::new();
     while ids.len() < count {
@@ -75,7 +75,7 @@ pub fn shuffle<T>(items: &mut [T], rng: &mut Rng) {
     }
 }
 
-/// The id with this sort key: the inverse of `mix`.
+/// The ID with this sort key: the inverse of `mix`.
 pub fn id_of_sort_key(key: u64) -> NodeId {
     let mut z = key;
     z ^= (z >> 31) ^ (z >> 62);
@@ -95,30 +95,30 @@ fn id_of_sort_key_is_the_inverse_of_sort_key() {
 
 /// One of the two tables.
 pub struct Side<S: Storage> {
-    pub table: Table<Ip, S>,
+    pub table: MemberTable<Ip, S>,
     reply: ReplyBuilder<S>,
     /// Maximum length of its datagrams, in both directions.
-    pub len_max: usize,
+    pub max_len: usize,
     /// The largest number of rows visited for one packet.
-    pub rows_visited_max: usize,
+    pub max_rows_visited: usize,
 }
 
 impl<S: Storage> ReplyBuilder<S> {
     pub fn rows_visited(&self) -> usize {
-        ROWS_VISITED_MAX - self.budget
+        MAX_ROWS_VISITED - self.scan_budget
     }
 }
 
 impl<S: Storage> Side<S> {
-    pub fn new(storage: S, local: &Record, len_max: usize) -> Self {
+    pub fn new(storage: S, local: &Record, max_len: usize) -> Self {
         let reply = ReplyBuilder::new(&storage);
-        let table = Table::new(storage, local.id, &local.info(), NOW);
-        Self { table, reply, len_max, rows_visited_max: 0 }
+        let table = MemberTable::new(storage, local.id, &local.info(), NOW);
+        Self { table, reply, max_len, max_rows_visited: 0 }
     }
 
     /// Adds `record` to the table.
     pub fn know(&mut self, record: &Record) {
-        if record.id == self.table.local().id {
+        if record.id == self.table.local_row().id {
             return;
         }
         if record.introduced {
@@ -133,7 +133,7 @@ impl<S: Storage> Side<S> {
 
     fn apply(&mut self, update: &Update<'_, Ip>) {
         let from = address_of(update.id);
-        self.table.apply(self.table.find(update.id), update, from, NOW);
+        self.table.apply_update(self.table.find_row_index(update.id), update, from, NOW);
     }
 
     /// Declares all suspects dead, as if none refuted.
@@ -146,59 +146,59 @@ impl<S: Storage> Side<S> {
     }
 
     pub fn header(&self) -> Header {
-        let local = self.table.local();
+        let local = self.table.local_row();
         let (sender, incarnation) = (local.id, local.incarnation);
         Header { label: Label::default(), sender, incarnation, period: 0 }
     }
 
-    fn write(&mut self, message: Message<Ip>, number: u32, len_max: usize) -> Vec<u8> {
-        let mut buffer = vec![0; len_max];
-        let mut writer = PacketWriter::new(&mut buffer, &self.header()).expect("room");
-        assert!(writer.message(&message));
-        self.reply.write(number, &self.table, &mut writer).expect("a reply of this reconciliation");
-        self.rows_visited_max = self.rows_visited_max.max(self.reply.rows_visited());
+    fn write(&mut self, message: Message<Ip>, seq: u32, max_len: usize) -> Vec<u8> {
+        let mut buffer = vec![0; max_len];
+        let mut writer = PacketWriter::new(&mut buffer, &self.header()).expect("capacity");
+        assert!(writer.write_message(&message));
+        self.reply.write(seq, &self.table, &mut writer).expect("a reply of this reconciliation");
+        self.max_rows_visited = self.max_rows_visited.max(self.reply.rows_visited());
         let len = writer.finish();
         buffer.truncate(len);
         buffer
     }
 
     /// Processes a packet as a node does: first its updates, then its entries.
-    fn receive(&mut self, number: u32, packet: &Packet<'_, Ip>) {
+    fn receive(&mut self, seq: u32, packet: &Packet<'_, Ip>) {
         for update in packet.updates() {
             self.take(update, packet.header.sender);
         }
-        self.reply.receive(number, &self.table, packet);
-        self.rows_visited_max = self.rows_visited_max.max(self.reply.rows_visited());
+        self.reply.handle_packet(seq, &self.table, packet);
+        self.max_rows_visited = self.max_rows_visited.max(self.reply.rows_visited());
         while self.table.poll_member_event().is_some() {}
     }
 
     fn take(&mut self, mut update: Update<'_, Ip>, sender: NodeId) {
-        let local = self.table.local();
+        let local = self.table.local_row();
         if update.id == local.id {
-            if local.merge(&update).state != StateMerge::Keep {
+            if local.compute_merge(&update).state != StateMergeAction::Keep {
                 let next = update.state.incarnation.next();
-                self.table.reincarnate(next, Status::Alive, NOW);
+                self.table.set_local_incarnation(next, Status::Alive, NOW);
             }
             return;
         }
         let received = update.state.status;
         if !received.is_live() {
-            let Some(row) = self.table.member(update.id) else { return };
+            let Some(row) = self.table.find_row(update.id) else { return };
             if received == Status::Dead && row.status().is_live() {
-                let accusers = Accusers::one(Accuser::from(sender));
+                let accusers = Accusers::single(Accuser::from(sender));
                 update.state = MemberState { status: Status::Suspect, accusers, ..update.state };
             }
         }
         self.apply(&update);
     }
 
-    /// Whether a datagram has room for this row.
-    fn can_send(&self, id: NodeId, message: Message<Ip>, len_max: usize) -> bool {
-        let row = self.table.member(id).expect("its row");
-        let Some(update) = row.info_update() else { return false };
-        let mut buffer = vec![0; len_max];
-        let mut writer = PacketWriter::new(&mut buffer, &self.header()).expect("room");
-        writer.message(&message) && writer.update(&update)
+    /// Returns `true` if this row fits in a datagram.
+    fn can_send(&self, id: NodeId, message: Message<Ip>, max_len: usize) -> bool {
+        let row = self.table.find_row(id).expect("its row");
+        let Some(update) = row.as_alive_update() else { return false };
+        let mut buffer = vec![0; max_len];
+        let mut writer = PacketWriter::new(&mut buffer, &self.header()).expect("capacity");
+        writer.write_message(&message) && writer.write_update(&update)
     }
 }
 
@@ -212,12 +212,12 @@ pub struct Traffic {
 
 /// How a session ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum End {
+pub enum SessionEnd {
     /// The last reply was empty.
     Finished,
     /// After the maximum number of steps.
     Stopped,
-    /// No answer after the maximum number of attempts.
+    /// No response after the maximum number of attempts.
     Lost,
 }
 
@@ -234,70 +234,76 @@ impl<S: Storage, T: Storage> Pair<S, T> {
     }
 
     pub fn is_equal(&self) -> bool {
-        self.near.table.digest_all() == self.far.table.digest_all()
+        self.near.table.full_digest() == self.far.table.full_digest()
     }
 
-    /// Runs one session. Lost packets are repeated as often as a node repeats them.
-    pub fn session(&mut self, number: u32, mut lost: impl FnMut() -> bool) -> End {
+    /// Runs one session. Lost packets are retransmitted as often as a real node would retransmit
+    /// them.
+    pub fn session(&mut self, seq: u32, mut lost: impl FnMut() -> bool) -> SessionEnd {
         self.traffic.sessions += 1;
-        self.near.reply.open(number);
+        self.near.reply.start_reconciliation(seq);
         let (mut step, mut tries) = (0, 0);
-        while tries < TRIES_MAX {
+        while tries < MAX_ATTEMPTS {
             tries += 1;
-            if !self.step(number, step, &mut lost) {
+            if !self.step(seq, step, &mut lost) {
                 continue;
             }
             if self.near.reply.is_empty() {
-                return End::Finished;
+                return SessionEnd::Finished;
             }
-            if step + 1 >= STEPS_MAX {
-                return End::Stopped;
+            if step + 1 >= MAX_STEPS {
+                return SessionEnd::Stopped;
             }
             (step, tries) = (step + 2, 0);
         }
-        End::Lost
+        SessionEnd::Lost
     }
 
-    /// Sends a request and its answer. Returns whether both arrived.
-    fn step(&mut self, number: u32, step: u8, lost: &mut impl FnMut() -> bool) -> bool {
-        let request = self.near.write(self.sync(number, step), number, self.near.len_max);
-        if !self.travels(&request, self.near.len_max, lost) {
+    /// Sends a request and its response. Returns `true` if both arrived.
+    fn step(&mut self, seq: u32, step: u8, lost: &mut impl FnMut() -> bool) -> bool {
+        let request = self.near.write(self.sync(seq, step), seq, self.near.max_len);
+        if !self.is_delivered(&request, self.near.max_len, lost) {
             return false;
         }
-        self.far.receive(number, &Packet::parse(&request).expect("a packet"));
-        let len_max = self.answer_len_max();
-        let answer = self.far.write(self.reply(number, step + 1), number, len_max);
-        if !self.travels(&answer, len_max, lost) {
+        self.far.receive(seq, &Packet::parse(&request).expect("a packet"));
+        let max_len = self.max_response_len();
+        let response = self.far.write(self.reply(seq, step + 1), seq, max_len);
+        if !self.is_delivered(&response, max_len, lost) {
             return false;
         }
-        self.near.receive(number, &Packet::parse(&answer).expect("a packet"));
+        self.near.receive(seq, &Packet::parse(&response).expect("a packet"));
         true
     }
 
-    fn travels(&mut self, bytes: &[u8], len_max: usize, lost: &mut impl FnMut() -> bool) -> bool {
-        assert!(bytes.len() <= len_max);
+    fn is_delivered(
+        &mut self,
+        bytes: &[u8],
+        max_len: usize,
+        lost: &mut impl FnMut() -> bool,
+    ) -> bool {
+        assert!(bytes.len() <= max_len);
         self.traffic.packets += 1;
         self.traffic.bytes += bytes.len();
         !lost()
     }
 
-    fn answer_len_max(&self) -> usize {
-        self.near.len_max.min(self.far.len_max)
+    fn max_response_len(&self) -> usize {
+        self.near.max_len.min(self.far.max_len)
     }
 
-    fn sync(&self, number: u32, step: u8) -> Message<Ip> {
-        let len_max = self.near.len_max as u16;
-        Message::Sync(Sync { number, cookie: COOKIE, step, len_max })
+    fn sync(&self, seq: u32, step: u8) -> Message<Ip> {
+        let max_len = self.near.max_len as u16;
+        Message::Sync(Sync { seq, cookie: COOKIE, step, max_len })
     }
 
-    fn reply(&self, number: u32, step: u8) -> Message<Ip> {
-        let members = self.far.table.digest_all().count as u32;
-        let len_max = self.far.len_max as u16;
-        Message::SyncReply(SyncReply { number, step, members, len_max })
+    fn reply(&self, seq: u32, step: u8) -> Message<Ip> {
+        let members = self.far.table.full_digest().count as u32;
+        let max_len = self.far.max_len as u16;
+        Message::SyncReply(SyncReply { seq, step, members, max_len })
     }
 
-    /// The members whose state differs, and can be corrected by packets between the two tables. It
-    /// cannot if
+    /// Returns the members whose state differs and can be repaired by packets between the two
+    /// tables. A difference cannot be repaired if:
     ///
     /// - the newer row is incomplete, or longer than any datagram: another member has to send it;
     /// - one side knows of a death that the other treats as a suspicion: the member itself or the
@@ -309,18 +315,20 @@ impl<S: Storage, T: Storage> Pair<S, T> {
     }
 
     fn is_unresolved(&self, id: NodeId) -> bool {
-        let (near, far) = (self.near.table.member(id), self.far.table.member(id));
+        let (near, far) = (self.near.table.find_row(id), self.far.table.find_row(id));
         let near_live = near.filter(|row| row.is_live());
         let far_live = far.filter(|row| row.is_live());
-        let near_sends = || self.near.can_send(id, self.sync(0, 0), self.near.len_max);
-        let far_sends = || self.far.can_send(id, self.reply(0, 0), self.answer_len_max());
+        let near_sends = || self.near.can_send(id, self.sync(0, 0), self.near.max_len);
+        let far_sends = || self.far.can_send(id, self.reply(0, 0), self.max_response_len());
         match (near_live, far_live) {
             (None, None) => false,
             (Some(near), Some(far)) if near.hash() == far.hash() => false,
-            (Some(near), Some(far)) => match near.stored_info().precedence(&far.stored_info()) {
-                Ordering::Greater => near_sends(),
-                _ => far_sends(),
-            },
+            (Some(near), Some(far)) => {
+                match near.node_info_unchecked().cmp_precedence(&far.node_info_unchecked()) {
+                    Ordering::Greater => near_sends(),
+                    _ => far_sends(),
+                }
+            }
             (Some(near), None) => near_sends() && far.is_none_or(|far| !is_disputed(near, far)),
             (None, Some(far)) => far_sends() && near.is_none_or(|near| !is_disputed(far, near)),
         }
@@ -331,17 +339,18 @@ impl<S: Storage, T: Storage> Pair<S, T> {
         let unresolved = self.unresolved();
         let len = |update: Option<Update<'_, Ip>>| update.map_or(0, |update| encoded_len(&update));
         let lens = unresolved.into_iter().map(|id| {
-            let (near, far) = (self.near.table.member(id), self.far.table.member(id));
-            len(near.and_then(|row| row.update())).max(len(far.and_then(|row| row.update())))
+            let (near, far) = (self.near.table.find_row(id), self.far.table.find_row(id));
+            len(near.and_then(|row| row.gossip_update()))
+                .max(len(far.and_then(|row| row.gossip_update())))
         });
         lens.sum()
     }
 }
 
-/// Whether `live` is the suspicion that the reported death has caused.
+/// Returns `true` if `live` is the suspicion caused by the reported death.
 fn is_disputed(live: Row<'_, Ip>, dead: Row<'_, Ip>) -> bool {
     let ended = dead.status() == Status::Dead && live.status() == Status::Suspect;
-    ended && live.stored_info().incarnation.ahead_of(dead.state().incarnation) == 0
+    ended && live.node_info_unchecked().incarnation.distance_ahead_of(dead.state().incarnation) == 0
 }
 
 pub fn encoded_len<A: Address>(update: &Update<'_, A>) -> usize {
@@ -352,8 +361,8 @@ pub fn encoded_len<A: Address>(update: &Update<'_, A>) -> usize {
         incarnation: Incarnation::new(0),
         period: 0,
     };
-    let mut writer = PacketWriter::new(&mut buffer, &header).expect("room");
-    let before = writer.room_len();
-    assert!(writer.update(update));
-    before - writer.room_len()
+    let mut writer = PacketWriter::new(&mut buffer, &header).expect("capacity");
+    let before = writer.remaining();
+    assert!(writer.write_update(update));
+    before - writer.remaining()
 }

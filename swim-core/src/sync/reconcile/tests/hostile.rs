@@ -5,12 +5,12 @@ use crate::config::Label;
 use crate::member::{Incarnation, NodeId};
 use crate::rng::Rng;
 use crate::storage::{Growable, List};
-use crate::sync::reconcile::{ITEMS_MAX, ROWS_VISITED_MAX, ReplyBuilder};
+use crate::sync::reconcile::{MAX_REPLY_ITEMS, MAX_ROWS_VISITED, ReplyBuilder};
 use crate::wire::{
-    ENTRY_VALUES_MAX, Header, IdRange, Packet, PacketWriter, SubRanges, SyncEntry, Values,
+    HashList, Header, MAX_ENTRY_VALUES, Packet, PacketWriter, SortKeyRange, SubrangeSet, SyncEntry,
 };
 
-/// 2 000 members with random ids, and 1 000 with adjacent sort keys.
+/// 2 000 members with random IDs, and 1 000 with adjacent sort keys.
 fn side_with_adjacent_ids(rng: &mut Rng) -> Side<Growable> {
     let mut ids = random_ids(2_000, rng);
     ids.extend((0..1_000).map(|index| id_of_sort_key((1 << 62) + index)));
@@ -19,12 +19,12 @@ fn side_with_adjacent_ids(rng: &mut Rng) -> Side<Growable> {
     side
 }
 
-fn range(rng: &mut Rng) -> IdRange {
+fn range(rng: &mut Rng) -> SortKeyRange {
     let depth = rng.below(64);
     // Half of the ranges contain the adjacent keys.
     let key = if rng.below(2) == 0 { 1 << 62 } else { rng.next_u64() };
     let number = (1 << depth) | key.checked_shr(64 - depth as u32).unwrap_or(0);
-    IdRange::new(number).unwrap()
+    SortKeyRange::new(number).unwrap()
 }
 
 fn packet(len: usize, rng: &mut Rng) -> Vec<u8> {
@@ -36,25 +36,26 @@ fn packet(len: usize, rng: &mut Rng) -> Vec<u8> {
         period: 0,
     };
     let mut writer = PacketWriter::new(&mut buffer, &header).unwrap();
-    let count = rng.below(ENTRY_VALUES_MAX + 1);
+    let count = rng.below(MAX_ENTRY_VALUES + 1);
     loop {
         let range = range(rng);
-        let halvings = (count.max(1).ilog2()).min(IdRange::DEPTH_MAX - range.depth());
+        let halvings = (count.max(1).ilog2()).min(SortKeyRange::MAX_DEPTH - range.depth());
         let values: Vec<_> = (0..count).map(|_| rng.next_u32().to_le_bytes()).collect();
         let values = match rng.below(4) {
             0 => vec![[0; 4]; count],
             _ => values,
         };
         let entry = match rng.below(4) {
-            0 => SyncEntry::Fingerprints(range, Values::new(&values[..count.min(1 << halvings)])),
-            1 => SyncEntry::Hashes(range, Values::new(&values)),
-            2 => SyncEntry::Wanted(range, Values::new(&values)),
+            0 => SyncEntry::Fingerprints(range, HashList::new(&values[..count.min(1 << halvings)])),
+            1 => SyncEntry::Hashes(range, HashList::new(&values)),
+            2 => SyncEntry::Wanted(range, HashList::new(&values)),
             _ => SyncEntry::Differing(
-                SubRanges::new(range, rng.next_u64() >> 31).unwrap_or(SubRanges::only(range)),
+                SubrangeSet::new(range, rng.next_u64() >> 31)
+                    .unwrap_or(SubrangeSet::from_range(range)),
             ),
         };
         let empty = matches!(entry, SyncEntry::Fingerprints(_, values) if values.is_empty());
-        if !empty && !writer.entry(entry) {
+        if !empty && !writer.write_sync_entry(entry) {
             break;
         }
     }
@@ -68,27 +69,27 @@ fn forged_entries_cost_bounded_work_and_get_a_bounded_reply() {
     let mut rng = Rng::new(5);
     let side = side_with_adjacent_ids(&mut rng);
     let mut reply = ReplyBuilder::new(&Growable::new(10_000, 16));
-    let (mut visited_max, mut items_max) = (0, 0);
+    let (mut max_visited, mut max_items) = (0, 0);
     for run in 0..300 {
         let len = [127, 1_400, 20_000][run % 3];
         let bytes = packet(len, &mut rng);
         let packet = Packet::<Ip>::parse(&bytes).unwrap();
         let number = rng.next_u32();
-        reply.receive(number, &side.table, &packet);
-        visited_max = visited_max.max(reply.rows_visited());
-        items_max = items_max.max(reply.items.len());
-        let room = 127 + rng.below(1_300);
-        let mut buffer = vec![0; room];
+        reply.handle_packet(number, &side.table, &packet);
+        max_visited = max_visited.max(reply.rows_visited());
+        max_items = max_items.max(reply.items.len());
+        let capacity = 127 + rng.below(1_300);
+        let mut buffer = vec![0; capacity];
         let header = packet.header;
         let mut writer = PacketWriter::new(&mut buffer, &header).unwrap();
         assert!(reply.write(number, &side.table, &mut writer).is_some());
-        visited_max = visited_max.max(reply.rows_visited());
+        max_visited = max_visited.max(reply.rows_visited());
         let len = writer.finish();
         assert!(Packet::<Ip>::parse(&buffer[..len]).is_ok());
     }
-    println!("at most {visited_max} rows looked at, {items_max} things to say");
-    assert!(visited_max <= ROWS_VISITED_MAX && visited_max > 1_000);
-    assert!(items_max <= ITEMS_MAX && items_max > 100);
+    println!("at most {max_visited} rows looked at, {max_items} things to say");
+    assert!(max_visited <= MAX_ROWS_VISITED && max_visited > 1_000);
+    assert!(max_items <= MAX_REPLY_ITEMS && max_items > 100);
 }
 
 #[test]
@@ -96,11 +97,11 @@ fn the_reply_of_another_reconciliation_is_not_written() {
     let mut rng = Rng::new(6);
     let side = side_with_adjacent_ids(&mut rng);
     let mut reply = ReplyBuilder::new(&Growable::new(10_000, 16));
-    reply.open(7);
+    reply.start_reconciliation(7);
     let mut buffer = [0; 127];
     let bytes = packet(127, &mut rng);
     let header = Packet::<Ip>::parse(&bytes).unwrap().header;
     let mut writer = PacketWriter::new(&mut buffer, &header).unwrap();
     assert_eq!(reply.write(8, &side.table, &mut writer), None);
-    assert!(reply.is_of(7) && !reply.is_of(8));
+    assert!(reply.has_reply_for(7) && !reply.has_reply_for(8));
 }

@@ -1,13 +1,15 @@
-//! The content of single replies.
+//! Tests for the contents of individual replies.
 
 use super::harness::{Ip, Record, Side, id_of_sort_key, random_ids};
 use crate::rng::Rng;
 use crate::storage::Growable;
 use crate::sync::reconcile::ReplyBuilder;
-use crate::wire::{ENTRY_VALUES_MAX, HashHalf, IdRange, Packet, PacketWriter, SyncEntry, Values};
+use crate::wire::{
+    HashHalf, HashList, MAX_ENTRY_VALUES, Packet, PacketWriter, SortKeyRange, SyncEntry,
+};
 
 /// Selects the low half of the hashes.
-const NUMBER: u32 = 0;
+const SEQ: u32 = 0;
 
 /// Fingerprints of a peer without rows in a range, and of one with other rows.
 const NO_ROWS: &[[u8; 4]] = &[[0; 4]];
@@ -34,7 +36,7 @@ struct Content {
     wanted: usize,
     /// Ranges with digests or hashes.
     described: usize,
-    /// Ranges that are only named.
+    /// Ranges that are only listed as differing.
     named: usize,
 }
 
@@ -43,19 +45,23 @@ fn reply_to(entries: &[SyncEntry<'_>], side: &Side<Growable>, len: usize) -> Con
     let mut request = [0; 1_400];
     let header = side.header();
     let mut writer = PacketWriter::new(&mut request, &header).unwrap();
-    assert!(entries.iter().all(|&entry| writer.entry(entry)));
+    assert!(entries.iter().all(|&entry| writer.write_sync_entry(entry)));
     let request_len = writer.finish();
     let mut reply = ReplyBuilder::new(&Growable::new(200, 0));
-    assert!(reply.receive(NUMBER, &side.table, &Packet::parse(&request[..request_len]).unwrap()));
+    assert!(reply.handle_packet(
+        SEQ,
+        &side.table,
+        &Packet::parse(&request[..request_len]).unwrap()
+    ));
 
-    let mut answer = vec![0; len];
-    let mut writer = PacketWriter::new(&mut answer, &header).unwrap();
-    let rows = reply.write(NUMBER, &side.table, &mut writer).unwrap();
-    let answer_len = writer.finish();
-    let packet = Packet::<Ip>::parse(&answer[..answer_len]).unwrap();
+    let mut response = vec![0; len];
+    let mut writer = PacketWriter::new(&mut response, &header).unwrap();
+    let rows = reply.write(SEQ, &side.table, &mut writer).unwrap();
+    let response_len = writer.finish();
+    let packet = Packet::<Ip>::parse(&response[..response_len]).unwrap();
     assert_eq!(packet.updates().count(), rows);
     let mut content = Content { rows, ..Content::default() };
-    for entry in packet.entries() {
+    for entry in packet.sync_entries() {
         match entry {
             SyncEntry::Wanted(_, values) => content.wanted += values.len(),
             SyncEntry::Fingerprints(..) | SyncEntry::Hashes(..) => content.described += 1,
@@ -69,7 +75,7 @@ fn reply_to(entries: &[SyncEntry<'_>], side: &Side<Growable>, len: usize) -> Con
 fn up_to_32_rows_are_sent_without_a_comparison_if_the_peer_has_none() {
     let reply = |peer, members| {
         reply_to(
-            &[SyncEntry::Fingerprints(IdRange::ALL, Values::new(peer))],
+            &[SyncEntry::Fingerprints(SortKeyRange::ALL, HashList::new(peer))],
             &side_of(members),
             1_400,
         )
@@ -80,42 +86,42 @@ fn up_to_32_rows_are_sent_without_a_comparison_if_the_peer_has_none() {
 }
 
 #[test]
-fn requests_take_half_of_the_room_if_there_are_rows_to_give() {
+fn requests_take_half_of_the_space_if_there_are_rows_to_send() {
     let side = side_of(10);
-    let mine = side.table.iter().map(|row| HashHalf::of_number(NUMBER).take(row.hash()));
+    let mine = side.table.iter().map(|row| HashHalf::from_seq(SEQ).extract(row.hash()));
     let mine: Vec<_> = mine.map(u32::to_le_bytes).collect();
     let reply = |known: usize| {
         let missing = (1..).map(u32::to_le_bytes);
         let hashes = mine[..known].iter().copied().chain(missing);
-        let hashes: Vec<_> = hashes.take(ENTRY_VALUES_MAX).collect();
-        reply_to(&[SyncEntry::Hashes(IdRange::ALL, Values::new(&hashes))], &side, 127)
+        let hashes: Vec<_> = hashes.take(MAX_ENTRY_VALUES).collect();
+        reply_to(&[SyncEntry::Hashes(SortKeyRange::ALL, HashList::new(&hashes))], &side, 127)
     };
     assert_eq!(reply(0), Content { rows: 2, wanted: 10, described: 0, named: 1 });
     assert_eq!(reply(10), Content { wanted: 22, ..Content::default() });
 }
 
-/// The reply in a packet of `len` bytes to a peer that differs in so many `ranges`, each with so
-/// many `keys`. With `gives_rows`, the peer also needs all rows.
+/// Returns the reply, in a packet of `len` bytes, to a peer that differs in `ranges` ranges of
+/// `keys` keys each. With `gives_rows`, the peer also needs all rows.
 fn reply_to_differing_ranges(ranges: u64, keys: usize, gives_rows: bool, len: usize) -> Content {
-    // Too far apart to be named together.
-    let ranges = || (1..=ranges).map(|place| IdRange::new((1 << 61) | (place << 57)).unwrap());
-    let keys = ranges().flat_map(|range| (range.first()..=range.last()).take(keys));
+    // The ranges are too far apart to share one `Differing` entry.
+    let ranges = || (1..=ranges).map(|index| SortKeyRange::new((1 << 61) | (index << 57)).unwrap());
+    let keys = ranges().flat_map(|range| (range.first_key()..=range.last_key()).take(keys));
     // The longest header.
     let local = Record { incarnation: u32::MAX, ..Record::new(id_of_sort_key(u64::MAX)) };
     let side = side([local].into_iter().chain(keys.map(|key| Record::new(id_of_sort_key(key)))));
-    let differing = ranges().map(|range| SyncEntry::Fingerprints(range, Values::new(OTHER_ROWS)));
-    let all = SyncEntry::Fingerprints(IdRange::ALL, Values::new(NO_ROWS));
+    let differing = ranges().map(|range| SyncEntry::Fingerprints(range, HashList::new(OTHER_ROWS)));
+    let all = SyncEntry::Fingerprints(SortKeyRange::ALL, HashList::new(NO_ROWS));
     let entries: Vec<_> = differing.chain(gives_rows.then_some(all)).collect();
     reply_to(&entries, &side, len)
 }
 
 #[test]
-fn rows_leave_half_of_the_room_to_ranges_that_differ() {
+fn rows_leave_half_of_the_space_to_ranges_that_differ() {
     let content = reply_to_differing_ranges(6, 4, true, 127);
     assert_eq!(content, Content { rows: 2, wanted: 0, described: 1, named: 3 });
 }
 
-/// Otherwise both sides would name the same ranges for ever.
+/// Otherwise both peers would list the same ranges forever.
 #[test]
 fn the_shortest_packet_describes_a_range_however_many_others_differ() {
     // Encryption and a message take the rest of 127 bytes.

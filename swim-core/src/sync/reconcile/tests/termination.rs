@@ -4,18 +4,18 @@ use std::thread;
 
 use proptest::prelude::*;
 
-use super::harness::{End, Pair, Record, Side, id_of_sort_key, random_ids, shuffle};
+use super::harness::{Pair, Record, SessionEnd, Side, id_of_sort_key, random_ids, shuffle};
 use super::random_cases::random_cases;
 use crate::member::{NodeId, Status};
 use crate::rng::Rng;
-use crate::storage::{Fixed, Growable, Server, Storage, WithBounds};
+use crate::storage::{Fixed, Growable, ServerLimits, Storage, WithLimits};
 
 /// Maximum metadata length of a `Small` table, in bytes.
 const SMALL_METADATA: usize = 8;
 
-type Small = WithBounds<Fixed<2_100, SMALL_METADATA>, Server>;
+type Small = WithLimits<Fixed<2_100, SMALL_METADATA>, ServerLimits>;
 
-const SMALL: Small = WithBounds::new(Fixed::new(), Server);
+const SMALL: Small = WithLimits::new(Fixed::new(), ServerLimits);
 
 #[derive(Clone, Debug)]
 struct Case {
@@ -37,8 +37,8 @@ struct Case {
 }
 
 /// No adjacent keys, no long metadata, no loss, and suspects are declared dead after each session.
-fn case(members_max: usize) -> impl Strategy<Value = Case> {
-    let members = prop_oneof![0usize..40, 0..300usize.min(members_max), 0..members_max];
+fn case(max_members: usize) -> impl Strategy<Value = Case> {
+    let members = prop_oneof![0usize..40, 0..300usize.min(max_members), 0..max_members];
     let len = || prop_oneof![Just(127usize), 127usize..300, 127usize..=1_400];
     (any::<u64>(), members, permille(), len(), len()).prop_map(
         |(seed, members, different, near_len, far_len)| {
@@ -89,7 +89,7 @@ fn differing(record: Record, rng: &mut Rng) -> (Option<Record>, Option<Record>) 
         ended => {
             other.status = [Status::Suspect, Status::Dead, Status::Left][ended - 3];
             other.introduced = ended == 3 || rng.below(2) == 0;
-            // Sometimes the end is older than the other record.
+            // Sometimes the tombstone is older than the other record.
             other.incarnation = (other.incarnation + rng.below(3) as u32).saturating_sub(1);
         }
     }
@@ -102,7 +102,7 @@ fn differing(record: Record, rng: &mut Rng) -> (Option<Record>, Option<Record>) 
 fn two_tables<S: Storage, T: Storage>(case: &Case, near: S, far: T) -> (Pair<S, T>, Rng) {
     let mut rng = Rng::new(case.seed);
     let records = records(case, &mut rng);
-    // The first two members are the sides themselves.
+    // The first two members are the two peers themselves.
     let local = |index: usize| Record { metadata: Vec::new(), ..records[index].0.clone().unwrap() };
     let mut near = Side::new(near, &local(0), case.near_len);
     let mut far = Side::new(far, &local(1), case.far_len);
@@ -131,7 +131,7 @@ struct Cost {
 /// Runs sessions until no difference is left that packets can correct.
 fn reconcile<S: Storage, T: Storage>(
     case: &Case,
-    sessions_max: usize,
+    max_sessions: usize,
     (near, far): (S, T),
 ) -> Result<Cost, TestCaseError> {
     let (mut pair, mut rng) = two_tables(case, near, far);
@@ -143,10 +143,10 @@ fn reconcile<S: Storage, T: Storage>(
         let after = pair.unresolved().len();
         prop_assert!(after <= before, "{after} differences instead of {before}");
         without_progress =
-            if after < before || end == End::Lost { 0 } else { without_progress + 1 };
+            if after < before || end == SessionEnd::Lost { 0 } else { without_progress + 1 };
         cost.without_progress = cost.without_progress.max(without_progress);
         (cost.sessions, cost.bytes) = (pair.traffic.sessions, pair.traffic.bytes);
-        prop_assert!(cost.sessions <= sessions_max, "{after} differences left after {cost:?}");
+        prop_assert!(cost.sessions <= max_sessions, "{after} differences left after {cost:?}");
         if case.suspects_die {
             pair.near.declare_suspects_dead();
             pair.far.declare_suspects_dead();
@@ -158,13 +158,13 @@ fn reconcile<S: Storage, T: Storage>(
 }
 
 /// Uses every combination of storages. `Fixed` tables of this size need a large stack.
-fn reconcile_stored(case: &Case, sessions_max: usize) -> Result<Cost, TestCaseError> {
+fn reconcile_stored(case: &Case, max_sessions: usize) -> Result<Cost, TestCaseError> {
     let large = || Growable::new(8_000, 256);
     let run = || match case.seed % 4 {
-        0 => reconcile(case, sessions_max, (SMALL, large())),
-        1 => reconcile(case, sessions_max, (large(), SMALL)),
-        2 => reconcile(case, sessions_max, (SMALL, SMALL)),
-        _ => reconcile(case, sessions_max, (large(), large())),
+        0 => reconcile(case, max_sessions, (SMALL, large())),
+        1 => reconcile(case, max_sessions, (large(), SMALL)),
+        2 => reconcile(case, max_sessions, (SMALL, SMALL)),
+        _ => reconcile(case, max_sessions, (large(), large())),
     };
     thread::scope(|scope| {
         let thread = thread::Builder::new().stack_size(1 << 26).spawn_scoped(scope, run);
@@ -180,12 +180,12 @@ fn earlier_livelocks_do_not_recur() {
         Case { seed, members, different, adjacent, long, near_len, far_len, lost, suspects_die }
     };
     let cases = [
-        // Deaths that the other side doubted took all the room.
+        // Deaths that the peer downgraded to suspicions filled the whole packet.
         case(2_319_970_242_063_485_518, 450, 924, 622, 127),
         Case { suspects_die: true, ..case(1_465_548_926_782_364_456, 1_968, 494, 819, 127) },
         // A correction always came before the one long row that was missing.
         Case { long: 757, ..case(8_486_412_848_358_920_387, 38, 428, 163, 127) },
-        // A long row in doubt left no room to request another.
+        // A long disputed row left no space to request another row.
         Case { long: 38, ..case(14_923_459_619_627_563_252, 274, 20, 218, 127) },
         // Rows that cannot be sent were requested again and again.
         Case { long: 724, ..case(5_958_608_673_846_092_293, 689, 937, 1_212, 1_213) },
@@ -210,8 +210,8 @@ proptest! {
         let cost = reconcile_stored(&case, 2_000)?;
         prop_assert_eq!(cost.without_progress, 0);
         prop_assert!(cost.sessions <= 4 + cost.differences / 4, "{:?}", cost);
-        // A session has a fixed cost until it finds the first difference. A side with smaller
-        // datagrams receives more than it can answer.
+        // A session has a fixed cost until it finds the first difference. A peer with smaller
+        // datagrams receives more than it can respond to.
         let multiple = if case.near_len == case.far_len { 20 } else { 60 };
         prop_assert!(cost.bytes <= multiple * (600 + cost.ideal_bytes), "{:?}", cost);
     }

@@ -1,6 +1,7 @@
-//! Every order of the frames of one view change, on the real state machine: three voters, of which
-//! two propose different changes. Frames are lost, delayed and repeated, and a voter restarts from
-//! its disk. A crash during a save is a restart before or after a frame, with its answers lost.
+//! Explores every ordering of the frames of one view change, on the real state machine, with three
+//! voters of which two propose different changes. Frames are lost, delayed and duplicated, and a
+//! voter restarts from its disk. A crash during a save is modeled as a restart before or after a
+//! frame, with the responses lost.
 
 use std::collections::{BTreeMap, HashSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -23,13 +24,13 @@ struct State {
 struct Process {
     views: Views,
     file: Vec<u8>,
-    /// Of everything that influences its votes.
+    /// The hash of everything that influences the process's votes.
     hash: u64,
 }
 
 #[test]
 fn no_order_of_frames_in_two_rounds_with_a_restart_chooses_two_views() {
-    let process = |(views, file)| Rc::new(Process::new(with_own_proposal(views, 0), file));
+    let process = |(views, file)| Rc::new(Process::new(with_unique_proposal(views, 0), file));
     let voters = members(3).into_iter().map(process).collect();
     let frames = BTreeMap::new();
     let mut open =
@@ -44,10 +45,10 @@ fn no_order_of_frames_in_two_rounds_with_a_restart_chooses_two_views() {
 }
 
 /// Gives a voter a quorum, and a request to join that no other process has received.
-fn with_own_proposal(mut views: Views, restarts: usize) -> Views {
+fn with_unique_proposal(mut views: Views, restarts: usize) -> Views {
     views.grant_quorum();
     let newcomer = 10 + 10 * restarts + views.id.number() as usize;
-    views.note_intent(&AllAlive, id(newcomer), 0, join());
+    views.record_member_intent(&AllAlive, id(newcomer), 0, join());
     views
 }
 
@@ -62,14 +63,14 @@ impl State {
             if self.rounds_left.get(at).is_some_and(|&left| left > 0) {
                 let mut next = self.after(at, |views, _| {
                     views.begin_round();
-                    views.send_round();
+                    views.send_to_pending_voters();
                 });
                 next.rounds_left[at] -= 1;
                 successors.push(next);
             }
             if self.restarts_left > 0 {
                 let mut next = self.after(at, |views, file| {
-                    *views = with_own_proposal(start(at, Some(file), 99), 1);
+                    *views = with_unique_proposal(start(at, Some(file), 99), 1);
                 });
                 next.restarts_left -= 1;
                 successors.push(next);
@@ -84,9 +85,9 @@ impl State {
         let (mut views, file) = (self.voters[at].views.clone(), &self.voters[at].file);
         input(&mut views, file);
         let file = views.save().unwrap_or_else(|| file.clone());
-        // What follows a choice only spreads it, and is left to the simulator.
+        // The frames after a choice only disseminate it, which the simulator tests.
         for (to, frame) in views.outbox.drain(..) {
-            if matches!(frame.body, Body::Paxos(_)) {
+            if matches!(frame.body, FrameBody::Paxos(_)) {
                 let sent = (at, to.number() as usize, frame);
                 next.frames.insert(hash_of(&sent), Rc::new(sent));
             }
@@ -97,7 +98,8 @@ impl State {
         }
         next.voters[at] = Rc::new(Process::new(views, file));
 
-        // Leases rest on this: once a view is chosen, its predecessor has no majority that grants.
+        // Leases depend on this: once a view is chosen, no majority grants leases on its
+        // predecessor.
         let voters = next.voters.iter().map(|process| &process.views);
         let granting = voters.filter(|it| it.view.number == 1 && it.vote.accepted.is_none());
         assert!(next.chosen.is_none() || granting.count() < 2);

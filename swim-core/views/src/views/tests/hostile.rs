@@ -1,7 +1,7 @@
 //! Frames that no correct member sends.
 
 use super::*;
-use crate::frame::Page;
+use crate::frame::ViewPage;
 
 #[test]
 fn floods_of_frames_take_bounded_memory() {
@@ -11,10 +11,10 @@ fn floods_of_frames_take_bounded_memory() {
         for from in senders {
             voter.receive(from, renew(join()));
             // The disk never finishes.
-            voter.receive(1, Body::Paxos(Paxos::Prepare((from as u32, id(1)))));
+            voter.receive(1, FrameBody::Paxos(PaxosMessage::Prepare((from as u32, id(1)))));
             let part = View { number: 100, ..voter.view.clone() };
             let offset = 3 * (from % 2_000) as u16;
-            voter.receive(from, Body::Page(Page { offset, total: u16::MAX, part }));
+            voter.receive(from, FrameBody::Page(ViewPage { offset, total: u16::MAX, part }));
         }
     };
     flood(&mut voter, 10_000..20_000);
@@ -43,13 +43,13 @@ fn invalid_changes_are_neither_accepted_nor_applied() {
     let valid = voter.change(&[], &[]);
     let bad_role = Seat { ticket: 1, role: "\u{1b}[2J".into(), disk: None, ..voter.member_seat() };
     for change in [
-        Change { voters: Vec::new(), ..valid.clone() },
-        Change { voters: vec![voter.voter(); 3], ..valid.clone() },
-        Change { updated: vec![(3, None)], ..valid.clone() },
-        Change { added: vec![bad_role], ..valid.clone() },
-        Change { added: vec![voter.member_seat(); MAX_SEATS], ..valid },
+        ViewChange { voters: Vec::new(), ..valid.clone() },
+        ViewChange { voters: vec![voter.local_voter(); 3], ..valid.clone() },
+        ViewChange { updated: vec![(3, None)], ..valid.clone() },
+        ViewChange { added: vec![bad_role], ..valid.clone() },
+        ViewChange { added: vec![voter.member_seat(); MAX_SEATS], ..valid },
     ] {
-        voter.receive(1, Body::Paxos(Paxos::Accept((1, id(1)), change.clone())));
+        voter.receive(1, FrameBody::Paxos(PaxosMessage::Accept((1, id(1)), change.clone())));
         voter.learn(change);
         assert!(voter.view.number == 1 && voter.vote.accepted.is_none());
     }
@@ -57,10 +57,10 @@ fn invalid_changes_are_neither_accepted_nor_applied() {
 }
 
 #[test]
-fn a_fetch_without_the_cookie_gets_only_a_short_answer() {
+fn a_fetch_without_the_cookie_gets_only_a_short_response() {
     let mut member = established(30, 0);
-    let body = Body::Fetch { cookie: 0, loading: (0, 0) };
+    let body = FrameBody::Fetch { cookie: 0, loading: (0, 0) };
     let frame = Frame { lineage: 0, number: 0, body };
     member.handle_frame(&AllAlive, id(99), frame, false);
-    assert!(matches!(member.sent()[..], [Body::Hint { .. }]));
+    assert!(matches!(member.sent()[..], [FrameBody::Hint { .. }]));
 }

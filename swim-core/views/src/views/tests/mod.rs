@@ -9,8 +9,8 @@ mod wire;
 use swim_protocol::{Key, Status};
 
 use super::*;
-use crate::frame::{Intent, Paxos, Request};
-use crate::view::Removal;
+use crate::frame::{CandidacyRequest, MembershipIntent, PaxosMessage};
+use crate::membership_view::SeatRemoval;
 
 const START: Instant = Instant::from_secs(100);
 const LEASE: Duration = Duration::from_secs(4);
@@ -19,7 +19,7 @@ const SECOND: Duration = Duration::from_secs(1);
 /// A member table in which every member is alive.
 struct AllAlive;
 
-impl Table for AllAlive {
+impl MemberLookup for AllAlive {
     fn status(&self, _: NodeId) -> Option<Status> {
         Some(Status::Alive)
     }
@@ -28,7 +28,7 @@ impl Table for AllAlive {
         Some(0)
     }
 
-    fn next_after(&self, _: NodeId) -> Option<NodeId> {
+    fn next_live_member_after(&self, _: NodeId) -> Option<NodeId> {
         None
     }
 }
@@ -38,16 +38,17 @@ fn id(number: usize) -> NodeId {
 }
 
 fn start(number: usize, saved: Option<&[u8]>, seed: u64) -> Views {
-    Views::start(&owner(number, &[1]), Settings::default(), saved, seed, START)
+    Views::from_saved_state(&owner(number, &[1]), ViewsConfig::default(), saved, seed, START)
 }
 
 /// The first key is the primary one.
-fn owner(number: usize, keys: &[u8]) -> Owner {
+fn owner(number: usize, keys: &[u8]) -> SavedStateIdentity {
     let keys: Vec<_> = keys.iter().map(|&byte| Key::new([byte; 32]).id()).collect();
-    Owner { id: id(number), label: Label::default(), primary_key: keys[0], keys }
+    SavedStateIdentity { id: id(number), label: Label::default(), primary_key: keys[0], keys }
 }
 
-/// Members that share view 1, in which the first three vote, with their files. None has a lease.
+/// Returns members that share view 1, with their saved state. The first three are voters, and none
+/// has a lease.
 fn members(count: usize) -> Vec<(Views, Vec<u8>)> {
     let mut members: Vec<_> = (0..count).map(|number| start(number, None, number as u64)).collect();
     let seats: Vec<_> = members.iter().map(Views::member_seat).collect();
@@ -61,10 +62,10 @@ fn members(count: usize) -> Vec<(Views, Vec<u8>)> {
     members.into_iter().map(with_file).collect()
 }
 
-/// One of these members, some time later, when its initial wait is over.
+/// Returns one of those members after its initial wait is over.
 fn established(count: usize, number: usize) -> Views {
     let mut member = members(count).swap_remove(number).0;
-    member.advance(START.after(10 * SECOND));
+    member.advance_clock(START.saturating_add(10 * SECOND));
     member.grant_quorum();
     member
 }
@@ -85,8 +86,8 @@ impl Views {
         file
     }
 
-    /// A frame from a member that has the same view.
-    fn receive(&mut self, from: usize, body: Body) {
+    /// Delivers a frame from a member that has the same view.
+    fn receive(&mut self, from: usize, body: FrameBody) {
         let View { lineage, number, .. } = self.view;
         self.receive_frame(from, Frame { lineage, number, body });
     }
@@ -96,18 +97,18 @@ impl Views {
         self.drain_loopback(&AllAlive);
     }
 
-    /// All voters grant a request of this moment.
+    /// Makes all voters grant a request sent just now.
     fn grant_quorum(&mut self) {
         for voter in self.view.voters.clone() {
-            self.handle_grant(voter.id, self.stamp(), true);
+            self.handle_grant(voter.id, self.renewal_timestamp(), true);
         }
     }
 
     fn pass(&mut self, time: Duration) {
-        self.advance(self.now.after(time));
+        self.advance_clock(self.now.saturating_add(time));
     }
 
-    fn sent(&mut self) -> Vec<Body> {
+    fn sent(&mut self) -> Vec<FrameBody> {
         self.outbox.drain(..).map(|(_, frame)| frame.body).collect()
     }
 
@@ -116,10 +117,11 @@ impl Views {
     }
 
     /// A change that keeps the voters.
-    fn change(&self, removed: &[(u16, bool)], added: &[Seat]) -> Change {
-        let removal = |&(position, is_released): &(u16, bool)| Removal { position, is_released };
+    fn change(&self, removed: &[(u16, bool)], added: &[Seat]) -> ViewChange {
+        let removal =
+            |&(position, is_released): &(u16, bool)| SeatRemoval { position, is_released };
         let removed = removed.iter().map(removal).collect();
-        Change {
+        ViewChange {
             removed,
             updated: Vec::new(),
             added: added.into(),
@@ -127,15 +129,19 @@ impl Views {
         }
     }
 
-    fn learn(&mut self, change: Change) {
-        self.receive(1, Body::Chosen { parent: self.view.number, change });
+    fn learn(&mut self, change: ViewChange) {
+        self.receive(1, FrameBody::Chosen { parent: self.view.number, change });
     }
 }
 
-fn renew(intent: Intent) -> Body {
-    Body::Renew { stamp: 0, run: 0, generation: 0, intent }
+fn renew(intent: MembershipIntent) -> FrameBody {
+    FrameBody::Renew { timestamp: 0, run: 0, generation: 0, intent }
 }
 
-fn join() -> Intent {
-    Intent::Request(Request { disk: None, candidacies: Vec::new(), last_ticket: 0 })
+fn join() -> MembershipIntent {
+    MembershipIntent::Request(CandidacyRequest {
+        disk: None,
+        candidacies: Vec::new(),
+        last_ticket: 0,
+    })
 }

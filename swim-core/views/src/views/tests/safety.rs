@@ -2,36 +2,42 @@
 //! checks that a test fails.
 
 use super::*;
-use crate::frame::Page;
+use crate::frame::ViewPage;
 
 #[test]
 fn a_proposer_adopts_the_highest_change_that_a_voter_has_accepted() {
     let mut proposer = established(4, 0);
     proposer.receive(9, renew(join()));
-    proposer.receive(1, Body::Paxos(Paxos::Reject((5, id(1)))));
+    proposer.receive(1, FrameBody::Paxos(PaxosMessage::Reject((5, id(1)))));
     proposer.begin_round();
-    proposer.send_round();
+    proposer.send_to_pending_voters();
     proposer.save();
     proposer.sent();
 
     let earlier = proposer.change(&[(3, false)], &[]);
-    let promise = Paxos::Promise((6, id(0)), Some(((5, id(1)), earlier.clone())));
-    proposer.receive(2, Body::Paxos(promise));
+    let promise = PaxosMessage::Promise((6, id(0)), Some(((5, id(1)), earlier.clone())));
+    proposer.receive(2, FrameBody::Paxos(promise));
     let sent = proposer.sent();
-    assert!(matches!(&sent[0], Body::Paxos(Paxos::Accept(_, it)) if *it == earlier), "{sent:?}");
+    assert!(
+        matches!(&sent[0], FrameBody::Paxos(PaxosMessage::Accept(_, it)) if *it == earlier),
+        "{sent:?}"
+    );
 }
 
 #[test]
 fn a_voter_grants_no_lease_after_it_has_accepted_a_change_even_after_a_restart() {
     let mut voter = established(4, 0);
-    voter.receive(3, renew(Intent::Stay));
-    assert!(matches!(voter.sent()[..], [Body::Grant { .. }]));
+    voter.receive(3, renew(MembershipIntent::Stay));
+    assert!(matches!(voter.sent()[..], [FrameBody::Grant { .. }]));
 
-    voter.receive(1, Body::Paxos(Paxos::Accept((1, id(1)), voter.change(&[(3, false)], &[]))));
+    voter.receive(
+        1,
+        FrameBody::Paxos(PaxosMessage::Accept((1, id(1)), voter.change(&[(3, false)], &[]))),
+    );
     let restarted = start(0, voter.save().as_deref(), 77);
     for mut voter in [voter, restarted] {
         voter.sent();
-        voter.receive(3, renew(Intent::Stay));
+        voter.receive(3, renew(MembershipIntent::Stay));
         assert!(voter.sent().is_empty());
     }
 }
@@ -67,7 +73,7 @@ fn only_the_keys_of_a_removed_member_are_interrupted() {
 }
 
 #[test]
-fn a_new_candidate_waits_for_the_leases_from_before_its_time() {
+fn a_new_candidate_waits_for_the_leases_that_predate_it() {
     let mut member = established(3, 0);
     let candidacy = member.campaign("job", member.now).unwrap();
     let seat = Seat { ticket: 1, role: "job".into(), disk: None, ..member.member_seat() };
@@ -84,7 +90,7 @@ fn a_member_that_has_skipped_views_waits() {
     let mut member = established(3, 0);
     assert!(member.leads());
     let part = View { number: 100, ..member.view.clone() };
-    member.receive(1, Body::Page(Page { offset: 0, total: 3, part }));
+    member.receive(1, FrameBody::Page(ViewPage { offset: 0, total: 3, part }));
     member.pass(4 * SECOND);
     member.grant_quorum();
     assert!(!member.leads());
@@ -96,15 +102,15 @@ fn a_member_that_has_skipped_views_waits() {
 fn a_lease_counts_from_the_request_and_needs_a_majority() {
     let mut member = established(3, 0);
     member.pass(10 * SECOND);
-    let (asked_at, stamp) = (member.now, member.stamp());
+    let (asked_at, timestamp) = (member.now, member.renewal_timestamp());
     member.pass(3 * SECOND);
     for voter in [1, 1, 7] {
-        member.receive(voter, Body::Grant { stamp, is_saved: true });
+        member.receive(voter, FrameBody::Grant { timestamp, is_saved: true });
         assert!(!member.has_quorum(member.now));
     }
-    member.receive(2, Body::Grant { stamp, is_saved: true });
+    member.receive(2, FrameBody::Grant { timestamp, is_saved: true });
     let lease = member.leadership(Candidacy::MEMBER, member.now).unwrap();
-    assert_eq!(lease.expires_at, asked_at.after(LEASE));
+    assert_eq!(lease.expires_at, asked_at.saturating_add(LEASE));
 }
 
 #[test]
@@ -113,43 +119,46 @@ fn a_member_without_its_own_intact_file_is_a_new_voter() {
     let (other_file, (voter, file)) = (all.remove(1).1, all.remove(0));
     assert!(start(0, Some(&file), 77).is_voter());
 
-    let settings = Settings::default();
-    let relabelled = Owner { label: Label::new("other"), ..owner(0, &[1]) };
-    let relabelled = Views::start(&relabelled, settings, Some(&file), 77, START);
-    let rekeyed = Views::start(&owner(0, &[2]), settings, Some(&file), 77, START);
+    let settings = ViewsConfig::default();
+    let relabelled = SavedStateIdentity { label: Label::new("other"), ..owner(0, &[1]) };
+    let relabelled = Views::from_saved_state(&relabelled, settings, Some(&file), 77, START);
+    let rekeyed = Views::from_saved_state(&owner(0, &[2]), settings, Some(&file), 77, START);
     let mut cases = vec![
-        (start(0, None, 77), Restored::Missing),
-        (start(0, Some(&other_file), 77), Restored::Foreign),
-        (relabelled, Restored::Foreign),
-        (rekeyed, Restored::Foreign),
+        (start(0, None, 77), RestoreOutcome::Missing),
+        (start(0, Some(&other_file), 77), RestoreOutcome::Foreign),
+        (relabelled, RestoreOutcome::Foreign),
+        (rekeyed, RestoreOutcome::Foreign),
     ];
     for position in 0..file.len() {
         let mut damaged = file.clone();
         damaged[position] ^= 4;
-        cases.push((start(0, Some(&damaged), 77), Restored::Damaged));
-        cases.push((start(0, Some(&file[..position]), 77), Restored::Damaged));
+        cases.push((start(0, Some(&damaged), 77), RestoreOutcome::Corrupt));
+        cases.push((start(0, Some(&file[..position]), 77), RestoreOutcome::Corrupt));
     }
     for (mut member, expected) in cases {
         assert_eq!(member.restored(), expected);
         member.replace_view(voter.view.clone());
         member.save();
-        member.receive(1, Body::Paxos(Paxos::Prepare((1, id(1)))));
-        member.receive(1, renew(Intent::Stay));
+        member.receive(1, FrameBody::Paxos(PaxosMessage::Prepare((1, id(1)))));
+        member.receive(1, renew(MembershipIntent::Stay));
         member.save();
         assert!(!member.is_voter() && member.sent().is_empty());
     }
 }
 
 #[test]
-fn a_vote_leaves_only_when_it_is_on_disk() {
+fn a_vote_is_sent_only_when_it_is_on_disk() {
     let mut voter = established(3, 0);
-    voter.receive(1, Body::Paxos(Paxos::Prepare((1, id(1)))));
+    voter.receive(1, FrameBody::Paxos(PaxosMessage::Prepare((1, id(1)))));
     assert!(voter.poll_save().is_some());
     // This vote is not in the save that is running.
-    voter.receive(1, Body::Paxos(Paxos::Accept((1, id(1)), voter.change(&[(2, false)], &[]))));
+    voter.receive(
+        1,
+        FrameBody::Paxos(PaxosMessage::Accept((1, id(1)), voter.change(&[(2, false)], &[]))),
+    );
     assert!(voter.sent().is_empty() && voter.poll_save().is_none());
     voter.end_save(&AllAlive, true, voter.now);
-    assert!(matches!(voter.sent()[..], [Body::Paxos(Paxos::Promise(..))]));
+    assert!(matches!(voter.sent()[..], [FrameBody::Paxos(PaxosMessage::Promise(..))]));
 
     assert!(voter.poll_save().is_some());
     voter.end_save(&AllAlive, false, voter.now);
@@ -160,7 +169,7 @@ fn a_vote_leaves_only_when_it_is_on_disk() {
     voter.pass(6 * SECOND);
     assert_eq!(voter.disk_status(voter.now), DiskStatus::Hung);
     voter.end_save(&AllAlive, true, voter.now);
-    assert!(matches!(voter.sent()[..], [Body::Paxos(Paxos::Accepted(_))]));
+    assert!(matches!(voter.sent()[..], [FrameBody::Paxos(PaxosMessage::Accepted(_))]));
 }
 
 #[test]
@@ -170,17 +179,17 @@ fn a_late_request_releases_no_newer_candidacy() {
     let seat = Seat { ticket: 2, role: "job".into(), disk: None, ..member.clone() };
     voter.learn(voter.change(&[], &[seat]));
     for (last_ticket, expected) in [(1, None), (2, Some(voter.change(&[(3, true)], &[])))] {
-        let request = Request { disk: member.disk, candidacies: Vec::new(), last_ticket };
+        let request = CandidacyRequest { disk: member.disk, candidacies: Vec::new(), last_ticket };
         voter.receive(
             2,
-            Body::Renew {
-                stamp: 0,
+            FrameBody::Renew {
+                timestamp: 0,
                 run: member.run,
                 generation: 0,
-                intent: Intent::Request(request),
+                intent: MembershipIntent::Request(request),
             },
         );
-        assert_eq!(voter.plan(&AllAlive, &[]), expected);
+        assert_eq!(voter.plan_change(&AllAlive, &[]), expected);
     }
 }
 
@@ -188,11 +197,19 @@ fn a_late_request_releases_no_newer_candidacy() {
 fn a_voter_keeps_its_votes_through_a_key_rotation() {
     let (_, file) = members(3).swap_remove(0);
     let rotating = owner(0, &[2, 1]);
-    let mut voter = Views::start(&rotating, Settings::default(), Some(&file), 77, START);
+    let mut voter =
+        Views::from_saved_state(&rotating, ViewsConfig::default(), Some(&file), 77, START);
     voter.set_primary_key(rotating.primary_key);
     let file = voter.save();
     assert!(
-        Views::start(&owner(0, &[2]), Settings::default(), file.as_deref(), 78, START).is_voter()
+        Views::from_saved_state(
+            &owner(0, &[2]),
+            ViewsConfig::default(),
+            file.as_deref(),
+            78,
+            START
+        )
+        .is_voter()
     );
 }
 
@@ -201,7 +218,7 @@ fn a_forced_bootstrap_waits_for_the_longer_leases_of_the_former_view() {
     let mut survivor = established(3, 0);
     survivor.view.lease_millis = 60_000;
     // The clock is wrong too.
-    assert!(survivor.create_view(&AllAlive, Duration::ZERO) > MIN_BOOTSTRAP_GAP);
+    assert!(survivor.create_bootstrap_view(&AllAlive, Duration::ZERO) > MIN_BOOTSTRAP_GAP);
     survivor.pass(60 * SECOND);
     survivor.grant_quorum();
     assert!(!survivor.leads());
@@ -212,9 +229,9 @@ fn a_forced_bootstrap_waits_for_the_longer_leases_of_the_former_view() {
 #[test]
 fn the_last_vote_goes_to_a_member_that_has_just_responded() {
     let mut leaving = established(3, 2);
-    let intent = Intent::Leave { is_released: true };
-    leaving.note_intent(&AllAlive, id(2), leaving.run, intent);
-    let change = leaving.plan(&AllAlive, &[id(2), id(1)]).unwrap();
+    let intent = MembershipIntent::Leave { is_released: true };
+    leaving.record_member_intent(&AllAlive, id(2), leaving.run, intent);
+    let change = leaving.plan_change(&AllAlive, &[id(2), id(1)]).unwrap();
     assert_eq!(change.voters, [leaving.view.voters[1]]);
 }
 
@@ -222,9 +239,9 @@ fn the_last_vote_goes_to_a_member_that_has_just_responded() {
 fn a_voter_has_left_only_when_its_successor_has_saved_the_view() {
     let mut leaving = established(2, 0);
     let voters = vec![leaving.view.voters[1]];
-    leaving.learn(Change { voters, ..leaving.change(&[(0, true)], &[]) });
+    leaving.learn(ViewChange { voters, ..leaving.change(&[(0, true)], &[]) });
     for is_saved in [false, true] {
-        leaving.receive(1, Body::Grant { stamp: leaving.stamp(), is_saved });
+        leaving.receive(1, FrameBody::Grant { timestamp: leaving.renewal_timestamp(), is_saved });
         assert_eq!(leaving.has_left(), is_saved);
     }
 }
@@ -232,6 +249,9 @@ fn a_voter_has_left_only_when_its_successor_has_saved_the_view() {
 #[test]
 fn a_late_renewal_of_a_former_process_does_not_remove_its_successor() {
     let mut voter = established(3, 0);
-    voter.receive(2, Body::Renew { stamp: 0, run: 1, generation: 9, intent: Intent::Stay });
-    assert_eq!(voter.plan(&AllAlive, &[]), None);
+    voter.receive(
+        2,
+        FrameBody::Renew { timestamp: 0, run: 1, generation: 9, intent: MembershipIntent::Stay },
+    );
+    assert_eq!(voter.plan_change(&AllAlive, &[]), None);
 }

@@ -2,12 +2,12 @@
 
 use super::*;
 use crate::frame::MAX_SEATS_LEN;
-use crate::view::{MAX_ROLE_LEN, MAX_VOTERS, fnv1a, score};
+use crate::membership_view::{MAX_ROLE_LEN, MAX_VOTERS, fnv1a, rendezvous_score};
 
 /// Encryption, the longest header, and the length and kind of the frame.
 const MAX_PACKET_OVERHEAD: usize = 64;
 
-fn encoded(body: Body) -> Vec<u8> {
+fn encoded(body: FrameBody) -> Vec<u8> {
     let frame = Frame { lineage: u32::MAX, number: u64::MAX, body };
     postcard::to_allocvec(&frame).unwrap()
 }
@@ -15,16 +15,21 @@ fn encoded(body: Body) -> Vec<u8> {
 #[test]
 fn the_examples_of_the_specification_are_right() {
     let seat = Seat { id: id(7), run: 9, ticket: 1, role: "job".into(), disk: None };
-    let change = Change {
-        removed: vec![Removal { position: 2, is_released: true }],
+    let change = ViewChange {
+        removed: vec![SeatRemoval { position: 2, is_released: true }],
         updated: vec![(0, None)],
         added: vec![seat],
         voters: vec![Voter { id: id(7), disk: 3 }],
     };
     for body in [
-        Body::Renew { stamp: 1_000, run: 9, generation: 0, intent: Intent::Stay },
-        Body::Grant { stamp: 1_000, is_saved: true },
-        Body::Paxos(Paxos::Accept((1, id(7)), change)),
+        FrameBody::Renew {
+            timestamp: 1_000,
+            run: 9,
+            generation: 0,
+            intent: MembershipIntent::Stay,
+        },
+        FrameBody::Grant { timestamp: 1_000, is_saved: true },
+        FrameBody::Paxos(PaxosMessage::Accept((1, id(7)), change)),
     ] {
         let frame = Frame { lineage: 1, number: 5, body };
         let bytes = postcard::to_allocvec(&frame).unwrap();
@@ -33,7 +38,7 @@ fn the_examples_of_the_specification_are_right() {
         assert!(include_str!("../../../WIRE.md").contains(&example), "{example}");
     }
     // The same value as in the test of `swim_tokio::MemberWatch::owner`.
-    assert_eq!(score(id(1), fnv1a(b"user/4711")), 2_036_919_072_320_813_946);
+    assert_eq!(rendezvous_score(id(1), fnv1a(b"user/4711")), 2_036_919_072_320_813_946);
 }
 
 #[test]
@@ -46,13 +51,13 @@ fn the_longest_frames_fit_into_the_shortest_datagram() {
         assert!(postcard::to_allocvec(&seat).unwrap().len() <= seat.max_encoded_len());
     }
     let voters = vec![Voter { id, disk: u32::MAX }; MAX_VOTERS];
-    let change = Change { voters, ..Change::default() };
-    let promise = Paxos::Promise((u32::MAX, id), Some(((u32::MAX, id), change)));
+    let change = ViewChange { voters, ..ViewChange::default() };
+    let promise = PaxosMessage::Promise((u32::MAX, id), Some(((u32::MAX, id), change)));
     // The count of removals can need a second byte.
-    let longest_change = encoded(Body::Paxos(promise)).len() + MAX_SEATS_LEN + 1;
+    let longest_change = encoded(FrameBody::Paxos(promise)).len() + MAX_SEATS_LEN + 1;
     let candidacies = vec![(u32::MAX, role); MAX_CANDIDACIES];
-    let request = Request { disk: Some(u32::MAX), candidacies, last_ticket: u32::MAX };
-    for len in [longest_change, encoded(renew(Intent::Request(request))).len()] {
+    let request = CandidacyRequest { disk: Some(u32::MAX), candidacies, last_ticket: u32::MAX };
+    for len in [longest_change, encoded(renew(MembershipIntent::Request(request))).len()] {
         assert!(len + MAX_PACKET_OVERHEAD <= MIN_DATAGRAM_LEN.into(), "{len}");
     }
 }

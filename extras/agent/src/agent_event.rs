@@ -1,0 +1,325 @@
+//! The events that an agent prints, and their JSON format. `swim agent` writes these events, and
+//! `swim demo` parses them.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+
+use serde::{Deserialize, Serialize};
+use swim_tokio::{EncryptionMode, Status};
+
+/// A timestamped event: one line of the output of `swim agent --json`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TimestampedEvent {
+    /// Milliseconds since the agent started.
+    pub t_ms: u64,
+    /// Unix time in milliseconds, according to the agent's clock.
+    pub unix_ms: u64,
+    #[serde(flatten)]
+    pub event: AgentEvent,
+}
+
+/// An event that an agent reports. In JSON, the `event` field holds the variant name in snake case.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(tag = "event", rename_all = "snake_case")]
+pub enum AgentEvent {
+    /// The agent has bound its sockets. This is always the first event.
+    Listening {
+        id: String,
+        name: String,
+        /// The bound address.
+        address: SocketAddr,
+        /// The address that the agent advertises to other members.
+        advertised: SocketAddr,
+        generation: u16,
+        pid: u32,
+    },
+    /// The agent joined the cluster through a seed.
+    Joined {
+        seed: SocketAddr,
+        /// The name of the member that accepted the join.
+        by: String,
+    },
+    /// A seed rejected the agent's join request. The agent retries.
+    JoinRejected { seed: SocketAddr, reason: String },
+    /// A seed is leaving the cluster, for example for a planned restart. The agent retries.
+    SeedLeaving { seed: SocketAddr },
+    /// A seed has not responded for a while. The agent retries.
+    SeedUnresponsive { seed: String },
+    /// Sending to a seed failed on this machine. The agent retries.
+    SeedSendFailed { seed: String, reason: String },
+    /// A seed's name did not resolve to an address of the right IP family. The agent retries the
+    /// lookup.
+    SeedUnresolved { seed: String, reason: String },
+    /// A seed is the agent's own address, which is normal for the first member of a cluster.
+    SeedIsSelf { seed: String },
+    /// Packets sent to a seed come back to this agent, as can happen with a load-balanced service
+    /// address. The agent retries from other source ports.
+    SeedHairpin { seed: String },
+    /// The agent does not use this seed.
+    SeedSkipped { seed: String, reason: String },
+    /// A member joined, either for the first time or after it had died or left.
+    MemberJoined(MemberRecord),
+    /// A member is suspected of having failed.
+    MemberSuspected(MemberRecord),
+    /// A suspected member refuted the suspicion.
+    MemberRecovered(MemberRecord),
+    /// A member was declared dead.
+    MemberDead(MemberRecord),
+    /// A member left the cluster.
+    MemberLeft(MemberRecord),
+    /// A member's process was restarted before any member suspected it.
+    MemberRestarted(MemberRecord),
+    /// The tags or the address of a member changed.
+    MemberUpdated(MemberRecord),
+    /// A member was evicted to add another one, because the member table is full.
+    MemberForgotten(MemberRecord),
+    /// The φ of a member watched with `--monitor` reached the threshold. The member's status is
+    /// unchanged.
+    MemberUnresponsive(MemberRecord),
+    /// A member that was reported as unresponsive is responding again.
+    MemberResponsive(MemberRecord),
+    /// Events were dropped because the agent could not print them in time. A `member_known` event
+    /// follows for each member.
+    Lagged { missed: u64 },
+    /// The current state of one member, reported after `lagged`.
+    MemberKnown {
+        #[serde(with = "StatusDef")]
+        status: Status,
+        #[serde(flatten)]
+        member: MemberRecord,
+    },
+    /// The agent refuted a claim by other members that it had failed, or a claim that was really
+    /// about its previous process.
+    Refuted {
+        /// The incarnation number that the agent used to refute the claim.
+        incarnation: u32,
+        /// The status that the other members claimed.
+        #[serde(with = "StatusDef")]
+        claimed: Status,
+        /// The names of the members that made the claim.
+        by: Vec<String>,
+    },
+    /// The agent's process stalled for `ms` milliseconds. Other members may have declared it dead.
+    Stalled { ms: u64 },
+    /// Tombstones have expired, and `members` dead or departed members were removed from the table.
+    TombstonesExpired { members: u64 },
+    /// Another live node has the same name as this agent. `won` is `true` if this agent keeps the
+    /// name.
+    Conflict { other_address: SocketAddr, won: bool },
+    /// A node was not admitted because a live member already has its name.
+    MemberConflict {
+        #[serde(flatten)]
+        member: MemberRecord,
+        other_address: SocketAddr,
+    },
+    /// A node was not admitted because it does not respond at its advertised address.
+    MemberUnreachable { id: String, advertised: SocketAddr, observed: SocketAddr },
+    /// Other members cannot reach this agent at its advertised address.
+    AddressUnreachable { advertised: SocketAddr, observed: SocketAddr },
+    /// The agent's advertised address changed.
+    AddressChanged { address: SocketAddr, previous: SocketAddr },
+    /// The state file in the data directory was ignored at startup, or cannot be written.
+    DataError { reason: String },
+    /// Trace recording has stopped. The agent keeps running.
+    TraceStopped { reason: String },
+    /// The keys in use. Reported at startup and after each change to the key file.
+    Keys {
+        /// The IDs of the keys. The first is the primary key, which encrypts outgoing packets.
+        ids: Vec<String>,
+        /// The encryption mode, which determines whether cleartext is sent or accepted.
+        #[serde(with = "EncryptionModeDef")]
+        encryption: EncryptionMode,
+    },
+    /// The key file could not be reloaded. The keys are unchanged.
+    KeyFileError { reason: String },
+    /// A key change skipped a rotation step, so this agent is cut off from the members that did not
+    /// make the same change.
+    KeyStepSkipped { reason: String },
+    /// The configuration and the token were reloaded.
+    Reloaded {
+        /// The options that have changed since startup and have taken effect.
+        changed: Vec<String>,
+        /// The options that have changed but only take effect after a restart.
+        needs_restart: Vec<String>,
+    },
+    /// The configuration or the token could not be reloaded, and is unchanged.
+    ReloadError { reason: String },
+    /// A packet was encrypted with a key that this agent does not have.
+    UnknownKey {
+        key_id: String,
+        from: SocketAddr,
+        /// The name of the member at this address, if there is one.
+        name: Option<String>,
+        /// The IDs of this agent's keys.
+        local_keys: Vec<String>,
+    },
+    /// Another node rejects this agent's packets.
+    PacketsRejected {
+        /// The ID of the key that the other node encrypts with.
+        key_id: String,
+        from: SocketAddr,
+        name: Option<String>,
+        /// The ID of the key that this agent encrypts with, or `null` if it sends cleartext.
+        local_key: Option<String>,
+    },
+    /// All other members reject the key that this agent encrypts with.
+    KeyRejected {
+        /// A description of the problem and how to fix it.
+        reason: String,
+    },
+    /// Other members accept this agent's key again.
+    KeyAccepted,
+    /// Another node sent cleartext, but this agent only accepts encrypted packets.
+    CleartextRejected { from: SocketAddr, name: Option<String> },
+    /// This machine's clock is behind the cluster time that is used for encryption.
+    ClockBehind {
+        seconds: u32,
+        /// The name of the member whose packet contained the later time.
+        by: String,
+    },
+    /// Another member broadcast a user event.
+    UserEvent { name: String, payload: String, from: String },
+    /// Another member sent a query that is not one of the agent's built-in queries.
+    Query { name: String, payload: String, from: String },
+    /// Messages from one or more members did not arrive, or were not read in time.
+    MessagesLost { from: Option<String> },
+    /// An event handler (`--on`) failed, or was killed because it timed out.
+    HandlerFailed { handler: String, reason: String },
+    /// Events were dropped because an event handler (`--on`) could not keep up.
+    HandlerEventsDropped { handler: String, events: u64 },
+    /// A log line, streamed to `swim monitor --log-level`.
+    Log {
+        /// `warn`, `info` or `debug`.
+        level: String,
+        text: String,
+    },
+    /// The client was too slow and missed some log lines.
+    LogLagged { missed: u64 },
+    /// A library event without a variant of its own, described by the library's `Display` text.
+    Notice { text: String },
+    /// Neither probe targets nor relays respond, so the agent cannot detect failures.
+    AllProbesFailing,
+    /// The agent is not receiving packets from any other member, and withholds reports of their
+    /// deaths.
+    Isolated,
+    /// The agent is no longer isolated: it has regained contact, or has no other members left.
+    IsolationEnded,
+    /// The member table is full. Some members are not listed.
+    TableFull,
+    /// The agent is leaving the cluster.
+    Leaving,
+    /// The agent has left the cluster. This is always the last event.
+    Left,
+}
+
+impl AgentEvent {
+    /// Returns the member that this event is about and its status, if the event implies a status.
+    pub fn member_status(&self) -> Option<(&MemberRecord, Status)> {
+        match self {
+            Self::MemberJoined(member)
+            | Self::MemberRecovered(member)
+            | Self::MemberRestarted(member) => Some((member, Status::Alive)),
+            Self::MemberSuspected(member) => Some((member, Status::Suspect)),
+            Self::MemberDead(member) => Some((member, Status::Dead)),
+            Self::MemberLeft(member) => Some((member, Status::Left)),
+            Self::MemberKnown { status, member } => Some((member, *status)),
+            _ => None,
+        }
+    }
+}
+
+/// A member of the cluster, as it appears in an agent's output.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MemberRecord {
+    /// The member's ID, in hexadecimal.
+    pub id: String,
+    /// The member's name. It has the form `NAME@ID` if the ID is not the hash of the name, and
+    /// `@ID` if the name is unknown.
+    pub name: String,
+    /// The member's address, or `null` if it was already dead when this agent learned of it.
+    pub address: Option<SocketAddr>,
+    /// The incarnation number, which the member increases with each refutation.
+    pub incarnation: u32,
+    /// A number that changes each time the member's process restarts.
+    pub generation: u16,
+    /// Whether the member has announced that it is sleeping and will not respond for a while.
+    pub asleep: bool,
+    /// Whether the member's host responded when the member was suspected, which indicates that only
+    /// the process is paused.
+    #[serde(default)]
+    pub paused: bool,
+    /// Whether the member has announced that it is flapping. Omitted from JSON if `false`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub unstable: bool,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub tags: BTreeMap<String, String>,
+}
+
+/// Returns the length in bytes of the JSON encoding of `value`.
+pub fn json_len(value: &impl Serialize) -> usize {
+    serde_json::to_vec(value).map_or(0, |json| json.len())
+}
+
+/// The serde remote definition for [`Status`].
+#[derive(Serialize, Deserialize)]
+#[serde(remote = "Status", rename_all = "snake_case")]
+pub enum StatusDef {
+    Alive,
+    Suspect,
+    Dead,
+    Left,
+}
+
+/// The serde remote definition for [`EncryptionMode`], using the same names as the command line.
+#[derive(Serialize, Deserialize)]
+#[serde(remote = "EncryptionMode", rename_all = "snake_case")]
+enum EncryptionModeDef {
+    Accept,
+    Send,
+    Require,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn db_1() -> MemberRecord {
+        MemberRecord {
+            id: "c0ffee".into(),
+            name: "db-1".into(),
+            address: Some("10.0.0.1:7946".parse().unwrap()),
+            incarnation: 2,
+            generation: 7,
+            asleep: false,
+            paused: false,
+            unstable: false,
+            tags: BTreeMap::new(),
+        }
+    }
+
+    #[test]
+    fn a_report_is_one_flat_json_object() {
+        let report =
+            TimestampedEvent { t_ms: 42, unix_ms: 1_000, event: AgentEvent::MemberDead(db_1()) };
+        let member = r#""id":"c0ffee","name":"db-1","address":"10.0.0.1:7946""#;
+        let head = r#""t_ms":42,"unix_ms":1000,"event":"member_dead""#;
+        let state = r#""incarnation":2,"generation":7,"asleep":false,"paused":false"#;
+        let expected = format!("{{{head},{member},{state}}}");
+        assert_eq!(serde_json::to_string(&report).unwrap(), expected);
+    }
+
+    #[test]
+    fn a_report_survives_a_round_trip_through_json() {
+        let known = AgentEvent::MemberKnown { status: Status::Suspect, member: db_1() };
+        let no_response = AgentEvent::SeedUnresponsive { seed: "db-2:7946".into() };
+        let lagged = AgentEvent::Lagged { missed: 3 };
+        let keys =
+            AgentEvent::Keys { ids: vec!["c0ffee00".into()], encryption: EncryptionMode::Send };
+        let joined = AgentEvent::MemberJoined(db_1());
+        for event in [joined, known, no_response, lagged, keys, AgentEvent::Left] {
+            let report = TimestampedEvent { t_ms: 1, unix_ms: 2, event };
+            let text = serde_json::to_string(&report).unwrap();
+            assert_eq!(serde_json::from_str::<TimestampedEvent>(&text).unwrap(), report, "{text}");
+        }
+    }
+}

@@ -1,0 +1,229 @@
+//! The `swim agent` options that configure the protocol.
+
+use std::time::Duration;
+
+use clap::ValueEnum;
+use swim_protocol::{MAX_DATAGRAM_LEN, MIN_DATAGRAM_LEN};
+use swim_tokio::{Config, Label};
+
+use crate::configuration::DerivedDefault;
+use crate::duration;
+
+/// The protocol options, which should be the same on all members of a cluster.
+#[derive(clap::Args)]
+pub struct ProtocolArgs {
+    /// The name of the cluster. Nodes with a different label are ignored.
+    #[arg(long, value_name = "CLUSTER", default_value = "")]
+    label: String,
+
+    /// The timing preset. Use the same profile on all members.
+    #[arg(long, value_enum, default_value_t = Profile::Lan)]
+    profile: Profile,
+
+    /// The longest pause to expect from a healthy machine, from 1ms to 1h. A member that pauses for
+    /// less than this is not declared dead, but crashes take this much longer to detect. Use the
+    /// same value on all members; otherwise the lowest one wins. [default: from the profile]
+    #[arg(long, value_name = "TIME", value_parser = duration::parse_up_to_hour)]
+    pause_tolerance: Option<Duration>,
+
+    /// The time between probes, from 1ms to 1h. Each probe targets a different member. A shorter
+    /// interval detects crashes sooner but sends more packets. [default: from the profile]
+    #[arg(long, value_name = "TIME", value_parser = duration::parse_up_to_hour)]
+    probe_interval: Option<Duration>,
+
+    /// How long to remember members that have died or left, from 1s to 30days. A shorter timeout
+    /// frees memory sooner, but if it is too short, delayed gossip can revive a dead member.
+    /// [default: from the profile]
+    #[arg(long, value_name = "TIME", value_parser = duration::parse_up_to_month)]
+    tombstone_timeout: Option<Duration>,
+
+    /// The time between attempts to contact a dead member, from 1ms to 1day. These attempts merge
+    /// the cluster again after a network partition. The interval grows in clusters of more than a
+    /// few hundred members. [default: from the profile]
+    #[arg(long, value_name = "TIME", value_parser = duration::parse_up_to_day)]
+    reconnect_interval: Option<Duration>,
+
+    /// The maximum UDP payload to send, from 127 to 65507 bytes. The default fits through all
+    /// common tunnels. A larger size means fewer packets, but every path between members must be
+    /// able to carry them. The member's name and all of its tags must fit in one packet. [default:
+    /// from the profile]
+    #[arg(long, value_name = "BYTES", value_parser = clap::value_parser!(u16)
+        .range(MIN_DATAGRAM_LEN as i64..=MAX_DATAGRAM_LEN as i64))]
+    packet_size: Option<u16>,
+
+    /// Do not ping UDP port 9 on the host of an unresponsive member. This ping shows whether the
+    /// host is still up. Without it, a paused process is declared dead as quickly as a crashed
+    /// host.
+    #[arg(long)]
+    no_host_pings: bool,
+
+    /// Never treat an ICMP error as proof that a member is dead. Use this on all members if
+    /// attackers can observe the traffic, because they can forge such errors even without the key.
+    /// Detecting a killed process then takes about 11s instead of 0.6s.
+    #[arg(long)]
+    distrust_icmp: bool,
+
+    /// Report deaths even while this agent cannot hear from any other member. By default, an
+    /// isolated agent in a cluster of three or more keeps the other members as suspects, because
+    /// the fault may be in its own network.
+    #[arg(long)]
+    no_withhold_deaths: bool,
+}
+
+impl ProtocolArgs {
+    pub fn config(&self) -> Config {
+        let preset = self.profile.config();
+        let preset = match self.probe_interval {
+            Some(interval) => preset.with_probe_interval(interval),
+            None => preset,
+        };
+        Config {
+            label: Label::new(&self.label),
+            pause_tolerance: self.pause_tolerance.unwrap_or(preset.pause_tolerance),
+            tombstone_timeout: self.tombstone_timeout.unwrap_or(preset.tombstone_timeout),
+            reconnect_interval: self.reconnect_interval.unwrap_or(preset.reconnect_interval),
+            host_pings: preset.host_pings && !self.no_host_pings,
+            distrust_icmp: self.distrust_icmp,
+            withhold_deaths: !self.no_withhold_deaths,
+            max_datagram_len: self.packet_size.unwrap_or(preset.max_datagram_len),
+            ..preset
+        }
+    }
+
+    /// Returns the effective values of the options whose defaults come from the profile.
+    pub fn profile_defaults(&self) -> [DerivedDefault; 5] {
+        let config = self.config();
+        let profile = self.profile.to_possible_value();
+        let profile = profile.as_ref().map_or("", |profile| profile.get_name());
+        let time = |duration| humantime::format_duration(duration).to_string();
+        [
+            ("pause-tolerance", time(config.pause_tolerance)),
+            ("probe-interval", time(config.probe_interval)),
+            ("tombstone-timeout", time(config.tombstone_timeout)),
+            ("reconnect-interval", time(config.reconnect_interval)),
+            ("packet-size", config.max_datagram_len.to_string()),
+        ]
+        .map(|(option, value)| DerivedDefault {
+            option,
+            value,
+            from: format!("profile {profile}"),
+        })
+    }
+}
+
+/// The [`Config`] presets that `--profile` can select.
+#[derive(Clone, Copy, ValueEnum)]
+enum Profile {
+    /// Servers on one local network.
+    Lan,
+    /// Servers on one local network that never stall. Detects crashes sooner but sends more
+    /// packets. A machine that stalls for one second may be declared dead.
+    LanFast,
+    /// Servers in several regions. Uses longer timeouts, so crashes take longer to detect.
+    Wan,
+    /// Processes on one machine, for tests and development.
+    Local,
+}
+
+impl Profile {
+    fn config(self) -> Config {
+        match self {
+            Self::Lan => Config::lan(),
+            Self::LanFast => Config::lan_fast(),
+            Self::Wan => Config::wan(),
+            Self::Local => Config::local(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser;
+
+    use super::*;
+
+    #[derive(Parser)]
+    struct Cli {
+        #[command(flatten)]
+        settings: ProtocolArgs,
+    }
+
+    fn config(args: &[&str]) -> Config {
+        settings(args).config()
+    }
+
+    fn settings(args: &[&str]) -> ProtocolArgs {
+        let words = std::iter::once(&"swim").chain(args);
+        Cli::try_parse_from(words).unwrap_or_else(|error| panic!("{error}")).settings
+    }
+
+    #[test]
+    fn the_default_is_a_lan() {
+        assert_eq!(config(&[]), Config::lan());
+    }
+
+    #[test]
+    fn a_pause_tolerance_overrides_the_profile() {
+        let fast = config(&["--profile", "lan-fast"]);
+        assert_eq!(fast.pause_tolerance, Config::lan_fast().pause_tolerance);
+        for (text, millis) in [("2.5s", 2_500), ("500ms", 500), ("1m", 60_000), ("1h", 3_600_000)] {
+            let own = config(&["--profile", "lan-fast", "--pause-tolerance", text]);
+            let pause_tolerance = std::time::Duration::from_millis(millis);
+            assert_eq!(own, Config { pause_tolerance, ..fast }, "{text}");
+        }
+    }
+
+    #[test]
+    fn a_probe_interval_scales_the_probe_timeout() {
+        let own = config(&["--probe-interval", "250ms"]);
+        assert_eq!(own.probe_interval, std::time::Duration::from_millis(250));
+        assert_eq!(own.validate().err(), None);
+        assert_eq!(config(&["--probe-interval", "1s"]), config(&[]));
+    }
+
+    #[test]
+    fn tombstone_timeout_and_reconnect_interval_can_be_set_within_their_ranges() {
+        let own = config(&["--tombstone-timeout", "5s", "--reconnect-interval", "500ms"]);
+        let expected = Config {
+            tombstone_timeout: std::time::Duration::from_secs(5),
+            reconnect_interval: std::time::Duration::from_millis(500),
+            ..config(&[])
+        };
+        assert_eq!(own, expected);
+        for wrong in [["--tombstone-timeout", "999ms"], ["--reconnect-interval", "0s"]] {
+            assert!(Cli::try_parse_from(["swim"].iter().chain(&wrong)).is_err(), "{wrong:?}");
+        }
+    }
+
+    #[test]
+    fn the_packet_size_can_be_set_within_its_range() {
+        for (text, max_datagram_len) in [("127", 127), ("548", 548), ("65507", 65_507)] {
+            let own = config(&["--packet-size", text]);
+            assert_eq!(own, Config { max_datagram_len, ..config(&[]) });
+            assert_eq!(own.validate().err(), None);
+        }
+        for wrong in ["126", "65508"] {
+            assert!(Cli::try_parse_from(["swim", "--packet-size", wrong]).is_err(), "{wrong}");
+        }
+    }
+
+    #[test]
+    fn every_profile_yields_a_valid_config() {
+        for profile in Profile::value_variants() {
+            let name = profile.to_possible_value().unwrap();
+            let config = config(&["--profile", name.get_name()]);
+            assert_eq!(config.probe_interval, profile.config().probe_interval);
+            assert_eq!(config.validate().err(), None, "{name:?}");
+        }
+    }
+
+    #[test]
+    fn icmp_errors_can_be_distrusted() {
+        assert_eq!(config(&["--distrust-icmp"]), Config { distrust_icmp: true, ..Config::lan() });
+    }
+
+    #[test]
+    fn labels_separate_clusters() {
+        assert_eq!(config(&["--label", "prod"]).label, Label::new("prod"));
+    }
+}

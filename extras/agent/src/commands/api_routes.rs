@@ -1,0 +1,150 @@
+//! The routes of the control API. `docs/commands.md` documents their parameters and responses.
+
+use axum::extract::{self, Query, State};
+use axum::http::StatusCode;
+use axum::middleware::{Next, from_fn_with_state};
+use axum::response::Response;
+use axum::routing::{MethodRouter, get, post};
+use axum::{Json, Router};
+use serde::Serialize;
+
+use super::{
+    bootstrap, event, health_endpoints, info, join, keys, kv, kv_backup, lead, leave, members,
+    metrics_endpoint, monitor, phi, query, remove, services, state, stats, tags, ui, views, why,
+};
+use crate::control::extractors::ApiError;
+use crate::daemon::Agent;
+
+/// An HTTP method and path, with its handler.
+#[derive(Serialize)]
+struct Route {
+    /// The method, the path and the names of all query parameters, such as `GET /v1/state?prefix=`.
+    /// All query parameters are optional.
+    request: &'static str,
+    #[serde(skip)]
+    handler: fn() -> MethodRouter<Agent>,
+}
+
+const ROUTES: &[Route] = &[
+    Route { request: "GET /v1", handler: || get(async || Json(ROUTES)) },
+    Route { request: "GET /v1/members", handler: || get(members::handle_list_members) },
+    Route { request: "GET /v1/info", handler: || get(info::handle_info) },
+    Route { request: "GET /v1/why/{name}", handler: || get(why::handle_why) },
+    Route { request: "GET /v1/phi/{name}", handler: || get(phi::handle_phi) },
+    Route { request: "GET /v1/events", handler: || get(monitor::handle_event_stream) },
+    Route { request: "GET /v1/events/{level}", handler: || get(monitor::handle_event_stream) },
+    Route { request: "POST /v1/event", handler: || post(event::handle_broadcast_event) },
+    Route { request: "POST /v1/query", handler: || post(query::handle_query) },
+    Route { request: "POST /v1/join", handler: || post(join::handle_join) },
+    Route { request: "POST /v1/remove", handler: || post(remove::handle_remove) },
+    Route { request: "POST /v1/bootstrap", handler: || post(bootstrap::handle_bootstrap) },
+    Route { request: "POST /v1/tags", handler: || post(tags::handle_change_tags) },
+    Route { request: "GET /v1/state?prefix=", handler: || get(state::handle_list) },
+    Route { request: "GET /v1/state/{name}?prefix=", handler: || get(state::handle_list) },
+    Route { request: "POST /v1/state", handler: || post(state::set::handle_update) },
+    Route { request: "GET /v1/state-value/{*key}?member=", handler: || get(state::handle_get) },
+    Route {
+        request: "POST /v1/state-value/{*key}?until_reboot=",
+        handler: || post(state::set::handle_set),
+    },
+    Route { request: "GET /v1/state-find/{*key}", handler: || get(state::handle_find_by_key) },
+    Route { request: "GET /v1/state-changes?prefix=", handler: || get(state::handle_watch) },
+    Route { request: "GET /v1/kv?prefix=", handler: || get(kv::handle_list) },
+    Route { request: "POST /v1/kv", handler: || post(kv::handle_update) },
+    Route { request: "GET /v1/kv/{*key}", handler: || get(kv::handle_get) },
+    Route { request: "POST /v1/kv/{*key}", handler: || post(kv::handle_set) },
+    Route { request: "GET /v1/kv-changes?prefix=", handler: || get(kv::handle_watch) },
+    Route { request: "GET /v1/kv-export?prefix=", handler: || get(kv_backup::handle_export) },
+    Route { request: "POST /v1/kv-import", handler: || post(kv_backup::handle_import) },
+    Route { request: "GET /v1/views", handler: || get(views::handle_views) },
+    Route { request: "POST /v1/views/probe", handler: || post(views::handle_probe_voters) },
+    Route { request: "POST /v1/views/bootstrap", handler: || post(views::handle_bootstrap) },
+    Route { request: "POST /v1/lead", handler: || post(lead::handle_start_campaign) },
+    Route { request: "POST /v1/lead/poll", handler: || post(lead::handle_poll_campaign) },
+    Route { request: "POST /v1/lead/resign", handler: || post(lead::handle_resign) },
+    Route { request: "GET /v1/services", handler: || get(services::handle_list_services) },
+    Route { request: "POST /v1/services", handler: || post(services::handle_change_services) },
+    Route { request: "GET /v1/ui", handler: || get(ui::handle_get_ui_url) },
+    Route { request: "GET /v1/keys", handler: || get(keys::handle_list_keys) },
+    Route { request: "POST /v1/keys", handler: || post(keys::handle_change_keys) },
+    Route {
+        request: "GET /v1/stats?window_ms=&traffic_window_ms=&timeout_ms=",
+        handler: || get(stats::handle_stats),
+    },
+    Route { request: "POST /v1/leave", handler: || post(leave::handle_leave) },
+    Route { request: "GET /", handler: || get(crate::ui::handle_index) },
+    Route { request: "GET /ui/{name}", handler: || get(crate::ui::handle_asset) },
+    Route { request: "GET /metrics", handler: || get(metrics_endpoint::handle_metrics) },
+    Route {
+        request: "GET /metrics/cluster?window_ms=&traffic_window_ms=&timeout_ms=",
+        handler: || get(stats::handle_cluster_metrics),
+    },
+    Route { request: "GET /healthz", handler: || get(health_endpoints::handle_healthz) },
+    Route { request: "GET /readyz", handler: || get(health_endpoints::handle_readyz) },
+];
+
+/// Returns the router that serves the control API of `agent`.
+pub fn router(agent: Agent) -> Router {
+    let unknown = async || ApiError::not_found("there is no such path; see /v1");
+    let wrong_method =
+        async || ApiError::new(StatusCode::METHOD_NOT_ALLOWED, "this path uses a different method");
+    ROUTES
+        .iter()
+        .fold(Router::new(), |router, route| {
+            let check = from_fn_with_state(route, validate_query_params);
+            router.route(route.path(), (route.handler)().route_layer(check))
+        })
+        .fallback(unknown)
+        .method_not_allowed_fallback(wrong_method)
+        .with_state(agent)
+}
+
+/// Rejects unknown and duplicate query parameters. A misspelled parameter would otherwise be
+/// ignored, and the client would get a response that it did not ask for.
+async fn validate_query_params(
+    State(route): State<&'static Route>,
+    Query(given): Query<Vec<(String, String)>>,
+    request: extract::Request,
+    next: Next,
+) -> Result<Response, ApiError> {
+    for (index, (name, _)) in given.iter().enumerate() {
+        let reason = match route.query_param_names().any(|known| known == name) {
+            false => "is unknown",
+            true if given[..index].iter().any(|(other, _)| other == name) => "is given twice",
+            true => continue,
+        };
+        let known: Vec<_> = route.query_param_names().collect();
+        let known = match &known[..] {
+            [] => "no parameters".to_owned(),
+            known => format!("only {}", known.join(", ")),
+        };
+        let reason = format!("the parameter {name:?} {reason}: this path accepts {known}");
+        return Err(ApiError::bad_request(reason));
+    }
+    Ok(next.run(request).await)
+}
+
+impl Route {
+    fn path(&self) -> &'static str {
+        let path = self.request.split_once(' ').map_or(self.request, |(_, path)| path);
+        path.split_once('?').map_or(path, |(path, _)| path)
+    }
+
+    fn query_param_names(&self) -> impl Iterator<Item = &'static str> {
+        let parameters = self.request.split_once('?').map_or("", |(_, parameters)| parameters);
+        parameters.split_terminator('&').map(|parameter| parameter.trim_end_matches('='))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_guide_documents_all_paths() {
+        let guide = include_str!("../../../../docs/commands.md");
+        for Route { request, .. } in ROUTES {
+            assert!(guide.contains(&format!("\n| `{request}` |")), "{request}");
+        }
+    }
+}

@@ -1,0 +1,361 @@
+//! Diagnoses a member's status from its recorded history, for `swim why`.
+
+use std::net::SocketAddr;
+
+use serde::{Deserialize, Serialize};
+use swim_tokio::{Decision, MemberInfo, Status};
+
+use crate::daemon::{HistoryEntry, HistoryEvent};
+use crate::print::unreachable_address_advice;
+
+/// The most likely reason for a member's status or a service's health.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Diagnosis {
+    NoProblem,
+    /// No member responds to this agent.
+    Isolated,
+    Suspected,
+    /// The member is suspected, but its host responds.
+    Paused,
+    /// The member is dead, and its host reports that the port is closed.
+    ProcessExited,
+    /// The member is dead, although its host responded while it was suspected.
+    ProcessHung,
+    /// The member is dead, and nothing more specific is known.
+    NoResponse,
+    Left,
+    /// The member was dead and has since been marked as left.
+    Removed,
+    /// The member is alive again after a failure, as a new process.
+    Restarted,
+    /// The member was declared dead, but the same process is alive again.
+    Returned,
+    /// The member was suspected, and the same process refuted the suspicion.
+    Refuted,
+    /// The member is alive, but its process stalled earlier.
+    Stalled,
+    /// The member is alive, but has announced that it is flapping.
+    Unstable,
+    /// The node is running, but does not respond at its advertised address.
+    Unreachable,
+    /// Packets from the member's address are encrypted with a different key than this agent's.
+    KeyMismatch,
+    /// The member is dead, and another member now uses its address.
+    Replaced,
+    /// The node is not in the member table.
+    NotAMember,
+    /// All instances of the service are healthy.
+    ServiceHealthy,
+    /// The service's health checks fail on some members.
+    ServiceUnhealthy,
+}
+
+impl Diagnosis {
+    /// Diagnoses `member` from its history, `entries`, which must be ordered oldest first.
+    pub fn from_history(
+        member: Option<&MemberInfo>,
+        entries: &[HistoryEntry],
+        is_isolated: bool,
+    ) -> Self {
+        match member.map(|member| (member.status, member.generation)) {
+            None | Some((Status::Dead | Status::Left, _))
+                if unreachable_addresses(entries).is_some() =>
+            {
+                Self::Unreachable
+            }
+            Some((Status::Dead | Status::Left, _)) if has_key_mismatch(entries) => {
+                Self::KeyMismatch
+            }
+            None => Self::NotAMember,
+            Some((Status::Left, _)) if was_previously_dead(entries) => Self::Removed,
+            Some((Status::Left, _)) => Self::Left,
+            Some((Status::Dead, _)) => {
+                match entries.iter().rev().find_map(died_of_port_unreachable) {
+                    Some(true) => Self::ProcessExited,
+                    _ if host_responded_while_suspected(entries) => Self::ProcessHung,
+                    _ => Self::NoResponse,
+                }
+            }
+            // Report the member as paused rather than this agent as isolated: an isolated agent
+            // could not have received a response from the member's host.
+            Some((Status::Suspect, _)) if member.is_some_and(|member| member.paused) => {
+                Self::Paused
+            }
+            Some(_) if is_isolated => Self::Isolated,
+            Some((Status::Suspect, _)) => Self::Suspected,
+            Some(_) if member.is_some_and(|member| member.unstable) => Self::Unstable,
+            Some((Status::Alive, generation)) => Self::for_alive_member(generation, entries),
+        }
+    }
+
+    fn for_alive_member(generation: u16, entries: &[HistoryEntry]) -> Self {
+        let is_problem =
+            |step: &HistoryEvent| step.worst_status().is_some() || *step == HistoryEvent::Restarted;
+        let Some(index) = entries.iter().rposition(|entry| is_problem(&entry.event)) else {
+            return Self::NoProblem;
+        };
+        let (last, until_then) = (&entries[index], &entries[..=index]);
+        match last.event.worst_status() {
+            _ if matches!(last.event, HistoryEvent::Decision(Decision::Stalled { .. })) => {
+                Self::Stalled
+            }
+            None => Self::Restarted,
+            Some(_) if last.generation != generation => Self::Restarted,
+            Some(Status::Suspect) if host_responded_while_suspected(until_then) => Self::Stalled,
+            Some(Status::Suspect) => Self::Refuted,
+            Some(_) => Self::Returned,
+        }
+    }
+
+    /// Returns an explanation of the diagnosis and advice for the operator.
+    pub fn explain(
+        self,
+        member: Option<&MemberInfo>,
+        entries: &[HistoryEntry],
+    ) -> (&'static str, String) {
+        let address = member.and_then(|member| member.address);
+        let host = address.map_or_else(|| "its host".to_owned(), |it| it.ip().to_string());
+        match self {
+            Self::NoProblem => {
+                ("The member is alive, with no recorded problems.", "No action needed.".to_owned())
+            }
+            Self::Isolated => (
+                "No member responds to this agent, so the status shown is stale.",
+                "Check this machine's network, firewall and encryption keys.".to_owned(),
+            ),
+            Self::Left => (
+                "The member left the cluster gracefully, in response to a signal or a command.",
+                "Restart it if it is still needed.".to_owned(),
+            ),
+            Self::Removed => (
+                "The member was dead and has been marked as left, so it is not expected to return.",
+                "If it is in fact running, it will rejoin automatically.".to_owned(),
+            ),
+            Self::Restarted => (
+                "The member is alive. Its process was restarted.",
+                "If the restart was unplanned, check its log for the cause.".to_owned(),
+            ),
+            Self::Returned => (
+                "The member is alive again without having restarted: it was suspended or \
+                 partitioned, or it rejoined.",
+                format!("Check the load and the network on {host} at that time."),
+            ),
+            Self::Unstable => (
+                "The member is alive, but unstable (flapping): it was suspected repeatedly while \
+                 its own probes were late or lost. It is excluded from DNS and from lists of \
+                 healthy instances, unless that would remove more than a quarter of a list.",
+                format!(
+                    "Check {host} for overload, pauses and packet loss. The member is included \
+                     again after 60 successful probes (one minute by default)."
+                ),
+            ),
+            Self::Refuted => (
+                "The member is alive. It was suspected, and refuted the suspicion.",
+                format!(
+                    "If this happens often, check the load and the network on {host} and on the \
+                     members that suspected it."
+                ),
+            ),
+            Self::Stalled => (
+                "The member is alive, but its process stalled: it was suspended or starved of CPU.",
+                format!("Check the load on {host} at that time."),
+            ),
+            Self::Unreachable => (
+                "The node is running, but was not admitted because it does not respond at its \
+                 advertised address.",
+                unreachable_addresses(entries)
+                    .map_or_else(String::new, |(at, from)| unreachable_address_advice(at, from)),
+            ),
+            Self::KeyMismatch => (
+                "The member does not respond, and packets from its address are encrypted with a \
+                 different key.",
+                format!(
+                    "If it is running, copy a member's key file to {host}, then follow \
+                     `swim help keys`."
+                ),
+            ),
+            Self::Replaced => ("Another member now uses this address.", String::new()),
+            Self::NotAMember => (
+                "The node is not currently a member.",
+                "If it is running, check its log and join it through a live member.".to_owned(),
+            ),
+            _ => self.explain_unresponsive(&host),
+        }
+    }
+
+    /// Returns the explanation and advice for a member that does not respond.
+    fn explain_unresponsive(self, host: &str) -> (&'static str, String) {
+        match self {
+            Self::Suspected => (
+                "The member does not respond. It will be declared dead unless it responds within \
+                 a few seconds.",
+                "Run this command again in a few seconds.".to_owned(),
+            ),
+            Self::Paused => (
+                "The member's process is paused: when it was suspected, its host responded but \
+                 the process did not. It will be declared dead if this lasts ten seconds or more.",
+                format!(
+                    "Check the load on {host}, what the process is doing, and whether a firewall \
+                     is dropping its packets."
+                ),
+            ),
+            Self::ProcessExited => (
+                "The member's process has exited: its host or a router reports that its port is \
+                 unreachable.",
+                format!("Check the logs on {host} for the cause, then restart the process."),
+            ),
+            Self::ProcessHung => (
+                "The member's process is hung or suspended: when it was suspected, its host \
+                 responded but the process did not. The host may also have failed since then.",
+                format!("Check {host} and the process on it, then restart the process."),
+            ),
+            _ => (
+                "The member does not respond. Either its host is down or unreachable, or its \
+                 process is suspended or hung.",
+                format!("Check if {host} is reachable. If so, check the process and the firewall."),
+            ),
+        }
+    }
+}
+
+/// Returns the node's advertised address and the source address of its packets, if the advertised
+/// address has been unreachable since the node was last alive.
+fn unreachable_addresses(entries: &[HistoryEntry]) -> Option<(SocketAddr, SocketAddr)> {
+    history_since_last_alive(entries).find_map(|step| match step {
+        HistoryEvent::Unreachable { announced, observed } => Some((announced, observed)),
+        _ => None,
+    })
+}
+
+/// Returns whether the node has used a different key since it was last alive.
+fn has_key_mismatch(entries: &[HistoryEntry]) -> bool {
+    history_since_last_alive(entries).any(|step| matches!(step, HistoryEvent::KeyMismatch(_)))
+}
+
+/// Returns the history steps since the node was last reported alive, newest first.
+fn history_since_last_alive(entries: &[HistoryEntry]) -> impl Iterator<Item = HistoryEvent> {
+    let is_alive_step = |step: &HistoryEvent| match step {
+        HistoryEvent::Decision(Decision::StatusChanged { after, .. }) => *after == Status::Alive,
+        step => matches!(step, HistoryEvent::Joined | HistoryEvent::Restarted),
+    };
+    entries.iter().rev().map(|entry| entry.event).take_while(move |step| !is_alive_step(step))
+}
+
+/// Returns whether the death recorded in `entry` was caused by an ICMP "port unreachable" error, or
+/// `None` if `entry` does not record a death.
+fn died_of_port_unreachable(entry: &HistoryEntry) -> Option<bool> {
+    match entry.event {
+        HistoryEvent::Decision(Decision::PortUnreachable { .. }) => Some(true),
+        HistoryEvent::Decision(Decision::SuspicionExpired { .. }) => Some(false),
+        HistoryEvent::Decision(Decision::StatusChanged {
+            after: Status::Dead, accusers, ..
+        }) => Some(accusers.iter().any(Option::is_some)),
+        _ => None,
+    }
+}
+
+/// Returns whether the member's host responded while the member was suspected.
+fn host_responded_while_suspected(entries: &[HistoryEntry]) -> bool {
+    history_since_last_alive(entries).any(|step| match step {
+        HistoryEvent::Decision(
+            Decision::ProbeFailed { host_responded, .. }
+            | Decision::StatusChanged { host_responded, .. },
+        ) => host_responded,
+        _ => false,
+    })
+}
+
+/// Returns whether the member was dead before its most recent status change.
+fn was_previously_dead(entries: &[HistoryEntry]) -> bool {
+    let last = entries.iter().rev().find(|entry| entry.event.worst_status().is_some());
+    last.is_some_and(|last| match last.event {
+        HistoryEvent::Decision(Decision::StatusChanged { before, after: Status::Left, .. }) => {
+            before == Status::Dead
+        }
+        step => step.worst_status() == Some(Status::Dead),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use swim_tokio::{Key, NodeId};
+
+    use super::*;
+
+    const BY: [Option<NodeId>; 4] = [Some(NodeId::from_name("b")), None, None, None];
+
+    fn member(status: Status, generation: u16) -> MemberInfo {
+        let mut member = MemberInfo::named("a", &[]).unwrap();
+        member.status = status;
+        member.generation = generation;
+        member
+    }
+
+    fn step(decision: Decision<std::net::SocketAddr>) -> HistoryEntry {
+        HistoryEntry { unix_ms: 0, generation: 1, event: HistoryEvent::Decision(decision) }
+    }
+
+    #[test]
+    fn the_diagnosis_follows_from_the_last_entry_that_explains_the_status() {
+        let a = NodeId::from_name("a");
+        let refused = step(Decision::PortUnreachable { member: a, by: BY });
+        let after = Duration::from_secs(2);
+        let silent = step(Decision::SuspicionExpired { member: a, after, pings: 3, accusers: BY });
+        let suspected = step(Decision::DeathDowngraded { member: a, by: a });
+        let joined = HistoryEntry { event: HistoryEvent::Joined, ..refused };
+        let paused = step(Decision::StatusChanged {
+            member: a,
+            before: Status::Alive,
+            after: Status::Suspect,
+            incarnation: swim_tokio::Incarnation::default(),
+            accusers: BY,
+            host_responded: true,
+            by: a,
+        });
+        let restarted = HistoryEntry { event: HistoryEvent::Restarted, ..refused };
+        let [announced, observed] =
+            [7946, 1024].map(|port| SocketAddr::from(([10, 0, 0, 4], port)));
+        let elsewhere =
+            HistoryEntry { event: HistoryEvent::Unreachable { announced, observed }, ..refused };
+        let other_key =
+            HistoryEntry { event: HistoryEvent::KeyMismatch(Key::new([1; 32]).id()), ..refused };
+        for (status, generation, entries, diagnosis) in [
+            (Status::Alive, 1, vec![joined], Diagnosis::NoProblem),
+            (Status::Suspect, 1, vec![joined, suspected], Diagnosis::Suspected),
+            (Status::Dead, 1, vec![silent, joined, refused], Diagnosis::ProcessExited),
+            (Status::Dead, 1, vec![refused, joined, silent], Diagnosis::NoResponse),
+            (Status::Dead, 1, vec![], Diagnosis::NoResponse),
+            (Status::Dead, 1, vec![joined, paused, silent], Diagnosis::ProcessHung),
+            (Status::Dead, 1, vec![joined, paused, refused], Diagnosis::ProcessExited),
+            (Status::Dead, 1, vec![paused, joined, silent], Diagnosis::NoResponse),
+            (Status::Left, 1, vec![joined], Diagnosis::Left),
+            (Status::Left, 1, vec![joined, refused], Diagnosis::Removed),
+            (Status::Dead, 1, vec![joined, elsewhere, silent], Diagnosis::Unreachable),
+            (Status::Dead, 1, vec![elsewhere, joined, silent], Diagnosis::NoResponse),
+            (Status::Dead, 1, vec![joined, other_key, silent], Diagnosis::KeyMismatch),
+            (Status::Left, 1, vec![joined, silent, other_key], Diagnosis::KeyMismatch),
+            (Status::Dead, 1, vec![other_key, joined, silent], Diagnosis::NoResponse),
+            (Status::Alive, 2, vec![refused, joined], Diagnosis::Restarted),
+            (Status::Alive, 1, vec![suspected, restarted], Diagnosis::Restarted),
+            (Status::Alive, 1, vec![suspected, silent, joined], Diagnosis::Returned),
+            (Status::Alive, 1, vec![silent, joined, suspected], Diagnosis::Refuted),
+            (Status::Alive, 1, vec![joined, paused, suspected], Diagnosis::Stalled),
+        ] {
+            let member = member(status, generation);
+            assert_eq!(
+                Diagnosis::from_history(Some(&member), &entries, false),
+                diagnosis,
+                "{entries:?}"
+            );
+        }
+        let mut pausing = member(Status::Suspect, 1);
+        pausing.paused = true;
+        assert_eq!(Diagnosis::from_history(Some(&pausing), &[paused], false), Diagnosis::Paused);
+        let alive = member(Status::Alive, 1);
+        assert_eq!(Diagnosis::from_history(Some(&alive), &[silent], true), Diagnosis::Isolated);
+        assert_eq!(Diagnosis::from_history(None, &[], false), Diagnosis::NotAMember);
+    }
+}

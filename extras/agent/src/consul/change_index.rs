@@ -1,0 +1,273 @@
+//! Consul's index (`X-Consul-Index`): a number that increases whenever a result changes. In a
+//! blocking query the client sends the index of its last response, and the agent responds once it
+//! has a different index.
+//!
+//! In Consul, the index is a position in the single Raft log. swim agents do not share a log, so a
+//! swim index is the time of the last change in milliseconds, followed by a tag made of a few bits
+//! of the content digest. The tag lets an agent recognize that a client already has the same
+//! content from another agent.
+
+use std::collections::BTreeMap;
+use std::ops::Bound;
+
+use tokio::sync::watch;
+
+use crate::unix_time::now_unix_ms;
+
+/// The width of the tag. With 11 bits, indexes stay below [`MAX_INDEX`] until the year 2109.
+const TAG_BITS: u32 = 11;
+const TAG_MASK: u64 = (1 << TAG_BITS) - 1;
+/// The largest integer that JavaScript represents exactly.
+const MAX_INDEX: u64 = (1 << 53) - 1;
+/// Maximum number of key prefixes whose index is cached. This exceeds the number of clients that
+/// can block at once.
+const MAX_CACHED_PREFIXES: usize = 8_192;
+/// Maximum number of per-name indexes in excess of the number of current items. Beyond this limit,
+/// the per-name indexes are dropped and all names use the latest index.
+const MAX_SPARE_NAMES: usize = 10_000;
+
+/// The set of data that a blocking query watches for changes.
+#[derive(Clone, Copy, Debug)]
+pub enum WatchTopic<'n> {
+    Everything,
+    Nodes,
+    /// The instances of the service with this lowercase name, or the value of this KV key.
+    Name(&'n str),
+    /// All names that start with this prefix.
+    Prefix(&'n str),
+}
+
+/// A data source that supports blocking queries: the service catalog or the KV store.
+pub trait BlockingQuerySource: Send {
+    /// Whether this source is the KV store, which has a different readiness condition than the
+    /// catalog.
+    const IS_KV: bool;
+
+    /// Applies pending changes and wakes the blocked clients.
+    fn refresh(&mut self);
+    fn indexes(&mut self) -> &mut TopicIndexes;
+}
+
+/// Tracks the index of the last change to each topic. A response can have an older index than its
+/// topic if the last change did not affect that response.
+pub struct TopicIndexes {
+    /// The highest index assigned so far.
+    last_index: u64,
+    everything: u64,
+    nodes: u64,
+    names: BTreeMap<String, u64>,
+    /// The index of every name that is not in `names`.
+    other_names: u64,
+    /// Caches the index of each prefix until the next change, because hundreds of clients can watch
+    /// the same prefix.
+    prefixes: BTreeMap<String, u64>,
+    changes: watch::Sender<()>,
+}
+
+/// Identifies the content of a response.
+#[derive(Clone, Copy, Debug)]
+pub struct ResponseVersion {
+    pub index: u64,
+    pub digest: u64,
+    /// The index of the response's topic when the response was last known to be current.
+    pub topic_index: u64,
+}
+
+/// How the index sent by a client compares with the current [`ResponseVersion`] of a response.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ClientIndexStatus {
+    Behind,
+    /// The client already has the current content, from this agent or from another agent.
+    Current,
+    /// The client has different content with a later index, from another agent or from an earlier
+    /// run of this agent.
+    Ahead,
+}
+
+impl TopicIndexes {
+    /// Creates a table in which every topic starts with the index for the timestamp `unix_ms`.
+    pub fn new(unix_ms: u64) -> Self {
+        let last_index = make_index(unix_ms, 0);
+        Self {
+            last_index,
+            everything: last_index,
+            nodes: last_index,
+            names: BTreeMap::new(),
+            other_names: last_index,
+            prefixes: BTreeMap::new(),
+            changes: watch::Sender::new(()),
+        }
+    }
+
+    pub fn topic_index(&mut self, topic: WatchTopic<'_>) -> u64 {
+        match topic {
+            WatchTopic::Everything => self.everything,
+            WatchTopic::Nodes => self.nodes,
+            WatchTopic::Name(name) => self.names.get(name).copied().unwrap_or(self.other_names),
+            WatchTopic::Prefix(prefix) => self.prefix_index(prefix),
+        }
+    }
+
+    fn prefix_index(&mut self, prefix: &str) -> u64 {
+        if let Some(index) = self.prefixes.get(prefix) {
+            return *index;
+        }
+        let later = self.names.range::<str, _>((Bound::Included(prefix), Bound::Unbounded));
+        let below = later.take_while(|(name, _)| name.starts_with(prefix));
+        let index = below.map(|(_, index)| *index).max().unwrap_or(self.other_names);
+        if self.prefixes.len() >= MAX_CACHED_PREFIXES {
+            self.prefixes.clear();
+        }
+        self.prefixes.insert(prefix.to_owned(), index);
+        index
+    }
+
+    /// Returns the highest index assigned so far.
+    pub fn last_index(&self) -> u64 {
+        self.last_index
+    }
+
+    /// Returns the index for the next change. It is higher than all earlier indexes, even if the
+    /// system clock was set back.
+    pub fn next_index(&self) -> u64 {
+        make_index(now_unix_ms().max(index_timestamp(self.last_index) + 1), 0)
+    }
+
+    /// Records a change to `topic`. The timestamp in `index` must be later than the timestamps of
+    /// all earlier changes.
+    pub fn record_change(&mut self, topic: WatchTopic<'_>, index: u64) {
+        self.last_index = self.last_index.max(index);
+        match topic {
+            WatchTopic::Everything => self.everything = index,
+            WatchTopic::Nodes => self.nodes = index,
+            WatchTopic::Name(name) | WatchTopic::Prefix(name) => {
+                self.names.insert(name.to_owned(), index);
+            }
+        }
+    }
+
+    /// Wakes the blocked clients. Call this after setting the index of every changed topic.
+    /// `item_count` is the current number of instances or KV pairs.
+    pub fn notify_watchers(&mut self, item_count: usize) {
+        if self.names.len() > item_count + MAX_SPARE_NAMES {
+            self.names.clear();
+            self.other_names = self.last_index;
+        }
+        self.prefixes.clear();
+        self.changes.send_replace(());
+    }
+
+    /// Returns a receiver that is notified of every later change.
+    pub fn subscribe(&self) -> watch::Receiver<()> {
+        self.changes.subscribe()
+    }
+
+    pub fn has_subscribers(&self) -> bool {
+        !self.changes.is_closed()
+    }
+}
+
+impl ResponseVersion {
+    pub fn compare_client_index(&self, client_index: u64) -> ClientIndexStatus {
+        // Some clients block on the highest `ModifyIndex` in a list, which equals the index of the
+        // list's topic.
+        if client_index == self.topic_index {
+            return ClientIndexStatus::Current;
+        }
+        // A client with an older index always counts as behind, even if the digest tags match,
+        // because tags can match by chance. A client behind a load balancer does not loop forever:
+        // it soon holds the highest index of any agent, and then its queries block on every agent.
+        if client_index < self.index {
+            return ClientIndexStatus::Behind;
+        }
+        if client_index & TAG_MASK == self.index & TAG_MASK {
+            ClientIndexStatus::Current
+        } else {
+            ClientIndexStatus::Ahead
+        }
+    }
+
+    /// Returns the index to send to a client that holds different content with the index
+    /// `client_index`. The result is higher than `client_index` unless that value is implausibly
+    /// large, so a client never sees its index decrease.
+    pub fn index_above_client(&self, client_index: u64) -> u64 {
+        if self.index > client_index || index_timestamp(client_index) >= index_timestamp(MAX_INDEX)
+        {
+            return self.index;
+        }
+        make_index(index_timestamp(client_index) + 1, self.index)
+    }
+}
+
+/// Builds an index from the time of a change and the digest of the content.
+pub fn make_index(unix_ms: u64, digest: u64) -> u64 {
+    (unix_ms << TAG_BITS) | (digest & TAG_MASK)
+}
+
+pub fn index_timestamp(index: u64) -> u64 {
+    index >> TAG_BITS
+}
+
+/// Hashes the concatenated parts with FNV-1a. Unlike the standard library's hasher, FNV-1a gives
+/// the same result in every build.
+pub fn digest<'b>(parts: impl IntoIterator<Item = &'b [u8]>) -> u64 {
+    let mut hash: u64 = 0xcbf2_9ce4_8422_2325;
+    for part in parts {
+        for byte in part {
+            hash = (hash ^ u64::from(*byte)).wrapping_mul(0x100_0000_01b3);
+        }
+    }
+    // Fold in the high bits, because the tag uses the low bits and FNV mixes those poorly.
+    hash ^ (hash >> 32)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const WEB: WatchTopic<'_> = WatchTopic::Name("web");
+
+    #[test]
+    fn an_index_grows_with_each_change_of_its_topic_only() {
+        let mut indexes = TopicIndexes::new(now_unix_ms());
+        let of_db = indexes.topic_index(WatchTopic::Name("db"));
+        for _ in 0..1_000 {
+            let before = indexes.topic_index(WEB);
+            indexes.record_change(WEB, indexes.next_index());
+            indexes.notify_watchers(1);
+            assert!(indexes.topic_index(WEB) > before);
+            assert_eq!(indexes.topic_index(WatchTopic::Prefix("we")), indexes.topic_index(WEB));
+        }
+        assert_eq!(indexes.topic_index(WatchTopic::Name("db")), of_db);
+        assert_eq!(indexes.topic_index(WatchTopic::Prefix("d")), of_db);
+        assert!(indexes.next_index() < MAX_INDEX);
+    }
+
+    #[test]
+    fn a_client_index_does_not_decrease_at_an_agent_whose_clock_is_behind() {
+        let own = ResponseVersion {
+            index: make_index(1_000, 7),
+            digest: 7,
+            topic_index: make_index(1_000, 0),
+        };
+        let foreign = make_index(5_000, 9);
+        assert_eq!(own.compare_client_index(foreign), ClientIndexStatus::Ahead);
+        let next = own.index_above_client(foreign);
+        assert!(next > foreign);
+        assert_eq!(own.compare_client_index(next), ClientIndexStatus::Current);
+        assert_eq!(own.compare_client_index(make_index(999, 7)), ClientIndexStatus::Behind);
+        assert_eq!(own.index_above_client(u64::MAX), own.index);
+    }
+
+    #[test]
+    fn no_index_decreases_when_names_are_forgotten() {
+        let mut indexes = TopicIndexes::new(now_unix_ms());
+        for number in 0..=MAX_SPARE_NAMES {
+            indexes.record_change(WatchTopic::Name(&number.to_string()), indexes.next_index());
+        }
+        indexes.record_change(WEB, indexes.next_index());
+        let before = indexes.topic_index(WEB);
+        indexes.notify_watchers(0);
+        assert!(indexes.names.is_empty() && indexes.topic_index(WEB) >= before);
+    }
+}

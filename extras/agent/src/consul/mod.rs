@@ -1,0 +1,347 @@
+//! The subset of Consul's HTTP API that covers nodes, services, health checks and plain KV access.
+//! A request for an unsupported feature returns an error rather than a misleading response.
+//!
+//! `routes.rs` dispatches each request to its handler. `catalog.rs` holds the services of all
+//! members with their indexes, and `catalog_api.rs` serves them. `agent_api.rs` reads and modifies
+//! the local agent's services, and `kv_api.rs` serves the KV store. `docs/from-consul.md` lists the
+//! endpoints and how they differ from Consul.
+//!
+//! The API runs on its own thread, so that its clients cannot delay health checks or DNS.
+
+mod access_control;
+mod agent_api;
+mod blocking_query;
+mod blocking_query_limit;
+mod catalog;
+mod catalog_api;
+mod change_index;
+#[cfg(test)]
+#[path = "tests/fuzzed.rs"]
+mod fuzzed;
+mod json_types;
+mod kv_api;
+mod registration;
+mod request;
+mod response_cache;
+mod response_memory;
+mod routes;
+
+use std::io;
+use std::net::SocketAddr;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
+use std::thread;
+use std::time::Duration;
+
+use axum::Router;
+use axum::http::StatusCode;
+use axum::response::IntoResponse;
+use swim_services::ServiceEntry;
+use swim_tokio::Swim;
+use tokio::net::{TcpListener, TcpSocket};
+use tokio::runtime::Handle;
+use tokio::sync::{Notify, Semaphore, oneshot};
+use tokio::task::AbortHandle;
+use tokio::time::{Instant, timeout, timeout_at};
+
+use crate::cli_error::CliError;
+use crate::control::{ConnectionLimits, ExpensiveRequestQueue, Listener, serve};
+use crate::daemon::{Agent, INITIAL_SYNC_TIMEOUT, SuspendDetector, lock};
+use crate::runtime::single_threaded_runtime;
+pub use blocking_query_limit::QUERIES_DISPLACED;
+use blocking_query_limit::{BlockedClients, ConnectionBudget};
+use catalog::Catalog;
+use change_index::BlockingQuerySource;
+use kv_api::KvMirror;
+use request::ConsulError;
+use response_cache::ResponseCache;
+
+/// Counters of the requests that succeeded and of the requests that returned an error.
+pub static REQUESTS_SUCCEEDED: AtomicU64 = AtomicU64::new(0);
+pub static REQUESTS_FAILED: AtomicU64 = AtomicU64::new(0);
+
+/// Maximum length of a service name or KV key in a request, in bytes. This equals the maximum
+/// length of a state entry's key.
+const MAX_NAME_LEN: usize = 255;
+/// The service name under which Consul clients discover agents.
+const CONSUL_SERVICE_NAME: &str = "consul";
+/// The TCP listen backlog. It is large because all blocked clients send a new request after a
+/// change.
+const LISTEN_BACKLOG: u32 = 4_096;
+/// How long the agent waits at shutdown for clients to receive their responses.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Options for the Consul-compatible HTTP API.
+#[derive(clap::Args)]
+pub struct ConsulArgs {
+    /// Serve a Consul-compatible HTTP API on this address, such as 127.0.0.1:8500, for Traefik,
+    /// Prometheus, Nomad, Vault and other Consul clients. Local processes can read. On Linux,
+    /// processes running as root or as the agent's user can also register services. All other
+    /// clients need the token from --http-token-file.
+    #[arg(long, value_name = "IP:PORT")]
+    consul: Option<SocketAddr>,
+
+    /// The datacenter name that the Consul API reports for this cluster. Requests for any other
+    /// datacenter fail.
+    #[arg(long, value_name = "NAME", default_value = "dc1", requires = "consul")]
+    consul_datacenter: String,
+}
+
+/// A Consul API server that has bound its socket but is not serving requests yet.
+pub struct BoundServer {
+    listener: TcpListener,
+    /// The runtime of the thread that serves the API.
+    runtime: Handle,
+    datacenter: String,
+}
+
+/// A running Consul API server.
+pub struct Server {
+    api: Arc<ApiState>,
+    clients: ConnectionLimits,
+    tasks: [AbortHandle; 2],
+}
+
+/// The state shared by all request handlers.
+struct ApiState {
+    agent: Agent,
+    datacenter: String,
+    catalog: Mutex<Catalog>,
+    store: Mutex<KvMirror>,
+    cache: Mutex<ResponseCache>,
+    /// Notifies the KV refresh task when a client starts a blocking query for a key.
+    kv_watcher_added: Notify,
+    waiters: BlockedClients,
+    /// Limits the number of reads in progress.
+    read_permits: Semaphore,
+    /// Runs reads one at a time. Writes bypass this queue, so a TTL update never waits behind
+    /// reads.
+    read_queue: ExpensiveRequestQueue,
+    /// The agent's main runtime, which runs the health checks. Local services are accessed only on
+    /// the main runtime, for two reasons. A task on the busy API thread could delay health checks
+    /// by holding the services lock. Such a task would also spawn new health checks on the API
+    /// thread.
+    main_runtime: Handle,
+    /// Allows only one read at a time to use the main runtime.
+    main_runtime_lock: tokio::sync::Mutex<()>,
+    wakeups: SuspendDetector,
+    started_at: Instant,
+}
+
+impl ConsulArgs {
+    pub fn address(&self) -> Option<SocketAddr> {
+        self.consul
+    }
+
+    /// Starts the API thread and binds the socket. Returns `None` if `--consul` is not set.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if the thread cannot be spawned or the address cannot be bound.
+    pub async fn listen(&self) -> Result<Option<BoundServer>, CliError> {
+        let Some(address) = self.consul else { return Ok(None) };
+        let runtime = spawn_api_thread().await?;
+        // Enter the API runtime, because a socket is tied to the runtime in which it is created.
+        let _context = runtime.enter();
+        let listener = bind(address).map_err(|error| {
+            let reason = format!("cannot serve the Consul API on {address}: {error}");
+            CliError::Runtime(format!("{reason}; see --consul"))
+        })?;
+        Ok(Some(BoundServer {
+            listener,
+            runtime: runtime.clone(),
+            datacenter: self.consul_datacenter.clone(),
+        }))
+    }
+}
+
+impl BoundServer {
+    /// Starts serving requests. Call this after the agent has been given its seeds.
+    pub fn serve(self, agent: Agent, max_connections: usize) -> Server {
+        if let Ok(address) = self.listener.local_addr() {
+            tokio::spawn(publish_consul_service(agent.swim.clone(), address));
+        }
+        let limits = ConnectionBudget::new(max_connections);
+        let clients = ConnectionLimits::for_blocking_queries(limits.others, limits.writes);
+        let api = Arc::new(ApiState {
+            catalog: Mutex::new(Catalog::new(&agent.catalog)),
+            store: Mutex::new(KvMirror::new(&agent.swim)),
+            cache: Mutex::default(),
+            kv_watcher_added: Notify::new(),
+            agent,
+            datacenter: self.datacenter,
+            waiters: BlockedClients::new(&limits),
+            read_permits: Semaphore::new(limits.reads),
+            read_queue: ExpensiveRequestQueue::default(),
+            main_runtime: Handle::current(),
+            main_runtime_lock: tokio::sync::Mutex::new(()),
+            wakeups: SuspendDetector::new(),
+            started_at: Instant::now(),
+        });
+        let shared = Arc::clone(&api);
+        let router = Router::new().fallback(async move |request| {
+            let response = routes::handle_request(&shared, request).await;
+            let counter = if response.is_ok() { &REQUESTS_SUCCEEDED } else { &REQUESTS_FAILED };
+            counter.fetch_add(1, Ordering::Relaxed);
+            response.into_response()
+        });
+        let server =
+            self.runtime.spawn(serve(Listener::Tcp(self.listener), router, clients.clone()));
+        let watcher = self.runtime.spawn(Arc::clone(&api).refresh_on_changes());
+        Server { api, clients, tasks: [server.abort_handle(), watcher.abort_handle()] }
+    }
+}
+
+impl Server {
+    /// Stops accepting connections. Blocked queries fail with an error.
+    pub fn stop(&self) {
+        self.api.waiters.release_all_and_close();
+        self.tasks.iter().for_each(AbortHandle::abort);
+    }
+
+    /// Waits up to [`CLOSE_TIMEOUT`] for clients to receive their responses. Call
+    /// [`stop`](Self::stop) first.
+    pub async fn drain_connections(self) {
+        // Ignore the timeout error: shutdown does not wait any longer for slow clients.
+        let _ = timeout(CLOSE_TIMEOUT, self.clients.wait_until_drained()).await;
+    }
+}
+
+impl ApiState {
+    /// Keeps the catalog and the copy of the KV store up to date, which wakes blocked queries.
+    async fn refresh_on_changes(self: Arc<Self>) {
+        let instances = self.agent.catalog.services().with_failing();
+        let instance_changes = instances.wait_for(|_| {
+            lock(&self.catalog).refresh();
+            false
+        });
+        // The watches return an error only when the agent has shut down.
+        let _ = tokio::join!(
+            instance_changes,
+            self.refresh_kv_on_changes(),
+            self.wakeups.watch_clock()
+        );
+    }
+
+    /// Refreshes the copy of the KV store after each change. A refresh compares all keys, so this
+    /// happens only while clients are blocked on keys.
+    async fn refresh_kv_on_changes(&self) {
+        let values = self.agent.swim.kv().watch("");
+        loop {
+            self.kv_watcher_added.notified().await;
+            let unwatched = values.wait_for(|_| {
+                let mut store = lock(&self.store);
+                store.refresh();
+                !store.indexes().has_subscribers()
+            });
+            if unwatched.await.is_err() {
+                return;
+            }
+        }
+    }
+
+    /// Returns the name and entry of each service registered on this agent.
+    async fn local_services(&self) -> Vec<(String, ServiceEntry)> {
+        let _reader = self.main_runtime_lock.lock().await;
+        let services = self.agent.services.clone();
+        match self.main_runtime.spawn(async move { services.list().await }).await {
+            Ok(list) => list,
+            // The process is exiting. Never respond, because an empty list would be wrong.
+            Err(_) => std::future::pending().await,
+        }
+    }
+
+    /// Waits until the KV store can be read and written. Every `/v1/kv` request calls this
+    /// function.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if the agent has neither synchronized the KV store nor loaded a saved copy,
+    /// or if the agent is shutting down.
+    async fn wait_for_kv(&self) -> Result<(), ConsulError> {
+        let checked = self.agent.feed.ensure_kv_ready().await;
+        checked.map_err(|reason| ConsulError::new(StatusCode::INTERNAL_SERVER_ERROR, reason))?;
+        self.wakeups.wait_until_caught_up().await;
+        self.ensure_not_shutting_down()
+    }
+
+    /// Waits until the agent has received the services of the other members. DNS uses the same
+    /// readiness condition.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if the agent has not synchronized since it started, or is shutting down. An
+    /// error is safer than a partial list: a client keeps its previous list after an error, but
+    /// would treat a partial list as complete.
+    async fn wait_for_catalog(&self) -> Result<(), ConsulError> {
+        let Agent { feed, swim, .. } = &self.agent;
+        if timeout_at(self.started_at + INITIAL_SYNC_TIMEOUT, feed.wait_catalog_ready())
+            .await
+            .is_err()
+        {
+            return Err(ConsulError::new(
+                StatusCode::INTERNAL_SERVER_ERROR,
+                feed.not_ready_message(swim, "services"),
+            ));
+        }
+        self.wakeups.wait_until_caught_up().await;
+        self.ensure_not_shutting_down()
+    }
+
+    fn ensure_not_shutting_down(&self) -> Result<(), ConsulError> {
+        if self.waiters.is_closed() {
+            let reason = "the agent is shutting down";
+            return Err(ConsulError::new(StatusCode::INTERNAL_SERVER_ERROR, reason));
+        }
+        Ok(())
+    }
+}
+
+/// Publishes this agent as an instance of the `consul` service, unless its API listens on a
+/// loopback address.
+async fn publish_consul_service(swim: Swim, address: SocketAddr) {
+    let ip = address.ip().to_canonical();
+    if ip.is_loopback() {
+        return;
+    }
+    let mut entry = ServiceEntry::new(address.port());
+    entry.ip = (!ip.is_unspecified()).then_some(ip);
+    entry.id = Some(CONSUL_SERVICE_NAME.to_owned());
+    let key = entry.key(CONSUL_SERVICE_NAME);
+    // The operator has already registered a service with this name and ID.
+    if swim.entries().get(swim.id(), &key).is_some() {
+        return;
+    }
+    if let Err(error) = swim.entries().set(&key, entry.to_string()).await {
+        tracing::warn!("cannot publish the service {CONSUL_SERVICE_NAME}: {error}");
+    }
+}
+
+/// Spawns the API thread and returns a handle to its runtime, which runs until the process exits.
+async fn spawn_api_thread() -> Result<Handle, CliError> {
+    let (sender, started) = oneshot::channel();
+    // The new thread creates the runtime itself, because a runtime cannot be dropped in an async
+    // context.
+    let run = move || match single_threaded_runtime() {
+        Ok(runtime) => {
+            let _ = sender.send(Ok(runtime.handle().clone()));
+            runtime.block_on(std::future::pending::<()>());
+        }
+        Err(failure) => drop(sender.send(Err(failure))),
+    };
+    thread::Builder::new()
+        .name("swim-consul".into())
+        .spawn(run)
+        .map_err(CliError::thread_spawn_failed)?;
+    let exited = || CliError::Runtime("the Consul API thread exited during startup".to_owned());
+    started.await.map_err(|_| exited())?
+}
+
+fn bind(address: SocketAddr) -> io::Result<TcpListener> {
+    let socket = if address.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
+    // `SO_REUSEADDR` allows a quick restart. On Windows it would let other processes hijack the
+    // port.
+    socket.set_reuseaddr(cfg!(unix))?;
+    socket.bind(address)?;
+    socket.listen(LISTEN_BACKLOG)
+}

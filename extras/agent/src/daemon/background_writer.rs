@@ -1,0 +1,157 @@
+//! Writes snapshots to a file in the background, so that no lock is held while waiting for a slow
+//! disk.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::watch;
+use tokio::time::timeout;
+
+use crate::stderr;
+
+/// The delay before a failed write is retried.
+const RETRY_DELAY: Duration = Duration::from_secs(5);
+
+/// A handle to a background writer task. At most one write is in progress and only the newest
+/// snapshot is queued behind it, so a hung disk costs one thread and two snapshots.
+pub struct BackgroundFileWriter {
+    queued: watch::Sender<FileSnapshot>,
+    written: watch::Receiver<WriteResult>,
+}
+
+#[derive(Clone, Default)]
+struct FileSnapshot {
+    version: u64,
+    text: Arc<str>,
+}
+
+/// The result of the latest write.
+#[derive(Default)]
+struct WriteResult {
+    version: u64,
+    error: Option<String>,
+}
+
+impl BackgroundFileWriter {
+    /// Spawns the writer task on the current runtime. `kind` describes the file's contents in log
+    /// messages.
+    pub fn start<F: Future<Output = io::Result<()>> + Send + 'static>(
+        kind: &'static str,
+        write: impl FnMut(Arc<str>) -> F + Send + 'static,
+    ) -> Self {
+        let (queued, snapshots) = watch::channel(FileSnapshot::default());
+        let (outcomes, written) = watch::channel(WriteResult::default());
+        tokio::spawn(run_write_loop(kind, write, snapshots, outcomes));
+        Self { queued, written }
+    }
+
+    /// Queues the new contents of the file, unless they are unchanged.
+    pub fn queue_write(&self, text: String) {
+        self.queued.send_if_modified(|snapshot| {
+            if *snapshot.text == *text {
+                return false;
+            }
+            *snapshot = FileSnapshot { version: snapshot.version + 1, text: text.into() };
+            true
+        });
+    }
+
+    /// Waits until everything queued before this call is on disk.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error message if the write failed or did not finish within `max_time`. The
+    /// writer task keeps retrying.
+    pub fn flush(&self, max_time: Duration) -> impl Future<Output = Result<(), String>> + use<> {
+        // The cause of an earlier failure may be gone, so try again now.
+        if self.written.borrow().error.is_some() {
+            self.queued.send_modify(|snapshot| snapshot.version += 1);
+        }
+        let version = self.queued.borrow().version;
+        let mut written = self.written.clone();
+        async move {
+            match timeout(max_time, written.wait_for(|it| it.version >= version)).await {
+                Ok(Ok(outcome)) => outcome.error.clone().map_or(Ok(()), Err),
+                Ok(Err(_)) => Err("the agent is shutting down".to_owned()),
+                Err(_) => Err(format!("the disk has not responded for {max_time:?}")),
+            }
+        }
+    }
+
+    /// Creates a writer that simulates a hung disk.
+    #[cfg(test)]
+    pub fn with_hung_disk() -> Self {
+        Self::start("tests", |_| std::future::pending())
+    }
+}
+
+async fn run_write_loop<F: Future<Output = io::Result<()>>>(
+    kind: &'static str,
+    mut write: impl FnMut(Arc<str>) -> F,
+    mut snapshots: watch::Receiver<FileSnapshot>,
+    outcomes: watch::Sender<WriteResult>,
+) {
+    let mut last_error = None;
+    loop {
+        let changed = if last_error.is_some() {
+            timeout(RETRY_DELAY, snapshots.changed()).await.unwrap_or(Ok(()))
+        } else {
+            snapshots.changed().await
+        };
+        if changed.is_err() {
+            return;
+        }
+        let FileSnapshot { version, text } = snapshots.borrow_and_update().clone();
+        let error = write(text).await.err().map(|error| error.to_string());
+        if let Some(reason) = &error
+            && error != last_error
+        {
+            stderr::print_message(&format!(
+                "cannot save the {kind}, so the latest changes will be lost on restart: {reason}"
+            ));
+        }
+        last_error.clone_from(&error);
+        outcomes.send_replace(WriteResult { version, error });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::sync::{mpsc, oneshot};
+
+    use super::*;
+
+    const MAX_TIME: Duration = Duration::from_secs(1);
+
+    #[tokio::test(start_paused = true)]
+    async fn only_the_newest_snapshot_follows_a_slow_write_and_a_failed_write_is_retried() {
+        let (sender, mut writes) = mpsc::unbounded_channel();
+        let writer = BackgroundFileWriter::start("tests", move |text| {
+            let (finish, finished) = oneshot::channel();
+            sender.send((text, finish)).unwrap();
+            async { finished.await.unwrap() }
+        });
+        writer.queue_write("a".into());
+        let (_, finish) = writes.recv().await.unwrap();
+        writer.queue_write("b".into());
+        writer.queue_write("c".into());
+        assert!(writer.flush(MAX_TIME).await.unwrap_err().contains("has not responded"));
+        assert!(writes.is_empty());
+
+        let flushed = writer.flush(MAX_TIME);
+        finish.send(Ok(())).unwrap();
+        let (text, finish) = writes.recv().await.unwrap();
+        assert_eq!(&*text, "c");
+        finish.send(Err(io::Error::other("full"))).unwrap();
+        assert_eq!(flushed.await.unwrap_err(), "full");
+
+        let (text, finish) = writes.recv().await.unwrap();
+        assert_eq!(&*text, "c");
+        finish.send(Ok(())).unwrap();
+        tokio::time::sleep(MAX_TIME).await;
+        writer.queue_write("c".into());
+        assert_eq!(writer.flush(MAX_TIME).await, Ok(()));
+        assert!(writes.is_empty());
+    }
+}

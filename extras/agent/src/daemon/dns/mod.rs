@@ -1,0 +1,103 @@
+//! The agent's DNS server, which resolves service and member names for applications that know
+//! nothing about swim.
+//!
+//! The server responds immediately from the agent's local state, and its records have a TTL of
+//! zero. It is not a recursive resolver: another resolver must forward the swim domain to it.
+
+#[cfg(test)]
+#[path = "tests/fuzzed.rs"]
+mod fuzzed;
+mod rate_limit;
+mod resolver;
+mod server;
+mod tcp_client_limit;
+mod udp_socket;
+mod zone;
+
+use std::io;
+use std::net::SocketAddr;
+use std::num::NonZeroUsize;
+use std::sync::{Arc, Mutex};
+
+use swim_services::Catalog;
+use tokio::net::TcpListener;
+use tokio::time::timeout;
+
+use super::{EventFeed, INITIAL_SYNC_TIMEOUT, SuspendDetector};
+use crate::cli_error::CliError;
+use resolver::NameResolver;
+use server::{LookupFn, serve_tcp, serve_udp};
+pub use server::{QUERIES_ANSWERED, QUERIES_IGNORED};
+use udp_socket::DnsSocket;
+use zone::{Zone, normalize_domain};
+
+/// Options for the DNS server.
+#[derive(clap::Args)]
+pub struct DnsArgs {
+    /// Serve DNS on this address, over UDP and TCP. NAME.service.swim.internal resolves to the
+    /// healthy instances of a service, and NAME.node.swim.internal resolves to a member. Only
+    /// clients with loopback or private addresses get a response.
+    #[arg(long, value_name = "IP:PORT")]
+    dns: Option<SocketAddr>,
+
+    /// The domain under which services and members are served. Use `consul` to serve the same names
+    /// as Consul. Repeatable: for names such as web.service.dc1.consul, pass both `consul` and
+    /// `dc1.consul`.
+    #[arg(long, value_name = "DOMAIN", default_value = "swim.internal", requires = "dns")]
+    dns_domain: Vec<String>,
+
+    /// Maximum number of addresses in a response, for applications that only use the first address.
+    /// C libraries sort the addresses, so all such applications on a machine would pick the same
+    /// instance. With 1, responses rotate through the nearest instances. SRV records are not
+    /// limited. [default: all]
+    #[arg(long, value_name = "COUNT", requires = "dns")]
+    dns_max_addresses: Option<NonZeroUsize>,
+}
+
+impl DnsArgs {
+    /// Binds the UDP and TCP sockets. Returns `None` if `--dns` is not set.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if the address cannot be bound or a domain is invalid.
+    pub async fn listen(&self) -> Result<Option<BoundServer>, CliError> {
+        let Some(address) = self.dns else { return Ok(None) };
+        let domains: Result<_, _> = self.dns_domain.iter().map(|it| normalize_domain(it)).collect();
+        let domains = domains.map_err(|error| CliError::Usage(format!("--dns-domain: {error}")))?;
+        let max_addresses = self.dns_max_addresses.map_or(usize::MAX, NonZeroUsize::get);
+        let sockets = async {
+            let udp = DnsSocket::bind(address).await?;
+            // Use the UDP socket's port for TCP as well, in case the OS chose the port.
+            let listener = TcpListener::bind(udp.local_addr()?).await?;
+            Ok::<_, io::Error>((udp, listener))
+        };
+        let (udp, listener) = sockets.await.map_err(|error| {
+            CliError::Runtime(format!("cannot serve DNS on {address}: {error}; see --dns"))
+        })?;
+        Ok(Some(BoundServer { domains, max_addresses, udp, listener }))
+    }
+}
+
+/// A DNS server that has bound its sockets but is not serving queries yet.
+pub struct BoundServer {
+    domains: Vec<String>,
+    max_addresses: usize,
+    udp: DnsSocket,
+    listener: TcpListener,
+}
+
+impl BoundServer {
+    /// Serves queries until the agent shuts down. Call this after the agent has been given its
+    /// seeds.
+    pub async fn serve(self, catalog: Catalog, feed: EventFeed, max_connections: usize) {
+        // Wait for the initial sync. Meanwhile, queries queue up in the socket buffers.
+        let _ = timeout(INITIAL_SYNC_TIMEOUT, feed.wait_catalog_ready()).await;
+        let mut names = NameResolver::new(catalog, feed);
+        let lookup: LookupFn = Box::new(move |name| names.lookup(name));
+        let zone = Arc::new(Mutex::new(Zone::new(self.domains, self.max_addresses, lookup)));
+        let wakeups = Arc::new(SuspendDetector::new());
+        let udp = serve_udp(self.udp, Arc::clone(&zone), &wakeups);
+        let tcp = serve_tcp(self.listener, zone, Arc::clone(&wakeups), max_connections);
+        tokio::join!(udp, tcp, wakeups.watch_clock());
+    }
+}

@@ -1,0 +1,211 @@
+//! Resolves DNS names to services and members, using the agent's local state.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::sync::{Arc, Weak};
+use std::time::{Duration, Instant};
+
+use swim_services::{Catalog, Endpoint, Instance};
+use swim_tokio::{NodeId, Tags};
+
+use super::zone::{LookupError, NameRecords, RankedAddress, label_to_ip};
+use crate::daemon::EventFeed;
+use crate::daemon::mirror_detection::reachable_member_ip;
+
+/// Maximum number of cached service lookups. When the cache is full, it is cleared.
+const MAX_CACHED_LOOKUPS: usize = 1_024;
+/// How long an address remains resolvable under `addr` after its member or service is gone.
+const ADDRESS_RETENTION: Duration = Duration::from_secs(60);
+/// Maximum number of known addresses. If lookups have added more, the set is cleared and collected
+/// again.
+const MAX_ADDRESSES: usize = 1 << 16;
+/// The upper bound on the delay that is enforced between two scans for all member and service
+/// addresses.
+const MAX_COLLECTION_DELAY: Duration = Duration::from_secs(10);
+/// The delay between two reads of an instance list, as a multiple of the time that the first read
+/// took. The delay bounds the share of CPU time spent on a member that keeps changing thousands of
+/// entries, or on queries for nonexistent addresses. A typical list takes microseconds to read.
+const READ_DELAY_FACTOR: u32 = 10;
+/// Caps the delay between reads, because a read also appears slow if the process is suspended
+/// during it.
+const MAX_READ_DELAY: Duration = Duration::from_millis(200);
+
+/// Resolves names in the `service`, `node` and `addr` subzones. Names are given without the domain.
+pub struct NameResolver {
+    catalog: Catalog,
+    feed: EventFeed,
+    /// Cached service lookups, keyed by service name and tag.
+    cache: BTreeMap<(String, Option<String>), CachedLookup>,
+    /// Until this time, cached lookups are returned without reading the instance lists again.
+    next_read_at: Instant,
+    addresses: KnownAddresses,
+}
+
+/// The cached result of a service lookup. It stays valid as long as the catalog returns the same
+/// instance list.
+struct CachedLookup {
+    instances: Weak<[Instance]>,
+    records: Arc<NameRecords>,
+    /// When the result was last confirmed to be current.
+    checked_at: Instant,
+}
+
+/// The IP addresses of all members and services.
+struct KnownAddresses {
+    known: BTreeSet<IpAddr>,
+    next_collection_at: Instant,
+}
+
+impl NameResolver {
+    pub fn new(catalog: Catalog, feed: EventFeed) -> Self {
+        let addresses =
+            KnownAddresses { known: BTreeSet::new(), next_collection_at: Instant::now() };
+        Self { catalog, feed, cache: BTreeMap::new(), next_read_at: Instant::now(), addresses }
+    }
+
+    /// Looks up a name. The naming scheme is the same as Consul's, so applications can keep their
+    /// configuration.
+    pub fn lookup(&mut self, name: &str) -> Result<Arc<NameRecords>, LookupError> {
+        let (name, kind) = name.rsplit_once('.').unwrap_or(("", name));
+        if kind == "addr"
+            && let Some(records) = self.lookup_addr_label(name)
+        {
+            return Ok(Arc::new(records));
+        }
+        let records = match kind {
+            // Fail until the catalog is ready, because clients would treat a partial list as
+            // complete and drop the missing instances.
+            "addr" | "service" | "node" if !self.feed.is_catalog_ready() => {
+                return Err(LookupError::NotReady);
+            }
+            "service" => self.find_service(name),
+            // A member name can contain dots.
+            "node" => self.find_member(name).map(Arc::new),
+            _ => None,
+        };
+        records.ok_or(LookupError::NoSuchName)
+    }
+
+    fn find_service(&mut self, name: &str) -> Option<Arc<NameRecords>> {
+        let Some((first, second)) = name.rsplit_once('.') else {
+            // A name such as `_tcp.service` is an empty non-terminal: it exists because there are
+            // names below it.
+            return if name.starts_with('_') {
+                Some(Arc::default())
+            } else {
+                self.find_instances(name, None)
+            };
+        };
+        let Some(tag) = second.strip_prefix('_') else {
+            // Both a tag (such as `v1.2`) and the name of a registered service can contain dots, so
+            // try both interpretations.
+            return self
+                .find_instances(second, Some(first))
+                .or_else(|| self.find_instances(name, None));
+        };
+        // This is the RFC 2782 form, `_web._tcp`. Consul also accepts a tag instead of the
+        // protocol.
+        let tag = Some(tag).filter(|tag| !matches!(*tag, "tcp" | "udp"));
+        self.find_instances(first.strip_prefix('_')?, tag)
+    }
+
+    /// Looks up the instances of a service, optionally filtered by tag.
+    fn find_instances(&mut self, name: &str, tag: Option<&str>) -> Option<Arc<NameRecords>> {
+        let key = (name.to_owned(), tag.map(str::to_owned));
+        let start = Instant::now();
+        let cached = self.cache.get_mut(&key);
+        if let Some(cached) = &cached
+            && start < self.next_read_at
+            && start < cached.checked_at + MAX_READ_DELAY
+        {
+            return Some(Arc::clone(&cached.records));
+        }
+        let instances = self.catalog.service(name).with_failing().list();
+        self.next_read_at = next_refresh_time(start, MAX_READ_DELAY);
+        if let Some(cached) = cached
+            && std::ptr::addr_eq(cached.instances.as_ptr(), Arc::as_ptr(&instances))
+        {
+            cached.checked_at = Instant::now();
+            return Some(Arc::clone(&cached.records));
+        }
+        self.cache.remove(&key);
+        let tagged: Vec<_> = instances.iter().filter(|it| has_tag(it, tag)).collect();
+        tagged.first()?;
+        let tags: BTreeSet<_> = tagged.iter().flat_map(|instance| &instance.tags).collect();
+        let texts = tags.into_iter().map(|tag| format!("tag={tag}")).collect();
+        let addresses =
+            Endpoint::from_instances(tagged).into_iter().map(|endpoint| RankedAddress {
+                address: endpoint.address,
+                distance: endpoint.distance,
+                member: endpoint.member.number(),
+            });
+        let records = Arc::new(NameRecords { addresses: addresses.collect(), texts });
+        // Remember the addresses now, because clients resolve SRV targets immediately, including
+        // those of new instances.
+        if self.addresses.known.len() > MAX_ADDRESSES {
+            self.addresses.known.clear();
+        }
+        self.addresses
+            .known
+            .extend(records.addresses.iter().map(|it| it.address.ip().to_canonical()));
+        if self.cache.len() >= MAX_CACHED_LOOKUPS {
+            self.cache.clear();
+        }
+        self.cache.insert(
+            key,
+            CachedLookup {
+                instances: Arc::downgrade(&instances),
+                records: Arc::clone(&records),
+                checked_at: Instant::now(),
+            },
+        );
+        Some(records)
+    }
+
+    fn find_member(&self, name: &str) -> Option<NameRecords> {
+        let member = self.catalog.swim().member(NodeId::from_name(name))?;
+        // The member with this ID may advertise a different name, or no name.
+        if !member.status.is_live() || !member.name()?.eq_ignore_ascii_case(name) {
+            return None;
+        }
+        let tags = member.tags().into_iter().flat_map(Tags::iter);
+        let texts = tags.map(|(key, value)| format!("{key}={value}")).collect();
+        let records = reachable_member_ip(self.catalog.swim(), &member)
+            .map(NameRecords::from_ip)
+            .unwrap_or_default();
+        Some(NameRecords { texts, ..records })
+    }
+
+    /// Looks up a name under `addr`. Only the addresses of members and services resolve. Otherwise
+    /// a web page at any IP address could get a name in the internal domain, and browsers would
+    /// treat that page as internal.
+    fn lookup_addr_label(&mut self, label: &str) -> Option<NameRecords> {
+        let ip = label_to_ip(label)?.to_canonical();
+        let KnownAddresses { known, next_collection_at } = &self.addresses;
+        let kept_for = if known.contains(&ip) { ADDRESS_RETENTION } else { Duration::ZERO };
+        if *next_collection_at + kept_for <= Instant::now() {
+            self.refresh_known_addresses();
+        }
+        self.addresses.known.contains(&ip).then(|| NameRecords::from_ip(ip))
+    }
+
+    fn refresh_known_addresses(&mut self) {
+        let start = Instant::now();
+        let members = self.catalog.swim().members();
+        let instances = self.catalog.services().with_failing().list();
+        let of_members =
+            members.iter().filter_map(|member| reachable_member_ip(self.catalog.swim(), member));
+        let ips = of_members.chain(instances.iter().map(|instance| instance.address.ip()));
+        self.addresses.known = ips.map(|ip| ip.to_canonical()).collect();
+        self.addresses.next_collection_at = next_refresh_time(start, MAX_COLLECTION_DELAY);
+    }
+}
+
+fn next_refresh_time(start: Instant, max_delay: Duration) -> Instant {
+    let now = Instant::now();
+    now + max_delay.min((now - start) * READ_DELAY_FACTOR)
+}
+
+fn has_tag(instance: &Instance, tag: Option<&str>) -> bool {
+    tag.is_none_or(|tag| instance.tags.iter().any(|candidate| candidate.eq_ignore_ascii_case(tag)))
+}

@@ -1,0 +1,649 @@
+//! Builds the DNS response to a query from the result of a name lookup. This file does not depend
+//! on the rest of the agent, so that the fuzz target can compile it on its own.
+
+use std::collections::BTreeSet;
+use std::hash::{BuildHasher, RandomState};
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+
+use simple_dns::rdata::{A, AAAA, OPT, RData, SOA, SRV, TXT};
+use simple_dns::{
+    CLASS, Name, OPCODE, Packet, PacketFlag, QCLASS, QTYPE, Question, RCODE, ResourceRecord,
+    SimpleDnsError, TYPE,
+};
+
+/// The maximum size of a UDP message, in bytes. This size avoids fragmentation on all common
+/// network paths.
+pub const MAX_DATAGRAM_LEN: u16 = 1_232;
+/// The UDP size limit for clients that do not advertise a larger size with EDNS, in bytes.
+const DEFAULT_DATAGRAM_LEN: u16 = 512;
+/// Records have a TTL of zero because they can change at any moment. Repeating a query costs a
+/// local client only microseconds.
+const TTL: u32 = 0;
+
+/// The length of the DNS message header, in bytes.
+const HEADER_LEN: usize = 12;
+/// The length of a resource record without its RDATA, when its name is a compression pointer to the
+/// question.
+const RECORD_HEADER_LEN: usize = 12;
+/// The length of an SRV record without the text of its target. It includes the priority, weight and
+/// port, and the length bytes at both ends of the target name. Targets are not compressed (RFC
+/// 2782).
+const SRV_OVERHEAD: usize = RECORD_HEADER_LEN + 8;
+const FORMAT_ERROR: u8 = 1;
+const NOT_IMPLEMENTED: u8 = 4;
+
+/// Step sizes for round-robin rotation: the fractional parts of the golden ratio and of the square
+/// root of two, scaled to 2^64. Multiples of these steps stay evenly distributed even if a client
+/// sees only every second or third value. That case is common, because most clients alternate
+/// between A and AAAA queries.
+const MEMBER_ROTATION_STEP: u64 = 0x9e37_79b9_7f4a_7c15;
+const INSTANCE_ROTATION_STEP: u64 = 0x6a09_e667_f3bc_c909;
+
+/// The addresses and TXT strings that a name resolves to.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct NameRecords {
+    /// The name's addresses, in a stable order. An address can appear more than once.
+    pub addresses: Vec<RankedAddress>,
+    /// The strings of the name's TXT record.
+    pub texts: Vec<String>,
+}
+
+/// An address that a name resolves to, with the distance and member that determine its position in
+/// a response.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct RankedAddress {
+    /// The IP address and port. Port 0 means that there is no port.
+    pub address: SocketAddr,
+    /// The distance rank: 0 for the nearest members. Members with similar RTTs share a rank.
+    pub distance: u16,
+    /// The ID of the member that registered this address.
+    pub member: u64,
+}
+
+impl NameRecords {
+    /// Creates the data for a name that has a single address and no port.
+    pub fn from_ip(ip: IpAddr) -> Self {
+        let candidate = RankedAddress { address: SocketAddr::new(ip, 0), distance: 0, member: 0 };
+        Self { addresses: vec![candidate], texts: Vec::new() }
+    }
+}
+
+/// Validates a domain and converts it to the form that [`Zone`] expects: lowercase, without a
+/// trailing dot.
+///
+/// # Errors
+///
+/// Returns an error if a label is empty, is too long, or contains characters other than letters,
+/// digits, `-` and `_`.
+pub fn normalize_domain(domain: &str) -> Result<String, String> {
+    let domain = domain.strip_suffix('.').unwrap_or(domain).to_ascii_lowercase();
+    let is_valid = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_');
+    let is_label = |label: &str| !label.is_empty() && label.bytes().all(is_valid);
+    match Name::new(&domain) {
+        Ok(_) if domain.split('.').all(is_label) => Ok(domain),
+        _ => Err(format!(
+            "{domain:?} is not a valid domain; use letters, digits, - and _, as in swim.internal"
+        )),
+    }
+}
+
+/// An authoritative DNS zone that responds to queries for names under one or more domains.
+pub struct Zone<F> {
+    /// The domains that this zone serves, without trailing dots.
+    domains: Vec<String>,
+    /// Maximum number of addresses in an A or AAAA response.
+    max_addresses: usize,
+    /// The round-robin counter, which selects the first address of each response.
+    rotation: u64,
+    /// Looks up a name, given without its domain.
+    lookup: F,
+}
+
+/// The reason why a name lookup failed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LookupError {
+    /// The name does not exist (NXDOMAIN).
+    NoSuchName,
+    /// The name may exist, but this agent has not finished its initial sync (SERVFAIL).
+    NotReady,
+}
+
+impl<F: FnMut(&str) -> Result<Arc<NameRecords>, LookupError>> Zone<F> {
+    /// Creates a zone. Each of the `domains` must come from [`normalize_domain`].
+    pub fn new(domains: Vec<String>, max_addresses: usize, lookup: F) -> Self {
+        // Start the rotation at a random point, so that agents that start together do not all
+        // return the same address first.
+        Self { domains, max_addresses, rotation: RandomState::new().hash_one(0), lookup }
+    }
+
+    /// Returns the encoded response to `request`, or `None` if the message is not a DNS request.
+    /// Over UDP, the client can advertise a size limit below `max_len`.
+    pub fn respond(&mut self, request: &[u8], max_len: u16, is_datagram: bool) -> Option<Vec<u8>> {
+        if !is_request(request) {
+            return None;
+        }
+        let request = match Packet::parse(request) {
+            Ok(request) => request,
+            // Send an error response, because otherwise the client would wait until its timeout.
+            Err(error) => return response_for_parse_error(request, &error),
+        };
+        let mut reply = Packet::new_reply(request.id());
+        *reply.opcode_mut() = request.opcode();
+        if request.has_flags(PacketFlag::RECURSION_DESIRED) {
+            reply.set_flags(PacketFlag::RECURSION_DESIRED);
+        }
+        let advertised =
+            request.opt().map_or(0, |opt| opt.udp_packet_size).max(DEFAULT_DATAGRAM_LEN);
+        *reply.opt_mut() = request.opt().map(|_| OPT {
+            opt_codes: Vec::new(),
+            udp_packet_size: MAX_DATAGRAM_LEN,
+            version: 0,
+        });
+        let max_len = usize::from(if is_datagram { max_len.min(advertised) } else { max_len });
+        *reply.rcode_mut() = if request.opcode() != OPCODE::StandardQuery {
+            RCODE::NotImplemented
+        } else if let [question] = &request.questions[..] {
+            reply.questions.push(question.clone());
+            self.add_records(question, max_len, &mut reply)
+        } else {
+            RCODE::FormatError
+        };
+        encode_with_limit(reply, max_len)
+    }
+
+    fn add_records(
+        &mut self,
+        question: &Question<'_>,
+        max_len: usize,
+        reply: &mut Packet<'_>,
+    ) -> RCODE {
+        if !matches!(question.qclass, QCLASS::CLASS(CLASS::IN) | QCLASS::ANY) {
+            return RCODE::Refused;
+        }
+        let text = question.qname.to_string().to_ascii_lowercase();
+        let Some((prefix, domain)) = self.split_domain(&text) else { return RCODE::Refused };
+        reply.set_flags(PacketFlag::AUTHORITATIVE_ANSWER);
+        let is_zone = prefix.is_empty() || SUBZONES.contains(&prefix);
+        let found = if is_zone { Ok(Arc::default()) } else { (self.lookup)(prefix) };
+        if let Ok(found) = &found {
+            let name = &question.qname;
+            match question.qtype {
+                QTYPE::TYPE(TYPE::SRV) => add_srv_records(name, domain, found, max_len, reply),
+                QTYPE::TYPE(TYPE::TXT) => reply.answers.extend(txt_record(name, &found.texts)),
+                QTYPE::TYPE(TYPE::SOA) if is_zone => reply.answers.push(soa_record(&text)),
+                kind => self.add_address_records(name, kind, found, max_len, reply),
+            }
+        }
+        if reply.answers.is_empty() {
+            reply.name_servers.push(soa_record(enclosing_zone(&text, prefix)));
+        }
+        // A name that has no records of the requested type can still have other types, so it gets
+        // NOERROR. After NXDOMAIN, some clients do not query any other type.
+        match found {
+            Ok(_) => RCODE::NoError,
+            Err(LookupError::NoSuchName) => RCODE::NameError,
+            Err(LookupError::NotReady) => RCODE::ServerFailure,
+        }
+    }
+
+    /// Splits a name into its prefix and its domain. Returns `None` if the name is outside all
+    /// domains of this zone.
+    fn split_domain<'n>(&self, name: &'n str) -> Option<(&'n str, &'n str)> {
+        // Use the longest match, because one domain can be a subdomain of another.
+        let mut longest: Option<(&str, &str)> = None;
+        for domain in &self.domains {
+            let Some(before) = name.strip_suffix(domain.as_str()) else { continue };
+            let is_whole = before.is_empty() || before.ends_with('.');
+            if is_whole && longest.is_none_or(|(_, other)| domain.len() > other.len()) {
+                longest = Some((before.trim_end_matches('.'), &name[before.len()..]));
+            }
+        }
+        longest
+    }
+
+    /// Adds A or AAAA records, nearest first. Clients prefer the first address, so equally near
+    /// members are rotated round-robin, as are the addresses of each member. Every member gets an
+    /// equal share, regardless of how many addresses it has.
+    fn add_address_records(
+        &mut self,
+        name: &Name<'_>,
+        kind: QTYPE,
+        found: &NameRecords,
+        max_len: usize,
+        reply: &mut Packet<'_>,
+    ) {
+        let mut candidates: Vec<_> =
+            found.addresses.iter().filter(|it| it.matches_qtype(kind)).collect();
+        // Truncate before rotating, so that a truncated response always contains the same
+        // addresses.
+        let capacity = max_address_records(reply, kind, max_len);
+        if capacity < candidates.len().min(self.max_addresses) {
+            let mut ips = BTreeSet::new();
+            let end = candidates.iter().position(|it| ips.insert(it.ip()) && ips.len() > capacity);
+            if let Some(end) = end {
+                candidates.truncate(end);
+                reply.set_flags(PacketFlag::TRUNCATION);
+            }
+        }
+
+        self.rotation = self.rotation.wrapping_add(1);
+        candidates.sort_unstable_by_key(|candidate| {
+            (candidate.distance, candidate.member, candidate.address)
+        });
+        let mut ranked = Vec::with_capacity(candidates.len());
+        for of_member in candidates.chunk_by_mut(|one, next| one.member == next.member) {
+            of_member.rotate_left(self.round_robin_offset(INSTANCE_ROTATION_STEP, of_member.len()));
+            let numbered = of_member.iter().enumerate();
+            ranked.extend(
+                numbered.map(|(number, candidate)| ((candidate.distance, number), candidate.ip())),
+            );
+        }
+        ranked.sort_by_key(|(rank, _)| *rank);
+        for equals in ranked.chunk_by_mut(|(one, _), (next, _)| one == next) {
+            equals.rotate_left(self.round_robin_offset(MEMBER_ROTATION_STEP, equals.len()));
+        }
+
+        let mut seen = BTreeSet::new();
+        let ips = ranked.into_iter().map(|(_, ip)| ip).filter(|ip| seen.insert(*ip));
+        reply.answers.extend(
+            ips.take(self.max_addresses).map(|ip| resource_record(name, address_rdata(ip))),
+        );
+    }
+
+    /// Returns the position, out of `count`, that comes first in the current round-robin step.
+    fn round_robin_offset(&self, step: u64, count: usize) -> usize {
+        ((u128::from(self.rotation.wrapping_mul(step)) * count as u128) >> u64::BITS) as usize
+    }
+}
+
+impl RankedAddress {
+    fn ip(&self) -> IpAddr {
+        self.address.ip().to_canonical()
+    }
+
+    fn matches_qtype(&self, kind: QTYPE) -> bool {
+        let record_type = if self.ip().is_ipv4() { TYPE::A } else { TYPE::AAAA };
+        kind == QTYPE::ANY || kind == QTYPE::TYPE(record_type)
+    }
+}
+
+/// Returns how many address records fit in a response that has no answers yet.
+fn max_address_records(reply: &Packet<'_>, kind: QTYPE, max_len: usize) -> usize {
+    let record_len = match kind {
+        QTYPE::TYPE(TYPE::A) => RECORD_HEADER_LEN + 4,
+        _ => RECORD_HEADER_LEN + 16,
+    };
+    remaining_space(reply, max_len) / record_len
+}
+
+/// Returns the number of bytes left in a response for additional records.
+fn remaining_space(reply: &Packet<'_>, max_len: usize) -> usize {
+    reply.build_bytes_vec_compressed().map_or(0, |message| max_len.saturating_sub(message.len()))
+}
+
+/// The subzones under each domain. A resolver can forward any one of them on its own.
+const SUBZONES: [&str; 3] = ["service", "node", "addr"];
+
+/// Returns the most specific zone that contains `name`, which consists of `prefix` and a domain.
+/// Resolvers reject a response whose SOA record belongs to a zone above the zone that they forward.
+fn enclosing_zone<'n>(name: &'n str, prefix: &str) -> &'n str {
+    let kind = prefix.rsplit('.').next().unwrap_or_default();
+    let start = prefix.len() - if SUBZONES.contains(&kind) { kind.len() } else { 0 };
+    name[start..].trim_start_matches('.')
+}
+
+/// Adds an SRV record for each address that has a port. The records are not rotated, because
+/// clients select a record by priority. A fixed order also keeps truncated responses consistent for
+/// clients that treat them as complete.
+///
+/// The SRV target is a name derived from the IP address, because a member's name may be invalid in
+/// DNS and a service can have a different address than its member.
+fn add_srv_records(
+    name: &Name<'_>,
+    domain: &str,
+    found: &NameRecords,
+    max_len: usize,
+    reply: &mut Packet<'_>,
+) {
+    let mut remaining = remaining_space(reply, max_len);
+    let mut candidates = BTreeSet::new();
+    let mut targets = Vec::new();
+    for RankedAddress { address: candidate, distance, .. } in &found.addresses {
+        if candidate.port() == 0 || !candidates.insert(candidate) {
+            continue;
+        }
+        let target = format!("{}.addr.{domain}", ip_to_label(candidate.ip()));
+        // Stop at the first record that does not fit, because building hundreds of unused records
+        // would dominate the response time.
+        let Some(rest) = remaining.checked_sub(SRV_OVERHEAD + target.len()) else {
+            reply.set_flags(PacketFlag::TRUNCATION);
+            return;
+        };
+        remaining = rest;
+        // The target name is invalid only if the domain is very long.
+        let Ok(target) = Name::new(&target).map(Name::into_owned) else { continue };
+        targets.push((candidate.ip(), target.clone()));
+        let data = SRV { priority: *distance, weight: 1, port: candidate.port(), target };
+        reply.answers.push(resource_record(name, RData::SRV(data)));
+    }
+    let mut ips = BTreeSet::new();
+    targets.retain(|(ip, _)| ips.insert(*ip));
+    reply
+        .additional_records
+        .extend(targets.iter().map(|(ip, name)| resource_record(name, address_rdata(*ip))));
+}
+
+/// Creates the zone's SOA record. Its zero TTL tells resolvers not to cache negative responses.
+fn soa_record(zone: &str) -> ResourceRecord<'static> {
+    let zone = Name::new_unchecked(zone).into_owned();
+    let (mname, rname) = (zone.clone(), zone.clone());
+    let (refresh, retry, expire) = (3_600, 600, 86_400);
+    let soa = SOA { mname, rname, serial: 1, refresh, retry, expire, minimum: TTL };
+    resource_record(&zone, RData::SOA(soa))
+}
+
+fn resource_record<'a>(name: &Name<'_>, data: RData<'a>) -> ResourceRecord<'a> {
+    ResourceRecord::new(name.clone().into_owned(), CLASS::IN, TTL, data)
+}
+
+fn address_rdata(ip: IpAddr) -> RData<'static> {
+    match ip.to_canonical() {
+        IpAddr::V4(ip) => RData::A(A { address: ip.into() }),
+        IpAddr::V6(ip) => RData::AAAA(AAAA { address: ip.into() }),
+    }
+}
+
+/// Creates a TXT record, or returns `None` if there are no strings. Skips strings that exceed the
+/// DNS length limit.
+fn txt_record(name: &Name<'_>, texts: &[String]) -> Option<ResourceRecord<'static>> {
+    let mut data = TXT::new();
+    let strings = texts.iter().filter_map(|text| text.clone().try_into().ok());
+    strings.for_each(|text| data.add_char_string(text));
+    (!texts.is_empty()).then(|| resource_record(name, RData::TXT(data)))
+}
+
+/// Returns `true` if `bytes` starts with a DNS header that marks the message as a request.
+fn is_request(bytes: &[u8]) -> bool {
+    bytes.len() >= HEADER_LEN && bytes[2] & 0x80 == 0
+}
+
+/// Returns an empty response with the TC (truncated) flag, which tells the client to retry over
+/// TCP. The response needs no lookup and is no longer than the request. Returns `None` if the
+/// message is not a DNS request.
+pub fn retry_over_tcp_response(request: &[u8]) -> Option<Vec<u8>> {
+    if !is_request(request) {
+        return None;
+    }
+    let max_len = request.len();
+    let request = match Packet::parse(request) {
+        Ok(request) => request,
+        Err(error) => return response_for_parse_error(request, &error),
+    };
+    let mut reply = Packet::new_reply(request.id());
+    *reply.opcode_mut() = request.opcode();
+    reply.set_flags(PacketFlag::TRUNCATION);
+    if request.has_flags(PacketFlag::RECURSION_DESIRED) {
+        reply.set_flags(PacketFlag::RECURSION_DESIRED);
+    }
+    reply.questions = request.questions;
+    encode_with_limit(reply, max_len)
+}
+
+/// Builds a header-only error response for a request that `simple_dns` cannot parse because it is
+/// malformed or has a rare query type.
+fn response_for_parse_error(request: &[u8], error: &SimpleDnsError) -> Option<Vec<u8>> {
+    let mut response = vec![0; HEADER_LEN];
+    response[..2].copy_from_slice(request.get(..2)?);
+    // Set the QR bit, and copy the opcode and the RD (recursion desired) bit from the request.
+    response[2] = 0x80 | request.get(2)? & 0x79;
+    let is_query = response[2] & 0x78 == 0;
+    let is_unknown_type =
+        matches!(error, SimpleDnsError::InvalidQType(_) | SimpleDnsError::InvalidClass(_));
+    response[3] = if !is_query || is_unknown_type { NOT_IMPLEMENTED } else { FORMAT_ERROR };
+    Some(response)
+}
+
+/// Encodes an IP address as a DNS label, such as `10-0-0-7` or `fd00-0-0-0-0-0-0-1`.
+fn ip_to_label(ip: IpAddr) -> String {
+    match ip.to_canonical() {
+        IpAddr::V4(ip) => ip.to_string().replace('.', "-"),
+        IpAddr::V6(ip) => ip.segments().map(|part| format!("{part:x}")).join("-"),
+    }
+}
+
+/// Decodes the IP address in a label such as `10-0-0-7`.
+pub fn label_to_ip(label: &str) -> Option<IpAddr> {
+    label.replace('-', ".").parse().or_else(|_| label.replace('-', ":").parse()).ok()
+}
+
+/// Encodes a response, dropping records until it fits in `max_len` bytes. The most distant
+/// addresses are dropped first, and the TC flag tells the client to retry over TCP.
+fn encode_with_limit(mut reply: Packet<'_>, max_len: usize) -> Option<Vec<u8>> {
+    loop {
+        let message = reply.build_bytes_vec_compressed().ok()?;
+        if message.len() <= max_len {
+            return Some(message);
+        }
+        // Drop the additional section first, because clients can look up SRV targets separately.
+        if !reply.additional_records.is_empty() {
+            reply.additional_records.clear();
+            continue;
+        }
+        reply.set_flags(PacketFlag::TRUNCATION);
+        match reply.answers.len() {
+            0 if reply.name_servers.is_empty() => return None,
+            0 => reply.name_servers.clear(),
+            len => reply.answers.truncate((len - 1).min(len * max_len / message.len())),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use simple_dns::{QCLASS, Question};
+
+    use super::super::fuzzed::examples;
+    use super::*;
+
+    fn query(name: &str, kind: TYPE) -> Vec<u8> {
+        let mut request = Packet::new_query(7);
+        let name = Name::new_unchecked(name);
+        request.questions.push(Question::new(name, kind.into(), QCLASS::CLASS(CLASS::IN), false));
+        request.build_bytes_vec().unwrap()
+    }
+
+    type Examples = fn(&str) -> Result<Arc<NameRecords>, LookupError>;
+
+    fn zone(max_addresses: usize) -> Zone<Examples> {
+        let domains =
+            ["Swim.Internal.", "dc1.swim.internal"].map(|it| normalize_domain(it).unwrap());
+        Zone::new(domains.into(), max_addresses, examples)
+    }
+
+    fn ask(name: &str, kind: TYPE, max_len: u16, is_datagram: bool) -> Vec<u8> {
+        zone(usize::MAX).respond(&query(name, kind), max_len, is_datagram).unwrap()
+    }
+
+    #[test]
+    fn only_names_that_do_not_exist_get_nxdomain() {
+        for (name, kind, code, answers) in [
+            ("DB.service.swim.internal", TYPE::A, RCODE::NoError, 2),
+            ("db.service.swim.internal", TYPE::AAAA, RCODE::NoError, 0),
+            ("db.service.swim.internal", TYPE::TXT, RCODE::NoError, 1),
+            ("db.service.swim.internal", TYPE::SRV, RCODE::NoError, 0),
+            ("gone.service.swim.internal", TYPE::A, RCODE::NoError, 0),
+            ("swim.internal", TYPE::SOA, RCODE::NoError, 1),
+            ("x.service.swim.internal", TYPE::A, RCODE::NameError, 0),
+            ("later.service.swim.internal", TYPE::A, RCODE::ServerFailure, 0),
+            ("example.org", TYPE::A, RCODE::Refused, 0),
+            ("notswim.internal", TYPE::A, RCODE::Refused, 0),
+        ] {
+            let response = ask(name, kind, MAX_DATAGRAM_LEN, true);
+            let response = Packet::parse(&response).unwrap();
+            assert_eq!(
+                (response.rcode(), response.answers.len()),
+                (code, answers),
+                "{name} {kind:?}"
+            );
+            assert_eq!(
+                response.name_servers.len(),
+                usize::from(answers == 0 && code != RCODE::Refused)
+            );
+        }
+    }
+
+    /// BIND and other resolvers reject an SOA record from above the zone that they forward.
+    #[test]
+    fn the_soa_record_is_from_the_most_specific_zone_that_can_be_forwarded() {
+        for (name, kind, zone) in [
+            ("db.service.swim.internal", TYPE::AAAA, "service.swim.internal"),
+            ("x.service.swim.internal", TYPE::A, "service.swim.internal"),
+            ("service.swim.internal", TYPE::A, "service.swim.internal"),
+            ("x.y.node.swim.internal", TYPE::A, "node.swim.internal"),
+            ("x.addr.swim.internal", TYPE::A, "addr.swim.internal"),
+            ("x.swim.internal", TYPE::A, "swim.internal"),
+            ("swim.internal", TYPE::A, "swim.internal"),
+            ("x.service.dc1.swim.internal", TYPE::A, "service.dc1.swim.internal"),
+        ] {
+            let response = ask(name, kind, MAX_DATAGRAM_LEN, true);
+            let response = Packet::parse(&response).unwrap();
+            assert_eq!(response.name_servers[0].name.to_string(), zone, "{name}");
+            let response = ask(zone, TYPE::SOA, MAX_DATAGRAM_LEN, true);
+            assert_eq!(Packet::parse(&response).unwrap().answers.len(), 1, "{zone}");
+        }
+    }
+
+    #[test]
+    fn names_in_answers_have_the_domain_of_the_question() {
+        for domain in ["swim.internal", "dc1.swim.internal"] {
+            let name = format!("web.service.{domain}");
+            let response = ask(&name, TYPE::SRV, u16::MAX, false);
+            let response = Packet::parse(&response).unwrap();
+            let RData::SRV(service) = &response.answers[0].rdata else { panic!("{response:?}") };
+            assert_eq!(service.target.to_string(), format!("10-0-0-1.addr.{domain}"));
+        }
+    }
+
+    /// Returns the last byte of each address in a response.
+    fn last_bytes(
+        zone: &mut Zone<impl FnMut(&str) -> Result<Arc<NameRecords>, LookupError>>,
+        is_datagram: bool,
+    ) -> Vec<u8> {
+        let request = query("web.service.swim.internal", TYPE::A);
+        let response = zone.respond(&request, u16::MAX, is_datagram).unwrap();
+        let response = Packet::parse(&response).unwrap();
+        let last = |record: &ResourceRecord<'_>| match &record.rdata {
+            RData::A(address) => address.address as u8,
+            other => panic!("{other:?}"),
+        };
+        response.answers.iter().map(last).collect()
+    }
+
+    #[test]
+    fn address_records_rotate_and_srv_records_do_not() {
+        for count in [1, 3, usize::MAX] {
+            let mut zone = zone(count);
+            let firsts: BTreeSet<u8> = (0..200).map(|_| last_bytes(&mut zone, false)[0]).collect();
+            assert!(firsts.len() > 50, "{firsts:?}");
+            assert_eq!(last_bytes(&mut zone, false).len(), count.min(100));
+        }
+        let mut zone = zone(usize::MAX);
+        let cut: BTreeSet<u8> = (0..200).flat_map(|_| last_bytes(&mut zone, true)).collect();
+        let capacity = last_bytes(&mut zone, true);
+        assert_eq!(cut, capacity.iter().copied().collect(), "a cut answer has the same ones");
+        assert!((25..35).contains(&capacity.len()), "{capacity:?}");
+        let mut cut = (0..20).map(|_| ask("web.service.swim.internal", TYPE::SRV, 512, true));
+        let first = cut.next().unwrap();
+        assert!(cut.all(|response| response == first));
+    }
+
+    #[test]
+    fn a_member_has_one_share_however_many_addresses_it_has() {
+        let candidate = |member, last| RankedAddress {
+            address: ([10, 0, 0, last], 80).into(),
+            distance: 0,
+            member,
+        };
+        // The greedy member also registers the other member's address.
+        let addresses = (1..=20).map(|last| candidate(1, last)).chain([candidate(2, 20)]).collect();
+        let found = Arc::new(NameRecords { addresses, texts: Vec::new() });
+        for skipped in 0..3 {
+            let mut zone = Zone::new(vec!["swim.internal".into()], 1, |_: &str| Ok(found.clone()));
+            let answers = (0..400).map(|_| last_bytes(&mut zone, true)[0]);
+            let firsts: Vec<_> = answers.step_by(skipped + 1).take(100).collect();
+            let share = firsts.iter().filter(|last| **last == 20).count();
+            assert!((46..=60).contains(&share), "{share}");
+            assert!(firsts.iter().collect::<BTreeSet<_>>().len() > 15, "{firsts:?}");
+        }
+    }
+
+    #[test]
+    fn a_response_that_is_too_long_is_truncated_and_flagged() {
+        for (kind, is_datagram, max_len, is_whole) in [
+            (TYPE::A, true, MAX_DATAGRAM_LEN, false),
+            (TYPE::A, true, 100, false),
+            (TYPE::SRV, true, MAX_DATAGRAM_LEN, false),
+            (TYPE::A, false, u16::MAX, true),
+            (TYPE::SRV, false, u16::MAX, true),
+        ] {
+            let response = ask("web.service.swim.internal", kind, max_len, is_datagram);
+            assert!(
+                response.len() <= usize::from(max_len.min(DEFAULT_DATAGRAM_LEN)) || !is_datagram
+            );
+            let response = Packet::parse(&response).unwrap();
+            assert_eq!(response.has_flags(PacketFlag::TRUNCATION), !is_whole);
+            assert_eq!(response.answers.len() == 100, is_whole);
+            assert!(!response.answers.is_empty());
+        }
+    }
+
+    #[test]
+    fn an_unsupported_or_malformed_request_gets_an_error_code() {
+        let request = query("db.service.swim.internal", TYPE::A);
+        let question_end = request.len();
+        let with = |from_end: usize, bytes: [u8; 2]| {
+            let mut request = request.clone();
+            request[question_end - from_end..][..2].copy_from_slice(&bytes);
+            request
+        };
+        for (request, code) in [
+            (with(4, [0xff, 0x7f]), RCODE::NotImplemented),
+            (with(2, [0, 3]), RCODE::Refused),
+            (with(2, [0, 5]), RCODE::NotImplemented),
+            (request[..question_end - 3].to_vec(), RCODE::FormatError),
+        ] {
+            let response = zone(usize::MAX).respond(&request, MAX_DATAGRAM_LEN, true).unwrap();
+            let response = Packet::parse(&response).unwrap();
+            assert!(response.has_flags(PacketFlag::RESPONSE));
+            assert_eq!((response.id(), response.rcode()), (7, code));
+        }
+    }
+
+    #[test]
+    fn a_rate_limited_client_is_told_to_retry_over_tcp() {
+        let request = query("web.service.swim.internal", TYPE::A);
+        let response = retry_over_tcp_response(&request).unwrap();
+        assert_eq!(response.len(), request.len());
+        let response = Packet::parse(&response).unwrap();
+        assert!(response.has_flags(PacketFlag::TRUNCATION) && response.answers.is_empty());
+        assert_eq!((response.id(), response.questions.len()), (7, 1));
+    }
+
+    #[test]
+    fn a_domain_has_labels_without_spaces() {
+        assert_eq!(normalize_domain("Consul."), Ok("consul".to_owned()));
+        for domain in ["", ".", "a..b", ".a", "x y", "ü"] {
+            assert!(normalize_domain(domain).is_err(), "{domain:?}");
+        }
+    }
+
+    #[test]
+    fn addresses_are_labels() {
+        for (ip, label) in [("10.0.0.7", "10-0-0-7"), ("fd00::1", "fd00-0-0-0-0-0-0-1")] {
+            let ip = ip.parse().unwrap();
+            assert_eq!((ip_to_label(ip).as_str(), label_to_ip(label)), (label, Some(ip)));
+        }
+        assert_eq!(label_to_ip("web"), None);
+    }
+}

@@ -1,0 +1,300 @@
+//! Publishes the agent's events to control clients, and tracks member names, history and readiness.
+
+mod initial_state_sync;
+pub mod member_history;
+mod readiness;
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::sync::{Arc, Mutex};
+use std::time::Instant;
+
+use swim_tokio::mailbox::{Receiver, Sender, mailbox};
+use swim_tokio::{Changes, Decision, Entry, Event, NodeId, Swim, Update};
+
+use super::lock;
+use crate::agent_event::{AgentEvent, TimestampedEvent, json_len};
+use crate::print::{fallback_name, member_name, to_agent_events};
+use crate::unix_time::{duration_to_ms, now_unix_ms};
+pub use initial_state_sync::INITIAL_SYNC_TIMEOUT;
+use initial_state_sync::InitialSyncTracker;
+
+/// The minimum time that a KV request waits for the store to become ready, in case the agent is
+/// just catching up.
+const MIN_KV_READY_WAIT: std::time::Duration = std::time::Duration::from_millis(200);
+use member_history::{HistoryEntry, HistoryEvent, MemberHistory};
+use readiness::Readiness;
+
+/// The maximum number of events queued for a slow client, which may total up to 16 MiB. When the
+/// queue is full, a new event evicts the oldest. Events are shared between clients, so many stalled
+/// clients use no more memory than one.
+const MAX_QUEUED_EVENTS: usize = 1_024;
+/// The name cache is not pruned until it holds this many names.
+const MIN_PRUNE_THRESHOLD: usize = 256;
+
+/// Publishes events to subscribers, and records what the events reveal about members.
+#[derive(Clone)]
+pub struct EventFeed {
+    swim: Swim,
+    started: Instant,
+    subscribers: Arc<Mutex<Vec<Sender<Arc<TimestampedEvent>>>>>,
+    names: Arc<Mutex<NameCache>>,
+    pub readiness: Arc<Readiness>,
+    initial_sync: Arc<InitialSyncTracker>,
+    member_history: Arc<Mutex<MemberHistory>>,
+}
+
+/// A cache of member names, including members that are no longer in the member table.
+#[derive(Default)]
+struct NameCache {
+    by_member: BTreeMap<NodeId, String>,
+    /// The cache size at which the names of forgotten members are pruned. The effective threshold
+    /// is at least [`MIN_PRUNE_THRESHOLD`].
+    prune_threshold: usize,
+}
+
+impl EventFeed {
+    pub fn new(swim: Swim, started: Instant) -> Self {
+        let (subscribers, names, readiness, initial_sync, member_history) = Default::default();
+        Self { swim, started, subscribers, names, readiness, initial_sync, member_history }
+    }
+
+    /// Wraps an event in a report with the current time.
+    pub fn timestamp_event(&self, event: AgentEvent) -> TimestampedEvent {
+        TimestampedEvent {
+            t_ms: duration_to_ms(self.started.elapsed()),
+            unix_ms: now_unix_ms(),
+            event,
+        }
+    }
+
+    /// Returns a snapshot of the current members, which replaces the `missed` events for a lagging
+    /// reader.
+    pub fn member_snapshot(&self, missed: u64) -> impl Iterator<Item = TimestampedEvent> {
+        let update = Update::Lagged { missed, members: self.swim.members() };
+        to_agent_events(&update).into_iter().map(|event| self.timestamp_event(event))
+    }
+
+    /// Wraps an event in a report with the given Unix time in milliseconds.
+    pub fn timestamp_event_at(&self, unix_ms: u64, event: AgentEvent) -> TimestampedEvent {
+        let now = self.timestamp_event(event);
+        let age_ms = now.unix_ms.saturating_sub(unix_ms);
+        TimestampedEvent { t_ms: now.t_ms.saturating_sub(age_ms), unix_ms, ..now }
+    }
+
+    /// Publishes an event to all subscribers without blocking.
+    pub fn publish(&self, report: &TimestampedEvent) {
+        self.readiness.record_agent_event(&report.event);
+        let mut subscribers = lock(&self.subscribers);
+        subscribers.retain(|subscriber| !subscriber.is_receiver_dropped());
+        if !subscribers.is_empty() {
+            let (report, len) = (Arc::new(report.clone()), json_len(report));
+            subscribers.iter().for_each(|subscriber| subscriber.push(Arc::clone(&report), len));
+        }
+    }
+
+    /// Updates the readiness state, the member history and the name cache from a membership update.
+    pub fn record_update(&self, update: &Update) {
+        self.readiness.record_update(update);
+        if let Some((id, generation, step)) = HistoryEvent::from_update(update) {
+            lock(&self.member_history).record(id, generation, step);
+        }
+        if let Update::Event { event, .. } = update {
+            self.record_key_mismatch(event);
+        }
+        let members = match update {
+            Update::Event { member: Some(member), .. } => std::slice::from_ref(member),
+            Update::Lagged { members, .. } => members,
+            _ => return,
+        };
+        let mut names = lock(&self.names);
+        let flatten_state_changes = members.iter().filter(|member| member.tags().is_some());
+        let flatten_state_changes =
+            flatten_state_changes.map(|member| (member.id, member_name(member)));
+        names.by_member.extend(flatten_state_changes);
+        if names.by_member.len() >= names.prune_threshold.max(MIN_PRUNE_THRESHOLD) {
+            names.by_member.retain(|id, _| self.swim.member(*id).is_some());
+            names.prune_threshold = 2 * names.by_member.len();
+        }
+    }
+
+    /// Records in a member's history that it uses a different key.
+    fn record_key_mismatch(&self, event: &Event<SocketAddr>) {
+        let (Event::UnknownKey { key_id, from } | Event::PacketsRejected { key_id, from }) = event
+        else {
+            return;
+        };
+        let members = self.swim.members();
+        if let Some(member) = members.iter().find(|member| member.address == Some(*from)) {
+            let step = HistoryEvent::KeyMismatch(*key_id);
+            lock(&self.member_history).record(member.id, member.generation, step);
+        }
+    }
+
+    /// Records a failure detector decision in a member's history.
+    pub fn record_decision(&self, id: NodeId, decision: Decision<SocketAddr>) {
+        let generation = self.swim.member(id).map_or(0, |member| member.generation);
+        lock(&self.member_history).record(id, generation, HistoryEvent::Decision(decision));
+    }
+
+    /// Subscribes to all future events.
+    pub fn subscribe(&self) -> Receiver<Arc<TimestampedEvent>> {
+        let (subscriber, events) = mailbox(MAX_QUEUED_EVENTS);
+        lock(&self.subscribers).push(subscriber);
+        events
+    }
+
+    /// Returns a member's history, oldest entry first.
+    pub fn member_history(&self, id: NodeId) -> Vec<HistoryEntry> {
+        lock(&self.member_history).for_member(id).copied().collect()
+    }
+
+    /// Returns the agent's start time as Unix time in milliseconds.
+    pub fn started_unix_ms(&self) -> u64 {
+        now_unix_ms().saturating_sub(duration_to_ms(self.started.elapsed()))
+    }
+
+    /// Flattens state changes into tuples of member name, key and value. Removed entries come first
+    /// and have no value.
+    pub fn flatten_state_changes(
+        &self,
+        Changes { added, changed, removed, .. }: Changes<Entry>,
+    ) -> impl Iterator<Item = (String, Arc<str>, Option<Arc<[u8]>>)> {
+        let removed = removed.into_iter().map(|it| (it.member, it.key, None));
+        let set = added.into_iter().chain(changed).map(|it| (it.member, it.key, Some(it.value)));
+        removed.chain(set).map(|(member, key, value)| (self.name_or_id(member), key, value))
+    }
+
+    /// Tracks the initial sync, and wakes the tasks that wait in
+    /// [`wait_synchronized`](Self::wait_synchronized) or [`Self::wait_catalog_ready`].
+    /// Call this once the agent has its seeds.
+    pub async fn track_initial_sync(self) {
+        self.initial_sync.track(&self.swim).await;
+    }
+
+    /// Waits until the agent has all state that the other members had when it joined. Cancel safe.
+    pub async fn wait_synchronized(&self) {
+        self.initial_sync.synchronized.wait().await;
+    }
+
+    /// Waits until the service catalog can be served: either the agent is
+    /// [synchronized](Self::wait_synchronized), or there appear to be no other members. Cancel
+    /// safe.
+    pub async fn wait_catalog_ready(&self) {
+        self.initial_sync.catalog_ready.wait().await;
+    }
+
+    /// Returns `true` if [`Self::wait_catalog_ready`] would return immediately.
+    pub fn is_catalog_ready(&self) -> bool {
+        self.initial_sync.catalog_ready.initialized()
+    }
+
+    /// Waits until the KV store can be read and written: either the agent is synchronized, or it
+    /// has saved values and its search for other members has timed out. Cancel safe.
+    pub async fn wait_kv_ready(&self) {
+        if self.swim.kv().has_saved_values() {
+            self.wait_catalog_ready().await;
+        } else {
+            self.wait_synchronized().await;
+        }
+    }
+
+    /// Returns `true` if [`wait_kv_ready`](Self::wait_kv_ready) would return immediately.
+    pub fn is_kv_ready(&self) -> bool {
+        self.initial_sync.synchronized.initialized()
+            || (self.is_catalog_ready() && self.swim.kv().has_saved_values())
+    }
+
+    /// Checks that the KV store is ready, waiting briefly for [`Self::wait_kv_ready`]
+    /// while the agent is starting.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error message if the store is not ready. The agent must then neither report a key
+    /// as missing nor accept a write.
+    pub async fn ensure_kv_ready(&self) -> Result<(), String> {
+        let max_wait =
+            INITIAL_SYNC_TIMEOUT.saturating_sub(self.started.elapsed()).max(MIN_KV_READY_WAIT);
+        let ready = tokio::time::timeout(max_wait, self.wait_kv_ready()).await;
+        ready.map_err(|_| {
+            format!("the agent does not have the KV data yet: {}", self.unsynchronized_reason())
+        })
+    }
+
+    /// Returns a message that explains why the agent is not synchronized, and what to do about it.
+    pub fn unsynchronized_reason(&self) -> String {
+        if !self.swim.entries().awaits_bootstrap() {
+            return "it is still synchronizing with other members; try again".to_owned();
+        }
+        let reason = self.readiness.check(&self.swim).err();
+        let reason = reason.unwrap_or_else(|| "it has found no synchronized member".to_owned());
+        format!(
+            "{reason}; waiting for the seeds. If this is a new cluster, or the other agents are \
+             gone for good, run `swim bootstrap`"
+        )
+    }
+
+    /// Returns the error message for a request that needs data from all members before it has
+    /// arrived. `missing` names the data, such as "services".
+    pub fn not_ready_message(&self, swim: &Swim, missing: &str) -> String {
+        let reason = self.readiness.check(swim).err();
+        let reason = reason.unwrap_or_else(|| "synchronization is in progress".to_owned());
+        format!(
+            "the agent has just started and has not received the {missing} of other members: \
+             {reason}; try again (after 20 s without another member, it serves its local data)"
+        )
+    }
+
+    /// Like [`name_of`](Self::name_of), but falls back to the ID if the agent has forgotten the
+    /// member. A KV value can outlive all knowledge of its writer.
+    pub fn name_or_id(&self, id: NodeId) -> String {
+        self.name_of(id).unwrap_or_else(|| fallback_name(id))
+    }
+
+    /// Returns a member's name as formatted by [`member_name`], even if the member is no longer in
+    /// the member table. Returns `None` if the name is not known yet.
+    pub fn name_of(&self, id: NodeId) -> Option<String> {
+        match self.swim.member(id) {
+            // A row without an address is only a tombstone, so it has no metadata either.
+            Some(member) if member.address.is_some() => Some(member_name(&member)),
+            _ => lock(&self.names).by_member.get(&id).cloned(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use swim_tokio::{Event, Status, TagsBuf};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_member_that_was_removed_from_the_table_keeps_its_name() {
+        let swim = Swim::builder("a").bind("127.0.0.1:0").start().await.unwrap();
+        let feed = EventFeed::new(swim.clone(), Instant::now());
+        let id = NodeId::from_name("b");
+        assert_eq!(feed.name_of(id), None);
+        let mut b = swim.member(swim.id()).unwrap();
+        let tags: TagsBuf = TagsBuf::new("b").unwrap();
+        (b.id, b.metadata) = (id, tags.as_bytes().into());
+        let event = Event::MemberJoined(id);
+        feed.record_update(&Update::Event { event, member: Some(b.clone()) });
+        // A tombstone carries no metadata.
+        (b.metadata, b.status) = ([].into(), Status::Dead);
+        feed.record_update(&Update::Event { event: Event::MemberDead(id), member: Some(b) });
+        assert_eq!(feed.name_of(id).as_deref(), Some("b"));
+    }
+
+    #[tokio::test]
+    async fn a_name_that_is_only_claimed_is_remembered_with_the_id() {
+        let swim = Swim::builder("a").bind("127.0.0.1:0").start().await.unwrap();
+        let feed = EventFeed::new(swim.clone(), Instant::now());
+        let mut other = swim.member(swim.id()).unwrap();
+        other.id = NodeId::new(5);
+        feed.record_update(&Update::Event {
+            event: Event::MemberJoined(other.id),
+            member: Some(other),
+        });
+        assert_eq!(feed.name_of(NodeId::new(5)).as_deref(), Some("a@5"));
+    }
+}

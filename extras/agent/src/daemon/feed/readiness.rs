@@ -1,0 +1,103 @@
+//! Tracks whether the agent is a usable cluster member, for the readiness probe.
+
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use swim_tokio::{Event, JoinFailure, SeedStatus, Status, Swim, Update};
+
+use crate::agent_event::AgentEvent;
+use crate::daemon::lock;
+
+/// The state from which the agent's readiness is derived.
+#[derive(Default)]
+pub struct Readiness {
+    /// Whether the agent has ever been in a cluster with other members. If so, it stays ready even
+    /// after all of them are gone.
+    has_met_others: AtomicBool,
+    is_leaving: AtomicBool,
+    /// If the other members reject this agent's key, a message with the cause and the remedy.
+    key_rejection: Mutex<Option<String>>,
+}
+
+impl Readiness {
+    pub fn record_update(&self, update: &Update) {
+        let has_met = match update {
+            Update::Event { event: Event::Joined { .. } | Event::MemberJoined(_), .. } => true,
+            Update::Lagged { members, .. } => members.len() > 1,
+            _ => false,
+        };
+        self.has_met_others.fetch_or(has_met, Ordering::Relaxed);
+    }
+
+    pub fn record_agent_event(&self, event: &AgentEvent) {
+        self.is_leaving.fetch_or(*event == AgentEvent::Leaving, Ordering::Relaxed);
+    }
+
+    /// Sets or clears the reason why other members reject this agent's key. Returns `true` if a
+    /// reason was already set.
+    pub fn set_key_rejection(&self, reason: Option<String>) -> bool {
+        std::mem::replace(&mut *lock(&self.key_rejection), reason).is_some()
+    }
+
+    /// Returns a message with the cause and the remedy if other members reject this agent's key.
+    pub fn key_rejection(&self) -> Option<String> {
+        lock(&self.key_rejection).clone()
+    }
+
+    /// Returns `true` if no other member responds, because all of them have failed or none has
+    /// admitted this agent.
+    pub fn is_isolated(&self, swim: &Swim) -> bool {
+        if self.key_rejection().is_some() {
+            return true;
+        }
+        let has_lost = || swim.members().iter().any(|member| member.status == Status::Dead);
+        swim.is_isolated() || (swim.live_count() <= 1 && (has_lost() || self.check(swim).is_err()))
+    }
+
+    /// Checks whether the agent is ready.
+    ///
+    /// # Errors
+    ///
+    /// Returns a human-readable reason if the agent is not ready.
+    pub fn check(&self, swim: &Swim) -> Result<(), String> {
+        if self.is_leaving.load(Ordering::Relaxed) {
+            return Err("the agent is leaving the cluster".to_owned());
+        }
+        if let Some(reason) = self.key_rejection() {
+            return Err(reason);
+        }
+        if self.has_met_others.load(Ordering::Relaxed) {
+            return Ok(());
+        }
+        // The first pod of a Kubernetes service finds only itself as a seed. It must count as
+        // ready, because the other pods start only after that.
+        let is_other = |error: &Option<JoinFailure>| *error != Some(JoinFailure::LocalAddress);
+        let seeds = swim.seeds().into_iter().filter(|seed| is_other(&seed.last_error));
+        let describe = |seed: SeedStatus| match seed.last_error {
+            Some(error) => format!("{} ({error})", seed.seed),
+            None => seed.seed.to_string(),
+        };
+        let seeds: Vec<_> = seeds.map(describe).collect();
+        match seeds.is_empty() {
+            true => Ok(()),
+            false => Err(format!("no seed has admitted the agent yet: {}", seeds.join(", "))),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn the_first_member_is_ready_until_it_leaves() {
+        let swim = Swim::builder("a").bind("127.0.0.1:0").start().await.unwrap();
+        let readiness = Readiness::default();
+        assert_eq!(readiness.check(&swim), Ok(()));
+        // The first pod's seed is its own service.
+        drop(swim.join([swim.local_addr().to_string()]).await);
+        assert_eq!(readiness.check(&swim), Ok(()));
+        readiness.record_agent_event(&AgentEvent::Leaving);
+        assert_eq!(readiness.check(&swim), Err("the agent is leaving the cluster".to_owned()));
+    }
+}

@@ -1,0 +1,158 @@
+//! Converts membership changes into Serf-style events for one handler.
+
+use std::collections::BTreeMap;
+
+use swim_tokio::{Changes, MemberInfo, MemberWatch, NodeId, Status, Swim};
+use tokio::time::Interval;
+
+use super::event_encoding::{HandlerEvent, format_member_line};
+use super::event_filter::EventType;
+use super::event_filter::EventType::{
+    MemberFailed, MemberJoin, MemberLeave, MemberReap, MemberUpdate,
+};
+use crate::daemon::sources::new_poll_interval;
+
+/// The membership events for one handler, derived from the members that the handler already knows.
+///
+/// Member liveness comes only from the member watch, not from the member table. The table may be
+/// ahead of the watch, so reading the table could make the handler miss a change.
+pub struct MemberEventSource {
+    swim: Swim,
+    watch: MemberWatch,
+    known: BTreeMap<NodeId, KnownMember>,
+    /// The pending events for the handler, by event type, with one line per member.
+    lines: BTreeMap<EventType, String>,
+    poll_timer: Interval,
+}
+
+struct KnownMember {
+    /// The last join, leave or failure event reported for the member.
+    last_event: EventType,
+    generation: u16,
+    line: String,
+}
+
+impl MemberEventSource {
+    pub fn new(swim: Swim) -> Self {
+        let watch = swim.watch(|_| true).with_suspected();
+        let (known, lines) = Default::default();
+        Self { swim, watch, known, lines, poll_timer: new_poll_interval() }
+    }
+
+    /// Waits for the next membership events. The first call reports all current members as joined.
+    /// Returns `None` once the agent has stopped. Cancel safe.
+    pub async fn next(&mut self) -> Option<Vec<HandlerEvent>> {
+        while self.lines.is_empty() {
+            let gone = self.known.iter().filter(|(_, known)| known.last_event != MemberJoin);
+            let gone: Vec<_> = gone.map(|(id, _)| *id).collect();
+            let (live, gone) = tokio::select! {
+                changes = self.watch.changed() => {
+                    let Changes { mut added, changed, removed, .. } = changes.ok()?;
+                    added.extend(changed);
+                    (added, removed.iter().map(|member| member.id).collect())
+                }
+                // Poll dead members, because the watch does not report further changes to them.
+                _ = self.poll_timer.tick(), if !gone.is_empty() => (Vec::new(), gone),
+            };
+            for id in gone {
+                self.record_departed(id, self.swim.member(id).map(|member| member.status));
+            }
+            live.iter().for_each(|member| self.record_live(member));
+        }
+        let event = |(change, lines)| HandlerEvent::Members { change, lines };
+        Some(std::mem::take(&mut self.lines).into_iter().map(event).collect())
+    }
+
+    fn record_live(&mut self, member: &MemberInfo) {
+        let (generation, line) = (member.generation, format_member_line(member));
+        let now = KnownMember { last_event: MemberJoin, generation, line: line.clone() };
+        let before =
+            self.known.insert(member.id, now).filter(|known| known.last_event == MemberJoin);
+        let change = match before {
+            None => MemberJoin,
+            Some(before) if before.generation == generation && before.line == line => return,
+            Some(before) if name_and_address(&before.line).eq(name_and_address(&line)) => {
+                MemberUpdate
+            }
+            // Report a changed name or address as a leave and a join, because many scripts store
+            // addresses and ignore update events.
+            Some(before) => {
+                self.queue_event(MemberLeave, &before.line);
+                MemberJoin
+            }
+        };
+        self.queue_event(change, &line);
+    }
+
+    /// Records that a member is no longer live. `status` is `None` if the member is no longer in
+    /// the member table.
+    fn record_departed(&mut self, id: NodeId, status: Option<Status>) {
+        let Some(mut known) = self.known.remove(&id) else { return };
+        let changes: &[EventType] = match (known.last_event, status) {
+            (MemberJoin, None) => &[MemberFailed, MemberReap],
+            (_, None) => &[MemberReap],
+            (MemberJoin | MemberFailed, Some(Status::Left)) => &[MemberLeave],
+            // Report the failure even if the member is already back. The watch will then report the
+            // rejoin.
+            (MemberJoin, Some(_)) => &[MemberFailed],
+            _ => &[],
+        };
+        for change in changes {
+            self.queue_event(*change, &known.line);
+            known.last_event = *change;
+        }
+        self.known.extend(status.map(|_| (id, known)));
+    }
+
+    fn queue_event(&mut self, change: EventType, line: &str) {
+        self.lines.entry(change).or_default().push_str(line);
+    }
+}
+
+fn name_and_address(line: &str) -> impl Iterator<Item = &str> {
+    line.split('\t').take(2)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn changes_use_serf_event_names() {
+        use Status::{Alive, Dead, Left};
+        let swim = Swim::builder("a").bind("127.0.0.1:0").start().await.unwrap();
+        let a = swim.member(swim.id()).unwrap();
+        let mut members = MemberEventSource::new(swim);
+        for (status, expected) in [
+            (Some(Dead), &[][..]),
+            (Some(Alive), &[MemberJoin]),
+            (Some(Alive), &[]),
+            (Some(Dead), &[MemberFailed]),
+            (Some(Dead), &[]),
+            (Some(Left), &[MemberLeave]),
+            (Some(Dead), &[]),
+            (Some(Alive), &[MemberJoin]),
+            (Some(Left), &[MemberLeave]),
+            (None, &[MemberReap]),
+            (None, &[]),
+            (Some(Alive), &[MemberJoin]),
+            (None, &[MemberFailed, MemberReap]),
+            (Some(Alive), &[MemberJoin]),
+        ] {
+            match status {
+                Some(Alive) => members.record_live(&a),
+                status => members.record_departed(a.id, status),
+            }
+            let changes = std::mem::take(&mut members.lines);
+            assert!(changes.keys().eq(expected), "{status:?}: {changes:?}");
+        }
+        let mut later = a.clone();
+        later.generation = a.generation.wrapping_add(1);
+        members.record_live(&later);
+        assert!(std::mem::take(&mut members.lines).keys().eq(&[MemberUpdate]));
+        later.address = "10.0.0.7:1".parse().ok();
+        members.record_live(&later);
+        let moved = [(MemberLeave, "a\t127.0.0.1\t\t\n"), (MemberJoin, "a\t10.0.0.7\t\t\n")];
+        assert!(members.lines.iter().map(|(change, line)| (*change, &**line)).eq(moved));
+    }
+}

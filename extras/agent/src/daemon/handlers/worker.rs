@@ -1,0 +1,210 @@
+//! The worker task that runs one handler.
+
+use std::future::ready;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use swim_tokio::mailbox::Receiver;
+use swim_tokio::{MemberInfo, Swim};
+use tokio::sync::{self, mpsc};
+use tokio::time::timeout;
+
+use super::change_backlog::ChangeBacklog;
+use super::command_runner;
+use super::event_encoding::{HandlerEvent, UserEventOrQuery};
+use super::event_filter::{EventType, HandlerSpec};
+use super::kv_events::KvEventSource;
+use super::member_events::MemberEventSource;
+use super::state_events::StateEventSource;
+use crate::agent_event::AgentEvent;
+use crate::daemon::{EventFeed, lock};
+use crate::print::format_event;
+
+/// The time within which a watch reports changes that have already happened.
+const WATCH_TIMEOUT: Duration = Duration::from_millis(20);
+
+/// The maximum number of times that a stopping worker collects the changes made while its command
+/// ran. The limit keeps constantly changing state from delaying shutdown forever.
+const MAX_SHUTDOWN_ROUNDS: usize = 10;
+
+/// Runs a handler's command for each event in sequence.
+///
+/// The watches coalesce changes that happen while the command runs, so a slow command misses
+/// nothing and needs little memory.
+pub struct Worker {
+    pub handler: HandlerSpec,
+    pub command_timeout: Arc<Mutex<Duration>>,
+    pub messages: Receiver<HandlerEvent>,
+    /// The membership events, or `None` if the handler does not subscribe to them.
+    pub members: Option<MemberEventSource>,
+    /// The state entry events, or `None` if the handler does not subscribe to them.
+    pub entries: Option<StateEventSource>,
+    /// The KV events, or `None` if the handler does not subscribe to them.
+    pub values: Option<KvEventSource>,
+    pub swim: Swim,
+    pub feed: EventFeed,
+    pub errors: mpsc::Sender<AgentEvent>,
+}
+
+impl Worker {
+    /// Runs until the message queue is closed and all earlier messages and changes are handled.
+    /// Holds `run_lock` for the whole time.
+    pub async fn run(mut self, run_lock: Arc<sync::Mutex<()>>) {
+        let _run_guard = run_lock.lock().await;
+        let mut is_complete = !self.handler.matches(EventType::Complete, "");
+        // Backlog marks for the state and KV changes that must be delivered before the `complete`
+        // event.
+        let mut before_complete = None;
+        loop {
+            if before_complete.take_if(|marks| self.is_drained_to(*marks)).is_some() {
+                self.handle_events(vec![HandlerEvent::Complete]).await;
+            }
+            // Membership events have priority because they are rare. State entries can change
+            // constantly and would delay all other events.
+            let events = tokio::select! {
+                biased;
+                Some(events) = next_member_events(&mut self.members) => events,
+                message = self.messages.next() => match message {
+                    Some(Ok(event)) => vec![event],
+                    Some(Err(events)) => {
+                        let handler = self.handler.command.clone();
+                        self.report_error(AgentEvent::HandlerEventsDropped { handler, events });
+                        continue;
+                    }
+                    None => break,
+                },
+                () = self.feed.wait_synchronized(), if !is_complete => {
+                    is_complete = true;
+                    let members = self.collect_pending_changes().await;
+                    let marks = self.backlogs().map(|it| it.map_or(0, ChangeBacklog::current_mark));
+                    before_complete = Some(marks);
+                    members
+                }
+                Some(event) = next_state_event(&mut self.entries) => vec![event],
+                Some(event) = next_kv_event(&mut self.values) => vec![event],
+            };
+            self.handle_events(events).await;
+            // Also deliver one state change, so that a steady stream of other events cannot hide a
+            // service failure from the handler.
+            tokio::select! {
+                biased;
+                Some(event) = next_state_event(&mut self.entries) => {
+                    self.handle_events(vec![event]).await;
+                }
+                () = ready(()) => {}
+            }
+            // Also deliver one KV change, so that a steady stream of other events cannot starve KV
+            // changes.
+            tokio::select! {
+                biased;
+                Some(event) = next_kv_event(&mut self.values) => {
+                    self.handle_events(vec![event]).await;
+                }
+                () = ready(()) => {}
+            }
+        }
+        // Deliver the final changes, such as the agent's own leave. A replacement worker for this
+        // command would start from the then-current state, and would never report these removals.
+        for _ in 0..MAX_SHUTDOWN_ROUNDS {
+            let mut events = self.collect_pending_changes().await;
+            events.extend(std::iter::from_fn(|| self.entries.as_mut()?.try_next()));
+            events.extend(std::iter::from_fn(|| self.values.as_mut()?.try_next()));
+            events.extend(before_complete.take().map(|_| HandlerEvent::Complete));
+            if events.is_empty() {
+                return;
+            }
+            self.handle_events(events).await;
+        }
+    }
+
+    /// Returns the backlogs of state changes and of KV changes.
+    fn backlogs(&self) -> [Option<&ChangeBacklog>; 2] {
+        [
+            self.entries.as_ref().map(StateEventSource::backlog),
+            self.values.as_ref().map(KvEventSource::backlog),
+        ]
+    }
+
+    fn is_drained_to(&self, marks: [u64; 2]) -> bool {
+        let mut backlogs = self.backlogs().into_iter().zip(marks);
+        backlogs.all(|(backlog, mark)| backlog.is_none_or(|it| it.is_drained_to(mark)))
+    }
+
+    /// Collects all changes so far. Returns the membership events, and leaves the state and KV
+    /// changes in their backlogs.
+    async fn collect_pending_changes(&mut self) -> Vec<HandlerEvent> {
+        let members = timeout(WATCH_TIMEOUT, next_member_events(&mut self.members)).await;
+        if let Some(entries) = &mut self.entries {
+            entries.queue_pending_changes();
+        }
+        if let Some(values) = &mut self.values {
+            values.queue_pending_changes();
+        }
+        members.ok().flatten().unwrap_or_default()
+    }
+
+    async fn handle_events(&self, events: Vec<HandlerEvent>) {
+        for event in events {
+            if !self.handler.matches(event.event_type(), event.name()) {
+                continue;
+            }
+            let output = match self.swim.member(self.swim.id()) {
+                Some(local) => self.run_command(&event, &local).await,
+                None => None,
+            };
+            if let HandlerEvent::Message(UserEventOrQuery { response: Some(response), .. }) = event
+            {
+                response.record_handler_output(output);
+            }
+        }
+    }
+
+    /// Runs the command for an event. Returns its output, or `None` if it failed.
+    async fn run_command(&self, event: &HandlerEvent, local: &MemberInfo) -> Option<Vec<u8>> {
+        let (command, command_timeout) = (&self.handler.command, *lock(&self.command_timeout));
+        match command_runner::run_handler_command(
+            command,
+            event.environment(local),
+            event.stdin_bytes(),
+            command_timeout,
+        )
+        .await
+        {
+            Ok(mut output) => {
+                // Strip the trailing newline, as `$(command)` and `serf query` do.
+                if output.last() == Some(&b'\n') {
+                    output.pop();
+                }
+                Some(output)
+            }
+            Err(reason) => {
+                let handler = self.handler.command.clone();
+                self.report_error(AgentEvent::HandlerFailed { handler, reason });
+                None
+            }
+        }
+    }
+
+    /// Reports a handler error without blocking. Logs the error instead if the channel is full, or
+    /// closed because the agent is shutting down.
+    fn report_error(&self, event: AgentEvent) {
+        if let Err(error) = self.errors.try_send(event) {
+            tracing::warn!("{}", format_event(&error.into_inner()));
+        }
+    }
+}
+
+/// Waits for the next membership events. Returns `None` if no more events will arrive. Cancel safe.
+async fn next_member_events(members: &mut Option<MemberEventSource>) -> Option<Vec<HandlerEvent>> {
+    members.as_mut()?.next().await
+}
+
+/// Waits for the next state entry event. Returns `None` if no more events will arrive. Cancel safe.
+async fn next_state_event(entries: &mut Option<StateEventSource>) -> Option<HandlerEvent> {
+    entries.as_mut()?.next().await
+}
+
+/// Waits for the next KV event. Returns `None` if no more events will arrive. Cancel safe.
+async fn next_kv_event(values: &mut Option<KvEventSource>) -> Option<HandlerEvent> {
+    values.as_mut()?.next().await
+}

@@ -1,0 +1,89 @@
+//! The components of a running agent. `sources` produces events, `feed` publishes them to clients,
+//! and `handlers` runs commands for them.
+
+mod advertise_address;
+mod background_writer;
+pub mod dns;
+mod encryption_args;
+mod event_printer;
+mod fd_budget;
+mod feed;
+mod handlers;
+mod health_transitions;
+mod leader_campaigns;
+mod persistent_map;
+mod phi_monitors;
+mod saved_entries;
+mod saved_tags;
+mod services;
+pub mod shutdown;
+pub mod sockets;
+pub mod sources;
+pub mod stats;
+mod suspend_detector;
+mod views_args;
+
+use std::net::SocketAddr;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use swim_services::Catalog;
+use swim_tokio::Swim;
+use tokio::sync::mpsc;
+
+use crate::client::bearer_token::ReloadableToken;
+pub use advertise_address::{AdvertiseAddress, refresh_advertised_address};
+pub use dns::DnsArgs;
+pub use encryption_args::EncryptionArgs;
+pub use event_printer::EventPrinter;
+pub use fd_budget::ListenerConnectionLimits;
+pub use feed::member_history::{HistoryEntry, HistoryEvent};
+pub use feed::{EventFeed, INITIAL_SYNC_TIMEOUT};
+pub use handlers::{HandlerArgs, Handlers, MAX_ENV_VAR_LEN};
+pub use health_transitions::HealthTransitions;
+pub use leader_campaigns::{CampaignState, Campaigns};
+pub use persistent_map::{ChangeError, ChangeSet};
+pub use phi_monitors::{MonitorArgs, PhiMonitors};
+pub use saved_entries::{SavedEntry, SavedStateEntries};
+pub use saved_tags::{SavedTags, TagChange, Tags};
+pub use services::definition::{self, ServiceDefinition};
+pub use services::{
+    LocalServices, MAINTENANCE_REASON_PREFIX, SERVICE_KEY_PREFIX, ServiceArgs, ServiceEdit,
+    ServiceSelector,
+};
+pub use sources::EventSources;
+pub use suspend_detector::SuspendDetector;
+pub use swim_builtin_queries::mirror_detection::is_mirrored;
+pub use swim_builtin_queries::{
+    AbsentMember, KEYS_QUERY, KEYS_RESERVED_ERROR, KeyRequest, KeyResponse, KeyRotationStep,
+    KeyStore, RTT_QUERY, Responder, UNKNOWN_QUERY_RESPONSE, fetch_missed_keys_on_rejoin, key_store,
+    mirror_detection, parse_bind_address, parse_key_id,
+};
+pub use views_args::{ViewsArgs, disk_error, log_view_status};
+
+/// A handle to a running agent. Clones share the same state.
+#[derive(Clone)]
+pub struct Agent {
+    pub swim: Swim,
+    pub catalog: Catalog,
+    pub feed: EventFeed,
+    pub keys: KeyStore,
+    pub tags: SavedTags,
+    pub state: SavedStateEntries,
+    pub services: LocalServices,
+    pub health_transitions: HealthTransitions,
+    pub stats: stats::StatsRecorder,
+    pub handlers: Handlers,
+    pub monitors: PhiMonitors,
+    pub campaigns: Campaigns,
+    /// Sending on this channel asks the agent to leave the cluster.
+    pub leave: mpsc::Sender<()>,
+    /// The TCP address of the control interface, if `--http` is set.
+    pub http: Option<SocketAddr>,
+    /// The bearer token that TCP clients must present.
+    pub token: Option<ReloadableToken>,
+}
+
+/// Locks a mutex and ignores poisoning, because the guarded data is valid after every change.
+pub fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

@@ -1,0 +1,185 @@
+//! A service registered on this agent, the state of its checks, and the entry that it publishes.
+
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+use swim_services::{CheckResult, CheckStatus, ServiceEntry};
+use tokio::task::AbortHandle;
+use tokio::time::Instant;
+
+use super::definition::{Check, ServiceDefinition};
+use super::health_tracker::HealthState;
+use super::run_check::sanitize_reason;
+use super::ttl_report::TtlReport;
+
+/// The prefix of the failure reason of a service that is in maintenance.
+pub const MAINTENANCE_REASON_PREFIX: &str = "maintenance";
+
+/// Marks a service as in maintenance. Other members see the service as unhealthy, regardless of its
+/// checks.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Maintenance {
+    pub reason: String,
+}
+
+/// A service registered on this agent.
+pub struct LocalService {
+    pub definition: Arc<ServiceDefinition>,
+    pub added_at: Instant,
+    /// The state of each check, in the same order as in the definition.
+    pub check_states: Vec<CheckState>,
+    /// The task that resolves the service's host name periodically, if the service has one.
+    pub resolver: Option<AbortOnDrop>,
+    /// Whether the entry was removed because an update did not fit in the per-node state.
+    pub is_withdrawn: bool,
+}
+
+/// The current state of one health check.
+#[derive(Clone)]
+pub struct CheckState {
+    /// The result of the agent's own probing. For a TTL check, this only reflects whether the
+    /// service's port has closed.
+    pub state: HealthState,
+    /// The latest report of a TTL check, or `None` for other check types.
+    pub report: Option<TtlReport>,
+    /// The task that runs the check, or `None` until the check is started.
+    pub task: Option<Arc<AbortOnDrop>>,
+}
+
+/// A handle that aborts a check or resolver task when dropped.
+pub struct AbortOnDrop(pub AbortHandle);
+
+impl LocalService {
+    pub fn new(
+        definition: Arc<ServiceDefinition>,
+        check_states: Vec<CheckState>,
+        now: Instant,
+    ) -> Self {
+        Self { definition, added_at: now, check_states, resolver: None, is_withdrawn: false }
+    }
+
+    pub fn set_check_state(&mut self, check_id: &str, check_state: CheckState) {
+        if let Some(index) = self.definition.checks.iter().position(|it| it.id == check_id) {
+            self.check_states[index] = check_state;
+        }
+    }
+
+    /// Returns the check with this ID and its current state.
+    pub fn find_check(&self, id: &str) -> Option<(&Check, &CheckState)> {
+        self.definition.checks.iter().zip(&self.check_states).find(|(check, _)| check.id == id)
+    }
+
+    /// Returns the overall health of the service. It is unhealthy if any check fails, and otherwise
+    /// on probation if any check is on probation.
+    pub fn overall_health(&self) -> HealthState {
+        let mut state = HealthState::Healthy;
+        for (check, check_state) in self.definition.checks.iter().zip(&self.check_states) {
+            if let (CheckStatus::Critical, output) =
+                check_state.status_and_output(TtlReport::published_output)
+            {
+                let reason = if output.is_empty() { "no passing TTL report" } else { output };
+                return HealthState::Unhealthy(match self.check_states.len() {
+                    1 => reason.to_owned(),
+                    _ => sanitize_reason(&format!("{}: {reason}", check.id)),
+                });
+            }
+            if check_state.state == HealthState::Probation {
+                state = HealthState::Probation;
+            }
+        }
+        state
+    }
+
+    /// Returns the entry that is published to other members.
+    pub fn published_entry(&self, maintenance: Option<&Maintenance>) -> ServiceEntry {
+        let mut entry = self.definition.healthy_entry();
+        if !entry.checks.is_empty() {
+            entry.checks = self.check_results(TtlReport::published_output);
+        }
+        match maintenance {
+            Some(Maintenance { reason }) => {
+                entry.in_maintenance = true;
+                let separator = if reason.is_empty() { "" } else { ": " };
+                entry.failing = Some(format!("{MAINTENANCE_REASON_PREFIX}{separator}{reason}"));
+            }
+            None => {
+                let state = self.overall_health();
+                entry.failing = state.unhealthy_reason().map(str::to_owned);
+                entry.on_probation = state == HealthState::Probation;
+            }
+        }
+        entry
+    }
+
+    /// Returns the results of all checks. `output_of` selects which output of a TTL report to
+    /// include.
+    pub fn check_results(&self, output_of: fn(&TtlReport) -> &str) -> Vec<CheckResult> {
+        let mut results = Vec::new();
+        for (check, check_state) in self.definition.checks.iter().zip(&self.check_states) {
+            let (status, output) = check_state.status_and_output(output_of);
+            let mut result = check.passing_result();
+            result.status = status;
+            result.output = output.to_owned();
+            results.push(result);
+        }
+        results
+    }
+}
+
+impl Drop for AbortOnDrop {
+    fn drop(&mut self) {
+        self.0.abort();
+    }
+}
+
+impl CheckState {
+    fn status_and_output(&self, output_of: fn(&TtlReport) -> &str) -> (CheckStatus, &str) {
+        match (&self.state, &self.report) {
+            (HealthState::Unhealthy(reason), _) => (CheckStatus::Critical, reason),
+            (_, Some(report)) => (report.status(), output_of(report)),
+            (_, None) => (CheckStatus::Passing, ""),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn local_service(text: &str, states: &[HealthState], now: Instant) -> LocalService {
+        let check_states = states.iter().map(|state| CheckState {
+            state: state.clone(),
+            report: None,
+            task: None,
+        });
+        LocalService::new(Arc::new(text.parse().unwrap()), check_states.collect(), now)
+    }
+
+    #[test]
+    fn the_entry_has_the_worst_result_and_each_named_one() {
+        let fails = HealthState::Unhealthy("no way".to_owned());
+        let two = "web:80 check=a check=b";
+        for (text, states, entry) in [
+            ("web:80", vec![fails.clone()], "80 failing=no way"),
+            ("web:80", vec![HealthState::Probation], "80 probation failing=recovered"),
+            (
+                two,
+                vec![HealthState::Healthy, HealthState::Probation],
+                "80 check=passing,a check=passing,b probation",
+            ),
+            (
+                two,
+                vec![HealthState::Probation, fails],
+                "80 check=passing,a check=critical,b,,no%20way failing=b: no way",
+            ),
+        ] {
+            let written =
+                local_service(text, &states, Instant::now()).published_entry(None).to_string();
+            assert!(written.starts_with(entry), "{written}");
+        }
+        let maintenance = Maintenance { reason: "deploy".to_owned() };
+        let entry = local_service("web:80", &[HealthState::Probation], Instant::now())
+            .published_entry(Some(&maintenance));
+        assert_eq!(entry.to_string(), "80 maintenance failing=maintenance: deploy");
+    }
+}

@@ -1,0 +1,786 @@
+//! The agent's local services. The agent runs their health checks and publishes each service as an
+//! entry in its per-node state. An entry is updated when a check's status or the service's
+//! maintenance state changes, and at a limited rate when a check's output changes.
+
+mod check_endpoint;
+pub mod definition;
+mod edit;
+mod health_tracker;
+mod heartbeat_file;
+mod host_name_refresh;
+mod http_check;
+mod local_service;
+mod periodic_checker;
+mod port_watcher;
+mod registry;
+mod run_check;
+mod ttl_report;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use swim_services::{Catalog, CheckStatus, ServiceAllowList, ServiceEntry};
+use swim_tokio::{EntryError, Swim};
+use tokio::sync::{Mutex, MutexGuard};
+use tokio::time::{Instant, sleep};
+
+use super::persistent_map::{ChangeError, ChangeSet, PersistentMap};
+use crate::cli_error::CliError;
+use crate::print::escape_unprintable;
+use crate::stderr;
+use definition::{Check, ServiceDefinition};
+pub use edit::ServiceEdit;
+use health_tracker::HealthState;
+pub use local_service::MAINTENANCE_REASON_PREFIX;
+use local_service::{AbortOnDrop, CheckState, Maintenance};
+use periodic_checker::PeriodicChecker;
+pub use periodic_checker::ServiceWithInitialChecks;
+use port_watcher::PortWatcher;
+pub use registry::ServiceSelector;
+use registry::{Registry, SavedService, log_health};
+use run_check::sanitize_reason;
+use ttl_report::TtlReport;
+
+/// The key prefix of service entries in the per-node state. Only this module modifies those
+/// entries.
+pub const SERVICE_KEY_PREFIX: &str = ServiceEntry::PREFIX;
+
+/// How long the agent delays publishing the failure of a service's last healthy instance. In a
+/// rolling restart, the previously restarted instance has only just recovered, and other members
+/// must learn of that recovery before they learn of this failure.
+const HANDOVER_DELAY: Duration = Duration::from_millis(75);
+
+/// How many times an edit is attempted when concurrent edits keep changing the same service. At
+/// least one of the competing edits succeeds per attempt, so this is also the number of clients
+/// that can add checks to one service at once.
+const MAX_EDIT_ATTEMPTS: usize = 2 * ServiceEntry::MAX_CHECKS;
+
+/// How long a TTL update with a new status waits for its disk write. The update succeeds even on
+/// timeout, because an application whose update hangs would miss its next one.
+const REPORT_SAVE_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// Options for registering services.
+#[derive(clap::Args)]
+pub struct ServiceArgs {
+    /// Register a local service with the cluster: `web:8080`, or `db:10.0.0.7:5432` if its address
+    /// differs from the agent's. Repeatable. By default, the agent checks that the port accepts
+    /// connections, every 5 s and whenever the port closes. These options change the check:
+    /// `interval=TIME`, `timeout=TIME`, `http=/PATH`, `http=URL`, `tcp=HOST:PORT`, `file=FILE`,
+    /// `no-check`. `check=ID` starts an additional check, and `check-name=TEXT` and `notes=TEXT`
+    /// describe a check. `tag=TAG`, `meta=KEY=VALUE` and `id=ID` describe the instance; write a
+    /// space in their values as %20. HTTP checks also accept `method=METHOD`, `header=NAME=VALUE`,
+    /// `body=TEXT` and `no-redirects`. `script=COMMAND` takes the rest of the string, up to the
+    /// next `check=`.
+    #[arg(long, value_name = "NAME[:PORT] [OPTIONS]")]
+    #[arg(value_parser = str::parse::<ServiceDefinition>)]
+    pub service: Vec<ServiceDefinition>,
+
+    /// Accept instances of a service only from members with these names, where * matches any
+    /// characters: `db=db-*,backup-1`. Repeatable. This agent omits instances on other members from
+    /// DNS, service lists and handlers, so set the option on every agent. [default: all members]
+    #[arg(long, value_name = "SERVICE=MEMBERS", value_parser = str::parse::<ServiceAllowList>)]
+    pub service_allow: Vec<ServiceAllowList>,
+}
+
+impl ServiceArgs {
+    /// Validates the `--service` options as a whole.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if two services or two checks have the same ID, or if a service uses
+    /// `remove-after=`.
+    pub fn validate(&self) -> Result<(), CliError> {
+        let mut ids = BTreeSet::new();
+        let mut check_ids = BTreeSet::new();
+        for service in &self.service {
+            let id = service.id();
+            if service.checks.iter().any(|check| check.remove_after.is_some()) {
+                return Err(CliError::Usage(format!(
+                    "--service: {id:?} uses remove-after=, which is only for `swim service add`; a \
+                     configured service stays until the configuration changes"
+                )));
+            }
+            if !ids.insert(id.clone()) {
+                return Err(CliError::Usage(format!(
+                    "--service: {} is given twice",
+                    service.entry_key()
+                )));
+            }
+            for Check { id, .. } in &service.checks {
+                if !check_ids.insert(id) {
+                    return Err(CliError::Usage(format!("--service: check={id} is given twice")));
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+/// A handle to the agent's local services. All clones share the same state.
+#[derive(Clone)]
+pub struct LocalServices(Arc<LocalServicesInner>);
+
+struct LocalServicesInner {
+    swim: Swim,
+    catalog: Catalog,
+    /// Every check needs this lock to publish its result, so never wait for disk I/O while holding
+    /// it.
+    registry: Mutex<Registry>,
+    ports: OnceLock<PortWatcher>,
+}
+
+impl LocalServices {
+    /// Loads the configured services and the services that were registered at runtime in the
+    /// previous run. All services are checked before they are published, so that restarting the
+    /// agent causes no gap in availability. The caller must publish their
+    /// [`state_entries`](Self::state_entries) and then call [`start_checks`](Self::start_checks).
+    pub async fn load(
+        catalog: &Catalog,
+        data_dir: Option<&Path>,
+        configured: &[ServiceDefinition],
+    ) -> (Self, Vec<ServiceWithInitialChecks>) {
+        let swim = catalog.swim();
+        let mut all: BTreeMap<_, _> =
+            configured.iter().map(|it| (it.entry_key(), it.clone())).collect();
+        let mut saved_services =
+            PersistentMap::<SavedService>::load("services", data_dir, swim.id());
+        let is_changed = saved_services.retain_valid(|key, service| {
+            let definition = service.definition()?;
+            if key != definition.entry_key() {
+                return Err(format!("its definition has the key {}", definition.entry_key()));
+            }
+            let id = definition.id();
+            for configured in configured.iter().filter(|configured| **configured != definition) {
+                if configured.has_id(&id) || configured.conflicting_check_id(&definition).is_some()
+                {
+                    return Err("its ID or a check ID conflicts with --service".into());
+                }
+            }
+            all.insert(key.to_owned(), definition);
+            Ok(())
+        });
+        // Delete the rejected registrations from disk, or they would reappear once the
+        // configuration no longer conflicts with them.
+        if is_changed {
+            // The file writer logs any error.
+            let _ = saved_services.save().await;
+        }
+        let mut maintenance = PersistentMap::<Maintenance>::load("pauses", data_dir, swim.id());
+        let mut current = maintenance.values().clone();
+        current.retain(|key, _| all.contains_key(key));
+        if maintenance.replace(current) {
+            maintenance.queue_write();
+        }
+        let checked = ServiceWithInitialChecks::run_initial_checks(swim, all.into_values()).await;
+        let now = Instant::now();
+        let mut registry = Registry {
+            saved_services,
+            maintenance,
+            reports: PersistentMap::load("reports", data_dir, swim.id()),
+            reports_saved_at: now,
+            has_unsaved_reports: false,
+            configured_keys: configured.iter().map(ServiceDefinition::entry_key).collect(),
+            services: BTreeMap::new(),
+        };
+        for service in &checked {
+            let key = service.definition.entry_key();
+            let local = registry.build_service(service, now);
+            registry.services.insert(key, local);
+        }
+        let registry = Mutex::new(registry);
+        let (swim, catalog) = (swim.clone(), catalog.clone());
+        (
+            Self(Arc::new(LocalServicesInner { swim, catalog, registry, ports: OnceLock::new() })),
+            checked,
+        )
+    }
+
+    /// Returns the key and value of each service's state entry.
+    pub async fn state_entries(&self) -> Vec<(String, String)> {
+        let registry = self.0.registry.lock().await;
+        registry
+            .services
+            .keys()
+            .filter_map(|key| Some((key.clone(), registry.serialized_entry(key)?)))
+            .collect()
+    }
+
+    /// Starts the periodic checks of these services, which run until the agent shuts down.
+    pub async fn start_checks(&self, checked: Vec<ServiceWithInitialChecks>) {
+        let mut registry = self.0.registry.lock().await;
+        for service in checked {
+            self.spawn_service_tasks(service, &mut registry);
+        }
+    }
+
+    /// Returns the name and entry of each service, with the latest results of all its checks. The
+    /// entries that other members see can contain less detail.
+    pub async fn list(&self) -> Vec<(String, ServiceEntry)> {
+        let registry = self.0.registry.lock().await;
+        let mut list = Vec::new();
+        for (key, service) in &registry.services {
+            let mut entry = service.published_entry(registry.maintenance.values().get(key));
+            entry.checks = service.check_results(TtlReport::output);
+            // Only the catalog of all instances can tell whether an instance on probation is needed
+            // as a fallback.
+            if entry.on_probation {
+                let healthy = self.0.catalog.service(&service.definition.name).list();
+                if healthy.iter().any(|it| it.member.id == self.0.swim.id() && *it.key == **key) {
+                    entry.failing = None;
+                }
+            }
+            list.push((service.definition.name.clone(), entry));
+        }
+        list
+    }
+
+    /// Returns the ID of the service that owns this check.
+    pub async fn service_id_for_check(&self, check_id: &str) -> Option<String> {
+        let registry = self.0.registry.lock().await;
+        registry.find_check(check_id).map(|(service, ..)| service.definition.id())
+    }
+
+    /// Removes some services and adds others. An added service replaces any existing service with
+    /// the same ID.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if a service to remove does not exist, a service is defined in the
+    /// configuration, a check ID is already in use, or the per-node state is full.
+    pub async fn remove_and_add(
+        &self,
+        remove: ServiceSelector<'_>,
+        add: Vec<ServiceDefinition>,
+    ) -> Result<(), ChangeError> {
+        let checked = ServiceWithInitialChecks::run_initial_checks(&self.0.swim, add).await;
+        let registry = self.0.registry.lock().await;
+        let removed = registry.selected_keys(remove)?;
+        self.apply_changes_and_save(removed, checked, registry).await
+    }
+
+    /// Applies an edit to the service with this ID, adding the service if necessary. The edit is
+    /// retried if the service changes while the initial checks run.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if the edit does not apply to the current service, or for the same reasons
+    /// as [`remove_and_add`](Self::remove_and_add).
+    pub async fn edit(&self, id: &str, edit: &ServiceEdit) -> Result<(), ChangeError> {
+        for _ in 0..MAX_EDIT_ATTEMPTS {
+            let previous = self.0.registry.lock().await.definition(id);
+            let edited = edit.apply(id, previous.as_deref()).map_err(ChangeError::Rejected)?;
+            let checked =
+                ServiceWithInitialChecks::run_initial_checks(&self.0.swim, [edited]).await;
+            let registry = self.0.registry.lock().await;
+            if registry.definition(id) == previous {
+                return self.apply_changes_and_save(Vec::new(), checked, registry).await;
+            }
+        }
+        Err(ChangeError::Busy(format!("too many concurrent changes to {id:?}; try again")))
+    }
+
+    async fn apply_changes_and_save(
+        &self,
+        mut delete: Vec<String>,
+        added: Vec<ServiceWithInitialChecks>,
+        mut registry: MutexGuard<'_, Registry>,
+    ) -> Result<(), ChangeError> {
+        delete.extend(registry.keys_replaced_by(&added));
+        let mut set = BTreeMap::new();
+        for ServiceWithInitialChecks { definition, .. } in &added {
+            set.insert(
+                definition.entry_key(),
+                SavedService::Fields(ServiceDefinition::clone(definition)),
+            );
+        }
+        if let Some(key) =
+            delete.iter().chain(set.keys()).find(|it| registry.configured_keys.contains(*it))
+        {
+            let reason = format!("{key} is in the agent's configuration; change --service instead");
+            return Err(ChangeError::Rejected(reason));
+        }
+        registry.validate_change(&delete, &added).map_err(ChangeError::Rejected)?;
+        self.apply_changes(&delete, added, &mut registry).await?;
+        registry.saved_services.apply_in_memory(ChangeSet { delete, set });
+        registry.saved_services.queue_write();
+        let flushed = registry.flush();
+        drop(registry);
+        flushed.await
+    }
+
+    /// Records the status that an application reports for a TTL check.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if the check does not exist or is not a TTL check.
+    pub async fn record_ttl_report(
+        &self,
+        check_id: &str,
+        status: CheckStatus,
+        output: &str,
+    ) -> Result<(), ChangeError> {
+        let mut registry = self.0.registry.lock().await;
+        let Some((service, check, check_state)) = registry.find_check(check_id) else {
+            return Err(ChangeError::NotFound(format!("the agent has no check {check_id:?}")));
+        };
+        let mut check_state = check_state.clone();
+        let Some(report) = &mut check_state.report else {
+            let reason = format!("the check {check_id:?} has no TTL, so it accepts no updates");
+            return Err(ChangeError::Rejected(reason));
+        };
+        let now = Instant::now();
+        let is_changed = report.record(status, output, check.interval, now);
+        let key = service.definition.entry_key();
+        self.publish_check_state(&key, check_id, check_state, &mut registry).await;
+        registry.has_unsaved_reports = true;
+        if is_changed || registry.should_save_ttl_reports(now) {
+            registry.save_ttl_reports();
+        }
+        if is_changed {
+            let flushed = registry.reports.flush(REPORT_SAVE_TIMEOUT);
+            drop(registry);
+            let _ = flushed.await;
+        }
+        Ok(())
+    }
+
+    /// Writes any unsaved changes to disk when the agent shuts down.
+    pub async fn save_on_shutdown(&self) {
+        let mut registry = self.0.registry.lock().await;
+        registry.save_ttl_reports();
+        let flushed = registry.flush();
+        drop(registry);
+        if let Err(ChangeError::NotSaved(reason)) = flushed.await {
+            stderr::print_message(&reason);
+        }
+    }
+
+    /// Puts services into maintenance, so that other members see them as unhealthy until they are
+    /// resumed. This also works for services from the configuration.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if a service does not exist, or if the per-node state is full.
+    pub async fn enable_maintenance(
+        &self,
+        services: ServiceSelector<'_>,
+        reason: &str,
+    ) -> Result<(), ChangeError> {
+        let registry = self.0.registry.lock().await;
+        let mut maintenance = registry.maintenance.values().clone();
+        let maintenance_mode = Maintenance { reason: sanitize_reason(reason) };
+        maintenance.extend(
+            registry
+                .selected_keys(services)?
+                .into_iter()
+                .map(|key| (key, maintenance_mode.clone())),
+        );
+        self.set_maintenance(maintenance, registry).await
+    }
+
+    /// Takes services out of maintenance, undoing [`enable_maintenance`](Self::enable_maintenance).
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if a service does not exist, or if the per-node state is full.
+    pub async fn disable_maintenance(
+        &self,
+        services: ServiceSelector<'_>,
+    ) -> Result<(), ChangeError> {
+        let registry = self.0.registry.lock().await;
+        let mut maintenance = registry.maintenance.values().clone();
+        for key in registry.selected_keys(services)? {
+            maintenance.remove(&key);
+        }
+        self.set_maintenance(maintenance, registry).await
+    }
+
+    async fn set_maintenance(
+        &self,
+        maintenance: BTreeMap<String, Maintenance>,
+        mut registry: MutexGuard<'_, Registry>,
+    ) -> Result<(), ChangeError> {
+        self.0.swim.entries().update(registry.entries_changed_by_maintenance(&maintenance)).await?;
+        registry.maintenance.replace(maintenance);
+        let saving = registry.maintenance.save();
+        drop(registry);
+        saving.await
+    }
+
+    /// Applies the service changes from a configuration reload. Services that were registered at
+    /// runtime are kept, unless the new configuration also defines them.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if a new check has the same ID as a check of a registered service, the
+    /// per-node state is full, or the agent has shut down. On error, nothing is changed.
+    pub async fn reload(
+        &self,
+        before: &[ServiceDefinition],
+        now: &[ServiceDefinition],
+    ) -> Result<(), String> {
+        let new = now.iter().filter(|it| !before.contains(it)).cloned();
+        let checked = ServiceWithInitialChecks::run_initial_checks(&self.0.swim, new).await;
+        let configured: BTreeSet<_> = now.iter().map(ServiceDefinition::entry_key).collect();
+        let mut registry = self.0.registry.lock().await;
+        let mut removed: Vec<_> =
+            registry.configured_keys.difference(&configured).cloned().collect();
+        removed.extend(registry.keys_replaced_by(&checked));
+        registry.validate_change(&removed, &checked)?;
+        self.apply_changes(&removed, checked, &mut registry)
+            .await
+            .map_err(|error| error.to_string())?;
+        removed.extend(configured.iter().cloned());
+        let replaced = ChangeSet { delete: removed, set: BTreeMap::new() };
+        registry.configured_keys = configured;
+        if registry.saved_services.apply_in_memory(replaced) {
+            registry.saved_services.queue_write();
+        }
+        Ok(())
+    }
+
+    /// Removes and adds services in one state update, so that other members see all of the changes
+    /// atomically.
+    async fn apply_changes(
+        &self,
+        removed: &[String],
+        added: Vec<ServiceWithInitialChecks>,
+        registry: &mut Registry,
+    ) -> Result<(), EntryError> {
+        let mut maintenance = registry.maintenance_after_renaming(&added);
+        maintenance.retain(|key, _| !removed.contains(key));
+        let mut entries =
+            BTreeMap::from_iter(registry.entries_changed_by_maintenance(&maintenance));
+        entries.extend(removed.iter().map(|key| (key.clone(), None)));
+        let mut local = BTreeMap::new();
+        for service in &added {
+            let key = service.definition.entry_key();
+            let service = registry.build_service(service, Instant::now());
+            entries.insert(
+                key.clone(),
+                Some(service.published_entry(maintenance.get(&key)).to_string()),
+            );
+            local.insert(key, service);
+        }
+        self.0.swim.entries().update(entries).await?;
+        for key in removed {
+            registry.services.remove(key);
+        }
+        for service in &added {
+            self.warn_if_port_is_reused(&service.definition, registry);
+        }
+        registry.services.extend(local);
+        added.into_iter().for_each(|service| self.spawn_service_tasks(service, registry));
+        if registry.maintenance.replace(maintenance) {
+            registry.maintenance.queue_write();
+        }
+        registry.save_ttl_reports();
+        Ok(())
+    }
+
+    fn spawn_service_tasks(&self, service: ServiceWithInitialChecks, registry: &mut Registry) {
+        let Some(local) = registry.services.get_mut(&service.definition.entry_key()) else {
+            return;
+        };
+        // One request can add the same service twice, in which case the last definition wins.
+        if !Arc::ptr_eq(&local.definition, &service.definition) {
+            return;
+        }
+        if !service.checkers.is_empty() {
+            // Rescan the ports, because the application may have opened its port just before
+            // registering.
+            self.0.ports.get_or_init(PortWatcher::start).rescan();
+        }
+        local.added_at = Instant::now();
+        log_health(local);
+        self.warn_if_not_in_catalog(&local.definition);
+        if service.definition.host.is_some() {
+            let task = tokio::spawn(self.clone().resolve_host_periodically(service.definition));
+            local.resolver = Some(AbortOnDrop(task.abort_handle()));
+        }
+        for (checker, check_state) in service.checkers.into_iter().zip(&mut local.check_states) {
+            if check_state.task.is_none() {
+                let task = tokio::spawn(self.clone().run_check_loop(checker));
+                check_state.task = Some(Arc::new(AbortOnDrop(task.abort_handle())));
+            }
+        }
+    }
+
+    fn warn_if_port_is_reused(&self, added: &ServiceDefinition, registry: &Registry) {
+        let agent_ip = self.0.swim.advertised_addr().ip();
+        let Some(failing) = registry.find_unhealthy_at_same_address(added, agent_ip) else {
+            return;
+        };
+        let [new, old] = [added, &*failing.definition].map(|it| escape_unprintable(&it.id()));
+        tracing::warn!(
+            "the service {new} uses the port of the failing service {old}, whose check may now \
+             pass against the wrong process; remove {old} if its process has exited"
+        );
+    }
+
+    fn warn_if_not_in_catalog(&self, definition: &ServiceDefinition) {
+        let swim = &self.0.swim;
+        let key = definition.entry_key();
+        let instances = self.0.catalog.service(&definition.name).with_failing().list();
+        if !instances.iter().any(|it| it.member.id == swim.id() && *it.key == key) {
+            let warning = format!(
+                "the service {} is ignored: --service-allow excludes this agent, the agent has \
+                 more than {} instances of it, or the catalog is full",
+                escape_unprintable(&definition.id()),
+                ServiceEntry::MAX_INSTANCES
+            );
+            tracing::warn!("{warning}");
+        }
+    }
+
+    /// Runs one check periodically until the check is removed from its service.
+    async fn run_check_loop(self, mut checker: PeriodicChecker) {
+        let ports = self.0.ports.get_or_init(PortWatcher::start).clone();
+        let key = checker.definition.entry_key();
+        let check = checker.check().clone();
+        let watched = check.watched_ports(checker.definition.port);
+        loop {
+            // 1. Run the check.
+            let sockets = ports.listening_inodes(&watched);
+            let is_changed = checker.run_check(&ports).await;
+            let mut is_failing = matches!(checker.state(), HealthState::Unhealthy(_));
+            if is_changed {
+                // Fetch the current definition, because the service's tags may have changed since
+                // this task started.
+                let current = self.0.registry.lock().await.definition(&checker.definition.id());
+                if is_failing
+                    && current.is_some_and(|definition| self.is_last_healthy_instance(&definition))
+                {
+                    sleep(HANDOVER_DELAY).await;
+                }
+                ports.rescan();
+            }
+
+            // 2. Publish the result. Removing a service aborts this task while holding the same
+            //    lock, so a removed entry cannot reappear.
+            let mut registry = self.0.registry.lock().await;
+            let Some(service) = registry.services.get(&key) else { return };
+            let Some((_, check_state)) = service.find_check(&check.id) else { return };
+            let added_at = service.added_at;
+            let mut check_state =
+                CheckState { state: checker.state().clone(), ..check_state.clone() };
+            let now = Instant::now();
+            let mut delay = checker.next_check_delay();
+            if let Some(report) = &mut check_state.report {
+                report.update_expiry_and_output(now);
+                delay = delay.min(report.next_update_delay(check.interval, now));
+                is_failing |= report.is_persistently_critical(now);
+            }
+            let has_report = check_state.report.is_some();
+            self.publish_check_state(&key, &check.id, check_state, &mut registry).await;
+            if has_report && (is_changed || registry.should_save_ttl_reports(now)) {
+                registry.save_ttl_reports();
+            }
+
+            // 3. Remove the service if its application appears to be gone. A service in maintenance
+            //    is kept, because the operator intends to resume it.
+            let in_maintenance = registry.maintenance.values().contains_key(&key);
+            let is_gone = is_failing && !in_maintenance && !checker.is_inconclusive();
+            drop(registry);
+            // Count from the latest registration, because an application that has just
+            // re-registered may be about to start.
+            let time_gone = checker.track_time_gone(is_gone, now).min(now - added_at);
+            if check.remove_after.is_some_and(|max_time| time_gone >= max_time) {
+                // Remove the service in a separate task, because the removal aborts this task.
+                tokio::spawn(self.clone().remove_expired_service(key.clone(), added_at));
+            }
+            tokio::select! {
+                () = sleep(delay) => {}
+                () = ports.wait_for_change(&watched, &sockets) => {}
+            }
+        }
+    }
+
+    /// Returns `true` if this is the last healthy instance of the service, or the last one with one
+    /// of its tags.
+    fn is_last_healthy_instance(&self, definition: &ServiceDefinition) -> bool {
+        let swim = &self.0.swim;
+        let address = definition.address(swim.advertised_addr().ip());
+        let instances = self.0.catalog.service(&definition.name).list();
+        let (local, others): (Vec<_>, Vec<_>) =
+            instances.iter().partition(|it| it.member.id == swim.id() && it.address == address);
+        let tags: BTreeSet<_> = others.iter().flat_map(|it| &it.tags).map(|tag| &**tag).collect();
+        let has_unique_tag = definition.tags.iter().any(|tag| !tags.contains(tag.as_str()));
+        !local.is_empty() && (others.is_empty() || has_unique_tag)
+    }
+
+    /// Stores the new state of a check, and publishes the service's entry if the entry has changed.
+    async fn publish_check_state(
+        &self,
+        key: &str,
+        check_id: &str,
+        check_state: CheckState,
+        registry: &mut Registry,
+    ) {
+        let maintenance_mode = registry.maintenance.values().get(key);
+        let Some(local) = registry.services.get_mut(key) else { return };
+        let previous_state = local.overall_health();
+        let previous_entry = local.published_entry(maintenance_mode);
+        local.set_check_state(check_id, check_state);
+        if local.overall_health() != previous_state {
+            log_health(local);
+        }
+        let entry = local.published_entry(maintenance_mode);
+        if entry == previous_entry && !local.is_withdrawn {
+            return;
+        }
+        let entries = self.0.swim.entries();
+        let published = entries.set(key, entry.to_string()).await;
+        // A failure reason makes the entry longer, so the update can fail when the per-node state
+        // is full. Remove the entry in that case, because the old entry would still say that the
+        // service is healthy. The next check tries again.
+        if let Err(error) = &published {
+            if !local.is_withdrawn {
+                tracing::warn!("cannot publish {key}, so it is removed from the catalog: {error}");
+            }
+            // Removal fails only if the agent has shut down.
+            let _ = entries.remove(key).await;
+        }
+        local.is_withdrawn = published.is_err();
+    }
+
+    async fn remove_expired_service(self, key: String, added_at: Instant) {
+        let mut registry = self.0.registry.lock().await;
+        let Some(service) = registry.services.get(&key) else { return };
+        // The service may have been registered again in the meantime.
+        if service.added_at != added_at {
+            return;
+        }
+        let definition = &service.definition;
+        let id = escape_unprintable(&definition.id());
+        tracing::warn!("removing the service {id} because its remove-after= time has expired");
+        let removed = [key];
+        if let Err(error) = self.apply_changes(&removed, Vec::new(), &mut registry).await {
+            tracing::warn!("{id} cannot be removed: {error}");
+            return;
+        }
+        registry
+            .saved_services
+            .apply_in_memory(ChangeSet { delete: removed.into(), set: BTreeMap::new() });
+        registry.saved_services.queue_write();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn an_instance_is_the_last_one_if_clients_would_find_no_other() {
+        let swim = Swim::builder("a").bind("127.0.0.1:0").start().await.unwrap();
+        let texts = ["web:1 tag=blue", "web:2", "web:3", "db:4"];
+        let configured =
+            texts.map(|text| format!("{text} no-check").parse::<ServiceDefinition>().unwrap());
+        let (services, _) = LocalServices::load(&Catalog::new(&swim), None, &configured).await;
+        let entries = services.state_entries().await;
+        let entries = entries.into_iter().map(|(key, value)| (key, Some(value)));
+        swim.entries().update(entries).await.unwrap();
+        assert_eq!(
+            configured.each_ref().map(|it| services.is_last_healthy_instance(it)),
+            [true, false, false, true]
+        );
+        swim.entries().set("service/db/4", "4 failing=x").await.unwrap();
+        assert!(!services.is_last_healthy_instance(&configured[3]));
+    }
+
+    /// Starts an agent with the service `job`, which has this check.
+    async fn with_job(check: Check) -> (Swim, LocalServices) {
+        let swim = Swim::builder("a").bind("127.0.0.1:0").start().await.unwrap();
+        let (services, _) = LocalServices::load(&Catalog::new(&swim), None, &[]).await;
+        let job = ServiceDefinition {
+            name: "job".into(),
+            checks: vec![check],
+            ..ServiceDefinition::default()
+        };
+        let added = services
+            .remove_and_add(ServiceSelector::Named(&[]), vec![job.finalize().unwrap()])
+            .await;
+        assert!(added.is_ok());
+        (swim, services)
+    }
+
+    fn reported() -> Check {
+        let kind = definition::CheckKind::Ttl(CheckStatus::Passing);
+        Check { id: "c".into(), kind, interval: Duration::from_secs(3_600), ..Check::default() }
+    }
+
+    #[tokio::test]
+    async fn a_failure_that_does_not_fit_withdraws_the_service_until_there_is_space() {
+        let (swim, services) = with_job(reported()).await;
+        for (number, len) in (0..20).rev().map(|power| 1 << power).enumerate() {
+            let _ = swim.entries().set(&number.to_string(), vec![0; len]).await;
+        }
+        let reason = "x".repeat(100);
+        assert!(services.record_ttl_report("c", CheckStatus::Critical, &reason).await.is_ok());
+        assert!(Catalog::new(&swim).service("job").with_failing().is_empty());
+        swim.entries().remove("0").await.unwrap();
+        assert!(services.record_ttl_report("c", CheckStatus::Critical, &reason).await.is_ok());
+        assert_eq!(
+            Catalog::new(&swim).service("job").with_failing().list()[0].failing,
+            Some(reason)
+        );
+    }
+
+    #[tokio::test]
+    async fn no_two_checks_have_one_id_and_no_instance_displaces_another() {
+        let (_swim, services) = with_job(reported()).await;
+        let configured = ["db:1 check=c".parse().unwrap()];
+        assert!(services.reload(&[], &configured).await.unwrap_err().contains("choose another id"));
+        assert_eq!(services.list().await[0].0, "job");
+
+        let ports = 1..=ServiceEntry::MAX_INSTANCES + 1;
+        let mut all: Vec<_> = ports.map(|it| format!("w:{it} no-check").parse().unwrap()).collect();
+        let further = all.split_off(ServiceEntry::MAX_INSTANCES);
+        assert!(services.remove_and_add(ServiceSelector::Named(&[]), all).await.is_ok());
+        assert!(services.remove_and_add(ServiceSelector::Named(&[]), further).await.is_err());
+    }
+
+    #[tokio::test]
+    async fn a_service_that_stops_reporting_fails_and_is_then_removed() {
+        let interval = Duration::from_millis(200);
+        let remove_after = Some(Duration::from_millis(300));
+        let (swim, _services) = with_job(Check { interval, remove_after, ..reported() }).await;
+        let jobs = Catalog::new(&swim).service("job").with_failing();
+        let expired = jobs.wait_for(|jobs| jobs.iter().all(|it| it.failing.is_some())).await;
+        // On a busy machine, the service may already have been removed.
+        assert!(expired.unwrap().iter().all(|it| it.failing.as_deref() == Some("TTL expired")));
+        let removed = jobs.wait_for(|jobs| jobs.is_empty());
+        assert!(tokio::time::timeout(Duration::from_secs(60), removed).await.is_ok());
+    }
+
+    #[tokio::test]
+    async fn a_disk_that_hangs_delays_neither_checks_nor_reports() {
+        let (swim, services) = with_job(reported()).await;
+        let program = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let web = format!("web:{} interval=50ms", program.local_addr().unwrap().port());
+        {
+            let mut registry = services.0.registry.lock().await;
+            registry.saved_services.simulate_hung_disk();
+            registry.maintenance.simulate_hung_disk();
+            registry.reports.simulate_hung_disk();
+        }
+        let adding =
+            services.remove_and_add(ServiceSelector::Named(&[]), vec![web.parse().unwrap()]);
+        let pausing = services.enable_maintenance(ServiceSelector::Id("job:0"), "");
+        let meanwhile = async {
+            let web = Catalog::new(&swim).service("web");
+            web.wait_for(|all| all.len() == 1).await.unwrap();
+            assert!(services.record_ttl_report("c", CheckStatus::Critical, "").await.is_ok());
+            drop(program);
+            web.wait_for(|all| all.is_empty()).await.unwrap();
+            assert_eq!(services.list().await.len(), 2);
+        };
+        tokio::select! {
+            _ = adding => panic!("the registration has not waited for the disk"),
+            _ = pausing => panic!("the pause has not waited for the disk"),
+            () = meanwhile => {}
+        }
+    }
+}

@@ -1,0 +1,112 @@
+//! The sources of the events that an agent reports, with one source per file.
+
+mod awaiting_names;
+mod decision_logger;
+pub mod key_events;
+mod key_rejection;
+pub mod message_dispatcher;
+mod status_poller;
+
+use std::time::Duration;
+
+use swim_tokio::{Closed, Event, Events, Seed, Update};
+use tokio::sync::mpsc;
+use tokio::time::{Interval, MissedTickBehavior, interval};
+
+use super::Agent;
+use crate::agent_event::AgentEvent;
+use crate::print::to_agent_events;
+use awaiting_names::EventsAwaitingNames;
+use decision_logger::DecisionLogger;
+use key_rejection::KeyRejectionDetector;
+use message_dispatcher::MessageDispatcher;
+use status_poller::StatusPoller;
+
+/// The polling interval for changes that have no library event. A change that is reverted within
+/// one interval may go unreported.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Merges all sources of printable events.
+pub struct EventSources {
+    agent: Agent,
+    events: Events,
+    messages: MessageDispatcher,
+    reported: mpsc::Receiver<AgentEvent>,
+    /// Join and message events that are waiting for their member's name.
+    pending_names: EventsAwaitingNames,
+    key_rejection: KeyRejectionDetector,
+    decisions: DecisionLogger,
+    poller: StatusPoller,
+}
+
+impl EventSources {
+    /// Joins the cluster and starts all event sources. `reported` delivers handler errors and the
+    /// results of SIGHUP reloads.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Closed`] if the node has stopped.
+    pub async fn join_and_start(
+        agent: &Agent,
+        events: Events,
+        reported: mpsc::Receiver<AgentEvent>,
+        seeds: Vec<Seed>,
+    ) -> Result<Self, Closed> {
+        Ok(Self {
+            agent: agent.clone(),
+            events,
+            messages: MessageDispatcher::new(agent),
+            reported,
+            pending_names: EventsAwaitingNames::new(agent.feed.clone()),
+            key_rejection: KeyRejectionDetector::new(agent),
+            decisions: DecisionLogger::new(agent).await?,
+            poller: StatusPoller::start_joining(agent.swim.clone(), seeds).await,
+        })
+    }
+
+    /// Waits for the next batch of events, which may be empty. Returns `None` once the node has
+    /// stopped. Cancel safe.
+    pub async fn next_events(&mut self) -> Option<Vec<AgentEvent>> {
+        let event = tokio::select! {
+            update = self.events.next() => {
+                let update = update?;
+                self.agent.feed.record_update(&update);
+                self.agent.stats.record_update(&update);
+                if let Update::Event { event: Event::Joined { seed, by }, .. } = update {
+                    let joined = AgentEvent::Joined { seed, by: String::new() };
+                    self.pending_names.push(joined, Some(by));
+                }
+                // This update may supply the names that earlier events are waiting for. Those
+                // events are printed first.
+                let mut events: Vec<_> =
+                    std::iter::from_fn(|| self.pending_names.try_next()).collect();
+                events.extend(to_agent_events(&update));
+                for event in &mut events {
+                    key_events::add_member_name_and_key_ids(event, &self.agent);
+                    self.key_rejection.record_event(event);
+                }
+                return Some(events);
+            }
+            () = self.agent.keys.wait_for_key_change() => {
+                key_events::active_keys_event(&self.agent.keys)
+            }
+            event = self.pending_names.next() => event,
+            event = self.key_rejection.next_event() => event,
+            (event, from) = self.messages.next_printable_message() => {
+                self.pending_names.push(event, from);
+                return Some(Vec::new());
+            }
+            event = self.decisions.next_event() => event,
+            Some(event) = self.reported.recv() => event,
+            event = self.poller.next_event() => event,
+        };
+        Some(vec![event])
+    }
+}
+
+/// Returns a timer that ticks immediately and then every [`POLL_INTERVAL`].
+pub fn new_poll_interval() -> Interval {
+    let mut new_poll_interval = interval(POLL_INTERVAL);
+    new_poll_interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    new_poll_interval
+}

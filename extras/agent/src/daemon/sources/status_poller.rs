@@ -1,0 +1,167 @@
+//! Polls once per second for changes that have no library event.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::mem::replace;
+use std::net::SocketAddr;
+
+use swim_tokio::{DataError, JoinFailure, Seed, Stats, Swim};
+use swim_trace::StopReason;
+use tokio::time::Interval;
+
+use super::new_poll_interval;
+use crate::agent_event::AgentEvent;
+use crate::daemon::handlers::reap_orphans;
+
+/// Detects changes by comparing the node's status with the last reported status.
+pub struct StatusPoller {
+    swim: Swim,
+    poll_timer: Interval,
+    pending: VecDeque<AgentEvent>,
+    advertised: SocketAddr,
+    seed_errors: BTreeMap<Seed, JoinFailure>,
+    data_error: Option<DataError>,
+    /// The number of expired tombstones at the last poll.
+    reaped: u64,
+    has_trace_stopped: bool,
+}
+
+impl StatusPoller {
+    /// Starts joining through all seeds in the background, retrying indefinitely.
+    pub async fn start_joining(swim: Swim, seeds: Vec<Seed>) -> Self {
+        let advertised = swim.advertised_addr();
+        for seed in &seeds {
+            tracing::info!("joining {seed}");
+        }
+        let skipped = swim.join_in_background(seeds).await;
+        let pending =
+            skipped.into_iter().filter_map(|(seed, why)| seed_failure_event(&seed, &why)).collect();
+        let (polls, seed_errors) = (new_poll_interval(), BTreeMap::new());
+        let (data_error, reaped, has_trace_stopped) = (None, 0, false);
+        Self {
+            swim,
+            poll_timer: polls,
+            pending,
+            advertised,
+            seed_errors,
+            data_error,
+            reaped,
+            has_trace_stopped,
+        }
+    }
+
+    /// Waits for the next change. Never resolves once the node has stopped. Cancel safe.
+    pub async fn next_event(&mut self) -> AgentEvent {
+        loop {
+            if let Some(event) = self.pending.pop_front() {
+                return event;
+            }
+            self.poll_timer.tick().await;
+            reap_orphans();
+            if let Ok(stats) = self.swim.diagnostics().stats().await {
+                self.detect_changes(&stats);
+            }
+        }
+    }
+
+    fn detect_changes(&mut self, stats: &Stats) {
+        let address = self.swim.advertised_addr();
+        if address != self.advertised {
+            let previous = replace(&mut self.advertised, address);
+            self.pending.push_back(AgentEvent::AddressChanged { address, previous });
+        }
+        let error = self.swim.diagnostics().data_error();
+        if error != self.data_error {
+            let reason = error.as_ref().map(ToString::to_string);
+            self.pending.extend(reason.map(|reason| AgentEvent::DataError { reason }));
+            self.data_error = error;
+        }
+        let members = stats.reaped - replace(&mut self.reaped, stats.reaped);
+        if members > 0 {
+            self.pending.push_back(AgentEvent::TombstonesExpired { members });
+        }
+        let stopped =
+            self.swim.diagnostics().trace_progress().and_then(|progress| progress.stopped);
+        if let Some(reason) = stopped.and_then(trace_stop_message)
+            && !replace(&mut self.has_trace_stopped, true)
+        {
+            self.pending.push_back(AgentEvent::TraceStopped { reason });
+        }
+        self.detect_seed_failures();
+    }
+
+    fn detect_seed_failures(&mut self) {
+        for status in self.swim.seeds() {
+            let Some(error) = status.last_error else {
+                self.seed_errors.remove(&status.seed);
+                continue;
+            };
+            if self.seed_errors.get(&status.seed) != Some(&error) {
+                self.pending.extend(seed_failure_event(&status.seed, &error));
+                self.seed_errors.insert(status.seed, error);
+            }
+        }
+    }
+}
+
+/// Describes why tracing stopped, or returns `None` if it stopped because the agent shut down.
+fn trace_stop_message(stopped: StopReason) -> Option<String> {
+    match stopped {
+        StopReason::Closed => None,
+        StopReason::Full => Some("the file has reached --trace-max-size".to_owned()),
+        StopReason::WriteFailed(kind) => Some(format!("cannot write the file: {kind}")),
+        _ => Some("an entry is too long for the format".to_owned()),
+    }
+}
+
+fn seed_failure_event(seed: &Seed, error: &JoinFailure) -> Option<AgentEvent> {
+    let seed = seed.to_string();
+    match error {
+        // The library emits its own events for these failures.
+        JoinFailure::Rejected(_)
+        | JoinFailure::UnknownKey(_)
+        | JoinFailure::PacketsRejected(_)
+        | JoinFailure::AddressUnreachable { .. }
+        | JoinFailure::NoResponse => None,
+        JoinFailure::LocalAddress => Some(AgentEvent::SeedIsSelf { seed }),
+        JoinFailure::Hairpin => Some(AgentEvent::SeedHairpin { seed }),
+        JoinFailure::BoundToLoopback(_) => Some(AgentEvent::SeedSendFailed {
+            seed,
+            reason: format!("{error}; remove --bind, or set another address"),
+        }),
+        JoinFailure::SendFailed(_) => Some(AgentEvent::SeedSendFailed {
+            seed,
+            reason: format!("{error}; check this host's routes and firewall"),
+        }),
+        JoinFailure::Unresolved(why) => {
+            Some(AgentEvent::SeedUnresolved { seed, reason: why.to_string() })
+        }
+        other => Some(AgentEvent::SeedSkipped { seed, reason: other.to_string() }),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use swim_tokio::{KeyId, RejectReason, ResolveError};
+
+    use super::*;
+
+    #[test]
+    fn only_errors_without_a_library_event_are_reported() {
+        let seed = Seed::from("db:7946");
+        for (error, event) in [
+            (JoinFailure::Rejected(RejectReason::OtherCluster), None),
+            (JoinFailure::UnknownKey(KeyId(7)), None),
+            (JoinFailure::LocalAddress, Some(AgentEvent::SeedIsSelf { seed: "db:7946".into() })),
+            (JoinFailure::NoResponse, None),
+            (
+                JoinFailure::Unresolved(ResolveError::NoAddress),
+                Some(AgentEvent::SeedUnresolved {
+                    seed: "db:7946".into(),
+                    reason: "has no address".into(),
+                }),
+            ),
+        ] {
+            assert_eq!(seed_failure_event(&seed, &error), event);
+        }
+    }
+}

@@ -1,0 +1,160 @@
+//! Conversion of library events to the events that the agent prints.
+
+use std::net::SocketAddr;
+
+use swim_tokio::{DisplayName, Event, MemberInfo, NodeId, RejectReason, Swim, Tags, Update};
+
+use crate::agent_event::{AgentEvent, MemberRecord};
+
+/// Creates the `listening` event, which is the first event that an agent prints.
+pub fn listening_event(swim: &Swim) -> AgentEvent {
+    let local = swim.member(swim.id());
+    AgentEvent::Listening {
+        id: swim.id().to_string(),
+        name: local.as_ref().map(local_agent_name).unwrap_or_default(),
+        address: swim.local_addr(),
+        advertised: swim.advertised_addr(),
+        generation: local.map_or(0, |local| local.generation),
+        pid: std::process::id(),
+    }
+}
+
+/// Converts a library update to agent events. Most updates produce at most one event. An update
+/// that reports missed events produces a `lagged` event, followed by one event for each member.
+pub fn to_agent_events(update: &Update) -> Vec<AgentEvent> {
+    match update {
+        // Skip these events: `EventSources` reports joins, and the agent itself reports that it has
+        // left.
+        Update::Event { event: Event::Joined { .. } | Event::LeftCluster, .. } => Vec::new(),
+        Update::Event { event, member } => {
+            let text = || AgentEvent::Notice { text: update.to_string() };
+            vec![convert_event(event, member.as_ref()).unwrap_or_else(text)]
+        }
+        Update::SeedUnresponsive { seed } => {
+            vec![AgentEvent::SeedUnresponsive { seed: seed.to_string() }]
+        }
+        Update::Lagged { missed, members } => {
+            let known = members.iter().map(|member| AgentEvent::MemberKnown {
+                status: member.status,
+                member: to_member_record(member),
+            });
+            std::iter::once(AgentEvent::Lagged { missed: *missed }).chain(known).collect()
+        }
+        other => vec![AgentEvent::Notice { text: other.to_string() }],
+    }
+}
+
+/// Converts a library event, or returns `None` if [`AgentEvent`] has no dedicated variant for it.
+fn convert_event(event: &Event<SocketAddr>, member: Option<&MemberInfo>) -> Option<AgentEvent> {
+    let record_for = |id: &NodeId| match member {
+        Some(member) => to_member_record(member),
+        // The member is no longer in the table.
+        None => MemberRecord { id: id.to_string(), name: fallback_name(*id), ..Default::default() },
+    };
+    Some(match event {
+        Event::JoinRejected { seed, reason: RejectReason::Leaving } => {
+            AgentEvent::SeedLeaving { seed: *seed }
+        }
+        Event::JoinRejected { seed, reason } => {
+            let reason = match reason {
+                RejectReason::IdInUse => {
+                    "a live member already has this agent's name (names are case-insensitive); \
+                     choose another --name"
+                }
+                reason => &reason.to_string(),
+            };
+            AgentEvent::JoinRejected { seed: *seed, reason: reason.to_owned() }
+        }
+        Event::MemberJoined(id) => AgentEvent::MemberJoined(record_for(id)),
+        Event::MemberSuspected(id) => AgentEvent::MemberSuspected(record_for(id)),
+        Event::MemberRecovered(id) => AgentEvent::MemberRecovered(record_for(id)),
+        Event::MemberDead(id) => AgentEvent::MemberDead(record_for(id)),
+        Event::MemberLeft(id) => AgentEvent::MemberLeft(record_for(id)),
+        Event::MemberRestarted(id) => AgentEvent::MemberRestarted(record_for(id)),
+        Event::MemberUpdated(id) => AgentEvent::MemberUpdated(record_for(id)),
+        Event::MemberForgotten(id) => AgentEvent::MemberForgotten(record_for(id)),
+        Event::MemberConflict { id, other_address } => {
+            AgentEvent::MemberConflict { member: record_for(id), other_address: *other_address }
+        }
+        Event::ClockBehind { seconds, id } => {
+            AgentEvent::ClockBehind { seconds: *seconds, by: record_for(id).name }
+        }
+        Event::AllProbesFailing => AgentEvent::AllProbesFailing,
+        Event::Isolated => AgentEvent::Isolated,
+        Event::IsolationEnded => AgentEvent::IsolationEnded,
+        Event::TableFull => AgentEvent::TableFull,
+        other => return convert_address_event(other),
+    })
+}
+
+/// Converts the events about nodes that are only known by their address. The member names and this
+/// agent's key IDs are left empty, and are filled in later by `daemon/sources/key_events.rs`.
+fn convert_address_event(event: &Event<SocketAddr>) -> Option<AgentEvent> {
+    Some(match *event {
+        Event::Conflict { other_address, won } => AgentEvent::Conflict { other_address, won },
+        Event::MemberUnreachable { id, announced: advertised, observed } => {
+            AgentEvent::MemberUnreachable { id: id.to_string(), advertised, observed }
+        }
+        Event::AddressUnreachable { announced: advertised, observed } => {
+            AgentEvent::AddressUnreachable { advertised, observed }
+        }
+        Event::UnknownKey { key_id, from } => AgentEvent::UnknownKey {
+            key_id: key_id.to_string(),
+            from,
+            name: None,
+            local_keys: Vec::new(),
+        },
+        Event::PacketsRejected { key_id, from } => AgentEvent::PacketsRejected {
+            key_id: key_id.to_string(),
+            from,
+            name: None,
+            local_key: None,
+        },
+        Event::CleartextRejected { from } => AgentEvent::CleartextRejected { from, name: None },
+        _ => return None,
+    })
+}
+
+/// Returns the name under which a member appears in all output and in handlers. See
+/// [`DisplayName`].
+pub fn member_name(member: &MemberInfo) -> String {
+    member.display_name().to_string()
+}
+
+/// Returns the display name of a member whose name is unknown, which is `@` followed by its ID.
+pub fn fallback_name(id: NodeId) -> String {
+    DisplayName::unnamed(id).to_string()
+}
+
+/// Returns the local agent's name as given with `--name`, which is also the form that `--agent`
+/// takes.
+pub fn local_agent_name(local: &MemberInfo) -> String {
+    local.name().map_or_else(|| member_name(local), str::to_owned)
+}
+
+/// Looks up a member by its display name (see [`member_name`]). The lookup also finds a member that
+/// is only known by its ID because it died or left before this agent started.
+pub fn find_member_by_name(swim: &Swim, name: &str) -> Option<MemberInfo> {
+    swim.member(DisplayName::parse_id(name))
+}
+
+/// Converts a payload to a string, replacing invalid UTF-8 with U+FFFD.
+pub fn payload_to_string(payload: &[u8]) -> String {
+    String::from_utf8_lossy(payload).into_owned()
+}
+
+/// Converts a member to the record that the agent prints.
+pub fn to_member_record(member: &MemberInfo) -> MemberRecord {
+    let owned = |(key, value): (&str, &str)| (key.to_owned(), value.to_owned());
+    MemberRecord {
+        name: member_name(member),
+        id: member.id.to_string(),
+        address: member.address,
+        incarnation: member.incarnation.number(),
+        generation: member.generation,
+        asleep: member.asleep,
+        paused: member.paused,
+        unstable: member.unstable,
+        tags: member.tags().into_iter().flat_map(Tags::iter).map(owned).collect(),
+    }
+}

@@ -1,0 +1,44 @@
+//! The web UI: its static assets and the handlers that serve them. `app.js` is the entry point.
+
+use axum::extract::Path;
+use axum::http::header::{CACHE_CONTROL, CONTENT_SECURITY_POLICY, CONTENT_TYPE, REFERRER_POLICY};
+use axum::response::IntoResponse;
+
+use crate::control::extractors::ApiError;
+
+/// The content security policy. The UI runs only its own scripts, connects only to its own agent,
+/// and cannot be embedded in a frame. Text supplied by members is therefore harmless even if a
+/// script mistakes it for HTML.
+const CSP: &str = "default-src 'none'; style-src 'self'; script-src 'self'; \
+                      connect-src 'self'; base-uri 'none'; form-action 'none'; \
+                      frame-ancestors 'none'";
+
+const JAVASCRIPT_TYPE: &str = "text/javascript; charset=utf-8";
+/// The name, media type and contents of each asset that the UI loads.
+const ASSETS: [(&str, &str, &str); 5] = [
+    ("style.css", "text/css; charset=utf-8", include_str!("style.css")),
+    ("app.js", JAVASCRIPT_TYPE, include_str!("app.js")),
+    ("elements.js", JAVASCRIPT_TYPE, include_str!("elements.js")),
+    ("map.js", JAVASCRIPT_TYPE, include_str!("map.js")),
+    ("services.js", JAVASCRIPT_TYPE, include_str!("services.js")),
+];
+
+/// Serves the UI's HTML page, which contains no cluster data and therefore needs no token.
+pub async fn handle_index() -> impl IntoResponse {
+    let policies = [(CONTENT_SECURITY_POLICY, CSP), (REFERRER_POLICY, "no-referrer")];
+    (policies, uncached_response("text/html; charset=utf-8", include_str!("index.html")))
+}
+
+/// Serves a stylesheet or script. Like the HTML page, these contain no cluster data.
+pub async fn handle_asset(Path(name): Path<String>) -> Result<impl IntoResponse, ApiError> {
+    let asset = ASSETS.iter().find(|(known, ..)| *known == name);
+    let (_, media_type, text) =
+        asset.ok_or_else(|| ApiError::not_found("the web UI has no such asset"))?;
+    Ok(uncached_response(media_type, text))
+}
+
+/// Builds a response that must not be cached, so that a browser cannot mix assets from two versions
+/// after the agent is upgraded.
+fn uncached_response(media_type: &'static str, text: &'static str) -> impl IntoResponse {
+    ([(CONTENT_TYPE, media_type), (CACHE_CONTROL, "no-store")], text)
+}

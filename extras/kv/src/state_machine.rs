@@ -1,0 +1,129 @@
+//! The Raft state machine: a map from keys to values.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex};
+
+use futures_util::{Stream, StreamExt};
+use openraft::alias::{LogIdOf, SnapshotMetaOf, SnapshotOf, StoredMembershipOf};
+use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine, Snapshot};
+use openraft::{EntryPayload, SnapshotMeta, StoredMembership};
+use serde::{Deserialize, Serialize};
+
+use crate::Types;
+
+/// The complete replicated state. A snapshot is a copy of this state.
+#[derive(Clone, Default, Serialize, Deserialize)]
+pub struct ReplicatedState {
+    applied: Option<LogIdOf<Types>>,
+    members: StoredMembershipOf<Types>,
+    values: BTreeMap<String, String>,
+}
+
+impl ReplicatedState {
+    pub fn into_snapshot(self) -> SnapshotOf<Types, Self> {
+        let (last_log_id, last_membership) = (self.applied, self.members.clone());
+        Snapshot { meta: SnapshotMeta { last_log_id, last_membership }, snapshot: self }
+    }
+}
+
+#[derive(Clone)]
+pub struct StateMachine {
+    state: Arc<Mutex<ReplicatedState>>,
+    file: PathBuf,
+}
+
+impl StateMachine {
+    pub fn new(directory: &Path) -> Self {
+        Self { state: Arc::default(), file: directory.join("snapshot") }
+    }
+
+    pub fn get(&self, key: &str) -> Option<String> {
+        self.state.lock().unwrap().values.get(key).cloned()
+    }
+
+    fn write_snapshot_file(&self, state: &ReplicatedState) -> io::Result<()> {
+        let temp_path = self.file.with_extension("draft");
+        std::fs::write(&temp_path, serde_json::to_vec(state)?)?;
+        std::fs::File::open(&temp_path)?.sync_all()?;
+        std::fs::rename(temp_path, &self.file)
+    }
+}
+
+impl RaftSnapshotBuilder<Types> for StateMachine {
+    type SnapshotData = ReplicatedState;
+
+    async fn build_snapshot(&mut self) -> io::Result<SnapshotOf<Types, ReplicatedState>> {
+        // Holding the lock excludes `install_snapshot`, which writes the same file.
+        let state = self.state.lock().unwrap();
+        self.write_snapshot_file(&state)?;
+        Ok(state.clone().into_snapshot())
+    }
+}
+
+impl RaftStateMachine<Types> for StateMachine {
+    type SnapshotData = ReplicatedState;
+    type SnapshotBuilder = Self;
+
+    async fn applied_state(
+        &mut self,
+    ) -> io::Result<(Option<LogIdOf<Types>>, StoredMembershipOf<Types>)> {
+        let state = self.state.lock().unwrap();
+        Ok((state.applied, state.members.clone()))
+    }
+
+    async fn apply<S>(&mut self, mut entries: S) -> io::Result<()>
+    where
+        S: Stream<Item = io::Result<EntryResponder<Types>>> + Unpin + Send,
+    {
+        while let Some(entry) = entries.next().await {
+            let (entry, responder) = entry?;
+            {
+                let mut state = self.state.lock().unwrap();
+                state.applied = Some(entry.log_id);
+                match entry.payload {
+                    EntryPayload::Blank => {}
+                    EntryPayload::Normal(write) => {
+                        let (key, value) = write.split_once(' ').unwrap_or((&write, ""));
+                        state.values.insert(key.to_owned(), value.to_owned());
+                    }
+                    EntryPayload::Membership(members) => {
+                        state.members = StoredMembership::new(Some(entry.log_id), members);
+                    }
+                }
+            }
+            if let Some(responder) = responder {
+                responder.send("ok".to_owned());
+            }
+        }
+        Ok(())
+    }
+
+    async fn get_snapshot_builder(&mut self) -> Self {
+        self.clone()
+    }
+
+    async fn install_snapshot(
+        &mut self,
+        _: &SnapshotMetaOf<Types>,
+        state: ReplicatedState,
+    ) -> io::Result<()> {
+        let mut current = self.state.lock().unwrap();
+        self.write_snapshot_file(&state)?;
+        *current = state;
+        Ok(())
+    }
+
+    async fn get_current_snapshot(
+        &mut self,
+    ) -> io::Result<Option<SnapshotOf<Types, ReplicatedState>>> {
+        match std::fs::read(&self.file) {
+            Ok(bytes) => {
+                Ok(Some(serde_json::from_slice::<ReplicatedState>(&bytes)?.into_snapshot()))
+            }
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+            Err(error) => Err(error),
+        }
+    }
+}

@@ -1,0 +1,156 @@
+//! Fast detection of crashed processes. The watchdog notifies all members directly, whereas the
+//! cluster would take five seconds on its own.
+//!
+//! A running member always has its TCP port open. A process is therefore considered crashed when
+//! three conditions hold: it does not ack pings, its host refuses connections, and an indirect
+//! probe also fails. A crashed host or a stalled process does not refuse connections, so neither is
+//! reported. A firewall between the watchdog and a member does not block the indirect probe, so it
+//! causes no false report.
+//!
+//! Consul and Nomad servers are not watched; see [`MemberRow::is_watched`].
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use swim_protocol::Instant;
+
+use super::member_table::MemberRow;
+use super::{Serf, encode_memberlist_message};
+use crate::wire::memberlist::Message;
+
+/// The minimum interval at which the watchdog pings all members.
+const MIN_INTERVAL: Duration = Duration::from_millis(250);
+/// The ping interval per watched member, which lengthens the interval in large clusters.
+const INTERVAL_PER_MEMBER: Duration = Duration::from_micros(2_500);
+/// How long to wait for an ack before gathering further evidence of a crash.
+const PING_TIMEOUT: Duration = Duration::from_millis(100);
+/// How long to keep gathering evidence after a ping. Relays take 500 ms to send a nack.
+const EVIDENCE_TIMEOUT: Duration = Duration::from_secs(2);
+
+#[derive(Debug)]
+pub(super) struct CrashWatchdog {
+    ping_at: Instant,
+    /// The pings that await an ack, keyed by sequence number. There is at most one per member.
+    pings: BTreeMap<u32, PendingPing>,
+}
+
+/// A watchdog ping that has not been acked yet.
+#[derive(Debug)]
+struct PendingPing {
+    name: Arc<str>,
+    pinged_at: Instant,
+    last_evidence: Option<CrashEvidence>,
+}
+
+/// A piece of evidence that a member's process has exited.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum CrashEvidence {
+    /// The member did not ack a ping in time.
+    PingTimeout,
+    /// The member's host refused a TCP connection.
+    ConnectionRefused,
+    /// A relay could not reach the member either.
+    Nack,
+}
+
+impl CrashWatchdog {
+    pub(super) const fn new(now: Instant) -> Self {
+        Self { ping_at: now, pings: BTreeMap::new() }
+    }
+
+    pub(super) fn deadline(&self) -> Instant {
+        let open = self.pings.values().filter(|it| it.last_evidence.is_none());
+        open.map(|it| it.pinged_at.saturating_add(PING_TIMEOUT)).fold(self.ping_at, Instant::min)
+    }
+
+    /// Discards all pending pings after this process has stalled, because missing acks are then not
+    /// evidence of a crash.
+    pub(super) fn discard_pending_pings(&mut self) {
+        self.pings.clear();
+    }
+
+    /// Stops tracking a ping, because the member acked it (directly or through a relay) or its host
+    /// did not refuse the connection.
+    pub(super) fn cancel_ping(&mut self, sequence: u32) {
+        self.pings.remove(&sequence);
+    }
+}
+
+impl MemberRow {
+    /// Returns whether the watchdog monitors this member, which must be verified and must not be a
+    /// Raft server.
+    ///
+    /// Consul's leader may remove a server from the Raft peers while gossip lists that server as
+    /// failed. Restarting another server could then lose quorum. The watchdog therefore leaves
+    /// servers to the slower, normal failure detection, which gives them time to restart. Raft
+    /// itself detects a dead server sooner than gossip does.
+    fn is_watched(&self) -> bool {
+        self.is_verified && !self.is_raft_server()
+    }
+}
+
+impl Serf {
+    pub(super) fn handle_watchdog_timers(&mut self, now: Instant) {
+        let Some(watchdog) = &mut self.watchdog else { return };
+        watchdog
+            .pings
+            .retain(|_, it| now.saturating_duration_since(it.pinged_at) < EVIDENCE_TIMEOUT);
+        let is_silent = |it: &PendingPing| {
+            it.last_evidence.is_none() && it.pinged_at.saturating_add(PING_TIMEOUT) <= now
+        };
+        let silent = watchdog.pings.iter().filter(|(_, it)| is_silent(it));
+        for sequence in silent.map(|(sequence, _)| *sequence).collect::<Vec<_>>() {
+            self.handle_crash_evidence(sequence, CrashEvidence::PingTimeout, now);
+        }
+        self.ping_watched_members(now);
+    }
+
+    fn ping_watched_members(&mut self, now: Instant) {
+        let Some(watchdog) = self.watchdog.as_mut().filter(|it| now >= it.ping_at) else { return };
+        let live: Vec<_> =
+            self.members.live_remote_members().filter(|row| row.is_watched()).collect();
+        let interval = INTERVAL_PER_MEMBER.saturating_mul(live.len() as u32).max(MIN_INTERVAL);
+        watchdog.ping_at = now.saturating_add(interval);
+        let silent: BTreeSet<_> = watchdog.pings.values().map(|it| &it.name).collect();
+        let live = live.into_iter().filter(|row| !silent.contains(&row.name));
+        let live: Vec<_> = live.map(|row| (Arc::clone(&row.name), row.address)).collect();
+        for (name, address) in live {
+            let sequence = self.random.u32(..);
+            let ping = encode_memberlist_message(&Message::Ping(self.build_ping(sequence, &name)));
+            self.send(address, &[ping]);
+            if let Some(watchdog) = &mut self.watchdog {
+                let pending = PendingPing { name, pinged_at: now, last_evidence: None };
+                watchdog.pings.insert(sequence, pending);
+            }
+        }
+    }
+
+    /// Records evidence of a crash and starts the next check, or declares the member dead once the
+    /// evidence is complete. The required sequence is a ping timeout, a refused connection, a nack,
+    /// and a second refused connection. The second refusal proves that the process has not
+    /// restarted in the meantime.
+    pub(super) fn handle_crash_evidence(
+        &mut self,
+        sequence: u32,
+        evidence: CrashEvidence,
+        now: Instant,
+    ) {
+        let Some(watchdog) = &mut self.watchdog else { return };
+        let Some(pending) = watchdog.pings.get_mut(&sequence) else { return };
+        let name = Arc::clone(&pending.name);
+        match (pending.last_evidence.replace(evidence), evidence) {
+            (None, CrashEvidence::PingTimeout)
+            | (Some(CrashEvidence::ConnectionRefused), CrashEvidence::Nack) => {
+                self.ping_over_tcp(sequence, &name);
+            }
+            (Some(CrashEvidence::PingTimeout), CrashEvidence::ConnectionRefused) => {
+                _ = self.send_indirect_pings(sequence, &name)
+            }
+            (Some(CrashEvidence::Nack), CrashEvidence::ConnectionRefused) => {
+                self.declare_and_broadcast_dead(&name, now)
+            }
+            _ => {}
+        }
+    }
+}

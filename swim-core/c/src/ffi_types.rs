@@ -1,0 +1,131 @@
+//! Rust definitions of the structs and enums declared in `swim.h`.
+
+use core::net::{Ipv6Addr, SocketAddr, SocketAddrV6};
+
+use swim_protocol::{MAX_NAME_LEN, NodeId, Status};
+
+use crate::string_output;
+
+/// The size of the name field, which must fit a name, `@`, an ID and the NUL terminator.
+const NAME_SIZE: usize = 148;
+const _: () = assert!(MAX_NAME_LEN + "@".len() + 16 < NAME_SIZE);
+
+/// Mirrors `struct swim_node_address`. IPv4 addresses are stored as IPv4-mapped IPv6 addresses.
+#[repr(C)]
+#[derive(Clone, Copy, Default)]
+pub struct Address {
+    ip: [u8; 16],
+    port: u16,
+    /// Explicit padding. Implicit padding would leak bytes from this library's stack to the caller.
+    reserved: u16,
+    scope: u32,
+}
+
+/// The address type that the core uses for members. Embedded targets support only IPv4, to save
+/// flash.
+#[cfg(target_os = "none")]
+pub type PeerAddress = swim_protocol::Endpoint;
+#[cfg(not(target_os = "none"))]
+pub type PeerAddress = SocketAddr;
+
+impl From<Address> for SocketAddr {
+    fn from(address: Address) -> Self {
+        let Address { ip, port, scope, .. } = address;
+        match Ipv6Addr::from(ip).to_ipv4_mapped() {
+            Some(ip) => (ip, port).into(),
+            None => SocketAddrV6::new(ip.into(), port, 0, scope).into(),
+        }
+    }
+}
+
+impl Address {
+    pub fn from_socket_addr(address: impl Into<SocketAddr>) -> Self {
+        let (ip, port, scope) = match address.into() {
+            SocketAddr::V4(v4) => (v4.ip().to_ipv6_mapped(), v4.port(), 0),
+            SocketAddr::V6(v6) => (*v6.ip(), v6.port(), v6.scope_id()),
+        };
+        Self { ip: ip.octets(), port, reserved: 0, scope }
+    }
+}
+
+/// Mirrors `struct swim_node_member`.
+#[repr(C)]
+pub struct Member {
+    id: u64,
+    address: Address,
+    /// An `enum swim_node_status`, or 0 if only the ID is known or iteration has not started yet.
+    status: u32,
+    name: [u8; NAME_SIZE],
+}
+
+impl Member {
+    /// Converts a member to its C representation. If `known` is `None`, only the ID is set.
+    pub fn new(id: NodeId, known: Option<swim_protocol::Member<'_, PeerAddress>>) -> Self {
+        let mut member =
+            Self { id: id.number(), address: Address::default(), status: 0, name: [0; NAME_SIZE] };
+        let Some(known) = known else { return member };
+        member.address = known.address.map(Address::from_socket_addr).unwrap_or_default();
+        member.status = match known.status {
+            Status::Alive => 1,
+            Status::Suspect => 2,
+            Status::Dead => 3,
+            Status::Left => 4,
+        };
+        // Never expose an unverified name on its own, because the member could impersonate another
+        // one. Embedded targets leave the name empty, since formatting `NAME@ID` would link in the
+        // Unicode tables.
+        if cfg!(target_os = "none") {
+            string_output::copy_to_buffer(&mut member.name, known.name().unwrap_or_default());
+        } else {
+            string_output::format_to_buffer(&mut member.name, known.display_name());
+        }
+        member
+    }
+
+    /// Returns the ID after which iteration over the members resumes, or `None` to start from the
+    /// first member.
+    pub fn resume_after_id(&self) -> Option<NodeId> {
+        (self.status != 0).then_some(NodeId::new(self.id))
+    }
+}
+
+/// Mirrors `struct swim_node_event`.
+#[repr(C)]
+pub struct Event {
+    kind: u32,
+    reserved: u32,
+    member: Member,
+}
+
+impl Event {
+    pub fn new(
+        event: &swim_protocol::Event<PeerAddress>,
+        member: Option<swim_protocol::Member<'_, PeerAddress>>,
+    ) -> Self {
+        let member = Member::new(event.member().unwrap_or_default(), member);
+        Self { kind: event_kind(event), reserved: 0, member }
+    }
+}
+
+/// Maps an event to its `enum swim_node_event_kind`. Events that applications only need to log map
+/// to 0 (`SWIM_NODE_NOTICE`).
+fn event_kind(event: &swim_protocol::Event<PeerAddress>) -> u32 {
+    use swim_protocol::Event;
+
+    match event {
+        Event::Joined { .. } => 1,
+        Event::MemberJoined(_) => 2,
+        Event::MemberSuspected(_) => 3,
+        Event::MemberRecovered(_) => 4,
+        Event::MemberDead(_) => 5,
+        Event::MemberLeft(_) => 6,
+        Event::MemberRestarted(_) => 7,
+        Event::MemberUpdated(_) => 8,
+        Event::MemberForgotten(_) => 9,
+        Event::Conflict { won: false, .. } => 10,
+        Event::LeftCluster => 11,
+        Event::Isolated => 12,
+        Event::IsolationEnded => 13,
+        _ => 0,
+    }
+}

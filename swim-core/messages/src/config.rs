@@ -1,0 +1,106 @@
+//! Configuration of the messaging layer.
+
+use core::time::Duration;
+
+use swim_protocol::micros;
+
+use crate::layer_kind::LayerKind;
+use crate::timestamp::MAX_AGE;
+
+/// Configures when messages are sent and how long they are retained. The members of a cluster do
+/// not need to use the same configuration.
+///
+/// Always build a configuration with struct update syntax, as in `MessagesConfig { retention,
+/// ..MessagesConfig::lan() }`, because later releases may add fields.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct MessagesConfig {
+    /// Minimum interval between announcements of new broadcast messages. The first message is
+    /// announced immediately, and further messages within the interval are batched. Default: 10 ms.
+    pub announce_interval: Duration,
+    /// Maximum number of new bytes that are piggybacked on an announcement. If there is more new
+    /// data, the other members pull it instead. Default: 128.
+    pub max_push: usize,
+    /// Maximum number of bytes to request at once. The limit grows up to eightfold for peers with a
+    /// long response time. Default: 32 KiB.
+    pub window: u32,
+    /// Minimum time to wait for a response before a request is retransmitted. For a slow peer, the
+    /// timeout grows to three times the peer's typical response time, up to 1 s. Default: 20 ms.
+    pub retry_timeout: Duration,
+    /// Minimum time for which a sent broadcast is retained, even if new broadcasts must be rejected
+    /// because the send buffer is full. Default: 5 s.
+    pub min_retention: Duration,
+    /// How long a node delays a graceful [leave](swim_protocol::Layered::leave) after its last
+    /// broadcast, or while direct messages are unconfirmed. The node waits up to ten times this
+    /// duration while a broadcast is unconfirmed or peers are still pulling it. Default: 500 ms.
+    pub linger: Duration,
+    /// How long messages are retained so that partitioned members can catch up. Maximum: 150 s.
+    /// Default: 2 min.
+    pub retention: Duration,
+    /// Whether this instance replicates messages or per-node state. Default:
+    /// [`LayerKind::Messages`].
+    pub layer: LayerKind,
+}
+
+impl MessagesConfig {
+    /// Returns the default configuration, which suits servers on a LAN.
+    pub const fn lan() -> Self {
+        Self {
+            announce_interval: Duration::from_millis(10),
+            max_push: 128,
+            window: 32 << 10,
+            retry_timeout: Duration::from_millis(20),
+            min_retention: Duration::from_secs(5),
+            linger: Duration::from_millis(500),
+            retention: Duration::from_secs(120),
+            layer: LayerKind::Messages,
+        }
+    }
+
+    /// Returns a configuration for embedded devices with a slow radio link.
+    pub const fn embedded() -> Self {
+        Self {
+            announce_interval: Duration::from_millis(200),
+            max_push: 80,
+            window: 1_024,
+            retry_timeout: Duration::from_millis(500),
+            linger: Duration::from_secs(1),
+            ..Self::lan()
+        }
+    }
+}
+
+/// A [`MessagesConfig`] with its values clamped to their valid ranges and its durations in compact
+/// form.
+pub(crate) struct ClampedConfig {
+    pub announce_interval: micros::Duration,
+    pub max_push: usize,
+    pub window: u32,
+    pub retry_timeout: micros::Duration,
+    pub min_retention: micros::Duration,
+    pub linger: micros::Duration,
+    pub retention: micros::Duration,
+    pub layer: LayerKind,
+}
+
+impl From<MessagesConfig> for ClampedConfig {
+    fn from(config: MessagesConfig) -> Self {
+        Self {
+            announce_interval: config.announce_interval.into(),
+            max_push: config.max_push,
+            window: config.window.max(MIN_WINDOW),
+            retry_timeout: MIN_RETRY_TIMEOUT.max(config.retry_timeout.into()),
+            min_retention: config.min_retention.into(),
+            linger: config.linger.into(),
+            retention: MAX_RETENTION.min(config.retention.into()),
+            layer: config.layer,
+        }
+    }
+}
+
+/// Upper bound of [`MessagesConfig::retention`]. The bound is half the greatest age that a
+/// timestamp can represent. The other half keeps a message's age unambiguous if the message is
+/// queued for a long time before this process handles it.
+const MAX_RETENTION: micros::Duration = micros::Duration::from_micros(MAX_AGE.as_micros() / 2);
+/// Lower bound of [`MessagesConfig::window`], in bytes.
+const MIN_WINDOW: u32 = 64;
+const MIN_RETRY_TIMEOUT: micros::Duration = micros::Duration::from_millis(1);

@@ -1,0 +1,188 @@
+//! Anti-entropy: periodically compares digests of all logs with random members, to recover data
+//! that announcements missed during a partition or under heavy packet loss.
+
+use swim_protocol::micros::Duration;
+use swim_protocol::storage::Counter;
+use swim_protocol::{AcceptedPacket, Members, NodeId, RateLimiter};
+
+use crate::frame::{self, Digest, DigestBucket, Have, PullRequestId, ResponseHeader, SUB_BUCKETS};
+use crate::log_id::mix_bits;
+use crate::log_store::LogDigestEntry;
+use crate::outbox::{QueuedFrame, UnencodedFrame};
+use crate::storage_backends::Memory;
+
+use super::Messages;
+
+/// While no log is growing, the anti-entropy interval is the idle time divided by this value.
+const IDLE_TIME_DIVISOR: u64 = 8;
+/// Minimum interval between two anti-entropy rounds.
+pub(super) const MIN_INTERVAL: Duration = Duration::from_secs(1);
+/// Maximum interval between two anti-entropy rounds, which bounds how long a member takes to notice
+/// what it missed during a partition.
+const MAX_INTERVAL: Duration = Duration::from_secs(60);
+/// Minimum interval between two anti-entropy rounds during the initial state sync.
+const MIN_INITIAL_SYNC_INTERVAL: Duration = Duration::from_millis(20);
+/// Maximum number of responses to digests per second, for each group of members.
+const DIGEST_RESPONSES_PER_SECOND: u16 = 16;
+/// Number of groups that members are hashed into. Each group has its own rate limit, so a single
+/// member cannot starve all others.
+const LIMITER_GROUPS: usize = 4;
+/// Maximum number of logs that are advertised in one response.
+const MAX_LOGS_PER_RESPONSE: usize = 1_024;
+/// Maximum number of advertised logs that are read from one packet.
+const MAX_LOGS_PER_PACKET: usize = 64;
+
+/// Number of digests that are sent to a new or restarted ring successor.
+const NEW_SUCCESSOR_DIGESTS: u8 = 3;
+
+/// Tracks the ring successor, so that a new or restarted successor quickly learns about all logs.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct SuccessorTracker {
+    process: Option<(NodeId, u16)>,
+    digests_left: u8,
+}
+
+/// The rate limiters for responses to digests, one per group of members.
+pub(super) type DigestRateLimiters = [RateLimiter; LIMITER_GROUPS];
+pub(super) const DIGEST_LIMITERS: DigestRateLimiters =
+    [RateLimiter::new(DIGEST_RESPONSES_PER_SECOND, DIGEST_RESPONSES_PER_SECOND); LIMITER_GROUPS];
+
+impl<M: Memory> Messages<M> {
+    /// Runs one anti-entropy round: sends the checksum of all logs to a random member, and also to
+    /// the ring successor if that member is new. Anti-entropy stops while there are no logs to
+    /// compare.
+    pub(super) fn run_anti_entropy(&mut self, members: &dyn Members) {
+        self.logs.update_digest_exclusions(|id| id.is_owner_live(members));
+        let next = self.ring_successor(members);
+        if M::STATE {
+            self.initial_sync.update_peer_status(members, self.id, self.now);
+        }
+        let is_syncing = !self.is_synchronized();
+        if self.logs.digest_entries(DigestBucket::ALL).next().is_none() && !is_syncing {
+            self.timers.anti_entropy_at = None;
+            return;
+        }
+        self.timers.anti_entropy_at = Some(self.now.saturating_add(self.anti_entropy_interval()));
+        // A joining node sends its digest to several members, because most members do not know its
+        // address yet. The extra digests are skipped while the node is already at its fetch limit.
+        if is_syncing && !self.is_at_fetch_limit() {
+            self.send_initial_sync_digests(members);
+        } else if let Some(member) = self.random_member(members, None) {
+            self.queue_frame(member, UnencodedFrame::Digest);
+        }
+        let process = next.and_then(|id| Some((id, members.peer(id)?.generation)));
+        if process != self.successor.process {
+            self.successor = SuccessorTracker { process, digests_left: NEW_SUCCESSOR_DIGESTS };
+        }
+        if let Some(digests_left) = self.successor.digests_left.checked_sub(1)
+            && let Some(next) = next
+        {
+            self.successor.digests_left = digests_left;
+            self.queue_frame(next, UnencodedFrame::Digest);
+        }
+    }
+
+    /// Returns the time until the next anti-entropy round.
+    fn anti_entropy_interval(&self) -> Duration {
+        if self.is_synchronized() {
+            let idle_secs = self.now.duration_since(self.timers.last_growth_at).as_secs();
+            return Duration::from_secs(idle_secs / IDLE_TIME_DIVISOR)
+                .clamp(MIN_INTERVAL, MAX_INTERVAL);
+        }
+        let time = self.initial_sync.time_since_first_peer(self.now).as_millis();
+        Duration::from_millis(time / 8).clamp(MIN_INITIAL_SYNC_INTERVAL, MIN_INTERVAL)
+    }
+
+    /// Handles a digest by describing the local logs in the buckets that differ. A sender whose
+    /// address is unverified gets only a digest with a cookie, which it can echo to continue the
+    /// exchange.
+    pub(super) fn handle_digest(
+        &mut self,
+        members: &mut dyn Members,
+        received: &AcceptedPacket<'_>,
+        &Digest { cookie, proof, bucket, ref sums }: &Digest,
+    ) {
+        let from = received.sender;
+        self.handle_response_header(from, ResponseHeader { cookie, ..ResponseHeader::default() });
+        let is_verified = members.check_cookie(from, proof.0, self.now);
+        let group = self.digest_limiters.get_mut(from.sort_key() as u32 as usize % LIMITER_GROUPS);
+        if !group.is_some_and(|limiter| limiter.try_acquire(self.now)) {
+            return;
+        }
+        self.logs.update_digest_exclusions(|id| id.is_owner_live(members));
+        match sums.as_slice() {
+            [sum] if bucket != DigestBucket::ALL || *sum == self.total_checksum() => {
+                self.respond_to_matching_digest(from, bucket)
+            }
+            // The sender's address may be spoofed, so the response must not be larger than the
+            // request.
+            [_] if !is_verified => self.queue_frame(from, UnencodedFrame::Digest),
+            _ if !is_verified => {}
+            [] => self.handle_log_list(received, bucket),
+            [_] => self.queue_frame(from, UnencodedFrame::Bucket(bucket)),
+            sums => {
+                let ours = self.sub_bucket_checksums(bucket);
+                let pairs = ours.iter().zip(sums).enumerate();
+                for (index, _) in pairs.filter(|(_, (ours, theirs))| ours != theirs) {
+                    let sub_bucket = bucket.sub_bucket(index).into_iter();
+                    sub_bucket.for_each(|sub| self.queue_frame(from, UnencodedFrame::Bucket(sub)));
+                }
+            }
+        }
+    }
+
+    /// Handles a packet that lists all of the sender's logs in `bucket`. Responds by advertising
+    /// each log for which the sender's copy is missing, shorter or different.
+    fn handle_log_list(&mut self, received: &AcceptedPacket<'_>, bucket: DigestBucket) {
+        let from = received.sender;
+        let haves = self.frames_for_layer(received).filter(|frame| frame.kind == frame::HAVE);
+        let hashes = haves.take(MAX_LOGS_PER_PACKET).filter_map(|frame| {
+            let have = frame.read::<Have>().ok()?;
+            let (theirs, log) = (have.extent, self.logs.get(self.resolve_log_id(have.log, from)?)?);
+            // If two copies of a state log have the same length but different hashes, one of them
+            // contains forged bytes.
+            let is_equal = log.next_position() == theirs.next && log.hash() == theirs.hash;
+            (is_equal || log.next_position() < theirs.next).then(|| log.id.hash())
+        });
+        // Store only hashes and fill the vector in place, to save stack space on embedded targets.
+        let mut up_to_date = heapless::Vec::<u64, MAX_LOGS_PER_PACKET>::new();
+        up_to_date.extend(hashes);
+        let is_outdated = |log: &LogDigestEntry| !up_to_date.contains(&log.id.hash());
+        // Logs beyond the limit are found in the next anti-entropy round.
+        let mut is_equal = true;
+        for log in self.logs.digest_entries(bucket).filter(is_outdated).take(MAX_LOGS_PER_RESPONSE)
+        {
+            is_equal = false;
+            let have = QueuedFrame {
+                to: from,
+                content: UnencodedFrame::have(log.id, PullRequestId::default()),
+            };
+            self.stats.outbox_full.inc_if(!self.outbox.push(have));
+        }
+        if is_equal {
+            self.respond_to_matching_digest(from, bucket);
+        }
+    }
+
+    /// Returns the checksum of all logs.
+    pub(super) fn total_checksum(&self) -> u32 {
+        self.logs.digest_entries(DigestBucket::ALL).map(log_checksum).fold(0, u32::wrapping_add)
+    }
+
+    /// Returns the checksum of each sub-bucket of `bucket`.
+    pub(super) fn sub_bucket_checksums(&self, bucket: DigestBucket) -> [u32; SUB_BUCKETS] {
+        let mut sums = [0u32; SUB_BUCKETS];
+        for log in self.logs.digest_entries(bucket) {
+            if let Some(sum) = sums.get_mut(bucket.sub_bucket_index(log.id.hash())) {
+                *sum = sum.wrapping_add(log_checksum(log));
+            }
+        }
+        sums
+    }
+}
+
+/// Returns a checksum of a log's ID, length and contents.
+fn log_checksum(LogDigestEntry { id, next, hash }: LogDigestEntry) -> u32 {
+    let next = next ^ hash;
+    mix_bits(id.hash().wrapping_add(next.wrapping_mul(0x9e37_79b9_7f4a_7c15))) as u32
+}

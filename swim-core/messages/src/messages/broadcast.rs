@@ -1,0 +1,108 @@
+//! Sends broadcasts, and appends messages to local logs.
+
+use core::ops::Range;
+
+use swim_protocol::Instant;
+use swim_protocol::storage::List;
+
+use crate::event::SendError;
+use crate::log_buffer::Buffer;
+use crate::log_id::{LogId, LogKind};
+use crate::log_record::{Kind, MAX_HEADER_LEN};
+use crate::storage_backends::Memory;
+use crate::timestamp::Timestamp;
+
+use super::Messages;
+
+impl<M: Memory> Messages<M> {
+    /// Broadcasts a message to all members.
+    ///
+    /// Every member that stays alive delivers the message once, after this node's earlier
+    /// broadcasts. A member that is partitioned for longer than the retention period reports
+    /// [`Event::Missed`](crate::Event::Missed) instead.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`SendError::TooLong`] if the message is larger than the send buffer, and
+    /// [`SendError::Full`] if too many messages were sent in a short time.
+    pub fn broadcast(&mut self, message: &[u8], now: Instant) -> Result<(), SendError> {
+        self.broadcast_as(Kind::Message, message, now)
+    }
+
+    /// Broadcasts a message with the given payload type to all members.
+    ///
+    /// # Errors
+    ///
+    /// Returns the same errors as [`broadcast`](Self::broadcast).
+    pub fn broadcast_as(
+        &mut self,
+        kind: Kind,
+        message: &[u8],
+        now: Instant,
+    ) -> Result<(), SendError> {
+        self.append_to_local_log(LogKind::Broadcast, (kind, message), now).map(drop)
+    }
+
+    /// Returns the time until which this node should stay reachable so that peers can fetch its
+    /// latest broadcast, or `None` if it has never broadcast. Each request for the broadcast
+    /// extends this time. See [`MessagesConfig::linger`](crate::MessagesConfig::linger).
+    pub fn linger_until(&self) -> Option<Instant> {
+        self.broadcast_active_at.map(|at| at.saturating_add(self.config.linger))
+    }
+
+    /// Records that a peer has confirmed the latest broadcast. If the message is large, the peer is
+    /// about to fetch it, so the linger period restarts.
+    pub(super) fn on_broadcast_confirmed(&mut self) {
+        if self.broadcast_unconfirmed_since.take().is_some() {
+            self.broadcast_active_at = Some(self.now);
+        }
+    }
+
+    /// Appends a message to a local log, and returns the range of positions that the message
+    /// occupies.
+    pub(super) fn append_to_local_log(
+        &mut self,
+        kind: LogKind,
+        message: (Kind, &[u8]),
+        now: Instant,
+    ) -> Result<Range<u64>, SendError> {
+        self.now = now;
+        let max_len = self.logs.memory.new_local_buffer().max_len().saturating_sub(MAX_HEADER_LEN);
+        if message.1.len() > max_len {
+            return Err(SendError::TooLong { len: message.1.len(), max_len });
+        }
+        let id = self.local_log_id(kind);
+        // Never reuse a position in a direct log, because the recipient would ignore the new
+        // message as a duplicate.
+        let start = if kind.is_direct() { self.direct_end } else { 0 };
+        let sends = self.unconfirmed.as_slice();
+        let is_evictable =
+            |id: LogId| id.kind.is_direct() && !sends.iter().any(|send| send.belongs_to(id));
+        let log = self
+            .logs
+            .get_or_create_local_log(id, start, is_evictable)
+            .ok_or(SendError::TooManyOpen)?;
+        let before = log.next_position();
+        // A direct message is not evicted until its recipient has it.
+        let min_retention = kind.is_broadcast().then_some(self.config.min_retention);
+        if !log.append(message, Timestamp::new(now), min_retention) {
+            return Err(match kind.is_direct() {
+                true => SendError::TooManyOpen,
+                false => SendError::Full,
+            });
+        }
+        let end = log.next_position();
+        if kind.is_direct() {
+            self.direct_end = self.direct_end.max(end);
+        } else {
+            self.broadcast_active_at = Some(now);
+            self.broadcast_unconfirmed_since = Some(now);
+        }
+        self.on_log_grown(id, before, None);
+        Ok(before..end)
+    }
+
+    pub(super) fn local_log_id(&self, kind: LogKind) -> LogId {
+        LogId { owner: self.id, generation: self.generation, kind }
+    }
+}

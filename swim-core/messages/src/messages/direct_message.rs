@@ -1,0 +1,160 @@
+//! Direct messages: sends a message to one member and tracks it until it is confirmed or times out.
+
+use core::ops::Range;
+use core::time::Duration;
+use swim_protocol::storage::List;
+use swim_protocol::{Instant, Members, NodeId};
+
+use crate::event::{Event, Receipt, SendError};
+use crate::layer_kind::CAPABILITY;
+use crate::log_id::{LogId, LogKind};
+use crate::log_record::Kind;
+use crate::storage_backends::Memory;
+
+use super::Messages;
+
+/// A direct message that its recipient has not confirmed yet.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct UnconfirmedMessage {
+    pub receipt: Receipt,
+    /// The position of the message in the log.
+    start: u64,
+    end: u64,
+    /// Whether any part of the message has been written to a packet.
+    is_transmitted: bool,
+}
+
+impl UnconfirmedMessage {
+    /// Returns `true` if the message belongs to the given local log.
+    pub(super) fn belongs_to(&self, log: LogId) -> bool {
+        log.kind == LogKind::Direct(self.receipt.to)
+    }
+}
+
+impl<M: Memory> Messages<M> {
+    /// Sends a direct message to the member `to`. The outcome is reported by an event that carries
+    /// the returned receipt: [`Event::Delivered`], or [`Event::TimedOut`] once `timeout` has
+    /// elapsed.
+    ///
+    /// Messages to an unresponsive recipient can use at most half of the memory that is not used by
+    /// messages to other recipients.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`SendError::TooLong`] if the message does not fit in the send buffer, and
+    /// [`SendError::TooManyOpen`] if too many messages are unconfirmed. Returns
+    /// [`SendError::NoSuchMember`] if `to` is not another live member, and
+    /// [`SendError::NotSupported`] if it does not support messaging.
+    pub fn send_to(
+        &mut self,
+        members: &dyn Members,
+        to: NodeId,
+        message: (Kind, &[u8]),
+        timeout: Duration,
+        now: Instant,
+    ) -> Result<Receipt, SendError> {
+        let live = members.peer(to).filter(|peer| to != self.id && peer.is_live);
+        if live.ok_or(SendError::NoSuchMember)?.capabilities & CAPABILITY == 0 {
+            return Err(SendError::NotSupported);
+        }
+        let log = self.local_log_id(LogKind::Direct(to));
+        if !self.is_within_fair_share(log, message.1.len()) {
+            return Err(SendError::TooManyOpen);
+        }
+        let Range { start, end } = self.append_to_local_log(log.kind, message, now)?;
+        self.direct_sent_count = self.direct_sent_count.wrapping_add(1);
+        let receipt =
+            Receipt { to, seq: self.direct_sent_count, deadline: now.saturating_add(timeout) };
+        let _ = self.unconfirmed.push(UnconfirmedMessage {
+            receipt,
+            start,
+            end,
+            is_transmitted: false,
+        });
+        Ok(receipt)
+    }
+
+    /// Returns `true` if the recipient of `log` can be sent another message of `len` bytes without
+    /// exceeding its fair share of the unconfirmed messages, by count or by size.
+    fn is_within_fair_share(&self, log: LogId, len: usize) -> bool {
+        let is_fair = |used: usize, all: usize, max: usize| {
+            let free = max.saturating_sub(all);
+            free > 0 && (used == 0 || used < free)
+        };
+        let waiting = self.unconfirmed.as_slice().iter().filter(|send| send.belongs_to(log));
+        let bytes = self.logs.buffered_len(log).saturating_add(len);
+        is_fair(waiting.count(), self.unconfirmed.len(), self.unconfirmed.max_len())
+            && is_fair(bytes, self.logs.total_local_bytes(), self.logs.memory.max_store())
+    }
+
+    /// Returns `true` if the message has been neither [delivered](Event::Delivered) nor [timed
+    /// out](Event::TimedOut) yet.
+    pub fn is_unconfirmed(&self, receipt: Receipt) -> bool {
+        self.unconfirmed.as_slice().iter().any(|send| send.receipt == receipt)
+    }
+
+    /// Cancels a direct message, so that it never arrives and produces no event. Returns `false` if
+    /// part of this message, or of a later message to the same recipient, has already been
+    /// transmitted.
+    pub fn cancel(&mut self, receipt: Receipt) -> bool {
+        let sends = self.unconfirmed.as_slice();
+        let removed = sends.iter().find(|send| send.receipt == receipt);
+        let Some(&UnconfirmedMessage { start, end, .. }) = removed else { return false };
+        let (log, len) =
+            (self.local_log_id(LogKind::Direct(receipt.to)), end.saturating_sub(start));
+        if sends
+            .iter()
+            .any(|send| send.belongs_to(log) && send.start >= start && send.is_transmitted)
+        {
+            return false;
+        }
+        self.unconfirmed.remove_first_matching(|send| send.receipt == receipt);
+        let sends = self.unconfirmed.as_mut_slice().iter_mut();
+        for later in sends.filter(|send| send.belongs_to(log) && send.start > start) {
+            later.start = later.start.saturating_sub(len);
+            later.end = later.end.saturating_sub(len);
+        }
+        if let Some(local) = self.logs.get_local_mut(log) {
+            local.remove_range(start..end);
+        }
+        let end = self.logs.end_position(log);
+        if let Some(announcement) = self.announcement_mut(log) {
+            announcement.truncate(end);
+        }
+        true
+    }
+
+    /// Records that the bytes of a direct log up to `end` have been written to a packet.
+    pub(super) fn mark_transmitted(&mut self, log: LogId, end: u64) {
+        let sends = self.unconfirmed.as_mut_slice().iter_mut();
+        let sends = sends.filter(|send| send.belongs_to(log) && send.start < end);
+        sends.for_each(|send| send.is_transmitted = true);
+    }
+
+    /// Reports the direct messages up to position `next` as delivered, and discards them.
+    pub(super) fn confirm_direct_messages(&mut self, log: LogId, next: u64) {
+        let is_confirmed = |send: &UnconfirmedMessage| send.belongs_to(log) && send.end <= next;
+        while let Some(position) = self.unconfirmed.as_slice().iter().position(is_confirmed)
+            && let Some(send) = self.unconfirmed.remove(position)
+        {
+            self.queue_event(Event::Delivered(send.receipt));
+        }
+        self.logs.discard_up_to(log, next);
+    }
+
+    /// Reports and discards the direct messages that were not confirmed in time.
+    pub(super) fn expire_direct_messages(&mut self, members: &dyn Members) {
+        let now = self.now;
+        let is_expired = |send: &&UnconfirmedMessage| send.receipt.is_expired(members, now);
+        while let Some(&expired) = self.unconfirmed.as_slice().iter().find(is_expired) {
+            self.queue_event(Event::TimedOut(expired.receipt));
+            if !self.cancel(expired.receipt) {
+                self.unconfirmed.remove_first_matching(|send| send.receipt == expired.receipt);
+                let log = self.local_log_id(LogKind::Direct(expired.receipt.to));
+                let others = self.unconfirmed.as_slice().iter().filter(|send| send.belongs_to(log));
+                let first = others.map(|send| send.start).min();
+                self.logs.discard_up_to(log, first.unwrap_or(expired.end));
+            }
+        }
+    }
+}

@@ -1,0 +1,393 @@
+//! The reader's side of log replication: requests missing bytes and handles the responses.
+
+use swim_protocol::storage::Counter;
+use swim_protocol::{Members, NodeId};
+
+use crate::fetch_policy::{
+    FetchAction, FetchPolicyInput, FetchTarget, FetchTrigger, MAX_IMMEDIATE_RETRIES, next_action,
+};
+use crate::fetch_table::{ByteRange, FetchSource, MAX_ATTEMPTS, PendingPull};
+use crate::fetch_window;
+use crate::frame::{Cookie, Data, PullRequestId, ResponseHeader};
+use crate::log_compare::{LogReadStage, PeerAdvertisement};
+use crate::log_id::LogId;
+use crate::outbox::UnencodedFrame;
+use crate::replicated_log::Log;
+use crate::storage_backends::Memory;
+use crate::timestamp::Timestamp;
+
+use super::{MAX_RETRY_TIMEOUT, Messages};
+
+/// Number of requests without progress after which a fetch is abandoned, if no packet has ever
+/// arrived from the peer being asked. This limit is lower than the usual one, so that a forged
+/// announcement cannot cause a flood of requests to that peer's address.
+const MAX_ATTEMPTS_UNKNOWN_PEER: u8 = 10;
+/// Maximum factor by which the window grows on paths with a long RTT.
+const MAX_WINDOWS: u32 = 8;
+/// Maximum distance by which requested data may run ahead of the first missing byte, in windows.
+const MAX_READ_AHEAD_WINDOWS: u64 = 4;
+
+impl<M: Memory> Messages<M> {
+    /// Starts or continues fetching a log, because `source` has bytes that this node lacks. The
+    /// missing bytes may be requested from another peer.
+    pub(super) fn start_fetch(&mut self, members: &dyn Members, id: LogId, source: FetchSource) {
+        if !self.fetches.try_start_fetch(id, self.now) {
+            // Too many fetches are in progress. The next anti-entropy round will find this log
+            // again.
+            self.stats.fetches_skipped.inc();
+            return;
+        }
+        let Some(fetch) = self.fetches.get_mut(id) else { return };
+        fetch.add_source(source);
+        // If several readers pull a log from its owner, only the fastest reader should continue to
+        // do so. The other readers switch to pulling from the fastest reader: see `next_action`.
+        fetch.is_relayed |= source.member != id.owner;
+        self.continue_fetch(members, id, FetchTrigger::Announced);
+    }
+
+    /// Applies the fetch policy to a log with missing bytes: sends the next request, waits, or
+    /// gives up.
+    fn continue_fetch(&mut self, members: &dyn Members, id: LogId, trigger: FetchTrigger) {
+        let is_busy = self.is_at_fetch_limit();
+        let Some(log) = self.logs.get(id) else {
+            // The log has been removed in the meantime, because it was evicted or its owner
+            // restarted.
+            return self.end_fetch(id);
+        };
+        let Some(fetch) = self.fetches.get_mut(id) else { return };
+        if log.stage == LogReadStage::Reading {
+            // Unless a log is being read, none of its bytes are stored, and its end position only
+            // reflects what peers have advertised.
+            fetch.retain_sources(|source| source.next > log.next_position());
+        }
+
+        // A peer whose cookie is known has sent packets, so it exists. A peer that was only named
+        // in an announcement may be the victim of spoofing, so it gets fewer requests.
+        let asked = fetch.request.map_or(id.owner, |request| request.to);
+        let is_known = self.senders.cookie(asked) != Cookie::default();
+
+        let state = FetchPolicyInput {
+            is_awaiting_response: fetch.request.is_some(),
+            is_busy,
+            attempts: fetch.attempts,
+            max_attempts: if is_known { MAX_ATTEMPTS } else { MAX_ATTEMPTS_UNKNOWN_PEER },
+            has_source: fetch.next_source().is_some(),
+            is_relayed: fetch.is_relayed,
+            is_owner_live: id.is_owner_live(members),
+            needs_verification: fetch.verify_until.is_some(),
+            is_direct: id.kind.is_direct(),
+        };
+        match next_action(trigger, state) {
+            FetchAction::Request(target) => self.request_from_target(members, id, target),
+            FetchAction::Wait => {}
+            FetchAction::Delay(factor) => {
+                let delay = self
+                    .retry_timeout(members, id.owner)
+                    .saturating_mul(factor)
+                    .min(MAX_RETRY_TIMEOUT);
+                if let Some(fetch) = self.fetches.get_mut(id) {
+                    fetch.request = None;
+                    fetch.deadline = self.now.saturating_add(delay);
+                }
+            }
+            FetchAction::GiveUp => self.abandon_fetch(members, id),
+        }
+    }
+
+    /// Requests the next bytes of a log from the peer that the fetch policy selected.
+    fn request_from_target(&mut self, members: &dyn Members, id: LogId, target: FetchTarget) {
+        let Some(fetch) = self.fetches.get_mut(id) else { return };
+        if fetch.is_relayed && fetch.next_source().is_none() {
+            // The peer that relayed the latest bytes has no more data. All nodes that were pulling
+            // from that peer may switch to the owner at the same time, so each starts with a small
+            // request.
+            fetch.flow.shrink_window();
+        }
+        let source = match target {
+            FetchTarget::Source => fetch.next_source(),
+            FetchTarget::Owner => Some(FetchSource { member: id.owner, next: fetch.announced_end }),
+            FetchTarget::Random => {
+                let member = self.random_member(members, None);
+                member.map(|member| FetchSource { member, next: u64::MAX })
+            }
+        };
+        match source {
+            Some(source) => self.send_pull(members, id, source),
+            None => self.end_fetch(id),
+        }
+    }
+
+    /// Sends a pull request for the next bytes of a log to `source`.
+    fn send_pull(&mut self, members: &dyn Members, id: LogId, source: FetchSource) {
+        let retry = self.retry_timeout(members, source.member);
+        let max_window = self.max_window_for(source.member);
+        let Some(fetch) = self.fetches.get_mut(id) else { return };
+        let Some(log) = self.logs.get(id) else { return };
+
+        // 1. Request as much as both the path and the buffer can take. The span is limited so that
+        //    out-of-order data cannot fill the buffer while the first missing range keeps getting
+        //    lost.
+        let window = fetch.flow.next_window(fetch.attempts, max_window);
+        let max_span = u64::from(max_window).saturating_mul(MAX_READ_AHEAD_WINDOWS);
+        let until = fetch
+            .request_end(window.into(), log.next_position())
+            .min(log.max_storable_position())
+            .min(log.next_position().saturating_add(max_span));
+
+        // 2. Remember the request, in order to match its response and to retransmit it.
+        //    `write_pull` reads the request when the packet is built.
+        fetch.start_retry_timer(retry, self.now);
+        fetch.is_relayed = source.member != id.owner;
+        let owners_clock = log.advertised_extent(Timestamp::new(self.now)).now;
+        fetch.request = Some(PendingPull {
+            to: source.member,
+            number: PullRequestId::new(self.now, self.request_id_secret),
+            until: until.min(source.next),
+            is_source_limited: source.next < until,
+            min_owner_end: log.min_owner_end(),
+            since: owners_clock.earlier_by(self.logs.max_delivery_age(self.now)),
+        });
+
+        // 3. Queue the request for sending.
+        self.stats.pulls.inc();
+        self.queue_frame(source.member, UnencodedFrame::Pull(id));
+    }
+
+    /// Returns the maximum number of bytes to request from `member` at once, which grows with that
+    /// member's response time.
+    fn max_window_for(&self, member: NodeId) -> u32 {
+        let response = self.senders.response_time(member).as_millis();
+        let waits = response
+            .checked_div(fetch_window::TARGET_TRANSFER_TIME.as_millis())
+            .unwrap_or(0) as u32;
+        let windows = waits.saturating_add(1).min(MAX_WINDOWS);
+        self.config.window.saturating_mul(windows)
+    }
+
+    /// Stops fetching a log, and discards the bytes that were received out of order.
+    pub(super) fn end_fetch(&mut self, id: LogId) {
+        let _ = self.fetches.remove(id);
+        self.logs.update_remote_log(id, |log| log.truncate(log.next_position()));
+    }
+
+    /// Stores received log data, and requests the next range if more is missing.
+    pub(super) fn store_fetched_data(
+        &mut self,
+        members: &dyn Members,
+        id: LogId,
+        from: NodeId,
+        data: &Data<'_>,
+    ) {
+        // 1. Compare the data with the local copy. Each request overlaps the last bytes of the
+        //    local copy, so that forged bytes are detected.
+        if !self.check_overlap_matches(members, id, from, data) {
+            return;
+        }
+
+        // 2. Skip the bytes that are already stored.
+        let next = self.logs.end_position(id);
+        let known_len = usize::try_from(next.saturating_sub(data.position)).unwrap_or(usize::MAX);
+        self.stats.duplicate_bytes.inc_by(known_len.min(data.bytes.len()));
+        let new_bytes = data.bytes.get(known_len..).unwrap_or_default();
+        if new_bytes.is_empty() {
+            return;
+        }
+        let range = ByteRange { start: data.position.max(next), end: data.end() };
+        let source = FetchSource { member: from, next: range.end };
+        let is_out_of_order = range.start > next;
+
+        let fetch = self.fetches.get(id);
+        if fetch.is_some_and(|fetch| fetch.has_received_range(range)) {
+            // Peers retransmit announcements until they are confirmed. A duplicate must not delay
+            // the request for the missing range that precedes it.
+            return;
+        }
+        let request = fetch.and_then(|fetch| fetch.request);
+        let is_requested = request.is_some_and(|request| range.end <= request.until);
+        if is_out_of_order && !is_requested {
+            // These bytes were piggybacked on an announcement, and a gap precedes them because the
+            // previous announcement was lost or reordered. Out-of-order bytes are stored only if
+            // they were requested, because only then is the gap being fetched too.
+            return self.start_fetch(members, id, source);
+        }
+
+        // 3. Store the new bytes.
+        let announced_end = fetch.map_or(range.end, |fetch| fetch.announced_end.max(range.end));
+        self.evict_larger_state(id, new_bytes.len());
+        if !self.logs.store_received(id, range.start, new_bytes, Timestamp::new(self.now)) {
+            if id.is_state::<M>() {
+                // A state log is only useful in full, and this log does not fit.
+                let first = self.logs.get(id).map_or(0, Log::first_position);
+                self.drop_oversized_state(id, announced_end.saturating_sub(first));
+            } else {
+                // The store is full of incomplete or unread messages. The missing ranges of this
+                // message are requested again when the retry timer expires.
+                self.fetches.clear_out_of_order(id);
+            }
+            return;
+        }
+        if let Some(fetch) = self.fetches.get_mut(id) {
+            let matching = fetch.matching_request(from, data.reply.request_id);
+            fetch.on_range_received(matching, range, self.now);
+        }
+
+        // 4. If the new bytes are contiguous, the log has grown, and its records can be validated
+        //    and delivered.
+        if !is_out_of_order && !self.extend_contiguous_log(id, source) {
+            return self.reject_conflicting_data(members, id, from, data);
+        }
+        self.request_next_range(members, id, source);
+    }
+
+    /// Extends a log with contiguous bytes that were received from `source`. Returns `false` if the
+    /// bytes reveal that the local copy is corrupt.
+    fn extend_contiguous_log(&mut self, id: LogId, source: FetchSource) -> bool {
+        let before = self.logs.end_position(id);
+        let mut next = source.next;
+        let mut lacks_more = false;
+        let mut is_fetched = false;
+        if let Some(fetch) = self.fetches.get_mut(id) {
+            // Ranges that arrived out of order may have become contiguous.
+            next = fetch.take_contiguous_ranges(next);
+            is_fetched = fetch.is_caught_up(next);
+            lacks_more = !is_fetched;
+        }
+        self.logs.mark_received_up_to(id, next, self.now);
+        if self.is_log_corrupt(id) {
+            return false;
+        }
+
+        // During the initial state sync, a node announces a state log only after receiving the
+        // whole log, because its peers already have the partial data.
+        if self.is_synchronized() || !lacks_more {
+            // Do not announce the bytes back to the peer that supplied them, unless ranges from
+            // other peers have put this node ahead of that peer.
+            let has_more_than_source = next != source.next;
+            let known_to = if has_more_than_source { None } else { Some(source.member) };
+            self.on_log_grown(id, before, known_to);
+        }
+        if id.kind.is_direct() && is_fetched {
+            // The sender of a large direct message is waiting for this confirmation. The sender of
+            // a small message asks for a confirmation with the `CONFIRM` flag instead.
+            self.queue_frame(source.member, UnencodedFrame::Confirm(id));
+        }
+        true
+    }
+
+    /// Requests the next range once the response to the previous request is complete.
+    fn request_next_range(&mut self, members: &dyn Members, id: LogId, source: FetchSource) {
+        let next = self.logs.end_position(id);
+        let retry = self.retry_timeout(members, id.owner);
+        let Some(fetch) = self.fetches.get_mut(id) else { return };
+        fetch.attempts = 0;
+        if fetch.request.is_none() {
+            fetch.add_source(source);
+        }
+        fetch.retain_sources(|source| source.next > next);
+        if fetch.is_caught_up(next) {
+            return self.end_fetch(id);
+        }
+
+        let requested_until = fetch.request.map_or(next, |request| request.until);
+        if next < requested_until {
+            if fetch.highest_received() < requested_until {
+                // The rest of the response is still in flight.
+                fetch.deadline = self.now.saturating_add(retry);
+            } else {
+                // The end of the response has arrived, but an earlier packet was lost or reordered.
+                // Wait only briefly for that packet.
+                let soon = retry.div_by(8);
+                fetch.deadline = fetch.deadline.min(self.now.saturating_add(soon));
+            }
+            return;
+        }
+        if M::STATE && !self.initial_sync.is_done {
+            // During the initial sync, the states of all members are fetched round-robin, a few at
+            // a time. Let the other fetches proceed before requesting more of this log.
+            fetch.request = None;
+            fetch.deadline = self.now;
+            return;
+        }
+        self.continue_fetch(members, id, FetchTrigger::Completed);
+    }
+
+    /// Stores the peer's cookie for the next request, and measures the peer's response time.
+    /// Knowing the response time avoids retransmitting requests whose responses are only delayed.
+    pub(super) fn handle_response_header(&mut self, from: NodeId, reply: ResponseHeader) {
+        let response_time = reply.request_id.elapsed(self.now, self.request_id_secret);
+        self.senders.update_cookie_and_rtt(from, reply.cookie, response_time);
+    }
+
+    /// Handles the rejection of a request with an invalid cookie, by resending the request with the
+    /// new cookie.
+    pub(super) fn handle_cookie_retry(
+        &mut self,
+        members: &dyn Members,
+        from: NodeId,
+        reply: ResponseHeader,
+    ) {
+        self.handle_response_header(from, reply);
+        let Some(fetch) = self.fetches.find_by_request(from, reply.request_id) else { return };
+        // Two nodes that disagree about the cookie must not exchange packets in a tight loop.
+        if fetch.attempts < MAX_IMMEDIATE_RETRIES {
+            let source = FetchSource { member: from, next: fetch.announced_end };
+            self.send_pull(members, fetch.log, source);
+        }
+    }
+
+    /// Retransmits the requests that have timed out.
+    pub(super) fn retransmit_requests(&mut self, members: &dyn Members) {
+        while let Some(fetch) = self.fetches.earliest_due_fetch(self.is_at_fetch_limit())
+            && fetch.deadline <= self.now
+        {
+            self.continue_fetch(members, fetch.log, FetchTrigger::TimedOut);
+        }
+    }
+
+    /// Handles an advertisement showing that the peer cannot supply the missing bytes of a log.
+    pub(super) fn handle_data_unavailable(
+        &mut self,
+        members: &dyn Members,
+        id: LogId,
+        from: NodeId,
+        remote: PeerAdvertisement,
+    ) {
+        let next = self.logs.end_position(id);
+        // The peer has only later bytes, because it has already discarded the missing ones.
+        let has_dropped = remote.first > next;
+        let is_new = has_dropped && self.fetches.get(id).is_none();
+        if is_new {
+            let _ = self.fetches.try_start_fetch(id, self.now);
+        }
+        let Some(fetch) = self.fetches.get_mut(id) else { return };
+        fetch.retain_sources(|source| source.member != from);
+        if has_dropped {
+            fetch.on_source_truncated(remote.first, remote.next);
+        }
+
+        if remote.is_owner && remote.is_response && remote.next <= next {
+            // Even the owner has no more data, so the announcements of further bytes were wrong.
+            self.end_fetch(id);
+            self.report_end_of_state(id);
+            return;
+        }
+        if remote.is_response || is_new {
+            fetch.request = None;
+            self.continue_fetch(members, id, FetchTrigger::Unavailable);
+        }
+    }
+
+    /// Abandons a fetch because no peer has supplied the missing bytes.
+    fn abandon_fetch(&mut self, members: &dyn Members, id: LogId) {
+        let dropped_until = self.fetches.get(id).and_then(|fetch| fetch.dropped_until);
+        self.end_fetch(id);
+        self.stats.fetches_abandoned.inc();
+        // While the owner is live, only its own response can declare bytes lost. Otherwise any
+        // member could make this node skip messages.
+        if !id.is_owner_live(members)
+            && let Some(first) = dropped_until
+        {
+            self.skip_lost_bytes(id, first);
+        }
+    }
+}

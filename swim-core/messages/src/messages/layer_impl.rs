@@ -1,0 +1,62 @@
+//! Implements [`Layer`] for [`Messages`], so that it can run in a
+//! [`Layered`](swim_protocol::Layered) node.
+
+use swim_protocol::storage::{List, Storage};
+use swim_protocol::{AcceptedPacket, Address, Instant, Layer, Node, WritePacket};
+
+use super::Messages;
+use crate::storage_backends::Memory;
+
+/// A broadcast delays a graceful leave by at most this multiple of
+/// [`linger`](crate::MessagesConfig::linger).
+const MAX_LINGER_FACTOR: u32 = 10;
+
+impl<M: Memory> Layer for Messages<M> {
+    fn handle_packet<A: Address, S: Storage>(
+        &mut self,
+        node: &mut Node<A, S>,
+        received: &AcceptedPacket<'_>,
+        now: Instant,
+    ) {
+        self.handle_frames(node, received, now);
+    }
+
+    fn handle_timeout<A: Address, S: Storage>(&mut self, node: &Node<A, S>, now: Instant) {
+        if Self::poll_timeout(self).is_some_and(|due| due <= now) {
+            Self::handle_timeout(self, node, now);
+        }
+    }
+
+    fn poll_transmit<T>(&mut self, now: Instant, write: &mut WritePacket<'_, T>) -> Option<T> {
+        Self::poll_transmit(self, now, write)
+    }
+
+    fn poll_timeout(&self) -> Option<Instant> {
+        Self::poll_timeout(self)
+    }
+
+    /// Delays a graceful leave while a broadcast is unconfirmed or still being fetched, or while a
+    /// direct message is unconfirmed. See [`linger`](crate::MessagesConfig::linger) for the time
+    /// limits.
+    fn flush<A: Address, S: Storage>(
+        &mut self,
+        node: &Node<A, S>,
+        requested_at: Instant,
+        now: Instant,
+    ) -> Option<Instant> {
+        let linger = self.config.linger;
+        let retry_at = now.saturating_add(self.config.retry_timeout);
+        let max_wait = linger.saturating_mul(MAX_LINGER_FACTOR);
+        let is_unconfirmed = self
+            .broadcast_unconfirmed_since
+            .is_some_and(|sent_at| now < sent_at.saturating_add(max_wait))
+            && self.ring_successor(node).is_some();
+        let broadcast_until = if is_unconfirmed { Some(retry_at) } else { self.linger_until() };
+        let mut check_at =
+            broadcast_until.unwrap_or(now).min(requested_at.saturating_add(max_wait));
+        if !self.unconfirmed.is_empty() {
+            check_at = check_at.max(retry_at.min(requested_at.saturating_add(linger)));
+        }
+        (check_at > now).then_some(check_at)
+    }
+}

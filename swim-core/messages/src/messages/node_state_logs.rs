@@ -1,0 +1,432 @@
+//! The parts that are specific to per-node state: publishing the local state, the initial sync of
+//! all other members' states, and the memory limits for those states.
+
+use swim_protocol::micros::Duration;
+use swim_protocol::storage::List;
+use swim_protocol::{Instant, Members, NodeId};
+
+use crate::event::{Event, SendError};
+use crate::frame::{Complete, DigestBucket, FrameFlags, ResponseHeader};
+use crate::layer_kind::LayerKind;
+use crate::log_buffer::Buffer;
+use crate::log_id::{LogId, LogKind, mix_bits};
+use crate::log_record::Kind;
+use crate::outbox::UnencodedFrame;
+use crate::replicated_log::Log;
+use crate::storage_backends::Memory;
+
+use super::Messages;
+
+/// Maximum length of a varint-encoded log position, in bytes.
+const MAX_POSITION_LEN: usize = 10;
+/// Maximum number of states that a node fetches concurrently during the initial sync. The limit
+/// keeps the responses from overflowing buffers along the network path.
+pub(super) const MAX_CONCURRENT_STATE_FETCHES: usize = 8;
+/// Timeout for the initial sync. A node's logs may never match a peer's logs if the node lacks
+/// capacity or the cluster writes continuously. Such a node counts as synchronized after this
+/// timeout, provided that synchronized peers have responded to [`MIN_IDLE_COMPARISONS`] digests
+/// while the node had nothing to fetch.
+const INITIAL_SYNC_TIMEOUT: Duration = Duration::from_secs(30);
+const MIN_IDLE_COMPARISONS: u8 = 20;
+/// If the initial sync takes longer than this, the node also asks its peers whether they are
+/// synchronized.
+const SLOW_SYNC_THRESHOLD: Duration = Duration::from_secs(1);
+/// How long a node refrains from bootstrapping after a synchronized peer has responded.
+const BOOTSTRAP_HOLDOFF: Duration = Duration::from_secs(20);
+/// Number of peers that receive a digest in each round of the initial sync.
+const INITIAL_SYNC_FANOUT: usize = 4;
+/// If more than [`MAX_POLLED_PEERS`] members start together, each polls a sample of the others for
+/// this long, and needs at least [`MIN_SAMPLE_SIZE`] responses.
+const SAMPLE_TIME: Duration = Duration::from_secs(2);
+const MIN_SAMPLE_SIZE: usize = 4;
+/// If at most this many members start together, each member asks every other member to confirm that
+/// it has received that member's full state.
+const MAX_POLLED_PEERS: usize = 64;
+const MAX_POLLED_PEERS_EMBEDDED: usize = 4;
+/// How long the first member of a cluster waits before telling other members that they are
+/// synchronized. During this time, the first member may not have discovered all members that
+/// started with it.
+const FIRST_MEMBER_DELAY: Duration = Duration::from_secs(1);
+/// How long the set of peers must be unchanged before a node may bootstrap, because members that
+/// start together discover each other one by one.
+const MIN_STABLE_PEERS_TIME: Duration = Duration::from_millis(100);
+/// A log store below this size in bytes counts as small. If a node with a small store has dropped a
+/// member's state, it stops telling peers that they are synchronized, because a peer may have
+/// capacity for the dropped state. A node with a larger store keeps telling them, because otherwise
+/// a state that fits on no member would keep every joining node unsynchronized.
+const SMALL_STORE_LEN: usize = 16 << 20;
+
+/// Progress of the initial state sync. A node is synchronized once it has bootstrapped the cluster
+/// or has received all states from a synchronized member.
+pub(super) struct InitialSyncProgress<M: Memory> {
+    pub is_done: bool,
+    /// Whether this node bootstrapped the cluster before it knew any other member.
+    is_first_member: bool,
+    peers: PeerSyncStatus,
+    /// When a synchronized peer last responded.
+    synchronized_peer_at: Option<Instant>,
+    idle_comparisons: u8,
+    /// Whether this node has local state that it has not started to publish yet.
+    is_unpublished: bool,
+    /// Whether this node has a small store and has had to drop a member's state.
+    lacks_capacity: bool,
+    /// When this node first learned of other members.
+    started_at: Instant,
+    /// The peers that have reported being unsynchronized, and whose full state this node has.
+    /// Cleared whenever the set of peers changes.
+    confirmed: M::List<NodeId, MAX_POLLED_PEERS_EMBEDDED, MAX_POLLED_PEERS>,
+    /// A hash of the set of peers, and the time since which that set has been unchanged.
+    peers_hash: u64,
+    peers_stable_since: Instant,
+}
+
+/// What is known about whether the other live members with per-node state are synchronized.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum PeerSyncStatus {
+    None,
+    /// At least one peer may be synchronized.
+    Unknown,
+    Unsynchronized,
+}
+
+impl<M: Memory> InitialSyncProgress<M> {
+    pub(super) fn new(is_done: bool, now: Instant) -> Self {
+        Self {
+            is_done,
+            is_first_member: false,
+            peers: PeerSyncStatus::None,
+            synchronized_peer_at: None,
+            idle_comparisons: 0,
+            is_unpublished: false,
+            lacks_capacity: false,
+            started_at: now,
+            confirmed: Default::default(),
+            peers_hash: 0,
+            peers_stable_since: now,
+        }
+    }
+
+    /// Updates the sync status of the peers from the current member table.
+    pub(super) fn update_peer_status(
+        &mut self,
+        members: &dyn Members,
+        local_id: NodeId,
+        now: Instant,
+    ) {
+        if self.is_done {
+            return;
+        }
+        self.peers = match members.next_after(local_id, LayerKind::State.capability()) {
+            Some(first) if self.all_peers_confirmed_unsynced(members, first, now) => {
+                PeerSyncStatus::Unsynchronized
+            }
+            Some(_) => PeerSyncStatus::Unknown,
+            None => {
+                self.started_at = now;
+                PeerSyncStatus::None
+            }
+        };
+    }
+
+    /// Checks whether the set of peers has changed. Returns `true` if all peers have reported being
+    /// unsynchronized, or a sufficient sample of them in a large cluster.
+    fn all_peers_confirmed_unsynced(
+        &mut self,
+        members: &dyn Members,
+        first: NodeId,
+        now: Instant,
+    ) -> bool {
+        let (mut peers_hash, mut is_confirmed, mut next) = (0, true, first);
+        for _ in 0..self.confirmed.max_len() {
+            let generation = members.peer(next).map_or(0, |peer| peer.generation);
+            peers_hash = mix_bits(peers_hash ^ next.sort_key() ^ u64::from(generation));
+            is_confirmed &= self.has_confirmed(next);
+            let Some(following) = members.next_after(next, LayerKind::State.capability()) else {
+                break;
+            };
+            next = following;
+            if next == first {
+                break;
+            }
+        }
+        // The set of peers has changed or a peer has restarted, so the confirmations collected so
+        // far are stale.
+        if peers_hash != self.peers_hash {
+            self.peers_hash = peers_hash;
+            self.peers_stable_since = now;
+            self.confirmed.reset();
+            return false;
+        }
+        if next == first {
+            is_confirmed
+        } else {
+            self.confirmed.as_slice().len() >= MIN_SAMPLE_SIZE
+                && self.time_since_first_peer(now) > SAMPLE_TIME
+        }
+    }
+
+    pub(super) fn has_confirmed(&self, member: NodeId) -> bool {
+        self.confirmed.as_slice().contains(&member)
+    }
+
+    /// Returns the first peer after `member` that has not confirmed yet.
+    fn next_unconfirmed_peer(&self, members: &dyn Members, mut member: NodeId) -> Option<NodeId> {
+        for _ in 0..=self.confirmed.as_slice().len() {
+            member = members.next_after(member, LayerKind::State.capability())?;
+            if !self.has_confirmed(member) {
+                return Some(member);
+            }
+        }
+        None
+    }
+
+    /// Records that `member` has confirmed that this node has all of its state.
+    fn add_confirmation(&mut self, member: NodeId) {
+        if !self.is_done && !self.has_confirmed(member) {
+            // If the list is full, further confirmations are ignored.
+            let _ = self.confirmed.push(member);
+        }
+    }
+
+    /// Returns how long this node has known other members.
+    pub(super) fn time_since_first_peer(&self, now: Instant) -> Duration {
+        now.duration_since(self.started_at)
+    }
+}
+
+impl<M: Memory> Messages<M> {
+    /// Publishes a record of this node's state, and returns the log position just past the record.
+    /// This method is for instances that run [`LayerKind::State`].
+    ///
+    /// Every other member receives the record as an [`Event::Record`], including members that join
+    /// later.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`SendError::TooLong`] if the record is larger than the local buffer, and
+    /// [`SendError::Full`] if the buffer has too little space left for it.
+    pub fn publish(&mut self, record: &[u8], now: Instant) -> Result<u64, SendError> {
+        Ok(self.append_to_local_log(LogKind::State, (Kind::Entries, record), now)?.end)
+    }
+
+    /// Compacts this node's state log by discarding everything before `first`, and returns the new
+    /// end of the log.
+    ///
+    /// `first` must be the end position of an earlier record, and the records after it must contain
+    /// the full state.
+    ///
+    /// # Errors
+    ///
+    /// Returns the same errors as [`publish`](Self::publish).
+    pub fn compact_state(&mut self, first: u64, now: Instant) -> Result<u64, SendError> {
+        let mut buffer = [0; MAX_POSITION_LEN];
+        let position = postcard::to_slice(&first, &mut buffer).map_or(&[][..], |written| written);
+        let end = self.append_to_local_log(LogKind::State, (Kind::Start, position), now)?.end;
+        self.logs.discard_up_to(self.local_log_id(LogKind::State), first);
+        Ok(end)
+    }
+
+    /// Immediately announces this node's state from position `since` onward to a single member.
+    pub fn announce_state_to(&mut self, member: NodeId, since: u64) {
+        let log = self.local_log_id(LogKind::State);
+        self.queue_frame(
+            member,
+            UnencodedFrame::Announcement { log, since, flags: FrameFlags::default() },
+        );
+    }
+
+    /// Returns how many more bytes of state can be published. Each record needs up to 8 bytes for
+    /// its header in addition to its payload.
+    pub fn state_capacity_left(&self) -> usize {
+        let held = self.logs.buffered_len(self.local_log_id(LogKind::State));
+        self.logs.memory.new_local_buffer().max_len().saturating_sub(held)
+    }
+
+    /// Discards the stored state of another member. The state is downloaded again if the member
+    /// rejoins.
+    pub fn forget_state(&mut self, owner: NodeId) {
+        while let Some(id) = self.logs.remove_state_log(owner) {
+            let _ = self.fetches.remove(id);
+        }
+    }
+
+    /// Returns `true` if the initial state sync is complete, because this node has received all
+    /// states from a synchronized member or has [bootstrapped](Self::bootstrap) the cluster. Only
+    /// meaningful for [`LayerKind::State`].
+    pub fn is_synchronized(&self) -> bool {
+        !M::STATE || self.initial_sync.is_done
+    }
+
+    /// Returns `true` if the initial state sync has reached its limit of concurrent fetches.
+    pub(super) fn is_at_fetch_limit(&self) -> bool {
+        !self.is_synchronized() && self.fetches.in_flight_count() >= MAX_CONCURRENT_STATE_FETCHES
+    }
+
+    /// Returns `true` if there is no synchronized peer to wait for. Every other live member that
+    /// supports per-node state must have reported being unsynchronized, and this node must have
+    /// received that member's state.
+    pub fn are_peers_unsynchronized(&mut self, members: &dyn Members, now: Instant) -> bool {
+        // New members may have appeared since the last anti-entropy round, for example because a
+        // partition healed.
+        self.initial_sync.update_peer_status(members, self.id, now);
+        if self.is_synchronizing(now) {
+            return false;
+        }
+        match self.initial_sync.peers {
+            PeerSyncStatus::None => true,
+            PeerSyncStatus::Unknown => false,
+            PeerSyncStatus::Unsynchronized => {
+                now.duration_since(self.initial_sync.peers_stable_since) >= MIN_STABLE_PEERS_TIME
+            }
+        }
+    }
+
+    /// Declares this node synchronized. Call this method when there is no synchronized member to
+    /// wait for. Other members can then synchronize from this node.
+    pub fn bootstrap(&mut self) {
+        if !self.initial_sync.is_done {
+            self.initial_sync.is_done = true;
+            self.initial_sync.is_first_member = self.initial_sync.peers == PeerSyncStatus::None;
+        }
+    }
+
+    /// Returns `true` if a synchronized peer has responded recently or states are being fetched.
+    pub fn is_synchronizing(&self, now: Instant) -> bool {
+        let responded_at = self.initial_sync.synchronized_peer_at;
+        responded_at.is_some_and(|at| now.duration_since(at) < BOOTSTRAP_HOLDOFF)
+            || !self.fetches.is_empty()
+    }
+
+    /// Responds to a matching digest by telling the peer that it has the states of all members. If
+    /// this node is unsynchronized or lacks capacity, it confirms only that the peer has this
+    /// node's state.
+    pub(super) fn respond_to_matching_digest(&mut self, member: NodeId, bucket: DigestBucket) {
+        if !self.is_state_layer() {
+            return;
+        }
+        // The first member of a cluster may not have discovered the members that started at the
+        // same time yet.
+        let is_new = self.initial_sync.is_first_member
+            && self.now.duration_since(self.started_at) < FIRST_MEMBER_DELAY;
+        let can_tell = self.initial_sync.is_done && !is_new && !self.initial_sync.lacks_capacity;
+        match bucket {
+            DigestBucket::NONE if can_tell => {
+                self.queue_frame(member, UnencodedFrame::Complete(bucket))
+            }
+            DigestBucket::ALL if self.initial_sync.is_unpublished => {}
+            DigestBucket::ALL if can_tell => {
+                self.queue_frame(member, UnencodedFrame::Complete(bucket))
+            }
+            DigestBucket::ALL => {
+                self.queue_frame(member, UnencodedFrame::Confirm(self.local_log_id(LogKind::State)))
+            }
+            _ => {}
+        }
+    }
+
+    /// Handles a `Complete` frame, in which a synchronized peer reports that this node has all
+    /// of the peer's state in the bucket.
+    pub(super) fn handle_sync_complete(
+        &mut self,
+        from: NodeId,
+        Complete { cookie, bucket }: Complete,
+    ) {
+        self.handle_response_header(from, ResponseHeader { cookie, ..ResponseHeader::default() });
+        let sync = &mut self.initial_sync;
+        sync.synchronized_peer_at = Some(self.now);
+        // Keep waiting while fetches are in progress, because another peer may have announced bytes
+        // that the sender does not have either.
+        if !self.fetches.is_empty() {
+            return;
+        }
+        sync.idle_comparisons = sync.idle_comparisons.saturating_add(1);
+        let is_overdue = sync.time_since_first_peer(self.now) > INITIAL_SYNC_TIMEOUT
+            && sync.idle_comparisons >= MIN_IDLE_COMPARISONS;
+        sync.is_done |= bucket == DigestBucket::ALL || is_overdue;
+    }
+
+    /// Sets whether this node has local state that it has not started to publish yet. While the
+    /// flag is set, this node does not tell any peer that the peer has all states.
+    pub fn set_unpublished(&mut self, is_unpublished: bool) {
+        self.initial_sync.is_unpublished = is_unpublished;
+    }
+
+    /// Handles a frame in which a member confirms the end position of its state log. Only an
+    /// unsynchronized member sends such a confirmation.
+    pub(super) fn handle_state_end_confirm(&mut self, from: NodeId, id: LogId, end: u64) {
+        let is_whole = id.is_state::<M>() && id.owner == from && end <= self.logs.end_position(id);
+        if is_whole {
+            self.initial_sync.add_confirmation(from);
+        }
+    }
+
+    /// Sends the digests for one round of the initial sync. Half go to random peers, which may be
+    /// synchronized, and half go to peers that have not yet confirmed that this node has their
+    /// state.
+    pub(super) fn send_initial_sync_digests(&mut self, members: &dyn Members) {
+        for round in 0..INITIAL_SYNC_FANOUT / 2 {
+            let Some(random) = self.random_member(members, None) else { return };
+            self.queue_frame(random, UnencodedFrame::Digest);
+            if round == 0 && self.initial_sync.time_since_first_peer(self.now) > SLOW_SYNC_THRESHOLD
+            {
+                self.queue_frame(random, UnencodedFrame::Bucket(DigestBucket::NONE));
+            }
+            if let Some(other) = self.initial_sync.next_unconfirmed_peer(members, random) {
+                self.queue_frame(other, UnencodedFrame::Digest);
+            }
+        }
+    }
+
+    /// Returns `true` if this node has the capacity for a log with the advertised length.
+    pub(super) fn can_fit_log(&self, id: LogId, len: u64) -> bool {
+        // A state that is already stored is dropped only when received data exceeds the size limit,
+        // never because a peer advertises an excessive length.
+        let is_known = !id.is_state::<M>() || self.logs.buffered_len(id) > 0;
+        let max_len = self.logs.memory.new_buffer().max_len();
+        if is_known {
+            return true;
+        }
+        let Ok(len) = usize::try_from(len) else { return false };
+        len <= max_len && (self.logs.can_fit(len) || self.logs.find_state_to_evict(len).is_some())
+    }
+
+    /// Evicts a much larger state if `len` newly received bytes of a state do not fit. Otherwise a
+    /// few large states would lock out the states of all members that join later.
+    pub(super) fn evict_larger_state(&mut self, id: LogId, len: usize) {
+        if !id.is_state::<M>() || self.logs.can_fit(len) {
+            return;
+        }
+        let held = self.logs.buffered_len(id).saturating_add(len);
+        if let Some(longest) = self.logs.find_state_to_evict(held) {
+            self.drop_oversized_state(longest, self.logs.buffered_len(longest) as u64);
+        }
+    }
+
+    /// Discards a state that is too large for this node, and reports the loss once.
+    pub(super) fn drop_oversized_state(&mut self, id: LogId, len: u64) {
+        self.end_fetch(id);
+        self.initial_sync.lacks_capacity |= self.logs.memory.max_store() < SMALL_STORE_LEN;
+        if self.logs.update_remote_log(id, Log::discard_as_oversized) == Some(true) {
+            self.queue_event(Event::Missed { from: id.owner, bytes: Some(len) });
+        }
+    }
+
+    /// Reports the end of a member's state to the application again, after further bytes were
+    /// announced but turned out not to exist.
+    pub(super) fn report_end_of_state(&mut self, id: LogId) {
+        let log = self.logs.get(id).filter(|log| id.is_state::<M>() && !log.ends_mid_record());
+        if let Some((first, end)) = log.map(|log| (log.first_position(), log.next_position())) {
+            let (from, generation) = (id.owner, id.generation);
+            let (start, is_latest, bytes) = (end, true, &[]);
+            self.queue_event(Event::Record {
+                from,
+                generation,
+                first,
+                start,
+                end,
+                is_latest,
+                bytes,
+            });
+        }
+    }
+}

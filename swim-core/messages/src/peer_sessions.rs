@@ -1,0 +1,232 @@
+//! Per-peer state for received packets: replay protection, cookies and response times.
+//!
+//! Each encrypted packet is accepted only once, as in WireGuard and DTLS (RFC 9147, section 4.5.1).
+
+use swim_protocol::micros::Duration;
+use swim_protocol::storage::List;
+use swim_protocol::{Instant, KeyId, NodeId, PacketNumber};
+
+use crate::frame::Cookie;
+use crate::storage_backends::Memory;
+
+/// How long a peer's packet numbers are remembered. The node itself rejects older packets: see
+/// `swim_protocol::REPLAY_WINDOW`.
+const MAX_PACKET_AGE: Duration = Duration::from_secs(130);
+/// Upper bound of a response-time sample, so that a forged response cannot delay requests for long.
+const MAX_RESPONSE_TIME: Duration = Duration::from_secs(1);
+/// The placeholder packet number that is used for all unencrypted packets.
+const CLEARTEXT_PACKET_NUMBER: PacketNumber = PacketNumber { key: KeyId(0), number: 0 };
+
+/// Size of the replay window, which is how many packets from one peer may be reordered, on embedded
+/// targets and on servers.
+const REPLAY_WINDOW_LEN_EMBEDDED: usize = 4;
+const REPLAY_WINDOW_LEN: usize = 256;
+
+type SeenPacketNumbers<M> = <M as Memory>::List<u64, REPLAY_WINDOW_LEN_EMBEDDED, REPLAY_WINDOW_LEN>;
+
+/// The peers from which packets have arrived, sorted by node ID and key ID.
+pub(crate) struct PeerSessions<M: Memory> {
+    senders: M::Logs<PeerSession<SeenPacketNumbers<M>>>,
+    /// The latest packet number of the most recently evicted peer. Packets with this or a lower
+    /// number may be replays.
+    last_evicted: Option<PacketNumber>,
+}
+
+struct PeerSession<N> {
+    id: NodeId,
+    latest: PacketNumber,
+    /// The highest packet numbers received, in ascending order. Once the list is full, lower
+    /// numbers are rejected.
+    seen: N,
+    /// The peer's typical response time, in microseconds.
+    response_time: u32,
+    /// The cookie that the peer expects in requests.
+    cookie: Cookie,
+    known_since: Instant,
+    latest_at: Instant,
+}
+
+impl<N> PeerSession<N> {
+    const fn sort_key(&self) -> (NodeId, KeyId) {
+        (self.id, self.latest.key)
+    }
+}
+
+impl<M: Memory> PeerSessions<M> {
+    pub(crate) fn new(memory: M) -> Self {
+        Self { senders: memory.new_log_list(), last_evicted: None }
+    }
+
+    /// Records a received packet. Returns `false` if the packet is a replay, or is too old to rule
+    /// out a replay.
+    pub(crate) fn accept_unless_replayed(
+        &mut self,
+        id: NodeId,
+        packet: Option<PacketNumber>,
+        now: Instant,
+    ) -> bool {
+        let is_encrypted = packet.is_some();
+        let packet = packet.unwrap_or(CLEARTEXT_PACKET_NUMBER);
+        let position = match self.index_of(id, packet.key) {
+            Ok(position) => position,
+            Err(_) if is_encrypted && self.may_be_evicted_replay(packet) => return false,
+            Err(_) => self.add(id, packet, now),
+        };
+        let Some(sender) = self.senders.as_mut_slice().get_mut(position) else { return false };
+        sender.latest.number = sender.latest.number.max(packet.number);
+        sender.latest_at = now;
+        !is_encrypted || insert_packet_number(&mut sender.seen, packet.number)
+    }
+
+    /// Returns the time since the first packet from the peer arrived.
+    pub(crate) fn time_since_first_packet(&self, id: NodeId, now: Instant) -> Duration {
+        self.first_entry(id).map_or(Duration::ZERO, |sender| now.duration_since(sender.known_since))
+    }
+
+    /// Returns the cookie to include in requests to the peer, or zero if none is known.
+    pub(crate) fn cookie(&self, id: NodeId) -> Cookie {
+        self.first_entry(id).map(|sender| sender.cookie).unwrap_or_default()
+    }
+
+    /// Stores the cookie that a peer expects in requests, and updates its response time. A slower
+    /// sample takes effect immediately, whereas a faster one lowers the estimate gradually.
+    pub(crate) fn update_cookie_and_rtt(
+        &mut self,
+        id: NodeId,
+        cookie: Cookie,
+        response_time: Option<Duration>,
+    ) {
+        let position = self.first_index_of(id);
+        let sender = self.senders.as_mut_slice().get_mut(position);
+        let Some(sender) = sender.filter(|sender| sender.id == id) else { return };
+        sender.cookie = cookie;
+        if let Some(latest) = response_time.map(|it| it.min(MAX_RESPONSE_TIME).as_micros() as u32) {
+            let decayed = sender.response_time.saturating_sub(sender.response_time / 8);
+            sender.response_time = latest.max(decayed);
+        }
+    }
+
+    /// Returns the peer's typical response time, or zero if it is unknown.
+    pub(crate) fn response_time(&self, id: NodeId) -> Duration {
+        let response_time = self.first_entry(id).map_or(0, |sender| sender.response_time);
+        Duration::from_micros(response_time.into())
+    }
+
+    /// Clears the replay windows of long-idle peers. The windows are no longer needed, because the
+    /// node already rejects packets that old.
+    pub(crate) fn clear_idle_replay_windows(&mut self, now: Instant) {
+        let senders = self.senders.as_mut_slice().iter_mut();
+        let idle = senders.filter(|sender| now.duration_since(sender.latest_at) > MAX_PACKET_AGE);
+        idle.for_each(|sender| sender.seen.reset());
+    }
+
+    /// Returns the first entry for a peer. A peer has one entry per encryption key, and the first
+    /// entry holds its cookie and response time.
+    fn first_entry(&self, id: NodeId) -> Option<&PeerSession<SeenPacketNumbers<M>>> {
+        self.senders.as_slice().get(self.first_index_of(id)).filter(|sender| sender.id == id)
+    }
+
+    fn first_index_of(&self, id: NodeId) -> usize {
+        self.senders.as_slice().partition_point(|sender| sender.id < id)
+    }
+
+    fn index_of(&self, id: NodeId, key: KeyId) -> Result<usize, usize> {
+        self.senders.as_slice().binary_search_by_key(&(id, key), PeerSession::sort_key)
+    }
+
+    fn may_be_evicted_replay(&self, packet: PacketNumber) -> bool {
+        let is_same = |last: &PacketNumber| last.key == packet.key;
+        self.last_evicted.filter(is_same).is_some_and(|last| packet.number <= last.number)
+    }
+
+    /// Adds an entry for a peer and returns its index. If the table is full, evicts the peer with
+    /// the lowest packet number. The numbers of encrypted packets begin with a timestamp, so the
+    /// lowest number belongs to the peer that has been idle the longest.
+    fn add(&mut self, id: NodeId, packet: PacketNumber, now: Instant) -> usize {
+        if self.senders.is_full() {
+            let senders = self.senders.as_slice().iter().enumerate();
+            let idle = senders.min_by_key(|(_, sender)| sender.latest.number);
+            let idle = idle.map(|(position, _)| position);
+            let removed = idle.and_then(|position| self.senders.remove(position));
+            self.last_evicted = removed.map(|sender| sender.latest);
+        }
+        let position = self.index_of(id, packet.key).unwrap_or_else(|position| position);
+        let known = self.first_entry(id);
+        let sender = PeerSession {
+            id,
+            latest: packet,
+            seen: SeenPacketNumbers::<M>::default(),
+            response_time: known.map_or(0, |sender| sender.response_time),
+            cookie: known.map(|sender| sender.cookie).unwrap_or_default(),
+            known_since: known.map_or(now, |sender| sender.known_since),
+            latest_at: now,
+        };
+        let _ = self.senders.insert(position, sender);
+        position
+    }
+}
+
+/// Adds a packet number to a replay window. Returns `false` if the number is a duplicate, or if the
+/// window is full and the number is lower than all entries.
+fn insert_packet_number(seen: &mut impl List<u64>, number: u64) -> bool {
+    let Err(mut position) = seen.as_slice().binary_search(&number) else { return false };
+    if seen.is_full() {
+        let Some(after_removal) = position.checked_sub(1) else { return false };
+        let _ = seen.remove(0);
+        position = after_removal;
+    }
+    seen.insert(position, number).is_ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::FixedMemory;
+
+    type Small = FixedMemory<2, 72, 100>;
+
+    fn accept(senders: &mut PeerSessions<Small>, id: u64, number: u64) -> bool {
+        let packet = PacketNumber { key: KeyId(1), number };
+        senders.accept_unless_replayed(NodeId::new(id), Some(packet), Instant::ZERO)
+    }
+
+    #[test]
+    fn a_packet_is_accepted_once_in_any_order() {
+        let mut senders = PeerSessions::new(FixedMemory);
+        let accepted = [10, 12, 11, 11, 10, 30, 29, 12, 28].map(|it| accept(&mut senders, 1, it));
+        assert_eq!(accepted, [true, true, true, false, false, true, true, false, true]);
+        assert!(!accept(&mut senders, 1, 9), "older than the list");
+        assert!(accept(&mut senders, 2, 9), "of another member");
+    }
+
+    #[test]
+    fn a_packet_of_an_evicted_peer_is_not_accepted_again() {
+        let mut senders = PeerSessions::new(FixedMemory);
+        assert!([(1, 10), (2, 20), (3, 30)].iter().all(|&(id, it)| accept(&mut senders, id, it)));
+        assert!(!accept(&mut senders, 1, 10));
+        assert!(accept(&mut senders, 1, 11));
+    }
+
+    #[test]
+    fn each_key_has_its_own_packet_numbers() {
+        let mut senders = PeerSessions::<Small>::new(FixedMemory);
+        let mut accept = |key: u32, number: u64| {
+            let packet = PacketNumber { key: KeyId(key), number };
+            senders.accept_unless_replayed(NodeId::new(1), Some(packet), Instant::ZERO)
+        };
+        assert!(accept(1, 1_000) && accept(2, 10) && accept(1, 1_001));
+        assert!(!accept(1, 1_000) && !accept(2, 10));
+    }
+
+    #[test]
+    fn a_growing_response_time_counts_at_once_and_a_falling_one_slowly() {
+        let mut senders = PeerSessions::<Small>::new(FixedMemory);
+        let id = NodeId::new(1);
+        assert!(senders.accept_unless_replayed(id, None, Instant::ZERO));
+        let mut respond = |millis| {
+            senders.update_cookie_and_rtt(id, Cookie(7), Some(Duration::from_millis(millis)));
+            senders.response_time(id).as_millis()
+        };
+        assert_eq!([8, 80, 10, 10].map(&mut respond), [8, 80, 70, 61]);
+    }
+}

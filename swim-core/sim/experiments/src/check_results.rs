@@ -1,0 +1,142 @@
+//! `swim-sim check`: reruns experiments with the same seeds and compares them with the committed
+//! results.
+
+use std::collections::HashMap;
+use std::fs;
+use std::path::PathBuf;
+
+use crate::format_results::round_to_six_decimals;
+use crate::metric_aggregation::Metric;
+use crate::parallel_runner::{ExperimentResult, measure};
+use crate::{Error, markdown_tables};
+
+const HEADER: &str = "command,figure,value";
+
+/// Rerun the experiments behind the published results and report every metric that differs.
+///
+/// Runs are deterministic for a given seed, so a metric can only differ from its committed value if
+/// a code change altered the behavior of the nodes.
+///
+/// Each line of a CSV file holds a command, the name of a metric as printed by `--json`, and its
+/// value. To add a metric, add a line with an empty value and run with --write.
+///
+/// In a Markdown file, a table is checked if it directly follows the comment
+/// `<!-- figures: NAME NAME -->`. Each row ends with one cell per named metric, followed by a cell
+/// with the command in backticks. A † after the command marks the row as slow. To add a row, leave
+/// its metric cells empty and run with --write.
+#[derive(clap::Args)]
+pub struct CheckResultsCommand {
+    /// Files that contain the committed results.
+    #[arg(value_name = "FILE",
+        default_values = ["swim-core/sim/headline.csv", "swim-core/sim/RESULTS.md"])]
+    files: Vec<PathBuf>,
+
+    /// Also run the slow rows, which takes minutes and several GB of memory.
+    #[arg(long)]
+    all: bool,
+
+    /// Write the new values to the files. Use this after an intentional change in behavior.
+    #[arg(long)]
+    write: bool,
+}
+
+/// The contents of a results file, updated with newly measured values.
+#[derive(Default)]
+pub(crate) struct RegeneratedFile {
+    pub text: String,
+    /// The number of metrics that were measured.
+    count: usize,
+    differences: Vec<String>,
+}
+
+impl RegeneratedFile {
+    /// Counts a metric, and records a difference if its value has changed.
+    pub fn record_comparison(&mut self, command: &str, metric: &str, old: &str, new: &str) {
+        self.count += 1;
+        if old != new {
+            self.differences.push(format!("swim-sim {command}: {metric} {old} -> {new}"));
+        }
+    }
+}
+
+/// Caches experiment results by command, so that each command runs only once.
+#[derive(Default)]
+pub(crate) struct ResultCache(HashMap<String, ExperimentResult>);
+
+impl ResultCache {
+    /// Returns the metric with the JSON key `key`, running `command` first if its result is not
+    /// cached.
+    pub fn get_or_measure(&mut self, command: &str, key: &str) -> Result<&Metric, String> {
+        if !self.0.contains_key(command) {
+            let columns = measure(command).map_err(|error| format!("`{command}`: {error}"))?;
+            let Ok([column]) = <[ExperimentResult; 1]>::try_from(columns) else {
+                return Err(format!("`{command}` must have only one value for each option"));
+            };
+            self.0.insert(command.to_owned(), column);
+        }
+        let metric = self.0[command].metrics.iter().find(|metric| metric.json_key() == key);
+        metric.ok_or_else(|| format!("`{command}` has no metric {key}; `--json` lists the metrics"))
+    }
+}
+
+impl CheckResultsCommand {
+    /// Checks all files and returns a printable report.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Error::Failed`] if a file cannot be read or written, if a line names an unknown
+    /// command or metric, or if a metric differs and `--write` was not given.
+    pub(crate) fn run(&self) -> Result<String, Error> {
+        let mut cache = ResultCache::default();
+        let mut report = String::new();
+        let mut has_failed = false;
+        for file in &self.files {
+            let path = file.display();
+            let failed = |reason: String| Error::Failed(format!("{path}: {reason}"));
+            let old = fs::read_to_string(file).map_err(|error| failed(error.to_string()))?;
+            let regenerated = if file.extension().is_some_and(|extension| extension == "md") {
+                markdown_tables::remeasure_markdown_tables(&old, self.all, &mut cache)
+            } else {
+                remeasure_csv_metrics(&old, &mut cache)
+            };
+            let RegeneratedFile { text, count, differences } = regenerated.map_err(failed)?;
+            if self.write {
+                fs::write(file, text).map_err(|error| failed(error.to_string()))?;
+            }
+            let list = differences.join("\n");
+            let changed = differences.len();
+            if changed == 0 {
+                report += &format!("{path}: all {count} metrics match\n");
+            } else if self.write {
+                report += &format!("{list}\n{path}: {changed} of {count} changed\n");
+            } else {
+                report += &format!("{list}\n{changed} of {count} metrics differ from {path}\n");
+                has_failed = true;
+            }
+        }
+        if has_failed {
+            return Err(Error::Failed(format!(
+                "{report}if the change is meant to alter behavior, run \
+                 `swim-sim check --all --write`"
+            )));
+        }
+        Ok(report)
+    }
+}
+
+fn remeasure_csv_metrics(old: &str, cache: &mut ResultCache) -> Result<RegeneratedFile, String> {
+    let mut regenerated =
+        RegeneratedFile { text: format!("{HEADER}\n"), ..RegeneratedFile::default() };
+    for line in old.lines().filter(|line| *line != HEADER) {
+        let fields: Vec<&str> = line.split(',').collect();
+        let [command, metric, old_value] = fields[..] else {
+            return Err(format!("expected `{HEADER}`, found `{line}`"));
+        };
+        let value = round_to_six_decimals(cache.get_or_measure(command, metric)?.estimate.value);
+        // An empty value means that the measured event never happened.
+        let new_value = if value.is_finite() { value.to_string() } else { String::new() };
+        regenerated.record_comparison(command, metric, old_value, &new_value);
+        regenerated.text += &format!("{command},{metric},{new_value}\n");
+    }
+    Ok(regenerated)
+}

@@ -1,0 +1,120 @@
+//! Command-line options common to all experiments.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use swim_protocol::Config;
+
+// This struct has no doc comment, because clap would show it instead of the experiment's help text.
+#[derive(clap::Args)]
+#[command(next_help_heading = "Common options")]
+pub struct CommonOptions {
+    /// Number of nodes in the cluster. [default: 128 in most experiments]
+    #[arg(long, global = true, value_name = "N",
+        value_parser = clap::value_parser!(u32).range(3..=100_000))]
+    nodes: Option<u32>,
+
+    /// Number of runs, each with its own random seed. [default: 2 to 100, depending on the
+    /// experiment]
+    #[arg(long, global = true, value_name = "N",
+        value_parser = clap::value_parser!(u64).range(1..=1_000_000))]
+    pub seeds: Option<u64>,
+
+    /// Random seed of the first run. It is incremented for each following run.
+    #[arg(long, global = true, value_name = "SEED", default_value_t = 1)]
+    pub first_seed: u64,
+
+    /// Packet loss, in permille. [default: 10 in most experiments]
+    #[arg(long, global = true, value_name = "PERMILLE",
+        value_parser = clap::value_parser!(u16).range(..=1000))]
+    pub loss: Option<u16>,
+
+    /// Configuration preset for all nodes. [default: lan in most experiments]
+    #[arg(long, global = true, value_enum)]
+    profile: Option<Profile>,
+
+    /// Longest pause of a healthy process that is tolerated. [default: from the profile]
+    #[arg(long, global = true, value_name = "TIME", value_parser = parse_duration)]
+    pause_tolerance: Option<Duration>,
+
+    /// Interval between a node's probes. [default: from the profile]
+    #[arg(long, global = true, value_name = "TIME", value_parser = parse_duration)]
+    probe_interval: Option<Duration>,
+
+    /// Interval between gossip packets while a node has updates to spread. [default: from the
+    /// profile]
+    #[arg(long, global = true, value_name = "TIME", value_parser = parse_duration)]
+    gossip_interval: Option<Duration>,
+
+    /// Print one JSON object per combination of option values instead of a table.
+    #[arg(long, global = true)]
+    pub json: bool,
+
+    /// Record a trace of all nodes in the first run to a new file, for `swim replay`.
+    #[arg(long, global = true, value_name = "FILE")]
+    pub trace: Option<PathBuf>,
+}
+
+/// An experiment's default values for the common options.
+pub struct ExperimentDefaults {
+    /// The number of nodes.
+    pub nodes: u32,
+    /// The number of runs.
+    pub seeds: u64,
+    /// The packet loss, in permille.
+    pub loss_permille: u16,
+    /// The configuration preset for all nodes.
+    pub profile: Profile,
+}
+
+impl Default for ExperimentDefaults {
+    fn default() -> Self {
+        Self { nodes: 128, seeds: 100, loss_permille: 10, profile: Profile::Lan }
+    }
+}
+
+/// A configuration preset.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+#[allow(missing_docs)]
+pub enum Profile {
+    Lan,
+    LanFast,
+    Wan,
+    Local,
+    Radio,
+}
+
+impl CommonOptions {
+    /// Returns the number of nodes in the cluster.
+    pub fn nodes(&self, defaults: &ExperimentDefaults) -> u64 {
+        self.nodes.unwrap_or(defaults.nodes).into()
+    }
+
+    /// Returns the node configuration: the selected preset with any overrides applied.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error message if the resulting configuration is invalid.
+    pub fn config(&self, defaults: &ExperimentDefaults) -> Result<Config, String> {
+        let profile = match self.profile.unwrap_or(defaults.profile) {
+            Profile::Lan => Config::lan(),
+            Profile::LanFast => Config::lan_fast(),
+            Profile::Wan => Config::wan(),
+            Profile::Local => Config::local(),
+            Profile::Radio => Config::radio(),
+        };
+        let config = Config {
+            pause_tolerance: self.pause_tolerance.unwrap_or(profile.pause_tolerance),
+            probe_interval: self.probe_interval.unwrap_or(profile.probe_interval),
+            gossip_interval: self.gossip_interval.unwrap_or(profile.gossip_interval),
+            ..profile
+        };
+        config.validate().map(|_| config).map_err(|error| error.to_string())
+    }
+}
+
+/// Parses a duration argument such as `250ms`, `1.5s`, `2m` or `1h`.
+pub(crate) fn parse_duration(text: &str) -> Result<Duration, String> {
+    let expected = "expected a duration such as 250ms, 1.5s, 2m or 1h";
+    humantime::parse_duration(text).map_err(|error| format!("{expected}: {error}"))
+}

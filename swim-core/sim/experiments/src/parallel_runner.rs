@@ -1,0 +1,233 @@
+//! Expands a command line into one experiment per combination of option values, and runs the seeds
+//! of each in parallel.
+
+use std::cell::Cell;
+use std::io::{IsTerminal, Write};
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::{fs, thread};
+
+use clap::Parser;
+use clap::error::ErrorKind;
+
+use crate::common_options::CommonOptions;
+use crate::metric_aggregation::{Measurement, Metric, aggregate_metrics};
+use crate::trace_file::with_trace_file;
+use crate::{Arguments, Error, Experiment, Trial};
+
+/// Estimates of a cluster's memory use. Measurements showed 78 bytes per table row in an idle 4
+/// 000-node cluster, and 147 KB per node while 1 000 nodes join.
+const BYTES_PER_ROW: u64 = 80;
+const BYTES_PER_NODE: u64 = 100_000;
+
+/// The results of an experiment for one combination of option values, shown as one column of the
+/// output table.
+#[derive(Clone, Debug)]
+pub struct ExperimentResult {
+    /// The command line that reproduces only this result.
+    pub command: String,
+    /// The option values that identify this result: each option that was given several values, the
+    /// number of nodes, and the loss in permille.
+    pub settings: Vec<(String, String)>,
+    /// The number of runs, each with its own seed.
+    pub runs: u64,
+    /// The metrics aggregated over all runs.
+    pub metrics: Vec<Metric>,
+}
+
+impl ExperimentResult {
+    /// Returns the value of the metric with the JSON key `key`. Returns `None` if there is no such
+    /// metric, or if its value is infinite because the event never happened.
+    pub fn metric_value(&self, key: &str) -> Option<f64> {
+        let metric = self.metrics.iter().find(|metric| metric.json_key() == key)?;
+        Some(metric.estimate.value).filter(|value| value.is_finite())
+    }
+}
+
+/// A parsed command line for one combination of option values that has not run yet.
+pub(crate) struct PlannedExperiment {
+    pub arguments: Arguments,
+    args: Vec<String>,
+    settings: Vec<(String, String)>,
+}
+
+/// Runs the experiment given by a command line, such as `crash --nodes 8,128 --seeds 20`.
+///
+/// # Errors
+///
+/// Returns [`Error::Usage`] if `line` is not a valid experiment, and [`Error::Failed`] if a
+/// simulator invariant was violated or the trace could not be written.
+pub fn measure(line: &str) -> Result<Vec<ExperimentResult>, Error> {
+    run_planned_experiments(expand_option_combinations(
+        &line.split_whitespace().map(str::to_owned).collect::<Vec<_>>(),
+    )?)
+}
+
+/// Expands comma-separated option values into one planned experiment per combination. Always
+/// returns at least one experiment.
+pub(crate) fn expand_option_combinations(args: &[String]) -> Result<Vec<PlannedExperiment>, Error> {
+    let mut lines = vec![(Vec::new(), Vec::new())];
+    for (index, arg) in args.iter().enumerate() {
+        let option = index.checked_sub(1).and_then(|before| args[before].strip_prefix("--"));
+        let option = option.filter(|option| *option != "trace" && arg.contains(','));
+        let values: Vec<_> = option.map_or(vec![arg.as_str()], |_| arg.split(',').collect());
+        let extended = lines.iter().flat_map(|(args, settings)| {
+            values.iter().map(|&value| {
+                let setting = option.map(|option| (option.to_owned(), value.to_owned()));
+                let args: Vec<String> = [&args[..], &[value.to_owned()]].concat();
+                (args, settings.iter().cloned().chain(setting).collect())
+            })
+        });
+        lines = extended.collect();
+    }
+    let planned = lines.into_iter().map(|(args, settings)| {
+        let line = [&["swim-sim".to_owned()], &args[..]].concat();
+        let arguments = Arguments::try_parse_from(line).map_err(usage_error)?;
+        if let Some((experiment, options)) = arguments.command.experiment_and_options() {
+            validate_options(experiment, options).map_err(invalid_value_error)?;
+        }
+        Ok(PlannedExperiment { arguments, args, settings })
+    });
+    planned.collect()
+}
+
+/// Rejects inconsistent options before any experiment runs.
+fn validate_options(experiment: &dyn Experiment, options: &CommonOptions) -> Result<(), String> {
+    let defaults = experiment.defaults();
+    options.config(&defaults)?;
+    let (nodes, affected) = (options.nodes(&defaults), experiment.faulty_node_count() as u64);
+    match affected < nodes {
+        true => Ok(()),
+        false => Err(format!(
+            "cannot inject faults into {affected} of {nodes} nodes, because at least one must stay \
+             healthy; increase --nodes"
+        )),
+    }
+}
+
+fn usage_error(error: clap::Error) -> Error {
+    Error::Usage(Box::new(error))
+}
+
+fn invalid_value_error(reason: String) -> Error {
+    usage_error(clap::Error::raw(ErrorKind::ValueValidation, reason + "\n"))
+}
+
+pub(crate) fn run_planned_experiments(
+    columns: Vec<PlannedExperiment>,
+) -> Result<Vec<ExperimentResult>, Error> {
+    let count = columns.len();
+    columns.into_iter().enumerate().map(|column| run_experiment(column, count)).collect()
+}
+
+fn run_experiment(
+    (index, planned): (usize, PlannedExperiment),
+    count: usize,
+) -> Result<ExperimentResult, Error> {
+    let PlannedExperiment { arguments, args, mut settings } = planned;
+    let (experiment, options) = arguments
+        .command
+        .experiment_and_options()
+        .ok_or_else(|| invalid_value_error("not an experiment".into()))?;
+    let defaults = experiment.defaults();
+    let config = options.config(&defaults).map_err(invalid_value_error)?;
+    let (nodes, runs) = (options.nodes(&defaults), options.seeds.unwrap_or(defaults.seeds));
+    let loss_permille = options.loss.unwrap_or(defaults.loss_permille);
+    for (option, value) in [("nodes", nodes), ("loss", loss_permille.into())] {
+        if !settings.iter().any(|(known, _)| known == option) {
+            settings.push((option.to_owned(), value.to_string()));
+        }
+    }
+    let (command, title) = (args.join(" "), format!("column {} of {count}", index + 1));
+    let run = |run| {
+        let trial = Trial {
+            config,
+            nodes: nodes as usize,
+            loss_permille,
+            seed: options.first_seed + run,
+            trace: Cell::new(None),
+        };
+        match options.trace.as_deref().filter(|_| (index, run) == (0, 0)) {
+            Some(path) => with_trace_file(path, |trace| {
+                trial.trace.set(Some(trace));
+                run_trial(experiment, &trial, &command)
+            })
+            .map_err(Error::Failed)?,
+            None => run_trial(experiment, &trial, &command),
+        }
+    };
+    let measurements = run_in_parallel(runs, thread_count(nodes), &title, run)?;
+    Ok(ExperimentResult { metrics: aggregate_metrics(&measurements), command, settings, runs })
+}
+
+fn run_trial(
+    experiment: &dyn Experiment,
+    trial: &Trial,
+    command: &str,
+) -> Result<Vec<Measurement>, Error> {
+    experiment.run(trial).map_err(|failure| {
+        let (violation, report, seed) = (failure.violation, failure.report, trial.seed);
+        Error::Failed(format!(
+            "invariant violated: {violation}\n  {report}\n  to reproduce: swim-sim {command} \
+             --seeds 1 --first-seed {seed}"
+        ))
+    })
+}
+
+/// Executes `runs` runs on up to `threads` threads. The results are in run order, regardless of
+/// thread scheduling.
+fn run_in_parallel<T: Send>(
+    runs: u64,
+    threads: u64,
+    title: &str,
+    run: impl Fn(u64) -> Result<T, Error> + Sync,
+) -> Result<Vec<T>, Error> {
+    let next = AtomicU64::new(0);
+    let results = Mutex::new(Vec::new());
+    thread::scope(|scope| {
+        for _ in 0..threads.min(runs) {
+            scope.spawn(|| {
+                loop {
+                    let number = next.fetch_add(1, Ordering::Relaxed);
+                    if number >= runs {
+                        return;
+                    }
+                    let result = run(number);
+                    if result.is_err() {
+                        next.store(runs, Ordering::Relaxed);
+                    }
+                    let mut results = results.lock().expect("no thread has panicked");
+                    results.push((number, result));
+                    show_progress(title, results.len() as u64, runs);
+                }
+            });
+        }
+    });
+    let mut results = results.into_inner().expect("no thread has panicked");
+    results.sort_by_key(|(number, _)| *number);
+    results.into_iter().map(|(_, result)| result).collect()
+}
+
+/// Returns how many runs can execute concurrently, given the available CPUs and memory.
+fn thread_count(nodes: u64) -> u64 {
+    let processors = thread::available_parallelism().map_or(1, |count| count.get() as u64);
+    let bytes = nodes * nodes * BYTES_PER_ROW + nodes * BYTES_PER_NODE;
+    available_memory().map_or(processors, |available| (available / bytes).clamp(1, processors))
+}
+
+/// Returns the available memory in bytes, or `None` if the system does not report it.
+fn available_memory() -> Option<u64> {
+    let report = fs::read_to_string("/proc/meminfo").ok()?;
+    let line = report.lines().find_map(|line| line.strip_prefix("MemAvailable:"))?;
+    line.split_whitespace().next()?.parse().ok().map(|kilobytes: u64| kilobytes * 1_024)
+}
+
+/// Prints a progress line to standard error if standard error is a terminal.
+fn show_progress(title: &str, done: u64, runs: u64) {
+    let mut stderr = std::io::stderr().lock();
+    if stderr.is_terminal() {
+        let end = if done == runs { "\r\x1b[K" } else { "" };
+        // Ignore write errors, so that a closed terminal does not abort the experiment.
+        let _ = write!(stderr, "\r{title}: {done} of {runs} runs{end}");
+    }
+}

@@ -1,0 +1,280 @@
+//! Builds well-formed forged packets for adversaries.
+
+use std::collections::BTreeSet;
+
+use crate::scenario::{SimAddress, address};
+use swim_protocol::internals::Rng;
+use swim_protocol::wire::{
+    Ack, Busy, Cookie, Digest, DigestComparison, ENCRYPTION_OVERHEAD, Header, Join, JoinReject,
+    KnownTargetState, Message, Nack, ObservedAddress, PacketWriter, Page, Ping, PingRequest, Pull,
+    RejectReason, Sync, SyncReply, Update, Welcome,
+};
+use swim_protocol::{
+    Accuser, Accusers, Config, Incarnation, Label, MAX_ACCUSERS, MAX_INCARNATION_SKEW, MemberState,
+    NodeId, NodeInfo, Status,
+};
+
+use super::KnownMember;
+use super::insider::IncarnationSkew;
+
+/// Maximum number of updates in a random packet.
+const MAX_UPDATES: usize = 6;
+/// The first address number that is never assigned to a node.
+const FIRST_UNUSED_ADDRESS: u32 = 1 << 20;
+/// The first ID used for fake members. The IDs of real members have only 56 bits.
+const FIRST_FAKE_ID: u64 = 1 << 60;
+/// The number of fake members that an outsider puts in one packet.
+const FAKE_MEMBERS_PER_PACKET: usize = 12;
+/// How fast the probe period number in forged packets grows, in periods per second.
+const PERIODS_PER_SECOND: u64 = 8;
+/// The number of distinct fake IDs.
+const FAKE_ID_COUNT: usize = 1 << 8;
+
+/// Builds forged packets about the members that an adversary knows.
+pub(super) struct PacketForger<'a> {
+    pub rng: &'a mut Rng,
+    contacts: &'a [KnownMember],
+    pub label: Label,
+    pub max_len: usize,
+    /// The current time on each member's clock, encoded as a log timestamp.
+    pub timestamps: Vec<(NodeId, [u8; 2])>,
+}
+
+impl<'a> PacketForger<'a> {
+    /// Creates a forger that knows the members in `contacts`.
+    pub fn new(rng: &'a mut Rng, contacts: &'a [KnownMember], config: &Config) -> Self {
+        let max_len = usize::from(config.max_datagram_len).saturating_sub(ENCRYPTION_OVERHEAD);
+        let label = config.label;
+        Self { rng, contacts, label, max_len, timestamps: Vec::new() }
+    }
+
+    /// Builds a random packet from `sender` or from a fake member. Some packets have the label of
+    /// another cluster.
+    pub fn random_packet(&mut self, sender: KnownMember) -> Vec<u8> {
+        let mut sender = sender;
+        if self.rng.below(8) == 0 {
+            sender = self.fake_member(sender.address);
+        }
+        sender.incarnation = self.random_incarnation(sender.incarnation);
+        sender.period = [0, 1, u16::MAX, self.rng.next_u32() as u16][self.rng.below(4)];
+        let message = (self.rng.below(4) > 0).then(|| self.random_message(sender));
+        let updates = (0..self.rng.below(MAX_UPDATES + 1)).map(|_| self.random_update()).collect();
+        let label = self.label;
+        if self.rng.below(8) == 0 {
+            self.label = Label(self.rng.next_u32());
+        }
+        let packet = self.build_packet(sender, message, updates);
+        self.label = label;
+        packet
+    }
+
+    /// Builds a packet from `sender` with `message` and as many of `updates` as fit.
+    pub fn build_packet(
+        &self,
+        sender: KnownMember,
+        message: Option<Message<SimAddress>>,
+        updates: Vec<Update<'_, SimAddress>>,
+    ) -> Vec<u8> {
+        let mut packet = vec![0; self.max_len];
+        let KnownMember { id, incarnation, period, .. } = sender;
+        let header = Header { label: self.label, sender: id, incarnation, period };
+        let Some(mut writer) = PacketWriter::new(&mut packet, &header) else { return Vec::new() };
+        if let Some(message) = message {
+            writer.write_message(&message);
+        }
+        for update in updates {
+            writer.write_update(&update);
+        }
+        let len = writer.finish();
+        packet.truncate(len);
+        packet
+    }
+
+    /// Builds a packet from `sender` that announces a dozen fake members.
+    pub fn fake_members_packet(&mut self, sender: KnownMember) -> Vec<u8> {
+        let fake_update = |_| {
+            let address = self.unused_address();
+            alive_update(self.fake_member(address))
+        };
+        let updates = (0..FAKE_MEMBERS_PER_PACKET).map(fake_update).collect();
+        self.build_packet(sender, None, updates)
+    }
+
+    /// Builds a packet, spoofed as coming from `sender`, whose probe period number is chosen so
+    /// that `to` does not select `victim` as its probe target. `to` always adopts the forged period
+    /// number, because the number grows with `second`.
+    pub fn probe_suppression_packet(
+        &self,
+        sender: KnownMember,
+        to: NodeId,
+        victim: NodeId,
+        second: u64,
+    ) -> Vec<u8> {
+        let known = self.contacts.iter().map(|member| member.id);
+        let ring: BTreeSet<_> = known.chain([to, victim]).map(NodeId::sort_key).collect();
+        let position = |id: NodeId| ring.range(..id.sort_key()).count();
+        let to_victim = (position(victim) + ring.len() - position(to)) % ring.len();
+        // Compute the probe target offset in the same way as
+        // `PeriodSynchronizer::probe_target_offset`.
+        let offset = |period: u64| {
+            (NodeId::new(period).sort_key() >> 32) as usize % (ring.len() - 1).max(1) + 1
+        };
+        let first =
+            second * PERIODS_PER_SECOND % u64::from(u16::MAX - PERIODS_PER_SECOND as u16) + 1;
+        let mut periods = first..first + PERIODS_PER_SECOND;
+        let period = periods.find(|&period| offset(period) != to_victim).unwrap_or(first);
+        self.build_packet(KnownMember { period: period as u16, ..sender }, None, Vec::new())
+    }
+
+    /// Creates a fake member at `address`.
+    pub fn fake_member(&mut self, address: SimAddress) -> KnownMember {
+        let id = NodeId::new(FIRST_FAKE_ID + self.rng.below(FAKE_ID_COUNT) as u64);
+        let (incarnation, generation) = (Incarnation::new(0), self.rng.next_u32() as u16);
+        KnownMember { id, address, incarnation, generation, period: 0 }
+    }
+
+    /// Returns up to `count` known members, starting at a random position.
+    pub fn sample_known_members(&mut self, count: usize) -> Vec<KnownMember> {
+        let first = self.rng.below(self.contacts.len().max(1));
+        let around = self.contacts.iter().cycle().skip(first);
+        around.take(count.min(self.contacts.len())).copied().collect()
+    }
+
+    /// Returns `member` with its incarnation raised by the given skew.
+    pub fn with_skewed_incarnation(
+        &mut self,
+        member: KnownMember,
+        ahead: IncarnationSkew,
+    ) -> KnownMember {
+        let known = member.incarnation.number();
+        let number = match ahead {
+            IncarnationSkew::By(by) => known.wrapping_add(by),
+            IncarnationSkew::AtLimit => known.wrapping_add(MAX_INCARNATION_SKEW),
+            IncarnationSkew::Max => u32::MAX,
+            IncarnationSkew::Mixed => {
+                let any = [
+                    IncarnationSkew::By(0),
+                    IncarnationSkew::By(1),
+                    IncarnationSkew::AtLimit,
+                    IncarnationSkew::Max,
+                ];
+                let ahead = any[self.rng.below(any.len())];
+                return self.with_skewed_incarnation(member, ahead);
+            }
+        };
+        KnownMember { incarnation: Incarnation::new(number), ..member }
+    }
+
+    /// Returns a random address that no node uses.
+    pub fn unused_address(&mut self) -> SimAddress {
+        address(FIRST_UNUSED_ADDRESS + self.rng.below(FAKE_ID_COUNT) as u32)
+    }
+
+    /// Builds an update that declares a member suspect or dead, with up to four random accusers.
+    pub fn forge_accusation(
+        &mut self,
+        subject: NodeId,
+        incarnation: Incarnation,
+    ) -> Update<'static, SimAddress> {
+        let status = if self.rng.below(2) == 0 { Status::Suspect } else { Status::Dead };
+        let mut accusers = Accusers::NONE;
+        for _ in 0..=self.rng.below(MAX_ACCUSERS) {
+            accusers.insert(Accuser::from(self.random_known_member().id));
+        }
+        Update::state(subject, MemberState { incarnation, status, accusers })
+    }
+
+    /// Returns a digest that does not match any node's member table.
+    pub fn mismatched_digest(&mut self) -> Digest {
+        let members = self.contacts.len() as u32 + 1 + self.rng.below(2) as u32;
+        Digest { members, fingerprint: self.rng.next_u32() }
+    }
+
+    fn random_known_member(&mut self) -> KnownMember {
+        match self.contacts {
+            [] => self.fake_member(address(0)),
+            contacts => contacts[self.rng.below(contacts.len())],
+        }
+    }
+
+    /// Returns one of the following at random: the known incarnation, a slightly higher one, one
+    /// just within or beyond the skew limit, the maximum, or an arbitrary one.
+    pub fn random_incarnation(&mut self, known: Incarnation) -> Incarnation {
+        let ahead = |by: u32| Incarnation::new(known.number().wrapping_add(by));
+        match self.rng.below(8) {
+            0 | 1 => known,
+            2 => known.next(),
+            3 => ahead(MAX_INCARNATION_SKEW),
+            4 => ahead(MAX_INCARNATION_SKEW.wrapping_add(1)),
+            5 => Incarnation::new(u32::MAX),
+            6 => ahead(self.rng.below(16) as u32),
+            _ => Incarnation::new(self.rng.next_u32()),
+        }
+    }
+
+    fn random_update(&mut self) -> Update<'static, SimAddress> {
+        let mut subject = self.random_known_member();
+        if self.rng.below(4) == 0 {
+            let address = self.unused_address();
+            subject = self.fake_member(address);
+        }
+        let incarnation = self.random_incarnation(subject.incarnation);
+        match self.rng.below(4) {
+            0 => {
+                let generation = self.rng.next_u32() as u16;
+                let address = match self.rng.below(2) {
+                    0 => subject.address,
+                    _ => self.unused_address(),
+                };
+                let info = NodeInfo::new(incarnation, generation, address);
+                Update::alive(subject.id, info)
+            }
+            1 => Update::state(subject.id, MemberState::new(incarnation, Status::Left)),
+            _ => self.forge_accusation(subject.id, incarnation),
+        }
+    }
+
+    fn random_message(&mut self, sender: KnownMember) -> Message<SimAddress> {
+        let (seq, cookie) = (self.rng.next_u32(), self.rng.next_u32());
+        let (target, max_len) = (self.random_known_member(), u16::MAX);
+        let status = [Status::Alive, Status::Suspect, Status::Dead, Status::Left];
+        let status = status[self.rng.below(status.len())];
+        let known_state = Some(KnownTargetState {
+            incarnation: self.random_incarnation(target.incarnation),
+            status,
+        });
+        let digest = Some(self.mismatched_digest());
+        match self.rng.below(14) {
+            0 => Message::Ping(Ping { seq, target: target.id, known_state, digest }),
+            1 => Message::Ack(Ack {
+                seq,
+                unknown_node: true,
+                digest_result: DigestComparison::Equal,
+            }),
+            2 => Message::PingRequest(PingRequest {
+                seq,
+                target: target.id,
+                address: if self.rng.below(2) == 0 { target.address } else { sender.address },
+                known_state,
+                nack_after_ms: 1,
+            }),
+            3 => Message::Nack(Nack { seq, port_unreachable: true }),
+            4 => Message::Join(Join { seq }),
+            5 => Message::Welcome(Welcome { seq, members: 1 << 16, cookie }),
+            6 => Message::JoinReject(JoinReject { seq, reason: RejectReason::IdInUse }),
+            7 => Message::Pull(Pull { seq, cookie, from: 0, last: u64::MAX, max_len }),
+            8 => Message::Page(Page { seq, next: 0 }),
+            9 => Message::Sync(Sync { seq, cookie, step: 0, max_len }),
+            10 => Message::SyncReply(SyncReply { seq, step: 1, members: 1 << 16, max_len }),
+            11 => Message::Cookie(Cookie { seq, cookie }),
+            12 => Message::Busy(Busy { seq }),
+            _ => Message::ObservedAddress(ObservedAddress { seq, address: sender.address }),
+        }
+    }
+}
+
+/// Returns the alive update that `member` would send about itself.
+pub(super) fn alive_update(member: KnownMember) -> Update<'static, SimAddress> {
+    let KnownMember { id, address, incarnation, generation, .. } = member;
+    Update::alive(id, NodeInfo::new(incarnation, generation, address))
+}

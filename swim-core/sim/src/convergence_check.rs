@@ -1,0 +1,112 @@
+//! The convergence check at the end of a fault schedule: once all faults stop, the member tables
+//! must converge without intervention.
+
+use core::time::Duration;
+
+use swim_protocol::SnapshotRecord;
+
+use super::cluster::Cluster;
+use super::link::Link;
+use super::run_report::Failure;
+
+/// Maximum time from the last fault until all member tables are equal.
+pub const MAX_CONVERGENCE_TIME: Duration = Duration::from_secs(120);
+/// Maximum time for all frozen or sleeping nodes to resume, and for clocks that jumped backward to
+/// catch up.
+const MAX_RESUME_TIME: Duration = Duration::from_secs(3_600);
+/// Maximum time that a packet delayed by a fault takes to arrive.
+const MAX_PACKET_DELAY: Duration = Duration::from_secs(1);
+/// How often cluster-wide conditions are checked.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+impl Cluster {
+    /// Clears all faults and runs until all member tables are equal. Once the faults are cleared,
+    /// any new false death counts as a violation again.
+    ///
+    /// The nodes must find each other on their own, unless two groups of nodes have no current
+    /// address for each other. In that case, one group is given a seed from the other group, as an
+    /// operator would do.
+    ///
+    /// # Errors
+    ///
+    /// Returns a [`Failure`] if the tables still differ after [`MAX_CONVERGENCE_TIME`] or if an
+    /// invariant is violated. Both cases indicate a bug in the protocol core.
+    pub fn heal_and_converge(&mut self) -> Result<(), Failure> {
+        self.clear_all_faults()?;
+        if self.scenario.false_deaths_forbidden {
+            self.oracle.forbid_new_false_deaths();
+        }
+        let start = self.now;
+        // A sole surviving node does not have to converge, because it cannot distinguish the
+        // failure of all its peers from the failure of its own network.
+        while self.live_nodes().count() > 1 && !self.all_tables_agree() {
+            self.join_disconnected_groups();
+            let is_in_time = self.now.saturating_duration_since(start) < MAX_CONVERGENCE_TIME;
+            self.expect("convergence: all member tables are equal in time", is_in_time)?;
+            self.run_for(POLL_INTERVAL)?;
+        }
+        Ok(())
+    }
+
+    /// Runs until `condition` holds. `expectation` describes the condition in the failure message.
+    ///
+    /// # Errors
+    ///
+    /// Returns a [`Failure`] if `limit` expires first or an invariant is violated.
+    pub fn expect_within(
+        &mut self,
+        limit: Duration,
+        expectation: &'static str,
+        condition: impl Fn(&Self) -> bool,
+    ) -> Result<(), Failure> {
+        let start = self.now;
+        while !condition(self) {
+            self.expect(expectation, self.now.saturating_duration_since(start) < limit)?;
+            self.run_for(POLL_INTERVAL)?;
+        }
+        Ok(())
+    }
+
+    fn clear_all_faults(&mut self) -> Result<(), Failure> {
+        self.network.heal_partitions();
+        self.network.link = Link::lan();
+        self.packet_delays = None;
+        for node in 0..self.len() {
+            self.clear_read_delay(node);
+        }
+        self.run_for(MAX_PACKET_DELAY)?;
+        self.expect_within(MAX_RESUME_TIME, "all processes run again", |cluster| {
+            let mut processes = cluster.processes.iter();
+            cluster.are_all_nodes_awake()
+                && !processes.any(|process| process.clock.is_catching_up(cluster.now))
+        })
+    }
+
+    /// Finds the members that are not connected to the first member by any chain of known
+    /// addresses, and makes one of them join through the first member.
+    fn join_disconnected_groups(&mut self) {
+        let mut unreached: Vec<usize> = self.live_nodes().collect();
+        let first = unreached.remove(0);
+        let mut reached = vec![first];
+        while let Some(node) = reached.pop() {
+            reached.extend(unreached.extract_if(.., |&mut other| {
+                self.knows_address(node, other) || self.knows_address(other, node)
+            }));
+        }
+        if let Some(&node) = unreached.first() {
+            self.join(node, first);
+        }
+    }
+
+    /// Returns whether `node` knows the address of `other`, either as a member, as a lost or saved
+    /// peer, or as a seed that it has not yet joined through. A node discards the address of a dead
+    /// member that never replied, because the address may be spoofed.
+    fn knows_address(&self, node: usize, other: usize) -> bool {
+        let (id, address) = (self.id(other), self.address(other));
+        let process = &self.processes[node];
+        let mut snapshot = process.node.iter().flat_map(|node| node.snapshot());
+        process.seeds.contains(&address)
+            || process.saved_peers.iter().any(|saved| saved == (id, address))
+            || snapshot.any(|record| record == SnapshotRecord::Member { id, address })
+    }
+}

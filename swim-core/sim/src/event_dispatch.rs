@@ -1,0 +1,400 @@
+//! Executes one simulation step: delivers an input to a node, polls its output, and runs the
+//! oracle's checks.
+
+use core::time::Duration;
+
+use swim_protocol::wire::Packet;
+use swim_protocol::{Address, Event, Member};
+
+use super::cluster::Cluster;
+use super::event_queue::{InFlightPacket, PacketId, ScheduledEvent};
+use super::network::{ReceiveQueueOutcome, SendOutcome};
+use super::oracle::{
+    ObservedRow, Violation, check_deadline_not_past, check_no_death_in_isolation, check_packet_len,
+    check_table_counts,
+};
+use super::process::Process;
+use super::run_report::LoggedStep;
+use super::scenario::{CheckLevel, SimAddress, address_number};
+
+/// Maximum number of packets and events that one input may produce. Exceeding it is reported as
+/// endless output.
+const MAX_OUTPUTS_PER_INPUT: usize = 1 << 20;
+/// With [`CheckLevel::Light`], the oracle checks one out of this many packets.
+const LIGHT_PACKET_SAMPLE_INTERVAL: u64 = 64;
+/// With [`CheckLevel::Light`], the oracle checks one table row per this many inputs.
+const LIGHT_INPUTS_PER_ROW: usize = 16;
+
+impl Cluster {
+    /// Handles one scheduled event. Returns the index of the affected node and the result of the
+    /// oracle's checks.
+    pub(super) fn handle_scheduled_event(
+        &mut self,
+        event: ScheduledEvent,
+    ) -> (usize, Result<(), Violation>) {
+        match event {
+            ScheduledEvent::Arrival(packet_id) => self.handle_arrival(packet_id),
+            ScheduledEvent::DelayedRead(packet_id) => self.deliver_or_queue_packet(packet_id),
+            ScheduledEvent::Wake { process } => {
+                (process as usize, self.resume_process(process as usize))
+            }
+            ScheduledEvent::SaveDone { process } => {
+                (process as usize, self.complete_disk_write(process as usize))
+            }
+            ScheduledEvent::Attack { adversary } => (0, self.send_attack_packet(adversary)),
+            ScheduledEvent::Deadline { process } => {
+                (process as usize, self.handle_deadline_event(process as usize))
+            }
+        }
+    }
+
+    /// Handles the arrival of a packet at its destination host.
+    fn handle_arrival(&mut self, id: PacketId) -> (usize, Result<(), Violation>) {
+        if let Some(delays) = self.packet_delays.take() {
+            self.delay_packet(id, delays);
+            return (0, Ok(()));
+        }
+        let to = self.queue.packet(id).to;
+        let Some(node) = self.node_owning_address(to) else {
+            self.drop_undeliverable(id);
+            return (0, Ok(()));
+        };
+        let process = &self.processes[node];
+        // The port is closed if the process has moved to another port or never listened on this
+        // one. A host that is powered off does not respond at all.
+        let is_closed = process.address != to && process.node.is_some() && !process.is_powered_off;
+        if is_closed || process.is_killed_with_host_up() || self.network.rejects_inbound(node) {
+            self.report_port_unreachable(node, id);
+            return (node, Ok(()));
+        }
+        let read_delay = process.sample_read_delay(&mut self.rng);
+        let len = self.queue.packet(id).bytes.len();
+        let read_delay = match self.network.enqueue_for_receive(node, len, self.now) {
+            ReceiveQueueOutcome::Unlimited => read_delay,
+            ReceiveQueueOutcome::Queued(wait) => Some(wait + read_delay.unwrap_or_default()),
+            ReceiveQueueOutcome::Dropped => {
+                self.drop_on_overflow(id);
+                return (node, Ok(()));
+            }
+        };
+        match read_delay {
+            None => self.deliver_or_queue_packet(id),
+            Some(read_delay) => {
+                self.queue
+                    .push(self.now.saturating_add(read_delay), ScheduledEvent::DelayedRead(id));
+                (node, Ok(()))
+            }
+        }
+    }
+
+    /// Reschedules a packet so that one copy arrives after each of the `delays`.
+    fn delay_packet(&mut self, id: PacketId, delays: &[u16]) {
+        for &millis in delays {
+            let copy = self.queue.copy_packet(id);
+            let at = self.now.saturating_add(Duration::from_millis(millis.into()));
+            self.queue.push(at, ScheduledEvent::Arrival(copy));
+        }
+        self.recorder.counts.lost += u64::from(delays.is_empty());
+        self.queue.remove_packet(id);
+    }
+
+    /// Hands a packet to the listening process, or queues it if the process is frozen.
+    fn deliver_or_queue_packet(&mut self, id: PacketId) -> (usize, Result<(), Violation>) {
+        let listener = self.node_listening_on(self.queue.packet(id).to);
+        let can_receive = |process: &Process| process.node.is_some() && !process.is_powered_off;
+        let Some(node) = listener.filter(|&node| can_receive(&self.processes[node])) else {
+            self.drop_undeliverable(id);
+            return (0, Ok(()));
+        };
+        if !self.processes[node].is_frozen() {
+            return (
+                node,
+                self.deliver_packet(node, id).and_then(|()| self.check_and_schedule_deadline(node)),
+            );
+        }
+        if !self.processes[node].queue_inbound(id) {
+            self.drop_on_overflow(id);
+        }
+        (node, Ok(()))
+    }
+
+    /// Sends a "port unreachable" error from the host of `node` back to the packet's sender.
+    /// Nothing is sent if the packet is itself such an error.
+    fn report_port_unreachable(&mut self, node: usize, id: PacketId) {
+        let InFlightPacket { from, port_unreachable, .. } = *self.queue.packet(id);
+        let Some(sender) = self.node_listening_on(from).filter(|_| !port_unreachable) else {
+            return self.drop_undeliverable(id);
+        };
+        self.recorder.counts.port_unreachable += 1;
+        self.queue.bounce_as_port_unreachable(id);
+        self.send_over_network(node, sender, id);
+    }
+
+    fn drop_undeliverable(&mut self, id: PacketId) {
+        self.recorder.counts.undeliverable += 1;
+        self.queue.remove_packet(id);
+    }
+
+    fn drop_on_overflow(&mut self, id: PacketId) {
+        self.recorder.counts.overflowed += 1;
+        self.queue.remove_packet(id);
+    }
+
+    /// Returns the node that listens on `address`.
+    pub(super) fn node_listening_on(&self, address: SimAddress) -> Option<usize> {
+        self.node_owning_address(address).filter(|&node| self.processes[node].address == address)
+    }
+
+    /// Returns the node whose host owns `address`, which may be the node's current port or an
+    /// earlier one.
+    fn node_owning_address(&self, address: SimAddress) -> Option<usize> {
+        self.hosts.get(address_number(address).wrapping_sub(1)).copied().flatten()
+    }
+
+    fn resume_process(&mut self, node: usize) -> Result<(), Violation> {
+        if !self.processes[node].try_unfreeze(self.now) {
+            return Ok(());
+        }
+        self.recorder.record_step(self.now, node, LoggedStep::Resumed);
+        while let Some(packet_id) = self.processes[node].next_inbound() {
+            self.deliver_packet(node, packet_id)?;
+        }
+        self.run_due_timers(node)?;
+        self.check_and_schedule_deadline(node)
+    }
+
+    fn handle_deadline_event(&mut self, node: usize) -> Result<(), Violation> {
+        let process = &mut self.processes[node];
+        if process.next_deadline_check != Some(self.now) {
+            return Ok(());
+        }
+        process.next_deadline_check = None;
+        if !process.is_responsive() {
+            return Ok(());
+        }
+        self.run_due_timers(node)?;
+        self.check_and_schedule_deadline(node)
+    }
+
+    /// Runs a node's timers if its deadline is due.
+    fn run_due_timers(&mut self, index: usize) -> Result<(), Violation> {
+        let process = &mut self.processes[index];
+        let now = process.clock.to_local_time(self.now);
+        if process.deadline(now).is_none_or(|deadline| deadline > now) {
+            return Ok(());
+        }
+        process.handle_timeout(now, self.now);
+        process.check_for_timer_loop(self.now)?;
+        self.recorder.counts.inputs += 1;
+        self.recorder.record_step(self.now, index, LoggedStep::TimedOut);
+        self.drain_output(index)
+    }
+
+    fn deliver_packet(&mut self, index: usize, id: PacketId) -> Result<(), Violation> {
+        if !self.queue.packet(id).port_unreachable && self.try_intercept_as_insider(index, id) {
+            self.queue.remove_packet(id);
+            return Ok(());
+        }
+        let process = &mut self.processes[index];
+        let now = process.clock.to_local_time(self.now);
+        let Some(node) = &mut process.node else { return Ok(()) };
+        let InFlightPacket { from, port_unreachable, ref bytes, .. } = *self.queue.packet(id);
+        // Copy the packet, because it may be delivered twice and the node decrypts it in place.
+        self.incoming.clear();
+        self.incoming.extend_from_slice(bytes);
+        let copy = self.incoming.as_mut_slice();
+        let accepted = match port_unreachable {
+            true if from.closed_port() == Some(from) => {
+                node.handle_quoted_port_unreachable(from, copy, now);
+                Ok(())
+            }
+            true => {
+                node.handle_port_unreachable(from, now);
+                process.monitors.handle_port_unreachable(node, from, now);
+                Ok(())
+            }
+            false => node
+                .handle_datagram(from, copy, now)
+                .map(|received| process.monitors.handle_packet(&received, now)),
+        };
+        if !port_unreachable {
+            process.load.packets_in += 1;
+            process.load.bytes_in += bytes.len() as u64;
+        }
+        let counts = &mut self.recorder.counts;
+        counts.inputs += 1;
+        counts.delivered += u64::from(!port_unreachable);
+        counts.rejected += u64::from(accepted.is_err());
+        let step = match port_unreachable {
+            true => LoggedStep::PortUnreachable(from),
+            false => LoggedStep::Received(from, bytes.len()),
+        };
+        self.recorder.record_step(self.now, index, step);
+        let outcome = self.drain_output(index).and_then(|()| match port_unreachable {
+            true => Ok(()),
+            false => self.check_updated_rows(index, id),
+        });
+        self.queue.remove_packet(id);
+        outcome
+    }
+
+    /// Polls all of a node's output: packets first, then events.
+    pub(super) fn drain_output(&mut self, index: usize) -> Result<(), Violation> {
+        let process = &mut self.processes[index];
+        let is_healthy = match self.scenario.death_after_leave_is_false {
+            true => process.is_healthy_or_left(),
+            false => process.is_running_member(),
+        };
+        let Some(node) = &process.node else { return Ok(()) };
+        self.oracle.update_ground_truth(process.id_index, node.incarnation(), is_healthy);
+        if process.take_rows_removed_flag() {
+            self.oracle.clear_observed_rows(index);
+        }
+        let mut outputs = 0..MAX_OUTPUTS_PER_INPUT;
+        while self.transmit_next(index)? {
+            outputs.next().ok_or(Violation::EndlessOutput)?;
+        }
+        while self.poll_event(index)? {
+            outputs.next().ok_or(Violation::EndlessOutput)?;
+        }
+        self.processes[index].collect_message_events(self.now);
+        self.poll_and_check_views(index)
+    }
+
+    /// Sends the node's next packet. Returns `false` if the node has nothing to send.
+    fn transmit_next(&mut self, index: usize) -> Result<bool, Violation> {
+        let process = &mut self.processes[index];
+        let now = process.clock.to_local_time(self.now);
+        let Some(transmit) = process.poll_transmit((now, self.now), &mut self.buffer) else {
+            return Ok(false);
+        };
+        check_packet_len(transmit.len, self.buffer.len())?;
+        process.load.packets_out += 1;
+        process.load.bytes_out += transmit.len as u64;
+        let bytes = &self.buffer[..transmit.len];
+        self.recorder.record_packet(self.now, index, transmit.to, bytes);
+        let sample_interval = if self.scenario.checks == CheckLevel::Light {
+            LIGHT_PACKET_SAMPLE_INTERVAL
+        } else {
+            1
+        };
+        if self.recorder.counts.sent.is_multiple_of(sample_interval) {
+            self.oracle.check_packet(
+                process.id,
+                self.key_holder.decrypt_or_pass_through(bytes, self.now),
+            )?;
+        }
+        let from = self.processes[index].address;
+        let packet_id = self.queue.add_packet(from, transmit.to, bytes);
+        self.capture_packet(packet_id);
+        self.route_packet(index, packet_id);
+        Ok(true)
+    }
+
+    /// Routes a packet to the host that owns its destination address.
+    pub(super) fn route_packet(&mut self, from: usize, id: PacketId) {
+        match self.node_owning_address(self.queue.packet(id).to) {
+            Some(host) => self.send_over_network(from, host, id),
+            None => {
+                let InFlightPacket { to, ref bytes, .. } = *self.queue.packet(id);
+                let len = bytes.len();
+                self.count_outsider_traffic(to, len);
+                self.drop_undeliverable(id);
+            }
+        }
+    }
+
+    /// Sends a packet across the network, and schedules its arrival unless it is dropped.
+    fn send_over_network(&mut self, from: usize, to: usize, id: PacketId) {
+        let len = self.queue.packet(id).bytes.len();
+        let counts = &mut self.recorder.counts;
+        match self.network.send((from, to), len, self.now) {
+            SendOutcome::Blocked => counts.blocked += 1,
+            SendOutcome::Lost => counts.lost += 1,
+            SendOutcome::Arrives { after, duplicate_after } => {
+                self.queue.push(self.now.saturating_add(after), ScheduledEvent::Arrival(id));
+                if let Some(after) = duplicate_after {
+                    counts.duplicated += 1;
+                    let copy = self.queue.copy_packet(id);
+                    self.queue.push(self.now.saturating_add(after), ScheduledEvent::Arrival(copy));
+                }
+                return;
+            }
+        }
+        self.queue.remove_packet(id);
+    }
+
+    /// Polls and checks the node's next event. Returns `false` if there are no more events.
+    fn poll_event(&mut self, index: usize) -> Result<bool, Violation> {
+        let Some(node) = &mut self.processes[index].node else { return Ok(false) };
+        let Some(event) = node.poll_event() else { return Ok(false) };
+        self.recorder.record_event(self.now, index, event);
+        check_no_death_in_isolation(&event, node.is_withholding_deaths())?;
+        let subject = event.member().and_then(|id| node.member(id));
+        subject.map_or(Ok(()), |member| self.oracle.check_row(index, to_observed_row(&member)))?;
+        if let Event::Joined { seed, .. } = event {
+            self.processes[index].seeds.retain(|&pending| pending != seed);
+        }
+        Ok(true)
+    }
+
+    /// Checks all table rows that the packet just delivered may have changed.
+    fn check_updated_rows(&mut self, index: usize, id: PacketId) -> Result<(), Violation> {
+        if self.uses_light_checks() {
+            return Ok(());
+        }
+        let Some(node) = &self.processes[index].node else { return Ok(()) };
+        let bytes = self.key_holder.decrypt_or_pass_through(&self.queue.packet(id).bytes, self.now);
+        let Ok(packet) = Packet::<SimAddress>::parse(bytes) else { return Ok(()) };
+        let updated_ids = packet.updates().map(|update| update.id);
+        for member in updated_ids.chain([packet.header.sender]).filter_map(|id| node.member(id)) {
+            self.oracle.check_row(index, to_observed_row(&member))?;
+        }
+        Ok(())
+    }
+
+    /// Checks a node's invariants after its output has been polled, and schedules its next
+    /// deadline.
+    pub(super) fn check_and_schedule_deadline(&mut self, index: usize) -> Result<(), Violation> {
+        let inputs_per_row = if self.uses_light_checks() { LIGHT_INPUTS_PER_ROW } else { 1 };
+        if self.processes[index].is_table_check_due(inputs_per_row) {
+            self.check_member_table(index)?;
+        }
+        let process = &mut self.processes[index];
+        process.contact_saved_peers(process.clock.to_local_time(self.now));
+        let Some(node) = &process.node else { return Ok(()) };
+        let live_count = node.live_count();
+        check_table_counts(live_count, process.max_rows, live_count, live_count)?;
+        let now = process.clock.to_local_time(self.now);
+        let Some(deadline) = process.deadline(now) else { return Ok(()) };
+        check_deadline_not_past(deadline, now)?;
+        let at = process.clock.to_sim_time(deadline).max(self.now);
+        if process.next_deadline_check.is_none_or(|alarm| at < alarm) {
+            process.next_deadline_check = Some(at);
+            self.queue.push(at, ScheduledEvent::Deadline { process: index as u32 });
+        }
+        Ok(())
+    }
+
+    fn uses_light_checks(&self) -> bool {
+        self.scenario.checks == CheckLevel::Light
+    }
+
+    /// Checks every row of a node's member table, to detect unexpected changes.
+    pub(super) fn check_member_table(&mut self, index: usize) -> Result<(), Violation> {
+        let process = &self.processes[index];
+        let Some(node) = &process.node else { return Ok(()) };
+        let (mut rows, mut live_rows) = (0, 0);
+        for member in node.members() {
+            rows += 1;
+            // A node that is leaving still counts itself as live.
+            live_rows += usize::from(member.status.is_live() || member.id == process.id);
+            self.oracle.check_row(index, to_observed_row(&member))?;
+        }
+        check_table_counts(rows, process.max_rows, live_rows, node.live_count())
+    }
+}
+
+fn to_observed_row(member: &Member<'_, SimAddress>) -> ObservedRow {
+    ObservedRow { id: member.id, incarnation: member.incarnation, status: member.status }
+}

@@ -1,0 +1,119 @@
+//! Fuzzes a small simulated cluster with an arbitrary fault schedule.
+
+use core::time::Duration;
+
+use crate::{Cluster, ClusterAction, Failure, Link, Scenario};
+use swim_protocol::{Config, EncryptionMode, KEY_LEN, Key, KeyRing, Stats};
+
+use super::FuzzInput;
+use crate::storage::{self, SimStorage};
+
+/// Maximum number of actions in a schedule. The rest of the input is ignored.
+const MAX_ACTIONS: usize = 48;
+
+/// Maximum read delay. Longer delays would inflate the RTT estimates to seconds, and the estimates
+/// would take minutes to recover.
+const MAX_READ_DELAY_MILLIS: u16 = 400;
+
+/// Runs the fault schedule encoded in `bytes` on three to six nodes while the oracle checks
+/// invariants. Afterward, the cluster must [behave like a new
+/// one](Cluster::heal_and_check_guarantees).
+///
+/// # Panics
+///
+/// Panics if an invariant is violated.
+pub fn fuzz_cluster(bytes: &[u8]) {
+    fuzz_cluster_with_stats(bytes);
+}
+
+/// Like [`fuzz_cluster`], but returns the counters of all processes, which show which protocol
+/// rules were exercised.
+pub fn fuzz_cluster_with_stats(bytes: &[u8]) -> Vec<Stats> {
+    let mut bytes = FuzzInput::new(bytes);
+    let (count, settings) = (3 + bytes.read_below(4), bytes.read_u8());
+    let seed = bytes.read_u16().into();
+    let actions = decode_actions(&mut bytes);
+    let storage = match settings & 1 {
+        0 => storage::server(16, 16),
+        _ => storage::embedded(8, 8),
+    };
+    run_schedule(build_scenario(settings, seed, storage), count, &actions).unwrap_or_else(
+        |failure| {
+            panic!("{failure}\n{count} nodes, settings {settings:#04x}, seed {seed}: {actions:?}")
+        },
+    )
+}
+
+fn run_schedule(
+    scenario: Scenario,
+    count: usize,
+    actions: &[ClusterAction],
+) -> Result<Vec<Stats>, Failure> {
+    let mut cluster = Cluster::new(scenario);
+    cluster.add_nodes(count);
+    cluster.join_all(0);
+    actions.iter().try_for_each(|action| cluster.apply_action(*action))?;
+    cluster.heal_and_check_guarantees()?;
+    Ok(cluster.all_process_stats())
+}
+
+fn build_scenario(settings: u8, seed: u64, storage: SimStorage) -> Scenario {
+    let is_set = |bit: u8| settings >> bit & 1 == 1;
+    // The `lan_fast` preset assumes short RTTs. With long RTTs, a member that has changed its
+    // address would be declared dead before the new address is validated.
+    let (config, max_delay_millis) =
+        if is_set(2) { (Config::lan_fast(), 50) } else { (Config::local(), 300) };
+    let link = match is_set(1) {
+        true => Link::lan().with_reordering(Duration::from_millis(max_delay_millis)),
+        false => Link::lan(),
+    };
+    let max_drift_ppm = if is_set(3) { 500 } else { 0 };
+    let keys = is_set(4).then_some(encryption_keys as fn(usize) -> _);
+    let scenario = Scenario::new("fuzz target cluster", seed, storage);
+    Scenario { link, config, max_drift_ppm, keys, ..scenario }
+}
+
+fn encryption_keys(_node: usize) -> (KeyRing, EncryptionMode) {
+    (KeyRing::new(Key::new([1; KEY_LEN])), EncryptionMode::Require)
+}
+
+fn decode_actions(bytes: &mut FuzzInput<'_>) -> Vec<ClusterAction> {
+    let mut actions = Vec::new();
+    while !bytes.is_empty() && actions.len() < MAX_ACTIONS {
+        actions.push(decode_action(bytes));
+    }
+    actions
+}
+
+/// Decodes the next action. The most frequent action is to wait.
+fn decode_action(bytes: &mut FuzzInput<'_>) -> ClusterAction {
+    let (kind, node) = (bytes.read_u8(), bytes.read_u8());
+    match kind % 40 {
+        0 => ClusterAction::Crash(node),
+        1 => ClusterAction::Kill(node),
+        2 | 3 => ClusterAction::Restart(node, bytes.read_u8()),
+        4 => ClusterAction::RestartAtAnotherAddress(node, bytes.read_u8()),
+        5 => ClusterAction::ChangeAddress(node),
+        6 | 7 => ClusterAction::Freeze(node, bytes.read_u16() % 30_000),
+        8 => ClusterAction::DelayReads(node, bytes.read_u16() % MAX_READ_DELAY_MILLIS),
+        9 => ClusterAction::JumpClock(node, i32::from(bytes.read_u16().cast_signed())),
+        10 => ClusterAction::Leave(node),
+        11 | 12 => ClusterAction::Rejoin(node),
+        13 => ClusterAction::Sleep(node, bytes.read_u8()),
+        14 => ClusterAction::Wake(node),
+        15 | 16 => ClusterAction::SetMetadata(node, bytes.read_u8()),
+        17 => ClusterAction::Forget(node, bytes.read_u8()),
+        18 | 19 => ClusterAction::Block(node, bytes.read_u8()),
+        20 => ClusterAction::Partition(node.into()),
+        21 | 22 => ClusterAction::Heal,
+        23 => ClusterAction::SetLoss(node),
+        24 => ClusterAction::RestartOnAnotherPort(node, bytes.read_u8()),
+        25 => ClusterAction::SaveSnapshot(node),
+        26 => ClusterAction::RestartFromSnapshot(node),
+        27 => ClusterAction::ReuseAddress(node, bytes.read_u8(), bytes.read_u8()),
+        28 => ClusterAction::AddDuplicateId(node, bytes.read_u8()),
+        29 => ClusterAction::Join(node, bytes.read_u8()),
+        // Wait between 10 ms and 10 s, on a quadratic scale.
+        30.. => ClusterAction::Wait(10 * (1 + u16::from(node) * u16::from(node) / 65)),
+    }
+}

@@ -1,0 +1,41 @@
+//! The encryption keys that the fuzz targets use.
+
+use swim_protocol::internals::PacketCrypto;
+use swim_protocol::storage::Storage;
+use swim_protocol::{
+    EncryptionMode, Instant, KEY_LEN, Key, KeyRing, MAX_KEYS, Node, NodeId, NonceParams,
+};
+
+/// The number of distinct keys. The fuzzer's input selects them by index.
+pub(super) const KEY_COUNT: usize = 6;
+
+/// Returns the key with the given index.
+pub(super) fn test_key(index: usize) -> Key {
+    Key::new([0xa0 + (index % KEY_COUNT) as u8; KEY_LEN])
+}
+
+/// Enables encryption on `node` with the first key.
+pub(super) fn enable_encryption<S: Storage>(
+    node: &mut Node<u16, S>,
+    encryption_mode: EncryptionMode,
+    now: Instant,
+) {
+    let (keys, nonces) = (KeyRing::new(test_key(0)), nonce_params(node.id()));
+    node.set_keys(keys, encryption_mode, nonces, now).expect("there is no metadata yet");
+}
+
+/// Creates the encryption state of an insider that holds a full key ring and also accepts
+/// cleartext.
+pub(super) fn insider_crypto(now: Instant) -> PacketCrypto {
+    let mut packet_crypto = PacketCrypto::default();
+    let nonces = nonce_params(NodeId::new(0));
+    let mut keys = KeyRing::new(test_key(0));
+    (1..MAX_KEYS).for_each(|index| keys.add(test_key(index)).expect("the key ring is not full"));
+    packet_crypto.set_keys(keys, EncryptionMode::Send, nonces, now);
+    packet_crypto
+}
+
+/// Returns the nonce parameters of a process whose clock is correct.
+fn nonce_params(id: NodeId) -> NonceParams {
+    NonceParams { salt: id.number(), seconds: 1_700_000_000 }
+}

@@ -1,0 +1,69 @@
+//! The implementations of the fuzz targets. The `cargo fuzz` binaries call them, and tests use them
+//! to replay the corpus.
+//!
+//! Each of the [`TARGETS`] interprets its input as a sequence of operations. Nearly every input is
+//! valid, and inserting or removing a byte has little effect on how the rest is interpreted. The
+//! invariants are checked after each step, and a violation panics so that the fuzzer detects it.
+
+// Fuzz targets report failures by panicking, as tests do.
+#![allow(clippy::expect_used, clippy::panic)]
+
+mod consistent_views;
+mod encryption;
+mod fault_schedule;
+mod honest_peer;
+mod input_reader;
+mod key_fixtures;
+mod kv;
+mod messages;
+mod node_invariants;
+mod packet_generator;
+mod parsers;
+mod phi_monitor_checker;
+mod random_config;
+mod recent_packets;
+mod replay_attacks;
+mod reply_invariants;
+mod single_node;
+mod snapshot;
+mod trace_replay;
+
+pub use consistent_views::fuzz_consistent_views;
+pub use encryption::fuzz_encryption;
+pub use fault_schedule::{fuzz_cluster, fuzz_cluster_with_stats};
+pub use kv::fuzz_kv_store;
+pub use messages::fuzz_messaging;
+pub use parsers::fuzz_parsers;
+pub use replay_attacks::fuzz_replay_attacks;
+pub use single_node::{fuzz_node, fuzz_node_with_stats};
+pub use snapshot::fuzz_snapshot_restore;
+pub use trace_replay::fuzz_trace_replay;
+
+use input_reader::FuzzInput;
+
+/// A fuzz target.
+#[derive(Clone, Copy, Debug)]
+pub struct FuzzTarget {
+    /// The name of the fuzz target, which is also the name of its corpus directory.
+    pub name: &'static str,
+    /// Runs the target on one input.
+    ///
+    /// # Panics
+    ///
+    /// Panics if an invariant is violated, which indicates a bug in the library.
+    pub run: fn(&[u8]),
+}
+
+/// All fuzz targets.
+pub const TARGETS: &[FuzzTarget] = &[
+    FuzzTarget { name: "decode", run: fuzz_parsers },
+    FuzzTarget { name: "node", run: fuzz_node },
+    FuzzTarget { name: "cluster", run: fuzz_cluster },
+    FuzzTarget { name: "encrypted", run: fuzz_encryption },
+    FuzzTarget { name: "messages", run: fuzz_messaging },
+    FuzzTarget { name: "recordings", run: fuzz_replay_attacks },
+    FuzzTarget { name: "snapshot", run: fuzz_snapshot_restore },
+    FuzzTarget { name: "trace", run: fuzz_trace_replay },
+    FuzzTarget { name: "kv", run: fuzz_kv_store },
+    FuzzTarget { name: "views", run: fuzz_consistent_views },
+];

@@ -1,0 +1,247 @@
+//! Checks the invariants of a single node.
+
+use std::collections::BTreeMap;
+
+use crate::EventImpliedState;
+use crate::oracle::{LastObservedRow, check_no_regression, check_table_counts};
+use swim_protocol::storage::Storage;
+use swim_protocol::wire::Packet;
+use swim_protocol::{Event, Incarnation, Member, Node, NodeId, Status, Transmit};
+
+use super::parsers::canonical_encoding;
+use super::random_config::is_address_allowed;
+use super::snapshot::check_round_trip;
+
+/// Checks a node's invariants after each input.
+#[derive(Debug, Default)]
+pub(super) struct InvariantChecker {
+    rows: BTreeMap<NodeId, LastObservedRow>,
+    reported: BTreeMap<NodeId, EventImpliedState>,
+    /// A copy of the other members' rows, maintained as an application would by following
+    /// `poll_change`.
+    table_copy: BTreeMap<NodeId, CopiedRow>,
+    rows_gone: u64,
+    packets: u64,
+    bytes: u64,
+}
+
+/// A member's status, incarnation, address and metadata, and whether it is asleep.
+type CopiedRow = (Status, Incarnation, Option<u16>, Vec<u8>, bool);
+
+impl InvariantChecker {
+    /// Checks a packet that the node has sent, given its decrypted contents.
+    pub fn check_packet<S: Storage>(
+        &mut self,
+        node: &Node<u16, S>,
+        transmit: Transmit<u16>,
+        decrypted: &[u8],
+    ) {
+        let max_len = usize::from(node.config().max_datagram_len);
+        assert!(transmit.len <= max_len, "{transmit:?}");
+        assert!(is_address_allowed(&transmit.to), "{transmit:?} goes to a forbidden address");
+        let packet = Packet::<u16>::parse(decrypted).expect("a node sends valid packets");
+        assert_eq!(packet.header.sender, node.id());
+        assert_eq!(packet.header.incarnation, node.incarnation());
+        assert_eq!(canonical_encoding::<u16>(decrypted), decrypted, "{packet:?} is not canonical");
+        self.packets += 1;
+        self.bytes += transmit.len as u64;
+    }
+
+    /// Checks an event that the node has emitted.
+    pub fn check_event<S: Storage>(&mut self, node: &Node<u16, S>, event: &Event<u16>) {
+        // `Joined` and `ClockBehind` events only identify the sender of a packet, and say nothing
+        // about the sender's membership state.
+        if matches!(event, Event::Joined { .. } | Event::ClockBehind { .. }) {
+            return;
+        }
+        let Some(id) = event.member() else { return };
+        assert_ne!(id, node.id(), "{event:?}");
+        let reported = self.reported.entry(id).or_default();
+        *reported =
+            reported.after_event(event).unwrap_or_else(|| panic!("{event:?} after {reported:?}"));
+    }
+
+    /// Updates the copy of the table for a member that the node has reported as changed.
+    pub fn update_table_copy<S: Storage>(&mut self, node: &Node<u16, S>, id: NodeId) {
+        match node.member(id).filter(|_| id != node.id()) {
+            Some(member) => self.table_copy.insert(id, copy_row(member)),
+            None => self.table_copy.remove(&id),
+        };
+    }
+
+    /// Discards the tracked history. Call this when events were not polled or a row was removed.
+    pub fn reset(&mut self) {
+        self.rows.clear();
+        self.reported.values_mut().for_each(|reported| *reported = EventImpliedState::Missed);
+    }
+
+    /// Checks all invariants of a node whose output has been polled.
+    pub fn check<S: Storage>(&mut self, node: &Node<u16, S>, max_rows: usize) {
+        self.check_table(node, max_rows);
+        self.check_rows_monotonic(node);
+        self.check_events_match_table(node);
+        self.check_all_changes_reported(node);
+        self.check_counters(node);
+        check_snapshot_round_trip(node);
+    }
+
+    fn check_table<S: Storage>(&self, node: &Node<u16, S>, max_rows: usize) {
+        let local = node.members().next().map(|member| member.id);
+        assert_eq!(local, Some(node.id()));
+        let mut ids: Vec<_> = node.members().map(|member| member.id).collect();
+        // A leaving node still counts itself.
+        let live = node.members().filter(|row| row.status.is_live() || row.id == node.id());
+        let sound = check_table_counts(ids.len(), max_rows, live.count(), node.live_count());
+        sound.unwrap_or_else(|violation| panic!("{violation}"));
+        for member in node.members() {
+            assert_eq!(node.member(member.id), Some(member));
+            assert!(member.address.is_none() || node.announced_address(member.id).is_some());
+        }
+        let mut sorted: Vec<_> = node.members_after(None).map(|member| member.id).collect();
+        ids.sort_unstable();
+        sorted.sort_unstable();
+        assert_eq!(sorted, ids);
+        ids.dedup();
+        assert_eq!(sorted.len(), ids.len(), "a member is listed twice");
+    }
+
+    /// Checks that no row regresses to an older state while it is in the table.
+    fn check_rows_monotonic<S: Storage>(&mut self, node: &Node<u16, S>) {
+        let stats = node.stats().widened();
+        let rows_gone = stats.reaped + stats.evicted + stats.members_replaced;
+        if core::mem::replace(&mut self.rows_gone, rows_gone) != rows_gone {
+            self.rows.clear();
+        }
+        for member in node.members() {
+            let known = LastObservedRow { incarnation: member.incarnation, status: member.status };
+            if let Some(before) = self.rows.insert(member.id, known)
+                && !has_incarnation_wrapped(before, known)
+            {
+                let outcome = check_no_regression(member.id, before, known);
+                outcome.unwrap_or_else(|violation| panic!("{violation}"));
+            }
+        }
+    }
+
+    /// Checks that the events emitted so far agree with the member table and cover all live
+    /// members.
+    fn check_events_match_table<S: Storage>(&self, node: &Node<u16, S>) {
+        let others = node.members().filter(|member| member.id != node.id());
+        let unreported =
+            others.map(|member| member.id).filter(|id| !self.reported.contains_key(id));
+        let reported = self.reported.iter().map(|(id, reported)| (*id, *reported));
+        for (id, reported) in reported.chain(unreported.map(|id| (id, EventImpliedState::Unknown)))
+        {
+            let status: Option<Status> = node.member(id).map(|member| member.status);
+            assert!(
+                reported.matches_status(status),
+                "{id} is {status:?}, reported was {reported:?}"
+            );
+        }
+    }
+
+    /// Checks that `poll_change` has reported every change to the member table.
+    fn check_all_changes_reported<S: Storage>(&self, node: &Node<u16, S>) {
+        for member in node.members().skip(1) {
+            assert_eq!(self.table_copy.get(&member.id), Some(&copy_row(member)), "{}", member.id);
+        }
+        assert_eq!(self.table_copy.len() + 1, node.members().count(), "a removal was not reported");
+    }
+
+    fn check_counters<S: Storage>(&self, node: &Node<u16, S>) {
+        let stats = node.stats().widened();
+        assert_eq!((stats.packets_sent, stats.bytes_sent), (self.packets, self.bytes));
+    }
+}
+
+fn copy_row(member: Member<'_, u16>) -> CopiedRow {
+    (member.status, member.incarnation, member.address, member.metadata.to_vec(), member.asleep)
+}
+
+/// Returns whether an incarnation has wrapped around. A single packet can cause this by raising the
+/// incarnation twice.
+fn has_incarnation_wrapped(before: LastObservedRow, after: LastObservedRow) -> bool {
+    const QUARTER: u32 = 1 << 30;
+    let raised = after.incarnation.number().wrapping_sub(before.incarnation.number());
+    (QUARTER..=QUARTER * 3).contains(&raised)
+}
+
+/// Checks that each record of the node's snapshot survives a serialization round trip.
+fn check_snapshot_round_trip<S: Storage>(node: &Node<u16, S>) {
+    node.snapshot().for_each(check_round_trip);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use swim_protocol::storage::Growable;
+    use swim_protocol::wire::{Header, PacketWriter};
+    use swim_protocol::{Config, Identity, Instant, Label};
+    use swim_test_node::TestNode;
+
+    fn node(number: u16) -> TestNode {
+        let identity = Identity::new(NodeId::new(number.into()), number);
+        Node::new(identity, Config::lan(), Growable::new(4, 0), 1, Instant::ZERO).unwrap()
+    }
+
+    fn empty_packet(sender: u64) -> Vec<u8> {
+        let (label, sender) = (Label::default(), NodeId::new(sender));
+        let header = Header { label, sender, incarnation: Incarnation::new(0), period: 0 };
+        let mut packet = vec![0; header.encoded_len()];
+        PacketWriter::new(&mut packet, &header).unwrap();
+        packet
+    }
+
+    fn check_sent_packet(packet: &[u8]) {
+        let transmit = Transmit::new(2, packet.len());
+        InvariantChecker::default().check_packet(&node(1), transmit, packet);
+    }
+
+    #[test]
+    fn a_correct_node_passes() {
+        check_sent_packet(&empty_packet(1));
+        InvariantChecker::default().check(&node(1), 4);
+    }
+
+    #[test]
+    #[should_panic(expected = "left == right")]
+    fn a_packet_with_a_wrong_sender_is_detected() {
+        check_sent_packet(&empty_packet(2));
+    }
+
+    #[test]
+    #[should_panic(expected = "is not canonical")]
+    fn a_packet_with_an_unknown_frame_is_detected() {
+        check_sent_packet(&[empty_packet(1), vec![0, 200]].concat());
+    }
+
+    #[test]
+    #[should_panic(expected = "the table has 1 rows, but its capacity is 0")]
+    fn a_table_above_its_maximum_is_detected() {
+        InvariantChecker::default().check(&node(1), 0);
+    }
+
+    #[test]
+    #[should_panic(expected = "MemberSuspected(")]
+    fn an_event_about_an_unreported_member_is_detected() {
+        InvariantChecker::default().check_event(&node(1), &Event::MemberSuspected(NodeId::new(2)));
+    }
+
+    #[test]
+    #[should_panic(expected = "reported was Live(Alive)")]
+    fn a_reported_member_that_is_not_in_the_table_is_detected() {
+        let mut checker = InvariantChecker::default();
+        checker.check_event(&node(1), &Event::MemberJoined(NodeId::new(2)));
+        checker.check(&node(1), 4);
+    }
+
+    #[test]
+    #[should_panic(expected = "left == right")]
+    fn a_packet_that_is_not_counted_is_detected() {
+        let mut checker = InvariantChecker::default();
+        let packet = empty_packet(1);
+        let transmit = Transmit::new(2, packet.len());
+        checker.check_packet(&node(1), transmit, &packet);
+        checker.check(&node(1), 4);
+    }
+}

@@ -1,0 +1,377 @@
+//! Generates packets from the fuzzer's input. Most are plausible, so that they get past the node's
+//! initial validation.
+
+use core::time::Duration;
+
+use swim_protocol::storage::Storage;
+use swim_protocol::wire::{
+    Ack, Busy, Cookie, Digest, DigestComparison, HashList, Header, Join, JoinReject,
+    KnownTargetState, Message, Nack, ObservedAddress, PacketWriter, Page, Ping, PingRequest, Pull,
+    RejectReason, SortKeyRange, SubrangeSet, Sync, SyncEntry, SyncReply, Update, Welcome,
+};
+use swim_protocol::{
+    Accuser, Accusers, GracePeriod, Incarnation, Label, MemberState, Node, NodeId, NodeInfo, Status,
+};
+
+use super::FuzzInput;
+use super::random_config::is_address_allowed;
+use super::recent_packets::RecentPackets;
+
+/// A packet length that exceeds the datagram limit of every preset. Frames that do not fit are
+/// omitted.
+const MAX_PACKET_LEN: usize = 2_048;
+const MAX_UPDATES: usize = 6;
+const MAX_ENTRIES: usize = 4;
+const MAX_VALUES: usize = 32;
+const MAX_METADATA_LEN: usize = 20;
+
+/// Generates plausible packets from the state of the node and the packets that it has recently
+/// sent.
+pub(super) struct PacketGenerator<'w, S: Storage> {
+    pub node: &'w Node<u16, S>,
+    pub recent: &'w RecentPackets,
+    /// The number of IDs in use, starting at 1.
+    pub id_count: usize,
+}
+
+impl<S: Storage> PacketGenerator<'_, S> {
+    /// Builds a packet from `sender` with a random message.
+    pub fn random_packet(&self, bytes: &mut FuzzInput<'_>, sender: NodeId) -> Vec<u8> {
+        let message = self.random_message(bytes);
+        self.build_packet(bytes, sender, message)
+    }
+
+    /// Builds a packet from `sender` with the given message, and random updates and sync entries.
+    pub fn build_packet(
+        &self,
+        bytes: &mut FuzzInput<'_>,
+        sender: NodeId,
+        message: Option<Message<u16>>,
+    ) -> Vec<u8> {
+        let label =
+            if bytes.read_u8() == u8::MAX { Label::new("another") } else { Label::default() };
+        let incarnation = self.random_incarnation(bytes, sender);
+        let period = match bytes.read_u8() {
+            byte @ 0..=239 => byte.into(),
+            byte => u16::from(byte) << 12,
+        };
+        let header = Header { label, sender, incarnation, period };
+        let mut buffer = vec![0; MAX_PACKET_LEN];
+        let mut writer = PacketWriter::new(&mut buffer, &header).expect("the header fits");
+        if let Some(message) = message {
+            writer.write_message(&message);
+        }
+        for _ in 0..bytes.read_below(MAX_UPDATES + 1) {
+            self.write_random_update(bytes, sender, &mut writer);
+        }
+        let is_sync = matches!(message, Some(Message::Sync(_) | Message::SyncReply(_)));
+        for _ in 0..if is_sync { bytes.read_below(MAX_ENTRIES + 1) } else { 0 } {
+            self.write_random_sync_entry(bytes, &mut writer);
+        }
+        if matches!(message, Some(Message::Join(_))) {
+            writer.pad(256);
+        }
+        let len = writer.finish();
+        buffer.truncate(len);
+        buffer
+    }
+
+    /// Builds a packet that announces up to 255 members with consecutive IDs and the same status.
+    /// Each member's address equals its ID.
+    pub fn many_members_packet(&self, bytes: &mut FuzzInput<'_>, sender: NodeId) -> Vec<u8> {
+        let (first, count) = (u16::from(bytes.read_u8()), u16::from(bytes.read_u8()));
+        let (incarnation, status) =
+            (Incarnation::new(bytes.read_below(2) as u32), random_status(bytes));
+        let header = Header { label: Label::default(), sender, incarnation, period: 0 };
+        let mut buffer = vec![0; 2 * MAX_PACKET_LEN];
+        let mut writer = PacketWriter::new(&mut buffer, &header).expect("the header fits");
+        for address in (first..first + count).filter(is_address_allowed) {
+            let id = NodeId::new(address.into());
+            writer.write_update(&match status {
+                Status::Alive => Update::alive(id, NodeInfo::new(incarnation, 0, address)),
+                _ => Update::state(id, MemberState::new(incarnation, status)),
+            });
+        }
+        let len = writer.finish();
+        buffer.truncate(len);
+        buffer
+    }
+
+    /// Returns a random node ID.
+    pub fn random_id(&self, bytes: &mut FuzzInput<'_>) -> NodeId {
+        match bytes.read_u8() {
+            byte @ 0..=223 => NodeId::new(1 + u64::from(byte) % self.id_count as u64),
+            224..=247 => self.node.id(),
+            _ => NodeId::new(bytes.read_u64_from_byte()),
+        }
+    }
+
+    fn random_message(&self, bytes: &mut FuzzInput<'_>) -> Option<Message<u16>> {
+        let kind = bytes.read_below(15);
+        let seq = self.random_seq(bytes);
+        Some(match kind {
+            0 => Message::Ping(self.random_ping(bytes, seq)),
+            1 => Message::Ack(self.random_ack(bytes, seq)),
+            2 => Message::PingRequest(self.random_ping_request(bytes, seq)),
+            3 => Message::Nack(Nack { seq, port_unreachable: bytes.read_bool() }),
+            4 => Message::Join(Join { seq }),
+            5 => Message::Welcome(self.random_welcome(bytes, seq)),
+            6 => Message::JoinReject(random_join_reject(bytes, seq)),
+            7 => Message::Pull(self.random_pull(bytes, seq)),
+            8 => Message::Page(Page { seq, next: bytes.read_u64_from_byte() }),
+            9 => Message::Sync(self.random_sync(bytes, seq)),
+            10 => Message::SyncReply(random_sync_reply(bytes, seq)),
+            11 => Message::Cookie(Cookie { seq, cookie: bytes.read_u8().into() }),
+            12 => Message::Busy(Busy { seq }),
+            13 => {
+                Message::ObservedAddress(ObservedAddress { seq, address: bytes.read_u8().into() })
+            }
+            _ => return None,
+        })
+    }
+
+    /// Generates a possible response to `request`. Most responses have the request's sequence
+    /// number.
+    pub fn random_response(
+        &self,
+        bytes: &mut FuzzInput<'_>,
+        request: &Message<u16>,
+    ) -> Option<Message<u16>> {
+        let choice = bytes.read_below(3);
+        let seq_error = u32::from(bytes.read_u8().saturating_sub(223)) << 8;
+        Some(match (request, choice) {
+            (Message::Ping(Ping { seq, .. }), _) => {
+                Message::Ack(self.random_ack(bytes, seq ^ seq_error))
+            }
+            (Message::PingRequest(PingRequest { seq, .. }), 0) => {
+                Message::Ack(self.random_ack(bytes, seq ^ seq_error))
+            }
+            (Message::PingRequest(PingRequest { seq, .. }), _) => {
+                Message::Nack(Nack { seq: seq ^ seq_error, port_unreachable: bytes.read_bool() })
+            }
+            (Message::Join(Join { seq }), 0) => {
+                Message::JoinReject(random_join_reject(bytes, *seq))
+            }
+            (Message::Join(Join { seq }), 1) => {
+                let address = bytes.read_u8().into();
+                Message::ObservedAddress(ObservedAddress { seq: *seq, address })
+            }
+            (Message::Join(Join { seq }), _) => Message::Welcome(self.random_welcome(bytes, *seq)),
+            (Message::Pull(Pull { seq, .. }), 0) => {
+                Message::Page(Page { seq: *seq, next: bytes.read_u64_from_byte() })
+            }
+            (Message::Sync(Sync { seq, .. }), 0) => {
+                Message::SyncReply(random_sync_reply(bytes, *seq))
+            }
+            (Message::Pull(Pull { seq, .. }) | Message::Sync(Sync { seq, .. }), 1) => {
+                Message::Cookie(Cookie { seq: *seq, cookie: bytes.read_u8().into() })
+            }
+            (Message::Pull(Pull { seq, .. }) | Message::Sync(Sync { seq, .. }), _) => {
+                Message::Busy(Busy { seq: *seq })
+            }
+            (Message::SyncReply(SyncReply { seq, .. }), _) => {
+                Message::Sync(self.random_sync(bytes, *seq))
+            }
+            (Message::Page(Page { seq, .. }) | Message::Cookie(Cookie { seq, .. }), _) => {
+                Message::Pull(self.random_pull(bytes, *seq))
+            }
+            (Message::Ack(_) | Message::Nack(_) | Message::Welcome(_), _)
+            | (Message::JoinReject(_) | Message::Busy(_) | Message::ObservedAddress(_), _) => {
+                return None;
+            }
+        })
+    }
+
+    fn random_seq(&self, bytes: &mut FuzzInput<'_>) -> u32 {
+        let byte = bytes.read_u8();
+        self.recent.pick_seq(byte.into()).unwrap_or_else(|| byte.into())
+    }
+
+    /// Returns an incarnation close to the known one, or a boundary value.
+    fn random_incarnation(&self, bytes: &mut FuzzInput<'_>, id: NodeId) -> Incarnation {
+        const MAX_SKEW: u32 = 1 << 28;
+        let known = self.node.member(id).map_or(0, |member| member.incarnation.number());
+        Incarnation::new(match bytes.read_u8() {
+            0..=127 => known,
+            128..=191 => known.wrapping_add(1),
+            byte @ 192..=223 => known.wrapping_add(byte.into()).wrapping_sub(200),
+            224..=235 => known.wrapping_add(MAX_SKEW),
+            236..=239 => known.wrapping_add(MAX_SKEW + 1),
+            240..=243 => known.wrapping_add(1 << 31),
+            byte => u32::MAX - u32::from(byte - 244),
+        })
+    }
+
+    fn random_known_target_state(
+        &self,
+        bytes: &mut FuzzInput<'_>,
+        id: NodeId,
+    ) -> Option<KnownTargetState> {
+        let status = random_status(bytes);
+        bytes
+            .read_bool()
+            .then(|| KnownTargetState { incarnation: self.random_incarnation(bytes, id), status })
+    }
+
+    fn random_ping(&self, bytes: &mut FuzzInput<'_>, seq: u32) -> Ping {
+        let target = if bytes.read_u8() < 224 { self.node.id() } else { self.random_id(bytes) };
+        let known_state = self.random_known_target_state(bytes, target);
+        Ping { seq, target, known_state, digest: bytes.read_bool().then(|| random_digest(bytes)) }
+    }
+
+    fn random_ack(&self, bytes: &mut FuzzInput<'_>, seq: u32) -> Ack {
+        let unknown_node = bytes.read_bool();
+        let digest_result = match bytes.read_below(3) {
+            0 => DigestComparison::NotCompared,
+            1 => DigestComparison::Equal,
+            _ => DigestComparison::Differs {
+                digest: random_digest(bytes),
+                cookie: bytes.read_u8().into(),
+            },
+        };
+        Ack { seq, unknown_node, digest_result }
+    }
+
+    fn random_ping_request(&self, bytes: &mut FuzzInput<'_>, seq: u32) -> PingRequest<u16> {
+        let target = self.random_id(bytes);
+        let (address, known_state) =
+            (bytes.read_u8().into(), self.random_known_target_state(bytes, target));
+        PingRequest { seq, target, address, known_state, nack_after_ms: bytes.read_u16().into() }
+    }
+
+    fn random_welcome(&self, bytes: &mut FuzzInput<'_>, seq: u32) -> Welcome {
+        Welcome { seq, members: random_member_count(bytes), cookie: bytes.read_u8().into() }
+    }
+
+    fn random_pull(&self, bytes: &mut FuzzInput<'_>, seq: u32) -> Pull {
+        let (from, last) = (bytes.read_u64_from_byte(), bytes.read_u64_from_byte());
+        Pull { seq, cookie: self.random_cookie(bytes), from, last, max_len: random_max_len(bytes) }
+    }
+
+    fn random_sync(&self, bytes: &mut FuzzInput<'_>, seq: u32) -> Sync {
+        let (cookie, step) = (self.random_cookie(bytes), bytes.read_u8() % 16);
+        Sync { seq, cookie, step, max_len: random_max_len(bytes) }
+    }
+
+    fn random_cookie(&self, bytes: &mut FuzzInput<'_>) -> u32 {
+        if bytes.read_u8() < 192 { self.recent.cookie } else { bytes.read_u8().into() }
+    }
+
+    fn write_random_update(
+        &self,
+        bytes: &mut FuzzInput<'_>,
+        sender: NodeId,
+        writer: &mut PacketWriter<'_>,
+    ) {
+        let id = if bytes.read_u8() < 64 { sender } else { self.random_id(bytes) };
+        let (incarnation, status) = (self.random_incarnation(bytes, id), random_status(bytes));
+        if status != Status::Alive {
+            let accusers = (0..bytes.read_below(6))
+                .map(|_| Accusers::single(Accuser::from(self.random_id(bytes))));
+            let accusers = accusers.fold(Accusers::NONE, |all, accuser| all.union(&accuser));
+            writer.write_update(&Update::<u16>::state(
+                id,
+                MemberState { incarnation, status, accusers },
+            ));
+            return;
+        }
+        let address =
+            if bytes.read_u8() < 224 { id.number() as u16 } else { bytes.read_u8().into() };
+        let grace_period =
+            GracePeriod::at_least(Duration::from_millis(bytes.read_u8() as u64 * 500));
+        let asleep = Duration::from_secs(bytes.read_u8().saturating_sub(200).into());
+        let (generation, metadata_len) =
+            (bytes.read_u8() as u16 % 4, bytes.read_below(MAX_METADATA_LEN + 1));
+        let metadata = bytes.take(metadata_len);
+        let info =
+            NodeInfo { grace_period, metadata, ..NodeInfo::new(incarnation, generation, address) };
+        writer.write_update(&Update::alive(id, info).asleep(asleep));
+    }
+
+    fn write_random_sync_entry(&self, bytes: &mut FuzzInput<'_>, writer: &mut PacketWriter<'_>) {
+        let range = self.random_sync_range(bytes);
+        let kind = bytes.read_below(4);
+        let halvings = bytes.read_below(1 + SubrangeSet::MAX_HALVINGS as usize);
+        let bits =
+            (1 << (1u64 << halvings)) | u64::from(bytes.read_u8()) & ((1 << (1 << halvings)) - 1);
+        let count = if kind == 0 { 1 << halvings } else { bytes.read_below(1 + MAX_VALUES) };
+        let values = self.mutated_sync_hashes(bytes, count);
+        let values = HashList::new(&values);
+        match kind {
+            0 if range.depth() as usize + halvings > SortKeyRange::MAX_DEPTH as usize => false,
+            0 => writer.write_sync_entry(SyncEntry::Fingerprints(range, values)),
+            1 => writer.write_sync_entry(SyncEntry::Hashes(range, values)),
+            2 => writer.write_sync_entry(SyncEntry::Wanted(range, values)),
+            _ => SubrangeSet::new(range, bits)
+                .is_some_and(|parts| writer.write_sync_entry(SyncEntry::Differing(parts))),
+        };
+    }
+
+    fn random_sync_range(&self, bytes: &mut FuzzInput<'_>) -> SortKeyRange {
+        let byte = bytes.read_u8();
+        let known = self.recent.pick_sync_range(byte.into()).unwrap_or(SortKeyRange::ALL);
+        match byte {
+            0..=63 => SortKeyRange::ALL,
+            64..=159 => known,
+            160..=223 => known.subrange(usize::from(byte) % 4, 2).unwrap_or(known),
+            _ => SortKeyRange::new(bytes.read_u64_from_byte()).unwrap_or(SortKeyRange::ALL),
+        }
+    }
+
+    /// Returns the sync hashes that the node sent most recently, with a few modifications.
+    fn mutated_sync_hashes(&self, bytes: &mut FuzzInput<'_>, count: usize) -> Vec<[u8; 4]> {
+        let skipped = bytes.read_below(4);
+        let sent = self.recent.values.iter().copied().skip(skipped);
+        let mut values: Vec<_> = sent.chain(core::iter::repeat([0; 4])).take(count).collect();
+        if let Some(value) = values.get_mut(bytes.read_below(count)) {
+            *value = [bytes.read_u8(); 4];
+        }
+        values
+    }
+}
+
+fn random_status(bytes: &mut FuzzInput<'_>) -> Status {
+    bytes.choose(&[
+        Status::Alive,
+        Status::Alive,
+        Status::Alive,
+        Status::Suspect,
+        Status::Suspect,
+        Status::Dead,
+        Status::Dead,
+        Status::Left,
+    ])
+}
+
+fn random_digest(bytes: &mut FuzzInput<'_>) -> Digest {
+    Digest { members: random_member_count(bytes).max(1), fingerprint: bytes.read_u8().into() }
+}
+
+fn random_member_count(bytes: &mut FuzzInput<'_>) -> u32 {
+    match bytes.read_u8() {
+        u8::MAX => u32::MAX,
+        byte @ 224.. => u32::from(byte) << 8,
+        byte => byte.into(),
+    }
+}
+
+fn random_max_len(bytes: &mut FuzzInput<'_>) -> u16 {
+    bytes.choose(&[1_400, 127, 128, 512, 65_535, 0])
+}
+
+fn random_join_reject(bytes: &mut FuzzInput<'_>, seq: u32) -> JoinReject {
+    let reasons = [
+        RejectReason::OtherCluster,
+        RejectReason::IdInUse,
+        RejectReason::Leaving,
+        RejectReason::TableFull,
+        RejectReason::ImplausibleIncarnation,
+        RejectReason::Other,
+    ];
+    JoinReject { seq, reason: bytes.choose(&reasons) }
+}
+
+fn random_sync_reply(bytes: &mut FuzzInput<'_>, seq: u32) -> SyncReply {
+    let step = bytes.read_u8() % 16;
+    SyncReply { seq, step, members: random_member_count(bytes), max_len: random_max_len(bytes) }
+}

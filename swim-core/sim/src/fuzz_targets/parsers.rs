@@ -1,0 +1,126 @@
+//! Fuzzes every parser of untrusted input in the core crate: packets, tags and key files.
+
+use core::net::SocketAddr;
+
+use swim_protocol::storage::Growable;
+use swim_protocol::wire::{Packet, reencode};
+use swim_protocol::{
+    Address, Config, Discovery, DisplayName, Endpoint, Identity, Instant, KeyRing, KeyTextError,
+    MAX_KEYS, Node, NodeId, Tags, TagsBuf,
+};
+
+/// A metadata limit that is larger than any fuzzer input.
+const MAX_METADATA_LEN: usize = 4_096;
+
+/// Parses `bytes` as a packet with each address type, as a discovery broadcast, as member metadata,
+/// and as a key file.
+///
+/// # Panics
+///
+/// Panics if a parser panics, or if accepted input does not survive an encode/decode round trip.
+pub fn fuzz_parsers(bytes: &[u8]) {
+    check_packet_round_trip::<SocketAddr>(bytes);
+    check_packet_round_trip::<u16>(bytes);
+    check_address_type_parity(bytes);
+    check_unsolicited_discovery(bytes);
+    check_tags(NodeId::new(1), bytes);
+    if let Ok(text) = str::from_utf8(bytes) {
+        check_key_file(text);
+    }
+}
+
+/// Checks that a discovery broadcast never adds a seed to a node that has not sent a discovery
+/// request.
+fn check_unsolicited_discovery(bytes: &[u8]) {
+    // Avoid the cost of creating a node for inputs that are not discovery packets.
+    if !Discovery::<SocketAddr>::is_discovery(bytes) {
+        return;
+    }
+    let identity = Identity::new(NodeId::new(1), SocketAddr::from(([10, 0, 0, 1], 7_946)));
+    let now = Instant::ZERO;
+    let mut node = Node::new(identity, Config::lan(), Growable::new(2, 0), 1, now).expect("a node");
+    Discovery::new(now).handle_datagram(&mut node, bytes, now);
+    assert_eq!(node.seed_count().missing, 0);
+}
+
+fn check_packet_round_trip<A: Address>(bytes: &[u8]) {
+    let Ok(packet) = Packet::<A>::parse(bytes) else { return };
+    let first = canonical_encoding::<A>(bytes);
+    let again = Packet::<A>::parse(&first).expect("a written packet is valid");
+    assert_eq!(packet.header, again.header);
+    assert_eq!(packet.message, again.message);
+    assert!(packet.updates().eq(again.updates()), "{packet:?} became {again:?}");
+    assert!(packet.sync_entries().eq(again.sync_entries()), "{packet:?} became {again:?}");
+
+    // The encoding is canonical, so re-encoding the packet must not change it.
+    assert_eq!(canonical_encoding::<A>(&first), first);
+
+    for update in packet.updates() {
+        if let Some(info) = update.info {
+            check_tags(update.id, info.metadata);
+        }
+    }
+}
+
+/// Checks that a packet parses identically with `Endpoint` and `SocketAddr` addresses, because
+/// embedded devices and servers can be members of the same cluster.
+fn check_address_type_parity(bytes: &[u8]) {
+    let (embedded, server) = (Packet::<Endpoint>::parse(bytes), Packet::<SocketAddr>::parse(bytes));
+    assert_eq!(embedded.as_ref().err(), server.as_ref().err());
+    let (Ok(embedded), Ok(server)) = (embedded, server) else { return };
+    let on_embedded =
+        embedded.updates().map(|update| (update.id, update.info.map(|it| it.address)));
+    let on_server =
+        server.updates().map(|update| (update.id, update.info.map(|it| it.address.into())));
+    assert!(on_embedded.eq(on_server), "{embedded:?} differs from {server:?}");
+}
+
+/// Checks that tags have a canonical encoding, and that no display name lets a member impersonate
+/// another.
+fn check_tags(id: NodeId, metadata: &[u8]) {
+    let displayed = DisplayName::new(id, metadata).to_string();
+    assert_eq!(DisplayName::parse_id(&displayed), id, "{displayed}");
+    assert!(!displayed.contains(char::is_control), "{displayed:?}");
+    let Some(tags) = Tags::decode(metadata) else { return };
+    if metadata.len() > MAX_METADATA_LEN {
+        return;
+    }
+    let mut encoded = TagsBuf::<MAX_METADATA_LEN>::new(tags.name()).expect("a decoded name");
+    let pairs: Vec<_> = tags.iter().collect();
+    for &(key, value) in pairs.iter().rev() {
+        assert_eq!(tags.get(key), Some(value));
+        encoded.set(key, value).expect("a decoded tag");
+    }
+    assert_eq!(encoded.as_bytes(), metadata);
+    for &(key, _) in &pairs {
+        assert!(encoded.remove(key) && encoded.as_tags().get(key).is_none(), "{key}");
+    }
+}
+
+/// Checks that a key file has one key per non-comment line, and that errors refer to an existing
+/// line.
+fn check_key_file(text: &str) {
+    match KeyRing::from_text(text) {
+        Ok(ring) => {
+            let lines = text.lines().filter_map(|line| KeyRing::from_text(line).ok());
+            let keys: Vec<_> = lines.map(|ring| ring.primary()).collect();
+            assert_eq!(keys.first(), Some(&ring.primary()));
+            assert!(keys.iter().all(|&key| ring.ids().any(|id| id == key)));
+            assert!(ring.ids().count() <= keys.len().min(MAX_KEYS));
+        }
+        Err(
+            KeyTextError::Malformed { line }
+            | KeyTextError::WrongLen { line, .. }
+            | KeyTextError::Rejected { line, .. },
+        ) => assert!((1..=text.lines().count()).contains(&line)),
+        Err(_) => {}
+    }
+}
+
+/// Returns the canonical encoding of a valid packet, which is never longer than the input.
+pub(super) fn canonical_encoding<A: Address>(bytes: &[u8]) -> Vec<u8> {
+    let mut buffer = vec![0; bytes.len()];
+    let len = reencode::<A>(bytes, &mut buffer).expect("a parsed packet can be written");
+    buffer.truncate(len);
+    buffer
+}

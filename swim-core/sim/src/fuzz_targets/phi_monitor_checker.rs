@@ -1,0 +1,78 @@
+//! Runs a φ-accrual monitor alongside the fuzzed node and checks its invariants.
+
+use core::time::Duration;
+
+use swim_protocol::storage::Storage;
+use swim_protocol::wire::{Message, Packet};
+use swim_protocol::{AcceptedPacket, Instant, Lifecycle, Monitor, Node, NodeId, Phi};
+
+use super::reply_invariants::RequestTracker;
+
+/// The most recently started φ-accrual monitor, if any, wrapped with invariant checks.
+#[derive(Debug, Default)]
+pub(super) struct PhiMonitorChecker(Option<Monitor>);
+
+impl PhiMonitorChecker {
+    /// Replaces the monitor, and returns whether the new one could be created. The possible
+    /// intervals include values that are too short and too long.
+    pub fn start(&mut self, id: NodeId, interval_exponent: u8, now: Instant) -> bool {
+        let interval = Duration::from_millis(16 << (interval_exponent % 13));
+        self.0 = Monitor::new(id, interval, now).ok();
+        self.0.is_some()
+    }
+
+    /// Fires the monitor's timer. Checks that the timer never lowers φ, and raises φ only for a
+    /// member that is not live.
+    pub fn handle_timeout<S: Storage>(&mut self, node: &mut Node<u16, S>, now: Instant) {
+        let Some(monitor) = &mut self.0 else { return };
+        let before = monitor.phi(now);
+        if !monitor.handle_timeout(node, now) {
+            return;
+        }
+        assert!(monitor.poll_timeout() > now || now == Instant::MAX, "{monitor:?} stays due");
+        let is_live = node.member(monitor.id()).is_some_and(|member| {
+            member.id != node.id() && member.status.is_live() && !member.withheld && !member.asleep
+        });
+        let after = monitor.phi(now);
+        if is_live || node.lifecycle() != Lifecycle::Alive {
+            assert_eq!(after, before, "{monitor:?}");
+        } else {
+            assert!(after == Phi::MAX || after == before, "{monitor:?}");
+        }
+    }
+
+    /// Passes a packet to the monitor. Checks that φ changes only when the monitored member acks
+    /// one of the node's pings, and that each ack counts once.
+    pub fn handle_packet(
+        &mut self,
+        received: &AcceptedPacket<'_>,
+        packet: &Packet<'_, u16>,
+        requests: &RequestTracker,
+        now: Instant,
+    ) {
+        let Some(monitor) = &mut self.0 else { return };
+        let before = monitor.phi(now);
+        if !monitor.handle_packet(received, now) {
+            return assert_eq!(monitor.phi(now), before, "{packet:?} has changed φ");
+        }
+        let Some(Message::Ack(ack)) = packet.message else { panic!("{packet:?} is not an ack") };
+        assert_eq!(packet.header.sender, monitor.id());
+        assert!(requests.could_know_ping_seq(ack.seq, monitor.id()), "{packet:?} is forged");
+        assert_eq!(monitor.phi(now), Phi::ZERO);
+        assert!(!monitor.handle_packet(received, now), "{packet:?} has counted twice");
+    }
+
+    /// Passes an ICMP error to the monitor. Checks that φ does not change, because ICMP errors can
+    /// be spoofed.
+    pub fn handle_port_unreachable<S: Storage>(
+        &mut self,
+        node: &mut Node<u16, S>,
+        address: u16,
+        now: Instant,
+    ) {
+        let Some(monitor) = &mut self.0 else { return };
+        let before = monitor.phi(now);
+        monitor.handle_port_unreachable(node, address, now);
+        assert_eq!(monitor.phi(now), before);
+    }
+}

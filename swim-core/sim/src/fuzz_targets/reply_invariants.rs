@@ -1,0 +1,235 @@
+//! Checks the request/reply invariants: sequence numbers match, and there is no amplification.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use swim_protocol::wire::{Ack, DigestComparison, Message, Packet};
+use swim_protocol::{ENCRYPTION_OVERHEAD, NodeId, Stats};
+
+/// All pings that belong to the same probe have sequence numbers that differ only in these bits.
+const PING_BITS: u32 = 0b11;
+
+/// A packet that the node receives.
+pub(super) struct InboundPacket<'p> {
+    pub from: u16,
+    /// The packet's length on the wire.
+    pub len: usize,
+    pub is_encrypted: bool,
+    /// Whether the packet's sender ID and source address match a member in the table.
+    pub is_from_member: bool,
+    pub packet: &'p Packet<'p, u16>,
+}
+
+/// Tracks all requests that the node has received and sent, and checks replies against them.
+pub(super) struct RequestTracker {
+    local: NodeId,
+    requests: Vec<ReceivedRequest>,
+    /// The targets of the node's pings, keyed by the probe's sequence number.
+    pinged: BTreeMap<u32, BTreeSet<NodeId>>,
+    /// The sequence numbers of the probes for which the node has sent ping requests.
+    relayed: BTreeSet<u32>,
+    /// The sequence numbers and cookies that the node has sent, which an off-path attacker cannot
+    /// see.
+    secrets: BTreeSet<u32>,
+    /// The addresses that have proved that they know the encryption key, or a sequence number or
+    /// cookie sent by the node.
+    verified: BTreeSet<u16>,
+    /// The length of the longest packet from each address, plus the overhead of an encrypted reply.
+    max_len: BTreeMap<u16, usize>,
+    /// Whether the node may have outstanding requests that the driver has not seen.
+    has_missed_packets: bool,
+    /// Whether the input may contain secrets that were never sent. The fuzzer observes comparisons,
+    /// so it can learn secrets and write them into raw packets.
+    may_guess_secrets: bool,
+}
+
+struct ReceivedRequest {
+    from: u16,
+    message: Message<u16>,
+    /// Maximum length of a reply, unless `from` is verified.
+    max_len: usize,
+    is_from_member: bool,
+    /// For a ping request, whether its target has since acked a ping from the node.
+    is_acked: bool,
+}
+
+impl RequestTracker {
+    pub fn new(local: NodeId) -> Self {
+        Self {
+            local,
+            requests: Vec::new(),
+            pinged: BTreeMap::new(),
+            relayed: BTreeSet::new(),
+            secrets: BTreeSet::new(),
+            verified: BTreeSet::new(),
+            max_len: BTreeMap::new(),
+            has_missed_packets: false,
+            may_guess_secrets: false,
+        }
+    }
+
+    /// Records that the driver has not polled all of the node's packets.
+    pub fn mark_unpolled_packets(&mut self) {
+        self.has_missed_packets = true;
+    }
+
+    /// Records that the fuzzer has produced a valid packet from raw bytes.
+    pub fn allow_guessed_secrets(&mut self) {
+        self.may_guess_secrets = true;
+    }
+
+    /// Records a packet that the node has received. `has_keys` indicates that replies may be
+    /// encrypted.
+    pub fn record_received(&mut self, inbound: &InboundPacket<'_>, has_keys: bool) {
+        let &InboundPacket { from, len, is_encrypted, is_from_member, packet } = inbound;
+        let max_len = if has_keys && !is_encrypted { len + ENCRYPTION_OVERHEAD } else { len };
+        let longest = self.max_len.entry(from).or_default();
+        *longest = max_len.max(*longest);
+        let Some(message) = packet.message else { return };
+        let secret = match message {
+            Message::Ack(ack) => Some(ack.seq),
+            Message::Pull(pull) => Some(pull.cookie),
+            Message::Sync(sync) => Some(sync.cookie),
+            _ => None,
+        };
+        if is_encrypted || secret.is_some_and(|secret| self.secrets.contains(&secret)) {
+            self.verified.insert(from);
+        }
+        let sender = packet.header.sender;
+        if let Message::Ack(ack) = message
+            && (self.may_guess_secrets || self.has_pinged(ack.seq, sender))
+        {
+            for request in &mut self.requests {
+                request.is_acked |=
+                    matches!(request.message, Message::PingRequest(it) if it.target == sender);
+            }
+        }
+        self.requests.push(ReceivedRequest {
+            from,
+            message,
+            max_len,
+            is_from_member,
+            is_acked: false,
+        });
+    }
+
+    /// Checks that the node counted a packet as an ack or a nack only if its sequence number
+    /// matches a request. `before` and `after` are the node's counters before and after it handled
+    /// the packet.
+    pub fn check_ack_counters(&self, packet: &Packet<'_, u16>, before: &Stats, after: &Stats) {
+        if self.may_guess_secrets {
+            return;
+        }
+        let acks = |stats: &Stats| stats.probes_acked + stats.acks_late + stats.suspicions_extended;
+        let seq = match packet.message {
+            Some(Message::Ack(ack)) => Some(ack.seq),
+            Some(Message::Nack(nack)) => Some(nack.seq),
+            _ => None,
+        };
+        let probe = seq.map(|seq| seq & !PING_BITS);
+        let is_relayed = probe.is_some_and(|probe| self.relayed.contains(&probe));
+        let is_known = is_relayed || probe.is_some_and(|probe| self.pinged.contains_key(&probe));
+        // If the fuzz driver did not see all of the node's packets, the node may have sent a ping
+        // request for any known probe, so a relayed reply is legitimate.
+        let may_be_relayed = is_relayed || (is_known && self.has_missed_packets);
+        let is_direct = seq.is_some_and(|seq| self.has_pinged(seq, packet.header.sender));
+        if acks(after) > acks(before) {
+            let is_ack = matches!(packet.message, Some(Message::Ack(_)));
+            assert!(is_ack && (is_direct || may_be_relayed), "{packet:?} counted as an ack");
+        }
+        if after.nacks_received > before.nacks_received {
+            assert!(may_be_relayed, "{packet:?} counted as a nack");
+        }
+        if after.reconnects_acked > before.reconnects_acked {
+            assert!(is_known, "{packet:?} counted as the ack of a lost member");
+        }
+    }
+
+    /// Records and checks a packet of `len` bytes that the node sends.
+    pub fn record_and_check_sent(&mut self, to: u16, len: usize, packet: &Packet<'_, u16>) {
+        let Some(message) = packet.message else { return };
+        match message {
+            Message::Ping(ping) => {
+                self.pinged.entry(ping.seq & !PING_BITS).or_default().insert(ping.target);
+                self.secrets.insert(ping.seq);
+            }
+            Message::PingRequest(request) => {
+                self.relayed.insert(request.seq & !PING_BITS);
+            }
+            Message::Join(_) | Message::Pull(_) | Message::Sync(_) => {}
+            reply => {
+                self.check_reply(to, len, &reply);
+                self.secrets.extend(reply_cookie(&reply));
+            }
+        }
+    }
+
+    /// Returns whether the fuzzer could know that `seq` is the sequence number of a ping to
+    /// `target`.
+    pub fn could_know_ping_seq(&self, seq: u32, target: NodeId) -> bool {
+        self.may_guess_secrets || self.has_pinged(seq, target)
+    }
+
+    fn check_reply(&self, to: u16, len: usize, reply: &Message<u16>) {
+        let requests = self.requests.iter();
+        let mut requests = requests.filter(|it| self.is_reply_to(it, to, reply)).peekable();
+        assert!(requests.peek().is_some(), "{reply:?} to {to} does not match any request");
+        if self.may_guess_secrets || self.verified.contains(&to) {
+            return;
+        }
+        let is_short = requests.any(|request| match request.message {
+            // The reply to a ping request from a member may be longer than the request, because it
+            // can piggyback gossip like any probe message.
+            Message::PingRequest(it) if request.is_from_member && it.target != self.local => true,
+            // A join reply is limited by the longest packet from that address, not by one request.
+            // The reason is that the reply is deferred until the address is validated, and each new
+            // announcement restarts the validation.
+            Message::Join(_) => self.max_len.get(&to).is_some_and(|&max_len| len <= max_len),
+            _ => len <= request.max_len,
+        });
+        assert!(is_short, "amplification: {reply:?} in {len} bytes to the unverified address {to}");
+    }
+
+    /// Returns whether `reply` matches the kind and sequence number of `request`, and is addressed
+    /// to the request's source.
+    fn is_reply_to(&self, request: &ReceivedRequest, to: u16, reply: &Message<u16>) -> bool {
+        use Message::*;
+        let (seq, reply_seq) = match (request.message, *reply) {
+            (Ping(it), Ack(ack)) if it.target == self.local => (it.seq, ack.seq),
+            (Ping(it), Nack(nack)) if it.target != self.local => (it.seq, nack.seq),
+            (Ping(it), ObservedAddress(observed)) => (it.seq, observed.seq),
+            (PingRequest(it), Ack(ack)) if it.target == self.local || request.is_acked => {
+                (it.seq, ack.seq)
+            }
+            (PingRequest(it), Nack(nack)) if it.target != self.local => (it.seq, nack.seq),
+            (Join(it), Welcome(welcome)) => (it.seq, welcome.seq),
+            (Join(it), JoinReject(reject)) => (it.seq, reject.seq),
+            (Join(it), ObservedAddress(observed)) => (it.seq, observed.seq),
+            (Pull(it), Page(page)) => (it.seq, page.seq),
+            (Pull(it), Cookie(cookie)) => (it.seq, cookie.seq),
+            (Pull(it), Busy(busy)) => (it.seq, busy.seq),
+            (Sync(it), SyncReply(reply)) => (it.seq, reply.seq),
+            (Sync(it), Cookie(cookie)) => (it.seq, cookie.seq),
+            (Sync(it), Busy(busy)) => (it.seq, busy.seq),
+            _ => return false,
+        };
+        // A joining node may announce an address other than its source address, and receives the
+        // reply at the announced one.
+        seq == reply_seq && (request.from == to || matches!(request.message, Join(_)))
+    }
+
+    fn has_pinged(&self, seq: u32, target: NodeId) -> bool {
+        self.pinged.get(&(seq & !PING_BITS)).is_some_and(|targets| targets.contains(&target))
+    }
+}
+
+/// Returns the cookie in `reply`, if it has one.
+pub(super) fn reply_cookie(reply: &Message<u16>) -> Option<u32> {
+    match *reply {
+        Message::Cookie(reply) => Some(reply.cookie),
+        Message::Welcome(welcome) => Some(welcome.cookie),
+        Message::Ack(Ack { digest_result: DigestComparison::Differs { cookie, .. }, .. }) => {
+            Some(cookie)
+        }
+        _ => None,
+    }
+}

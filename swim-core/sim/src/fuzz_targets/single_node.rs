@@ -1,0 +1,570 @@
+//! Fuzzes a single node with arbitrary packets, timeouts and commands.
+
+use core::time::Duration;
+
+use swim_protocol::internals::PacketCrypto;
+use swim_protocol::storage::{Fixed, Storage};
+use swim_protocol::wire::{Message, Packet};
+use swim_protocol::{
+    AddressPredicate, Decision, ENCRYPTION_OVERHEAD, EncryptionMode, Event, Identity, Incarnation,
+    Instant, Lifecycle, MAX_DATAGRAM_LEN, MAX_INCARNATION_SKEW, MAX_KEYS, Node, NodeId,
+    PacketError, SavedPeers, Stats, Status, Transmit,
+};
+
+use super::FuzzInput;
+use super::honest_peer::HonestPeer;
+use super::key_fixtures::{enable_encryption, insider_crypto, test_key};
+use super::node_invariants::InvariantChecker;
+use super::packet_generator::PacketGenerator;
+use super::phi_monitor_checker::PhiMonitorChecker;
+use super::random_config::{is_address_allowed, random_config, random_encryption_mode};
+use super::recent_packets::RecentPackets;
+use super::reply_invariants::{InboundPacket, RequestTracker};
+use crate::cluster_key_cipher::encrypted;
+use crate::storage;
+
+/// Maximum number of steps in one run. The rest of the input is ignored.
+const MAX_STEPS: usize = 256;
+/// Maximum number of packets or events after one input. Exceeding it counts as an infinite loop.
+const MAX_OUTPUTS: usize = 1_024;
+/// Maximum number of `handle_timeout` calls at the same instant. Exceeding it counts as an infinite
+/// loop.
+const MAX_TIMEOUT_CALLS: usize = 64;
+/// The number of packets in a flood, which exceeds the outbox capacity and the burst size of every
+/// rate limit.
+const FLOOD_LEN: usize = 50;
+/// The latest time at which deadlines are checked. Beyond it, deadlines may saturate at the maximum
+/// `Instant`.
+const MAX_TIME: Instant = Instant::from_micros(u64::MAX / 2);
+/// The ID of the node under test, which is also its address.
+const LOCAL: u16 = 1;
+/// An address that appears only as the spoofed source of packets, and never replies.
+const VICTIM: u16 = 1_000;
+
+/// Feeds a single node with inputs derived from `bytes`: packets from members, unknown nodes and a
+/// correct peer, invalid packets, time that advances, jumps or goes backward, ICMP port unreachable
+/// errors, and all commands. After each input, polls the node's output and checks the invariants.
+/// Some inputs run on both fixed and growable tables of the same size, and must produce identical
+/// output.
+///
+/// # Panics
+///
+/// Panics if an invariant is violated.
+// Inlining moves the two `Node` instantiations that only this function uses into the calling crate.
+// Test crates are built without optimization, so the instantiations compile faster there.
+#[inline]
+pub fn fuzz_node(bytes: &[u8]) {
+    fuzz_node_with_stats(bytes);
+}
+
+/// Like [`fuzz_node`], but returns the node's counters, which show which protocol rules were
+/// exercised.
+#[inline]
+pub fn fuzz_node_with_stats(bytes: &[u8]) -> Stats {
+    let mut bytes = FuzzInput::new(bytes);
+    let storage = match bytes.read_below(4) {
+        0 => storage::server(16, 32),
+        1 => storage::server(200, 8),
+        2 => storage::embedded(1, 0),
+        _ => {
+            run(storage::minimal(8, 16), bytes);
+            let growable = run(storage::embedded(8, 16), bytes);
+            assert_eq!(run(Fixed::<8, 16>::new(), bytes), growable);
+            return growable.0;
+        }
+    };
+    run(storage, bytes).0
+}
+
+/// Something that the node emitted, recorded so that two runs can be compared.
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum RecordedOutput {
+    Packet(Transmit<u16>, Vec<u8>),
+    Event(Event<u16>),
+    Decision(Decision<u16>),
+    Rejected(PacketError),
+}
+
+fn run<S: Storage>(storage: S, mut bytes: FuzzInput<'_>) -> (Stats, Vec<RecordedOutput>) {
+    let mut driver = NodeDriver::new(storage, &mut bytes);
+    let mut steps = 0..MAX_STEPS;
+    while !bytes.is_empty() && steps.next().is_some() {
+        driver.step(&mut bytes);
+    }
+    (driver.node.stats().widened(), driver.outputs)
+}
+
+struct NodeDriver<S: Storage> {
+    node: Node<u16, S>,
+    max_rows: usize,
+    /// The number of distinct node IDs that generated packets and commands use.
+    id_count: usize,
+    /// The driver's current time.
+    now: Instant,
+    peer: HonestPeer,
+    /// Decrypts packets from the node, and encrypts packets sent to it.
+    insider: PacketCrypto,
+    saved_peers: SavedPeers<u16>,
+    recent: RecentPackets,
+    checker: InvariantChecker,
+    phi: PhiMonitorChecker,
+    requests: RequestTracker,
+    /// The number of bytes spoofed as coming from [`VICTIM`], and the number that the node has sent
+    /// back to it.
+    spoofed_len: usize,
+    reflected_len: usize,
+    last_packet: Vec<u8>,
+    buffer: Vec<u8>,
+    outputs: Vec<RecordedOutput>,
+}
+
+impl<S: Storage> NodeDriver<S> {
+    fn new(storage: S, bytes: &mut FuzzInput<'_>) -> Self {
+        let (config, secret) = (random_config(bytes), bytes.read_u16().into());
+        let now = Instant::from_secs(bytes.choose(&[1_000_000, 0, 1 << 44]));
+        let max_rows = storage.max_members();
+        let identity = Identity::new(NodeId::new(LOCAL.into()), LOCAL);
+        let node = Node::new(identity, config, storage, secret, now);
+        let mut node = node.expect("the generated config is valid");
+        node.set_address_filter(AddressPredicate::from_fn(is_address_allowed));
+        node.track_changes();
+        node.record_decisions();
+        let encryption_mode = random_encryption_mode(bytes);
+        if let Some(encryption_mode) = encryption_mode {
+            enable_encryption(&mut node, encryption_mode, now);
+        }
+        Self {
+            node,
+            max_rows,
+            id_count: max_rows.clamp(8, 16) * 3 / 2,
+            now,
+            peer: HonestPeer::new(config, encryption_mode, now),
+            insider: insider_crypto(now),
+            saved_peers: SavedPeers::none(),
+            recent: RecentPackets::default(),
+            checker: InvariantChecker::default(),
+            phi: PhiMonitorChecker::default(),
+            requests: RequestTracker::new(identity.id),
+            spoofed_len: 0,
+            reflected_len: 0,
+            last_packet: Vec::new(),
+            buffer: vec![0; MAX_DATAGRAM_LEN],
+            outputs: Vec::new(),
+        }
+    }
+
+    fn step(&mut self, bytes: &mut FuzzInput<'_>) {
+        match bytes.read_u8() {
+            0..=39 => self.advance_to_deadline(Duration::ZERO),
+            40..=47 => self.advance_to_deadline(Duration::from_millis(bytes.read_u16().into())),
+            48..=59 => self.advance_time(Duration::from_millis(bytes.read_u8().into())),
+            60..=63 => self.advance_time(Duration::from_secs(1 << (bytes.read_u8() % 24))),
+            64..=67 => {
+                self.now = self.now.saturating_sub(Duration::from_millis(bytes.read_u16().into()))
+            }
+            68..=106 => self.receive_random_packet(bytes),
+            107 => self.receive_flood(bytes),
+            108..=113 => self.receive_spoofed(bytes),
+            114 | 115 => self.add_many_members(bytes),
+            116..=155 => self.receive_response(bytes),
+            156..=187 => self.receive_from_peer(bytes),
+            188..=199 => self.peer.fire_timers_and_join(LOCAL, self.now),
+            200..=207 => self.reflect_own_packet(bytes),
+            208..=211 => self.receive_corrupted(bytes),
+            212..=215 => self.receive_garbage(bytes),
+            216..=218 => self.report_port_unreachable(bytes.read_u8().into()),
+            219..=221 => self.report_quoted_port_unreachable(bytes),
+            222..=249 => self.run_random_command(bytes),
+            250..=252 => return self.poll_with_small_buffer(bytes),
+            253.. => return self.tick_without_polling(),
+        }
+        self.drain_and_check();
+    }
+
+    fn advance_time(&mut self, duration: Duration) {
+        self.now = self.now.saturating_add(duration);
+        self.handle_deadlines();
+    }
+
+    /// Advances time to the node's next deadline plus `late`, and fires the timers.
+    fn advance_to_deadline(&mut self, late: Duration) {
+        if let Some(deadline) = self.node.poll_timeout() {
+            self.now = self.now.max(deadline).saturating_add(late);
+        }
+        self.handle_deadlines();
+    }
+
+    /// Handles all deadlines that are due.
+    fn handle_deadlines(&mut self) {
+        let mut firings = 0..MAX_TIMEOUT_CALLS;
+        loop {
+            self.node.handle_timeout(self.now);
+            self.phi.handle_timeout(&mut self.node, self.now);
+            self.drain_and_check();
+            let due = self.node.poll_timeout().is_some_and(|deadline| deadline <= self.now);
+            if !due || self.now > MAX_TIME {
+                return;
+            }
+            assert!(firings.next().is_some(), "timers keep firing at the same instant");
+        }
+    }
+
+    /// Delivers a random packet to the node.
+    fn receive_random_packet(&mut self, bytes: &mut FuzzInput<'_>) {
+        let generator = self.packet_generator();
+        let sender = generator.random_id(bytes);
+        let packet = generator.random_packet(bytes, sender);
+        let packet = self.maybe_encrypt(bytes, packet);
+        let from =
+            if bytes.read_u8() < 240 { sender.number() as u16 } else { bytes.read_u8().into() };
+        self.receive(from, &packet);
+    }
+
+    /// Delivers a burst of similar packets, optionally without polling the node's output in
+    /// between.
+    fn receive_flood(&mut self, bytes: &mut FuzzInput<'_>) {
+        let is_polled = bytes.read_bool();
+        let saved_input = *bytes;
+        for _ in 0..FLOOD_LEN {
+            *bytes = saved_input;
+            self.receive_random_packet(bytes);
+            if is_polled {
+                self.drain_and_check();
+            } else {
+                self.checker.reset();
+                self.requests.mark_unpolled_packets();
+            }
+        }
+    }
+
+    /// Delivers a spoofed packet from an attacker that has no key and cannot see the node's
+    /// packets.
+    fn receive_spoofed(&mut self, bytes: &mut FuzzInput<'_>) {
+        let generator =
+            PacketGenerator { recent: &RecentPackets::default(), ..self.packet_generator() };
+        let sender = generator.random_id(bytes);
+        let packet = generator.random_packet(bytes, sender);
+        let overhead_len = self.node.keys().map_or(0, |_| ENCRYPTION_OVERHEAD);
+        self.spoofed_len += packet.len() + overhead_len;
+        self.receive(VICTIM, &packet);
+    }
+
+    /// Adds many members at once to the node, the peer or both. Adding them one by one would
+    /// require a very long input.
+    fn add_many_members(&mut self, bytes: &mut FuzzInput<'_>) {
+        let receivers = bytes.read_below(4);
+        let packet = self
+            .packet_generator()
+            .many_members_packet(bytes, NodeId::new(HonestPeer::NUMBER.into()));
+        match receivers {
+            0 => self.node.preload_members(&packet, self.now),
+            1 => self.peer.preload_members(&packet, self.now),
+            2 => {
+                self.node.preload_members(&packet, self.now);
+                self.peer.preload_members(&packet, self.now);
+            }
+            _ => self.receive(HonestPeer::NUMBER, &packet),
+        }
+    }
+
+    fn report_port_unreachable(&mut self, address: u16) {
+        self.node.handle_port_unreachable(address, self.now);
+        self.phi.handle_port_unreachable(&mut self.node, address, self.now);
+    }
+
+    /// Delivers an ICMP port unreachable error that quotes one of the node's packets.
+    fn report_quoted_port_unreachable(&mut self, bytes: &mut FuzzInput<'_>) {
+        let Some(sent) = self.recent.pick_packet(bytes.read_u8().into()) else { return };
+        self.node.handle_quoted_port_unreachable(sent.transmit.to, &sent.bytes, self.now);
+    }
+
+    /// Delivers a response to one of the node's recent requests, if there is one.
+    fn receive_response(&mut self, bytes: &mut FuzzInput<'_>) {
+        let Some(sent) = self.recent.pick_packet(bytes.read_u8().into()) else { return };
+        let (transmit, generator) = (sent.transmit, self.packet_generator());
+        let Some(message) =
+            sent.message.and_then(|request| generator.random_response(bytes, &request))
+        else {
+            return;
+        };
+        let sender = match (bytes.read_u8(), sent.message) {
+            (0..=199, Some(Message::Ping(ping))) => ping.target,
+            (0..=239, _) => NodeId::new(transmit.to.into()),
+            _ => generator.random_id(bytes),
+        };
+        let packet = generator.build_packet(bytes, sender, Some(message));
+        let packet = self.maybe_encrypt(bytes, packet);
+        self.receive(transmit.to, &packet);
+    }
+
+    /// Delivers the peer's next packet, which may instead be dropped, corrupted or duplicated.
+    fn receive_from_peer(&mut self, bytes: &mut FuzzInput<'_>) {
+        let Some(mut packet) = self.peer.next_packet() else {
+            return self.peer.fire_timers_and_join(LOCAL, self.now);
+        };
+        match bytes.read_u8() {
+            0..=199 => self.receive(HonestPeer::NUMBER, &packet),
+            200..=215 => {}
+            216..=235 => {
+                corrupt_packet(bytes, &mut packet);
+                self.receive(HonestPeer::NUMBER, &packet);
+            }
+            236.. => {
+                self.receive(HonestPeer::NUMBER, &packet);
+                self.drain_and_check();
+                self.receive(HonestPeer::NUMBER, &packet);
+            }
+        }
+    }
+
+    /// Sends one of the node's own packets back to it.
+    fn reflect_own_packet(&mut self, bytes: &mut FuzzInput<'_>) {
+        let Some(sent) = self.recent.pick_packet(bytes.read_u8().into()).cloned() else { return };
+        self.receive(sent.transmit.to, &sent.bytes);
+    }
+
+    /// Encrypts a packet if the node expects encryption. One time in four, does the opposite of
+    /// what the node expects.
+    fn maybe_encrypt(&mut self, bytes: &mut FuzzInput<'_>, packet: Vec<u8>) -> Vec<u8> {
+        let Some(encryption_mode) = self.node.encryption_mode() else { return packet };
+        let as_wanted = bytes.read_u8() < 192;
+        match (encryption_mode >= EncryptionMode::Send) == as_wanted {
+            true => encrypted(&mut self.insider, &packet, self.now).unwrap_or(packet),
+            false => packet,
+        }
+    }
+
+    /// Delivers a corrupted copy of the last packet.
+    fn receive_corrupted(&mut self, bytes: &mut FuzzInput<'_>) {
+        let mut packet = core::mem::take(&mut self.last_packet);
+        corrupt_packet(bytes, &mut packet);
+        self.receive(bytes.read_u8().into(), &packet);
+    }
+
+    /// Delivers arbitrary bytes to the node.
+    fn receive_garbage(&mut self, bytes: &mut FuzzInput<'_>) {
+        let (from, len) = (bytes.read_u8().into(), bytes.read_u8().into());
+        let garbage = bytes.take(len);
+        if Packet::<u16>::parse(&self.decrypt(garbage).0).is_ok() {
+            self.requests.allow_guessed_secrets();
+        }
+        self.receive(from, garbage);
+    }
+
+    /// Delivers a datagram and checks its effect on the node.
+    fn receive(&mut self, from: u16, datagram: &[u8]) {
+        self.last_packet = datagram.to_vec();
+        let (cleartext, is_encrypted) = self.decrypt(datagram);
+        let packet = Packet::<u16>::parse(&cleartext).ok();
+        let rows = peer_table_rows(&self.node);
+        let stats = self.node.stats().widened();
+        let incarnation = self.node.incarnation();
+
+        let mut copy = datagram.to_vec();
+        let outcome = self.node.handle_datagram(from, &mut copy, self.now);
+
+        if let Err(rejected) = outcome {
+            assert_eq!(peer_table_rows(&self.node), rows, "{rejected} has changed the table");
+            self.outputs.push(RecordedOutput::Rejected(rejected));
+        }
+        let Some(packet) = packet else { return assert!(outcome.is_err()) };
+        let sender = self.node.member(packet.header.sender);
+        let is_from_member = sender.is_some_and(|member| member.address == Some(from));
+        let inbound = InboundPacket {
+            from,
+            len: datagram.len(),
+            is_encrypted,
+            is_from_member,
+            packet: &packet,
+        };
+        self.requests.record_received(&inbound, self.node.keys().is_some());
+        let stats_after = self.node.stats().widened();
+        self.requests.check_ack_counters(&packet, &stats, &stats_after);
+        if let Ok(received) = &outcome {
+            self.phi.handle_packet(received, &packet, &self.requests, self.now);
+        }
+        if outcome.is_ok() && stats_after.refutations_deferred == stats.refutations_deferred {
+            self.check_refutation(&packet, incarnation);
+        }
+    }
+
+    /// Checks that a single refutation supersedes an accusation (SWIM, section 4.2). `before` is
+    /// the node's incarnation before it handled the packet.
+    fn check_refutation(&self, packet: &Packet<'_, u16>, before: Incarnation) {
+        // Updates from a conflicting node, and updates in a join rejection, need no refutation:
+        // they describe a different node that has the same ID.
+        let is_about_conflicting_node = packet.header.sender == self.node.id()
+            || matches!(packet.message, Some(Message::JoinReject(_)));
+        if is_about_conflicting_node || self.node.lifecycle() != Lifecycle::Alive {
+            return;
+        }
+        let raised = self.node.incarnation().number().wrapping_sub(before.number());
+        for update in packet.updates().filter(|update| update.id == self.node.id()) {
+            let ahead = update.state.incarnation.number().wrapping_sub(before.number());
+            if update.state.status != Status::Alive && ahead <= MAX_INCARNATION_SKEW {
+                assert!(raised > ahead, "{update:?} is not refuted: {:?}", self.node);
+            }
+        }
+    }
+
+    /// Returns the cleartext of a datagram and whether it was encrypted. A datagram that cannot be
+    /// decrypted is returned unchanged.
+    fn decrypt(&mut self, datagram: &[u8]) -> (Vec<u8>, bool) {
+        match self.insider.decrypt(&mut datagram.to_vec(), self.now) {
+            Ok(decrypted) => (decrypted.packet.to_vec(), true),
+            Err(_) => (datagram.to_vec(), false),
+        }
+    }
+
+    fn run_random_command(&mut self, bytes: &mut FuzzInput<'_>) {
+        let (kind, number, now) = (bytes.read_below(24), bytes.read_u8(), self.now);
+        let id = NodeId::new(1 + u64::from(number) % self.id_count as u64);
+        // The node may reject the command. The invariants must hold either way.
+        let _ = match kind {
+            0 | 1 => self.node.join(number.into(), now).is_ok(),
+            2 => self.node.cancel_join(number.into()),
+            3 => self.leave_or_rejoin(number, now),
+            4 => self.node.set_metadata(bytes.take(number.into()), now).is_ok(),
+            5 => self.node.set_address(number.into(), now).is_ok(),
+            6 | 7 => self.node.sleep(Duration::from_millis(u64::from(number) * 500), now).is_ok(),
+            8 => {
+                self.node.wake(now);
+                true
+            }
+            9..=11 => self.node.add_lost_peer(id, number.into(), now),
+            12 => {
+                let peers = (1..u64::from(number)).map(|id| (NodeId::new(id), id as u16));
+                self.saved_peers = SavedPeers::new(peers, number.into(), now);
+                true
+            }
+            13 if number < 128 => self.node.remove(id, now).is_ok(),
+            13 => {
+                self.checker.reset();
+                self.node.forget(id)
+            }
+            14 | 15 => {
+                self.node.add_saved_peers(&mut self.saved_peers, now);
+                true
+            }
+            16..=19 => self.change_keys(kind, number),
+            21 if number >= 64 => self.phi.start(id, number, now),
+            20 | 21 => self.node.probe_now(id, now),
+            22 => {
+                self.node.expect_seeds(number & 1 == 1);
+                true
+            }
+            _ => self.node.set_salt(number.into()),
+        };
+    }
+
+    fn change_keys(&mut self, kind: usize, number: u8) -> bool {
+        let steps = [EncryptionMode::Accept, EncryptionMode::Send, EncryptionMode::Require];
+        if kind == 16 {
+            let step = steps[usize::from(number) % steps.len()];
+            return self.node.set_encryption_mode(step).is_ok();
+        }
+        let Some(keys) = self.node.keys_mut() else { return false };
+        let key = test_key(usize::from(number) % MAX_KEYS);
+        match kind {
+            17 => keys.add(key),
+            18 => keys.use_key(key.id()),
+            _ => keys.remove(key.id()),
+        }
+        .is_ok()
+    }
+
+    fn leave_or_rejoin(&mut self, number: u8, now: Instant) -> bool {
+        let leaves = number & 1 == 0;
+        if leaves {
+            self.node.leave(now)
+        } else {
+            self.node.rejoin(now)
+        }
+        leaves
+    }
+
+    /// Fires the node's timers without polling its output.
+    fn tick_without_polling(&mut self) {
+        self.checker.reset();
+        self.requests.mark_unpolled_packets();
+        self.node.handle_timeout(self.now);
+    }
+
+    /// Polls the node's packets with a small buffer.
+    fn poll_with_small_buffer(&mut self, bytes: &mut FuzzInput<'_>) {
+        let mut buffer = vec![0; bytes.read_u8().into()];
+        self.poll_packets(&mut buffer);
+        self.poll_events();
+    }
+
+    fn drain_and_check(&mut self) {
+        let mut buffer = core::mem::take(&mut self.buffer);
+        self.poll_packets(&mut buffer);
+        self.buffer = buffer;
+        self.poll_events();
+        self.checker.check(&self.node, self.max_rows);
+    }
+
+    fn poll_packets(&mut self, buffer: &mut [u8]) {
+        let mut outputs = 0..MAX_OUTPUTS;
+        while let Some(transmit) = self.node.poll_transmit(self.now, buffer) {
+            assert!(outputs.next().is_some(), "one input caused endless packets");
+            let packet = &buffer[..transmit.len];
+            let (cleartext, _) = self.decrypt(packet);
+            self.checker.check_packet(&self.node, transmit, &cleartext);
+            let parsed = Packet::parse(&cleartext).expect("the packet was already checked");
+            self.requests.record_and_check_sent(transmit.to, transmit.len, &parsed);
+            if transmit.to == VICTIM {
+                self.reflected_len += transmit.len;
+                let (spoofed, reflected) = (self.spoofed_len, self.reflected_len);
+                assert!(reflected <= spoofed, "amplification: {reflected} bytes for {spoofed}");
+            } else {
+                self.recent.record(transmit, packet, &parsed);
+            }
+            self.outputs.push(RecordedOutput::Packet(transmit, packet.to_vec()));
+            if transmit.to == HonestPeer::NUMBER {
+                self.peer.receive(LOCAL, packet, self.now);
+            }
+        }
+        let stats = self.node.stats().widened();
+        if stats.send_buffer_too_small + stats.outbox_full > 0 {
+            self.requests.mark_unpolled_packets();
+        }
+    }
+
+    fn poll_events(&mut self) {
+        let mut outputs = 0..MAX_OUTPUTS;
+        while let Some(event) = self.node.poll_event() {
+            assert!(outputs.next().is_some(), "one input caused endless events");
+            self.checker.check_event(&self.node, &event);
+            self.outputs.push(RecordedOutput::Event(event));
+        }
+        while let Some(id) = self.node.poll_change() {
+            self.checker.update_table_copy(&self.node, id);
+        }
+        while let Some(decision) = self.node.poll_decision() {
+            self.outputs.push(RecordedOutput::Decision(decision));
+        }
+    }
+
+    fn packet_generator(&self) -> PacketGenerator<'_, S> {
+        PacketGenerator { node: &self.node, recent: &self.recent, id_count: self.id_count }
+    }
+}
+
+/// Returns the table rows of all members other than the local node.
+fn peer_table_rows<S: Storage>(
+    node: &Node<u16, S>,
+) -> Vec<(NodeId, Incarnation, Status, Option<u16>)> {
+    let others = node.members().skip(1);
+    others.map(|other| (other.id, other.incarnation, other.status, other.address)).collect()
+}
+
+/// Modifies one byte of a packet, or truncates the packet.
+fn corrupt_packet(bytes: &mut FuzzInput<'_>, packet: &mut Vec<u8>) {
+    let (index, byte) = (usize::from(bytes.read_u16()) % packet.len().max(1), bytes.read_u8());
+    match packet.get_mut(index) {
+        Some(changed) if byte > 0 => *changed ^= byte,
+        _ => packet.truncate(index),
+    }
+}

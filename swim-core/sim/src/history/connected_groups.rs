@@ -1,0 +1,205 @@
+//! Groups the nodes into connected components, and compares the member tables within each group.
+
+use swim_protocol::{Node, SnapshotRecord, Status};
+
+use super::super::cluster::{Cluster, MemberTableRow};
+
+/// Maximum number of differences to report.
+const MAX_DIFFERENCES: usize = 8;
+
+/// The running members, grouped so that the members of each group can discover each other.
+///
+/// A restarted node whose seeds are all down does not know the address of any running member. That
+/// node forms a group of its own, unless another member knows its current address.
+#[derive(Debug)]
+pub(super) struct ConnectedGroups(Vec<Vec<usize>>);
+
+impl ConnectedGroups {
+    pub fn from_cluster(cluster: &Cluster) -> Self {
+        let mut groups = Self(Vec::new());
+        groups.update(cluster);
+        groups
+    }
+
+    /// Updates the groups, and returns whether any group was added or merged. Removes nodes that
+    /// have lost their ID in a conflict, adds nodes that have become members again, and merges
+    /// groups that can now discover each other.
+    pub fn update(&mut self, cluster: &Cluster) -> bool {
+        self.0.iter_mut().for_each(|group| group.retain(|&node| cluster.is_running_member(node)));
+        self.split_groups_with_left_members(cluster);
+        self.0.retain(|group| !group.is_empty());
+        let is_new = |node: &usize| !self.0.iter().any(|group| group.contains(node));
+        let new: Vec<_> = cluster.live_nodes().filter(is_new).map(|node| vec![node]).collect();
+        let any_new = !new.is_empty();
+        self.0.extend(new);
+        self.merge_connected(cluster) || any_new
+    }
+
+    /// Recomputes every group in which some member is listed as having left, because peers do not
+    /// contact a node that has left. A node that left and then restarted without knowing any peers
+    /// can appear to be in a group only until the leave message from its previous process arrives.
+    fn split_groups_with_left_members(&mut self, cluster: &Cluster) {
+        let (to_split, unchanged) =
+            self.0.drain(..).partition(|group: &Vec<usize>| cluster.lists_any_as_left(group));
+        let members = Vec::<Vec<usize>>::into_iter(to_split).flatten();
+        let mut parts = Self(members.map(|node| vec![node]).collect());
+        parts.merge_connected(cluster);
+        self.0 = unchanged;
+        self.0.extend(parts.0);
+    }
+
+    fn merge_connected(&mut self, cluster: &Cluster) -> bool {
+        let count = self.0.len();
+        let mut index = 0;
+        while let Some(group) = self.0.get(index) {
+            let mut others = self.0.iter().skip(index + 1);
+            match others.position(|other| cluster.can_discover_each_other(group, other)) {
+                Some(after) => {
+                    let other = self.0.swap_remove(index + 1 + after);
+                    self.0[index].extend(other);
+                }
+                None => index += 1,
+            }
+        }
+        self.0.len() < count
+    }
+
+    /// Returns whether a member of one group is still trying to reconnect to a member of another
+    /// group. A node tries one lost peer per
+    /// [`reconnect_interval`](swim_protocol::Config::reconnect_interval).
+    pub fn has_pending_reconnect(&self, cluster: &Cluster) -> bool {
+        self.0.iter().any(|group| {
+            let others = self.0.iter().filter(|other| *other != group).flatten();
+            let mut pairs = others.flat_map(|&other| group.iter().map(move |&one| (one, other)));
+            pairs.any(|(one, other)| cluster.remembers_address(one, other))
+        })
+    }
+
+    pub fn len(&self) -> usize {
+        self.0.len()
+    }
+
+    pub fn member_count(&self) -> usize {
+        self.0.iter().map(Vec::len).sum()
+    }
+
+    /// Returns whether, within each group, all member tables are identical and list exactly the
+    /// group's members at their current addresses. Single-member groups are skipped: a lone node
+    /// takes a long time to declare all its peers dead, because it cannot distinguish their crash
+    /// from the failure of its own network.
+    pub fn tables_agree(&self, cluster: &Cluster) -> bool {
+        let mut groups = self.0.iter().filter(|group| group.len() > 1);
+        groups.all(|group| {
+            let is_complete =
+                |&node: &usize| cluster.node(node).map_or(0, Node::live_count) == group.len();
+            let lists_all = |&viewer: &usize| {
+                group.iter().all(|&node| viewer == node || cluster.lists_as_live(viewer, node))
+            };
+            let first = cluster.live_members_seen_by(group[0]);
+            group.iter().all(is_complete)
+                && group.iter().all(lists_all)
+                && group.iter().all(|&node| cluster.live_members_seen_by(node) == first)
+        })
+    }
+
+    /// Describes how the member tables differ from the groups, with one line per difference.
+    pub fn table_differences(&self, cluster: &Cluster) -> Vec<String> {
+        let mut table_differences = Vec::new();
+        for group in &self.0 {
+            for &viewer in group {
+                table_differences.extend(describe_difference(cluster, viewer, group));
+            }
+        }
+        let count = table_differences.len();
+        table_differences.truncate(MAX_DIFFERENCES);
+        if count > MAX_DIFFERENCES {
+            table_differences.push(format!("and {} more", count - MAX_DIFFERENCES));
+        }
+        table_differences
+    }
+}
+
+fn describe_difference(cluster: &Cluster, viewer: usize, group: &[usize]) -> Option<String> {
+    let missing =
+        group.iter().filter(|&&node| node != viewer && !cluster.lists_as_live(viewer, node));
+    let missing: Vec<_> =
+        missing.map(|&node| (node, cluster.status_seen_by(viewer, node))).collect();
+    let others = (0..cluster.len()).filter(|node| !group.contains(node));
+    let listed =
+        others.filter(|&node| cluster.status_seen_by(viewer, node).is_some_and(Status::is_live));
+    let listed: Vec<_> = listed.collect();
+    let wrong = !missing.is_empty() || !listed.is_empty();
+    wrong.then(|| format!("node {viewer} is missing {missing:?} and lists {listed:?} as live"))
+}
+
+impl Cluster {
+    /// Returns whether no process is frozen and no member table lists a member as asleep.
+    pub(crate) fn are_all_nodes_awake(&self) -> bool {
+        self.processes.iter().all(|process| {
+            let members = process.node.iter().flat_map(|node| node.members());
+            !process.is_frozen() && !members.into_iter().any(|member| member.asleep)
+        })
+    }
+
+    /// Returns the rows of the live members in a node's table.
+    pub(crate) fn live_members_seen_by(&self, node: usize) -> Vec<MemberTableRow> {
+        let mut view = self.member_table(node);
+        view.retain(|seen| seen.status.is_live());
+        view
+    }
+
+    /// Returns whether `viewer` lists `other` as a live member at its current address.
+    fn lists_as_live(&self, viewer: usize, other: usize) -> bool {
+        let listed = self.node(viewer).and_then(|node| node.member(self.id(other)));
+        listed.is_some_and(|listed| {
+            listed.status.is_live() && listed.address == Some(self.address(other))
+        })
+    }
+
+    /// Returns whether a member of either group can discover a member of the other group.
+    fn can_discover_each_other(&self, group: &[usize], other: &[usize]) -> bool {
+        let mut pairs = group.iter().flat_map(|&one| other.iter().map(move |&other| (one, other)));
+        pairs.any(|(one, other)| {
+            let is_connected = self.knows_as_member_or_seed(one, other)
+                || self.knows_as_member_or_seed(other, one);
+            is_connected
+                || self.will_reconnect_soon(one, other)
+                || self.will_reconnect_soon(other, one)
+        })
+    }
+
+    /// Returns whether any member of `group` lists a member of the same group as having left.
+    fn lists_any_as_left(&self, group: &[usize]) -> bool {
+        group.iter().any(|&viewer| {
+            group.iter().any(|&node| self.status_seen_by(viewer, node) == Some(Status::Left))
+        })
+    }
+
+    /// Returns whether `node` lists `other` as a live member at its current address, or is still
+    /// contacting `other` as a seed.
+    fn knows_as_member_or_seed(&self, node: usize, other: usize) -> bool {
+        self.lists_as_live(node, other) || self.processes[node].seeds.contains(&self.address(other))
+    }
+
+    /// Returns whether `node` will soon reconnect to `other`. A prompt reconnect requires that
+    /// `node` remembers the address of `other`, and that either `node` has no peers or `other`
+    /// remembers `node` too.
+    fn will_reconnect_soon(&self, node: usize, other: usize) -> bool {
+        let is_alone = self.node(node).is_some_and(Node::is_alone);
+        self.remembers_address(node, other) && (is_alone || self.remembers_address(other, node))
+    }
+
+    /// Returns whether `node` still has the current address of `other`, either from the row of a
+    /// dead member or from a snapshot.
+    fn remembers_address(&self, node: usize, other: usize) -> bool {
+        let (id, address) = (self.id(other), self.address(other));
+        let process = &self.processes[node];
+        process.saved_peers.iter().any(|known| known == (id, address))
+            || process.node.as_ref().is_some_and(|node| {
+                let row = node.member(id).filter(|row| row.status != Status::Left);
+                let record = SnapshotRecord::Member { id, address };
+                row.is_some_and(|row| row.address == Some(address))
+                    || node.snapshot().any(|known| known == record)
+            })
+    }
+}

@@ -1,0 +1,404 @@
+//! Liveness and accuracy checks: after any fault schedule, a cluster must behave like a new one.
+//!
+//! The oracle checks safety (nothing bad happens), whereas these checks cover liveness (something
+//! good happens in time). Their time limits are derived from the configuration and documented in
+//! `docs/invariants.md`.
+
+use core::time::Duration;
+
+use swim_protocol::{
+    Config, Event, Lifecycle, MAX_TRANSMITS, Node, STABLE_AFTER_PROBES, Stats, Status,
+};
+
+use super::cluster::Cluster;
+use super::convergence_check::MAX_CONVERGENCE_TIME;
+use super::run_report::{Failure, NodeEvent};
+
+/// The checks need three members: a prober, a target, and a relay for indirect probes.
+const MIN_MEMBERS: usize = 3;
+/// The maximum Lifeguard local health score. It takes this many successful probes to bring the
+/// score from its maximum back to zero.
+const MAX_HEALTH_SCORE: u32 = 8;
+/// RTT estimates below this value leave all timeouts at their minimum.
+const MAX_RTT: Duration = Duration::from_millis(50);
+/// How long each check observes the cluster, in probe intervals.
+const OBSERVED_PERIODS: u32 = 10;
+/// An idle member sends one ping and one ack per probe interval, plus one packet to seeds that no
+/// longer exist.
+const MAX_IDLE_PACKETS_PER_PERIOD: u64 = 3;
+
+impl Cluster {
+    /// Clears all faults, restarts all members that are down, and checks that the cluster provides
+    /// the same guarantees as a new one: convergence, bounded message load, dissemination,
+    /// accuracy, time-bounded detection, partition recovery, and graceful leave.
+    ///
+    /// The scenario must have gossip enabled, and its tables must be able to hold all members with
+    /// 3 bytes of metadata each.
+    ///
+    /// # Errors
+    ///
+    /// Returns a [`Failure`] if a guarantee or invariant is violated, which indicates a bug in the
+    /// core, or if the cluster has fewer than three distinct IDs.
+    pub fn heal_and_check_guarantees(&mut self) -> Result<(), Failure> {
+        self.heal_and_converge()?;
+        let members = self.ensure_one_member_per_id()?;
+        self.expect("the cluster has three members", members.len() >= MIN_MEMBERS)?;
+        let config = self.scenario.config;
+        let mut checks = GuaranteeChecker { cluster: self, members, config };
+        checks.check_local_health_recovery()?;
+        checks.check_idle_packet_rate()?;
+        checks.check_dissemination()?;
+        checks.check_broken_link_tolerance()?;
+        checks.check_short_outage_tolerance()?;
+        checks.check_crash_detection()?;
+        checks.check_port_unreachable_detection()?;
+        checks.check_short_pause_tolerance()?;
+        checks.check_partition_healing()?;
+        checks.check_graceful_leave()
+    }
+
+    /// Ensures that exactly one process per ID is a member, and stops the other processes. Returns
+    /// the indices of the members.
+    fn ensure_one_member_per_id(&mut self) -> Result<Vec<usize>, Failure> {
+        let mut members: Vec<usize> = Vec::new();
+        let running_first: Vec<usize> = self.live_nodes().chain(0..self.len()).collect();
+        for node in running_first {
+            match members.iter().find(|&&member| self.id(member) == self.id(node)) {
+                None => members.push(node),
+                Some(&member) if member != node => self.crash_host(node),
+                Some(_) => {}
+            }
+        }
+        for &member in &members {
+            match self.node(member).map(Node::lifecycle) {
+                None => self.restart(member),
+                Some(Lifecycle::Leaving | Lifecycle::Left) => self.rejoin(member),
+                Some(_) => {}
+            }
+        }
+        // A node that lost an ID conflict reclaims its ID automatically once the winner is gone.
+        self.expect_within(
+            MAX_CONVERGENCE_TIME,
+            "a node reclaims its id after a conflict",
+            |cluster| members.iter().all(|&member| cluster.is_running_member(member)),
+        )?;
+        self.heal_and_converge()?;
+        Ok(members)
+    }
+}
+
+/// Runs the checks on a converged cluster. Each check leaves the cluster converged.
+struct GuaranteeChecker<'c> {
+    cluster: &'c mut Cluster,
+    members: Vec<usize>,
+    config: Config,
+}
+
+impl GuaranteeChecker<'_> {
+    /// Checks that local health and timeouts return to normal (Lifeguard, section IV-A).
+    fn check_local_health_recovery(&mut self) -> Result<(), Failure> {
+        let members = &self.members;
+        let limit = self.probe_intervals(2 * MAX_HEALTH_SCORE);
+        self.cluster.expect_within(limit, "local health returns to zero", |cluster| {
+            let mut nodes = members.iter().filter_map(|&member| cluster.node(member));
+            nodes.all(|node| node.health_score() == 0)
+        })?;
+        self.cluster.expect_within(
+            MAX_CONVERGENCE_TIME,
+            "round-trip estimates recover",
+            |cluster| {
+                members
+                    .iter()
+                    .filter_map(|&member| cluster.node(member))
+                    .all(|node| node.members().all(|other| node.rtt(other.id) < Some(MAX_RTT)))
+            },
+        )?;
+        // Probes that were in flight when the faults were cleared can still count toward flagging a
+        // member as unstable (rule R15).
+        let limit = self.probe_intervals(u32::from(STABLE_AFTER_PROBES) + OBSERVED_PERIODS);
+        self.cluster.expect_within(limit, "unstable members recover", |cluster| {
+            let mut nodes = members.iter().filter_map(|&member| cluster.node(member));
+            nodes.all(|node| !node.local().is_unstable())
+        })?;
+        // After a repair, anti-entropy keeps verifying the tables for a while, with exponential
+        // backoff.
+        self.cluster.run_for(self.config.tuning_values().max_sync_delay)?;
+        self.settle_and_forbid_deaths()
+    }
+
+    /// Checks that an idle member sends one ping and one ack per probe interval (SWIM, section
+    /// 3.1).
+    fn check_idle_packet_rate(&mut self) -> Result<(), Failure> {
+        let before = self.stat_totals();
+        self.cluster.run_for(self.probe_intervals(OBSERVED_PERIODS))?;
+        let after = self.stat_totals();
+        let members = self.members.len() as u64;
+        let periods = members * u64::from(OBSERVED_PERIODS);
+        let probes = after.probes_acked - before.probes_acked;
+        let packets = after.packets_sent - before.packets_sent;
+        let is_bounded = packets <= periods * MAX_IDLE_PACKETS_PER_PERIOD;
+        self.cluster.expect("bounded message load: an idle member only probes", is_bounded)?;
+        let is_regular = probes.abs_diff(periods) <= members;
+        self.cluster.expect("each member completes one probe in each period", is_regular)?;
+        let is_idle = after.repairs == before.repairs && self.cluster.events().is_empty();
+        self.cluster.expect("an idle cluster repairs nothing and has no events", is_idle)
+    }
+
+    /// Checks that an update reaches all members, and that each member gossips it O(log n) times
+    /// (SWIM, section 4.1).
+    fn check_dissemination(&mut self) -> Result<(), Failure> {
+        let [owner] = self.pick_random_members();
+        let before = self.stat_totals();
+        self.cluster.set_metadata(owner, b"new");
+        let limit = self.max_gossip_time();
+        self.cluster.expect_within(
+            limit,
+            "dissemination: an update reaches all",
+            are_tables_up_to_date,
+        )?;
+        self.cluster.run_for(limit)?;
+        let updated = Event::MemberUpdated(self.cluster.id(owner));
+        let is_reported = self.cluster.events().iter().all(|it| it.event == updated)
+            && self.cluster.events().len() == self.members.len() - 1;
+        self.cluster.expect("each other member reports the update once", is_reported)?;
+        let members = self.members.len() as u64;
+        let transmits = (self.stat_totals().updates_sent - before.updates_sent) / members;
+        let is_logarithmic = (members.ilog2().into()..=MAX_TRANSMITS.into()).contains(&transmits);
+        self.cluster.expect("an update is retransmitted, but not forever", is_logarithmic)?;
+        self.settle_and_forbid_deaths()
+    }
+
+    /// Checks that indirect probes succeed when the direct path is broken (SWIM, section 3.1).
+    fn check_broken_link_tolerance(&mut self) -> Result<(), Failure> {
+        let [one, other] = self.pick_random_members();
+        let before = self.stat_totals();
+        self.cluster.network.block_link(one, other);
+        self.cluster.expect_within(MAX_CONVERGENCE_TIME, "the link is probed", |cluster| {
+            cluster.sum_stat(|stats| stats.probes_indirect) > before.probes_indirect
+        })?;
+        self.cluster.run_for(self.probe_intervals(OBSERVED_PERIODS))?;
+        self.cluster.network.heal_partitions();
+        let after = self.stat_totals();
+        let is_hidden =
+            after.probes_failed == before.probes_failed && self.cluster.events().is_empty();
+        self.cluster.expect("accuracy: a broken link fails no probe", is_hidden)?;
+        self.settle_and_forbid_deaths()
+    }
+
+    /// Checks that a suspect refutes in time (SWIM, section 4.2), and that a member with a local
+    /// problem does not accuse healthy members (Lifeguard, section IV).
+    fn check_short_outage_tolerance(&mut self) -> Result<(), Failure> {
+        let [member] = self.pick_random_members();
+        self.cluster.network.partition(&[&[member]]);
+        self.cluster.run_for(self.config.pause_tolerance)?;
+        self.cluster.network.heal_partitions();
+        self.expect_refutation(member)
+    }
+
+    fn check_short_pause_tolerance(&mut self) -> Result<(), Failure> {
+        let [member] = self.pick_random_members();
+        self.cluster.freeze(member, self.config.pause_tolerance);
+        self.cluster.run_for(self.config.pause_tolerance)?;
+        self.expect_refutation(member)
+    }
+
+    /// Checks that a member that was silent for the tolerated pause refutes any suspicion, and that
+    /// no other member is suspected.
+    fn expect_refutation(&mut self, member: usize) -> Result<(), Failure> {
+        self.cluster.run_for(self.max_suspicion_time())?;
+        let id = self.cluster.id(member);
+        let is_accurate = self.cluster.events().iter().all(|it| match it.event {
+            Event::MemberDead(_) => false,
+            Event::MemberSuspected(suspect) => suspect == id,
+            _ => true,
+        });
+        self.cluster.expect("accuracy: no death, and no other suspect", is_accurate)?;
+        self.cluster
+            .expect("a suspect refutes the suspicion", are_tables_up_to_date(self.cluster))?;
+        self.settle_and_forbid_deaths()
+    }
+
+    /// Checks strong completeness, with lower and upper bounds on the detection time (SWIM, section
+    /// 4.3).
+    fn check_crash_detection(&mut self) -> Result<(), Failure> {
+        let [member] = self.pick_random_members();
+        // After a long stall, a member asks its peers to wait longer before declaring it dead (rule
+        // R12).
+        let grace_period = self.cluster.node(member).map(Node::grace_period).unwrap_or_default();
+        let crashed_at = self.cluster.now();
+        self.cluster.crash_host(member);
+        self.expect_failure_report("time-bounded detection: a crashed member is suspected")?;
+        let limit = self.config.pause_tolerance.max(grace_period)
+            + self.probe_intervals(1)
+            + self.max_gossip_time();
+        self.expect_status(member, Status::Dead, limit, "time-bounded detection: declared dead")?;
+        let earliest = crashed_at.saturating_add(self.config.pause_tolerance);
+        let is_early = self.death_events().any(|death| death.at < earliest);
+        self.cluster.expect("accuracy: no death within the tolerated pause", !is_early)?;
+        self.check_rejoin(member)
+    }
+
+    /// Checks that a "port unreachable" error lets members skip the suspicion phase (rule R11).
+    fn check_port_unreachable_detection(&mut self) -> Result<(), Failure> {
+        let [member] = self.pick_random_members();
+        self.cluster.kill_process(member);
+        self.expect_failure_report("a killed process is reported")?;
+        let limit = self.max_gossip_time();
+        self.expect_status(member, Status::Dead, limit, "a killed process is declared dead")?;
+        self.check_rejoin(member)
+    }
+
+    /// Runs until some member reports the failure of another member.
+    fn expect_failure_report(&mut self, expectation: &'static str) -> Result<(), Failure> {
+        // A member is usually probed in every period (rule R1), and at least once every 2n - 1
+        // periods (SWIM, section 4.3). The limit also allows time for that probe to fail.
+        let limit =
+            self.probe_intervals(2 * self.members.len() as u32) + 2 * self.config.pause_tolerance;
+        self.cluster.expect_within(limit, expectation, |cluster| !cluster.events().is_empty())
+    }
+
+    /// Restarts a member at incarnation 0, and checks that it refutes its own death and rejoins.
+    fn check_rejoin(&mut self, member: usize) -> Result<(), Failure> {
+        let seed = self.members.iter().copied().find(|&seed| seed != member).unwrap_or(member);
+        self.cluster.restart(member);
+        self.cluster.join(member, seed);
+        let limit = self.probe_intervals(1) + self.max_gossip_time();
+        self.cluster.expect_within(limit, "a restarted member is back", are_tables_up_to_date)?;
+        // For a few seconds, nodes distrust death reports about the member's previous process (rule
+        // R9).
+        self.cluster.run_for(self.probe_intervals(OBSERVED_PERIODS))?;
+        self.settle_and_forbid_deaths()
+    }
+
+    /// Checks that the two sides of a partition declare each other dead, and then merge again
+    /// without an explicit join.
+    fn check_partition_healing(&mut self) -> Result<(), Failure> {
+        let side: [usize; 2] = self.pick_random_members();
+        let other_side: Vec<usize> =
+            self.members.iter().copied().filter(|member| !side.contains(member)).collect();
+        self.cluster.network.partition(&[&side]);
+        let expectation = "strong completeness: the other side of a partition is dead";
+        self.cluster.expect_within(MAX_CONVERGENCE_TIME, expectation, |cluster| {
+            let is_dead =
+                |viewer, member| cluster.status_seen_by(viewer, member) == Some(Status::Dead);
+            side.iter().all(|&viewer| other_side.iter().all(|&member| is_dead(viewer, member)))
+        })?;
+        // Wait until nodes have stopped gossiping to recently dead members, so that this gossip
+        // cannot heal the partition.
+        self.cluster.run_for(2 * self.config.tuning_values().gossip_to_dead_time)?;
+        self.cluster.network.heal_partitions();
+        let limit = 3 * self.config.reconnect_interval + self.max_suspicion_time();
+        self.cluster.expect_within(limit, "a partition heals by itself", are_tables_up_to_date)?;
+        self.cluster.run_for(self.probe_intervals(OBSERVED_PERIODS))?;
+        self.settle_and_forbid_deaths()
+    }
+
+    /// Checks that a member that leaves gracefully is never reported as dead, even after its
+    /// process exits.
+    fn check_graceful_leave(&mut self) -> Result<(), Failure> {
+        let [member] = self.pick_random_members();
+        self.cluster.leave(member);
+        self.cluster.expect_within(self.max_gossip_time(), "a leave completes", |cluster| {
+            cluster.node(member).is_some_and(|node| node.lifecycle() == Lifecycle::Left)
+        })?;
+        self.cluster.crash_host(member);
+        self.expect_status(
+            member,
+            Status::Left,
+            self.max_gossip_time(),
+            "all members see the leave",
+        )?;
+        self.cluster.run_for(self.max_suspicion_time())?;
+        self.expect_status(member, Status::Left, Duration::ZERO, "a leave is remembered")?;
+        let is_accurate = self.death_events().next().is_none();
+        self.cluster.expect("accuracy: a member that has left is not dead", is_accurate)
+    }
+
+    /// Runs until all other members list `member` with the given `status`.
+    fn expect_status(
+        &mut self,
+        member: usize,
+        status: Status,
+        limit: Duration,
+        expectation: &'static str,
+    ) -> Result<(), Failure> {
+        self.cluster.expect_within(limit, expectation, |cluster| {
+            cluster.statuses_seen_by_peers(member).all(|(_, listed)| listed == Some(status))
+        })
+    }
+
+    /// Prepares for the next check by waiting until all members are alive in every table. From then
+    /// on, any death is a violation.
+    fn settle_and_forbid_deaths(&mut self) -> Result<(), Failure> {
+        self.cluster.expect_within(
+            self.max_gossip_time(),
+            "all members are alive",
+            are_tables_up_to_date,
+        )?;
+        self.cluster.take_events();
+        for &member in &self.members {
+            let process = &self.cluster.processes[member];
+            let Some(node) = &process.node else { continue };
+            self.cluster.oracle.forbid_death(process.id_index, node.incarnation());
+        }
+        Ok(())
+    }
+
+    /// Picks `COUNT` distinct members at random.
+    fn pick_random_members<const COUNT: usize>(&mut self) -> [usize; COUNT] {
+        let mut members = self.members.clone();
+        core::array::from_fn(|_| members.swap_remove(self.cluster.rng.below(members.len())))
+    }
+
+    /// Returns the maximum suspicion timeout, which applies when there is a single accuser
+    /// (Lifeguard, section IV-B).
+    fn max_suspicion_time(&self) -> Duration {
+        4 * self.config.pause_tolerance
+    }
+
+    /// Returns the maximum time that gossip takes to reach all members of a small cluster.
+    fn max_gossip_time(&self) -> Duration {
+        10 * self.config.gossip_interval
+    }
+
+    fn probe_intervals(&self, count: u32) -> Duration {
+        count * self.config.probe_interval
+    }
+
+    fn death_events(&self) -> impl Iterator<Item = &NodeEvent> {
+        self.cluster.events().iter().filter(|it| matches!(it.event, Event::MemberDead(_)))
+    }
+
+    fn stat_totals(&self) -> StatTotals {
+        let total = |counter: fn(&Stats) -> u64| self.cluster.sum_stat(counter);
+        StatTotals {
+            packets_sent: total(|stats| stats.packets_sent),
+            updates_sent: total(|stats| stats.updates_sent),
+            probes_acked: total(|stats| stats.probes_acked),
+            probes_indirect: total(|stats| stats.probes_indirect),
+            probes_failed: total(|stats| stats.probes_failed),
+            repairs: total(|stats| {
+                stats.probes_indirect + stats.refutations + stats.digest_mismatches + stats.syncs
+            }),
+        }
+    }
+}
+
+/// Protocol counters, summed over all members.
+struct StatTotals {
+    packets_sent: u64,
+    updates_sent: u64,
+    probes_acked: u64,
+    probes_indirect: u64,
+    probes_failed: u64,
+    /// The number of indirect probes, refutations and anti-entropy repairs, which are only needed
+    /// after a fault.
+    repairs: u64,
+}
+
+/// Returns whether every member lists every other member as alive, with a row that matches the
+/// listed member's own row.
+fn are_tables_up_to_date(cluster: &Cluster) -> bool {
+    let mut views = cluster.live_nodes().flat_map(|node| cluster.live_members_seen_by(node));
+    cluster.all_tables_agree() && views.all(|member| member.status == Status::Alive)
+}

@@ -1,0 +1,355 @@
+//! Commands for the nodes of a simulated cluster, and injection of process faults.
+
+use core::ops::Range;
+use core::time::Duration;
+
+use swim_messages::Messages;
+use swim_protocol::{Identity, Incarnation, Instant, Layered, Node, NodeId};
+use swim_state::{Replica, ReplicaConfig};
+use swim_trace::{NodeRecorder, Traced};
+
+use super::cluster::Cluster;
+use super::cluster_key_cipher::nonce_params;
+use super::drifting_clock::DriftingClock;
+use super::event_queue::ScheduledEvent;
+use super::messaging::capability_bits;
+use super::oracle::Violation;
+use super::process::{LayeredNode, Process};
+use super::run_report::LoggedStep;
+use super::scenario::{SimAddress, address, address_number};
+use super::storage::SimStorage;
+
+/// The time within which all members learn a node's new address.
+const ADDRESS_PROPAGATION_TIME: Duration = Duration::from_secs(30);
+/// The Unix time at the start of a run.
+pub(super) const START_UNIX_TIME: Duration = Duration::from_secs(1_800_000_000);
+/// Each clock starts at a random offset below 2^`EPOCH_BITS` microseconds (about 12 days).
+const EPOCH_BITS: u32 = 40;
+
+impl Cluster {
+    /// Adds and starts a node at a new address, and returns its index.
+    pub fn add_node(&mut self, id: NodeId) -> usize {
+        self.add_node_with_storage(id, self.scenario.storage)
+    }
+
+    /// Like [`add_node`](Self::add_node), but uses `storage` instead of the scenario's default
+    /// storage.
+    pub fn add_node_with_storage(&mut self, id: NodeId, storage: SimStorage) -> usize {
+        let index = self.processes.len();
+        let address = self.allocate_address(index);
+        let id_index = self.oracle.register_node(id);
+        self.processes.push(Process::new(id, id_index, address, storage));
+        self.start_process(index);
+        index
+    }
+
+    /// Adds `count` nodes with IDs from [`random_id`](Self::random_id).
+    pub fn add_nodes(&mut self, count: usize) {
+        for _ in 0..count {
+            let id = self.random_id();
+            self.add_node(id);
+        }
+    }
+
+    /// Generates a new random ID, which has the same encoded length as a random ID in production.
+    pub fn random_id(&mut self) -> NodeId {
+        NodeId::from_random(self.rng.next_u64())
+    }
+
+    /// Makes `node` join the cluster through `seed`. Returns `false` if the node is down or frozen.
+    pub fn join(&mut self, node: usize, seed: usize) -> bool {
+        let seed = self.processes[seed].address;
+        let accepted = self.with_node(node, |node, now| node.join(seed, now).is_ok()) == Some(true);
+        if accepted {
+            self.processes[node].seeds.push(seed);
+        }
+        accepted
+    }
+
+    /// Makes all other nodes join the cluster through `seed`.
+    pub fn join_all(&mut self, seed: usize) {
+        for node in (0..self.processes.len()).filter(|&node| node != seed) {
+            self.join(node, seed);
+        }
+    }
+
+    /// Crashes a process together with its host, so packets sent to it are silently lost.
+    pub fn crash_host(&mut self, node: usize) {
+        self.stop_process(node, false);
+    }
+
+    /// Kills a process but leaves its host running. The host responds to packets for the process
+    /// with ICMP [port unreachable](Traced::handle_port_unreachable) errors, which can themselves
+    /// be lost.
+    pub fn kill_process(&mut self, node: usize) {
+        self.stop_process(node, true);
+    }
+
+    /// Restarts a process with the same ID at incarnation 0, crashing it first if it is running.
+    /// The restarted node does not know any peers, so either call [`join`](Self::join) afterward or
+    /// [restart it from a snapshot](Self::restart_from_snapshot) instead.
+    pub fn restart(&mut self, node: usize) {
+        self.crash_host(node);
+        self.start_process(node);
+    }
+
+    /// Gives a node a new address. The change applies immediately if the node is running, and
+    /// otherwise at its next start. Does nothing if the node is frozen.
+    pub fn change_address(&mut self, node: usize) {
+        if self.processes[node].is_frozen() {
+            return;
+        }
+        // If two nodes change address at about the same time, they may never learn each other's new
+        // address, because there may be no running third node that knows both. Similarly, a node
+        // that is still waiting for its join response has no member to tell about its new address.
+        if self.has_recent_address_change() || self.node(node).is_some_and(Node::is_alone) {
+            self.oracle.allow_false_deaths();
+        }
+        self.last_address_change = Some(self.now);
+        let address = self.allocate_address(node);
+        self.processes[node].address = address;
+        self.with_node(node, |node, now| node.set_address(address, now));
+    }
+
+    /// Returns whether a node changed its address so recently that some members may not know the
+    /// new one.
+    fn has_recent_address_change(&self) -> bool {
+        self.last_address_change
+            .is_some_and(|at| self.now.saturating_duration_since(at) < ADDRESS_PROPAGATION_TIME)
+    }
+
+    /// [Restarts](Self::restart) a process on a new port. Its host reports the old port as closed.
+    pub fn restart_on_another_port(&mut self, node: usize) {
+        self.kill_process(node);
+        self.processes[node].address = self.allocate_port(node);
+        self.start_process(node);
+    }
+
+    /// Crashes both nodes and reassigns the address of `former` to `node`, as happens with
+    /// short-lived containers. `former` gets a new address at its next start.
+    pub fn take_over_address(&mut self, node: usize, former: usize) {
+        self.crash_host(node);
+        self.crash_host(former);
+        if node == former {
+            return;
+        }
+        let address = self.processes[former].address;
+        self.processes[former].address = self.allocate_address(former);
+        self.release_addresses(node);
+        self.processes[node].address = address;
+        self.hosts[address_number(address) - 1] = Some(node);
+    }
+
+    /// Freezes a process for `duration`. Incoming packets are queued, and the process reads them on
+    /// resuming, before its timers fire.
+    pub fn freeze(&mut self, node: usize, duration: Duration) {
+        let until = self.now.saturating_add(duration);
+        if self.processes[node].node.is_none() {
+            return;
+        }
+        self.processes[node].freeze(until);
+        self.queue.push(until, ScheduledEvent::Wake { process: node as u32 });
+        self.oracle.allow_false_deaths();
+        self.recorder.record_step(self.now, node, LoggedStep::Froze);
+    }
+
+    /// Makes a node announce a planned [sleep](Traced::sleep), and returns whether it accepted the
+    /// command. After [`Event::Asleep`](swim_protocol::Event::Asleep), the node only responds to
+    /// incoming packets until it is [powered off](Self::power_off).
+    pub fn sleep(&mut self, node: usize, duration: Duration) -> bool {
+        self.with_node(node, |node, now| node.sleep(duration, now).is_ok()) == Some(true)
+    }
+
+    /// Returns the wake-up time that a sleeping node has announced, or `None` if the node is awake.
+    pub fn sleeps_until(&self, node: usize) -> Option<Instant> {
+        let process = &self.processes[node];
+        let sleeper = process.node.as_ref().filter(|node| node.local().asleep)?;
+        Some(process.clock.to_sim_time(sleeper.poll_timeout()?))
+    }
+
+    /// Freezes a process with its radio off, so packets sent to it are lost. Other nodes may
+    /// declare it dead if it stays off beyond its [announced wake-up time](Self::sleeps_until).
+    pub fn power_off(&mut self, node: usize, until: Instant) {
+        if self.processes[node].node.is_none() {
+            return;
+        }
+        if self.sleeps_until(node).is_none_or(|announced| announced < until) {
+            self.oracle.allow_false_deaths();
+        }
+        self.processes[node].power_off(until);
+        self.queue.push(until, ScheduledEvent::Wake { process: node as u32 });
+        self.recorder.record_step(self.now, node, LoggedStep::Froze);
+    }
+
+    /// Delays each packet that a node reads by a random time in `read_delay`, which reorders
+    /// packets. The range can be at most 71 minutes wide. The setting persists across restarts.
+    pub fn delay_reads(&mut self, node: usize, read_delay: Range<Duration>) {
+        self.processes[node].read_delay_range = Some((read_delay.start, read_delay.end));
+        self.oracle.allow_false_deaths();
+    }
+
+    /// Removes the delay set by [`delay_reads`](Self::delay_reads).
+    pub fn clear_read_delay(&mut self, node: usize) {
+        self.processes[node].read_delay_range = None;
+    }
+
+    /// Makes a node flush its layers and then leave the cluster. Its process keeps running until it
+    /// is crashed.
+    pub fn leave(&mut self, node: usize) {
+        self.with_layered_node(node, |node, now| node.leave(now));
+    }
+
+    /// Makes a node that has left rejoin the cluster.
+    pub fn rejoin(&mut self, node: usize) {
+        self.with_node(node, |node, now| node.rejoin(now));
+    }
+
+    /// Sets a node's metadata, and returns whether the node accepted the command.
+    pub fn set_metadata(&mut self, node: usize, metadata: &[u8]) -> bool {
+        self.with_node(node, |node, now| node.set_metadata(metadata, now).is_ok()) == Some(true)
+    }
+
+    /// Removes `other` from the member table of `node`. Returns `false` if events about `other` are
+    /// still pending.
+    pub fn forget_member(&mut self, node: usize, other: usize) -> bool {
+        let id = self.processes[other].id;
+        self.oracle.clear_observed_rows(node);
+        self.with_node(node, |node, _| node.forget(id)) == Some(true)
+    }
+
+    /// Runs `method` on a node and then polls the node's output. Returns `None` without running
+    /// `method` if the process is down or frozen.
+    pub fn with_node<R>(
+        &mut self,
+        node: usize,
+        method: impl FnOnce(&mut Traced<SimAddress, SimStorage>, Instant) -> R,
+    ) -> Option<R> {
+        self.with_layered_node(node, |layered, now| method(&mut layered.node, now))
+    }
+
+    pub(super) fn with_layered_node<R>(
+        &mut self,
+        node: usize,
+        method: impl FnOnce(&mut LayeredNode, Instant) -> R,
+    ) -> Option<R> {
+        let process = &mut self.processes[node];
+        if !process.is_responsive() {
+            return None;
+        }
+        let now = process.clock.to_local_time(self.now);
+        let result = method(process.node.as_mut()?, now);
+        self.recorder.record_step(self.now, node, LoggedStep::Command);
+        let outcome = self.drain_output(node).and_then(|()| self.check_and_schedule_deadline(node));
+        self.record_first_violation(node, outcome);
+        Some(result)
+    }
+
+    fn stop_process(&mut self, node: usize, host_is_up: bool) {
+        // The stopped node may be the only one that knows another node's new address.
+        if self.has_recent_address_change() {
+            self.oracle.allow_false_deaths();
+        }
+        self.interrupt_disk_write(node);
+        let process = &mut self.processes[node];
+        while let Some(packet_id) = process.next_inbound() {
+            self.queue.remove_packet(packet_id);
+        }
+        self.exited_stats.extend(process.node.as_ref().map(|node| node.stats().widened()));
+        let has_left = self.scenario.death_after_leave_is_false && process.has_left();
+        if process.stop(host_is_up) {
+            self.oracle.update_ground_truth(process.id_index, Incarnation::default(), has_left);
+            self.oracle.clear_observed_rows(node);
+            let step = if host_is_up { LoggedStep::Killed } else { LoggedStep::Crashed };
+            self.recorder.record_step(self.now, node, step);
+        }
+    }
+
+    fn allocate_address(&mut self, node: usize) -> SimAddress {
+        self.release_addresses(node);
+        self.allocate_port(node)
+    }
+
+    fn release_addresses(&mut self, node: usize) {
+        for host in self.hosts.iter_mut().filter(|host| **host == Some(node)) {
+            *host = None;
+        }
+    }
+
+    /// Allocates an additional address for a node's host, which models a new port.
+    fn allocate_port(&mut self, node: usize) -> SimAddress {
+        let number = self.network.allocate_address(node).unwrap_or(self.hosts.len() as u32 + 1);
+        if self.hosts.len() < number as usize {
+            self.hosts.resize(number as usize, None);
+        }
+        self.hosts[number as usize - 1] = Some(node);
+        address(number)
+    }
+
+    fn start_process(&mut self, index: usize) {
+        let process = &self.processes[index];
+        self.start_with_identity(index, Identity::new(process.id, process.address));
+    }
+
+    pub(super) fn start_with_identity(&mut self, index: usize, identity: Identity<'_, SimAddress>) {
+        let capabilities = capability_bits(&self.scenario);
+        let identity = Identity { capabilities, ..identity };
+        let drift_range = self.scenario.max_drift_ppm as usize * 2 + 1;
+        let drift_ppm = self.rng.below(drift_range) as i32 - self.scenario.max_drift_ppm as i32;
+        let clock = DriftingClock::new(self.rng.next_u64() >> (64 - EPOCH_BITS), drift_ppm);
+        let storage = self.processes[index].storage;
+        let (secret, now) = (self.rng.next_u64().into(), clock.to_local_time(self.now));
+        let recording = self.trace.clone().map(|trace| NodeRecorder::new(trace, index as u32));
+        let config = self.scenario.config;
+        let node = Traced::new(identity, config, storage, secret, now, recording).ok();
+        let outcome = match node.and_then(|node| self.install_keys(node, index, now)) {
+            Some(node) => {
+                self.record_id_conflict(index);
+                let run = (node.id(), node.local().generation);
+                let messages = self.scenario.messaging.map(|messaging| {
+                    let (settings, memory) = messaging(index);
+                    Messages::new(settings, memory, run, self.rng.next_u64(), now)
+                });
+                let replica = self.scenario.state.map(|limits| {
+                    let config = ReplicaConfig { limits, ..ReplicaConfig::default() };
+                    let unix_time =
+                        START_UNIX_TIME + self.now.saturating_duration_since(Instant::ZERO);
+                    Replica::new(&node, config, self.rng.next_u64(), unix_time, now)
+                });
+                let views = self.start_views(index, &node, now);
+                let layers = (messages, (replica, views));
+                self.processes[index].start(Layered::new(node, layers), clock);
+                self.recorder.record_step(self.now, index, LoggedStep::Started);
+                self.drain_output(index).and_then(|()| self.check_and_schedule_deadline(index))
+            }
+            None => Err(Violation::InvalidConfig),
+        };
+        self.record_first_violation(index, outcome);
+    }
+
+    /// Installs the scenario's encryption keys on a node.
+    fn install_keys(
+        &mut self,
+        mut node: Traced<SimAddress, SimStorage>,
+        index: usize,
+        now: Instant,
+    ) -> Option<Traced<SimAddress, SimStorage>> {
+        let Some(keys) = self.scenario.keys else { return Some(node) };
+        let (ring, encryption_mode) = keys(index);
+        self.key_holder.set_keys_if_missing(&ring, self.now);
+        let nonces = nonce_params(self.rng.next_u64(), self.now);
+        node.set_keys(ring, encryption_mode, nonces, now).ok()?;
+        Some(node)
+    }
+
+    fn record_id_conflict(&mut self, index: usize) {
+        if self.oracle.ids_are_distinct() {
+            return;
+        }
+        let id_index = self.processes[index].id_index;
+        let has_same_id =
+            |process: &Process| process.id_index == id_index && process.node.is_some();
+        if self.processes.iter().any(has_same_id) {
+            self.oracle.record_id_conflict(id_index);
+        }
+    }
+}

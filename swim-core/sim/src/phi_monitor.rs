@@ -1,0 +1,113 @@
+//! Runs φ-accrual monitors on simulated nodes, and records their φ values.
+
+use core::time::Duration;
+
+use swim_protocol::{AcceptedPacket, Instant, Monitor, Phi};
+
+use super::cluster::Cluster;
+use super::process::LayeredNode;
+use super::scenario::SimAddress;
+
+/// The highest integer φ level, which is also the last index of the histogram.
+const MAX_LEVEL: usize = 100;
+
+/// A φ-accrual monitor together with the history of its φ values. Thresholds are integers from 1
+/// to 100.
+#[derive(Clone, Debug)]
+pub struct RecordedPhiMonitor {
+    monitor: Monitor,
+    /// A histogram of φ at the time each ack arrived, indexed by integer level.
+    peaks: [u64; MAX_LEVEL + 1],
+    /// The times at which φ was first seen at level 1, 2, ... since the last ack. φ is sampled
+    /// whenever a ping is sent.
+    threshold_reached_at: Vec<Instant>,
+}
+
+impl RecordedPhiMonitor {
+    /// Returns the number of false positives: how often φ reached `threshold` but the member then
+    /// responded.
+    pub fn false_positives(&self, threshold: usize) -> u64 {
+        self.peaks[threshold..].iter().sum()
+    }
+
+    /// Returns when φ was first seen to reach `threshold` since the last ack, or `None` if it has
+    /// not.
+    pub fn threshold_reached_at(&self, threshold: usize) -> Option<Instant> {
+        self.threshold_reached_at.get(threshold - 1).copied()
+    }
+
+    /// Returns the number of acks that the monitor has accepted.
+    pub fn ack_count(&self) -> u64 {
+        self.false_positives(0)
+    }
+}
+
+impl Cluster {
+    /// Makes `observer` monitor `subject` until the observer's process stops.
+    ///
+    /// # Panics
+    ///
+    /// Panics if `interval` is out of range.
+    pub fn add_phi_monitor(&mut self, observer: usize, subject: usize, interval: Duration) {
+        let now = self.processes[observer].clock.to_local_time(self.now);
+        let monitor =
+            Monitor::new(self.id(subject), interval, now).expect("the interval must be in range");
+        let log = RecordedPhiMonitor {
+            monitor,
+            peaks: [0; MAX_LEVEL + 1],
+            threshold_reached_at: Vec::new(),
+        };
+        self.processes[observer].monitors.0.push(log);
+        // Run a no-op command so that the new deadline gets scheduled.
+        self.with_node(observer, |_, _| ());
+    }
+
+    /// Returns the monitors of `observer`, in the order in which they were added.
+    pub fn phi_monitors(&self, observer: usize) -> &[RecordedPhiMonitor] {
+        &self.processes[observer].monitors.0
+    }
+}
+
+/// The monitors of one process. All `now` parameters are in the local time of that process.
+#[derive(Debug, Default)]
+pub(super) struct PhiMonitors(Vec<RecordedPhiMonitor>);
+
+impl PhiMonitors {
+    pub fn deadline(&self) -> Option<Instant> {
+        self.0.iter().map(|log| log.monitor.poll_timeout()).min()
+    }
+
+    /// Runs the timers of all monitors. `at` is the simulation time.
+    pub fn handle_timeout(&mut self, node: &mut LayeredNode, now: Instant, at: Instant) {
+        for log in &mut self.0 {
+            if log.monitor.handle_timeout(&mut node.node, now) {
+                log.threshold_reached_at.resize(floor_phi(log.monitor.phi(now)), at);
+            }
+        }
+    }
+
+    pub fn handle_packet(&mut self, received: &AcceptedPacket<'_>, now: Instant) {
+        for log in &mut self.0 {
+            let peak = log.monitor.phi(now);
+            if log.monitor.handle_packet(received, now) {
+                log.peaks[floor_phi(peak)] += 1;
+                log.threshold_reached_at.clear();
+            }
+        }
+    }
+
+    pub fn handle_port_unreachable(
+        &mut self,
+        node: &mut LayeredNode,
+        at: SimAddress,
+        now: Instant,
+    ) {
+        for log in &mut self.0 {
+            log.monitor.handle_port_unreachable(&mut node.node, at, now);
+        }
+    }
+}
+
+fn floor_phi(phi: Phi) -> usize {
+    phi.hundredths() as usize / 100
+}

@@ -1,0 +1,648 @@
+//! Validation of announced addresses, similar to path validation in QUIC (RFC 9000, section 8.2).
+//!
+//! Each node announces its own address. Before storing and gossiping an announced address, the
+//! local node pings it and waits for an ack that echoes the ping's sequence number. If a live
+//! member with the same ID is known at a different address, that member (the holder of the ID) is
+//! pinged first, because a live member keeps its ID.
+
+use crate::event::Event;
+use crate::member::{Incarnation, NodeId};
+use crate::storage::{EmbeddedLimits, Limits, List, MAX_VALIDATIONS};
+use crate::time::{Duration, Instant};
+
+/// Number of unacked pings after which an address is considered unreachable.
+pub(crate) const MAX_PINGS: u8 = 4;
+/// When a third node reports that a live member was replaced, this many unacked pings confirm that
+/// the member is unreachable. Fewer than [`MAX_PINGS`] are needed because the third node has
+/// already found the member unresponsive.
+const PINGS_BEFORE_REPLACEMENT: u8 = 3;
+/// Number of pings that are still sent to an address after an ICMP port unreachable error, the
+/// first one immediately. The error alone is not conclusive, because it may refer to a packet that
+/// arrived before the current process started listening.
+const PINGS_AFTER_UNREACHABLE: u8 = 2;
+
+/// How long a validation result is cached. Later announcements are validated again.
+const RESULT_TTL: Duration = Duration::from_secs(2);
+
+/// Minimum interval between two identical events about the same member.
+const REPORT_INTERVAL: Duration = Duration::from_secs(300);
+
+/// The number of bytes that an ack message adds to a packet that carries a member record.
+const ACK_OVERHEAD_LEN: u16 = 24;
+
+/// An address that a node announces, with details of the packet that carried the announcement.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct AddressAnnouncement<A> {
+    /// The ID of the announced node.
+    pub id: NodeId,
+    /// The node's incarnation.
+    pub incarnation: Incarnation,
+    /// The generation of the node's process. A validation result applies to one generation only.
+    pub generation: u16,
+    /// The announced address.
+    pub announced: A,
+    /// The source address of the packet.
+    pub observed: A,
+    /// The sequence number of the join request, if the packet was a join request.
+    pub join: Option<u32>,
+    /// The length of the packet in bytes. To prevent amplification, no reply may be longer.
+    pub len: u16,
+    /// Whether the announcement came from the node itself rather than through gossip.
+    pub is_first_hand: bool,
+}
+
+/// The result of validating an announced address.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ValidationResult {
+    /// The node responds at the announced address.
+    Valid,
+    /// Another live node already uses the ID.
+    IdInUse,
+    /// The node does not respond at the announced address.
+    Unreachable,
+}
+
+/// The validation status of an announcement.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ValidationStatus {
+    /// No validation was needed.
+    NotRequired,
+    /// The validation is still in progress.
+    Pending,
+    Complete(ValidationResult),
+}
+
+/// An action that a validation requires.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ValidationStep<A> {
+    /// Ping `target` with sequence number `seq`.
+    Ping { announcement: AddressAnnouncement<A>, target: A, seq: u32 },
+    /// No ack has arrived from the announced address.
+    Failed(AddressAnnouncement<A>),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum ValidationStage {
+    /// Pinging the address of the member that currently holds the ID.
+    PingingHolder,
+    /// Pinging the announced address.
+    PingingAnnounced,
+    Complete(ValidationResult),
+}
+
+#[derive(Debug)]
+pub(crate) struct AddressValidation<A> {
+    announcement: AddressAnnouncement<A>,
+    /// The address being pinged.
+    target: A,
+    /// The sequence number of the pings.
+    seq: u32,
+    stage: ValidationStage,
+    /// Pings sent to the target.
+    pings: u8,
+    /// When the next ping is due or, once the validation is complete, when it completed.
+    at: Instant,
+    /// The last result reported to the application, and the time of that result.
+    reported: Option<(ValidationResult, Instant)>,
+}
+
+/// Address validations in progress and their recent results, with one entry per node ID.
+pub(crate) struct AddressValidations<A, B: Limits> {
+    entries:
+        B::OptionalList<AddressValidation<A>, { EmbeddedLimits::MAX_VALIDATIONS }, MAX_VALIDATIONS>,
+    /// The local address that a peer has reported as unreachable, and the source address that the
+    /// peer observed.
+    local_unreachable: Option<(A, A)>,
+    is_local_reported: bool,
+}
+
+impl<A: Copy + PartialEq, B: Limits> AddressValidations<A, B> {
+    pub(crate) fn new(limits: &B) -> Self {
+        Self {
+            entries: limits.new_optional_list(),
+            local_unreachable: None,
+            is_local_reported: true,
+        }
+    }
+
+    /// Returns whether address validation is enabled, which requires a non-zero capacity.
+    pub(crate) fn is_enabled(&self) -> bool {
+        self.entries.max_len() > 0
+    }
+
+    /// Starts validating an announcement, unless a validation for the same process is already in
+    /// progress. `holder` is the address of a live member that currently holds the ID, if it
+    /// differs from the announced address. Returns `false` if the list is full, in which case the
+    /// node will announce itself again later.
+    pub(crate) fn start(
+        &mut self,
+        announcement: AddressAnnouncement<A>,
+        holder: Option<A>,
+        seq: u32,
+        now: Instant,
+    ) -> bool {
+        let id = announcement.id;
+        let index = self.entries.as_slice().iter().position(|entry| entry.announcement.id == id);
+        let known = index.and_then(|index| self.entries.as_mut_slice().get_mut(index));
+        if let Some(known) = known.filter(|known| !known.is_complete()) {
+            if known.announcement.generation == announcement.generation {
+                known.update_announcement(announcement);
+                return true;
+            }
+            // Pings already sent to the holder count for any process that claims its ID. Otherwise
+            // two processes that announce the ID alternately would restart the validation forever.
+            if known.stage == ValidationStage::PingingHolder && holder == Some(known.target) {
+                known.announcement = announcement;
+                return true;
+            }
+        }
+        let index =
+            index.or_else(|| self.entries.is_full().then(|| self.oldest_completed_index())?);
+        let before = index.and_then(|index| self.entries.remove(index));
+        let reported = before.filter(|before| before.announcement.id == id);
+        let validation = AddressValidation {
+            announcement,
+            target: holder.unwrap_or(announcement.announced),
+            seq,
+            stage: if holder.is_some() {
+                ValidationStage::PingingHolder
+            } else {
+                ValidationStage::PingingAnnounced
+            },
+            pings: 0,
+            at: now,
+            reported: reported.and_then(|before| before.reported),
+        };
+        self.entries.push(validation).is_ok()
+    }
+
+    /// Returns the cached result for the given node, generation and announced address, unless the
+    /// result has expired.
+    pub(crate) fn cached_result(
+        &self,
+        (id, generation): (NodeId, u16),
+        announced: A,
+        now: Instant,
+    ) -> Option<ValidationResult> {
+        let is_match = |entry: &AddressValidation<A>| {
+            let AddressAnnouncement {
+                id: entry_id,
+                generation: entry_generation,
+                announced: at,
+                ..
+            } = entry.announcement;
+            (entry_id, entry_generation, at) == (id, generation, announced)
+        };
+        let entry =
+            self.find(is_match).filter(|entry| now.duration_since(entry.at) < RESULT_TTL)?;
+        // The ID is free if its previous process did not respond and another member has already
+        // reached the new process.
+        let is_free =
+            entry.stage == ValidationStage::PingingAnnounced && !entry.announcement.is_first_hand;
+        if is_free { Some(ValidationResult::Valid) } else { entry.result() }
+    }
+
+    /// Records that another member has reached the node `id` at `address`, which overrides an
+    /// `Unreachable` result for that address.
+    pub(crate) fn confirm_reachable(&mut self, id: NodeId, address: A) {
+        let is_unreachable = |entry: &&mut AddressValidation<A>| {
+            let AddressAnnouncement { id: entry_id, announced, .. } = entry.announcement;
+            (entry_id, announced) == (id, address)
+                && entry.result() == Some(ValidationResult::Unreachable)
+        };
+        if let Some(entry) = self.entries.as_mut_slice().iter_mut().find(is_unreachable) {
+            entry.stage = ValidationStage::Complete(ValidationResult::Valid);
+        }
+    }
+
+    /// Returns the status of the latest announcement by the node `id` that came from the source
+    /// address `observed`.
+    pub(crate) fn status(&self, id: NodeId, observed: A) -> ValidationStatus {
+        let is_match = |entry: &AddressValidation<A>| {
+            entry.announcement.id == id && entry.announcement.observed == observed
+        };
+        match self.find(is_match).map(AddressValidation::result) {
+            None => ValidationStatus::NotRequired,
+            Some(None) => ValidationStatus::Pending,
+            Some(Some(result)) => ValidationStatus::Complete(result),
+        }
+    }
+
+    /// Returns the address announced by the node `id`, if that address is still being validated.
+    pub(crate) fn pending_address(&self, id: NodeId) -> Option<A> {
+        let pending = self.find(|entry| entry.announcement.id == id && !entry.is_complete())?;
+        Some(pending.announcement.announced)
+    }
+
+    /// Removes the announcement of a node that was admitted without validation.
+    pub(crate) fn forget(&mut self, id: NodeId, observed: A) {
+        self.entries.remove_first_matching(|entry| {
+            (entry.announcement.id, entry.announcement.observed) == (id, observed)
+        });
+    }
+
+    /// Returns the length of the announcement packet that triggered the outstanding ping with
+    /// sequence number `seq`.
+    pub(crate) fn announcement_packet_len(&self, seq: u32) -> Option<u16> {
+        let entry = self.find(|entry| entry.seq == seq && !entry.is_complete())?;
+        Some(entry.announcement.len)
+    }
+
+    /// Handles an ack from the node `id` to the ping with sequence number `seq`. `claimed_address`
+    /// is the address in the node's own record, if the record fit in the ack. Returns the
+    /// announcement, along with its result if the validation is complete.
+    pub(crate) fn handle_ack(
+        &mut self,
+        seq: u32,
+        id: NodeId,
+        claimed_address: Option<A>,
+        now: Instant,
+    ) -> Option<(AddressAnnouncement<A>, Option<ValidationResult>)> {
+        let awaits = |entry: &&mut AddressValidation<A>| {
+            entry.seq == seq && entry.announcement.id == id && !entry.is_complete()
+        };
+        let entry = self.entries.as_mut_slice().iter_mut().find(awaits)?;
+        match entry.stage {
+            // The holder itself has moved to the announced address.
+            ValidationStage::PingingHolder
+                if claimed_address == Some(entry.announcement.announced) =>
+            {
+                entry.start_pinging_announced(now);
+            }
+            ValidationStage::PingingHolder => entry.complete(ValidationResult::IdInUse, now),
+            // The node acked, but its record did not fit in the ack. The ack has verified the
+            // address, so the next ping may be longer than the announcement packet and leave space
+            // for the record.
+            _ if claimed_address.is_none() => {
+                entry.announcement.len = entry.announcement.len.saturating_add(ACK_OVERHEAD_LEN);
+                entry.at = now;
+            }
+            _ => entry.complete(ValidationResult::Valid, now),
+        }
+        Some((entry.announcement, entry.result()))
+    }
+
+    /// Returns the announcement that the pings with sequence number `seq` have validated
+    /// successfully. The announcement's join request is included only on the first call.
+    pub(crate) fn take_validated_announcement(
+        &mut self,
+        seq: u32,
+    ) -> Option<AddressAnnouncement<A>> {
+        let is_valid = |entry: &&mut AddressValidation<A>| {
+            entry.seq == seq && entry.result() == Some(ValidationResult::Valid)
+        };
+        let entry = self.entries.as_mut_slice().iter_mut().find(is_valid)?;
+        let announcement = entry.announcement;
+        entry.announcement.join = None;
+        Some(announcement)
+    }
+
+    /// Extends the cached result for the node `id` until `end`, so that the node is not pinged
+    /// again before then.
+    pub(crate) fn extend_cached_result(&mut self, id: NodeId, end: Instant) {
+        let mut entries = self.entries.as_mut_slice().iter_mut();
+        if let Some(entry) =
+            entries.find(|entry| entry.announcement.id == id && entry.is_complete())
+        {
+            entry.at = end;
+        }
+    }
+
+    /// Returns whether a ping with sequence number `seq` is waiting for an ack.
+    pub(crate) fn is_awaiting_ack(&self, seq: u32) -> bool {
+        let entries = self.entries.as_slice();
+        entries.iter().any(|entry| entry.seq == seq && !entry.is_complete())
+    }
+
+    /// Handles an ICMP port unreachable error for `address`.
+    pub(crate) fn handle_port_unreachable(&mut self, address: A, now: Instant) {
+        for entry in self.entries.as_mut_slice() {
+            let min_pings = entry.max_pings().saturating_sub(PINGS_AFTER_UNREACHABLE);
+            if entry.target == address && !entry.is_complete() && entry.pings > 0 {
+                (entry.pings, entry.at) = (entry.pings.max(min_pings), now);
+            }
+        }
+    }
+
+    /// Returns an action that is due at `now`, if any. Pings to the same address are spaced
+    /// `interval` apart.
+    pub(crate) fn step(&mut self, interval: Duration, now: Instant) -> Option<ValidationStep<A>> {
+        let due = |entry: &&mut AddressValidation<A>| !entry.is_complete() && entry.at <= now;
+        let entry = self.entries.as_mut_slice().iter_mut().find(due)?;
+        let max_pings = entry.max_pings();
+        if entry.pings >= max_pings && entry.stage == ValidationStage::PingingAnnounced {
+            let is_first_hand = entry.announcement.is_first_hand;
+            let result =
+                if is_first_hand { ValidationResult::Unreachable } else { ValidationResult::Valid };
+            entry.complete(result, now);
+            return Some(ValidationStep::Failed(entry.announcement));
+        }
+        if entry.pings >= max_pings {
+            entry.start_pinging_announced(now);
+        }
+        entry.pings = entry.pings.saturating_add(1);
+        entry.at = now.saturating_add(interval);
+        let AddressValidation { announcement, target, seq, .. } = *entry;
+        Some(ValidationStep::Ping { announcement, target, seq })
+    }
+
+    /// Returns when the next action is due, or [`Instant::MAX`] if no validation is in progress.
+    pub(crate) fn deadline(&self) -> Instant {
+        let pending = self.entries.as_slice().iter().filter(|entry| !entry.is_complete());
+        pending.map(|entry| entry.at).min().unwrap_or(Instant::MAX)
+    }
+
+    /// Returns the next event about an unreachable announced address or an ID that is already in
+    /// use.
+    pub(crate) fn pop_event(&mut self) -> Option<Event<A>> {
+        if !core::mem::replace(&mut self.is_local_reported, true) {
+            let (announced, observed) = self.local_unreachable?;
+            return Some(Event::AddressUnreachable { announced, observed });
+        }
+        let entry = self.entries.as_mut_slice().iter_mut().find(|entry| entry.has_event())?;
+        let result = entry.result()?;
+        entry.reported = Some((result, entry.at));
+        let AddressAnnouncement { id, announced, observed, .. } = entry.announcement;
+        Some(match result {
+            ValidationResult::IdInUse => Event::MemberConflict { id, other_address: observed },
+            _ => Event::MemberUnreachable { id, announced, observed },
+        })
+    }
+
+    /// Records that a peer could not reach the local node at `announced`, and saw its packets
+    /// arrive from `observed`.
+    pub(crate) fn record_local_unreachable(&mut self, announced: A, observed: A) {
+        let local_unreachable = Some((announced, observed));
+        self.is_local_reported &= self.local_unreachable == local_unreachable;
+        self.local_unreachable = local_unreachable;
+    }
+
+    /// Discards reports that the local address is unreachable. Called when the local address
+    /// changes.
+    pub(crate) fn clear_local_unreachable(&mut self) {
+        (self.local_unreachable, self.is_local_reported) = (None, true);
+    }
+
+    pub(crate) fn has_event(&self) -> bool {
+        !self.is_local_reported || self.entries.as_slice().iter().any(AddressValidation::has_event)
+    }
+
+    fn find(
+        &self,
+        predicate: impl Fn(&AddressValidation<A>) -> bool,
+    ) -> Option<&AddressValidation<A>> {
+        self.entries.as_slice().iter().find(|entry| predicate(entry))
+    }
+
+    fn oldest_completed_index(&self) -> Option<usize> {
+        let entries = self.entries.as_slice().iter().enumerate();
+        let completed = entries.filter(|(_, entry)| entry.is_complete());
+        completed.min_by_key(|(_, entry)| entry.at).map(|(index, _)| index)
+    }
+}
+
+impl<A: Copy + PartialEq> AddressValidation<A> {
+    /// Updates the validation when the node repeats its announcement, so that the response matches
+    /// its latest join request.
+    fn update_announcement(&mut self, repeated: AddressAnnouncement<A>) {
+        if repeated.announced == self.announcement.announced {
+            let join = repeated.join.or(self.announcement.join);
+            self.announcement = AddressAnnouncement { join, ..repeated };
+        }
+    }
+
+    /// Returns the number of unacked pings after which the target is considered unreachable.
+    fn max_pings(&self) -> u8 {
+        match self.stage == ValidationStage::PingingHolder && !self.announcement.is_first_hand {
+            true => PINGS_BEFORE_REPLACEMENT,
+            false => MAX_PINGS,
+        }
+    }
+
+    fn start_pinging_announced(&mut self, now: Instant) {
+        self.stage = ValidationStage::PingingAnnounced;
+        self.target = self.announcement.announced;
+        (self.pings, self.at) = (0, now);
+    }
+
+    fn complete(&mut self, result: ValidationResult, now: Instant) {
+        (self.stage, self.at) = (ValidationStage::Complete(result), now);
+    }
+
+    fn result(&self) -> Option<ValidationResult> {
+        match self.stage {
+            ValidationStage::Complete(result) => Some(result),
+            ValidationStage::PingingHolder | ValidationStage::PingingAnnounced => None,
+        }
+    }
+
+    fn is_complete(&self) -> bool {
+        self.result().is_some()
+    }
+
+    /// Returns whether the result needs to be reported to the application. Only failures are
+    /// reported, and the same failure is reported at most once per [`REPORT_INTERVAL`].
+    fn has_event(&self) -> bool {
+        let failure = self.result().filter(|&result| result != ValidationResult::Valid);
+        failure.is_some_and(|failure| {
+            let is_new =
+                |(last, at)| last != failure || self.at.duration_since(at) >= REPORT_INTERVAL;
+            self.reported.is_none_or(is_new)
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::storage::{MAX_VALIDATIONS, ServerLimits};
+
+    const INTERVAL: Duration = Duration::from_millis(100);
+
+    fn announcement(id: u64) -> AddressAnnouncement<u16> {
+        let (incarnation, join) = (Incarnation::new(0), Some(77));
+        AddressAnnouncement {
+            id: NodeId::new(id),
+            incarnation,
+            generation: 1,
+            announced: 60,
+            observed: 50,
+            join,
+            len: 256,
+            is_first_hand: true,
+        }
+    }
+
+    fn at(millis: u64) -> Instant {
+        Instant::from_millis(millis)
+    }
+
+    /// Returns the targets of all pings until `end`, and the time at which the validation failed.
+    fn pings(
+        validations: &mut AddressValidations<u16, ServerLimits>,
+        end: Instant,
+    ) -> (Vec<u16>, Option<Instant>) {
+        let mut targets = Vec::new();
+        while validations.deadline() <= end {
+            let due = validations.deadline();
+            match validations.step(INTERVAL, due) {
+                Some(ValidationStep::Ping { target, seq: 5, .. }) => targets.push(target),
+                Some(ValidationStep::Failed(_)) => return (targets, Some(due)),
+                step => panic!("{step:?}"),
+            }
+        }
+        (targets, None)
+    }
+
+    #[test]
+    fn a_silent_address_fails_after_four_pings_and_is_reported_once() {
+        let mut validations = AddressValidations::<u16, _>::new(&ServerLimits);
+        assert!(validations.start(announcement(1), None, 5, at(0)));
+        assert_eq!(pings(&mut validations, at(9_000)), (vec![60; 4], Some(at(400))));
+        let unreachable = Some(ValidationResult::Unreachable);
+        assert_eq!(validations.cached_result((NodeId::new(1), 1), 60, at(500)), unreachable);
+        let AddressAnnouncement { id, announced, observed, .. } = announcement(1);
+        let event = Event::MemberUnreachable { id, announced, observed };
+        assert_eq!(validations.pop_event(), Some(event));
+        assert!(validations.start(announcement(1), None, 5, at(3_000)));
+        assert_eq!(pings(&mut validations, at(9_000)).1, Some(at(3_400)));
+        assert_eq!((validations.pop_event(), validations.has_event()), (None, false));
+    }
+
+    #[test]
+    fn the_known_address_of_an_id_is_pinged_first() {
+        for (claimed_address, status) in [
+            (Some(40), ValidationStatus::Complete(ValidationResult::IdInUse)),
+            (None, ValidationStatus::Complete(ValidationResult::IdInUse)),
+            (Some(60), ValidationStatus::Pending),
+        ] {
+            let mut validations = AddressValidations::<u16, _>::new(&ServerLimits);
+            assert!(validations.start(announcement(1), Some(40), 5, at(0)));
+            assert_eq!(pings(&mut validations, at(0)).0, [40]);
+            assert_eq!(validations.handle_ack(4, NodeId::new(1), claimed_address, at(1)), None);
+            assert!(validations.handle_ack(5, NodeId::new(1), claimed_address, at(1)).is_some());
+            assert_eq!(validations.status(NodeId::new(1), 50), status, "{claimed_address:?}");
+        }
+    }
+
+    #[test]
+    fn an_id_whose_known_address_is_silent_goes_to_the_node_that_acks() {
+        for is_unreachable in [false, true] {
+            let mut validations = AddressValidations::<u16, _>::new(&ServerLimits);
+            assert!(validations.start(announcement(1), Some(40), 5, at(0)));
+            assert_eq!(pings(&mut validations, at(0)).0, [40]);
+            let end = if is_unreachable { 1 } else { 400 };
+            let mut targets = Vec::new();
+            while !targets.contains(&60) {
+                if is_unreachable {
+                    validations.handle_port_unreachable(40, at(1));
+                }
+                targets.extend(pings(&mut validations, at(end)).0);
+            }
+            let before = if is_unreachable { 2 } else { 3 };
+            assert_eq!(targets, [vec![40; before], vec![60]].concat());
+            assert!(validations.handle_ack(5, NodeId::new(1), Some(60), at(500)).is_some());
+            let valid = Some(ValidationResult::Valid);
+            assert_eq!(validations.cached_result((NodeId::new(1), 1), 60, at(500)), valid);
+            assert_eq!(validations.take_validated_announcement(5), Some(announcement(1)));
+            assert_eq!(
+                validations.take_validated_announcement(5).and_then(|valid| valid.join),
+                None
+            );
+        }
+    }
+
+    /// The ICMP error may refer to a packet that was sent before the node started listening.
+    #[test]
+    fn a_node_that_acks_after_its_port_was_unreachable_is_valid() {
+        for reports in 1..=2 {
+            let mut validations = AddressValidations::<u16, _>::new(&ServerLimits);
+            assert!(validations.start(announcement(1), None, 5, at(0)));
+            validations.handle_port_unreachable(60, at(0));
+            for _ in 0..reports {
+                assert_eq!(pings(&mut validations, at(0)), (vec![60], None));
+                validations.handle_port_unreachable(60, at(0));
+            }
+            assert!(validations.handle_ack(5, NodeId::new(1), Some(60), at(1)).is_some());
+            let valid = ValidationStatus::Complete(ValidationResult::Valid);
+            assert_eq!(validations.status(NodeId::new(1), 50), valid, "{reports}");
+        }
+    }
+
+    #[test]
+    fn the_next_process_is_validated_again() {
+        let next = AddressAnnouncement { generation: 2, ..announcement(1) };
+        for pings_before in [1, 4] {
+            let mut validations = AddressValidations::<u16, _>::new(&ServerLimits);
+            assert!(validations.start(announcement(1), None, 5, at(0)));
+            let end = at(100 * pings_before);
+            pings(&mut validations, end);
+            assert_eq!(validations.cached_result((next.id, next.generation), 60, end), None);
+            assert!(validations.start(next, None, 5, end));
+            assert_eq!(pings(&mut validations, at(9_000)).0, [60; 4], "{pings_before}");
+        }
+    }
+
+    #[test]
+    fn a_full_list_drops_results_but_no_running_validation() {
+        let mut validations = AddressValidations::<u16, _>::new(&ServerLimits);
+        let all = 1..=MAX_VALIDATIONS as u64;
+        assert!(all.clone().all(|id| validations.start(announcement(id), None, 5, at(id))));
+        assert!(!validations.start(announcement(99), None, 5, at(99)));
+        while pings(&mut validations, at(9_000)).1.is_some() {}
+        assert!(validations.start(announcement(99), None, 5, at(9_000)));
+    }
+
+    #[test]
+    fn an_unreachable_address_of_this_node_is_reported_once() {
+        let mut validations = AddressValidations::<u16, _>::new(&ServerLimits);
+        let event = |observed| Some(Event::AddressUnreachable { announced: 60, observed });
+        for (observed, event) in [(50, event(50)), (50, None), (51, event(51))] {
+            validations.record_local_unreachable(60, observed);
+            assert_eq!(validations.pop_event(), event);
+        }
+        validations.record_local_unreachable(60, 50);
+        validations.clear_local_unreachable();
+        assert_eq!((validations.pop_event(), validations.has_event()), (None, false));
+        validations.record_local_unreachable(60, 51);
+        assert_eq!(validations.pop_event(), event(51), "the address has returned");
+    }
+
+    #[test]
+    fn a_confirmation_replaces_only_the_failure_of_that_node_at_that_address() {
+        let mut validations = AddressValidations::<u16, _>::new(&ServerLimits);
+        let [failed, pending, unknown] = [1, 2, 3].map(NodeId::new);
+        assert!(validations.start(announcement(1), None, 5, at(0)));
+        assert!(pings(&mut validations, at(9_000)).1.is_some());
+        assert!(validations.start(announcement(2), None, 6, at(500)));
+        for (id, address) in [(unknown, 60), (failed, 61), (pending, 60)] {
+            validations.confirm_reachable(id, address);
+            let unreachable = ValidationStatus::Complete(ValidationResult::Unreachable);
+            assert_eq!(validations.status(failed, 50), unreachable);
+            assert_eq!(validations.status(pending, 50), ValidationStatus::Pending);
+        }
+        validations.confirm_reachable(failed, 60);
+        assert_eq!(
+            validations.status(failed, 50),
+            ValidationStatus::Complete(ValidationResult::Valid)
+        );
+    }
+
+    #[test]
+    fn only_the_pings_of_a_running_validation_are_as_long_as_its_announcement() {
+        let mut validations = AddressValidations::<u16, _>::new(&ServerLimits);
+        assert!(validations.start(announcement(1), None, 5, at(0)));
+        assert!(validations.start(
+            AddressAnnouncement { len: 40, ..announcement(2) },
+            None,
+            6,
+            at(0)
+        ));
+        assert_eq!(
+            [5, 6, 7].map(|seq| validations.announcement_packet_len(seq)),
+            [Some(256), Some(40), None]
+        );
+        assert!(validations.handle_ack(5, NodeId::new(1), Some(60), at(1)).is_some());
+        assert_eq!(validations.announcement_packet_len(5), None);
+    }
+}

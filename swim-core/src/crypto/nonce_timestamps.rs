@@ -1,0 +1,400 @@
+//! Nonce timestamps, which are used to reject old packets as replays. A timestamp consists of the
+//! cluster's shared time in seconds and a counter.
+
+use serde::{Deserialize, Serialize};
+
+use crate::time::{Duration, Instant};
+use crate::wire::KeyId;
+
+use super::{KeyRing, MAX_KEYS};
+
+/// Maximum age of an encrypted packet. Older packets are rejected as replays.
+///
+/// The window is shorter than the lifetime of a tombstone
+/// ([`Config::tombstone_timeout`](crate::Config::tombstone_timeout)), so a replayed packet cannot
+/// revive a dead member. The window is also long enough to accept packets that were delayed by
+/// queues or paused processes.
+pub const REPLAY_WINDOW: core::time::Duration = core::time::Duration::from_secs(120);
+
+/// Maximum value of the shared time in seconds (the year 2097 in Unix time). From then on only the
+/// counter grows, which leaves 2^44 timestamps: enough for 6,000 days at 32,000 packets per second.
+const MAX_SECONDS: u32 = 0xf000_0000;
+
+/// The last valid timestamp.
+const MAX_TIMESTAMP: u64 = (1 << 48) - 2;
+const SALT_MASK: u64 = (1 << 48) - 1;
+
+/// The parameters from which a node generates its nonces during one run.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NonceParams {
+    /// A value that must differ for each run of the same member. Use a random number or, on an
+    /// embedded device without a random number generator, a boot counter. Only the lower 48 bits
+    /// are used.
+    ///
+    /// If two runs use the same salt, because a machine was cloned or the boot counter was lost,
+    /// different packets still get different nonces, except for one pair in 2^32.
+    pub salt: u64,
+    /// The current Unix time in seconds, or 0 if it is unknown. Values of `0xf0000000` and above
+    /// are treated as 0.
+    ///
+    /// When the node decrypts a packet with a later time, the node adopts that time for the
+    /// packet's key. A node that does not know the time accepts replayed packets until it has
+    /// learned the time from another member's packet. If no member has a correct clock, packets
+    /// captured before a restart of the whole cluster can be replayed. Rotate the key to invalidate
+    /// such captured packets.
+    pub seconds: u32,
+}
+
+/// Generates and checks packet timestamps. Each key has its own shared time, so a node that holds
+/// one key cannot change the time of another key.
+///
+/// A timestamp has 32 bits of seconds and a 16-bit counter. The seconds advance with the local
+/// clock, and jump forward when a packet with a later time arrives, so all members follow the clock
+/// that is furthest ahead.
+pub(super) struct NonceTimestamps {
+    salt: u64,
+    /// The local wall-clock time in seconds at the instant `at`, or 0 if it is unknown.
+    seconds: u32,
+    at: Instant,
+    /// The shared time of each key. The entry of a removed key is kept until its slot is needed,
+    /// because the key's timestamps must keep increasing if the key is added again.
+    times: [Option<KeyClock>; MAX_KEYS],
+}
+
+/// The shared time for one key.
+#[derive(Clone, Copy)]
+struct KeyClock {
+    key: KeyId,
+    /// How far the shared time is ahead of the local clock. The offset has sub-second precision,
+    /// because otherwise two nodes whose seconds tick at different moments would push each other
+    /// forward indefinitely.
+    offset: Duration,
+    /// Whether the time has been set from a wall clock or learned from another member.
+    is_known: bool,
+    /// The timestamp of the last packet that the local node encrypted with this key.
+    last: u64,
+}
+
+/// The result of checking a received packet's timestamp.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct TimestampCheck {
+    /// Whether the packet's age is within [`REPLAY_WINDOW`].
+    pub is_recent: bool,
+    /// The number of seconds by which the packet moved its key's shared time ahead of the local
+    /// clock. Set only the first time that a jump exceeds [`REPLAY_WINDOW`].
+    pub clock_jump: Option<u32>,
+}
+
+impl NonceTimestamps {
+    pub(super) const fn new(nonces: NonceParams, now: Instant) -> Self {
+        let seconds = if nonces.seconds < MAX_SECONDS { nonces.seconds } else { 0 };
+        Self { salt: nonces.salt & SALT_MASK, seconds, at: now, times: [None; MAX_KEYS] }
+    }
+
+    /// Changes the salt.
+    pub(super) const fn set_salt(&mut self, salt: u64) {
+        self.salt = salt & SALT_MASK;
+    }
+
+    /// Returns the salt and timestamp for the next packet encrypted with `key`, which must be in
+    /// `ring`. The same pair is never returned twice. Returns `None` if the timestamps are
+    /// exhausted.
+    pub(super) fn next_salt_and_timestamp(
+        &mut self,
+        key: KeyId,
+        ring: &KeyRing,
+        now: Instant,
+    ) -> Option<(u64, u64)> {
+        let (salt, clock) = (self.salt, self.local_time(now));
+        let time = self.key_clock_mut(key, ring)?;
+        let next = time.last.saturating_add(1).max(timestamp_from_seconds(time.seconds(clock)));
+        if next > MAX_TIMESTAMP {
+            return None;
+        }
+        time.last = next;
+        Some((salt, next))
+    }
+
+    /// Checks the timestamp of an authenticated packet that was encrypted with `key`. If the
+    /// packet's time is later than the key's shared time, the shared time is advanced.
+    pub(super) fn check_and_advance(
+        &mut self,
+        timestamp: u64,
+        key: KeyId,
+        ring: &KeyRing,
+        now: Instant,
+    ) -> TimestampCheck {
+        let (clock, has_clock) = (self.local_time(now), self.has_wall_clock());
+        let Some(time) = self.key_clock_mut(key, ring) else {
+            return TimestampCheck { is_recent: false, clock_jump: None };
+        };
+        // A busy sender's counter can carry its timestamps past `MAX_SECONDS`.
+        let (received, known) = (seconds(timestamp).min(MAX_SECONDS), time.seconds(clock));
+        let is_recent = !time.is_known || is_within_replay_window(received, known);
+        time.is_known = true;
+        if received > known {
+            time.offset = Duration::from_secs(received.into()).saturating_sub(clock);
+        }
+        let clock = whole_seconds(clock);
+        let was_near = is_within_replay_window(clock, known);
+        let is_new = !is_within_replay_window(if was_near { clock } else { known }, received);
+        TimestampCheck {
+            is_recent,
+            clock_jump: (has_clock && is_new).then(|| received.saturating_sub(clock)),
+        }
+    }
+
+    const fn has_wall_clock(&self) -> bool {
+        self.seconds > 0
+    }
+
+    /// Returns the local wall-clock time or, if that is unknown, the time since startup.
+    fn local_time(&self, now: Instant) -> Duration {
+        Duration::from_secs(self.seconds.into()).saturating_add(now.duration_since(self.at))
+    }
+
+    /// Returns the shared time entry for `key`, creating it if necessary. Returns `None` if no slot
+    /// is free, which can only happen if `key` is not in `ring`.
+    fn key_clock_mut(&mut self, key: KeyId, ring: &KeyRing) -> Option<&mut KeyClock> {
+        let known = self.times.iter().position(|time| time.is_some_and(|time| time.key == key));
+        let removed = |time: KeyClock| ring.find(time.key).is_none();
+        let slot = known
+            .or_else(|| self.times.iter().position(Option::is_none))
+            .or_else(|| self.times.iter().position(|time| time.is_some_and(removed)))?;
+        let is_known = self.has_wall_clock();
+        let slot = self.times.get_mut(slot)?;
+        if known.is_none() {
+            *slot = Some(KeyClock { key, offset: Duration::ZERO, is_known, last: 0 });
+        }
+        slot.as_mut()
+    }
+}
+
+impl KeyClock {
+    fn seconds(&self, clock: Duration) -> u32 {
+        whole_seconds(clock.saturating_add(self.offset))
+    }
+}
+
+fn whole_seconds(time: Duration) -> u32 {
+    u32::try_from(time.as_secs()).unwrap_or(u32::MAX).min(MAX_SECONDS)
+}
+
+/// Returns whether `earlier` precedes `later` by at most [`REPLAY_WINDOW`]. Both times are in
+/// seconds.
+fn is_within_replay_window(earlier: u32, later: u32) -> bool {
+    u64::from(later.saturating_sub(earlier)) <= REPLAY_WINDOW.as_secs()
+}
+
+const fn timestamp_from_seconds(seconds: u32) -> u64 {
+    (seconds as u64) << 16
+}
+
+const fn seconds(timestamp: u64) -> u32 {
+    (timestamp >> 16) as u32
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::Key;
+    use super::*;
+
+    const START: Instant = Instant::from_secs(50);
+    const CLOCK: u32 = 1_800_000_000;
+
+    fn key(byte: u8) -> Key {
+        Key::new([byte; 32])
+    }
+
+    fn ring(keys: &[u8]) -> KeyRing {
+        let mut ring = KeyRing::new(key(keys[0]));
+        keys[1..].iter().for_each(|&byte| ring.add(key(byte)).unwrap());
+        ring
+    }
+
+    fn after(seconds: u64) -> Instant {
+        START.saturating_add(Duration::from_secs(seconds))
+    }
+
+    /// Timestamps with a single key.
+    struct Single(NonceTimestamps, KeyRing);
+
+    impl Single {
+        fn new(seconds: u32) -> Self {
+            Self(NonceTimestamps::new(NonceParams { salt: 7, seconds }, START), ring(&[1]))
+        }
+
+        fn next(&mut self, now: Instant) -> Option<(u64, u64)> {
+            self.0.next_salt_and_timestamp(self.1.primary(), &self.1, now)
+        }
+
+        fn observe(&mut self, timestamp: u64, now: Instant) -> bool {
+            self.0.check_and_advance(timestamp, self.1.primary(), &self.1, now).is_recent
+        }
+
+        fn seconds(&mut self, now: Instant) -> u32 {
+            let clock = self.0.local_time(now);
+            self.0.key_clock_mut(self.1.primary(), &self.1).unwrap().seconds(clock)
+        }
+    }
+
+    #[test]
+    fn no_timestamp_is_used_twice() {
+        let mut timestamps = Single::new(MAX_SECONDS - 2);
+        let mut last = 0;
+        for number in 0..300_000 {
+            let now = START.saturating_add(Duration::from_micros(number * 10));
+            let (salt, timestamp) = timestamps.next(now).unwrap();
+            assert!(salt == 7 && timestamp > last, "{number}: {salt} {timestamp} after {last}");
+            last = timestamp;
+        }
+        assert!(seconds(last) > MAX_SECONDS, "beyond the last second");
+        assert!(Single::new(0).observe(last, START), "accepted elsewhere");
+    }
+
+    #[test]
+    fn no_packet_is_encrypted_when_all_timestamps_are_used_up() {
+        let mut timestamps = Single::new(MAX_SECONDS - 2);
+        timestamps.next(START);
+        timestamps.0.times[0].as_mut().unwrap().last = MAX_TIMESTAMP - 1;
+        assert_eq!(timestamps.next(START), Some((7, MAX_TIMESTAMP)));
+        assert_eq!((timestamps.next(START), timestamps.next(START)), (None, None));
+    }
+
+    #[test]
+    fn a_later_time_of_others_is_adopted() {
+        let mut timestamps = Single::new(0);
+        assert!(timestamps.observe(timestamp_from_seconds(1_000), START));
+        assert_eq!(timestamps.seconds(after(5)), 1_005);
+        assert!(timestamps.observe(timestamp_from_seconds(900), START));
+        assert_eq!(timestamps.seconds(START), 1_000);
+        assert!(!timestamps.observe(timestamp_from_seconds(1_000 - 121), START), "too old");
+        assert!(timestamps.observe(timestamp_from_seconds(1_000 - 120), START));
+    }
+
+    #[test]
+    fn members_whose_seconds_begin_at_different_moments_keep_the_time() {
+        let mut members = [0, 300, 700].map(|ms| {
+            let start = START.saturating_add(Duration::from_millis(ms));
+            NonceTimestamps::new(NonceParams { salt: ms, seconds: CLOCK }, start)
+        });
+        let ring = ring(&[1]);
+        for tenth in 10..6_000 {
+            let now = START.saturating_add(Duration::from_millis(tenth * 100));
+            for sender in 0..members.len() {
+                let (_, sent) =
+                    members[sender].next_salt_and_timestamp(ring.primary(), &ring, now).unwrap();
+                let passed = u64::from(seconds(sent) - CLOCK);
+                assert!((tenth / 10 - 1..=tenth / 10).contains(&passed), "{passed} s at {now:?}");
+                for member in &mut members {
+                    assert!(member.check_and_advance(sent, ring.primary(), &ring, now).is_recent);
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn a_time_far_ahead_is_reported_once() {
+        let mut timestamps = Single::new(CLOCK);
+        let mut observe = |seconds: u32, now: Instant| {
+            timestamps
+                .0
+                .check_and_advance(
+                    timestamp_from_seconds(seconds),
+                    timestamps.1.primary(),
+                    &timestamps.1,
+                    now,
+                )
+                .clock_jump
+        };
+        assert_eq!(observe(CLOCK + 120, START), None);
+        assert_eq!(observe(CLOCK + 121, START), Some(121), "in steps");
+        assert_eq!(observe(CLOCK + 122, START), None);
+        assert_eq!(observe(CLOCK + 3_600, START), Some(3_600), "at once");
+        assert_eq!(observe(CLOCK + 3_700, after(100)), None);
+    }
+
+    #[test]
+    fn the_time_of_one_key_does_not_change_that_of_another() {
+        let mut timestamps = NonceTimestamps::new(NonceParams { salt: 7, seconds: CLOCK }, START);
+        let mut ring = ring(&[1]);
+        timestamps.check_and_advance(MAX_TIMESTAMP, key(1).id(), &ring, START);
+        ring.add(key(2)).unwrap();
+        ring.use_key(key(2).id()).unwrap();
+        assert_eq!(
+            timestamps.next_salt_and_timestamp(key(2).id(), &ring, after(9)),
+            Some((7, timestamp_from_seconds(CLOCK + 9)))
+        );
+        assert!(
+            !timestamps
+                .check_and_advance(
+                    timestamp_from_seconds(CLOCK - 112),
+                    key(2).id(),
+                    &ring,
+                    after(9)
+                )
+                .is_recent
+        );
+    }
+
+    #[test]
+    fn the_timestamps_of_a_key_continue_when_it_is_added_again() {
+        let mut timestamps = NonceTimestamps::new(NonceParams { salt: 7, seconds: CLOCK }, START);
+        let mut ring = ring(&[1, 2]);
+        timestamps.check_and_advance(
+            timestamp_from_seconds(CLOCK + 9_999),
+            key(2).id(),
+            &ring,
+            START,
+        );
+        let last = timestamps.next_salt_and_timestamp(key(2).id(), &ring, START).unwrap();
+        ring.remove(key(2).id()).unwrap();
+        assert!(timestamps.next_salt_and_timestamp(key(1).id(), &ring, START).is_some());
+        ring.add(key(2)).unwrap();
+        assert_eq!(
+            timestamps.next_salt_and_timestamp(key(2).id(), &ring, START),
+            Some((7, last.1 + 1))
+        );
+    }
+
+    #[test]
+    fn a_node_at_the_last_second_can_still_send_and_receive() {
+        let mut timestamps = Single::new(0);
+        assert!(timestamps.observe(MAX_TIMESTAMP, START));
+        let later = after(1_000);
+        assert_eq!(timestamps.seconds(later), MAX_SECONDS);
+        let (_, own) = timestamps.next(later).unwrap();
+        assert_eq!(own, timestamp_from_seconds(MAX_SECONDS));
+        assert!(timestamps.observe(own, later), "accepted elsewhere");
+        assert!(timestamps.observe(own + (1 << 40), later));
+    }
+
+    #[test]
+    fn a_clock_at_the_last_second_counts_as_unset() {
+        for seconds in [MAX_SECONDS, u32::MAX] {
+            assert_eq!(Single::new(seconds).seconds(START), 0);
+        }
+        assert_eq!(Single::new(MAX_SECONDS - 1).seconds(START), MAX_SECONDS - 1);
+    }
+
+    /// Models an embedded device with a boot counter: the salt is 7 in one run and 8 in the next.
+    #[test]
+    fn a_run_at_the_last_second_does_not_use_nonces_of_the_next_run() {
+        let mut seen = std::collections::HashSet::new();
+        let ring = ring(&[1]);
+        for salt in [7, 8] {
+            let mut timestamps = NonceTimestamps::new(NonceParams { salt, seconds: 0 }, START);
+            timestamps.check_and_advance(
+                timestamp_from_seconds(MAX_SECONDS),
+                ring.primary(),
+                &ring,
+                START,
+            );
+            for number in 0..70_000u32 {
+                let nonce =
+                    timestamps.next_salt_and_timestamp(ring.primary(), &ring, START).unwrap();
+                assert!(seen.insert(nonce), "salt {salt}, packet {number}: {nonce:?} again");
+            }
+        }
+    }
+}

@@ -1,0 +1,96 @@
+//! Flap detection (R15), which decides whether the local node is unstable.
+//!
+//! A node is unstable if it has to refute suspicions repeatedly while its own probes are also late
+//! or lost. As with Lifeguard's self-awareness, each node judges its own health. The node announces
+//! the verdict in its record, so all members agree on it. Refutations alone are not evidence of
+//! instability, because a healthy node also refutes after a partition, or when a faulty member
+//! accuses it.
+
+/// Number of good probes after which past refutations are forgotten and an unstable node becomes
+/// stable again.
+pub const STABLE_AFTER_PROBES: u8 = 60;
+/// One bad probe cancels out this many good probes.
+const BAD_PROBE_WEIGHT: u8 = 3;
+/// Number of refutations, without a recovery in between, that make a node unstable.
+const UNSTABLE_AFTER_REFUTATIONS: u8 = 2;
+
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct FlapDetector {
+    /// Number of good probes still needed to recover.
+    probes_needed: u8,
+    /// Refutations since the last recovery.
+    refutations: u8,
+}
+
+impl FlapDetector {
+    pub(crate) fn is_unstable(self) -> bool {
+        self.refutations >= UNSTABLE_AFTER_REFUTATIONS
+    }
+
+    /// Records a probe that was acked in time. Returns whether the node has just become stable
+    /// again.
+    pub(crate) fn record_good_probe(&mut self) -> bool {
+        self.probes_needed = self.probes_needed.saturating_sub(1);
+        self.probes_needed == 0 && core::mem::take(self).is_unstable()
+    }
+
+    /// Records a probe that was acked late, or to which not even the relays responded.
+    pub(crate) fn record_bad_probe(&mut self) {
+        let needed = self.probes_needed.saturating_add(BAD_PROBE_WEIGHT);
+        self.probes_needed = needed.min(STABLE_AFTER_PROBES);
+    }
+
+    /// Records that the local process stalled for long enough to be suspected, which restarts the
+    /// count of good probes needed to become stable. The count restarts even if no member raised a
+    /// suspicion, because members wait longer for an unstable node and so may not notice its
+    /// stalls.
+    pub(crate) fn record_long_stall(&mut self) {
+        self.probes_needed = STABLE_AFTER_PROBES;
+    }
+
+    /// Records that the local node has refuted a suspicion or a report of its death.
+    pub(crate) fn record_refutation(&mut self) {
+        if self.probes_needed > 0 {
+            self.probes_needed = STABLE_AFTER_PROBES;
+            self.refutations = self.refutations.saturating_add(1);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn unstable() -> FlapDetector {
+        let mut stability = FlapDetector::default();
+        stability.record_bad_probe();
+        stability.record_refutation();
+        assert!(!stability.is_unstable(), "one refutation is not enough");
+        stability.record_refutation();
+        assert!(stability.is_unstable());
+        stability
+    }
+
+    fn probes_until_stable(mut stability: FlapDetector) -> Option<u8> {
+        (1..=u8::MAX).find(|_| stability.record_good_probe())
+    }
+
+    #[test]
+    fn refutations_do_not_count_while_probes_go_well() {
+        let mut stability = FlapDetector::default();
+        (0..300).for_each(|_| stability.record_refutation());
+        assert!(!stability.is_unstable());
+        assert_eq!(probes_until_stable(stability), None);
+    }
+
+    #[test]
+    fn bad_probes_and_stalls_delay_the_recovery() {
+        let mut stability = unstable();
+        assert_eq!(probes_until_stable(stability), Some(STABLE_AFTER_PROBES));
+        (0..50).for_each(|_| assert!(!stability.record_good_probe()));
+        stability.record_bad_probe();
+        assert_eq!(probes_until_stable(stability), Some(13));
+        stability.record_long_stall();
+        assert_eq!(probes_until_stable(stability), Some(STABLE_AFTER_PROBES));
+    }
+}

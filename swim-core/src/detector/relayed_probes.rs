@@ -1,0 +1,341 @@
+//! The state of indirect probes (ping-reqs) that the local node performs on behalf of other
+//! members.
+
+use crate::member::NodeId;
+use crate::storage::{EmbeddedLimits, Limits, List, MAX_RELAYS};
+use crate::time::{Duration, Instant};
+use crate::wire::KnownTargetState;
+
+/// Maximum number of probe intervals for which a requester may wait. Poor local health can stretch
+/// the requester's timeouts by up to this factor.
+const MAX_WAIT_FACTOR: u32 = 9;
+
+/// A single requester may use at most the total number of relay slots divided by this value. All
+/// unverified requesters together count as one requester.
+const REQUESTER_SHARE_DIVISOR: usize = 3;
+
+/// An indirect probe that the local node is performing for a requester. `A` is the address type.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct RelayedProbe<A> {
+    /// The member to ping, and its address.
+    pub target: NodeId,
+    pub address: A,
+    /// The sequence number of the local node's ping to the target.
+    pub seq: u32,
+    /// The address of the requester.
+    pub requester: A,
+    /// The sequence number of the ping-req, which the ack or nack echoes.
+    pub request_seq: u32,
+    /// The target's state as known to the requester.
+    pub known_state: Option<KnownTargetState>,
+    /// Maximum length in bytes of each packet sent for this request, to either the target or the
+    /// requester. `u16::MAX` if the requester's address is verified.
+    pub max_len: u16,
+    /// Whether the requester is a member that cannot receive ICMP port unreachable errors.
+    pub requester_lacks_icmp: bool,
+}
+
+impl<A> RelayedProbe<A> {
+    /// Returns whether the requester's address is unverified, in which case the requester is sent
+    /// only one response.
+    pub(crate) const fn is_requester_unverified(&self) -> bool {
+        self.max_len < u16::MAX
+    }
+}
+
+/// The timing of an indirect probe, measured from the arrival of the ping-req.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct RelayTiming {
+    /// When to ping the target a second time, or `None` for no second ping.
+    pub retry_after: Option<Duration>,
+    /// When to send a nack to the requester, or zero for no nack.
+    pub nack_after: Duration,
+    /// Minimum time for which an ack from the target is still forwarded.
+    pub lifetime: Duration,
+}
+
+/// An action that an indirect probe requires.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum RelayStep<A> {
+    /// Ping the target once more.
+    PingAgain(RelayedProbe<A>),
+    /// Tell the requester that the target has not acked.
+    Nack(RelayedProbe<A>),
+}
+
+/// The indirect probes that the local node is performing for other members.
+pub(crate) struct RelayedProbes<A, B: Limits> {
+    in_flight: B::List<RelayEntry<A>, { EmbeddedLimits::MAX_RELAYS }, MAX_RELAYS>,
+}
+
+#[derive(Debug)]
+pub(crate) struct RelayEntry<A> {
+    relay: RelayedProbe<A>,
+    started_at: Instant,
+    /// When to ping again and when to send a nack. Each is [`Instant::MAX`] if the action is
+    /// disabled or already done.
+    retry_at: Instant,
+    nack_at: Instant,
+    /// The time after which an ack is no longer forwarded.
+    expires_at: Instant,
+}
+
+impl<A> RelayEntry<A> {
+    fn next_at(&self) -> Instant {
+        self.retry_at.min(self.nack_at).min(self.expires_at)
+    }
+}
+
+impl<A: Copy + PartialEq, B: Limits> RelayedProbes<A, B> {
+    pub(crate) fn new(limits: &B) -> Self {
+        Self { in_flight: limits.new_short_list() }
+    }
+
+    /// Returns the in-flight request of which `wanted` is a duplicate, if any.
+    pub(crate) fn find_duplicate(&self, wanted: &RelayedProbe<A>) -> Option<RelayedProbe<A>> {
+        let request = |relay: &RelayedProbe<A>| (relay.requester, relay.request_seq, relay.target);
+        let mut relays = self.in_flight.as_slice().iter().map(|probe| probe.relay);
+        relays.find(|relay| request(relay) == request(wanted))
+    }
+
+    /// Accepts a ping-req. Returns `false` if all slots are in use, or if the requester has used up
+    /// its share (see [`REQUESTER_SHARE_DIVISOR`]). The request expires after its lifetime or when
+    /// its nack is due, whichever is later, but after at most [`MAX_WAIT_FACTOR`] lifetimes.
+    pub(crate) fn add(
+        &mut self,
+        relay: RelayedProbe<A>,
+        timing: RelayTiming,
+        now: Instant,
+    ) -> bool {
+        let RelayTiming { retry_after, nack_after, lifetime } = timing;
+        let nack_after = nack_after.min(lifetime.saturating_mul(MAX_WAIT_FACTOR));
+        let same_requester = |other: &RelayedProbe<A>| other.requester == relay.requester;
+        let both_unverified = |other: &RelayedProbe<A>| {
+            relay.is_requester_unverified() && other.is_requester_unverified()
+        };
+        let max_per_peer = self.in_flight.max_len().div_ceil(REQUESTER_SHARE_DIVISOR);
+        if self.count_matching(same_requester).max(self.count_matching(both_unverified))
+            >= max_per_peer
+        {
+            return false;
+        }
+        let probe = RelayEntry {
+            relay,
+            started_at: now,
+            retry_at: now.saturating_add(retry_after.unwrap_or(Duration::MAX)),
+            nack_at: if nack_after.is_zero() {
+                Instant::MAX
+            } else {
+                now.saturating_add(nack_after)
+            },
+            expires_at: now.saturating_add(lifetime.max(nack_after)),
+        };
+        self.in_flight.push(probe).is_ok()
+    }
+
+    fn count_matching(&self, predicate: impl Fn(&RelayedProbe<A>) -> bool) -> usize {
+        self.in_flight.as_slice().iter().filter(|probe| predicate(&probe.relay)).count()
+    }
+
+    /// Returns whether a ping with sequence number `seq` is waiting for an ack.
+    pub(crate) fn is_awaiting_ack(&self, seq: u32) -> bool {
+        self.in_flight.as_slice().iter().any(|probe| probe.relay.seq == seq)
+    }
+
+    /// Handles an ack from a target by removing and returning the matching request.
+    pub(crate) fn handle_ack(&mut self, seq: u32, sender: NodeId) -> Option<RelayedProbe<A>> {
+        let is_match = |relay: &RelayedProbe<A>| relay.seq == seq && relay.target == sender;
+        let found = self.in_flight.as_slice().iter().position(|probe| is_match(&probe.relay))?;
+        self.in_flight.swap_remove(found).map(|probe| probe.relay)
+    }
+
+    /// Removes and returns one request whose target is at `address`, after an ICMP port unreachable
+    /// error for that address. Requests that arrived after the error was read (`read_at`) are kept.
+    /// Call this repeatedly until it returns `None`.
+    pub(crate) fn pop_unreachable_request(
+        &mut self,
+        address: A,
+        read_at: Instant,
+    ) -> Option<RelayedProbe<A>> {
+        let is_unreachable =
+            |probe: &RelayEntry<A>| probe.relay.address == address && probe.started_at <= read_at;
+        let found = self.in_flight.as_slice().iter().position(is_unreachable)?;
+        self.in_flight.swap_remove(found).map(|probe| probe.relay)
+    }
+
+    /// Returns an action that is due at `now`. If no action is due, removes the expired requests.
+    pub(crate) fn step(&mut self, now: Instant) -> Option<RelayStep<A>> {
+        let is_due = |at: Instant| at <= now && at < Instant::MAX;
+        for probe in self.in_flight.as_mut_slice() {
+            if is_due(probe.nack_at) {
+                probe.nack_at = Instant::MAX;
+                probe.retry_at = Instant::MAX;
+                if probe.relay.is_requester_unverified() {
+                    probe.expires_at = now;
+                }
+                return Some(RelayStep::Nack(probe.relay));
+            }
+            if is_due(probe.retry_at) {
+                probe.retry_at = Instant::MAX;
+                return Some(RelayStep::PingAgain(probe.relay));
+            }
+        }
+        self.in_flight.retain(|probe| probe.expires_at > now);
+        None
+    }
+
+    /// Removes all requests.
+    pub(crate) fn clear(&mut self) {
+        self.in_flight.reset();
+    }
+
+    /// Returns when the next action is due, or [`Instant::MAX`] if no request is in flight.
+    pub(crate) fn deadline(&self) -> Instant {
+        self.in_flight.as_slice().iter().map(RelayEntry::next_at).min().unwrap_or(Instant::MAX)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::storage::{MAX_RELAYS, ServerLimits};
+
+    const TARGET: NodeId = NodeId::new(1);
+    const RELAY: RelayedProbe<u16> = RelayedProbe {
+        target: TARGET,
+        address: 1,
+        seq: 1,
+        requester: 9,
+        request_seq: 70,
+        known_state: None,
+        max_len: u16::MAX,
+        requester_lacks_icmp: false,
+    };
+    const TIMING: RelayTiming = RelayTiming {
+        retry_after: None,
+        nack_after: Duration::from_millis(400),
+        lifetime: Duration::from_millis(1_000),
+    };
+
+    fn at(millis: u64) -> Instant {
+        Instant::from_millis(millis)
+    }
+
+    fn relaying(timing: RelayTiming) -> RelayedProbes<u16, ServerLimits> {
+        let mut relays = RelayedProbes::new(&ServerLimits);
+        assert!(relays.add(RELAY, timing, at(0)));
+        relays
+    }
+
+    #[test]
+    fn a_nack_is_sent_once_and_a_late_ack_is_still_forwarded() {
+        let mut relays = relaying(TIMING);
+        assert_eq!(relays.deadline(), at(400));
+        assert_eq!(relays.step(at(399)), None);
+        assert_eq!(relays.step(at(400)), Some(RelayStep::Nack(RELAY)));
+        assert_eq!(relays.step(at(400)), None);
+        assert_eq!(relays.handle_ack(1, NodeId::new(5)), None, "not the target");
+        assert_eq!(relays.handle_ack(1, TARGET), Some(RELAY));
+        assert_eq!(relays.handle_ack(1, TARGET), None);
+    }
+
+    #[test]
+    fn the_target_is_pinged_once_more_unless_it_has_acked() {
+        let timing = RelayTiming { retry_after: Some(Duration::from_millis(200)), ..TIMING };
+        let mut relays = relaying(timing);
+        assert_eq!(relays.step(at(199)), None);
+        assert_eq!(relays.step(at(200)), Some(RelayStep::PingAgain(RELAY)));
+        assert_eq!(relays.step(at(300)), None);
+        let mut late = relaying(timing);
+        assert_eq!(late.step(at(500)), Some(RelayStep::Nack(RELAY)));
+        assert_eq!(late.step(at(500)), None, "too late to ping");
+        let mut acked = relaying(timing);
+        assert!(acked.handle_ack(1, TARGET).is_some());
+        assert_eq!(acked.deadline(), Instant::MAX);
+    }
+
+    #[test]
+    fn an_unreachable_port_ends_all_requests_for_that_address() {
+        let mut relays = relaying(TIMING);
+        relays.add(RelayedProbe { seq: 2, requester: 8, ..RELAY }, TIMING, at(0));
+        relays.add(RelayedProbe { seq: 3, address: 2, ..RELAY }, TIMING, at(0));
+        assert_eq!(relays.pop_unreachable_request(1, at(1)), Some(RELAY));
+        assert_eq!(relays.pop_unreachable_request(1, at(1)).map(|relay| relay.requester), Some(8));
+        assert_eq!(relays.pop_unreachable_request(1, at(1)), None);
+        assert_eq!(relays.handle_ack(3, TARGET).map(|relay| relay.seq), Some(3));
+    }
+
+    #[test]
+    fn an_unreachable_port_reported_before_a_request_does_not_end_it() {
+        let mut relays = relaying(TIMING);
+        assert!(relays.add(RelayedProbe { seq: 2, ..RELAY }, TIMING, at(5)));
+        assert_eq!(relays.pop_unreachable_request(1, at(4)), Some(RELAY));
+        assert_eq!(relays.pop_unreachable_request(1, at(4)), None);
+    }
+
+    #[test]
+    fn a_relay_waits_as_long_as_its_requester() {
+        let mut relays = relaying(RelayTiming { nack_after: Duration::from_secs(2), ..TIMING });
+        assert_eq!(relays.step(at(1_500)), None);
+        assert!(relays.handle_ack(1, TARGET).is_some());
+    }
+
+    #[test]
+    fn no_requester_can_occupy_a_slot_for_longer_than_nine_lifetimes() {
+        let relays = relaying(RelayTiming { nack_after: Duration::MAX, ..TIMING });
+        assert_eq!(relays.deadline(), at(9_000));
+    }
+
+    #[test]
+    fn requests_expire_and_are_rejected_when_all_slots_are_in_use() {
+        let mut relays = RelayedProbes::new(&ServerLimits);
+        let of_peers = |peer| RelayedProbe { requester: peer as u16, ..RELAY };
+        assert!((0..MAX_RELAYS).all(|peer| relays.add(of_peers(peer), TIMING, at(0))));
+        assert!(!relays.add(of_peers(MAX_RELAYS), TIMING, at(0)));
+        while relays.step(at(1_000)).is_some() {}
+        assert_eq!(relays.deadline(), Instant::MAX);
+    }
+
+    #[test]
+    fn one_requester_gets_a_third_of_the_slots() {
+        let mut relays = RelayedProbes::new(&ServerLimits);
+        let taken = (0..MAX_RELAYS).filter(|_| relays.add(RELAY, TIMING, at(0))).count();
+        assert_eq!(taken, MAX_RELAYS.div_ceil(3));
+        assert!(relays.add(RelayedProbe { requester: 8, ..RELAY }, TIMING, at(0)));
+    }
+
+    #[test]
+    fn all_unverified_requesters_share_a_third_of_the_slots() {
+        let mut relays = RelayedProbes::new(&ServerLimits);
+        let limited = |peer| RelayedProbe { requester: peer as u16, max_len: 40, ..RELAY };
+        let taken = (0..MAX_RELAYS).filter(|&peer| relays.add(limited(peer), TIMING, at(0)));
+        assert_eq!(taken.count(), MAX_RELAYS.div_ceil(3));
+        assert!(relays.add(RelayedProbe { requester: 1, ..RELAY }, TIMING, at(0)));
+    }
+
+    #[test]
+    fn a_repeated_request_is_recognized() {
+        let relays = relaying(TIMING);
+        assert_eq!(
+            relays.find_duplicate(&RelayedProbe { seq: 5, address: 4, ..RELAY }),
+            Some(RELAY)
+        );
+        for other in [
+            RelayedProbe { request_seq: 71, ..RELAY },
+            RelayedProbe { requester: 8, ..RELAY },
+            RelayedProbe { target: NodeId::new(2), ..RELAY },
+        ] {
+            assert_eq!(relays.find_duplicate(&other), None);
+        }
+    }
+
+    #[test]
+    fn an_unverified_requester_gets_one_response() {
+        let mut relays = RelayedProbes::<u16, ServerLimits>::new(&ServerLimits);
+        let limited = RelayedProbe { max_len: 40, ..RELAY };
+        assert!(relays.add(limited, TIMING, at(0)));
+        assert_eq!(relays.step(at(400)), Some(RelayStep::Nack(limited)));
+        assert_eq!(relays.step(at(400)), None);
+        assert_eq!(relays.handle_ack(1, TARGET), None);
+    }
+}

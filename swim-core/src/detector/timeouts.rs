@@ -1,0 +1,241 @@
+//! Computes probe and suspicion timeouts from the configuration, measured RTTs and local health.
+
+use crate::address::Address;
+use crate::config::ValidatedConfig;
+use crate::config::suspicion_timeouts::SuspicionTimeouts;
+use crate::detector::FailureDetector;
+use crate::detector::probe_state::{ProbeFailure, STAGES};
+use crate::detector::rtt_estimator::AckTimeout;
+use crate::detector::target_selection::SelectedRelays;
+use crate::member::{Accuser, NodeId};
+use crate::members::{MemberRecord, MemberTable, Row};
+use crate::merge::MAX_ACCUSERS;
+use crate::storage::{Limits, Storage};
+use crate::time::{Duration, Instant};
+
+/// Number of accusers after the first that reduce a suspicion timeout to its minimum (Lifeguard's
+/// K).
+const CONFIRMATIONS: usize = MAX_ACCUSERS - 1;
+/// Minimum number of probe intervals without incoming packets before the local node considers
+/// itself isolated.
+const MIN_ISOLATION_PROBES: u32 = 4;
+/// The time for which a target was already silent shortens its suspicion by at most
+/// `pause_tolerance` divided by this value (R13).
+const SILENCE_CREDIT_DIVISOR: u32 = 2;
+/// A probe of an unstable member waits for this multiple of `pause_tolerance` (R15).
+const UNSTABLE_WAIT_MULTIPLIER: u32 = 2;
+
+impl<A: Address, B: Limits> FailureDetector<A, B> {
+    /// Records an ack from a probe's target. `rtt` is `None` if the response time says nothing
+    /// about the network path.
+    pub(crate) fn record_ack<S: Storage<Limits = B>>(
+        &mut self,
+        target: NodeId,
+        rtt: Option<Duration>,
+        table: &mut MemberTable<A, S>,
+    ) {
+        let Some(row_index) = table.find_row_index(target) else { return };
+        let Some(row) = table.record(row_index) else { return };
+        let Some(address) = row.address() else { return };
+        if let Some(sample) = rtt {
+            self.rtt_estimator.record_sample(
+                address.subnet(),
+                self.rtt_estimator.path_rtt(row),
+                sample,
+            );
+        }
+        table.record_ack(row_index, rtt);
+    }
+
+    /// Returns how long to wait for an ack from `member`, based on measured RTTs (R2).
+    pub(crate) fn ack_timeout(
+        &self,
+        member: &MemberRecord<A>,
+        config: &ValidatedConfig,
+    ) -> AckTimeout {
+        self.ack_timeout_for_rtt(self.rtt_estimator.path_rtt(member), config)
+    }
+
+    /// Returns how long to wait for an ack over a path with the given RTT. Pass `None` if the path
+    /// is unknown, or if the timeout is not for a particular member.
+    pub(crate) fn ack_timeout_for_rtt(
+        &self,
+        path_rtt: Option<Duration>,
+        config: &ValidatedConfig,
+    ) -> AckTimeout {
+        let time = self.rtt_estimator.ack_timeout(path_rtt, config.ack_timeout_range());
+        AckTimeout { timeout: self.health.scale_timeout(time.timeout), ..time }
+    }
+
+    /// Returns how long a probe stage waits for its relays to respond (R3). Each relay applies its
+    /// own timeout to the target, and the relay's RTT to the target is assumed to be at most the
+    /// RTT via the local node.
+    pub(crate) fn stage_timeout<S: Storage<Limits = B>>(
+        &self,
+        target: &MemberRecord<A>,
+        relays: &SelectedRelays,
+        table: &MemberTable<A, S>,
+        config: &ValidatedConfig,
+    ) -> Duration {
+        let timeout = |path_rtt| self.ack_timeout_for_rtt(path_rtt, config).timeout;
+        let to_target = self.rtt_estimator.path_rtt(target);
+        let waits = relays.iter().filter_map(|&relay| table.record(relay)).map(|relay| {
+            let to_relay = self.rtt_estimator.path_rtt(relay);
+            let between = to_relay.zip(to_target).map(|(one, other)| one.saturating_add(other));
+            timeout(to_relay).saturating_add(timeout(between))
+        });
+        waits.max().unwrap_or_else(|| timeout(to_target))
+    }
+
+    /// Returns the minimum delay in milliseconds before a relay sends a nack (Lifeguard, section
+    /// IV-A). Poor local health extends the delay.
+    pub(crate) fn nack_after_ms(&self, config: &ValidatedConfig) -> u32 {
+        let timeout = self.health.scale_timeout(config.min_ack_timeout());
+        u32::try_from(timeout.as_millis()).unwrap_or(u32::MAX)
+    }
+
+    /// Returns the bounds of a member's suspicion timeout (R6).
+    pub(crate) fn suspicion_timeouts(
+        &self,
+        suspect: &MemberRecord<A>,
+        config: &ValidatedConfig,
+    ) -> SuspicionTimeouts {
+        suspicion_timeouts(self.ack_timeout(suspect, config), config)
+    }
+
+    /// Returns how much a suspicion is shortened because its target was already silent during the
+    /// probe (R13). Only silence beyond the normal duration of a probe of a nearby member counts.
+    /// That duration is one ack timeout per stage, or two if nacks were lost.
+    pub(crate) fn suspicion_timeout_reduction(
+        &self,
+        failure: &ProbeFailure,
+        config: &ValidatedConfig,
+    ) -> Duration {
+        let per_stage = if failure.nacks < failure.relays_requested { 2 } else { 1 };
+        let timeouts = u32::from(STAGES).saturating_mul(per_stage);
+        let usual = config.min_ack_timeout().saturating_mul(timeouts);
+        failure
+            .silence
+            .saturating_sub(usual)
+            .min(config.pause_tolerance.div_by(SILENCE_CREDIT_DIVISOR))
+    }
+
+    /// Returns the longest suspicion timeout of any member.
+    fn max_suspicion_timeout(&self, config: &ValidatedConfig) -> Duration {
+        suspicion_timeouts(self.ack_timeout_for_rtt(None, config), config).max_timeout()
+    }
+
+    /// Returns when to start the final verification pings to a suspect (R8).
+    pub(crate) fn suspect_verification_start<S: Storage<Limits = B>>(
+        &self,
+        suspect: Row<'_, A>,
+        table: &MemberTable<A, S>,
+        config: &ValidatedConfig,
+    ) -> Instant {
+        let end = suspect.since.saturating_add(self.suspicion_timeout(suspect, table, config));
+        end.saturating_sub(self.suspicion_timeouts(&suspect, config).verification_duration())
+    }
+
+    /// Returns the suspicion timeout, which shrinks as more accusers confirm the suspicion
+    /// (Lifeguard, section IV-B; R6), unless the suspect is merely paused (R14).
+    fn suspicion_timeout<S: Storage<Limits = B>>(
+        &self,
+        suspect: Row<'_, A>,
+        table: &MemberTable<A, S>,
+        config: &ValidatedConfig,
+    ) -> Duration {
+        let members = table.live_count();
+        // Once the suspect has acked, only the local node counts as an accuser (R8).
+        let extended = suspect.verification().has_suspect_acked();
+        let has_paused = suspect.accusers().has_host_response();
+        // Only accusers after the first count as confirmations. The list also has an entry for the
+        // suspect's host if the host responded, but that entry is not an accuser.
+        let first = if has_paused { 2 } else { 1 };
+        let others = if extended { 0 } else { suspect.accusers().count().saturating_sub(first) };
+        // If the cluster is too small to provide all confirmations, count the missing ones as
+        // received.
+        let impossible = CONFIRMATIONS.saturating_sub(members.saturating_sub(2));
+        let confirmations = if extended { 0 } else { others.saturating_add(impossible) };
+        let minimum = self.suspicion_timeouts(&suspect, config);
+        let timeout = match has_paused {
+            true => minimum.timeout(confirmations).max(minimum.paused_process_timeout()),
+            false => minimum.timeout(confirmations),
+        };
+        let timeout = timeout.max(granted_grace_period(&suspect, config));
+        // Non-accusers wait longer, so that an accuser declares the death if any accuser is still
+        // alive (R6).
+        match is_accuser(table.local_record().id, suspect) {
+            true => timeout,
+            false => timeout.saturating_add(config.non_accuser_timeout_extension(members)),
+        }
+    }
+
+    /// Returns whether the local node has received no packet from a live member for longer than the
+    /// longest suspicion timeout (R4).
+    pub(crate) fn is_isolated(
+        &self,
+        members: usize,
+        config: &ValidatedConfig,
+        now: Instant,
+    ) -> bool {
+        let (silence, probes) = (self.time_since_last_contact(now), MIN_ISOLATION_PROBES);
+        members > 1
+            && silence > config.probe_interval.saturating_mul(probes)
+            && silence > self.max_suspicion_timeout(config)
+    }
+
+    /// Returns whether a failed probe may raise a suspicion even though no relay responded. This
+    /// exception to R4 applies once the local node has received no packets for a long time. The
+    /// required time grows with the cluster size: the more members there are, the less likely it is
+    /// that all of them have failed, and the more likely that the local node cannot receive
+    /// packets.
+    pub(crate) fn may_suspect_without_nacks(
+        &self,
+        members: usize,
+        config: &ValidatedConfig,
+        now: Instant,
+    ) -> bool {
+        let others = u32::try_from(members.saturating_sub(1)).unwrap_or(u32::MAX);
+        self.time_since_last_contact(now)
+            > self.max_suspicion_timeout(config).saturating_mul(others)
+    }
+
+    fn time_since_last_contact(&self, now: Instant) -> Duration {
+        now.duration_since(self.last_contact_at)
+    }
+}
+
+fn suspicion_timeouts(time: AckTimeout, config: &ValidatedConfig) -> SuspicionTimeouts {
+    let tolerance = config.pause_tolerance.saturating_add(time.path_rtt);
+    SuspicionTimeouts::new(tolerance, time.timeout, time.min_timeout)
+}
+
+/// Returns whether the node `id` suspects the member first-hand, either because its own probe
+/// failed or because it sent a nack as a relay (R5). A local flag is checked as well, because a
+/// suspicion stores only four accusers.
+pub(crate) fn is_accuser<A: Address>(id: NodeId, suspect: Row<'_, A>) -> bool {
+    let accusers = suspect.accusers();
+    suspect.verification().is_accused_locally() || accusers.as_slice().contains(&Accuser::from(id))
+}
+
+/// Returns the grace period, or minimum suspicion timeout, that a member requested after a stall
+/// (R12), capped at the configured maximum.
+pub(crate) fn granted_grace_period<A: Address>(
+    member: &MemberRecord<A>,
+    config: &ValidatedConfig,
+) -> Duration {
+    member.grace_period.to_compact_duration().min(config.max_grace_period)
+}
+
+/// Returns how long a probe waits for an unstable member whose host has responded before it sends
+/// ping-reqs (R15). Returns zero for a stable member.
+pub(crate) fn extra_wait_if_unstable<A: Address>(
+    member: &MemberRecord<A>,
+    config: &ValidatedConfig,
+) -> Duration {
+    config.pause_tolerance.saturating_mul(if member.is_unstable() {
+        UNSTABLE_WAIT_MULTIPLIER
+    } else {
+        0
+    })
+}

@@ -1,0 +1,108 @@
+//! Formatting of events as human-readable log lines.
+
+use core::fmt::{self, Display, Formatter};
+
+use super::Event;
+
+impl<A> Event<A> {
+    /// Returns a one-line description of the event that shows `member` instead of the member's ID.
+    ///
+    /// ```
+    /// use swim_protocol::{Event, NodeId};
+    ///
+    /// let event = Event::<u16>::MemberJoined(NodeId::new(0xab));
+    /// assert_eq!(event.describe("cache-2 at 10.0.0.2:7946").to_string(),
+    ///     "cache-2 at 10.0.0.2:7946 joined");
+    /// assert_eq!(event.to_string(), "ab joined");
+    /// ```
+    pub fn describe<M: Display>(&self, member: M) -> impl Display
+    where
+        A: Display,
+    {
+        EventDescription { event: self, member }
+    }
+}
+
+/// Formats the event with the member's ID. Use [`describe`](Event::describe) to show a name
+/// instead.
+impl<A: Display> Display for Event<A> {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        self.describe(self.member().unwrap_or_default()).fmt(f)
+    }
+}
+
+struct EventDescription<'a, A, M> {
+    event: &'a Event<A>,
+    member: M,
+}
+
+impl<A: Display, M: Display> Display for EventDescription<'_, A, M> {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        let member = &self.member;
+        match self.event {
+            Event::Joined { .. } => write!(f, "{member} admitted this node to its cluster"),
+            Event::MemberJoined(_) => write!(f, "{member} joined"),
+            Event::MemberSuspected(_) => write!(f, "{member} is suspected of having failed"),
+            Event::MemberRecovered(_) => write!(f, "{member} is alive: it refuted the suspicion"),
+            Event::MemberDead(_) => write!(f, "{member} is dead"),
+            Event::MemberLeft(_) => write!(f, "{member} left"),
+            Event::MemberRestarted(_) => write!(f, "{member} restarted"),
+            Event::MemberUpdated(_) => write!(f, "{member} changed"),
+            Event::MemberForgotten(_) => {
+                write!(f, "{member} was evicted from the full member table")
+            }
+            Event::MemberConflict { other_address, .. } => {
+                write!(f, "{other_address} was not admitted: it has the same ID as {member}")
+            }
+            Event::MemberUnreachable { announced, observed, .. } => write!(
+                f,
+                "{member} was not admitted: no response at its announced address {announced}; \
+                 its packets come from {observed}"
+            ),
+            Event::ClockBehind { seconds, .. } => write!(
+                f,
+                "this node's clock is {seconds} s behind the timestamps of {member}: \
+                 one of the clocks is wrong"
+            ),
+            Event::JoinRejected { seed, reason } => {
+                write!(f, "the node at {seed} rejected the join: {reason}")
+            }
+            Event::Conflict { other_address, won: true } => {
+                write!(f, "ID conflict with {other_address}: this node keeps its ID")
+            }
+            Event::Conflict { other_address, won: false } => write!(
+                f,
+                "ID conflict with {other_address}: this node is no longer a member; \
+                 choose another name"
+            ),
+            Event::AddressUnreachable { announced, observed } => write!(
+                f,
+                "peers cannot reach this node at its announced address {announced}; \
+                 its packets come from {observed}"
+            ),
+            Event::UnknownKey { key_id, from } => {
+                write!(f, "the node at {from} encrypts with key {key_id}, which this node lacks")
+            }
+            Event::PacketsRejected { key_id, from } => write!(
+                f,
+                "the node at {from} cannot read this node's packets: it uses key {key_id}"
+            ),
+            Event::CleartextRejected { from } => {
+                write!(f, "the node at {from} sends unencrypted packets, which are rejected")
+            }
+            Event::AllProbesFailing => f.write_str(
+                "several probes got no response from targets or relays: \
+                 check this node's network",
+            ),
+            Event::TableFull => {
+                f.write_str("the member table is full: this node has a partial view")
+            }
+            Event::Asleep => f.write_str("this node has announced its sleep"),
+            Event::LeftCluster => f.write_str("this node left its cluster"),
+            Event::Isolated => f.write_str(
+                "this node is isolated: either its network or all other members have failed",
+            ),
+            Event::IsolationEnded => f.write_str("this node is no longer isolated"),
+        }
+    }
+}

@@ -1,0 +1,232 @@
+//! Member table operations on active states and on the gossip, event and deadline queues.
+
+use crate::address::Address;
+use crate::event::Event;
+use crate::storage::{RowIndex, Storage};
+use crate::time::Instant;
+
+use super::{LOCAL, MemberTable, Row, RowMut};
+
+/// Maximum number of recent tombstones that are requeued for gossip at a time.
+const MAX_REGOSSIPED_TOMBSTONES: usize = 4;
+
+impl<A: Address, S: Storage> MemberTable<A, S> {
+    /// Applies `change` to the local-only state of another member, such as its suspicion
+    /// verification, and then updates the queues and indexes.
+    pub(crate) fn modify_row(&mut self, row: u32, change: &dyn Fn(&mut RowMut<'_, A>)) {
+        let Some(record) = self.rows.remote_record_mut(row) else { return };
+        let hash_before = record.hash_if_live();
+        if let Some(mut row) = self.row_mut(row) {
+            change(&mut row);
+        }
+        self.update_indexes(row, hash_before);
+    }
+
+    /// Sets the deadline of a row, replacing any previous deadline.
+    pub(crate) fn set_deadline(&mut self, row: u32, at: Instant) {
+        if let Some(active) = self.ensure_active_state(row) {
+            self.timers.set(active, row, at);
+        }
+    }
+
+    /// Removes the deadline of a row.
+    pub(crate) fn clear_deadline(&mut self, row: u32) {
+        if let Some(active) = self.active_states.find_by_row(row) {
+            self.timers.clear(active);
+            self.release_row_state_if_idle(row);
+        }
+    }
+
+    /// Marks a member or the local node as asleep until `until`. The wake-up time replaces the
+    /// row's deadline, because a sleeping member needs no other timer.
+    pub(crate) fn mark_asleep_until(&mut self, row: u32, until: Instant) {
+        let Some(index) = self.ensure_active_state(row) else { return };
+        if let Some(active) = self.active_states.get_mut(index) {
+            active.asleep = true;
+            self.timers.set(index, row, until);
+        }
+    }
+
+    /// Marks the local node as awake.
+    pub(crate) fn wake_local(&mut self) {
+        let Some(index) = self.active_states.find_by_row(LOCAL) else { return };
+        if let Some(active) = self.active_states.get_mut(index) {
+            active.asleep = false;
+            self.timers.clear(index);
+        }
+        self.release_row_state_if_idle(LOCAL);
+    }
+
+    /// Returns the earliest deadline of any row, or [`Instant::MAX`] if no row has one.
+    pub(crate) fn next_deadline(&self) -> Instant {
+        self.timers.next_deadline()
+    }
+
+    /// Removes the earliest expired deadline and returns its row.
+    pub(crate) fn pop_expired_deadline(&mut self, now: Instant) -> Option<u32> {
+        let row = self.timers.pop_expired(now)?;
+        self.release_row_state_if_idle(row);
+        Some(row)
+    }
+
+    /// Puts a row at the front of the gossip queue.
+    pub(crate) fn queue_gossip(&mut self, row: u32) {
+        if let Some(active) = self.ensure_active_state(row) {
+            self.gossip.push(active);
+        }
+    }
+
+    /// Requeues for gossip the most recent tombstones that satisfy `filter`. Returns `true` if any
+    /// tombstone matched.
+    pub(crate) fn regossip_recent_tombstones(
+        &mut self,
+        filter: impl Fn(&Row<'_, A>) -> bool,
+    ) -> bool {
+        let mut found = false;
+        // The newest tombstones come first in the list.
+        for position in 0..MAX_REGOSSIPED_TOMBSTONES {
+            let row = self.probe_list.tombstones().get(position).map(|row| row.get());
+            let Some(row) = row.filter(|&row| self.row(row).is_some_and(|row| filter(&row))) else {
+                continue;
+            };
+            found = true;
+            if !self.is_queued_for_gossip(row) {
+                self.queue_gossip(row);
+            }
+        }
+        found
+    }
+
+    /// Empties the gossip queue.
+    pub(crate) fn clear_gossip_queue(&mut self) {
+        while let Some(active) = self.gossip.first() {
+            self.gossip.remove(active);
+            self.release_state_if_idle(active);
+        }
+    }
+
+    /// Returns `true` if a row is in the gossip queue.
+    pub(crate) fn is_queued_for_gossip(&self, row: u32) -> bool {
+        self.active_states.find_by_row(row).is_some_and(|active| self.gossip.contains(active))
+    }
+
+    /// Fills one packet with gossip by passing the queued rows to `write` in priority order.
+    ///
+    /// `write` must return `true` if it wrote the update, or if the update can never fit in a
+    /// packet. The scan stops after `max_skipped` rows did not fit. A row leaves the queue after
+    /// `max_transmits` transmissions.
+    pub(crate) fn fill_packet_with_gossip(
+        &mut self,
+        max_transmits: u8,
+        max_skipped: usize,
+        mut write: impl FnMut(&Row<'_, A>) -> bool,
+    ) {
+        let mut skipped = 0usize;
+        let mut cursor = self.gossip.first();
+        while let Some(active) = cursor {
+            cursor = self.gossip.next_after(active);
+            let row = self.active_states.row_of(active).and_then(|row| self.row(row));
+            if row.is_none_or(|row| write(&row)) {
+                self.gossip.mark_in_current_packet(active);
+            } else {
+                skipped = skipped.saturating_add(1);
+                if skipped >= max_skipped {
+                    break;
+                }
+            }
+        }
+        while let Some(active) = self.gossip.count_transmits_and_pop_finished(max_transmits) {
+            self.release_state_if_idle(active);
+        }
+    }
+
+    /// Returns the next membership event, if any.
+    pub(crate) fn poll_member_event(&mut self) -> Option<Event<A>> {
+        while let Some(active) = self.events.first() {
+            let event = self.active_states.row_of(active).and_then(|row| self.next_event(row));
+            if event.is_some() {
+                return event;
+            }
+            self.events.pop();
+            self.release_state_if_idle(active);
+        }
+        None
+    }
+
+    /// Returns `true` if a membership event is pending.
+    pub(crate) fn has_event(&self) -> bool {
+        self.events.first().is_some()
+    }
+
+    fn next_event(&mut self, row: u32) -> Option<Event<A>> {
+        let RowMut { record, active } = self.row_mut(row)?;
+        active.reported.next_event(record.id, record.visible_status(), record.generation)
+    }
+
+    /// Returns a mutable view of a row. The caller must update the queues and indexes after
+    /// changing the row.
+    pub(super) fn row_mut(&mut self, row: u32) -> Option<RowMut<'_, A>> {
+        let index = self.ensure_active_state(row)?;
+        let record = self.rows.remote_record_mut(row)?;
+        let active = self.active_states.get_mut(index)?;
+        Some(RowMut { record, active })
+    }
+
+    /// Returns the index of a row's active state, allocating the state if the row has none.
+    pub(super) fn ensure_active_state(&mut self, row: u32) -> Option<u32> {
+        let reported = self.rows.get(row)?.last_reported();
+        if let Some(active) = self.active_states.find_by_row(row) {
+            return Some(active);
+        }
+        let active_before = self.active_states.len();
+        let active = self.active_states.allocate(row, reported)?;
+        let mut has_capacity = true;
+        for _ in active_before..self.active_states.len() {
+            has_capacity &=
+                self.gossip.add_slot() && self.timers.add_slot() && self.events.add_slot();
+        }
+        has_capacity.then_some(active)
+    }
+
+    /// Frees the active state of a row if the state holds no information and is not in any queue.
+    pub(super) fn release_row_state_if_idle(&mut self, row: u32) {
+        let Some(record) = self.rows.get(row) else { return };
+        let Some(active) = self.active_states.find_by_row(row) else { return };
+        let is_empty = self
+            .active_states
+            .get(active)
+            .is_none_or(|state| state.is_empty(record.last_reported()));
+        let queued = self.gossip.contains(active)
+            || self.events.contains(active)
+            || self.timers.contains(active);
+        if is_empty && !queued {
+            self.active_states.release(active);
+            self.shrink_active_states();
+        }
+    }
+
+    /// Frees an active state and removes it from the queues.
+    pub(super) fn drop_active_state(&mut self, active: u32) {
+        self.gossip.remove(active);
+        self.timers.clear(active);
+        self.active_states.release(active);
+        self.shrink_active_states();
+    }
+
+    /// Releases the memory that a mass failure allocated, once no active state is in use and all
+    /// queues are therefore empty.
+    fn shrink_active_states(&mut self) {
+        if self.active_states.should_release_memory() {
+            self.active_states.release_memory();
+            self.gossip.release_memory();
+            self.timers.release_memory();
+            self.events.release_memory();
+        }
+    }
+
+    fn release_state_if_idle(&mut self, active: u32) {
+        if let Some(row) = self.active_states.row_of(active) {
+            self.release_row_state_if_idle(row);
+        }
+    }
+}

@@ -1,0 +1,151 @@
+//! Slab storage for the records and metadata of all members, addressed by row index.
+
+use crate::storage::{List, Metadata, Storage};
+
+use super::LOCAL;
+use super::position_index::NONE;
+use super::row::MemberRecord;
+
+/// Stores one record per member. The indices of removed rows are reused.
+pub(super) struct RowStore<A, S: Storage> {
+    /// The record of the local node, which is row [`LOCAL`].
+    pub local: MemberRecord<A>,
+    /// The records of all other members. Row `n` is at position `n - 1`.
+    others: S::List<RowSlot<A>>,
+    /// The head of the free list.
+    free_head: u32,
+    local_metadata: S::Metadata,
+    /// The metadata of the rows in `others`. The list only extends to the last row that has
+    /// metadata.
+    metadata: S::List<S::Metadata>,
+}
+
+#[derive(Debug)]
+enum RowSlot<A> {
+    Occupied(MemberRecord<A>),
+    /// An unused slot. `next` is the next row in the free list.
+    Free {
+        next: u32,
+    },
+}
+
+impl<A, S: Storage> RowStore<A, S> {
+    pub(super) fn new(storage: &S, local: MemberRecord<A>, local_metadata: S::Metadata) -> Self {
+        Self {
+            local,
+            local_metadata,
+            others: storage.new_list(),
+            free_head: NONE,
+            metadata: storage.new_list(),
+        }
+    }
+
+    #[cfg_attr(target_pointer_width = "32", inline(never))]
+    pub(super) fn get(&self, row: u32) -> Option<&MemberRecord<A>> {
+        if row == LOCAL {
+            return Some(&self.local);
+        }
+        match self.others.as_slice().get(row.checked_sub(1)? as usize)? {
+            RowSlot::Occupied(record) => Some(record),
+            RowSlot::Free { .. } => None,
+        }
+    }
+
+    /// Returns the mutable record at index `row`, or `None` for the local node or a free row.
+    #[cfg_attr(target_pointer_width = "32", inline(never))]
+    pub(super) fn remote_record_mut(&mut self, row: u32) -> Option<&mut MemberRecord<A>> {
+        match self.slot_mut(row)? {
+            RowSlot::Occupied(record) => Some(record),
+            RowSlot::Free { .. } => None,
+        }
+    }
+
+    /// Returns the sort key of `row`, which must exist.
+    pub(super) fn sort_key(&self, row: u32) -> u64 {
+        self.get(row).unwrap_or(&self.local).id.sort_key()
+    }
+
+    /// Returns the metadata of a row, or an empty slice if it has none.
+    pub(super) fn metadata(&self, row: u32) -> &[u8] {
+        let Some(index) = row.checked_sub(1) else { return self.local_metadata.as_slice() };
+        self.metadata.as_slice().get(index as usize).map(Metadata::as_slice).unwrap_or_default()
+    }
+
+    /// Replaces the metadata of a row. Returns `false` if `bytes` does not fit; for any row but the
+    /// local node's, the old metadata is then cleared.
+    pub(super) fn set_metadata(&mut self, row: u32, bytes: &[u8], max_len: usize) -> bool {
+        let Some(index) = (row as usize).checked_sub(1) else {
+            return self.local_metadata.replace(bytes, max_len);
+        };
+        while !bytes.is_empty() && self.metadata.len() <= index {
+            if self.metadata.push(S::Metadata::default()).is_err() {
+                return false;
+            }
+        }
+        let Some(metadata) = self.metadata.as_mut_slice().get_mut(index) else {
+            return bytes.is_empty();
+        };
+        let fits = metadata.replace(bytes, max_len);
+        if !fits {
+            *metadata = S::Metadata::default();
+        }
+        fits
+    }
+
+    /// Takes a row from the free list and returns its index.
+    pub(super) fn take_free_row(&mut self) -> Option<u32> {
+        let row = self.free_head;
+        let &mut RowSlot::Free { next } = self.slot_mut(row)? else { return None };
+        self.free_head = next;
+        Some(row)
+    }
+
+    /// Appends an empty row and returns its index. Returns `None` if there are already `max_rows`
+    /// rows, including the local node's.
+    pub(super) fn append_empty_row(&mut self, max_rows: usize) -> Option<u32> {
+        let row = u32::try_from(self.others.len().saturating_add(1)).ok()?;
+        let has_capacity = (row as usize) < max_rows;
+        (has_capacity && self.others.push(RowSlot::Free { next: NONE }).is_ok()).then_some(row)
+    }
+
+    /// Stores a record in a row that was obtained from [`take_free_row`](Self::take_free_row) or
+    /// [`append_empty_row`](Self::append_empty_row).
+    pub(super) fn set(&mut self, row: u32, record: MemberRecord<A>) {
+        if let Some(slot) = self.slot_mut(row) {
+            *slot = RowSlot::Occupied(record);
+        }
+    }
+
+    /// Discards the record in a row and returns the row to the free list.
+    pub(super) fn release(&mut self, row: u32) {
+        let next = self.free_head;
+        if let Some(slot) = self.slot_mut(row) {
+            *slot = RowSlot::Free { next };
+            self.free_head = row;
+        }
+    }
+
+    fn slot_mut(&mut self, row: u32) -> Option<&mut RowSlot<A>> {
+        self.others.as_mut_slice().get_mut(row.checked_sub(1)? as usize)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::member::NodeId;
+    use crate::storage::Fixed;
+    use crate::time::Instant;
+
+    #[test]
+    fn metadata_is_allocated_only_up_to_the_last_row_that_has_any() {
+        let local = MemberRecord::new(NodeId::new(0), 0u16, Instant::ZERO);
+        let mut rows = RowStore::<_, Fixed<8, 4>>::new(&Fixed::new(), local, Default::default());
+        assert!(rows.set_metadata(7, b"", 4));
+        assert_eq!(rows.metadata.len(), 0);
+        assert!(rows.set_metadata(2, b"abcd", 4));
+        assert_eq!(rows.metadata.len(), 2);
+        assert!(!rows.set_metadata(2, b"abcde", 4));
+        assert_eq!((rows.metadata(2), rows.metadata(7)), (&b""[..], &b""[..]));
+    }
+}

@@ -1,0 +1,216 @@
+//! Selects members from the table, either at random or by rank in sort key order.
+
+use crate::address::Address;
+use crate::member::{Accuser, NodeId, Status};
+use crate::rng::Rng;
+use crate::storage::{RowIndex, Storage};
+
+use super::{LOCAL, MemberRecord, MemberTable, Row};
+
+/// Maximum number of random draws that [`MemberTable::pick_random`] makes per requested row.
+const MAX_DRAWS_PER_PICK: usize = 8;
+
+/// Tables with up to this many rows are searched exhaustively, so [`MemberTable::pick_random`]
+/// misses no matching row.
+const MAX_EXHAUSTIVE_ROWS: usize = 32;
+
+/// Maximum number of tombstones visited in one scan.
+const MAX_TOMBSTONES_PER_SCAN: usize = 256;
+
+/// Maximum number of rows visited from the start of a range index bucket. This bounds the cost if
+/// an attacker chooses IDs that all fall into one bucket.
+const MAX_BUCKET_SCAN: usize = 256;
+
+impl<A: Address, S: Storage> MemberTable<A, S> {
+    /// Returns up to `N` distinct random rows whose members are awake, have a known address, and
+    /// satisfy `filter`.
+    ///
+    /// If `tombstones` is `true`, dead and left members are candidates too, without lowering the
+    /// chance that a live member is picked. A small table is searched exhaustively; in a large
+    /// table the search is bounded and can miss matching rows.
+    pub(crate) fn pick_random<const N: usize>(
+        &self,
+        wanted: usize,
+        tombstones: bool,
+        rng: &mut Rng,
+        filter: impl Fn(&Row<'_, A>) -> bool,
+    ) -> heapless::Vec<u32, N> {
+        let mut picked = heapless::Vec::new();
+        self.pick_random_into(&mut picked, wanted.min(N), tombstones, rng, &filter);
+        picked
+    }
+
+    /// Returns up to `N` gossip targets, including tombstones, that are awake, have a known
+    /// address, and satisfy `filter`. A small table is served round-robin, so that no member misses
+    /// an update by chance.
+    pub(crate) fn next_gossip_targets<const N: usize>(
+        &mut self,
+        wanted: usize,
+        rng: &mut Rng,
+        filter: impl Fn(&Row<'_, A>) -> bool,
+    ) -> heapless::Vec<u32, N> {
+        let len = self.probe_list.all().len();
+        if len > MAX_EXHAUSTIVE_ROWS {
+            return self.pick_random(wanted, true, rng, filter);
+        }
+        // Cast through `u32` so that the stride is the same on 32-bit and 64-bit targets.
+        let stride = coprime_stride(len, self.rows.local.id.sort_key() as u32 as usize);
+        let mut picked = heapless::Vec::new();
+        for _ in 0..len {
+            if picked.len() >= wanted.min(N) {
+                break;
+            }
+            self.gossip_cursor =
+                self.gossip_cursor.wrapping_add(stride).checked_rem(len).unwrap_or(0);
+            let row = self.probe_list.all().get(self.gossip_cursor).map(|row| row.get());
+            let found = row.and_then(|row| self.row(row)).filter(|row| row.is_awake_with_address());
+            if let Some(row) = row.filter(|_| found.is_some_and(|found| filter(&found))) {
+                let _ = picked.push(row);
+            }
+        }
+        picked
+    }
+
+    /// Implements [`pick_random`](Self::pick_random). This function is not generic over `N` or the
+    /// filter, so it is compiled only once.
+    fn pick_random_into(
+        &self,
+        picked: &mut heapless::VecView<u32>,
+        wanted: usize,
+        tombstones: bool,
+        rng: &mut Rng,
+        filter: &dyn Fn(&Row<'_, A>) -> bool,
+    ) {
+        let live = self.probe_list.live();
+        let rows = if tombstones { self.probe_list.all() } else { live };
+        let mut consider = |row: Option<&S::RowIndex>| -> bool {
+            let Some(row) = row.map(|row| row.get()) else { return false };
+            let matches =
+                self.row(row).is_some_and(|found| found.is_awake_with_address() && filter(&found));
+            // Cannot fail: at most `wanted` rows are picked, and `wanted` is at most the capacity.
+            matches && picked.len() < wanted && !picked.contains(&row) && picked.push(row).is_ok()
+        };
+        let mut still_wanted = wanted;
+        if rows.len() > MAX_EXHAUSTIVE_ROWS {
+            for _ in 0..wanted.saturating_mul(MAX_DRAWS_PER_PICK) {
+                let drawn = consider(rows.get(rng.below(rows.len())))
+                    || (still_wanted > 0 && consider(live.get(rng.below(live.len()))));
+                still_wanted = still_wanted.saturating_sub(usize::from(drawn));
+            }
+        }
+        if still_wanted > 0 {
+            // Scan from a random position with a random stride, which visits every row of a small
+            // table.
+            let start = rng.below(rows.len());
+            let stride = coprime_stride(rows.len(), rng.next_u32() as usize);
+            for step in 0..rows.len().min(MAX_EXHAUSTIVE_ROWS) {
+                let position = start.wrapping_add(step.wrapping_mul(stride));
+                consider(rows.get(position.checked_rem(rows.len()).unwrap_or(0)));
+            }
+        }
+    }
+
+    /// Returns a random live member that satisfies `filter` and has no pending change. Gives up
+    /// after [`MAX_DRAWS_PER_PICK`] draws.
+    pub(crate) fn pick_quiescent_member(
+        &self,
+        rng: &mut Rng,
+        filter: impl Fn(NodeId) -> bool,
+    ) -> Option<(u32, NodeId)> {
+        let live = self.probe_list.live();
+        (0..MAX_DRAWS_PER_PICK).find_map(|_| {
+            let row = live.get(rng.below(live.len()))?.get();
+            let found = self.rows.get(row).filter(|found| filter(found.id))?;
+            if !self.is_quiescent(row) {
+                return None;
+            }
+            Some((row, found.id))
+        })
+    }
+
+    /// Returns `true` if a member is alive and has no change waiting to be gossiped or reported.
+    /// Pending gossip about a sleeping member is ignored, because that gossip would never be sent
+    /// if all members were asleep.
+    pub(crate) fn is_quiescent(&self, row: u32) -> bool {
+        let Some(member) = self.row(row) else { return false };
+        let queued = |active| {
+            self.events.contains(active) || (self.gossip.contains(active) && !member.is_asleep())
+        };
+        member.status() == Status::Alive && !self.active_states.find_by_row(row).is_some_and(queued)
+    }
+
+    /// Returns a random tombstone that satisfies `filter`. Gives up after [`MAX_DRAWS_PER_PICK`]
+    /// draws.
+    pub(crate) fn pick_random_tombstone(
+        &self,
+        rng: &mut Rng,
+        filter: impl Fn(&Row<'_, A>) -> bool,
+    ) -> Option<u32> {
+        let tombstones = self.probe_list.tombstones();
+        (0..MAX_DRAWS_PER_PICK).find_map(|_| {
+            let row = tombstones.get(rng.below(tombstones.len()))?.get();
+            self.row(row).is_some_and(|found| filter(&found)).then_some(row)
+        })
+    }
+
+    /// Returns up to [`MAX_TOMBSTONES_PER_SCAN`] tombstones, starting at position `first` and
+    /// wrapping around at the end of the list.
+    pub(crate) fn tombstone_batch_at(&self, first: usize) -> impl Iterator<Item = Row<'_, A>> {
+        let all = self.probe_list.tombstones();
+        let (before, after) = all.split_at(first.checked_rem(all.len()).unwrap_or(0));
+        let rows = after.iter().chain(before).take(MAX_TOMBSTONES_PER_SCAN);
+        rows.filter_map(|row| self.row(row.get()))
+    }
+
+    /// Returns the live row that is `steps` positions after the local node in sort key order,
+    /// wrapping around at the end. Returns `None` if that row is the local node itself.
+    pub(crate) fn nth_live_row_after_local(&self, steps: usize) -> Option<u32> {
+        let local_key = self.rows.local.id.sort_key();
+        let (first_key, before) = self.range_index.prefix_digest(local_key);
+        let rank_in_bucket =
+            self.live_rows_from_sort_key(first_key).take_while(|&row| row != LOCAL).count();
+        let local_rank = before.count.saturating_add(rank_in_bucket);
+        let rank = local_rank.saturating_add(steps).checked_rem(self.live_count())?;
+        let (first_key, skipped) = self.range_index.find_bucket_by_rank(rank);
+        self.live_rows_from_sort_key(first_key).nth(skipped).filter(|&row| row != LOCAL)
+    }
+
+    /// Returns the record of the member that `accuser` identifies, if that member is in the table.
+    pub(crate) fn member_by_accuser(&self, accuser: Accuser) -> Option<&MemberRecord<A>> {
+        let first =
+            self.record(self.row_indices_from_sort_key(u64::from(accuser.0) << 32).next()?)?;
+        (Accuser::from(first.id) == accuser).then_some(first)
+    }
+
+    /// Returns the live rows with a sort key of at least `key`, in ascending order. Visits at most
+    /// [`MAX_BUCKET_SCAN`] rows, unless the range index is not divided into buckets.
+    fn live_rows_from_sort_key(&self, key: u64) -> impl Iterator<Item = u32> {
+        let live = |&row: &u32| row == LOCAL || self.probe_list.is_live(row);
+        let max_walk =
+            if self.range_index.bucket_key_bits() == 0 { usize::MAX } else { MAX_BUCKET_SCAN };
+        self.row_indices_from_sort_key(key).take(max_walk).filter(live)
+    }
+
+    /// Rebuilds the range index with more buckets if the table has outgrown it.
+    pub(super) fn grow_range_index(&mut self) {
+        if !self.range_index.double_buckets_if_needed(self.probe_list.all().len().saturating_add(1))
+        {
+            return;
+        }
+        let others = self.probe_list.live().iter().map(|row| row.get());
+        for row in core::iter::once(LOCAL).chain(others) {
+            let Some(found) = self.rows.get(row) else { continue };
+            self.range_index.update_row_hash(found.id.sort_key(), None, found.hash_if_live());
+        }
+    }
+}
+
+/// Returns a stride that is coprime to `len`, so that stepping by it visits all `len` positions
+/// before repeating any.
+fn coprime_stride(len: usize, random: usize) -> usize {
+    const STRIDES: [usize; 5] = [1, 37, 41, 43, 47];
+    // Each stride is 1 or a prime above `MAX_EXHAUSTIVE_ROWS`, so it is coprime to every length up
+    // to that limit.
+    let index = random.checked_rem(STRIDES.len());
+    index.and_then(|index| STRIDES.get(index)).copied().filter(|_| len > 1).unwrap_or(1)
+}

@@ -1,0 +1,318 @@
+//! Address validation: pings the address that a node announces before that address is added to the
+//! table or gossiped (compare QUIC, RFC 9000, section 8.2).
+
+use crate::address::{Address, as_decoded_by_peers};
+use crate::contacts::address_validation::{
+    AddressAnnouncement, MAX_PINGS, ValidationResult, ValidationStatus, ValidationStep,
+};
+use crate::member::{Incarnation, NodeId, Status};
+use crate::members::Row;
+use crate::merge::NodeInfo;
+use crate::node::outbox::{OutgoingPacket, PacketContentKind};
+use crate::storage::{Counter, List, Storage};
+use crate::wire::{
+    Ack, Join, JoinReject, KnownTargetState, Message, ObservedAddress, Ping, RejectReason, Update,
+};
+
+use super::Node;
+use super::receive::PacketContext;
+use super::unverified_addresses::UpdateAdmission;
+
+/// The ping length in bytes that allows the ack to carry a member's record, excluding metadata.
+const VALIDATION_PING_BASE_LEN: u16 = 100;
+
+/// Returns the ping length that allows the ack to carry this record, capped at `max_len`.
+fn validation_ping_len<A>(info: &NodeInfo<'_, A>, max_len: u16) -> u16 {
+    let metadata_len = u16::try_from(info.metadata.len()).unwrap_or(u16::MAX);
+    VALIDATION_PING_BASE_LEN.saturating_add(metadata_len).min(max_len)
+}
+
+impl<A: Address, S: Storage> Node<A, S> {
+    /// Decides whether an update may set its member's address. If not, validation starts, and the
+    /// member sends its record again in the ack.
+    ///
+    /// - A record about a member other than the sender is accepted if it cannot have been forged,
+    ///   because its first recipient has validated it. For records that may be forged, see
+    ///   [`admit_unverified_update`](Self::admit_unverified_update). Before a record replaces a
+    ///   live member with a different process at another address, the live member is pinged. If two
+    ///   nodes share an ID, the table therefore keeps the one that it already recognizes.
+    /// - The sender's own record is accepted if it changes nothing. If the packet comes from the
+    ///   announced address and no live member has the ID at another address, the record is treated
+    ///   like a record about another member.
+    pub(super) fn check_update_address(
+        &mut self,
+        update: &Update<'_, A>,
+        found: Option<u32>,
+        context: &PacketContext<'_, A>,
+    ) -> UpdateAdmission {
+        let Some(info) = update.info else {
+            return self.admit_unverified_update(update, found, context);
+        };
+        let is_first_hand = update.id == context.packet.header.sender;
+        let is_confirmed = is_first_hand && self.is_address_verification_ack(info.address, context);
+        let known = found.and_then(|row| self.table.row(row)).filter(|row| row.is_live());
+        if (!is_first_hand || is_confirmed)
+            && !known.is_some_and(|known| self.would_replace_live_member(known, &info))
+        {
+            if is_confirmed {
+                return UpdateAdmission::Accepted;
+            }
+            return self.admit_unverified_update(update, found, context);
+        }
+        let known = known.and_then(|row| Some((row.status(), row.node_info()?)));
+        let holder = known.map(|(_, known)| known.address).filter(|&at| at != info.address);
+        let same_generation = known.filter(|(_, known)| known.generation == info.generation);
+        let is_old = same_generation
+            .is_some_and(|(_, known)| info.incarnation.serial_cmp(known.incarnation).is_lt());
+        let is_unchanged = same_generation.is_some_and(|(status, known)| {
+            status == Status::Alive && known.address == info.address
+        });
+        if is_unchanged {
+            self.contacts.validations.confirm_reachable(update.id, info.address);
+        }
+        if is_unchanged || is_old {
+            return UpdateAdmission::Accepted;
+        }
+        let is_from_there = is_first_hand
+            && (context.from == info.address
+                || as_decoded_by_peers(context.from) == Some(info.address));
+        let can_validate = self.contacts.validations.is_enabled();
+        // If validation is unavailable, a process may change its address, but a different process
+        // must wait until the current holder of the ID is dead.
+        if is_from_there && (holder.is_none() || (!can_validate && same_generation.is_some())) {
+            self.contacts.validations.forget(update.id, context.from);
+            return self.admit_unverified_update(update, found, context);
+        }
+        if !can_validate {
+            return UpdateAdmission::Rejected;
+        }
+        let run = (update.id, info.generation);
+        if let Some(result) = self.contacts.validations.cached_result(run, info.address, self.now) {
+            return UpdateAdmission::accepted_if(result == ValidationResult::Valid);
+        }
+        let validation_ping_len = validation_ping_len(&info, context.max_len);
+        if !self
+            .contacts
+            .new_member_limiter
+            .try_reserve_verification_bytes(validation_ping_len.saturating_mul(MAX_PINGS.into()))
+        {
+            self.stats.validations_full.inc();
+            return UpdateAdmission::Rejected;
+        }
+        let has_begun = self.start_validation(update.id, &info, holder, context);
+        if has_begun || is_first_hand {
+            return UpdateAdmission::Rejected;
+        }
+        // There is no free validation slot for pinging the live member, so treat the record like
+        // any other third-party record. Rejecting the record would let an attacker block address
+        // changes by occupying all slots.
+        self.admit_unverified_update(update, found, context)
+    }
+
+    /// Returns whether a record would replace a `live` member with a different process at another
+    /// address. Returns `false` if that member is currently failing a probe.
+    fn would_replace_live_member(&self, live: Row<'_, A>, info: &NodeInfo<'_, A>) -> bool {
+        let would_replace_live_member = live.node_info().is_some_and(|known| {
+            known.generation != info.generation
+                && known.address != info.address
+                && info.cmp_precedence(&known).is_gt()
+        });
+        // Without validation, trust the members that forwarded the record.
+        let can_ask = self.contacts.validations.is_enabled();
+        can_ask && would_replace_live_member && !self.detector.prober.has_failing_probe(live.id)
+    }
+
+    /// Returns the address that a node announces, whether or not it has been validated. Returns
+    /// `None` if the node is unknown.
+    pub fn announced_address(&self, id: NodeId) -> Option<A> {
+        let announced = self.contacts.validations.pending_address(id);
+        announced.or_else(|| self.table.find_record(id).and_then(|row| row.address()))
+    }
+
+    /// Starts validating the address that a packet announces for the node `id`. Returns `false` if
+    /// no validation slot is free.
+    fn start_validation(
+        &mut self,
+        id: NodeId,
+        info: &NodeInfo<'_, A>,
+        holder: Option<A>,
+        context: &PacketContext<'_, A>,
+    ) -> bool {
+        let is_first_hand = id == context.packet.header.sender;
+        let join = match context.packet.message {
+            Some(Message::Join(join)) if is_first_hand => Some(join.seq),
+            _ => None,
+        };
+        let announcement = AddressAnnouncement {
+            id,
+            incarnation: info.incarnation,
+            generation: info.generation,
+            announced: info.address,
+            observed: if is_first_hand { context.from } else { info.address },
+            join,
+            len: if is_first_hand {
+                context.max_len
+            } else {
+                validation_ping_len(info, context.max_len)
+            },
+            is_first_hand,
+        };
+        let seq = self.random_seq();
+        let has_begun = self.contacts.validations.start(announcement, holder, seq, self.now);
+        match has_begun {
+            true => self.step_validations(),
+            false => self.stats.validations_full.inc(),
+        }
+        has_begun
+    }
+
+    /// Sends the validation pings that are due, and fails the validations that got no ack.
+    pub(super) fn step_validations(&mut self) {
+        if self.contacts.validations.deadline() > self.now {
+            return;
+        }
+        let interval = self.detector.ack_timeout_for_rtt(None, &self.config).timeout.div_by(2);
+        while self.outbox.can_fit(1)
+            && let Some(step) = self.contacts.validations.step(interval, self.now)
+        {
+            match step {
+                ValidationStep::Ping { announcement, target, seq } => {
+                    self.send_validation_ping(&announcement, target, seq);
+                }
+                ValidationStep::Failed(AddressAnnouncement {
+                    id,
+                    announced,
+                    join,
+                    observed,
+                    len,
+                    ..
+                }) => {
+                    // If a lost peer had this address, a NAT may still route the pings to its old
+                    // process. Further pings would keep that mapping alive, so the failure is
+                    // cached until the quiet period ends. See `docs/decisions/040-stale-flows.md`.
+                    if let Some(end) =
+                        self.contacts.lost_peers.start_quiet_period(announced, self.now)
+                    {
+                        self.contacts.validations.extend_cached_result(id, end);
+                    }
+                    if let Some(join_seq) = join {
+                        self.send_observed_address(join_seq, observed, len);
+                    }
+                }
+            }
+        }
+    }
+
+    /// Pings the announced address, or the address of the member that currently holds the ID.
+    ///
+    /// A member includes its record in an ack only to refute something, so the ping reports a state
+    /// that the target has to refute. A ping to the current holder of the ID reports the announced
+    /// incarnation. A ping to the announcing node reports the incarnation in the table, or an
+    /// outdated incarnation if the table has none.
+    fn send_validation_ping(&mut self, announcement: &AddressAnnouncement<A>, target: A, seq: u32) {
+        let AddressAnnouncement { id, incarnation, announced, len, .. } = *announcement;
+        let known = self
+            .table
+            .find_record(id)
+            .and_then(|row| row.record_version())
+            .map(|it| it.incarnation);
+        let known_state = match known.filter(|known| known.serial_cmp(incarnation).is_ge()) {
+            _ if target != announced => KnownTargetState { incarnation, status: Status::Suspect },
+            Some(incarnation) => KnownTargetState { incarnation, status: Status::Suspect },
+            None => {
+                let incarnation = Incarnation::new(incarnation.number().wrapping_sub(1));
+                KnownTargetState { incarnation, status: Status::Alive }
+            }
+        };
+        let ping = Ping { seq, target: id, known_state: Some(known_state), digest: None };
+        let outgoing = OutgoingPacket::new(target, Some(Message::Ping(ping)));
+        // The announced address may belong to a third party, so send no more bytes than were
+        // received.
+        let max_len = if target == announced { len } else { u16::MAX };
+        self.enqueue(OutgoingPacket { contents: PacketContentKind::NoGossip, max_len, ..outgoing });
+    }
+
+    /// Handles the ack to a validation ping. This runs before the record in the same packet is
+    /// merged.
+    pub(super) fn handle_validation_ack(&mut self, ack: Ack, context: &PacketContext<'_, A>) {
+        let sender = context.packet.header.sender;
+        let sender_record = context.find_update(sender);
+        let address = sender_record.and_then(|update| update.info).map(|info| info.address);
+        let outcome = self.contacts.validations.handle_ack(ack.seq, sender, address, self.now);
+        if let Some((announcement, Some(ValidationResult::IdInUse))) = outcome {
+            let AddressAnnouncement { id, observed, join, len, .. } = announcement;
+            self.send_id_in_use((id, observed), join, len);
+        }
+    }
+
+    /// Returns whether this ack has validated an address. If a join request was waiting for that
+    /// validation, responds to the request now.
+    pub(super) fn finish_join_if_validated(
+        &mut self,
+        ack: &Ack,
+        context: &PacketContext<'_, A>,
+    ) -> bool {
+        let Some(announcement) = self.contacts.validations.take_validated_announcement(ack.seq)
+        else {
+            return false;
+        };
+        if let Some(seq) = announcement.join {
+            let context = PacketContext { max_len: announcement.len, ..*context };
+            self.handle_join(Join { seq }, &context, false);
+        }
+        true
+    }
+
+    /// Returns whether a joining node may be sent a welcome. If validation has failed, replies with
+    /// the reason.
+    pub(super) fn check_join_admission(
+        &mut self,
+        join: Join,
+        context: &PacketContext<'_, A>,
+    ) -> bool {
+        let (id, from) = (context.packet.header.sender, context.from);
+        match self.contacts.validations.status(id, from) {
+            ValidationStatus::NotRequired | ValidationStatus::Complete(ValidationResult::Valid) => {
+                return true;
+            }
+            ValidationStatus::Pending => {}
+            ValidationStatus::Complete(ValidationResult::IdInUse) => {
+                self.send_id_in_use((id, from), Some(join.seq), context.max_len);
+            }
+            ValidationStatus::Complete(ValidationResult::Unreachable) => {
+                self.send_observed_address(join.seq, from, context.max_len);
+            }
+        }
+        false
+    }
+
+    /// Tells a node that its ID is already in use. The reply contains the record and address of the
+    /// member that holds the ID.
+    fn send_id_in_use(&mut self, (id, to): (NodeId, A), join: Option<u32>, max_len: u16) {
+        let reject = |seq| Message::JoinReject(JoinReject { seq, reason: RejectReason::IdInUse });
+        let outgoing =
+            OutgoingPacket { subject: Some(id), ..OutgoingPacket::new(to, join.map(reject)) };
+        if join.is_some() {
+            self.stats.join_rejects_sent.inc();
+        }
+        self.enqueue(OutgoingPacket { contents: PacketContentKind::NoGossip, max_len, ..outgoing });
+    }
+
+    /// Tells a node that its announced address is unreachable, and which source address this node
+    /// observes.
+    pub(super) fn send_observed_address(&mut self, seq: u32, observed: A, max_len: u16) {
+        let message = Message::ObservedAddress(ObservedAddress { seq, address: observed });
+        let outgoing = OutgoingPacket::new(observed, Some(message));
+        self.enqueue(OutgoingPacket { contents: PacketContentKind::NoGossip, max_len, ..outgoing });
+    }
+
+    /// Handles a peer's report that it cannot reach the address that this node announces.
+    pub(super) fn handle_observed_address(&mut self, observed: ObservedAddress<A>) {
+        let ObservedAddress { seq, address } = observed;
+        let is_reply = self.contacts.seeds.is_request_pending(seq)
+            || self.detector.prober.find_by_seq(seq).is_some();
+        if !self.has_minimal_limits() && is_reply && address != self.address() {
+            self.contacts.validations.record_local_unreachable(self.address(), address);
+        }
+    }
+}

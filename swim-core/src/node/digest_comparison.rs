@@ -1,0 +1,123 @@
+//! Digest comparison, which detects that the local member table differs from a peer's.
+
+use crate::address::Address;
+use crate::member::Status;
+use crate::node::outbox::OutgoingPacket;
+use crate::storage::{Counter, Storage};
+use crate::sync::session::{DigestDifference, SyncPeer};
+use crate::wire::{Ack, Digest, DigestComparison, HashHalf};
+
+use super::layer_queries::Members;
+use super::receive::PacketContext;
+use super::{Lifecycle, Node};
+
+/// How long a recent departure is gossiped again to peers whose digest differs, in probe intervals.
+/// This applies to a member that has left, or whose port several members found unreachable. Gossip
+/// is needed because anti-entropy starts later, and because embedded nodes compare only live
+/// members.
+const TOMBSTONE_REGOSSIP_INTERVALS: u32 = 10;
+
+impl<A: Address, S: Storage> Node<A, S> {
+    /// Returns the digest of the local table for the message with sequence number `seq`. Returns
+    /// `None` on a leaf, whose partial table is expected to differ from all others.
+    pub(super) fn digest(&self, seq: u32) -> Option<Digest> {
+        if !self.config.anti_entropy || self.local.lifecycle != Lifecycle::Alive || self.is_leaf() {
+            return None;
+        }
+        let all = self.table.full_digest();
+        let fingerprint = HashHalf::from_seq(seq).extract(all.hash_sum);
+        Some(Digest { members: all.count as u32, fingerprint })
+    }
+
+    /// Returns the number of live members, as reported to other nodes.
+    pub(super) fn reported_live_count(&self) -> u32 {
+        self.table.full_digest().count as u32
+    }
+
+    /// Handles the result of the digest comparison that a peer returned in its ack.
+    pub(super) fn handle_digest_result(&mut self, ack: &Ack, context: &PacketContext<'_, A>) {
+        match ack.digest_result {
+            DigestComparison::NotCompared => {}
+            DigestComparison::Equal => {
+                self.sync.sessions.record_digest_match(self.config.min_sync_delay)
+            }
+            DigestComparison::Differs { digest, cookie } => {
+                self.compare_digest(digest, ack.seq, Some(context.sync_peer(cookie)));
+                self.regossip_tombstones_to_sender(context);
+            }
+        }
+    }
+
+    /// Gossips recent tombstones again to a peer whose digest differs. The peer may have missed a
+    /// death or departure that is no longer being gossiped.
+    fn regossip_tombstones_to_sender(&mut self, context: &PacketContext<'_, A>) {
+        let (now, window) =
+            (self.now, self.config.probe_interval.saturating_mul(TOMBSTONE_REGOSSIP_INTERVALS));
+        // Embedded nodes learn of deaths and departures only from gossip and their own probes.
+        let can_reconcile = self.sync.reply.supports_reconciliation();
+        let is_requeued = self.table.regossip_recent_tombstones(|row| {
+            let is_confirmed = row.status() == Status::Left || row.accusers().count() > 0;
+            (is_confirmed || !can_reconcile)
+                && !row.is_death_withheld()
+                && now.duration_since(row.since) < window
+        });
+        if is_requeued {
+            self.enqueue(OutgoingPacket::gossip(context.from, context.packet.header.sender));
+        }
+    }
+
+    /// Compares a peer's digest with the local one, after the updates in the same packet have been
+    /// applied. Starts a sync unless gossip that is still in flight explains the difference.
+    ///
+    /// The node syncs with `peer`, or with a random member if `peer` is `None` because the sender's
+    /// address is unverified.
+    pub(super) fn compare_digest(&mut self, theirs: Digest, seq: u32, peer: Option<SyncPeer<A>>) {
+        let Some(ours) = self.digest(seq) else { return };
+        if ours == theirs {
+            return self.sync.sessions.record_digest_match(self.config.min_sync_delay);
+        }
+        self.stats.digest_mismatches.inc();
+        let difference = DigestDifference::between(ours, theirs, HashHalf::from_seq(seq));
+        let is_persistent = self.sync.sessions.record_digest_mismatch(
+            difference,
+            self.config.mismatch_duration_before_sync(),
+            self.now,
+        );
+        // If one table is much smaller, the node with the smaller table starts the sync immediately
+        // and the other node waits.
+        let is_urgent = match self.sync.sessions.is_converged {
+            true => {
+                is_table_much_smaller(ours.members, theirs.members)
+                    && self.sync.sessions.may_pull_pages()
+            }
+            false => !is_table_much_smaller(theirs.members, ours.members),
+        };
+        if !is_persistent && !is_urgent {
+            return;
+        }
+        if let Some(peer) = peer.or_else(|| self.random_sync_peer()) {
+            self.sync_with(peer, theirs.members);
+        }
+    }
+
+    /// Returns whether `cookie` is one that this node sent to the packet's source address, which
+    /// proves that replies reach the sender. If so, marks that address as verified.
+    pub(super) fn verify_source_by_cookie(
+        &mut self,
+        cookie: u32,
+        context: &PacketContext<'_, A>,
+    ) -> bool {
+        let is_valid = self.crypto.secret.is_valid_cookie(cookie, context.from, self.now);
+        if is_valid {
+            // Marks the sender as verified, if the table lists it at this address.
+            self.check_cookie(context.packet.header.sender, cookie, self.now);
+        }
+        is_valid
+    }
+}
+
+/// Returns whether the local table has less than four fifths of the peer's members. Below that
+/// ratio, fetching the whole table is cheaper than finding the differences.
+pub(super) const fn is_table_much_smaller(ours: u32, theirs: u32) -> bool {
+    (ours as u64).saturating_mul(5) < (theirs as u64).saturating_mul(4)
+}

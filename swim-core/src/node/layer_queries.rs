@@ -1,0 +1,193 @@
+//! The interface through which layers query a node about other members.
+
+use core::time::Duration;
+
+use crate::address::Address;
+use crate::crypto::secret_hash::HashDomain;
+use crate::member::NodeId;
+use crate::members::RingPosition;
+use crate::storage::{Limits, Storage};
+use crate::time::Instant;
+
+use super::Node;
+use super::local_state::PendingLeave;
+
+/// The maximum number of members to skip when searching for one that runs a given layer.
+const MAX_SKIPPED_MEMBERS: usize = 1_024;
+
+/// A cluster member as seen by a layer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Peer {
+    /// The generation, which distinguishes the successive processes of a member.
+    pub generation: u16,
+    /// Whether the member is alive or suspect, and not [withheld](crate::Member::withheld).
+    pub is_live: bool,
+    /// The layers that the member runs. See
+    /// [`Identity::capabilities`](crate::Identity::capabilities).
+    pub capabilities: u8,
+}
+
+/// How many of a node's seeds are members of its cluster. See [`Node::seed_count`].
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct SeedCount {
+    /// Seeds that are live members of this node's cluster.
+    pub joined: usize,
+    /// Seeds that have not responded, or have rejected this node.
+    pub missing: usize,
+    /// Whether this node is in its own seed list, and so counts toward a majority of the seeds.
+    pub includes_self: bool,
+}
+
+/// The view of the member table that is available to layers. Every [`Node`] implements this trait.
+///
+/// The *ring* is an ordering of the members that is the same on every node. Members on the same
+/// [host](Address::host) are adjacent in the ring.
+pub trait Members {
+    /// Returns the member with this ID, or `None` if it is unknown.
+    fn peer(&self, id: NodeId) -> Option<Peer>;
+
+    /// Returns the next live member after `id` that has `capability`. The order is the same on
+    /// every node, and wraps around after the last member.
+    fn next_after(&self, id: NodeId, capability: u8) -> Option<NodeId>;
+
+    /// Returns the typical round-trip time to a member, if known.
+    fn rtt(&self, id: NodeId) -> Option<Duration>;
+
+    /// Returns how long a packet that is read at `now` may have been queued for this process. This
+    /// is the length of a stall that has just ended, or zero if the process did not stall.
+    fn stall_delay(&self, now: Instant) -> Duration;
+
+    /// Returns whether the table holds every member of the cluster.
+    fn is_complete(&self) -> bool;
+
+    /// Returns whether a member has proven that it receives packets at its current address, by
+    /// acking a ping from this node or echoing a [cookie](Self::check_cookie) that was sent there.
+    /// An unverified member may be fake, because any node can announce one.
+    fn is_verified(&self, id: NodeId) -> bool;
+
+    /// Returns whether this [`cookie`](crate::PacketWriter::cookie) was issued for the member's
+    /// current address and has not expired, which takes one to two minutes. If so, the member is
+    /// [verified](Self::is_verified) from then on.
+    ///
+    /// A layer may send a response that is longer than the request only after this check succeeds.
+    /// Otherwise a spoofed request could be used to flood the address.
+    fn check_cookie(&mut self, id: NodeId, cookie: u32, now: Instant) -> bool;
+
+    /// Returns a member's position in the ring, or `None` if its address is unknown.
+    fn ring_position(&self, id: NodeId) -> Option<RingPosition>;
+
+    /// Returns the first live member after `position` in the ring that has `capability`.
+    /// `is_verified` selects whether to search the [verified](Self::is_verified) or the unverified
+    /// members.
+    fn next_in_ring(
+        &self,
+        position: RingPosition,
+        capability: u8,
+        is_verified: bool,
+    ) -> Option<(RingPosition, NodeId)>;
+}
+
+impl<A: Address, S: Storage> Members for Node<A, S> {
+    fn peer(&self, id: NodeId) -> Option<Peer> {
+        let row = self.table.find_record(id)?;
+        let (generation, capabilities) = (row.generation, row.capabilities);
+        Some(Peer { generation, is_live: row.status().is_live(), capabilities })
+    }
+
+    fn next_after(&self, id: NodeId, capability: u8) -> Option<NodeId> {
+        let following = self.members_after(Some(id)).chain(self.members_after(None));
+        let mut others =
+            following.take(MAX_SKIPPED_MEMBERS).filter(|member| member.id != self.id());
+        let next = others.find(|member| {
+            member.status.is_live() && !member.withheld && member.capabilities & capability != 0
+        });
+        next.map(|member| member.id)
+    }
+
+    fn rtt(&self, id: NodeId) -> Option<Duration> {
+        Self::rtt(self, id)
+    }
+
+    fn stall_delay(&self, now: Instant) -> Duration {
+        self.detector.stall.max_queueing_delay(now).into()
+    }
+
+    fn is_complete(&self) -> bool {
+        !self.is_leaf()
+    }
+
+    fn is_verified(&self, id: NodeId) -> bool {
+        self.table.find_record(id).is_some_and(|row| row.is_address_verified())
+    }
+
+    fn check_cookie(&mut self, id: NodeId, cookie: u32, now: Instant) -> bool {
+        let Some(row) = self.table.find_row_index(id) else { return false };
+        let address = self.table.record(row).and_then(|row| row.address());
+        let is_valid =
+            address.is_some_and(|address| self.crypto.secret.is_valid_cookie(cookie, address, now));
+        if is_valid {
+            self.table.mark_address_verified(row);
+        }
+        is_valid
+    }
+
+    fn ring_position(&self, id: NodeId) -> Option<RingPosition> {
+        self.table.ring_position(self.table.find_row_index(id)?)
+    }
+
+    fn next_in_ring(
+        &self,
+        position: RingPosition,
+        capability: u8,
+        is_verified: bool,
+    ) -> Option<(RingPosition, NodeId)> {
+        let following = self.table.iter_ring_after(position, is_verified).take(MAX_SKIPPED_MEMBERS);
+        let mut members = following.map(|row| row.as_member());
+        let next = members.find(|member| member.capabilities & capability != 0)?;
+        Some((RingPosition::new(next.id, next.address?), next.id))
+    }
+}
+
+impl<A: Address, S: Storage> Node<A, S> {
+    /// Returns a 64-bit secret for use by a layer, such as the messaging layer. The value reveals
+    /// nothing about the node's own secret.
+    pub fn layer_secret(&self) -> u64 {
+        self.crypto.secret.keyed_hash(HashDomain::LayerSecret, 0, &[])
+    }
+
+    /// Counts the seeds that were passed to [`join`](Self::join). Several addresses of one member
+    /// count once, and [expected](Self::expect_seeds) seeds count as one missing seed.
+    pub fn seed_count(&self) -> SeedCount {
+        let seeds = &self.contacts.seeds;
+        let missing = seeds.are_expected.into();
+        let mut count = SeedCount { joined: 0, missing, includes_self: seeds.includes_self };
+        for (position, member) in seeds.admitting_member_ids().enumerate() {
+            if !member.and_then(|id| self.peer(id)).is_some_and(|peer| peer.is_live) {
+                count.missing = count.missing.saturating_add(1);
+            } else if !seeds.admitting_member_ids().take(position).any(|earlier| earlier == member)
+            {
+                count.joined = count.joined.saturating_add(1);
+            }
+        }
+        count
+    }
+
+    /// Returns whether [`Layered::leave`](crate::Layered::leave) has been called and is still
+    /// waiting for the layers to flush. A layer should accept no new work during that time.
+    pub const fn is_leave_pending(&self) -> bool {
+        self.local.pending_leave.is_some()
+    }
+
+    pub(crate) fn has_layers(&self) -> bool {
+        self.table.storage.limits().supports_layers()
+    }
+
+    pub(crate) fn pending_leave(&self) -> Option<PendingLeave> {
+        if self.has_layers() { self.local.pending_leave } else { None }
+    }
+
+    pub(crate) const fn postpone_leave(&mut self, requested_at: Instant, check_at: Instant) {
+        self.local.pending_leave = Some(PendingLeave { requested_at, check_at });
+    }
+}

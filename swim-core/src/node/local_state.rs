@@ -1,0 +1,107 @@
+//! The identity and lifecycle state of the local node.
+
+use core::time::Duration;
+
+use crate::member::{Incarnation, NodeId};
+use crate::time::Instant;
+
+use super::isolation::IsolationTracker;
+use super::partial_view::PartialViewState;
+use super::sleep_state::SleepState;
+
+/// The information that a node announces about itself to the other members.
+///
+/// Construct it as `Identity { metadata, ..Identity::new(id, address) }`. Always include the `..`,
+/// because later releases may add fields.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Identity<'a, A> {
+    /// The node's ID, which must be unique among the live members.
+    pub id: NodeId,
+    /// The address at which the other members reach the node.
+    pub address: A,
+    /// Application data, visible to all members. May be empty.
+    pub metadata: &'a [u8],
+    /// The initial incarnation: 0, or the saved incarnation of the previous run plus one. If the
+    /// value is too low, the first member that the node contacts corrects it and the node raises
+    /// its incarnation.
+    pub incarnation: Incarnation,
+    /// The minimum suspicion timeout that the node asks the other members to apply to it. Pass the
+    /// last [`Node::grace_period`](crate::Node::grace_period) of the previous run, which is usually
+    /// zero.
+    pub grace_period: Duration,
+    /// A bit set with one bit for each layer that the node runs, and one for a driver that reads
+    /// ICMP errors. See [`Member::capabilities`].
+    ///
+    /// [`Member::capabilities`]: crate::Member::capabilities
+    pub capabilities: u8,
+}
+
+impl<A> Identity<'_, A> {
+    /// Creates an identity with no metadata, at incarnation 0.
+    pub const fn new(id: NodeId, address: A) -> Self {
+        Self {
+            id,
+            address,
+            metadata: &[],
+            incarnation: Incarnation::new(0),
+            grace_period: Duration::ZERO,
+            capabilities: 0,
+        }
+    }
+}
+
+/// The lifecycle state of the local node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[cfg_attr(feature = "defmt", derive(defmt::Format))]
+#[non_exhaustive]
+pub enum Lifecycle {
+    /// The node is an active member of the cluster.
+    Alive,
+    /// The node is announcing its departure.
+    Leaving,
+    /// The node has left. It still acks pings, and reports in each ack that it has left.
+    Left,
+    /// The node lost its ID to another live node, and no longer takes part in the cluster.
+    IdLost,
+}
+
+/// A leave that is waiting for the layers to flush. See [`Layered::leave`](crate::Layered::leave).
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct PendingLeave {
+    pub requested_at: Instant,
+    /// When to check again whether the layers have flushed.
+    pub check_at: Instant,
+}
+
+/// The lifecycle, sleep, partial-view and isolation state of the local node.
+pub(super) struct LocalNodeState {
+    pub lifecycle: Lifecycle,
+    pub pending_leave: Option<PendingLeave>,
+    /// When a leaving node stops waiting for its departure to be gossiped.
+    pub leave_deadline: Instant,
+    /// When a node that knows no other member stops waiting for outstanding responses before it
+    /// leaves or falls asleep.
+    pub response_deadline: Instant,
+    /// Whether [`Event::LeftCluster`](crate::Event::LeftCluster) is waiting to be polled.
+    pub has_leave_event: bool,
+    pub sleep: SleepState,
+    pub leaf: PartialViewState,
+    pub isolation: IsolationTracker,
+}
+
+impl LocalNodeState {
+    /// Creates the state of a node that is alive and awake. If its table fills up, the node evicts
+    /// no member before `replace_at`.
+    pub(super) fn new(now: Instant, replace_at: Instant) -> Self {
+        Self {
+            lifecycle: Lifecycle::Alive,
+            pending_leave: None,
+            leave_deadline: now,
+            response_deadline: now,
+            has_leave_event: false,
+            sleep: SleepState::default(),
+            leaf: PartialViewState::new(replace_at),
+            isolation: IsolationTracker::new(),
+        }
+    }
+}

@@ -1,0 +1,215 @@
+//! Timer handling: runs the timers that are due and computes the next deadline.
+
+use crate::address::Address;
+use crate::config::MAX_GOSSIP_NODES;
+use crate::member::Status;
+use crate::members::LOCAL;
+use crate::node::outbox::OutgoingPacket;
+use crate::storage::{Counter, List, Storage};
+use crate::time::{Duration, Instant};
+use crate::wire::{Join, Message};
+
+use super::{Lifecycle, Node};
+
+/// The maximum number of per-member timers handled in one call, so that their packets fit in the
+/// outbox. The rest are handled in the next call, which is due immediately.
+const MAX_MEMBER_TIMERS_PER_CALL: usize = 16;
+
+/// The most packets that one member's timer can send: a ping and a ping-req. The timer is deferred
+/// until the outbox has space for them.
+const MAX_PACKETS_PER_MEMBER_TIMER: usize = 2;
+
+impl<A: Address, S: Storage> Node<A, S> {
+    /// Runs all timers that are due at `now`. Calling this early or twice is harmless.
+    ///
+    /// Pass as `now` the time up to which the driver has read all packets, which may be earlier
+    /// than the time passed to other calls. Timers due after `now` wait for the next call, because
+    /// the ack that they are waiting for may still be unread.
+    #[cfg_attr(feature = "internals", inline(never))]
+    pub fn handle_timeout(&mut self, now: Instant) {
+        let latest = self.advance_clock(now);
+        // While the timers run, rewind the clock to the time up to which packets have been read.
+        self.now = now;
+        self.run_due_timers();
+        self.now = latest;
+    }
+
+    fn run_due_timers(&mut self) {
+        if self.local.sleep.is_announcing() {
+            self.fall_asleep_if_announced();
+        }
+        if self.local.sleep.is_asleep() {
+            return;
+        }
+        if self.local.lifecycle == Lifecycle::Alive {
+            self.detect_isolation();
+        }
+        self.run_member_timers();
+        self.step_relayed_probes();
+        match self.local.lifecycle {
+            Lifecycle::Left => {}
+            Lifecycle::IdLost => {
+                self.step_id_conflict();
+                self.send_due_join_requests();
+            }
+            Lifecycle::Leaving => {
+                self.gossip_if_due();
+                self.finish_leave_if_announced();
+            }
+            Lifecycle::Alive => {
+                self.step_probe();
+                self.gossip_if_due();
+                self.step_sync_sessions();
+                self.reconnect_if_due();
+                self.send_due_join_requests();
+                self.step_validations();
+                self.step_id_conflict();
+            }
+        }
+    }
+
+    /// Returns when to call [`handle_timeout`](Self::handle_timeout) next, or `None` if no timer is
+    /// running. The deadline is immediate while packets or events are waiting to be polled.
+    #[must_use]
+    #[cfg_attr(feature = "internals", inline(never))]
+    pub fn poll_timeout(&self) -> Option<Instant> {
+        if !self.outbox.is_empty() || self.has_event() {
+            return Some(self.now);
+        }
+        let always = self.table.next_deadline().min(self.detector.relays.deadline());
+        let deadline = match self.local.lifecycle {
+            _ if self.local.sleep.is_asleep() => self.local.sleep.deadline(),
+            Lifecycle::Left => always,
+            Lifecycle::IdLost => {
+                always.min(self.id_conflict_deadline()).min(self.contacts.seeds.deadline())
+            }
+            Lifecycle::Leaving => always.min(self.local.leave_deadline).min(self.gossip_deadline()),
+            Lifecycle::Alive => [
+                self.detector.prober.deadline(),
+                self.sync.sessions.deadline(),
+                self.gossip_deadline(),
+                self.reconnect_deadline(),
+                self.contacts.seeds.deadline(),
+                self.contacts.validations.deadline(),
+                self.id_conflict_deadline(),
+                self.local.sleep.deadline(),
+            ]
+            .iter()
+            .copied()
+            .fold(always, Ord::min),
+        };
+        // An input may set a deadline in the past. It counts as due now, not as late.
+        (deadline < Instant::MAX).then(|| deadline.max(self.now))
+    }
+
+    fn gossip_deadline(&self) -> Instant {
+        match self.table.gossip_queue_len() > 0 && self.gossip_interval().is_some() {
+            true => self.sync.gossip_timer.next_at,
+            false => Instant::MAX,
+        }
+    }
+
+    /// Returns the time between gossip ticks, or `None` if they are disabled and gossip is only
+    /// piggybacked on probes. A leaving node no longer probes, so it always has gossip ticks.
+    fn gossip_interval(&self) -> Option<Duration> {
+        let leaving = self.local.lifecycle == Lifecycle::Leaving;
+        match self.config.gossip_interval {
+            Duration::ZERO => leaving.then_some(self.config.probe_interval),
+            interval => Some(interval),
+        }
+    }
+
+    fn run_member_timers(&mut self) {
+        for _ in 0..MAX_MEMBER_TIMERS_PER_CALL {
+            if !self.outbox.can_fit(MAX_PACKETS_PER_MEMBER_TIMER) {
+                return;
+            }
+            let Some(index) = self.table.pop_expired_deadline(self.now) else { return };
+            let Some(row) = self.table.record(index) else { continue };
+            match row.status() {
+                Status::Alive => self.handle_member_sleep_expired(index),
+                Status::Suspect => self.ping_suspect_or_declare_dead(index),
+                Status::Dead | Status::Left => self.handle_tombstone_timer(index),
+            }
+        }
+    }
+
+    fn gossip_if_due(&mut self) {
+        let Some(interval) = self.gossip_interval() else { return };
+        let wanted = usize::from(self.config.gossip_nodes);
+        let possible = self.table.gossip_queue_len() > 0 && self.outbox.can_fit(wanted);
+        if possible && self.sync.gossip_timer.poll_tick(interval, self.now) {
+            self.send_gossip_round();
+        }
+    }
+
+    /// Sends gossip to random members. Recently dead members are included, because they may still
+    /// be alive and able to refute their death.
+    pub(super) fn send_gossip_round(&mut self) {
+        let wanted = usize::from(self.config.gossip_nodes);
+        let (now, window) = (self.now, self.config.gossip_to_dead_time);
+        let lost = &self.contacts.lost_peers;
+        let rows =
+            self.table.next_gossip_targets::<MAX_GOSSIP_NODES>(wanted, &mut self.rng, |row| {
+                let is_recent =
+                    row.status() == Status::Dead && now.duration_since(row.since) <= window;
+                // Gossip would keep a stale NAT mapping for the address alive. See `lost_peers`.
+                let is_quiet =
+                    || row.address().is_some_and(|address| lost.is_in_quiet_period(address, now));
+                row.status().is_live() || (is_recent && !is_quiet())
+            });
+        if rows.is_empty() && !self.has_gossip_recipients() {
+            // There is no member left to gossip to. A node that joins later fetches the whole
+            // table.
+            self.table.clear_gossip_queue();
+        }
+        for &row in &rows {
+            let member = self.table.record(row);
+            if let Some((to, id)) = member.and_then(|row| Some((row.address()?, row.id))) {
+                self.enqueue(OutgoingPacket::gossip(to, id));
+            }
+        }
+    }
+
+    fn send_due_join_requests(&mut self) {
+        let backoff = self.join_backoff();
+        while self.outbox.can_fit(1)
+            && let Some((seed, seq)) =
+                self.contacts.seeds.pop_due_request(backoff, &mut self.rng, self.now)
+        {
+            // During a quiet period, which lets stale NAT mappings expire, the join request is
+            // skipped. The request still counts as sent so that its timer advances.
+            if !self.contacts.lost_peers.is_in_quiet_period(seed, self.now) {
+                self.stats.joins_sent.inc();
+                self.send_local_record(seed, Some(Message::Join(Join { seq })));
+            }
+        }
+    }
+
+    /// Completes a leave once it has been announced or has timed out.
+    pub(super) fn finish_leave_if_announced(&mut self) {
+        if self.is_local_record_disseminated() || self.now >= self.local.leave_deadline {
+            self.finish_leave();
+        }
+    }
+
+    /// Returns whether this node's latest record has reached the retransmit limit, or there is no
+    /// member left to receive it.
+    pub(super) fn is_local_record_disseminated(&self) -> bool {
+        !self.table.is_queued_for_gossip(LOCAL) || !self.has_gossip_recipients()
+    }
+
+    /// Returns whether any member might receive gossip. A node that is leaving or falling asleep
+    /// also waits for responses to its last requests. A seed or a lost peer may already list the
+    /// node as a member, and would otherwise report it as failed.
+    fn has_gossip_recipients(&self) -> bool {
+        let is_awaiting_response = self.contacts.seeds.is_awaiting_response()
+            || self.contacts.reconnect.has_outstanding_pings();
+        !self.is_alone() || (is_awaiting_response && self.now < self.local.response_deadline)
+    }
+
+    pub(super) fn finish_leave(&mut self) {
+        self.local.lifecycle = Lifecycle::Left;
+        self.local.has_leave_event = true;
+    }
+}

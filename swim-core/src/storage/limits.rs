@@ -1,0 +1,282 @@
+//! Capacity limits that do not depend on the cluster size, such as those on queued packets, probes
+//! and relays.
+
+use heapless::Vec;
+
+use super::List;
+
+/// Maximum number of packets queued in the outbox. If the outbox is full, the newest packet is
+/// dropped and counted.
+///
+/// A driver that drains the outbox after every input never reaches this limit, because periodic
+/// packets wait until there is space.
+pub const MAX_OUTBOX_LEN: usize = 48;
+
+/// Maximum number of probes in flight. When the limit is reached, the node skips a protocol period.
+pub const MAX_PROBES: usize = 4;
+
+/// Maximum number of indirect probes that a node relays at the same time. Further requests are
+/// ignored, because a nack would imply that the relay had tried to reach the target.
+pub const MAX_RELAYS: usize = 16;
+
+/// Maximum number of lost peers that a node tries to reconnect to. When the list is full, members
+/// that died during this run replace peers saved by a previous run, and a random sample of the dead
+/// members is kept.
+pub const MAX_LOST_PEERS: usize = 16;
+
+/// Maximum number of seeds that a node contacts at the same time. [`join`](crate::Node::join) fails
+/// when the limit is reached.
+pub const MAX_SEEDS: usize = 8;
+
+/// Maximum number of concurrent anti-entropy sessions, each of which pulls one part of a peer's
+/// member table.
+pub const MAX_SYNC_SESSIONS: usize = 4;
+
+/// Maximum number of announced addresses that are validated at the same time. When the limit is
+/// reached, a peer has to announce itself again.
+pub const MAX_VALIDATIONS: usize = 32;
+
+/// Maximum number of subnets for which a node keeps an RTT estimate. When the limit is reached, the
+/// subnet that responded least recently is evicted.
+pub const MAX_SUBNETS: usize = 32;
+
+/// A set of capacity limits for all data structures that do not grow with the cluster.
+///
+/// The table in the [crate documentation](crate#limits) describes what happens when each limit is
+/// reached.
+pub trait Limits {
+    /// A short list with a capacity of `EMBEDDED` items on microcontrollers, and `SERVER` items on
+    /// servers.
+    type List<T, const EMBEDDED: usize, const SERVER: usize>: List<T>;
+    /// Like [`List`](Self::List), but with zero capacity under [`MinimalLimits`].
+    type OptionalList<T, const EMBEDDED: usize, const SERVER: usize>: List<T>;
+    /// The list of differences that a reconciliation has found between two member tables: either
+    /// `L`, or a list with zero capacity. With zero capacity, the node pulls its peers' tables in
+    /// full, and responds to a reconciliation with only some of its members.
+    type Differences<T, L: List<T>>: List<T>;
+    /// The integer type of the counters in [`Stats`](crate::Stats).
+    type Counter: Counter;
+
+    /// Creates an empty short list.
+    fn new_short_list<T, const EMBEDDED: usize, const SERVER: usize>(
+        &self,
+    ) -> Self::List<T, EMBEDDED, SERVER>;
+
+    /// Creates an empty short list, which has zero capacity under [`MinimalLimits`].
+    fn new_optional_list<T, const EMBEDDED: usize, const SERVER: usize>(
+        &self,
+    ) -> Self::OptionalList<T, EMBEDDED, SERVER>;
+
+    /// Creates an empty list of differences. The `list` closure must create an empty list with the
+    /// capacity of the member table.
+    fn new_differences_list<T, L: List<T>>(
+        &self,
+        list: impl FnOnce() -> L,
+    ) -> Self::Differences<T, L>;
+
+    /// Returns whether the node supports [layers](crate::Layer). If it does not, it maintains no
+    /// [ring](crate::Members::next_in_ring).
+    fn supports_layers(&self) -> bool {
+        true
+    }
+
+    /// Returns whether the driver can report [ICMP errors](crate::Node::handle_port_unreachable).
+    /// If it cannot, the node never declares a member dead because of such an error.
+    fn supports_icmp(&self) -> bool {
+        true
+    }
+
+    /// Returns whether the node omits the features listed under [`MinimalLimits`].
+    fn is_minimal(&self) -> bool {
+        false
+    }
+}
+
+/// The capacity limits for a server: [`MAX_OUTBOX_LEN`], [`MAX_PROBES`], [`MAX_RELAYS`],
+/// [`MAX_LOST_PEERS`], [`MAX_SEEDS`], [`MAX_SYNC_SESSIONS`], [`MAX_VALIDATIONS`] and
+/// [`MAX_SUBNETS`]. Counters have 64 bits.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ServerLimits;
+
+/// The capacity limits for a microcontroller with a few kilobytes of memory. They are sufficient
+/// for a member of a small cluster, but not for absorbing bursts. Counters have 32 bits and wrap
+/// around.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct EmbeddedLimits;
+
+impl EmbeddedLimits {
+    /// See [`MAX_OUTBOX_LEN`]. This is enough for the packets of one probe stage and one gossip
+    /// round, or for the packets sent in response to an accusation.
+    pub const MAX_OUTBOX_LEN: usize = 8;
+    /// See [`MAX_PROBES`].
+    pub const MAX_PROBES: usize = 2;
+    /// See [`MAX_RELAYS`].
+    pub const MAX_RELAYS: usize = 4;
+    /// See [`MAX_LOST_PEERS`].
+    pub const MAX_LOST_PEERS: usize = 4;
+    /// See [`MAX_SEEDS`].
+    pub const MAX_SEEDS: usize = 4;
+    /// See [`MAX_SYNC_SESSIONS`].
+    pub const MAX_SYNC_SESSIONS: usize = 2;
+    /// See [`MAX_VALIDATIONS`].
+    pub const MAX_VALIDATIONS: usize = 1;
+    /// See [`MAX_SUBNETS`].
+    pub const MAX_SUBNETS: usize = 4;
+}
+
+/// The smallest configuration: [`EmbeddedLimits`] without the features that only some members of a
+/// cluster need to have.
+///
+/// A minimal node still probes, relays, gossips, refutes, admits other nodes and serves its member
+/// table like any other embedded node, and has the same limit on traffic amplification. It omits
+/// the following:
+///
+/// - **ID conflict detection.** The node does not notice that another node has its ID. The cluster
+///   keeps the first of the two, but the second never stops sending and causes extra traffic. A
+///   member that restarts at a different address is admitted only after its previous process has
+///   been declared dead.
+/// - **Address validation.** The node admits a peer only if the peer's packets come from the
+///   address that it announces, so a peer behind a NAT needs a different seed.
+/// - **Events about wrong IDs, addresses, keys and clocks**, as well as
+///   [`AllProbesFailing`](crate::Event::AllProbesFailing).
+/// - **Lost peers.** The node pings a dead member only while its tombstone is in the member table.
+///   After a longer partition, the node relies on its seeds and on other members to reconnect.
+///   [`add_lost_peer`](crate::Node::add_lost_peer) returns `false`.
+/// - **Requesting a [grace period](crate::Node::grace_period)** after a stall. The node still
+///   grants the grace periods that other members request.
+/// - **Repair of forged incarnations.** The node ignores a record with an implausibly high
+///   incarnation, but does not ping the member to make it refute the record.
+/// - **RTT estimates for subnets.** The initial ack timeout applies to a member until that member
+///   has responded.
+/// - **Omitting gossip from acks to a [monitor](crate::Monitor).** These acks carry gossip like any
+///   others, so the node's updates spread through the monitoring member and take longer.
+/// - **Layers, ICMP errors and counters.** All [`Stats`](crate::Stats) are zero.
+///
+/// ```
+/// use swim_protocol::Node;
+/// use swim_protocol::storage::{Fixed, MinimalLimits, WithLimits};
+///
+/// type Sensor = Node<u16, WithLimits<Fixed<16, 0>, MinimalLimits>>;
+/// assert!(size_of::<Sensor>() < size_of::<Node<u16, Fixed<16, 0>>>());
+/// ```
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct MinimalLimits;
+
+impl Limits for ServerLimits {
+    type List<T, const EMBEDDED: usize, const SERVER: usize> = Vec<T, SERVER, u8>;
+    type OptionalList<T, const EMBEDDED: usize, const SERVER: usize> = Vec<T, SERVER, u8>;
+    type Differences<T, L: List<T>> = L;
+    type Counter = u64;
+
+    fn new_short_list<T, const EMBEDDED: usize, const SERVER: usize>(&self) -> Vec<T, SERVER, u8> {
+        Vec::new()
+    }
+
+    fn new_optional_list<T, const EMBEDDED: usize, const SERVER: usize>(
+        &self,
+    ) -> Vec<T, SERVER, u8> {
+        Vec::new()
+    }
+
+    fn new_differences_list<T, L: List<T>>(&self, list: impl FnOnce() -> L) -> L {
+        list()
+    }
+}
+
+impl Limits for EmbeddedLimits {
+    type List<T, const EMBEDDED: usize, const SERVER: usize> = Vec<T, EMBEDDED, u8>;
+    type OptionalList<T, const EMBEDDED: usize, const SERVER: usize> = Vec<T, EMBEDDED, u8>;
+    type Differences<T, L: List<T>> = Vec<T, 0, u8>;
+    type Counter = u32;
+
+    fn new_short_list<T, const EMBEDDED: usize, const SERVER: usize>(
+        &self,
+    ) -> Vec<T, EMBEDDED, u8> {
+        Vec::new()
+    }
+
+    fn new_optional_list<T, const EMBEDDED: usize, const SERVER: usize>(
+        &self,
+    ) -> Vec<T, EMBEDDED, u8> {
+        Vec::new()
+    }
+
+    fn new_differences_list<T, L: List<T>>(&self, _list: impl FnOnce() -> L) -> Vec<T, 0, u8> {
+        Vec::new()
+    }
+}
+
+impl Limits for MinimalLimits {
+    type List<T, const EMBEDDED: usize, const SERVER: usize> = Vec<T, EMBEDDED, u8>;
+    type OptionalList<T, const EMBEDDED: usize, const SERVER: usize> = Vec<T, 0, u8>;
+    type Differences<T, L: List<T>> = Vec<T, 0, u8>;
+    type Counter = NoCounter;
+
+    fn new_short_list<T, const EMBEDDED: usize, const SERVER: usize>(
+        &self,
+    ) -> Vec<T, EMBEDDED, u8> {
+        Vec::new()
+    }
+
+    fn new_optional_list<T, const EMBEDDED: usize, const SERVER: usize>(&self) -> Vec<T, 0, u8> {
+        Vec::new()
+    }
+
+    fn new_differences_list<T, L: List<T>>(&self, _list: impl FnOnce() -> L) -> Vec<T, 0, u8> {
+        Vec::new()
+    }
+
+    fn supports_layers(&self) -> bool {
+        false
+    }
+
+    fn supports_icmp(&self) -> bool {
+        false
+    }
+
+    fn is_minimal(&self) -> bool {
+        true
+    }
+}
+
+/// An unsigned counter that wraps around on overflow.
+pub trait Counter: Copy + Default + Into<u64> {
+    /// Increments the counter by `amount`.
+    fn inc_by(&mut self, amount: usize);
+
+    /// Increments the counter by one.
+    fn inc(&mut self) {
+        self.inc_by(1);
+    }
+
+    /// Increments the counter by one if `condition` is true.
+    fn inc_if(&mut self, condition: bool) {
+        self.inc_by(condition.into());
+    }
+}
+
+impl Counter for u64 {
+    fn inc_by(&mut self, amount: usize) {
+        *self = self.wrapping_add(amount as Self);
+    }
+}
+
+impl Counter for u32 {
+    fn inc_by(&mut self, amount: usize) {
+        *self = self.wrapping_add(amount as Self);
+    }
+}
+
+/// A counter that takes no memory and is always zero.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct NoCounter;
+
+impl Counter for NoCounter {
+    fn inc_by(&mut self, _amount: usize) {}
+}
+
+impl From<NoCounter> for u64 {
+    fn from(_: NoCounter) -> Self {
+        0
+    }
+}

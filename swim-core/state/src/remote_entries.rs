@@ -1,0 +1,238 @@
+//! The local copy of a remote member's state entries, built from the records in that member's log.
+
+use alloc::sync::Arc;
+
+use crate::entry_map::{EntryMap, EntrySizeTotals, KeyChange};
+use crate::record_codec::{REPLICA_PREFIX, decode_record};
+
+/// The state entries received so far from one remote member.
+#[derive(Debug, Default)]
+pub(crate) struct RemoteEntries {
+    /// The generation of the process that wrote the entries. If `None`, the next record replaces
+    /// all entries.
+    generation: Option<u16>,
+    /// The position where the member's log starts, and the position where its latest record ends.
+    log: (u64, u64),
+    entries: EntryMap,
+    /// The entries received since the member restarted or since records were skipped. Once
+    /// complete, they replace `entries`.
+    staged: Option<EntryMap>,
+    /// Whether the log is being read from its start and its end has not arrived yet. Replica
+    /// entries are ignored while the log is loading, because an early record may hold a deleted
+    /// value whose tombstone the cluster has already purged.
+    is_loading: bool,
+    /// Whether the entries were written by a previous process of the member.
+    is_from_previous_process: bool,
+    /// Whether the member table listed a different generation for this member at the last check.
+    is_outdated: bool,
+    /// Whether the entries were dropped because their generation is outdated.
+    is_dropped: bool,
+    /// Set while the member's entries are rejected and therefore not stored. The member's log is
+    /// still read and forwarded, because if the log were dropped, every anti-entropy round would
+    /// fetch it again.
+    rejection: Option<SizeRejection>,
+}
+
+/// Records that a member's entries were rejected for their size, and when to load them again.
+#[derive(Clone, Copy, Debug)]
+struct SizeRejection {
+    /// The length of the entries when they were rejected, in bytes.
+    len: usize,
+    /// The free memory, in bytes, at which the entries are loaded again. `None` while the entries
+    /// exceed the per-member limit.
+    memory_needed_to_reload: Option<usize>,
+}
+
+/// A record from a remote member's log.
+pub(crate) struct RemoteLogRecord<'r> {
+    pub generation: u16,
+    pub first: u64,
+    pub start: u64,
+    pub end: u64,
+    pub is_latest: bool,
+    /// The encoded entries. An empty record signals that all entries from position `first` onward
+    /// have been received.
+    pub bytes: &'r [u8],
+}
+
+impl RemoteEntries {
+    /// Applies a record from the member's log, and calls `on_change` for each entry that changes.
+    ///
+    /// Rejects all of the member's entries if the regular entries exceed `max_len`, or if the
+    /// replica entries exceed their own limit.
+    pub(crate) fn apply(
+        &mut self,
+        record: &RemoteLogRecord<'_>,
+        max_len: usize,
+        mut on_change: impl FnMut(KeyChange),
+    ) {
+        let is_new_generation = self.generation != Some(record.generation);
+        if is_new_generation {
+            self.generation = Some(record.generation);
+            self.is_outdated = false;
+            self.is_dropped = false;
+            self.is_from_previous_process = !self.entries.is_empty();
+            self.rejection = None;
+        }
+        if let Some(rejection) = &mut self.rejection {
+            // If the start of the log has advanced, the owner has compacted the log, so its entries
+            // may have shrunk enough to fit.
+            if record.first > self.log.0 {
+                rejection.memory_needed_to_reload = Some(0);
+            }
+            return;
+        }
+        // A valid record can at most remove all entries and set as many new ones. Reject a longer
+        // record before allocating memory for it.
+        let mut lengths = EntrySizeTotals::default();
+        for entry in decode_record(record.bytes) {
+            lengths.add(entry.key, entry.value.unwrap_or_default());
+        }
+        if lengths.is_within_limits(max_len, 2) {
+            self.store_record(record, is_new_generation, &mut on_change);
+            lengths = self.staged.as_ref().unwrap_or(&self.entries).size_totals();
+        }
+        if !lengths.is_within_limits(max_len, 1) {
+            self.log.0 = record.first;
+            self.reject(
+                SizeRejection { len: lengths.total(), memory_needed_to_reload: None },
+                on_change,
+            );
+        }
+    }
+
+    fn store_record(
+        &mut self,
+        record: &RemoteLogRecord<'_>,
+        is_new_generation: bool,
+        mut on_change: impl FnMut(KeyChange),
+    ) {
+        // The full set of entries is delivered again if the owner has discarded records that this
+        // node lacks, or if the local copy of the log was wrong. If the copy was wrong, some of the
+        // stored entries may be forged.
+        if is_new_generation || record.start != self.log.1 {
+            self.log = (0, 0);
+            self.staged = (!self.entries.is_empty()).then(EntryMap::default);
+            self.is_loading |= self.staged.is_none();
+        }
+        let is_loading = self.is_loading;
+        self.apply_to_entries(record, |(key, value)| {
+            if !is_loading || !key.starts_with(REPLICA_PREFIX) {
+                on_change((key, value));
+            }
+        });
+        if is_loading && record.is_latest {
+            self.is_loading = false;
+            for (name, bytes) in self.entries.iter(REPLICA_PREFIX) {
+                on_change((Arc::clone(name), Some(Arc::clone(bytes))));
+            }
+        }
+    }
+
+    fn apply_to_entries(
+        &mut self,
+        record: &RemoteLogRecord<'_>,
+        mut on_change: impl FnMut(KeyChange),
+    ) {
+        self.log.1 = record.end;
+        if let Some(mut staged) = self.staged.take() {
+            decode_record(record.bytes).for_each(|entry| drop(staged.apply(&entry, record.end)));
+            if !record.is_latest && !record.bytes.is_empty() {
+                self.staged = Some(staged);
+                return;
+            }
+            staged.changes_since(&self.entries).for_each(&mut on_change);
+            (self.entries, self.is_from_previous_process) = (staged, false);
+        } else {
+            let changed = |entry| self.entries.apply(&entry, record.end);
+            decode_record(record.bytes).filter_map(changed).for_each(&mut on_change);
+        }
+        if record.first > self.log.0 {
+            self.log.0 = record.first;
+            self.entries.remove_written_up_to(record.first, on_change);
+        }
+    }
+
+    /// Drops this member's entries because the entries of all members together exceed the memory
+    /// limit.
+    pub(crate) fn evict(&mut self, on_change: impl FnMut(KeyChange)) {
+        // Before reloading, require more free memory than the entries used. The entries may have
+        // been incomplete, in which case the full set would be evicted again.
+        let memory_needed_to_reload =
+            Some(self.memory_usage().saturating_add(self.memory_usage() / 8));
+        self.reject(SizeRejection { len: self.entries.len(), memory_needed_to_reload }, on_change);
+    }
+
+    fn reject(&mut self, rejection: SizeRejection, on_change: impl FnMut(KeyChange)) {
+        self.rejection = Some(rejection);
+        self.staged = None;
+        self.entries.remove_written_up_to(u64::MAX, on_change);
+    }
+
+    /// Returns the length in bytes that the entries had when they were rejected, or `None` if they
+    /// are not rejected.
+    pub(crate) fn rejected_len(&self) -> Option<usize> {
+        self.rejection.map(|rejection| rejection.len)
+    }
+
+    /// Returns how many bytes of memory must be free before the rejected entries are loaded again.
+    pub(crate) fn memory_needed_to_reload(&self) -> Option<usize> {
+        self.rejection?.memory_needed_to_reload
+    }
+
+    /// Returns the memory used by the entries, in bytes.
+    pub(crate) fn memory_usage(&self) -> usize {
+        self.entries
+            .memory_usage()
+            .saturating_add(self.staged.as_ref().map_or(0, EntryMap::memory_usage))
+    }
+
+    /// Returns whether the entries were written by the process with this `generation`. Also returns
+    /// `true` if there are no entries.
+    pub(crate) fn is_current(&self, generation: u16) -> bool {
+        self.entries.is_empty()
+            || (self.generation == Some(generation) && !self.is_from_previous_process)
+    }
+
+    /// Returns whether all records of this `generation` up to position `end` have been applied.
+    pub(crate) fn has_applied(&self, generation: u16, end: u64) -> bool {
+        let is_loaded = !self.is_loading && self.staged.is_none();
+        let is_kept = self.rejection.is_none() && !self.is_dropped;
+        self.generation == Some(generation) && self.log.1 >= end && is_loaded && is_kept
+    }
+
+    /// Resets the copy so that the next record replaces all entries.
+    pub(crate) fn replace_on_next_record(&mut self) {
+        self.generation = None;
+    }
+
+    /// Compares the entries with the `generation` that the member table lists. Drops the entries if
+    /// they belong to a different generation and no new entries have arrived since the previous
+    /// call.
+    ///
+    /// Returns `false` if the process whose entries were dropped has come back, in which case its
+    /// state must be loaded again.
+    pub(crate) fn drop_if_outdated(
+        &mut self,
+        generation: u16,
+        on_change: impl FnMut(KeyChange),
+    ) -> bool {
+        let is_outdated = self.generation.is_some_and(|stored| stored != generation);
+        let was_outdated = core::mem::replace(&mut self.is_outdated, is_outdated);
+        if is_outdated && was_outdated && !self.is_dropped {
+            self.is_dropped = true;
+            self.entries.remove_written_up_to(u64::MAX, on_change);
+        }
+        is_outdated || !self.is_dropped
+    }
+
+    /// Returns the entries, or `None` while the log is still loading and its replica entries must
+    /// be ignored.
+    pub(crate) fn loaded_entries(&self) -> Option<&EntryMap> {
+        (!self.is_loading).then_some(&self.entries)
+    }
+
+    pub(crate) fn entries(&self) -> &EntryMap {
+        &self.entries
+    }
+}

@@ -1,0 +1,273 @@
+//! Test harness for encryption: nodes with keys on a zero-latency network that records all packets.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+
+use swim_protocol::storage::Growable;
+use swim_protocol::wire::{Header, PacketWriter};
+use swim_protocol::{
+    Config, EncryptionMode, Event, Identity, Instant, Key, KeyRing, Node, NodeId, NonceParams,
+    PacketError, Stats,
+};
+use swim_test_node::TestNode;
+
+/// The latency of the only slow path.
+const FAR_LATENCY: Duration = Duration::from_millis(20);
+
+/// A captured packet.
+#[derive(Clone, Debug)]
+pub struct Sent {
+    pub at: Instant,
+    pub from: u16,
+    pub to: u16,
+    pub bytes: Vec<u8>,
+}
+
+pub struct World {
+    pub now: Instant,
+    pub nodes: BTreeMap<u16, TestNode>,
+    pub recorded: Vec<Sent>,
+    pub events: Vec<(u16, Event<u16>)>,
+    /// A member whose path has a latency of [`FAR_LATENCY`] in both directions.
+    pub far: Option<u16>,
+    /// The address of an attacker that sends a copy of each packet ahead of the original, and
+    /// forwards any response with the original source address.
+    pub relayed_by: Option<u16>,
+    /// The percentage of packets that are lost.
+    pub loss_percent: u64,
+    /// The state of the random number generator that selects the lost packets.
+    loss_random: u64,
+    /// For each member, the sender of the last packet that the attacker copied to it.
+    relayed_for: BTreeMap<u16, u16>,
+    in_flight: VecDeque<Sent>,
+    config: Config,
+    starts: u64,
+}
+
+pub fn id(member: u16) -> NodeId {
+    NodeId::new(member.into())
+}
+
+pub fn key(byte: u8) -> Key {
+    Key::new([byte; 32])
+}
+
+/// Creates a key ring with these keys. The first is the primary key.
+pub fn ring(keys: &[u8]) -> KeyRing {
+    let mut ring = KeyRing::new(key(keys[0]));
+    keys[1..].iter().for_each(|&byte| ring.add(key(byte)).unwrap());
+    ring
+}
+
+impl World {
+    pub fn new() -> Self {
+        Self::with(Config::lan())
+    }
+
+    pub fn with(config: Config) -> Self {
+        Self {
+            now: Instant::from_secs(1_000),
+            nodes: BTreeMap::new(),
+            recorded: Vec::new(),
+            events: Vec::new(),
+            far: None,
+            relayed_by: None,
+            loss_percent: 0,
+            loss_random: 1,
+            relayed_for: BTreeMap::new(),
+            in_flight: VecDeque::new(),
+            config,
+            starts: 0,
+        }
+    }
+
+    /// Creates a converged cluster of members `1..=count` that require encryption.
+    pub fn encrypted(count: u16) -> Self {
+        Self::encrypted_with(Config::lan(), count)
+    }
+
+    pub fn encrypted_with(config: Config, count: u16) -> Self {
+        let mut world = Self::with(config);
+        for member in 1..=count {
+            world.start_encrypted(member, &[1], 1_000_000);
+        }
+        world.join_all();
+        world
+    }
+
+    /// Joins all members through the first one and runs until they know each other.
+    pub fn join_all(&mut self) {
+        let members: Vec<u16> = self.nodes.keys().copied().collect();
+        for &member in &members[1..] {
+            self.join(member, members[0]);
+        }
+        self.run(20);
+        self.expect_all_alive();
+    }
+
+    pub fn start(&mut self, member: u16) -> &mut TestNode {
+        self.start_at(member, member)
+    }
+
+    /// Starts a process with the ID of `member` at `address`.
+    pub fn start_at(&mut self, member: u16, address: u16) -> &mut TestNode {
+        self.starts += 1;
+        let identity = Identity::new(id(member), address);
+        let storage = Growable::new(64, 64);
+        let node = Node::new(identity, self.config, storage, self.starts.into(), self.now).unwrap();
+        self.nodes.insert(address, node);
+        self.nodes.get_mut(&address).unwrap()
+    }
+
+    pub fn start_unencrypted(&mut self, member: u16) {
+        self.start(member);
+    }
+
+    pub fn start_encrypted(&mut self, member: u16, keys: &[u8], seconds: u32) {
+        self.start_encrypted_with(member, keys, seconds, self.starts);
+    }
+
+    /// Like `start_encrypted`, but with an explicit nonce salt.
+    pub fn start_encrypted_with(&mut self, member: u16, keys: &[u8], seconds: u32, salt: u64) {
+        let now = self.now;
+        let nonces = NonceParams { salt, seconds };
+        self.start(member).set_keys(ring(keys), EncryptionMode::Require, nonces, now).unwrap();
+    }
+
+    pub fn join(&mut self, member: u16, seed: u16) {
+        let now = self.now;
+        self.node(member).join(seed, now).unwrap();
+        self.drain(member);
+    }
+
+    pub fn node(&mut self, member: u16) -> &mut TestNode {
+        self.nodes.get_mut(&member).unwrap()
+    }
+
+    pub fn stats(&self, member: u16) -> &Stats {
+        self.nodes[&member].stats()
+    }
+
+    /// Delivers a packet and drains the receiver's output.
+    pub fn inject(&mut self, to: u16, from: u16, bytes: &[u8]) -> Result<(), PacketError> {
+        let now = self.now;
+        let outcome = self.node(to).handle_datagram(from, &mut bytes.to_vec(), now).map(drop);
+        self.drain(to);
+        outcome.map(drop)
+    }
+
+    /// Delivers a forged ICMP port unreachable message about `address` to node `to`. Returns `true`
+    /// if the node accepts it.
+    pub fn report_unreachable(&mut self, to: u16, address: u16, quoted: &[u8]) -> bool {
+        let now = self.now;
+        let accepted = self.node(to).handle_quoted_port_unreachable(address, quoted, now);
+        self.drain(to);
+        accepted
+    }
+
+    /// Advances virtual time by `seconds`.
+    pub fn run(&mut self, seconds: u64) {
+        self.run_millis(seconds * 1_000);
+    }
+
+    /// Advances virtual time by `millis`.
+    pub fn run_millis(&mut self, millis: u64) {
+        let end = self.now.saturating_add(Duration::from_millis(millis));
+        loop {
+            self.deliver();
+            let timeouts = self.nodes.values().filter_map(|node| node.poll_timeout());
+            let next = timeouts.chain(self.in_flight.iter().map(|sent| self.arrival(sent))).min();
+            let Some(due) = next.filter(|&due| due <= end) else { break };
+            self.now = self.now.max(due);
+            let (now, members): (_, Vec<u16>) = (self.now, self.nodes.keys().copied().collect());
+            for member in members {
+                self.node(member).handle_timeout(now);
+                self.drain(member);
+            }
+        }
+        self.now = end;
+    }
+
+    fn arrival(&self, sent: &Sent) -> Instant {
+        let is_far = [sent.from, sent.to].iter().any(|&end| self.far == Some(end));
+        if is_far { sent.at.saturating_add(FAR_LATENCY) } else { sent.at }
+    }
+
+    fn deliver(&mut self) {
+        let is_there =
+            |world: &Self| world.in_flight.iter().position(|sent| world.arrival(sent) <= world.now);
+        while let Some(sent) = is_there(self).and_then(|index| self.in_flight.remove(index)) {
+            if !self.draw_loss() && self.nodes.contains_key(&sent.to) {
+                // The node counts rejected packets, and the tests check the counters.
+                let _ = self.inject(sent.to, sent.from, &sent.bytes);
+            }
+        }
+    }
+
+    /// Returns `true` if the next packet is lost, using Knuth's linear congruential generator.
+    fn draw_loss(&mut self) -> bool {
+        self.loss_random = self.loss_random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
+        (self.loss_random >> 33) % 100 < self.loss_percent
+    }
+
+    fn drain(&mut self, from: u16) {
+        let (at, mut buffer) = (self.now, [0; 1_400]);
+        let node = self.nodes.get_mut(&from).unwrap();
+        while let Some(transmit) = node.poll_transmit(at, &mut buffer) {
+            let sent = Sent { at, from, to: transmit.to, bytes: buffer[..transmit.len].to_vec() };
+            self.recorded.push(sent.clone());
+            match self.relayed_by {
+                Some(outsider) if outsider == sent.to => {
+                    let Some(&to) = self.relayed_for.get(&from) else { continue };
+                    self.in_flight.push_back(Sent { to, ..sent });
+                }
+                Some(outsider) => {
+                    self.relayed_for.insert(sent.to, from);
+                    self.in_flight.push_back(Sent { from: outsider, ..sent.clone() });
+                    self.in_flight.push_back(sent);
+                }
+                None => self.in_flight.push_back(sent),
+            }
+        }
+        while let Some(event) = node.poll_event() {
+            self.events.push((from, event));
+        }
+    }
+
+    /// Discards all packets in flight, all recorded packets and all events.
+    pub fn clear_traffic(&mut self) {
+        self.in_flight.clear();
+        self.events.clear();
+        self.recorded.clear();
+    }
+
+    pub fn expect_all_alive(&self) {
+        for (member, node) in &self.nodes {
+            assert_eq!(node.live_count(), self.nodes.len(), "{member} at {:?}", self.now);
+        }
+    }
+
+    pub fn expect_no_suspicion(&self) {
+        for member in self.nodes.keys() {
+            assert_eq!((self.stats(*member).suspected, self.stats(*member).refutations), (0, 0));
+        }
+    }
+
+    /// Returns a description of all the node state that a packet could change.
+    pub fn state(&self, member: u16) -> String {
+        let node = &self.nodes[&member];
+        let members: Vec<_> = node.members().collect();
+        format!("{members:?} {:?} {}", node.lifecycle(), node.health_score())
+    }
+}
+
+/// Returns a cleartext packet from an unknown node, with the content that `fill` writes.
+pub fn cleartext_packet(fill: impl FnOnce(&mut PacketWriter<'_>)) -> Vec<u8> {
+    let (label, incarnation) = (Config::lan().label, Default::default());
+    let header = Header { label, sender: id(999), incarnation, period: 0 };
+    let mut buffer = [0; 200];
+    let mut writer = PacketWriter::new(&mut buffer, &header).unwrap();
+    fill(&mut writer);
+    let len = writer.finish();
+    buffer[..len].to_vec()
+}

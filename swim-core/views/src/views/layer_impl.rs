@@ -1,0 +1,89 @@
+//! The [`Layer`] implementation that plugs [`Views`] into a [`Layered`](swim_protocol::Layered)
+//! node.
+
+use core::time::Duration;
+
+use swim_protocol::storage::Storage;
+use swim_protocol::{
+    AcceptedPacket, Address, EncryptionMode, Instant, Layer, Lifecycle, Members, Node, WritePacket,
+};
+
+use super::Views;
+use crate::frame::{FRAME_KIND, Frame, FrameBody};
+
+/// The maximum time that a leaving node waits for a view that excludes it.
+const MAX_LEAVE_WAIT: Duration = Duration::from_secs(10);
+/// How often a leaving node checks whether it has been removed from the view.
+const LEAVE_CHECK_INTERVAL: Duration = Duration::from_millis(50);
+
+impl Layer for Views {
+    fn handle_packet<A: Address, S: Storage>(
+        &mut self,
+        node: &mut Node<A, S>,
+        received: &AcceptedPacket<'_>,
+        now: Instant,
+    ) {
+        let Some(frame) = received.frames().find(|frame| frame.kind == FRAME_KIND) else { return };
+        let is_authentic =
+            node.encryption_mode() == Some(EncryptionMode::Require) && received.sender != self.id;
+        let (Ok(frame), true) = (frame.read::<Frame>(), is_authentic) else {
+            self.stats.frames_rejected += 1;
+            return;
+        };
+        self.advance_clock(now);
+        let is_cookie_valid = match frame.body {
+            FrameBody::Fetch { cookie, .. } => node.check_cookie(received.sender, cookie, now),
+            _ => false,
+        };
+        self.handle_frame(node, received.sender, frame, is_cookie_valid);
+        self.drain_loopback(node);
+    }
+
+    fn handle_timeout<A: Address, S: Storage>(&mut self, node: &Node<A, S>, now: Instant) {
+        self.advance_clock(now);
+        if let Some(ring) = node.keys() {
+            self.set_primary_key(ring.primary());
+        }
+        self.sync_with_node_lifecycle(
+            node.lifecycle() == Lifecycle::Alive && !node.is_leave_pending(),
+        );
+        if self.now >= self.tick_at {
+            self.tick(node);
+        }
+    }
+
+    fn poll_transmit<T>(&mut self, _: Instant, write: &mut WritePacket<'_, T>) -> Option<T> {
+        while let Some((to, mut frame)) = self.outbox.pop_front() {
+            let transmit = write(to, &mut |writer| {
+                if let FrameBody::Hint { cookie } = &mut frame.body {
+                    *cookie = writer.cookie();
+                }
+                self.stats.frames_dropped += u64::from(!writer.write_frame(FRAME_KIND, &frame));
+            });
+            if transmit.is_some() {
+                return transmit;
+            }
+        }
+        None
+    }
+
+    fn poll_timeout(&self) -> Option<Instant> {
+        Some(self.tick_at)
+    }
+
+    /// Waits up to ten seconds for the cluster to choose a view without the local node, so that a
+    /// voter can hand over its vote. Does not wait if there is no quorum.
+    fn flush<A: Address, S: Storage>(
+        &mut self,
+        _: &Node<A, S>,
+        requested_at: Instant,
+        now: Instant,
+    ) -> Option<Instant> {
+        self.advance_clock(now);
+        self.sync_with_node_lifecycle(false);
+        let is_over = self.has_left()
+            || !self.has_quorum(now)
+            || now.saturating_duration_since(requested_at) >= MAX_LEAVE_WAIT;
+        (!is_over).then(|| now.saturating_add(LEAVE_CHECK_INTERVAL))
+    }
+}

@@ -1,0 +1,322 @@
+//! Decides which view change a voter proposes, and when.
+//!
+//! A mistake in this module can cause a delay or an unnecessary view, but does not affect safety.
+//! The one exception is that a removal may be marked as released only if the removed process has
+//! reported releasing its leases.
+
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::vec::Vec;
+use core::time::Duration;
+
+use swim_protocol::{Instant, NodeId, Status};
+
+use super::{MAX_CANDIDACIES, Views};
+use crate::frame::{CandidacyRequest, MAX_SEATS_LEN, MembershipIntent};
+use crate::member_lookup::MemberLookup;
+use crate::membership_view::{
+    ALL_MEMBERS, MAX_SEATS, MAX_VOTERS, Seat, SeatRemoval, ViewChange, Voter, is_valid_role,
+};
+
+const MAX_INTENTS: usize = 2 * MAX_SEATS;
+/// A voter proposes a change after this many quiet periods, even if the membership keeps changing.
+const MAX_QUIET_PERIODS: u32 = 6;
+/// A voter that sees a higher ballot initially backs off for between one tick and this many ticks.
+const BACKOFF_TICKS: u32 = 3;
+/// The maximum backoff, which is longer than a Paxos round takes on the slowest disk that does not
+/// count as hung.
+const MAX_BACKOFF: Duration = Duration::from_secs(20);
+/// Upper bounds on the encoded length of a removal and of a disk update, in bytes.
+const REMOVAL_LEN: usize = 3;
+const UPDATE_LEN: usize = 8;
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct ViewChangePlanner {
+    /// The latest intent of each member that has recently sent this voter a renewal.
+    intents: BTreeMap<NodeId, ReceivedIntent>,
+    pending: Option<DebouncedChange>,
+    backoff_until: Instant,
+    /// The number of ballots promised in this view, which is the exponent of the backoff.
+    backoff_count: u32,
+}
+
+#[derive(Clone, Debug)]
+struct ReceivedIntent {
+    run: u32,
+    intent: MembershipIntent,
+    at: Instant,
+}
+
+/// A change that is waiting for a quiet period, so that correlated failures become one view change.
+/// This replaces Rapid's cut detector (section 4.2).
+#[derive(Clone, Debug)]
+struct DebouncedChange {
+    change: ViewChange,
+    since: Instant,
+    quiet_since: Instant,
+}
+
+/// A view change under construction, and the bytes that remain for it in a datagram.
+struct ChangePlan {
+    change: ViewChange,
+    bytes_left: usize,
+    /// Whether some seat did not fit and has to wait for a later change.
+    is_full: bool,
+}
+
+impl Views {
+    pub(super) fn record_member_intent(
+        &mut self,
+        table: &dyn MemberLookup,
+        from: NodeId,
+        run: u32,
+        intent: MembershipIntent,
+    ) {
+        if !self.is_voter() || table.status(from).is_none() {
+            return;
+        }
+        let intents = &mut self.planner.intents;
+        if matches!(&intent, MembershipIntent::Request(request) if !is_valid_request(request)) {
+            self.stats.frames_rejected += 1;
+        } else if intents.len() >= MAX_INTENTS && !intents.contains_key(&from) {
+            self.stats.frames_dropped += 1;
+        } else {
+            intents.insert(from, ReceivedIntent { run, intent, at: self.now });
+        }
+    }
+
+    /// Returns whether the local voter should start a Paxos round now. The first live voter
+    /// proposes after the quiet period, and each subsequent voter one period later.
+    pub(super) fn should_propose(&mut self, table: &dyn MemberLookup) -> bool {
+        let (now, quiet_period) = (self.now, self.settings.quiet_period);
+        if now < self.planner.backoff_until {
+            return false;
+        }
+        // A voter grants no leases after it has accepted a change, so the voter must make sure that
+        // the Paxos round completes.
+        if self.vote.accepted.is_some() {
+            return true;
+        }
+        let pending = self.planner.pending.take();
+        let Some(ChangePlan { change, is_full, .. }) = self.draft_view_change(table, &[]) else {
+            return false;
+        };
+        let has_suspects = self.view.members().any(|id| table.status(id) == Some(Status::Suspect));
+        let since = pending.as_ref().map_or(now, |pending| pending.since);
+        let unchanged = pending.filter(|pending| pending.change == change && !has_suspects);
+        let quiet_since = unchanged.map_or(now, |pending| pending.quiet_since);
+        self.planner.pending = Some(DebouncedChange { change, since, quiet_since });
+
+        let latest = since.saturating_add(quiet_period.saturating_mul(MAX_QUIET_PERIODS));
+        let due =
+            if is_full { since } else { quiet_since.saturating_add(quiet_period).min(latest) };
+        let earlier_voters = self.view.voters().take_while(|&id| id != self.id);
+        let rank = earlier_voters.filter(|&id| table.is_live(id)).count();
+        now >= due.saturating_add(quiet_period.saturating_mul(rank as u32))
+    }
+
+    /// Returns the change that the local voter would propose now. `promised` lists the voters that
+    /// have just responded.
+    pub(super) fn plan_change(
+        &self,
+        table: &dyn MemberLookup,
+        promised: &[NodeId],
+    ) -> Option<ViewChange> {
+        self.draft_view_change(table, promised).map(|plan| plan.change)
+    }
+
+    fn draft_view_change(
+        &self,
+        table: &dyn MemberLookup,
+        promised: &[NodeId],
+    ) -> Option<ChangePlan> {
+        let quorum_held_for = self.quorum_held_for()?;
+        let mut plan =
+            ChangePlan { change: ViewChange::default(), bytes_left: MAX_SEATS_LEN, is_full: false };
+        let mut seats = self.plan_removals(table, quorum_held_for, &mut plan);
+        self.plan_additions(table, &mut seats, &mut plan);
+        let ViewChange { removed, updated, added, .. } = &plan.change;
+        if removed.is_empty() && updated.is_empty() && added.is_empty() {
+            return None;
+        }
+        plan.change.voters = self.choose_voters(table, &seats, promised);
+        Some(plan)
+    }
+
+    /// Adds seat removals and disk updates to `plan`. Returns the remaining seats with the updates
+    /// applied.
+    fn plan_removals(
+        &self,
+        table: &dyn MemberLookup,
+        quorum_held_for: Duration,
+        plan: &mut ChangePlan,
+    ) -> Vec<Seat> {
+        let mut staying = Vec::with_capacity(self.view.seats.len());
+        let mut removed_members = BTreeSet::new();
+        for (position, seat) in (0..).zip(&self.view.seats) {
+            if removed_members.contains(&seat.id) {
+                continue;
+            }
+            if let Some(is_released) = self.should_remove(table, seat, quorum_held_for)
+                && plan.try_reserve_bytes(REMOVAL_LEN)
+            {
+                plan.change.removed.push(SeatRemoval { position, is_released });
+                removed_members.extend(seat.is_member().then_some(seat.id));
+                continue;
+            }
+            let mut seat = seat.clone();
+            if let Some(MembershipIntent::Request(request)) = self.intent_of(&seat)
+                && seat.is_member()
+                && request.disk != seat.disk
+                && plan.try_reserve_bytes(UPDATE_LEN)
+            {
+                plan.change.updated.push((position, request.disk));
+                seat.disk = request.disk;
+            }
+            staying.push(seat);
+        }
+        staying
+    }
+
+    /// Returns `Some(is_released)` if `seat` should be removed, or `None` if it should stay.
+    fn should_remove(
+        &self,
+        table: &dyn MemberLookup,
+        seat: &Seat,
+        quorum_held_for: Duration,
+    ) -> Option<bool> {
+        // Remove members only after the quorum has lasted a while. Just after an outage, reported
+        // failures and withdrawal requests may be caused by the outage rather than by faulty
+        // members.
+        let lease = self.view.lease_duration();
+        let has_failed = quorum_held_for >= lease && !table.is_live(seat.id);
+        let has_restarted = self.planner.intents.get(&seat.id).is_some_and(|it| it.run != seat.run);
+        match self.intent_of(seat) {
+            Some(&MembershipIntent::Leave { is_released }) => Some(is_released),
+            Some(MembershipIntent::Request(request)) if has_resigned(request, seat) => Some(true),
+            Some(MembershipIntent::Withdraw) if quorum_held_for >= lease * 2 => Some(false),
+            _ => (has_failed || has_restarted).then_some(false),
+        }
+    }
+
+    fn plan_additions(
+        &self,
+        table: &dyn MemberLookup,
+        seats: &mut Vec<Seat>,
+        plan: &mut ChangePlan,
+    ) {
+        let is_request =
+            |received: &ReceivedIntent| matches!(received.intent, MembershipIntent::Request(_));
+        if !self.planner.intents.values().any(is_request) {
+            return;
+        }
+        let mut members: BTreeMap<_, _> = seats.iter().map(|seat| (seat.id, seat.run)).collect();
+        // Do not add a seat back in the same change that removes it.
+        let known: BTreeSet<_> =
+            self.view.seats.iter().map(|it| (it.id, it.run, it.ticket)).collect();
+        for (&id, &ReceivedIntent { run, ref intent, .. }) in &self.planner.intents {
+            let MembershipIntent::Request(request) = intent else { continue };
+            let member = Seat { id, run, ticket: 0, role: ALL_MEMBERS.into(), disk: request.disk };
+            let candidacies = request.candidacies.iter().cloned();
+            let candidates =
+                candidacies.map(|(ticket, role)| Seat { id, run, ticket, role, disk: None });
+            for seat in core::iter::once(member).chain(candidates) {
+                let expected_run = (!seat.is_member()).then_some(run);
+                if members.get(&id).copied() == expected_run
+                    && !known.contains(&(id, run, seat.ticket))
+                    && table.is_live(id)
+                    && seats.len() < MAX_SEATS
+                    && plan.try_reserve_bytes(seat.max_encoded_len())
+                {
+                    members.insert(id, run);
+                    plan.change.added.push(seat.clone());
+                    seats.push(seat);
+                }
+            }
+        }
+    }
+
+    /// Chooses an odd number of voters for the next view.
+    ///
+    /// Members that have just responded are preferred, so that the new majority does not depend on
+    /// a member whose crash is still undetected. After that, alive members are preferred to
+    /// suspects, current voters to other members, and older members to newer ones.
+    fn choose_voters(
+        &self,
+        table: &dyn MemberLookup,
+        seats: &[Seat],
+        promised: &[NodeId],
+    ) -> Vec<Voter> {
+        let current = &self.view.voters;
+        let mut voters: Vec<_> = seats.iter().filter_map(Seat::voter).collect();
+        voters.sort_by_cached_key(|voter| {
+            let is_alive = table.status(voter.id) == Some(Status::Alive);
+            (!promised.contains(&voter.id), !is_alive, !current.contains(voter))
+        });
+        // If one of three voters has failed, keep it as a voter. If the failed voter comes back
+        // with its disk, the cluster can again survive the loss of any one voter.
+        if voters.len() == 2 {
+            let has_failed = |voter: &&Voter| {
+                let intent = self.planner.intents.get(&voter.id).map(|received| &received.intent);
+                voters.iter().all(|other| other.id != voter.id)
+                    && !matches!(intent, Some(MembershipIntent::Leave { .. }))
+            };
+            voters.extend(current.iter().find(has_failed).copied());
+        }
+        let count = voters.len().min(MAX_VOTERS);
+        voters.truncate(if count.is_multiple_of(2) { count.saturating_sub(1) } else { count });
+        if voters.is_empty() { current.clone() } else { voters }
+    }
+
+    /// Returns the latest intent of the process that holds `seat`.
+    fn intent_of(&self, seat: &Seat) -> Option<&MembershipIntent> {
+        let received = self.planner.intents.get(&seat.id)?;
+        (received.run == seat.run).then_some(&received.intent)
+    }
+}
+
+impl ViewChangePlanner {
+    /// Discards intents older than half a lease. Members repeat their intent with each renewal, so
+    /// older intents are obsolete.
+    pub(super) fn expire_intents(&mut self, lease: Duration, now: Instant) {
+        self.intents.retain(|_, received| now.saturating_duration_since(received.at) < lease / 2);
+    }
+
+    /// Backs off to give a round with a higher ballot time to finish. The backoff doubles with each
+    /// such round, so dueling proposers eventually make progress however slow the disks and the
+    /// network are.
+    pub(super) fn back_off(&mut self, tick: Duration, random: u64, now: Instant) {
+        let unit = tick.saturating_mul(2_u32.saturating_pow(self.backoff_count));
+        let unit = unit.min(MAX_BACKOFF / BACKOFF_TICKS);
+        self.backoff_until = now.saturating_add(unit * (1 + random as u32 % BACKOFF_TICKS));
+        self.backoff_count = self.backoff_count.saturating_add(1);
+    }
+
+    /// Resets the pending change and the backoff after a new view has been installed.
+    pub(super) fn reset(&mut self) {
+        self.pending = None;
+        self.backoff_until = Instant::ZERO;
+        self.backoff_count = 0;
+    }
+}
+
+impl ChangePlan {
+    /// Returns whether the change has capacity for `len` more bytes, and takes them if so.
+    fn try_reserve_bytes(&mut self, len: usize) -> bool {
+        match self.bytes_left.checked_sub(len) {
+            Some(left) => self.bytes_left = left,
+            None => self.is_full = true,
+        }
+        !self.is_full
+    }
+}
+
+fn is_valid_request(CandidacyRequest { candidacies, .. }: &CandidacyRequest) -> bool {
+    candidacies.len() <= MAX_CANDIDACIES
+        && candidacies.is_sorted_by(|(one, _), (next, _)| one < next)
+        && candidacies.iter().all(|(ticket, role)| *ticket > 0 && is_valid_role(role))
+}
+
+fn has_resigned(request: &CandidacyRequest, seat: &Seat) -> bool {
+    (1..=request.last_ticket).contains(&seat.ticket)
+        && request.candidacies.iter().all(|&(ticket, _)| ticket != seat.ticket)
+}

@@ -1,0 +1,170 @@
+//! The persistent state of a voter, and the tracking of its writes to disk.
+
+use alloc::vec::Vec;
+use core::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use swim_protocol::{Instant, KeyId, Label, NodeId};
+
+use crate::frame::AcceptorState;
+use crate::membership_view::{View, Voter};
+
+/// The magic bytes at the start of the saved state, including the format version.
+const MAGIC: &[u8] = b"swim-views 1\n";
+/// A disk counts as hung if a save takes longer than this.
+const SAVE_TIMEOUT: Duration = Duration::from_secs(5);
+/// The delay before a failed save is retried.
+const RETRY_DELAY: Duration = Duration::from_secs(1);
+
+/// Whether a member is able to save its votes. See
+/// [`Views::disk_status`](crate::Views::disk_status).
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub enum DiskStatus {
+    /// The member is not allowed to vote, so it saves nothing.
+    Unused,
+    /// The last save did not fail, and no save is hanging.
+    Healthy,
+    /// The last save failed. The member does not vote until a retry succeeds.
+    Failed,
+    /// A save has been running for more than five seconds. The member does not vote until that save
+    /// completes.
+    Hung,
+}
+
+/// The result of restoring the saved state that was passed to [`Views::new`](crate::Views::new).
+/// Unless the outcome is `Intact`, the member starts with a new voter identity. The cluster can
+/// later choose that identity as a voter.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub enum RestoreOutcome {
+    /// The state was restored, so the member is the same voter as before.
+    Intact,
+    /// There was no saved state.
+    Missing,
+    /// The state has a wrong checksum or an unknown format.
+    Corrupt,
+    /// The state was saved by another member or in another cluster. A different cluster is
+    /// recognized by a different label, or by a key that the local node does not have.
+    Foreign,
+}
+
+/// The state that a voter must keep across restarts.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct SavedVoterState {
+    pub label: Label,
+    /// The primary key at the time of the save.
+    pub key: KeyId,
+    pub voter: Voter,
+    pub view: View,
+    pub vote: AcceptorState,
+}
+
+/// The identity that saved state must match to be restored. A cluster is identified by its label
+/// and its keys.
+pub(crate) struct SavedStateIdentity {
+    pub id: NodeId,
+    pub label: Label,
+    pub primary_key: KeyId,
+    pub keys: Vec<KeyId>,
+}
+
+/// Tracks which version of the state is on disk. One save runs at a time.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct SaveTracker {
+    /// A counter that is incremented on each change to the state.
+    version: u64,
+    saved_version: u64,
+    /// The version that is being written, and when the write started.
+    running: Option<(u64, Instant)>,
+    /// When the last save failed, unless one has succeeded since.
+    failed_at: Option<Instant>,
+    /// The first version of the state that contains the current disk ID.
+    id_version: u64,
+}
+
+impl SavedVoterState {
+    pub(crate) fn encode(&self) -> Option<Vec<u8>> {
+        let mut bytes = postcard::to_extend(self, MAGIC.to_vec()).ok()?;
+        bytes.extend(crc32fast::hash(&bytes).to_le_bytes());
+        Some(bytes)
+    }
+
+    pub(crate) fn decode(
+        bytes: Option<&[u8]>,
+        owner: &SavedStateIdentity,
+    ) -> Result<Self, RestoreOutcome> {
+        let bytes = bytes.ok_or(RestoreOutcome::Missing)?;
+        let (content, checksum) = bytes.split_last_chunk().ok_or(RestoreOutcome::Corrupt)?;
+        if crc32fast::hash(content) != u32::from_le_bytes(*checksum) {
+            return Err(RestoreOutcome::Corrupt);
+        }
+        let body = content.strip_prefix(MAGIC).ok_or(RestoreOutcome::Corrupt)?;
+        let saved: Self = postcard::from_bytes(body).map_err(|_| RestoreOutcome::Corrupt)?;
+        if saved.view.number != 0 && !saved.view.is_valid() {
+            return Err(RestoreOutcome::Corrupt);
+        }
+        if saved.voter.id != owner.id
+            || saved.label != owner.label
+            || !owner.keys.contains(&saved.key)
+        {
+            return Err(RestoreOutcome::Foreign);
+        }
+        Ok(saved)
+    }
+}
+
+impl SaveTracker {
+    pub(crate) fn mark_dirty(&mut self) {
+        self.version = self.version.saturating_add(1);
+    }
+
+    pub(crate) fn note_new_disk_id(&mut self) {
+        self.mark_dirty();
+        self.id_version = self.version;
+    }
+
+    pub(crate) fn version(&self) -> u64 {
+        self.version
+    }
+
+    pub(crate) fn has_saved(&self, version: u64) -> bool {
+        version <= self.saved_version
+    }
+
+    /// Returns whether the member can become a voter. The member's disk ID must be saved first.
+    /// Otherwise a crash would change its voter identity, and the cluster would lose a voter
+    /// although no disk had failed.
+    pub(crate) fn can_become_voter(&self, now: Instant) -> bool {
+        self.has_saved(self.id_version) && self.status(now) == DiskStatus::Healthy
+    }
+
+    pub(crate) fn status(&self, now: Instant) -> DiskStatus {
+        match self.running {
+            Some((_, since)) if now.saturating_duration_since(since) > SAVE_TIMEOUT => {
+                DiskStatus::Hung
+            }
+            _ if self.failed_at.is_some() => DiskStatus::Failed,
+            _ => DiskStatus::Healthy,
+        }
+    }
+
+    /// Starts a save if one is needed and possible, and returns whether it started one.
+    pub(crate) fn begin_save(&mut self, now: Instant) -> bool {
+        let is_due = self.running.is_none()
+            && !self.has_saved(self.version)
+            && self.failed_at.is_none_or(|at| now.saturating_duration_since(at) >= RETRY_DELAY);
+        if is_due {
+            self.running = Some((self.version, now));
+        }
+        is_due
+    }
+
+    pub(crate) fn end_save(&mut self, is_durable: bool, now: Instant) {
+        let Some((version, _)) = self.running.take() else { return };
+        self.failed_at = (!is_durable).then_some(now);
+        if is_durable {
+            self.saved_version = version;
+        }
+    }
+}

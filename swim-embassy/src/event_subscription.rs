@@ -1,0 +1,72 @@
+//! Subscriptions to cluster events.
+
+use core::fmt;
+
+use embassy_sync::blocking_mutex::raw::NoopRawMutex;
+use embassy_sync::pubsub::{PubSubChannel, Subscriber, WaitResult};
+use swim_protocol::{Endpoint, Event};
+
+/// The number of events buffered for slow subscribers. When the buffer is full, the oldest event is
+/// overwritten.
+pub const MAX_EVENTS: usize = 16;
+
+/// Maximum number of concurrent event subscribers.
+pub const MAX_SUBSCRIBERS: usize = 4;
+
+/// No publisher slots are needed, because events are sent with `publish_immediate`.
+const MAX_PUBLISHERS: usize = 0;
+
+pub(crate) type EventChannel =
+    PubSubChannel<NoopRawMutex, Event<Endpoint>, MAX_EVENTS, MAX_SUBSCRIBERS, MAX_PUBLISHERS>;
+
+pub(crate) type EventSubscriber<'d> =
+    Subscriber<'d, NoopRawMutex, Event<Endpoint>, MAX_EVENTS, MAX_SUBSCRIBERS, MAX_PUBLISHERS>;
+
+/// A subscription to cluster events, created by [`Swim::events`](crate::Swim::events). It receives
+/// all events that occur after its creation.
+///
+/// A slow subscriber does not delay the others. Dropping the subscription frees its subscriber
+/// slot.
+pub struct Events<'d>(pub(crate) EventSubscriber<'d>);
+
+impl Events<'_> {
+    /// Waits for the next event. Cancel safe.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Lagged`] if this subscriber fell behind and missed events. The next call returns
+    /// the oldest event that is still buffered.
+    pub async fn next(&mut self) -> Result<Event<Endpoint>, Lagged> {
+        match self.0.next_message().await {
+            WaitResult::Message(event) => Ok(event),
+            WaitResult::Lagged(missed) => Err(Lagged(missed)),
+        }
+    }
+
+    /// Returns the next event without waiting, or `None` if no event is pending.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Lagged`] if this subscriber missed events, as [`next`](Self::next) does.
+    pub fn try_next(&mut self) -> Result<Option<Event<Endpoint>>, Lagged> {
+        match self.0.try_next_message() {
+            Some(WaitResult::Message(event)) => Ok(Some(event)),
+            Some(WaitResult::Lagged(missed)) => Err(Lagged(missed)),
+            None => Ok(None),
+        }
+    }
+}
+
+impl fmt::Debug for Events<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Events").finish_non_exhaustive()
+    }
+}
+
+/// The error returned when a subscriber has fallen behind, with the number of missed events. Call
+/// [`Swim::members`](crate::Swim::members) to get the current state. That state may already include
+/// the effects of events that the subscriber has not received yet.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[cfg_attr(feature = "defmt", derive(defmt::Format))]
+#[error("{0} events missed; read the member table")]
+pub struct Lagged(pub u64);

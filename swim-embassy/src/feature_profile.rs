@@ -1,0 +1,212 @@
+//! Profiles, which select a node's optional features at compile time. Features that are left out
+//! use no flash or RAM.
+
+use core::cell::{Cell, RefCell};
+use core::future;
+use core::mem::MaybeUninit;
+
+use swim_messages::{CAPABILITY, FixedMemory, Memory, Messages, MessagesConfig};
+use swim_protocol::storage::{self, Limits, List, MinimalLimits, Storage};
+use swim_protocol::{AcceptedPacket, Address, Instant, Layer, WritePacket};
+
+use crate::clock;
+use crate::shared_state::Node;
+
+/// The feature set of a node, selected by the last type parameter of
+/// [`Resources`](crate::Resources).
+///
+/// - [`NoMessages`] (the default): the full membership protocol.
+/// - [`FixedMemory`]: the full membership protocol, plus application messages.
+/// - [`MinimalLimits`]: the smallest configuration, for chips with 128 KB of flash.
+pub trait Profile: Sealed {}
+
+impl<P: Sealed> Profile for P {}
+
+/// The profile without application messages. The node still gossips all membership updates.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct NoMessages;
+
+/// The implementation details of [`Profile`]. Only this crate can implement this trait.
+pub trait Sealed: Copy + 'static {
+    /// The capability bits that the node advertises.
+    const CAPABILITY: u8;
+    /// Whether the runner forwards acks to monitors.
+    const HAS_MONITORS: bool = true;
+    /// The node's capacity limits and optional features.
+    type Limits: Limits + Copy + Default;
+    /// The messaging state that is stored in [`Resources`](crate::Resources).
+    type State: 'static;
+    /// The handle through which the runner and `Swim` access the messaging state.
+    type MessagingHandle<'d>: MessagingHandle;
+
+    fn init_messaging<'d, const MEMBERS: usize, const METADATA: usize>(
+        slot: &'d mut MaybeUninit<Self::State>,
+        settings: MessagesConfig,
+        node: &RefCell<Node<MEMBERS, METADATA, Self>>,
+    ) -> Self::MessagingHandle<'d>;
+}
+
+/// A copyable handle to the messaging layer, shared by the runner and the `Swim` handles.
+pub trait MessagingHandle: Layer + Copy {
+    /// Whether a packet or timer can unblock a waiting task even if the node emits no event.
+    const WAKES_TASKS: bool;
+
+    /// Waits until other members can be expected to have received this node's latest broadcast.
+    fn wait_for_broadcast_delivery(self) -> impl Future<Output = ()> {
+        future::ready(())
+    }
+}
+
+impl Sealed for NoMessages {
+    const CAPABILITY: u8 = 0;
+    type Limits = EmbassyLimits<false>;
+    type State = ();
+    type MessagingHandle<'d> = ();
+
+    fn init_messaging<const MEMBERS: usize, const METADATA: usize>(
+        _slot: &mut MaybeUninit<()>,
+        _settings: MessagesConfig,
+        _node: &RefCell<Node<MEMBERS, METADATA, Self>>,
+    ) {
+    }
+}
+
+impl Sealed for MinimalLimits {
+    const CAPABILITY: u8 = 0;
+    const HAS_MONITORS: bool = false;
+    type Limits = Self;
+    type State = ();
+    type MessagingHandle<'d> = ();
+
+    fn init_messaging<const MEMBERS: usize, const METADATA: usize>(
+        _slot: &mut MaybeUninit<()>,
+        _settings: MessagesConfig,
+        _node: &RefCell<Node<MEMBERS, METADATA, Self>>,
+    ) {
+    }
+}
+
+impl MessagingHandle for () {
+    const WAKES_TASKS: bool = false;
+}
+
+impl<const LOGS: usize, const LEN: usize, const LOCAL: usize> Sealed
+    for FixedMemory<LOGS, LEN, LOCAL>
+{
+    const CAPABILITY: u8 = CAPABILITY;
+    type Limits = EmbassyLimits<true>;
+    type State = MessagingState<FixedMemory<LOGS, LEN, LOCAL, false>>;
+    type MessagingHandle<'d> = &'d Self::State;
+
+    fn init_messaging<'d, const MEMBERS: usize, const METADATA: usize>(
+        slot: &'d mut MaybeUninit<Self::State>,
+        settings: MessagesConfig,
+        node: &RefCell<Node<MEMBERS, METADATA, Self>>,
+    ) -> &'d Self::State {
+        let node = node.borrow();
+        let (run, secret) = ((node.id(), node.local().generation), node.layer_secret());
+        slot.write(MessagingState {
+            messages: RefCell::new(Messages::new(settings, FixedMemory, run, secret, clock::now())),
+            has_receiver: Cell::new(false),
+        })
+    }
+}
+
+/// The limits of [`storage::EmbeddedLimits`], without ICMP support because embassy-net does not
+/// report ICMP errors. `LAYERS` enables support for layers, which only messaging needs.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct EmbassyLimits<const LAYERS: bool>;
+
+impl<const LAYERS: bool> Limits for EmbassyLimits<LAYERS> {
+    type List<T, const EMBEDDED: usize, const SERVER: usize> =
+        <storage::EmbeddedLimits as Limits>::List<T, EMBEDDED, SERVER>;
+    type OptionalList<T, const EMBEDDED: usize, const SERVER: usize> =
+        Self::List<T, EMBEDDED, SERVER>;
+    type Differences<T, L: List<T>> = <storage::EmbeddedLimits as Limits>::Differences<T, L>;
+    type Counter = u32;
+
+    fn new_short_list<T, const EMBEDDED: usize, const SERVER: usize>(
+        &self,
+    ) -> Self::List<T, EMBEDDED, SERVER> {
+        storage::EmbeddedLimits.new_short_list::<T, EMBEDDED, SERVER>()
+    }
+
+    fn new_optional_list<T, const EMBEDDED: usize, const SERVER: usize>(
+        &self,
+    ) -> Self::List<T, EMBEDDED, SERVER> {
+        self.new_short_list::<T, EMBEDDED, SERVER>()
+    }
+
+    fn new_differences_list<T, L: List<T>>(
+        &self,
+        list: impl FnOnce() -> L,
+    ) -> Self::Differences<T, L> {
+        storage::EmbeddedLimits.new_differences_list(list)
+    }
+
+    fn supports_layers(&self) -> bool {
+        LAYERS
+    }
+
+    fn supports_icmp(&self) -> bool {
+        false
+    }
+}
+
+/// A node's messaging state. It is never borrowed across an `await`.
+pub struct MessagingState<M: Memory> {
+    pub messages: RefCell<Messages<M>>,
+    /// Whether the application has started receiving messages. Until then, incoming messages are
+    /// dropped. If they were kept, they would fill the buffer, and this node would keep requesting
+    /// later messages that it has no space for.
+    pub has_receiver: Cell<bool>,
+}
+
+impl<M: Memory> MessagingHandle for &MessagingState<M> {
+    const WAKES_TASKS: bool = true;
+
+    async fn wait_for_broadcast_delivery(self) {
+        let until = self.messages.borrow().linger_until();
+        if until.is_some() {
+            clock::sleep_until(until).await;
+        }
+    }
+}
+
+impl<M: Memory> Layer for &MessagingState<M> {
+    fn handle_packet<A: Address, S: Storage>(
+        &mut self,
+        node: &mut swim_protocol::Node<A, S>,
+        received: &AcceptedPacket<'_>,
+        now: Instant,
+    ) {
+        let mut messages = self.messages.borrow_mut();
+        messages.handle_packet(node, received, now);
+        while !self.has_receiver.get() && messages.poll_event().is_some() {}
+    }
+
+    fn handle_timeout<A: Address, S: Storage>(
+        &mut self,
+        node: &swim_protocol::Node<A, S>,
+        now: Instant,
+    ) {
+        Layer::handle_timeout(&mut *self.messages.borrow_mut(), node, now);
+    }
+
+    fn poll_transmit<T>(&mut self, now: Instant, write: &mut WritePacket<'_, T>) -> Option<T> {
+        self.messages.borrow_mut().poll_transmit(now, write)
+    }
+
+    fn poll_timeout(&self) -> Option<Instant> {
+        self.messages.borrow().poll_timeout()
+    }
+
+    fn flush<A: Address, S: Storage>(
+        &mut self,
+        node: &swim_protocol::Node<A, S>,
+        requested_at: Instant,
+        now: Instant,
+    ) -> Option<Instant> {
+        self.messages.borrow_mut().flush(node, requested_at, now)
+    }
+}

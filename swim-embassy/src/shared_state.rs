@@ -1,0 +1,153 @@
+//! State shared between the `Swim` handles and the runner.
+
+use core::cell::{Cell, OnceCell, RefCell};
+
+use embassy_sync::blocking_mutex::raw::NoopRawMutex;
+use embassy_sync::signal::Signal;
+use embassy_sync::watch::Watch;
+use embassy_time::{Duration, Timer};
+use swim_protocol::storage::{Fixed, WithLimits};
+use swim_protocol::{Discovery, Endpoint, Event, Layered};
+
+use crate::event_subscription::EventChannel;
+use crate::feature_profile::{MessagingHandle, Sealed};
+use crate::phi_monitor::MonitorAckInbox;
+use crate::socket_stats::SocketStats;
+
+pub(crate) type Node<const MEMBERS: usize, const METADATA: usize, M> =
+    swim_protocol::Node<Endpoint, WithLimits<Fixed<MEMBERS, METADATA>, <M as Sealed>::Limits>>;
+
+/// The number of tasks that can be woken immediately when [`leave`](crate::Swim::leave),
+/// [`sleep_until`](crate::Swim::sleep_until), [`send`](crate::Swim::send) or
+/// [`receive`](crate::Swim::receive) completes. Additional tasks fall back to polling.
+pub const MAX_WAITERS: usize = 4;
+
+/// The maximum number of [monitors](crate::Swim::monitor) that can exist at the same time.
+pub const MAX_MONITORS: usize = 2;
+
+/// The polling interval for tasks in excess of [`MAX_WAITERS`].
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// References to the node and to the signals for waiting tasks. Borrows cannot conflict, because
+/// none is held across an `await` or while application code runs.
+pub(crate) struct SharedNodeState<'d, const MEMBERS: usize, const METADATA: usize, M: Sealed> {
+    pub node: &'d RefCell<Node<MEMBERS, METADATA, M>>,
+    pub signals: &'d SignalsAndCounters,
+}
+
+impl<const MEMBERS: usize, const METADATA: usize, M: Sealed> Clone
+    for SharedNodeState<'_, MEMBERS, METADATA, M>
+{
+    fn clone(&self) -> Self {
+        *self
+    }
+}
+
+impl<const MEMBERS: usize, const METADATA: usize, M: Sealed> Copy
+    for SharedNodeState<'_, MEMBERS, METADATA, M>
+{
+}
+
+/// Wakeup signals, channels and counters shared between the runner and the handles.
+pub(crate) struct SignalsAndCounters {
+    counters: Cell<SocketStats>,
+    /// The number of times the node has gone to sleep.
+    sleep_count: Cell<u32>,
+    pub events: EventChannel,
+    /// The discovery state, which exists while a broadcast address is used as a seed.
+    pub discovery: RefCell<Option<Discovery<Endpoint>>>,
+    /// Wakes the runner after a handle has modified the node, or the socket has received or sent a
+    /// datagram.
+    pub runner_wakeup: Signal<NoopRawMutex, ()>,
+    pub acks: OnceCell<MonitorAckInbox>,
+    changes: Watch<NoopRawMutex, (), MAX_WAITERS>,
+}
+
+impl SignalsAndCounters {
+    pub(crate) fn new() -> Self {
+        Self {
+            counters: Cell::default(),
+            sleep_count: Cell::default(),
+            events: EventChannel::new(),
+            discovery: RefCell::new(None),
+            runner_wakeup: Signal::new(),
+            acks: OnceCell::new(),
+            changes: Watch::new(),
+        }
+    }
+
+    /// Increments the counter chosen by `select`, wrapping on overflow.
+    pub(crate) fn increment_counter(&self, select: fn(&mut SocketStats) -> &mut u32) {
+        let mut counters = self.counters.get();
+        let counter = select(&mut counters);
+        *counter = counter.wrapping_add(1);
+        self.counters.set(counters);
+    }
+}
+
+impl<const MEMBERS: usize, const METADATA: usize, M: Sealed>
+    SharedNodeState<'_, MEMBERS, METADATA, M>
+{
+    pub(crate) fn with_node<R>(&self, read: impl FnOnce(&Node<MEMBERS, METADATA, M>) -> R) -> R {
+        read(&self.node.borrow())
+    }
+
+    /// Calls `call` with the node and its messaging layer. The runner is not woken, because the
+    /// runner is the only caller and polls for output afterward.
+    pub(crate) fn with_layered_node<L: MessagingHandle, R>(
+        &self,
+        layers: L,
+        call: impl FnOnce(&mut Layered<&mut Node<MEMBERS, METADATA, M>, L>) -> R,
+    ) -> R {
+        call(&mut Layered::new(&mut self.node.borrow_mut(), layers))
+    }
+
+    /// Modifies the node on behalf of a handle, and wakes the runner to process the resulting
+    /// output.
+    pub(crate) fn modify_node<R>(
+        &self,
+        change: impl FnOnce(&mut Node<MEMBERS, METADATA, M>) -> R,
+    ) -> R {
+        let result = change(&mut self.node.borrow_mut());
+        self.signals.runner_wakeup.signal(());
+        self.notify_waiters();
+        result
+    }
+
+    /// Publishes an event to all subscribers and wakes the waiting tasks.
+    pub(crate) fn publish_event(&self, event: Event<Endpoint>) {
+        if event == Event::Asleep {
+            self.signals.sleep_count.update(|sleep_count| sleep_count.wrapping_add(1));
+        }
+        self.signals.events.immediate_publisher().publish_immediate(event);
+        self.notify_waiters();
+    }
+
+    /// Wakes all tasks that are blocked in [`wait_until`](Self::wait_until).
+    pub(crate) fn notify_waiters(&self) {
+        self.signals.changes.sender().send(());
+    }
+
+    /// Waits until `condition` holds for the node. The condition is rechecked after each event,
+    /// command and message.
+    pub(crate) async fn wait_until(
+        &self,
+        mut condition: impl FnMut(&Node<MEMBERS, METADATA, M>) -> bool,
+    ) {
+        let mut changes = self.signals.changes.receiver();
+        while !self.with_node(&mut condition) {
+            match &mut changes {
+                Some(changes) => changes.changed().await,
+                None => Timer::after(POLL_INTERVAL).await,
+            }
+        }
+    }
+
+    pub(crate) fn sleep_count(&self) -> u32 {
+        self.signals.sleep_count.get()
+    }
+
+    pub(crate) fn socket_stats(&self) -> SocketStats {
+        self.signals.counters.get()
+    }
+}

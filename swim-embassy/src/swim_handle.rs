@@ -1,0 +1,399 @@
+//! The [`Swim`] handle: joining, leaving, sleeping, setting tags and reading the member table.
+
+use core::fmt;
+use core::net::Ipv4Addr;
+use core::time::Duration;
+
+use embassy_futures::select::select;
+use embassy_net::Stack;
+use heapless::Vec;
+use swim_protocol::storage::Limits;
+use swim_protocol::{
+    Discovery, DisplayName, Endpoint, HealthFilter, Incarnation, Instant, InvalidAddress, Layered,
+    Lifecycle, Member, MemberHealth, MetadataTooLong, NodeId, SleepError, Stats, Status, Tags,
+    TagsBuf, TagsError,
+};
+
+use crate::clock;
+use crate::error::{JoinError, TooManySubscribers};
+use crate::event_subscription::Events;
+use crate::feature_profile::{MessagingHandle, NoMessages, Profile};
+use crate::shared_state::{Node, SharedNodeState};
+use crate::socket_stats::SocketStats;
+use crate::udp_socket::Socket;
+
+/// A handle to the local node. The handle is `Copy`, so it can be passed to several tasks.
+///
+/// Methods that are not `async` return immediately.
+#[derive(Clone, Copy)]
+pub struct Swim<'d, const MEMBERS: usize, const METADATA: usize, M: Profile = NoMessages> {
+    pub(crate) stack: Stack<'d>,
+    pub(crate) shared: SharedNodeState<'d, MEMBERS, METADATA, M>,
+    pub(crate) messaging: M::MessagingHandle<'d>,
+    pub(crate) socket: Socket<'d>,
+}
+
+impl<'d, const MEMBERS: usize, const METADATA: usize, M: Profile> Swim<'d, MEMBERS, METADATA, M> {
+    /// Returns the local node's ID.
+    pub fn id(self) -> NodeId {
+        self.shared.with_node(|node| node.id())
+    }
+
+    /// Returns the local node's entry in the member table.
+    pub fn local(self) -> MemberInfo<METADATA> {
+        self.shared.with_node(|node| MemberInfo::from_member(node.local()))
+    }
+
+    /// Returns the member with this ID, whatever its status, or `None` if it is unknown.
+    pub fn member(self, id: NodeId) -> Option<MemberInfo<METADATA>> {
+        self.shared.with_node(|node| node.member(id).map(MemberInfo::from_member))
+    }
+
+    /// Returns an iterator over all known members, including the local node. Members that have died
+    /// or left remain listed for a while.
+    pub fn members(self) -> Members<'d, MEMBERS, METADATA, M> {
+        Members { shared: self.shared, last: None }
+    }
+
+    /// Returns copies of the healthy members among those that match `filter`. See
+    /// [`Node::healthy_members`](swim_protocol::Node::healthy_members).
+    pub fn healthy_members(
+        self,
+        filter: impl Fn(&MemberInfo<METADATA>) -> bool,
+    ) -> impl Iterator<Item = MemberInfo<METADATA>> {
+        let keep_suspects = self.shared.with_node(|node| node.is_withholding_deaths());
+        let health = move |member: &MemberInfo<METADATA>| {
+            MemberHealth::new(member.status, member.asleep, member.unstable, keep_suspects)
+        };
+        let selected = self.members().filter(&filter);
+        let healthy = HealthFilter::new(selected.map(|member| (member.id, health(&member))));
+        self.members()
+            .filter(move |member| filter(member) && healthy.includes(member.id, health(member)))
+    }
+
+    /// Returns the number of alive or suspect members, including the local node.
+    pub fn live_count(self) -> usize {
+        self.shared.with_node(|node| node.live_count())
+    }
+
+    /// Returns `true` if this node has only a partial view of the cluster. That happens when the
+    /// cluster is larger than `MEMBERS` or has members without an IPv4 address. See
+    /// [`Node::is_leaf`](swim_protocol::Node::is_leaf).
+    pub fn is_leaf(self) -> bool {
+        self.shared.with_node(|node| node.is_leaf())
+    }
+
+    /// Returns `true` if this node hears from no other member, which may mean that its own network
+    /// has failed. In a cluster of three or more, an isolated node reports no deaths. See
+    /// [`Node::is_isolated`](swim_protocol::Node::is_isolated).
+    pub fn is_isolated(self) -> bool {
+        self.shared.with_node(|node| node.is_isolated())
+    }
+
+    /// Returns whether the local node is alive, is leaving, or has left.
+    pub fn lifecycle(self) -> Lifecycle {
+        self.shared.with_node(|node| node.lifecycle())
+    }
+
+    /// Subscribes to future cluster events.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`TooManySubscribers`] if [`MAX_SUBSCRIBERS`](crate::MAX_SUBSCRIBERS) subscribers
+    /// already exist.
+    pub fn events(self) -> Result<Events<'d>, TooManySubscribers> {
+        self.shared.signals.events.subscriber().map(Events).map_err(|_| TooManySubscribers)
+    }
+
+    /// Starts joining the cluster that `seed` belongs to. The join request is retried until `seed`
+    /// responds, and [`Event::Joined`](swim_protocol::Event::Joined) reports success. One seed is
+    /// enough.
+    ///
+    /// If `seed` is a broadcast address (255.255.255.255 or the subnet's broadcast address), the
+    /// node [discovers](Discovery) its cluster. It finds the members that use the same label and
+    /// the same broadcast seed, and can be found by them. A new broadcast seed replaces the
+    /// previous one. The subnet's broadcast address is only recognized once the network stack has
+    /// an IP address.
+    ///
+    /// # Errors
+    ///
+    /// Returns a [`JoinError`] if the address is unusable or belongs to this node, if there are too
+    /// many seeds, if the link does not support broadcast, or if this node has left. The call then
+    /// has no effect.
+    pub fn join(self, seed: Endpoint) -> Result<(), JoinError> {
+        if self.is_broadcast_address(seed) {
+            return self.start_discovery(seed);
+        }
+        if !seed.is_valid_unicast() {
+            return Err(JoinError::UnusableAddress);
+        }
+        self.shared.modify_node(|node| node.join(seed, clock::now())).map_err(JoinError::Node)
+    }
+
+    fn is_broadcast_address(self, seed: Endpoint) -> bool {
+        let subnet_broadcast = self.stack.config_v4().and_then(|config| config.address.broadcast());
+        seed.port() != 0 && (seed.ip().is_broadcast() || Some(seed.ip()) == subnet_broadcast)
+    }
+
+    fn start_discovery(self, seed: Endpoint) -> Result<(), JoinError> {
+        if self.lifecycle() != Lifecycle::Alive {
+            return Err(JoinError::Node(swim_protocol::JoinError::NotAlive));
+        }
+        if !self.socket.supports_broadcast() {
+            return Err(JoinError::BroadcastUnsupported);
+        }
+        self.socket.set_broadcast_seed(Some(seed));
+        self.shared.signals.discovery.borrow_mut().get_or_insert(Discovery::new(clock::now()));
+        // Tell the node that it has seeds. Otherwise, it would join any cluster that pings a former
+        // member at this address.
+        self.shared.modify_node(|node| node.expect_seeds(true));
+        Ok(())
+    }
+
+    /// Stops sending join requests to `seed`. Returns `false` if `seed` is not one of the current
+    /// seeds.
+    #[must_use = "returns `false` if the address is not a current seed"]
+    pub fn cancel_join(self, seed: Endpoint) -> bool {
+        if self.socket.broadcast_seed() != Some(seed) {
+            return self.shared.modify_node(|node| node.cancel_join(seed));
+        }
+        self.socket.set_broadcast_seed(None);
+        if let Some(discovery) = self.shared.signals.discovery.take() {
+            self.shared.modify_node(|node| {
+                node.expect_seeds(false);
+                discovery.stop(node);
+            });
+        }
+        true
+    }
+
+    /// Leaves the cluster gracefully, so that other members list this node as left instead of dead.
+    /// Completes once the announcement has been fully transmitted, or after `leave_timeout`. If
+    /// this node has recently broadcast a message, it first waits up to ten seconds for other
+    /// members to fetch it.
+    ///
+    /// The announcement is not acknowledged. A datagram counts as sent even if its next hop does
+    /// not reply to ARP. While the link is down, the announcement stays queued.
+    ///
+    /// The runner must be running, and keeps running afterward. Dropping the future does not cancel
+    /// the leave.
+    pub async fn leave(self) {
+        self.shared.modify_node(|node| Layered::new(node, self.messaging).leave(clock::now()));
+        let is_leaving = |node: &Node<_, _, M>| {
+            node.is_leave_pending() || node.lifecycle() == Lifecycle::Leaving
+        };
+        self.shared.wait_until(|node| !is_leaving(node)).await;
+    }
+
+    /// Rejoins the cluster after leaving, or after losing an ID conflict to a node that has since
+    /// gone away.
+    pub fn rejoin(self) {
+        self.shared.modify_node(|node| node.rejoin(clock::now()));
+    }
+
+    /// Announces that this node will be silent until `at`, so that other members do not suspect it.
+    /// Completes once the announcement has been fully transmitted, or after `leave_timeout`. The
+    /// device may then sleep, as long as the embassy-time clock keeps running.
+    ///
+    /// If this node has just broadcast a message, the announcement is delayed until one second
+    /// after that broadcast. One second may not be enough to deliver a long message.
+    ///
+    /// The announcement is not acknowledged. A datagram counts as sent even if its next hop does
+    /// not reply to ARP. While the link is down, the announcement stays queued, and this node will
+    /// be suspected if the link does not come back. Other members resume probing a node that is not
+    /// back within `sleep_margin` after `at`.
+    ///
+    /// If the runner keeps running during the sleep, the node responds to requests but sends none
+    /// of its own. Dropping the future does not cancel the sleep.
+    ///
+    /// # Errors
+    ///
+    /// Returns a [`SleepError`] if the sleep is longer than `MAX_SLEEP`, `at` is in the past, or
+    /// this node has left. The call then has no effect.
+    pub async fn sleep_until(self, at: embassy_time::Instant) -> Result<(), SleepError> {
+        self.messaging.wait_for_broadcast_delivery().await;
+        let (now, until) = (clock::now(), clock::from_embassy(at));
+        let sleeps = self.shared.sleep_count();
+        self.shared.modify_node(|node| node.sleep(until.saturating_duration_since(now), now))?;
+        let asleep = self.shared.wait_until(|node| {
+            self.shared.sleep_count() != sleeps || node.lifecycle() != Lifecycle::Alive
+        });
+        // Also stop waiting at the wake-up time, in case the sleep is canceled before it begins.
+        select(asleep, clock::sleep_until(Some(until))).await;
+        Ok(())
+    }
+
+    /// Wakes up early from an announced sleep, or cancels a pending one.
+    pub fn wake(self) {
+        self.shared.modify_node(|node| node.wake(clock::now()));
+    }
+
+    /// Returns the typical round-trip time to a member. See
+    /// [`Node::rtt`](swim_protocol::Node::rtt).
+    pub fn rtt(self, id: NodeId) -> Option<Duration> {
+        self.shared.with_node(|node| node.rtt(id))
+    }
+
+    /// Adds or replaces a tag on the local node and gossips the change to all members, for example
+    /// `swim.set_tag("mode", "night")?`.
+    ///
+    /// # Errors
+    ///
+    /// Returns a [`TagsError`] if [`TagsBuf::set`] rejects the key or value, if the tags do not fit
+    /// into `METADATA` bytes, or if the local metadata is not in the tag format. The call then has
+    /// no effect.
+    pub fn set_tag(self, key: &str, value: &str) -> Result<(), TagsError> {
+        self.shared.modify_node(|node| {
+            let tags = TagsBuf::<METADATA>::decode(node.local().metadata);
+            let tags = tags.ok_or(TagsError::NoName)?.with(key, value)?;
+            Ok(node.set_metadata(tags.as_bytes(), clock::now())?)
+        })
+    }
+
+    /// Replaces the local node's metadata and gossips the change to all members.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`MetadataTooLong`] if the metadata is longer than `METADATA` bytes or does not fit
+    /// into a datagram. The call then has no effect.
+    pub fn set_metadata(self, metadata: &[u8]) -> Result<(), MetadataTooLong> {
+        self.shared.modify_node(|node| node.set_metadata(metadata, clock::now()))
+    }
+
+    /// Advertises a different IP address for this node, such as a new external address of its NAT.
+    /// The port stays the same. Changes to the network stack's own address are advertised
+    /// automatically.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`InvalidAddress`] if the address is unusable (see [`Endpoint::is_valid_unicast`]).
+    /// The call then has no effect.
+    pub fn set_ip(self, ip: Ipv4Addr) -> Result<(), InvalidAddress> {
+        self.shared.modify_node(|node| {
+            let address = Endpoint::new(ip, node.address().port());
+            if !address.is_valid_unicast() {
+                return Err(InvalidAddress);
+            }
+            node.set_address(address, clock::now())
+        })
+    }
+
+    /// Returns the protocol's counters. Not available with the
+    /// [`MinimalLimits`](crate::MinimalLimits) profile.
+    pub fn stats(self) -> Stats<u32>
+    where
+        M::Limits: Limits<Counter = u32>,
+    {
+        self.shared.with_node(|node| *node.stats())
+    }
+
+    /// Returns the socket's counters.
+    pub fn socket_stats(self) -> SocketStats {
+        self.shared.socket_stats()
+    }
+}
+
+impl<const MEMBERS: usize, const METADATA: usize, M: Profile> fmt::Debug
+    for Swim<'_, MEMBERS, METADATA, M>
+{
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let id = self.id();
+        f.debug_struct("Swim").field("id", &id).finish_non_exhaustive()
+    }
+}
+
+/// A snapshot of one entry in the member table.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[cfg_attr(feature = "defmt", derive(defmt::Format))]
+#[non_exhaustive]
+pub struct MemberInfo<const METADATA: usize> {
+    /// The member's ID.
+    pub id: NodeId,
+    /// The member's address, or `None` if only a tombstone has been received.
+    pub address: Option<Endpoint>,
+    /// The member's status.
+    pub status: Status,
+    /// The incarnation number that the status applies to.
+    pub incarnation: Incarnation,
+    /// Identifies the member's current process. The generation changes on every restart.
+    pub generation: u16,
+    /// The member's metadata. Empty if the member has none, or if it is longer than `METADATA`
+    /// bytes.
+    pub metadata: Vec<u8, METADATA>,
+    /// When the member's status last changed. See [`Member::since`].
+    pub since: Instant,
+    /// Whether the member is in an announced sleep. See [`Member::asleep`].
+    pub asleep: bool,
+    /// Whether the member has announced that it is flapping. See [`Member::is_unstable`].
+    pub unstable: bool,
+}
+
+impl<const METADATA: usize> MemberInfo<METADATA> {
+    /// Returns the member's name and tags, or `None` if its metadata is not in the [`Tags`] format.
+    pub fn tags(&self) -> Option<Tags<'_>> {
+        Tags::decode(&self.metadata)
+    }
+
+    /// Returns the member's name, but only if the member's ID is [the hash](NodeId::from_name) of
+    /// that name. The check guarantees that no two live members have the same name, ignoring ASCII
+    /// case. Use `Tags::name` for the unverified name that a member claims.
+    pub fn name(&self) -> Option<&str> {
+        self.display_name().name()
+    }
+
+    /// Returns the name to display for the member: `db-1`, or `db-1@5` if the ID is not the hash of
+    /// the name.
+    pub fn display_name(&self) -> DisplayName<'_> {
+        DisplayName::new(self.id, &self.metadata)
+    }
+
+    /// Returns the value of the member's tag `key`, for example
+    /// `member.tag("role") == Some("pump")`.
+    pub fn tag(&self, key: &str) -> Option<&str> {
+        self.tags()?.get(key)
+    }
+
+    fn from_member(member: Member<'_, Endpoint>) -> Self {
+        Self {
+            id: member.id,
+            address: member.address,
+            status: member.status,
+            incarnation: member.incarnation,
+            generation: member.generation,
+            metadata: Vec::from_slice(member.metadata).unwrap_or_default(),
+            since: member.since,
+            asleep: member.asleep,
+            unstable: member.is_unstable(),
+        }
+    }
+}
+
+/// An iterator over snapshots of all members. A member that is added or removed during the
+/// iteration may be skipped.
+#[derive(Clone)]
+pub struct Members<'d, const MEMBERS: usize, const METADATA: usize, M: Profile = NoMessages> {
+    shared: SharedNodeState<'d, MEMBERS, METADATA, M>,
+    last: Option<NodeId>,
+}
+
+impl<const MEMBERS: usize, const METADATA: usize, M: Profile> Iterator
+    for Members<'_, MEMBERS, METADATA, M>
+{
+    type Item = MemberInfo<METADATA>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        let next = self.shared.with_node(|node| {
+            node.members_after(self.last).next().map(MemberInfo::<METADATA>::from_member)
+        })?;
+        self.last = Some(next.id);
+        Some(next)
+    }
+}
+
+impl<const MEMBERS: usize, const METADATA: usize, M: Profile> fmt::Debug
+    for Members<'_, MEMBERS, METADATA, M>
+{
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Members").field("last", &self.last).finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,134 @@
+//! Watches over application-defined lists, such as a service catalog derived from members and their
+//! entries.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use swim_protocol::{HealthFilter, MemberHealth};
+use tokio::sync::watch::Receiver;
+
+use super::Swim;
+use super::change_tracking::{ChangeTrackingMap, Changes};
+use super::watch::{ChangeTracker, MemberHealthScope, Watch, WatchSource};
+use crate::shared::{ChangeNotifier, MemberInfo};
+
+/// A list that the application derives from members, state entries or the KV store. Pass it to
+/// [`Swim::watch_derived`] to get a [`Watch`].
+pub trait DerivedList: Send + Sync + 'static {
+    /// The type of the list's items.
+    type Item: Clone + Send + Sync;
+    /// The type that uniquely identifies an item.
+    type Key: Ord + Clone + Send + Sync;
+
+    /// Returns the current items. `with_suspected` is `true` if the watch was configured with
+    /// [`Watch::with_suspected`].
+    ///
+    /// This method is called on every read of the watch and after every change in the cluster, so
+    /// cache the result and return the same `Arc` while the items are unchanged.
+    fn list(&self, with_suspected: bool) -> Arc<[Self::Item]>;
+
+    /// Returns the key of an item.
+    fn key(item: &Self::Item) -> Self::Key;
+
+    /// Compares two items that have the same key. Returns `true` if [`Watch::changed`] should not
+    /// report a change.
+    fn is_same(one: &Self::Item, other: &Self::Item) -> bool;
+}
+
+struct DerivedWatchSource<L> {
+    list: Arc<L>,
+    scope: MemberHealthScope,
+    notifier: Arc<ChangeNotifier>,
+}
+
+struct DerivedChangeTracker<L: DerivedList> {
+    source: DerivedWatchSource<L>,
+    /// The list from which `items` was last updated.
+    last_list: Arc<[L::Item]>,
+    items: ChangeTrackingMap<L::Key, L::Item>,
+}
+
+/// # Derived lists
+impl Swim {
+    /// Returns a watch over an application-defined list. The watch rereads the list whenever a
+    /// member, a state entry or a KV value changes.
+    pub fn watch_derived<L: DerivedList>(&self, list: L) -> Watch<L::Item> {
+        let notifier = Arc::clone(&self.shared.view.notifier);
+        Watch::new(DerivedWatchSource {
+            list: Arc::new(list),
+            scope: MemberHealthScope::Healthy,
+            notifier,
+        })
+    }
+
+    /// Classifies a member's health, for use in a derived list. To select the same members as a
+    /// built-in [`Watch`], pass the health of every member in your list to a [`HealthFilter`].
+    pub fn health(&self, member: &MemberInfo) -> MemberHealth {
+        self.shared.view.health(member)
+    }
+
+    /// Returns `true` if a [`Watch`] of all members would include this member. For a subset of the
+    /// members, use [`health`](Self::health) instead, because the number of unstable members that a
+    /// list may exclude depends on the list's length.
+    pub fn is_healthy(&self, member: &MemberInfo) -> bool {
+        let health = self.health(member);
+        if health != MemberHealth::Unstable {
+            return health.is_responsive();
+        }
+        let members = self.members();
+        let filter = HealthFilter::new(members.iter().map(|it| (it.id, self.health(it))));
+        filter.includes(member.id, health)
+    }
+
+    /// Returns a version number that changes whenever a member or its [health](Self::health)
+    /// changes. RTT updates do not count. Use the number to invalidate a cache.
+    pub fn members_version(&self) -> u64 {
+        self.shared.view.version()
+    }
+}
+
+impl<L> DerivedWatchSource<L> {
+    fn clone_with_scope(&self, scope: MemberHealthScope) -> Self {
+        Self { list: Arc::clone(&self.list), scope, notifier: Arc::clone(&self.notifier) }
+    }
+}
+
+impl<L: DerivedList> WatchSource<L::Item> for DerivedWatchSource<L> {
+    fn list(&self) -> Arc<[L::Item]> {
+        self.list.list(self.scope == MemberHealthScope::Live)
+    }
+
+    fn new_tracker(&self) -> Box<dyn ChangeTracker<L::Item>> {
+        let (source, items) =
+            (self.clone_with_scope(self.scope), ChangeTrackingMap::new(L::is_same));
+        Box::new(DerivedChangeTracker { source, last_list: [].into(), items })
+    }
+
+    fn change_notifications(&self) -> Receiver<()> {
+        self.notifier.subscribe()
+    }
+
+    fn with_scope(&self, scope: MemberHealthScope) -> Arc<dyn WatchSource<L::Item>> {
+        Arc::new(self.clone_with_scope(scope))
+    }
+}
+
+impl<L: DerivedList> ChangeTracker<L::Item> for DerivedChangeTracker<L> {
+    fn catch_up(&mut self) {
+        let current = self.source.list();
+        if Arc::ptr_eq(&current, &self.last_list) {
+            return;
+        }
+        let keyed = current.iter().map(|item| (L::key(item), item.clone()));
+        self.items.replace_range(.., keyed.collect::<BTreeMap<_, _>>());
+        self.last_list = current;
+    }
+
+    fn take_changes(&mut self) -> Changes<L::Item> {
+        self.items.take_changes(|_, item| item)
+    }
+
+    fn change_count(&self) -> u64 {
+        self.items.change_count()
+    }
+}

@@ -1,0 +1,56 @@
+//! Applies the core's [`HealthFilter`] incrementally to the members of one watch.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use swim_protocol::{HealthFilter, MemberHealth, NodeId};
+
+/// The health of the members that pass a watch's filter. A list may exclude only a fraction of its
+/// members as unstable, so a change to one member can move another member into or out of the list.
+#[derive(Debug, Default)]
+pub(super) struct WatchHealthTracker {
+    members: BTreeMap<NodeId, MemberHealth>,
+    unstable: BTreeSet<NodeId>,
+    filter: HealthFilter,
+    /// Whether a member's health has changed since `filter` was computed.
+    is_stale: bool,
+}
+
+impl WatchHealthTracker {
+    /// Records a member's health, and returns `true` if the member belongs in the list. For an
+    /// unstable member, the result is provisional until the next
+    /// [`recompute_exclusions`](Self::recompute_exclusions).
+    pub(super) fn set_health(&mut self, id: NodeId, health: MemberHealth) -> bool {
+        let previous = match health {
+            MemberHealth::Unavailable => self.members.remove(&id),
+            _ => self.members.insert(id, health),
+        };
+        self.is_stale |= previous.unwrap_or(MemberHealth::Unavailable) != health;
+        if health.is_unstable() {
+            self.unstable.insert(id);
+        } else {
+            self.unstable.remove(&id);
+        }
+        self.filter.includes(id, health)
+    }
+
+    /// Returns all tracked members. Unavailable members are not tracked.
+    pub(super) fn members(&self) -> impl Iterator<Item = NodeId> {
+        self.members.keys().copied()
+    }
+
+    /// Recomputes the cap on excluded unstable members, and returns the members that moved into or
+    /// out of the list as a result.
+    pub(super) fn recompute_exclusions(&mut self) -> Vec<NodeId> {
+        if self.unstable.is_empty() || !self.is_stale {
+            return Vec::new();
+        }
+        self.is_stale = false;
+        let filter = HealthFilter::new(self.members.iter().map(|(&id, &health)| (id, health)));
+        let previous = std::mem::replace(&mut self.filter, filter);
+        let has_moved = |id: &NodeId| {
+            let health = self.members[id];
+            previous.includes(*id, health) != filter.includes(*id, health)
+        };
+        self.unstable.iter().copied().filter(has_moved).collect()
+    }
+}

@@ -1,0 +1,110 @@
+//! The allow list of IP networks that this member may communicate with.
+
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+
+use ipnet::{IpNet, Ipv4Net};
+use swim_protocol::AddressPredicate;
+
+use super::{Network, normalize_address};
+
+/// The prefix length of IPv4-mapped IPv6 addresses (RFC 4291, section 2.5.5.2).
+const IPV4_MAPPED_BITS: u8 = 96;
+
+/// The allowed networks. `None` allows all addresses.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct IpAllowList(Option<Arc<[IpNet]>>);
+
+impl IpAllowList {
+    pub(crate) fn new(networks: Option<&[Network]>) -> Self {
+        Self(networks.map(|networks| networks.iter().map(|it| normalize_network(it.0)).collect()))
+    }
+
+    /// Returns `true` if packets from and to `address` are allowed.
+    pub(crate) fn permits(&self, address: SocketAddr) -> bool {
+        let ip = normalize_address(address).ip();
+        self.0.as_ref().is_none_or(|networks| networks.iter().any(|network| network.contains(&ip)))
+    }
+
+    /// Returns the allow list as a predicate that the protocol applies to advertised addresses, or
+    /// `None` if all addresses are allowed.
+    pub(crate) fn predicate(&self) -> Option<AddressPredicate<SocketAddr>> {
+        let list = self.clone();
+        let permits = move |address: &SocketAddr| list.permits(*address);
+        self.0.is_some().then(|| AddressPredicate::from_closure(permits))
+    }
+
+    /// Formats the networks as a space-separated string, which is recorded in traces.
+    pub(crate) fn to_trace_string(&self) -> String {
+        let networks = self.0.iter().flat_map(|networks| networks.iter());
+        networks.map(IpNet::to_string).collect::<Vec<_>>().join(" ")
+    }
+
+    /// Parses a space-separated list of networks from a trace. Returns `None` if the string is
+    /// malformed.
+    #[cfg(any(test, feature = "trace"))]
+    pub(crate) fn from_trace_string(name: &str) -> Option<Self> {
+        let networks: Result<Vec<Network>, _> = name.split_whitespace().map(str::parse).collect();
+        Some(Self::new(Some(&networks.ok()?)))
+    }
+}
+
+/// Converts an IPv4-mapped network to plain IPv4, because addresses are normalized in the same way
+/// before they are compared.
+fn normalize_network(network: IpNet) -> IpNet {
+    let mapped = match network.addr() {
+        IpAddr::V6(v6) if network.prefix_len() >= IPV4_MAPPED_BITS => v6.to_ipv4_mapped(),
+        _ => None,
+    };
+    let within = |v4| Ipv4Net::new(v4, network.prefix_len() - IPV4_MAPPED_BITS).ok();
+    mapped.and_then(within).map_or(network, IpNet::V4)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn permits(networks: Option<&[&str]>, ip: &str) -> bool {
+        let networks: Option<Vec<Network>> =
+            networks.map(|list| list.iter().map(|text| text.parse().unwrap()).collect());
+        let address = SocketAddr::new(ip.parse().unwrap(), 7_946);
+        IpAllowList::new(networks.as_deref()).permits(address)
+    }
+
+    #[test]
+    fn no_list_permits_all_and_an_empty_one_none() {
+        assert!(permits(None, "203.0.113.9") && permits(None, "2001:db8::9"));
+        assert!(!permits(Some(&[]), "127.0.0.1") && !permits(Some(&[]), "::1"));
+    }
+
+    #[test]
+    fn a_list_round_trips_through_its_trace_string() {
+        for networks in [&["10.0.0.0/8", "fd00::/16"][..], &[]] {
+            let networks: Vec<Network> =
+                networks.iter().map(|text| text.parse().unwrap()).collect();
+            let list = IpAllowList::new(Some(&networks));
+            assert_eq!(
+                IpAllowList::from_trace_string(&list.to_trace_string()).map(|it| it.0),
+                Some(list.0)
+            );
+        }
+        assert!(IpAllowList::from_trace_string("10.0.0.0/8 elsewhere").is_none());
+    }
+
+    #[test]
+    fn only_addresses_within_a_network_pass() {
+        let list = Some(&["10.0.0.0/8", "fd00::/16"][..]);
+        assert!(permits(list, "10.255.0.1") && permits(list, "fd00::7"));
+        assert!(!permits(list, "11.0.0.1") && !permits(list, "fd01::7"));
+        assert!(!permits(list, "::"), "IPv4 says nothing of IPv6");
+    }
+
+    #[test]
+    fn ipv4_mapped_addresses_and_networks_are_treated_as_ipv4() {
+        assert!(permits(Some(&["10.0.0.0/8"]), "::ffff:10.1.2.3"));
+        assert!(!permits(Some(&["10.0.0.0/8"]), "::ffff:11.1.2.3"));
+        assert!(permits(Some(&["::ffff:10.0.0.0/104"]), "10.1.2.3"));
+        assert!(!permits(Some(&["::ffff:10.0.0.0/104"]), "11.1.2.3"));
+        assert!(permits(Some(&["::ffff:0:0/96"]), "203.0.113.9"));
+    }
+}

@@ -1,0 +1,376 @@
+//! The member's UDP socket, for IPv4 and IPv6.
+
+use std::io;
+use std::net::{SocketAddr, SocketAddrV6};
+use std::sync::Arc;
+
+use socket2::{Domain, Protocol, Socket, Type};
+use tokio::io::Interest;
+
+use crate::lock::NonPoisoningMutex;
+
+use super::{
+    DatagramInfo, PortUnreachable, RouteCache, SocketStats, broadcast_detection, icmp_errors,
+};
+
+/// The requested size of the socket buffers. 2 MiB holds one second of traffic in a large cluster.
+/// The OS grants less if its limit is lower.
+const SOCKET_BUFFER_LEN: usize = 2 << 20;
+const MIN_SOCKET_BUFFER_LEN: usize = 64 << 10;
+/// The maximum number of attempts to send one datagram. A send fails when the kernel reports a
+/// pending error from an earlier datagram, and each attempt clears one such error.
+const MAX_SEND_ATTEMPTS: usize = 4;
+
+fn new_udp_socket(bind: SocketAddr) -> io::Result<Socket> {
+    let udp = Socket::new(Domain::for_address(bind), Type::DGRAM, Some(Protocol::UDP))?;
+    if bind.is_ipv6() {
+        // Some systems do not support dual-stack sockets, in which case `[::]` means IPv6 only.
+        let _ = udp.set_only_v6(false);
+    }
+    if is_wildcard(bind) {
+        broadcast_detection::enable_pktinfo(&udp);
+    }
+    udp.set_nonblocking(true)?;
+    Ok(udp)
+}
+
+fn is_wildcard(bind: SocketAddr) -> bool {
+    bind.ip().to_canonical().is_unspecified()
+}
+
+/// Requests a large socket buffer, halving the size until `set` succeeds. Linux silently caps the
+/// size, whereas other systems reject a size that is too large.
+fn enlarge_socket_buffer(set: impl Fn(usize) -> io::Result<()>) {
+    let mut len = SOCKET_BUFFER_LEN;
+    while len >= MIN_SOCKET_BUFFER_LEN && set(len).is_err() {
+        len /= 2;
+    }
+}
+
+/// A non-blocking UDP socket. Its methods use addresses in their advertised form: IPv4 addresses
+/// are not IPv6-mapped, and link-local addresses have no scope ID.
+#[derive(Debug)]
+pub(crate) struct DatagramSocket {
+    /// The socket as registered with the tokio reactor, which reports readiness.
+    tokio_socket: tokio::net::UdpSocket,
+    /// The same socket, for system calls that bypass the reactor.
+    pub std_socket: std::net::UdpSocket,
+    pub local_addr: SocketAddr,
+    /// Whether the socket is bound to the wildcard address, and therefore also receives broadcasts
+    /// and multicasts.
+    pub is_wildcard: bool,
+    pub routes: Arc<RouteCache>,
+}
+
+impl DatagramSocket {
+    /// Opens the main socket of a member.
+    pub(crate) fn open(bind: SocketAddr) -> io::Result<Self> {
+        let udp = new_udp_socket(bind)?;
+        enlarge_socket_buffer(|len| udp.set_recv_buffer_size(len));
+        enlarge_socket_buffer(|len| udp.set_send_buffer_size(len));
+        icmp_errors::enable_error_queue(&udp);
+        udp.bind(&bind.into())?;
+        Self::new(udp.into())
+    }
+
+    /// Opens a socket that receives the datagrams sent to a broadcast address. Several members on
+    /// one host can listen at once, and each receives every datagram.
+    pub(super) fn open_broadcast_listener(broadcast: SocketAddr) -> io::Result<Self> {
+        let udp = new_udp_socket(broadcast)?;
+        udp.set_reuse_address(true)?;
+        udp.bind(&broadcast.into())?;
+        Self::new(udp.into())
+    }
+
+    fn new(std_socket: std::net::UdpSocket) -> io::Result<Self> {
+        let local_addr = std_socket.local_addr()?;
+        let tokio_socket = tokio::net::UdpSocket::from_std(std_socket.try_clone()?)?;
+        // Disable inheritance, or child processes would inherit the cloned socket and keep the port
+        // open (rust-lang/rust#70719).
+        #[cfg(windows)]
+        socket2::SockRef::from(&tokio_socket).set_no_inherit(true)?;
+        let routes = Arc::new(RouteCache::new(local_addr));
+        Ok(Self {
+            tokio_socket,
+            std_socket,
+            local_addr,
+            is_wildcard: is_wildcard(local_addr),
+            routes,
+        })
+    }
+
+    /// Opens a second socket on the same IP address with an ephemeral port. The new socket does not
+    /// report ICMP errors.
+    pub(crate) fn open_secondary(&self) -> io::Result<Self> {
+        let bind = self.routes.add_scope_id(SocketAddr::new(self.local_addr.ip(), 0));
+        let udp = new_udp_socket(bind)?;
+        udp.bind(&bind.into())?;
+        Ok(Self { routes: Arc::clone(&self.routes), ..Self::new(udp.into())? })
+    }
+
+    /// Waits until a datagram or an ICMP error may be ready to read. Cancel safe.
+    pub(crate) async fn readable(&self) -> io::Result<()> {
+        self.tokio_socket.ready(icmp_errors::INTEREST).await.map(drop)
+    }
+
+    /// Waits until the send buffer has space again after [`try_send`](Self::try_send) returned
+    /// `false`. Any error is left for the next send to report. Cancel safe.
+    pub(crate) async fn writable(&self) {
+        let _ = self.tokio_socket.writable().await;
+    }
+
+    /// Receives one datagram, or fails with `WouldBlock` if none is pending.
+    pub(crate) fn try_recv(&self, buffer: &mut [u8]) -> io::Result<DatagramInfo> {
+        let datagram = self.try_io(Interest::READABLE, |std_socket| {
+            if self.is_wildcard {
+                broadcast_detection::recv_with_pktinfo(std_socket, buffer)
+            } else {
+                std_socket.recv_from(buffer).map(DatagramInfo::unicast)
+            }
+        })?;
+        Ok(DatagramInfo {
+            from: self.routes.strip_scope_id(normalize_address(datagram.from)),
+            ..datagram
+        })
+    }
+
+    /// Reads one ICMP error, or fails with `WouldBlock` if none is pending. Returns `None` for
+    /// errors other than "port unreachable".
+    pub(crate) fn try_recv_port_unreachable(&self) -> io::Result<Option<PortUnreachable>> {
+        let error = self.try_io(Interest::ERROR, icmp_errors::try_recv)?;
+        let announced = |peer| self.routes.advertised_address_for(self.routes.strip_scope_id(peer));
+        Ok(error.map(|(peer, quote)| (announced(peer), quote)))
+    }
+
+    /// Performs a non-blocking system call, even if the reactor does not consider the socket ready.
+    ///
+    /// The reactor's readiness is only as recent as its last poll, which is not enough in two
+    /// cases. After a long stall, the runner must read everything that arrived in the meantime
+    /// before it fires timers. Also, a new socket is writable before the reactor notices.
+    /// `WouldBlock` is therefore trusted only when it comes from the kernel.
+    fn try_io<T>(
+        &self,
+        interest: Interest,
+        mut call: impl FnMut(&std::net::UdpSocket) -> io::Result<T>,
+    ) -> io::Result<T> {
+        match self.tokio_socket.try_io(interest, || call(&self.std_socket)) {
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => call(&self.std_socket),
+            result => result,
+        }
+    }
+
+    /// Sends a datagram without blocking. If the send buffer is full, drops the datagram and
+    /// returns `false`: a full buffer means congestion, and the protocol retransmits anyway.
+    pub(crate) fn try_send(
+        &self,
+        packet: &[u8],
+        to: SocketAddr,
+        counters: &NonPoisoningMutex<SocketStats>,
+    ) -> bool {
+        let mut address = self.to_os_address(to);
+        let mut failure = io::ErrorKind::Other;
+        for _ in 0..MAX_SEND_ATTEMPTS {
+            match self.try_io(Interest::WRITABLE, |std_socket| std_socket.send_to(packet, address))
+            {
+                Ok(_) => {
+                    self.routes.record_send_result(to, Ok(()));
+                    return true;
+                }
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
+                    counters.lock().datagrams_dropped += 1;
+                    return false;
+                }
+                // The error is often a "port unreachable" for an earlier datagram, in which case
+                // the current datagram was not sent. Any other error means that this host has no
+                // route to the address.
+                Err(error) => {
+                    failure = error.kind();
+                    let observed = self.routes.observed_source(to);
+                    address = observed.map_or(address, |observed| self.to_os_address(observed));
+                }
+            }
+        }
+        self.routes.record_send_result(to, Err(failure));
+        counters.lock().send_errors += 1;
+        true
+    }
+
+    fn to_os_address(&self, to: SocketAddr) -> SocketAddr {
+        match to {
+            SocketAddr::V4(v4) if self.local_addr.is_ipv6() => {
+                SocketAddr::new(v4.ip().to_ipv6_mapped().into(), v4.port())
+            }
+            _ => self.routes.add_scope_id(to),
+        }
+    }
+}
+
+/// Returns the canonical form of an address: IPv4-mapped addresses become plain IPv4, and the IPv6
+/// flow label is cleared.
+pub(crate) fn normalize_address(address: SocketAddr) -> SocketAddr {
+    match address {
+        SocketAddr::V4(_) => address,
+        SocketAddr::V6(v6) => match v6.ip().to_ipv4_mapped() {
+            Some(v4) => SocketAddr::new(v4.into(), v6.port()),
+            None => SocketAddrV6::new(*v6.ip(), v6.port(), 0, v6.scope_id()).into(),
+        },
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+
+    use super::*;
+
+    fn address(text: &str) -> SocketAddr {
+        text.parse().unwrap()
+    }
+
+    #[test]
+    fn ipv4_mapped_addresses_are_normalized() {
+        assert_eq!(normalize_address(address("[::ffff:10.1.2.3]:7")), address("10.1.2.3:7"));
+        assert_eq!(normalize_address(address("[fd00::1]:7")), address("[fd00::1]:7"));
+        let labelled = SocketAddrV6::new(Ipv6Addr::LOCALHOST, 7, 99, 0);
+        assert_eq!(normalize_address(labelled.into()), address("[::1]:7"));
+    }
+
+    #[test]
+    fn a_rejected_buffer_size_is_retried_with_a_smaller_one() {
+        let requested = std::cell::RefCell::new(Vec::new());
+        enlarge_socket_buffer(|len| {
+            requested.borrow_mut().push(len);
+            if len > 1 << 20 { Err(io::ErrorKind::OutOfMemory.into()) } else { Ok(()) }
+        });
+        assert_eq!(*requested.borrow(), [2 << 20, 1 << 20]);
+    }
+
+    #[tokio::test]
+    async fn a_fresh_socket_sends_before_the_reactor_has_run() {
+        let counters = NonPoisoningMutex::<SocketStats>::default();
+        let receiver = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
+        receiver.set_read_timeout(Some(std::time::Duration::from_secs(30))).unwrap();
+        // There is no `await` in this test, so the reactor never learns that the socket is
+        // writable.
+        let datagrams = DatagramSocket::open(address("127.0.0.1:0")).unwrap();
+        datagrams.try_send(b"first", receiver.local_addr().unwrap(), &counters);
+        let mut buffer = [0; 64];
+        let (len, from) = receiver.recv_from(&mut buffer).unwrap();
+        assert_eq!((&buffer[..len], from), (&b"first"[..], datagrams.local_addr));
+        assert_eq!(*counters.lock(), crate::network::SocketStats::default());
+    }
+
+    #[tokio::test]
+    async fn what_the_kernel_holds_is_read_even_if_the_reactor_did_not_run() {
+        let datagrams = DatagramSocket::open(address("127.0.0.1:0")).unwrap();
+        let mut buffer = [0; 64];
+        let nothing = datagrams.try_recv(&mut buffer).unwrap_err();
+        assert_eq!(nothing.kind(), io::ErrorKind::WouldBlock);
+        let sender = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
+        sender.send_to(b"late", datagrams.local_addr).unwrap();
+        // There has been no `await` since the send, so the reactor cannot have noticed the
+        // datagram.
+        let DatagramInfo { len, from, .. } = datagrams.try_recv(&mut buffer).unwrap();
+        assert_eq!((&buffer[..len], from), (&b"late"[..], sender.local_addr().unwrap()));
+    }
+
+    #[cfg(target_os = "linux")]
+    const PING: &[u8] = b"ping";
+
+    /// Sends one datagram to a closed port of `ip`, and returns its address.
+    #[cfg(target_os = "linux")]
+    fn send_to_closed_port(
+        datagrams: &DatagramSocket,
+        ip: IpAddr,
+        counters: &NonPoisoningMutex<SocketStats>,
+    ) -> SocketAddr {
+        let closed = std::net::UdpSocket::bind((ip, 0)).unwrap().local_addr().unwrap();
+        datagrams.try_send(PING, closed, counters);
+        closed
+    }
+
+    /// Returns the ICMP error expected for the datagram that `send_to_closed_port` sends.
+    #[cfg(target_os = "linux")]
+    fn unreachable(closed: SocketAddr) -> Option<PortUnreachable> {
+        Some((closed, PING.to_vec()))
+    }
+
+    /// Waits for `count` errors.
+    #[cfg(target_os = "linux")]
+    async fn wait_for_errors(
+        datagrams: &DatagramSocket,
+        count: usize,
+    ) -> Vec<Option<PortUnreachable>> {
+        let mut errors = Vec::new();
+        let read = async {
+            while errors.len() < count {
+                match datagrams.try_recv_port_unreachable() {
+                    Ok(error) => errors.push(error),
+                    Err(_) => datagrams.readable().await.unwrap(),
+                }
+            }
+        };
+        let read = tokio::time::timeout(std::time::Duration::from_secs(30), read).await;
+        assert!(read.is_ok(), "too few errors: {errors:?}");
+        errors
+    }
+
+    #[cfg(target_os = "linux")]
+    #[tokio::test]
+    async fn the_system_reports_the_address_whose_port_is_unreachable() {
+        let counters = NonPoisoningMutex::<SocketStats>::default();
+        for bind in ["127.0.0.1:0", "0.0.0.0:0", "[::]:0"] {
+            let datagrams = DatagramSocket::open(address(bind)).expect("this test needs IPv6");
+            let v4 = send_to_closed_port(&datagrams, Ipv4Addr::LOCALHOST.into(), &counters);
+            assert_eq!(wait_for_errors(&datagrams, 1).await, [unreachable(v4)], "{bind}");
+            if datagrams.local_addr.is_ipv6() {
+                let v6 = send_to_closed_port(&datagrams, Ipv6Addr::LOCALHOST.into(), &counters);
+                assert_eq!(wait_for_errors(&datagrams, 1).await, [unreachable(v6)], "{bind}");
+            }
+        }
+        assert_eq!(counters.lock().send_errors, 0);
+    }
+
+    #[cfg(target_os = "linux")]
+    #[tokio::test]
+    async fn a_local_send_error_is_not_an_icmp_error() {
+        let counters = NonPoisoningMutex::<SocketStats>::default();
+        let datagrams = DatagramSocket::open(address("127.0.0.1:0")).unwrap();
+        let peer = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
+        datagrams.try_send(&[0; 65_508], peer.local_addr().unwrap(), &counters);
+        assert_eq!(counters.lock().send_errors, 1);
+        while let Ok(error) = datagrams.try_recv_port_unreachable() {
+            assert_eq!(error, None);
+        }
+    }
+
+    #[cfg(target_os = "linux")]
+    #[tokio::test]
+    async fn pending_icmp_errors_do_not_cause_datagram_loss() {
+        const COUNT: u8 = 50;
+        let counters = NonPoisoningMutex::<SocketStats>::default();
+        let datagrams = DatagramSocket::open(address("127.0.0.1:0")).unwrap();
+        let peer = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
+        peer.set_read_timeout(Some(std::time::Duration::from_secs(30))).unwrap();
+        let mut icmp_errors = Vec::new();
+        for number in 0..COUNT {
+            let closed = send_to_closed_port(&datagrams, Ipv4Addr::LOCALHOST.into(), &counters);
+            icmp_errors.push(unreachable(closed));
+            datagrams.try_send(&[number], peer.local_addr().unwrap(), &counters);
+            peer.send_to(&[number], datagrams.local_addr).unwrap();
+        }
+        let mut buffer = [0; 8];
+        let mut errors = 0;
+        for number in 0..COUNT {
+            assert_eq!(peer.recv(&mut buffer).unwrap(), 1);
+            assert_eq!(buffer[0], number, "what was sent");
+            while datagrams.try_recv(&mut buffer).is_err() {
+                errors += 1;
+                assert!(errors <= COUNT, "each ICMP error fails one call at most");
+            }
+            assert_eq!(buffer[0], number, "what was received");
+        }
+        assert_eq!(wait_for_errors(&datagrams, icmp_errors.len()).await, icmp_errors);
+        assert_eq!(counters.lock().send_errors, 0);
+    }
+}

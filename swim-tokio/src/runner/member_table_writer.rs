@@ -1,0 +1,95 @@
+//! Keeps the [`MemberTableView`], which is the handles' copy of the member table, in sync with the
+//! node.
+
+use std::sync::atomic::Ordering;
+
+use swim_protocol::NodeId;
+
+use crate::shared::{MemberInfo, MemberTableView, Node};
+
+/// Copies a member's row into the view and returns the copy. Removes the member from the view if
+/// the node has no row for it.
+pub(crate) fn copy_member_to_view(
+    id: NodeId,
+    node: &Node,
+    view: &MemberTableView,
+) -> Option<MemberInfo> {
+    let previous = view.member(id);
+    let now = view.clock.system_time();
+    let member = node.member(id).map(|member| MemberInfo::new(member, previous.as_ref(), now));
+    view.set_member(id, member.clone());
+    member
+}
+
+/// Copies the state of the local node into the view.
+pub(crate) fn copy_local_node_to_view(node: &Node, view: &MemberTableView) {
+    view.health_score.store(node.health_score(), Ordering::Relaxed);
+    view.is_isolated.store(node.is_isolated(), Ordering::Relaxed);
+    view.set_keep_suspects(node.is_withholding_deaths());
+    copy_member_if_changed(node.id(), node, view);
+    if let Some(id) = node.last_acked_member() {
+        copy_rtt_to_view(id, node, view);
+    }
+}
+
+/// Copies a member's row into the view if it has changed. Publishing an event may already have
+/// copied it.
+pub(crate) fn copy_member_if_changed(id: NodeId, node: &Node, view: &MemberTableView) {
+    let is_same = match (node.member(id), view.read_members().get(&id)) {
+        (Some(member), Some(known)) => known.matches_table_row(&member),
+        (member, known) => member.is_none() && known.is_none(),
+    };
+    if !is_same {
+        copy_member_to_view(id, node, view);
+    }
+}
+
+/// Copies a member's RTT into the view without notifying watches, which do not report RTT changes.
+fn copy_rtt_to_view(id: NodeId, node: &Node, view: &MemberTableView) {
+    let rtt = node.rtt(id);
+    let is_known = |known: &MemberInfo| known.rtt == rtt;
+    if !view.read_members().get(&id).is_none_or(is_known)
+        && let Some(known) = view.write_members().get_mut(&id)
+    {
+        known.rtt = rtt;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::SocketAddr;
+
+    use swim_protocol::storage::Growable;
+    use swim_protocol::wire::{Header, PacketWriter, Update};
+    use swim_protocol::{Config, Identity, Incarnation, Instant, Label, NodeInfo};
+
+    use super::*;
+    use crate::shared::Clock;
+
+    /// Makes `node` receive a packet in which member 1 reports itself alive at `incarnation`.
+    fn introduce(node: &mut Node, incarnation: u32) {
+        let (id, address) = (NodeId::new(1), SocketAddr::from(([127, 0, 0, 1], 1)));
+        let incarnation = Incarnation::new(incarnation);
+        let header = Header { label: Label::new(""), sender: id, incarnation, period: 0 };
+        let mut packet = [0; 128];
+        let mut writer = PacketWriter::new(&mut packet, &header).unwrap();
+        assert!(writer.write_update(&Update::alive(id, NodeInfo::new(incarnation, 7, address))));
+        let len = writer.finish();
+        node.handle_datagram(address, &mut packet[..len], Instant::ZERO).unwrap();
+    }
+
+    #[test]
+    fn changes_without_an_event_are_copied_too() {
+        let identity = Identity::new(NodeId::new(0), SocketAddr::from(([127, 0, 0, 1], 2)));
+        let storage = Growable::default();
+        let node = Node::new(identity, Config::lan(), storage, 1, Instant::ZERO, None);
+        let (mut node, view) = (node.unwrap(), MemberTableView::new(Clock::start(None)));
+        node.track_changes();
+        introduce(&mut node, 0);
+        while node.poll_event().is_some() {}
+        introduce(&mut node, 5);
+        assert_eq!(node.poll_event(), None);
+        copy_member_if_changed(node.poll_change().unwrap(), &node, &view);
+        assert_eq!(view.member(NodeId::new(1)).unwrap().incarnation.number(), 5);
+    }
+}

@@ -1,0 +1,139 @@
+//! Handles the node's output: sends its packets and publishes its events to the application.
+
+use std::iter;
+use std::net::SocketAddr;
+
+use swim_protocol::{Event, Transmit};
+
+use crate::seeds::JoinFailure;
+use crate::shared::Update;
+
+use super::{Runner, member_table_writer};
+
+impl Runner {
+    /// Sends the node's pending packets and publishes its pending events. Call this after every
+    /// input. Layer packets are sent separately, at the end of the event loop iteration.
+    pub(super) fn flush_node_output(&mut self) {
+        let now = self.clock.now();
+        while let Some(transmit) = self.node.node.poll_transmit(now, &mut self.send_buffer) {
+            self.send_packet(&transmit);
+            let mut counters = self.shared.counters.lock();
+            counters.membership_packets_sent += 1;
+            counters.membership_bytes_sent += transmit.len as u64;
+        }
+        self.refresh_local_node_in_view();
+        while let Some(decision) = self.node.poll_decision() {
+            self.shared.decisions.send(decision);
+        }
+        // Let the layers handle all events before the `MemberTableView` is updated. Otherwise a
+        // watch could list a restarted member with the state entries of its previous process.
+        let events: Vec<_> = iter::from_fn(|| self.node.poll_event()).collect();
+        for event in events {
+            self.handle_event(event);
+        }
+        while let Some(id) = self.node.poll_change() {
+            member_table_writer::copy_member_if_changed(id, &self.node, &self.shared.view);
+            // A death that is withheld while this member is isolated produces no event, but the
+            // seed host names must still be resolved again.
+            if self.node.member(id).is_some_and(|member| member.withheld) {
+                self.seeds.retry_seeds_of_departed_member(id, self.reachable_count(), now);
+            }
+        }
+    }
+
+    /// Sends the packet in `send_buffer`. Returns `false` if the socket's send buffer is full.
+    pub(super) fn send_packet(&mut self, transmit: &Transmit<SocketAddr>) -> bool {
+        if !self.shared.local.allow.permits(transmit.to) {
+            self.shared.counters.lock().sends_denied += 1;
+            return true;
+        }
+        let packet = self.send_buffer.get(..transmit.len).unwrap_or_default();
+        let counters = &self.shared.counters;
+        match self.channel.udp_socket().filter(|_| transmit.is_join && self.node.is_alone()) {
+            Some(main) => {
+                let socket = self.join_socket.select_socket(main, self.clock.now());
+                socket.try_send(packet, transmit.to, counters)
+            }
+            None => self.channel.try_send(packet, transmit.to, counters),
+        }
+    }
+
+    /// Copies the local node's state to the view. Call this before reporting a change, so that the
+    /// view already reflects it.
+    pub(super) fn refresh_local_node_in_view(&self) {
+        member_table_writer::copy_local_node_to_view(&self.node, &self.shared.view);
+    }
+
+    /// Publishes an event to the application. The view is updated first, so that it reflects every
+    /// published event.
+    fn publish_event(&self, event: Event<SocketAddr>) {
+        let copy = |id| member_table_writer::copy_member_to_view(id, &self.node, &self.shared.view);
+        let member = event.member().and_then(copy);
+        self.publish_update(Update::Event { event, member });
+    }
+
+    pub(super) fn publish_update(&self, update: Update) {
+        #[cfg(feature = "tracing")]
+        log_update(&update);
+        self.shared.updates.send(update);
+    }
+
+    fn handle_event(&mut self, event: Event<SocketAddr>) {
+        self.publish_event(event);
+        if let Some(data_writer) = &mut self.data_writer {
+            data_writer.handle_event(&event, &self.node, self.clock.now());
+        }
+        match event {
+            Event::Joined { seed, by } => self.seeds.handle_join_accepted(seed, by),
+            Event::JoinRejected { seed, reason } => self.seeds.handle_join_rejected(seed, reason),
+            Event::UnknownKey { key_id, from } => {
+                self.seeds.record_join_failure(from, &JoinFailure::UnknownKey(key_id));
+            }
+            Event::PacketsRejected { key_id, from } => {
+                self.seeds.record_join_failure(from, &JoinFailure::PacketsRejected(key_id));
+            }
+            Event::AddressUnreachable { announced, observed } => {
+                self.handle_observed_address(announced, observed);
+            }
+            Event::MemberDead(id) | Event::MemberLeft(id) => {
+                self.seeds.retry_seeds_of_departed_member(
+                    id,
+                    self.reachable_count(),
+                    self.clock.now(),
+                );
+            }
+            Event::Conflict { other_address, won } => {
+                let id_lost_to = (!won).then_some(other_address);
+                self.leave_state.send_modify(|state| state.id_lost_to = id_lost_to);
+            }
+            Event::LeftCluster => self.leave_state.send_modify(|state| state.count += 1),
+            _ => {}
+        }
+    }
+}
+
+/// Logs an update. Problems that an operator can fix are logged as warnings.
+#[cfg(feature = "tracing")]
+fn log_update(update: &Update) {
+    let Update::Event { event, .. } = update else { return tracing::warn!("{update}") };
+    let member = event.member().map(tracing::field::display);
+    match event {
+        // This rejection is expected during a planned restart of the seed.
+        Event::JoinRejected { reason: swim_protocol::RejectReason::Leaving, .. } => {
+            tracing::info!(member, "{update}");
+        }
+        Event::JoinRejected { .. }
+        | Event::Conflict { .. }
+        | Event::MemberConflict { .. }
+        | Event::MemberUnreachable { .. }
+        | Event::AddressUnreachable { .. }
+        | Event::UnknownKey { .. }
+        | Event::PacketsRejected { .. }
+        | Event::CleartextRejected { .. }
+        | Event::ClockBehind { .. }
+        | Event::AllProbesFailing
+        | Event::Isolated
+        | Event::TableFull => tracing::warn!(member, "{update}"),
+        _ => tracing::info!(member, "{update}"),
+    }
+}

@@ -1,0 +1,149 @@
+//! Receives datagrams and ICMP "port unreachable" errors, and passes them to the node.
+
+use std::net::SocketAddr;
+
+use swim_protocol::{Discovery, Instant, PacketError};
+use tokio::task;
+
+use crate::network::{DatagramInfo, PortUnreachable};
+
+use super::Runner;
+
+/// The number of datagrams to read before yielding to other tasks.
+const BATCH_LEN: usize = 128;
+/// The maximum number of datagrams to read before firing timers, so that this member keeps probing
+/// during a flood. The socket buffer usually holds fewer.
+const MAX_DATAGRAMS_PER_ITERATION: usize = 64 * BATCH_LEN;
+/// The maximum number of ICMP errors to read per iteration of the event loop.
+const MAX_ICMP_ERRORS: usize = 128;
+
+impl Runner {
+    /// Reads all pending input, so that no timer fires for an ack that arrived while this process
+    /// was suspended. Returns the time up to which all input has been read. Timers that are due
+    /// later must wait for the next iteration.
+    ///
+    /// "Port unreachable" errors are read before the datagrams but handled after them, using the
+    /// time at which the errors were read. A member that has responded since that time is therefore
+    /// still considered alive.
+    pub(super) async fn receive_all(&mut self) -> Instant {
+        let read_until = self.clock.now();
+        let errors = self.read_port_unreachable();
+        self.read_datagrams().await;
+        self.read_join_responses();
+        self.read_broadcasts();
+        for (peer, quote) in errors {
+            self.node.handle_quoted_port_unreachable(peer, &quote, read_until);
+            self.monitors.handle_port_unreachable(&mut self.node.node, peer, read_until);
+            self.flush_node_output();
+        }
+        read_until
+    }
+
+    async fn read_datagrams(&mut self) {
+        for number in 1..=MAX_DATAGRAMS_PER_ITERATION {
+            match self.channel.try_recv(&mut self.recv_buffer) {
+                Ok(datagram) => self.handle_datagram(datagram),
+                Err(error) if error.kind() == std::io::ErrorKind::WouldBlock => return,
+                // The error is usually caused by an earlier datagram, and the socket remains
+                // usable.
+                Err(_) => self.shared.counters.lock().receive_errors += 1,
+            }
+            if number % BATCH_LEN == 0 {
+                // `try_recv` never waits, so a flood would otherwise starve the other tasks on this
+                // thread.
+                task::yield_now().await;
+            }
+        }
+    }
+
+    /// Reads the join responses that have arrived on the secondary join socket.
+    fn read_join_responses(&mut self) {
+        if !self.node.is_alone() {
+            // Only a member without peers sends joins from the secondary socket.
+            return self.join_socket.close();
+        }
+        self.join_socket.is_reading = true;
+        for _ in 0..BATCH_LEN {
+            let Some(datagram) = self.join_socket.try_recv(&mut self.recv_buffer) else { break };
+            self.handle_datagram(datagram);
+        }
+        self.join_socket.is_reading = false;
+    }
+
+    /// Reads one batch of datagrams from the discovery socket. Any others are read in the next
+    /// iteration.
+    fn read_broadcasts(&mut self) {
+        for _ in 0..BATCH_LEN {
+            let Some(listener) = self.broadcasts.as_ref().and_then(|it| it.listener.as_ref())
+            else {
+                return;
+            };
+            let Ok(datagram) = listener.try_recv(&mut self.recv_buffer) else { return };
+            self.handle_datagram(DatagramInfo { is_broadcast: true, ..datagram });
+        }
+    }
+
+    fn handle_datagram(&mut self, DatagramInfo { len, from, is_broadcast }: DatagramInfo) {
+        if !self.shared.local.allow.permits(from) {
+            return self.shared.counters.lock().datagrams_denied += 1;
+        }
+        let datagram = self.recv_buffer.get_mut(..len).unwrap_or_default();
+        let is_discovery = Discovery::<SocketAddr>::is_discovery(datagram);
+        // Accept discovery packets only as broadcasts, because a unicast may come from outside the
+        // local link.
+        if is_discovery && is_broadcast && self.broadcasts.is_some() {
+            return self.node.handle_broadcast(datagram, self.clock.now());
+        }
+        // Drop other broadcasts, because every member on the link would respond to a source that
+        // may be spoofed. Drop other discovery packets too, because the node would count them as a
+        // different wire version.
+        if is_broadcast || is_discovery {
+            return self.shared.counters.lock().broadcasts_ignored += 1;
+        }
+        let was_alone = self.node.is_alone();
+        // The node counts rejected packets and may respond to them. Read the clock after receiving
+        // each datagram, because a new leader uses the arrival time to start waiting for the
+        // previous leader's lease to expire.
+        let now = self.clock.now();
+        let accepted = self.node.handle_datagram(from, datagram, now);
+        match accepted {
+            // A load-balanced service address has routed a join back to this member. The packet
+            // does not show that another node exists, and later joins need a new source port.
+            Err(PacketError::SentBySelf) if was_alone => {
+                self.join_socket.last_hairpin_at = Some(now);
+                self.seeds.record_looped_back_packet();
+            }
+            _ => self.join_socket.last_received_at = now,
+        }
+        if let Ok(received) = &accepted {
+            self.monitors.handle_packet(received, now);
+        }
+        if let Ok(sender) = accepted.map(|received| received.sender) {
+            self.update_address_for_peer(from, was_alone);
+            if let Some(announced) = self.node.announced_address(sender) {
+                self.shared.local.routes.record_observed_source(announced, from);
+            }
+        }
+        self.flush_node_output();
+        // Deliver messages after membership events, because an event may concern the sender of a
+        // message.
+        #[cfg(feature = "messages")]
+        self.deliver_messages();
+    }
+
+    /// Drains the ICMP error queue and returns the "port unreachable" errors.
+    fn read_port_unreachable(&mut self) -> Vec<PortUnreachable> {
+        let mut errors = Vec::new();
+        for _ in 0..MAX_ICMP_ERRORS {
+            match self.channel.try_recv_port_unreachable() {
+                Ok(Some(error)) => {
+                    self.shared.counters.lock().port_unreachable_read += 1;
+                    errors.push(error);
+                }
+                Ok(None) => self.shared.counters.lock().icmp_ignored += 1,
+                Err(_) => break,
+            }
+        }
+        errors
+    }
+}

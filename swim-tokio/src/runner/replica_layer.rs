@@ -1,0 +1,162 @@
+//! Connects the replica of the per-node state and the KV store to the node, the seeds and the disk.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use swim_protocol::storage::Storage;
+use swim_protocol::{AcceptedPacket, Address, Event, Instant, Layer, Node, SeedCount, WritePacket};
+use swim_state::{KvUpdateError, WriteId};
+
+use crate::shared::{KvError, MemberTableView};
+
+use super::Runner;
+
+/// How long a durable write waits for a peer's acknowledgment before it is saved to disk instead.
+const PEER_ACK_TIMEOUT: Duration = Duration::from_millis(100);
+
+/// Exposes the shared replica as a [`Layer`] of the node. Each call locks the replica.
+pub(super) struct ReplicaLayer(pub Arc<MemberTableView>);
+
+impl Runner {
+    /// Records that the application is waiting for synchronization, and returns whether this member
+    /// is already synchronized.
+    pub(super) fn mark_sync_awaited(&mut self) -> bool {
+        self.is_synchronization_awaited = true;
+        self.bootstrap_if_due();
+        self.shared.view.lock_replica().is_none_or(|replica| replica.is_synchronized())
+    }
+
+    /// Lets the replica bootstrap a new cluster if the state of the seeds allows it. The runner has
+    /// to count the seeds, because the node knows only resolved addresses.
+    pub(super) fn bootstrap_if_due(&mut self) {
+        let now = self.clock.now();
+        let shared = Arc::clone(&self.shared);
+        let Some(mut replica) = shared.view.lock_replica() else { return };
+        if replica.state().is_synchronized() {
+            return self.seeds.cancel_search_joins();
+        }
+        if !replica.is_bootstrap_check_due(now) {
+            return;
+        }
+        let seeds = self.contact_and_count_seeds(now);
+        let has_foreign_file = replica.has_foreign_snapshot;
+        replica.modify(|it| it.try_bootstrap(&self.node, seeds.filter(|_| !has_foreign_file), now));
+        if let Some(seeds) = seeds.filter(|_| has_foreign_file)
+            && replica.modify(|it| it.is_cluster_new(seeds, now))
+        {
+            drop(replica);
+            self.handle_new_cluster();
+        }
+    }
+
+    /// Bootstraps the KV store on an operator's command, without waiting for a synchronized member
+    /// or for dead members.
+    pub(super) fn force_kv_bootstrap(&mut self) -> Result<(), KvError> {
+        if !self.shared.view.lock_replica().ok_or(KvError::Disabled)?.state().is_synchronized() {
+            self.handle_new_cluster();
+        }
+        self.shared.view.lock_replica().ok_or(KvError::Disabled)?.modify(|it| it.bootstrap());
+        self.persist_state();
+        Ok(())
+    }
+
+    pub(super) fn update_kv(
+        &mut self,
+        changes: &[(String, Option<Vec<u8>>)],
+    ) -> Result<(), KvError> {
+        let mut replica = self.shared.view.lock_replica().ok_or(KvError::Disabled)?;
+        replica.update_kv(&self.node, changes, self.clock.now()).map_err(|error| match error {
+            KvUpdateError::Leaving => KvError::Leaving,
+            error => KvError::Update(error),
+        })
+    }
+
+    /// Starts making all previous writes durable, either through a peer's acknowledgment or by
+    /// saving them to disk.
+    pub(super) fn start_making_writes_durable(&mut self) -> Result<WriteId, KvError> {
+        let now = self.clock.now();
+        let node = &*self.node.node;
+        let mut replica = self.shared.view.lock_replica().ok_or(KvError::Disabled)?;
+        let write = replica.modify(|it| it.request_ack(node, now));
+        if let Some(data_writer) = &mut self.data_writer {
+            let has_live_peer = replica.has_live_peer(node);
+            data_writer.schedule_kv_save(if has_live_peer {
+                now.saturating_add(PEER_ACK_TIMEOUT)
+            } else {
+                now
+            });
+        } else if replica.is_only_replica(node) {
+            replica.mark_durable(write);
+        }
+        Ok(write)
+    }
+
+    /// Contacts all seed addresses that are not members yet, and counts the joined and missing
+    /// seeds. Returns `None` while this member has no peers but may be about to find a cluster,
+    /// because the application can still call `join` or saved members can still respond.
+    fn contact_and_count_seeds(&mut self, now: Instant) -> Option<SeedCount> {
+        let awaits_former = self
+            .data_writer
+            .as_ref()
+            .is_some_and(|it| it.former_members.is_awaiting_saved_members(now));
+        if self.node.is_alone() && (!self.is_synchronization_awaited || awaits_former) {
+            return None;
+        }
+        let live = self.node.members().filter(|it| it.status.is_live() && !it.withheld);
+        let members: BTreeSet<_> = live.filter_map(|member| member.address).collect();
+        for lookup in self.seeds.contact_missing_addresses(&members, now) {
+            self.lookups.start(lookup);
+        }
+        Some(self.seeds.count_joined_and_missing_seeds(&members))
+    }
+
+    fn handle_new_cluster(&mut self) {
+        if let Some(data_writer) = &mut self.data_writer {
+            data_writer.handle_new_cluster(&self.node);
+        }
+    }
+}
+
+impl ReplicaLayer {
+    /// Calls `change` with the locked replica. Returns `None` if per-node state is disabled.
+    fn modify<R>(&self, change: impl FnOnce(&mut swim_state::Replica) -> R) -> Option<R> {
+        Some(self.0.lock_replica()?.modify(change))
+    }
+}
+
+impl Layer for ReplicaLayer {
+    fn handle_packet<A: Address, S: Storage>(
+        &mut self,
+        node: &mut Node<A, S>,
+        received: &AcceptedPacket<'_>,
+        now: Instant,
+    ) {
+        self.modify(|replica| replica.handle_packet(node, received, now));
+    }
+
+    fn handle_event<A: Address, S: Storage>(&mut self, node: &Node<A, S>, event: &Event<A>) {
+        self.modify(|replica| replica.handle_event(node, event));
+    }
+
+    fn handle_timeout<A: Address, S: Storage>(&mut self, node: &Node<A, S>, now: Instant) {
+        self.modify(|replica| replica.handle_timeout(node, now));
+    }
+
+    fn poll_transmit<T>(&mut self, now: Instant, write: &mut WritePacket<'_, T>) -> Option<T> {
+        self.modify(|replica| replica.poll_transmit(now, write))?
+    }
+
+    fn poll_timeout(&self) -> Option<Instant> {
+        self.0.lock_replica()?.poll_timeout()
+    }
+
+    fn flush<A: Address, S: Storage>(
+        &mut self,
+        node: &Node<A, S>,
+        requested_at: Instant,
+        now: Instant,
+    ) -> Option<Instant> {
+        self.modify(|replica| replica.flush(node, requested_at, now))?
+    }
+}

@@ -1,0 +1,293 @@
+//! Drives the views layer: saves votes to disk, maintains leases, and delays a leave until the
+//! leases are released.
+
+use std::sync::Arc;
+use std::time::Duration;
+use std::{future, io};
+
+use swim_protocol::storage::Storage;
+use swim_protocol::{AcceptedPacket, Address, Instant, Layer, Node, WritePacket};
+use swim_views::{Bootstrap, BootstrapError, DiskStatus, Views};
+use tokio::sync::oneshot::{self, error::TryRecvError};
+use tokio::time;
+
+use super::Runner;
+use crate::blocking;
+use crate::disk::voter_file::VoterFile;
+use crate::options::{BindError, Options};
+use crate::random::RandomSource;
+use crate::seeds::JoinFailure;
+use crate::shared::{Clock, SharedViews};
+
+/// How long shutdown waits for a save in progress, which holds the lock on the voter file.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The runner's side of the views layer. Each call locks the state that is shared with the handles.
+pub(crate) struct ViewsDriver {
+    pub shared: Arc<SharedViews>,
+    /// The voter file, or `None` for a non-voter without a data directory.
+    file: Option<Arc<VoterFile>>,
+    /// Receives the result of the save in progress.
+    saving: Option<oneshot::Receiver<io::Result<()>>>,
+    /// Whether to save on the runner's own task. With a paused test clock, minutes of virtual time
+    /// would pass while another thread saves.
+    saves_inline: bool,
+    /// Whether a leave is waiting for the application to stop using its leases.
+    is_leave_deferred: bool,
+    /// The layer's deadline at the time the handles were last woken.
+    tick_at: Option<Instant>,
+    disk_status: DiskStatus,
+}
+
+impl ViewsDriver {
+    /// Locks and reads the voter file, and creates the views layer. Returns `None` if views are
+    /// disabled.
+    pub(crate) async fn start<A: Address, S: Storage>(
+        options: &Options,
+        node: &Node<A, S>,
+        random: &RandomSource,
+        clock: Clock,
+    ) -> Result<Option<Self>, BindError> {
+        let Some(settings) = options.views else { return Ok(None) };
+        let (file, saved) = match &options.data_dir {
+            Some(directory) => {
+                let (path, id) = (directory.clone(), node.id());
+                let opened = blocking::run_on_thread(move || Ok(VoterFile::open(&path, id))).await;
+                let unusable = |source| BindError::DataDir { directory: directory.clone(), source };
+                let (file, saved) = opened.map_err(unusable)??;
+                (Some(Arc::new(file)), saved)
+            }
+            None if settings.may_vote => return Err(BindError::VoterWithoutDataDir),
+            None => (None, None),
+        };
+        let seed = random.generate_secret().map_err(BindError::NoRandomness)? as u64;
+        let now = clock.now();
+        let layer = Views::new(node, settings, saved.as_deref(), seed, now)?;
+        #[cfg(feature = "tracing")]
+        if saved.is_some() && layer.restored() != swim_views::RestoreOutcome::Intact {
+            let restored = layer.restored();
+            tracing::warn!(?restored, "ignoring the saved votes; this member is a new voter");
+        }
+        Ok(Some(Self {
+            disk_status: layer.disk_status(now),
+            shared: Arc::new(SharedViews::new(layer, clock)),
+            file,
+            saving: None,
+            saves_inline: options.determinism.is_some(),
+            is_leave_deferred: false,
+            tick_at: None,
+        }))
+    }
+
+    /// Closes the handles and waits for any save in progress, so that the member can be restarted
+    /// immediately.
+    pub(super) async fn close(&mut self) {
+        self.close_and_revoke_leases();
+        if let Some(saving) = self.saving.take() {
+            // No packet that was sent depends on this save, so its result does not matter.
+            let _ = time::timeout(CLOSE_TIMEOUT, saving).await;
+        }
+    }
+
+    fn refresh_and_save<A: Address, S: Storage>(&mut self, node: &Node<A, S>) {
+        let result = self.take_save_result();
+        let has_saved = result.is_some();
+        let mut state = self.shared.lock();
+        let now = self.shared.clock.now();
+        if let Some(result) = result {
+            state.layer.handle_save_result(node, result.is_ok(), now);
+            state.save_error = result.err().map(|error| error.to_string());
+        }
+        let has_changed = state.refresh_view_and_leases(now);
+        let content = state.layer.poll_save();
+        let tick_at = state.layer.poll_timeout();
+        let disk_status = state.layer.disk_status(now);
+        drop(state);
+
+        if let Some(content) = content {
+            self.saving = Some(self.start_save(content));
+        }
+        if disk_status != self.disk_status {
+            self.disk_status = disk_status;
+            #[cfg(feature = "tracing")]
+            self.log_disk_status();
+        }
+        // Treat timer ticks as changes, because a candidate can acquire a lease merely by waiting
+        // for the previous holder's lease to expire.
+        if has_changed || has_saved || tick_at != self.tick_at {
+            self.tick_at = tick_at;
+            self.shared.changed.send_replace(());
+        }
+    }
+
+    fn take_save_result(&mut self) -> Option<io::Result<()>> {
+        let result = match self.saving.as_mut()?.try_recv() {
+            Ok(result) => result,
+            Err(TryRecvError::Empty) => return None,
+            Err(TryRecvError::Closed) => Err(io::Error::other("the save was cancelled")),
+        };
+        self.saving = None;
+        Some(result)
+    }
+
+    fn start_save(&self, content: Vec<u8>) -> oneshot::Receiver<io::Result<()>> {
+        let file = self.file.clone();
+        let save = move || match file {
+            Some(file) => file.save(&content),
+            None => Err(io::Error::other("this member has no data directory")),
+        };
+        let (sender, receiver) = oneshot::channel();
+        let shared = Arc::clone(&self.shared);
+        let report = move |result| {
+            // Sending fails only if the member has stopped.
+            let _ = sender.send(result);
+            shared.wake_runner.notify_one();
+        };
+        if self.saves_inline {
+            report(save());
+        } else {
+            tokio::spawn(async move { report(blocking::run_on_thread(save).await) });
+        }
+        receiver
+    }
+
+    #[cfg(feature = "tracing")]
+    fn log_disk_status(&self) {
+        let error = self.shared.lock().save_error.clone();
+        match self.disk_status {
+            DiskStatus::Failed => tracing::warn!(error, "not voting: cannot save votes"),
+            DiskStatus::Hung => tracing::warn!("not voting: the disk does not respond"),
+            DiskStatus::Healthy => tracing::info!("votes can be saved again"),
+            _ => {}
+        }
+    }
+
+    fn close_and_revoke_leases(&self) {
+        self.shared.with_state(|state, _| {
+            state.is_closed = true;
+            state.revoke_leases(None);
+        });
+        self.shared.changed.send_replace(());
+    }
+}
+
+impl Drop for ViewsDriver {
+    fn drop(&mut self) {
+        self.close_and_revoke_leases();
+    }
+}
+
+/// Waits until a handle or a completed save has work for the runner. Cancel safe.
+pub(super) async fn wait_for_wakeup(views: Option<Arc<SharedViews>>) {
+    match views {
+        Some(views) => views.wake_runner.notified().await,
+        None => future::pending().await,
+    }
+}
+
+impl Runner {
+    /// Drives the views layer and starts a deferred leave once it is allowed. Call this after
+    /// handling input and before sending layer packets.
+    pub(super) fn drive_views(&mut self) {
+        let Some(views) = &mut self.node.layers.0 else { return };
+        views.refresh_and_save(&self.node.node);
+        if views.is_leave_deferred && self.revoke_leases_for_leave() {
+            self.node.leave(self.clock.now());
+            self.flush_node_output();
+        }
+    }
+
+    pub(super) fn bootstrap_views(&mut self, purpose: Bootstrap) -> Result<u64, BootstrapError> {
+        let views = self.shared.views.as_ref().ok_or(BootstrapError::NotAVoter)?;
+        let unix_time = self.clock.unix_time();
+        let has_missing_seeds = self.has_missing_seeds();
+        views.with_state(|state, now| {
+            state.layer.bootstrap_with_seeds(&self.node, has_missing_seeds, purpose, unix_time, now)
+        })
+    }
+
+    /// Revokes all leases in preparation for a leave. Returns `true` if the node can leave now;
+    /// otherwise the leave is deferred to a later iteration.
+    pub(super) fn revoke_leases_for_leave(&mut self) -> bool {
+        let Some(views) = &mut self.node.layers.0 else { return true };
+        let is_released = views.shared.with_state(|state, now| {
+            state.is_leaving = true;
+            state.revoke_leases(None);
+            // After a graceful leave, the next holder takes over without waiting for the leases to
+            // expire, so no lease may still be in use.
+            let is_released = !state.is_lease_in_use(None, now);
+            if is_released {
+                state.layer.leave(now);
+            }
+            is_released
+        });
+        if !views.is_leave_deferred {
+            views.shared.changed.send_replace(());
+        }
+        views.is_leave_deferred = !is_released;
+        is_released
+    }
+
+    /// Resumes granting leases after a rejoin. A leave that was waiting for leases is treated as
+    /// complete.
+    pub(super) fn resume_leases_on_rejoin(&mut self) {
+        let Some(views) = &mut self.node.layers.0 else { return };
+        views.shared.lock().is_leaving = false;
+        if std::mem::take(&mut views.is_leave_deferred) {
+            self.leave_state.send_modify(|state| state.count += 1);
+        }
+    }
+
+    /// Returns `true` if any seed is not a live member, since that seed might know an existing
+    /// view. The node cannot check this itself, because it does not know host names.
+    fn has_missing_seeds(&self) -> bool {
+        let live = || self.node.members().filter(|it| it.status.is_live() && !it.withheld);
+        self.seeds.status().iter().any(|seed| {
+            let is_live = live().any(|member| {
+                seed.admitted_by == Some(member.id)
+                    || member.address.is_some_and(|address| seed.addresses.contains(&address))
+            });
+            !is_live && seed.last_error != Some(JoinFailure::LocalAddress)
+        })
+    }
+}
+
+impl Layer for ViewsDriver {
+    fn handle_packet<A: Address, S: Storage>(
+        &mut self,
+        node: &mut Node<A, S>,
+        received: &AcceptedPacket<'_>,
+        now: Instant,
+    ) {
+        self.shared.lock().layer.handle_packet(node, received, now);
+    }
+
+    fn handle_event<A: Address, S: Storage>(
+        &mut self,
+        node: &Node<A, S>,
+        event: &swim_protocol::Event<A>,
+    ) {
+        self.shared.lock().layer.handle_event(node, event);
+    }
+
+    fn handle_timeout<A: Address, S: Storage>(&mut self, node: &Node<A, S>, now: Instant) {
+        self.shared.lock().layer.handle_timeout(node, now);
+    }
+
+    fn poll_transmit<T>(&mut self, now: Instant, write: &mut WritePacket<'_, T>) -> Option<T> {
+        self.shared.lock().layer.poll_transmit(now, write)
+    }
+
+    fn poll_timeout(&self) -> Option<Instant> {
+        self.shared.lock().layer.poll_timeout()
+    }
+
+    fn flush<A: Address, S: Storage>(
+        &mut self,
+        node: &Node<A, S>,
+        requested_at: Instant,
+        now: Instant,
+    ) -> Option<Instant> {
+        self.shared.lock().layer.flush(node, requested_at, now)
+    }
+}
