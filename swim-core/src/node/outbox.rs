@@ -1,7 +1,7 @@
 //! Queued outgoing packets, which are encoded only when the driver polls for them.
 
 use crate::member::NodeId;
-use crate::wire::{KeyId, Message, ReceiverBinding};
+use crate::wire::{KeyId, Message, PingRequest, ReceiverBinding};
 
 /// A datagram to send, which occupies the first `len` bytes of the caller's buffer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -81,6 +81,12 @@ impl<A> OutgoingPacket<A> {
     /// Creates a gossip packet bound to the member `id`. Any other node at that address rejects it.
     pub(crate) fn gossip(to: A, id: NodeId) -> Self {
         Self { receiver: ReceiverBinding::for_member(id), ..Self::new(to, None) }
+    }
+
+    /// Creates a ping-req bound to the member `relay`. Any other node at that address rejects it,
+    /// and so does not add the members in its gossip.
+    pub(crate) fn ping_request(to: A, relay: NodeId, request: PingRequest<A>) -> Self {
+        Self { message: Some(Message::PingRequest(request)), ..Self::gossip(to, relay) }
     }
 
     /// Returns whether the packet carries no gossip.

@@ -13,7 +13,7 @@ use crate::node::decision::Decision;
 use crate::node::outbox::{OutgoingPacket, PacketContentKind};
 use crate::storage::{Counter, List, Storage};
 use crate::time::Duration;
-use crate::wire::{KnownTargetState, Message, Ping, PingRequest, ReceiverBinding, Update};
+use crate::wire::{KnownTargetState, Message, Ping, PingRequest, Update};
 
 use super::Node;
 
@@ -178,11 +178,7 @@ impl<A: Address, S: Storage> Node<A, S> {
                 && let Some(probe) = self.detector.prober.find_by_seq_mut(seq)
                 && probe.record_relay_request(relay.id.into(), relay.supports_icmp())
             {
-                let request = OutgoingPacket::new(to, Some(Message::PingRequest(request)));
-                self.enqueue(OutgoingPacket {
-                    receiver: ReceiverBinding::for_member(relay.id),
-                    ..request
-                });
+                self.enqueue(OutgoingPacket::ping_request(to, relay.id, request));
             }
         }
     }

@@ -3,9 +3,10 @@
 
 use std::time::Duration;
 
-use swim_protocol::{Config, Identity};
+use swim_protocol::{Config, Event, Identity};
 
 use crate::harness::*;
+use crate::probe_fixtures::*;
 
 const MINUTE: u64 = 60_000;
 
@@ -41,6 +42,29 @@ fn two_clusters_stay_separate_if_one_inherits_an_address_of_the_other() {
         world.run(10 * MINUTE);
         assert_eq!(live_counts(&world, [A, B, C, D, E]), [2, 2, 3, 3, 3], "after {after} ms");
     }
+}
+
+/// Before it declares `B` dead, `A` asks a relay to ping `B` (R8). The only relay is `C`, whose
+/// address has been taken over, and the request carries gossip.
+#[test]
+fn a_ping_request_to_an_inherited_address_does_not_merge_two_clusters() {
+    let mut world = cluster(idle(), &[A, B, C]);
+    [D, E].into_iter().for_each(|node| world.start(node));
+    world.fill_tables(&[D, E]);
+    replace(&mut world, 0);
+    world.join(C, D);
+    world.run(1_000);
+    world.kill(B);
+    world.gossip(A, &[accused(B, 0, &[77, 78])]);
+
+    assert_eq!(world.next(|sent| sent.request().is_some()).to, C);
+    // Give the following requests something to gossip.
+    world.act(A, |twin, now| twin.set_metadata(b"new", now)).expect("the metadata fits");
+    world.until(A, Event::MemberDead(id(B)));
+
+    assert!(!world.node(A).is_alone(), "a node that is alone may join any cluster");
+    assert_eq!([C, D, E].map(|node| world.status(node, A)), [None; 3]);
+    assert_eq!([SUCCESSOR, D, E].map(|member| world.status(A, member)), [None; 3]);
 }
 
 /// The seed's host name is still being resolved, or the seed does not respond yet.
