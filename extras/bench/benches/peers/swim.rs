@@ -6,9 +6,11 @@ use std::time::Duration;
 
 use swim_protocol::storage::Growable;
 use swim_protocol::wire::{
-    Ack, DigestComparison, Header, Message, Packet, PacketWriter, Ping, Update,
+    Ack, DigestComparison, Header, KnownTargetState, Message, Packet, PacketWriter, Ping, Update,
 };
-use swim_protocol::{Config, Identity, Incarnation, Instant, Label, Node, NodeId, NodeInfo};
+use swim_protocol::{
+    Config, Identity, Incarnation, Instant, Label, Node, NodeId, NodeInfo, Status,
+};
 
 use super::{Datagram, LibraryAdapter, MAX_DATAGRAM_LEN, address, local_address};
 
@@ -77,7 +79,10 @@ impl SwimAdapter {
 
 impl LibraryAdapter for SwimAdapter {
     fn build_ping_from(&self, member: usize, updates: &[(usize, u16)]) -> Datagram {
-        let ping = Ping { seq: 7, target: self.node.id(), known_state: None, digest: None };
+        // A ping without a known state would be taken for a monitor's, whose ack carries no gossip.
+        let incarnation = self.node.local().incarnation;
+        let known_state = Some(KnownTargetState { incarnation, status: Status::Alive });
+        let ping = Ping { seq: 7, target: self.node.id(), known_state, digest: None };
         encode_datagram((id(member), address(member)), &Message::Ping(ping), updates)
     }
 
