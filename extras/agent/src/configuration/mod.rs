@@ -13,7 +13,7 @@ use std::fmt;
 use std::path::PathBuf;
 
 use clap::builder::Resettable;
-use clap::error::ErrorKind;
+use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgMatches, Command};
 
@@ -77,7 +77,8 @@ impl MergedCommandLine {
     /// Returns an error that names the source if a setting from the environment or the config file
     /// is invalid.
     pub fn read(command: Command) -> Result<Self, CliError> {
-        Ok(Self::parse(command)?.unwrap_or_else(|error| error.exit()))
+        Self::parse(command)?
+            .map_err(|error| explain_clap_error(&error).unwrap_or_else(|| error.exit()))
     }
 
     /// Parses the same arguments again, with the current environment and config file.
@@ -191,6 +192,31 @@ fn option_combination_error(error: &clap::Error, settings: &[Setting]) -> CliErr
     let sources = sources.map(|Setting { option, source, .. }| format!("--{option} from {source}"));
     let sources = sources.collect::<Vec<_>>().join(", ");
     CliError::Usage(format!("{}; other options in effect: {sources}", summarize_clap_error(error)))
+}
+
+/// Returns a clearer message for the mistakes that clap explains poorly, or `None` for any other.
+fn explain_clap_error(error: &clap::Error) -> Option<CliError> {
+    let context = |kind| match error.get(kind) {
+        Some(ContextValue::String(text)) => Some(text.as_str()),
+        _ => None,
+    };
+    let reason = match error.kind() {
+        // `swim kv` and `swim state` take either arguments or a subcommand. For clap, any surplus
+        // word, such as `a` in `swim kv put a b`, is a subcommand that conflicts with the
+        // arguments.
+        ErrorKind::ArgumentConflict => format!(
+            "unexpected argument '{}'. If you meant to run a subcommand, check its name and put \
+             it before all options",
+            context(ContextKind::InvalidSubcommand)?
+        ),
+        ErrorKind::UnknownArgument
+            if matches!(context(ContextKind::InvalidArg)?, "--seed" | "--seeds") =>
+        {
+            "seeds are given with `swim agent --join HOST`".to_owned()
+        }
+        _ => return None,
+    };
+    Some(CliError::Usage(reason))
 }
 
 /// Returns the first paragraph of a clap error, joined into one line.

@@ -49,6 +49,10 @@ fn a_wrong_command_line_is_reported_with_exit_status_2() {
         (&["agent", "--bind", ":7946"], "expected IP or IP:PORT"),
         (&["agent", "--advertise", "here:http"], "expected HOST or HOST:PORT"),
         (&["agent", "--join", "db-1:0"], "expected HOST or HOST:PORT"),
+        (&["agent", "--seed", "db-1"], "`swim agent --join HOST`"),
+        (&["kv", "put", "a", "b"], "run a subcommand, check its name"),
+        (&["kv", "--agent", "b", "get", "x"], "put it before all options"),
+        (&["state", "--json", "set", "a=1"], "put it before all options"),
         (&["dance"], "unrecognized subcommand 'dance'"),
     ] {
         let output = swim(args);

@@ -229,8 +229,8 @@ impl EventFeed {
         let reason = self.readiness.check(&self.swim).err();
         let reason = reason.unwrap_or_else(|| "it has found no synchronized member".to_owned());
         format!(
-            "{reason}; waiting for the seeds. If this is a new cluster, or the other agents are \
-             gone for good, run `swim bootstrap`"
+            "{reason}; waiting for the seeds. A new cluster becomes ready once they are running. \
+             If they will not start, or the only seed is a broadcast address, run `swim bootstrap`"
         )
     }
 
