@@ -2,8 +2,7 @@
 # Builds each published crate from its own archive, in publishing order. Then compiles the example
 # in each README in a project outside the workspace that depends only on these archives.
 #
-# Arguments are passed to cargo. Before a commit, run `extras/release/check-crates.sh
-# --allow-dirty`.
+# Arguments are passed to cargo. Pass `--allow-dirty` to check uncommitted changes.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 

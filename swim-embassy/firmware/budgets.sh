@@ -20,10 +20,10 @@ while read -r features max_flash max_ram _; do
     fi
     echo "features $features: flash $flash of $max_flash, static RAM $ram of $max_ram"
     if ((flash > max_flash || ram > max_ram)); then
-        echo "This exceeds the budget. Find the bytes elsewhere, or leave the addition out on boards."
+        echo "Over budget. Save the bytes elsewhere, or exclude the change from embedded builds."
         status=1
     elif ((flash < min_flash)); then
-        echo "This is more than 2 % below the budget. Lower it in budgets.txt and docs/microcontrollers.md."
+        echo "Over 2 % below the budget. Lower it in budgets.txt and docs/microcontrollers.md."
         status=1
     fi
 done < <(grep -v '^#\|^compiler\|^$' budgets.txt)

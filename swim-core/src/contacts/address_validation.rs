@@ -1,6 +1,6 @@
-//! Validation of announced addresses, similar to path validation in QUIC (RFC 9000, section 8.2).
+//! Validation of advertised addresses, similar to path validation in QUIC (RFC 9000, section 8.2).
 //!
-//! Each node announces its own address. Before storing and gossiping an announced address, the
+//! Each node advertises its own address. Before storing and gossiping an advertised address, the
 //! local node pings it and waits for an ack that echoes the ping's sequence number. If a live
 //! member with the same ID is known at a different address, that member (the holder of the ID) is
 //! pinged first, because a live member keeps its ID.
@@ -21,7 +21,7 @@ const PINGS_BEFORE_REPLACEMENT: u8 = 3;
 /// arrived before the current process started listening.
 const PINGS_AFTER_UNREACHABLE: u8 = 2;
 
-/// How long a validation result is cached. Later announcements are validated again.
+/// How long a validation result is cached. Later advertisements are validated again.
 const RESULT_TTL: Duration = Duration::from_secs(2);
 
 /// Minimum interval between two identical events about the same member.
@@ -30,39 +30,39 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(300);
 /// The number of bytes that an ack message adds to a packet that carries a member record.
 const ACK_OVERHEAD_LEN: u16 = 24;
 
-/// An address that a node announces, with details of the packet that carried the announcement.
+/// An address that a node advertises, with details of the packet that carried the advertisement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct AddressAnnouncement<A> {
-    /// The ID of the announced node.
+pub(crate) struct AddressAdvertisement<A> {
+    /// The ID of the advertised node.
     pub id: NodeId,
     /// The node's incarnation.
     pub incarnation: Incarnation,
     /// The generation of the node's process. A validation result applies to one generation only.
     pub generation: u16,
-    /// The announced address.
-    pub announced: A,
+    /// The advertised address.
+    pub advertised: A,
     /// The source address of the packet.
     pub observed: A,
     /// The sequence number of the join request, if the packet was a join request.
     pub join: Option<u32>,
     /// The length of the packet in bytes. To prevent amplification, no reply may be longer.
     pub len: u16,
-    /// Whether the announcement came from the node itself rather than through gossip.
+    /// Whether the advertisement came from the node itself rather than through gossip.
     pub is_first_hand: bool,
 }
 
-/// The result of validating an announced address.
+/// The result of validating an advertised address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ValidationResult {
-    /// The node responds at the announced address.
+    /// The node responds at the advertised address.
     Valid,
     /// Another live node already uses the ID.
     IdInUse,
-    /// The node does not respond at the announced address.
+    /// The node does not respond at the advertised address.
     Unreachable,
 }
 
-/// The validation status of an announcement.
+/// The validation status of an advertisement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ValidationStatus {
     /// No validation was needed.
@@ -76,23 +76,23 @@ pub(crate) enum ValidationStatus {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ValidationStep<A> {
     /// Ping `target` with sequence number `seq`.
-    Ping { announcement: AddressAnnouncement<A>, target: A, seq: u32 },
-    /// No ack has arrived from the announced address.
-    Failed(AddressAnnouncement<A>),
+    Ping { advertisement: AddressAdvertisement<A>, target: A, seq: u32 },
+    /// No ack has arrived from the advertised address.
+    Failed(AddressAdvertisement<A>),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum ValidationStage {
     /// Pinging the address of the member that currently holds the ID.
     PingingHolder,
-    /// Pinging the announced address.
-    PingingAnnounced,
+    /// Pinging the advertised address.
+    PingingAdvertised,
     Complete(ValidationResult),
 }
 
 #[derive(Debug)]
 pub(crate) struct AddressValidation<A> {
-    announcement: AddressAnnouncement<A>,
+    advertisement: AddressAdvertisement<A>,
     /// The address being pinged.
     target: A,
     /// The sequence number of the pings.
@@ -130,44 +130,44 @@ impl<A: Copy + PartialEq, B: Limits> AddressValidations<A, B> {
         self.entries.max_len() > 0
     }
 
-    /// Starts validating an announcement, unless a validation for the same process is already in
+    /// Starts validating an advertisement, unless a validation for the same process is already in
     /// progress. `holder` is the address of a live member that currently holds the ID, if it
-    /// differs from the announced address. Returns `false` if the list is full, in which case the
-    /// node will announce itself again later.
+    /// differs from the advertised address. Returns `false` if the list is full, in which case the
+    /// node will advertise its address again later.
     pub(crate) fn start(
         &mut self,
-        announcement: AddressAnnouncement<A>,
+        advertisement: AddressAdvertisement<A>,
         holder: Option<A>,
         seq: u32,
         now: Instant,
     ) -> bool {
-        let id = announcement.id;
-        let index = self.entries.as_slice().iter().position(|entry| entry.announcement.id == id);
+        let id = advertisement.id;
+        let index = self.entries.as_slice().iter().position(|entry| entry.advertisement.id == id);
         let known = index.and_then(|index| self.entries.as_mut_slice().get_mut(index));
         if let Some(known) = known.filter(|known| !known.is_complete()) {
-            if known.announcement.generation == announcement.generation {
-                known.update_announcement(announcement);
+            if known.advertisement.generation == advertisement.generation {
+                known.update_advertisement(advertisement);
                 return true;
             }
             // Pings already sent to the holder count for any process that claims its ID. Otherwise
-            // two processes that announce the ID alternately would restart the validation forever.
+            // two processes that advertise the ID alternately would restart the validation forever.
             if known.stage == ValidationStage::PingingHolder && holder == Some(known.target) {
-                known.announcement = announcement;
+                known.advertisement = advertisement;
                 return true;
             }
         }
         let index =
             index.or_else(|| self.entries.is_full().then(|| self.oldest_completed_index())?);
         let before = index.and_then(|index| self.entries.remove(index));
-        let reported = before.filter(|before| before.announcement.id == id);
+        let reported = before.filter(|before| before.advertisement.id == id);
         let validation = AddressValidation {
-            announcement,
-            target: holder.unwrap_or(announcement.announced),
+            advertisement,
+            target: holder.unwrap_or(advertisement.advertised),
             seq,
             stage: if holder.is_some() {
                 ValidationStage::PingingHolder
             } else {
-                ValidationStage::PingingAnnounced
+                ValidationStage::PingingAdvertised
             },
             pings: 0,
             at: now,
@@ -176,29 +176,29 @@ impl<A: Copy + PartialEq, B: Limits> AddressValidations<A, B> {
         self.entries.push(validation).is_ok()
     }
 
-    /// Returns the cached result for the given node, generation and announced address, unless the
+    /// Returns the cached result for the given node, generation and advertised address, unless the
     /// result has expired.
     pub(crate) fn cached_result(
         &self,
         (id, generation): (NodeId, u16),
-        announced: A,
+        advertised: A,
         now: Instant,
     ) -> Option<ValidationResult> {
         let is_match = |entry: &AddressValidation<A>| {
-            let AddressAnnouncement {
+            let AddressAdvertisement {
                 id: entry_id,
                 generation: entry_generation,
-                announced: at,
+                advertised: at,
                 ..
-            } = entry.announcement;
-            (entry_id, entry_generation, at) == (id, generation, announced)
+            } = entry.advertisement;
+            (entry_id, entry_generation, at) == (id, generation, advertised)
         };
         let entry =
             self.find(is_match).filter(|entry| now.duration_since(entry.at) < RESULT_TTL)?;
         // The ID is free if its previous process did not respond and another member has already
         // reached the new process.
         let is_free =
-            entry.stage == ValidationStage::PingingAnnounced && !entry.announcement.is_first_hand;
+            entry.stage == ValidationStage::PingingAdvertised && !entry.advertisement.is_first_hand;
         if is_free { Some(ValidationResult::Valid) } else { entry.result() }
     }
 
@@ -206,8 +206,8 @@ impl<A: Copy + PartialEq, B: Limits> AddressValidations<A, B> {
     /// `Unreachable` result for that address.
     pub(crate) fn confirm_reachable(&mut self, id: NodeId, address: A) {
         let is_unreachable = |entry: &&mut AddressValidation<A>| {
-            let AddressAnnouncement { id: entry_id, announced, .. } = entry.announcement;
-            (entry_id, announced) == (id, address)
+            let AddressAdvertisement { id: entry_id, advertised, .. } = entry.advertisement;
+            (entry_id, advertised) == (id, address)
                 && entry.result() == Some(ValidationResult::Unreachable)
         };
         if let Some(entry) = self.entries.as_mut_slice().iter_mut().find(is_unreachable) {
@@ -215,11 +215,11 @@ impl<A: Copy + PartialEq, B: Limits> AddressValidations<A, B> {
         }
     }
 
-    /// Returns the status of the latest announcement by the node `id` that came from the source
+    /// Returns the status of the latest advertisement by the node `id` that came from the source
     /// address `observed`.
     pub(crate) fn status(&self, id: NodeId, observed: A) -> ValidationStatus {
         let is_match = |entry: &AddressValidation<A>| {
-            entry.announcement.id == id && entry.announcement.observed == observed
+            entry.advertisement.id == id && entry.advertisement.observed == observed
         };
         match self.find(is_match).map(AddressValidation::result) {
             None => ValidationStatus::NotRequired,
@@ -228,73 +228,73 @@ impl<A: Copy + PartialEq, B: Limits> AddressValidations<A, B> {
         }
     }
 
-    /// Returns the address announced by the node `id`, if that address is still being validated.
+    /// Returns the address advertised by the node `id`, if that address is still being validated.
     pub(crate) fn pending_address(&self, id: NodeId) -> Option<A> {
-        let pending = self.find(|entry| entry.announcement.id == id && !entry.is_complete())?;
-        Some(pending.announcement.announced)
+        let pending = self.find(|entry| entry.advertisement.id == id && !entry.is_complete())?;
+        Some(pending.advertisement.advertised)
     }
 
-    /// Removes the announcement of a node that was admitted without validation.
+    /// Removes the advertisement of a node that was admitted without validation.
     pub(crate) fn forget(&mut self, id: NodeId, observed: A) {
         self.entries.remove_first_matching(|entry| {
-            (entry.announcement.id, entry.announcement.observed) == (id, observed)
+            (entry.advertisement.id, entry.advertisement.observed) == (id, observed)
         });
     }
 
-    /// Returns the length of the announcement packet that triggered the outstanding ping with
+    /// Returns the length of the advertisement packet that triggered the outstanding ping with
     /// sequence number `seq`.
-    pub(crate) fn announcement_packet_len(&self, seq: u32) -> Option<u16> {
+    pub(crate) fn advertisement_packet_len(&self, seq: u32) -> Option<u16> {
         let entry = self.find(|entry| entry.seq == seq && !entry.is_complete())?;
-        Some(entry.announcement.len)
+        Some(entry.advertisement.len)
     }
 
     /// Handles an ack from the node `id` to the ping with sequence number `seq`. `claimed_address`
     /// is the address in the node's own record, if the record fit in the ack. Returns the
-    /// announcement, along with its result if the validation is complete.
+    /// advertisement, along with its result if the validation is complete.
     pub(crate) fn handle_ack(
         &mut self,
         seq: u32,
         id: NodeId,
         claimed_address: Option<A>,
         now: Instant,
-    ) -> Option<(AddressAnnouncement<A>, Option<ValidationResult>)> {
+    ) -> Option<(AddressAdvertisement<A>, Option<ValidationResult>)> {
         let awaits = |entry: &&mut AddressValidation<A>| {
-            entry.seq == seq && entry.announcement.id == id && !entry.is_complete()
+            entry.seq == seq && entry.advertisement.id == id && !entry.is_complete()
         };
         let entry = self.entries.as_mut_slice().iter_mut().find(awaits)?;
         match entry.stage {
-            // The holder itself has moved to the announced address.
+            // The holder itself has moved to the advertised address.
             ValidationStage::PingingHolder
-                if claimed_address == Some(entry.announcement.announced) =>
+                if claimed_address == Some(entry.advertisement.advertised) =>
             {
-                entry.start_pinging_announced(now);
+                entry.start_pinging_advertised(now);
             }
             ValidationStage::PingingHolder => entry.complete(ValidationResult::IdInUse, now),
             // The node acked, but its record did not fit in the ack. The ack has verified the
-            // address, so the next ping may be longer than the announcement packet and leave space
+            // address, so the next ping may be longer than the advertisement packet and leave space
             // for the record.
             _ if claimed_address.is_none() => {
-                entry.announcement.len = entry.announcement.len.saturating_add(ACK_OVERHEAD_LEN);
+                entry.advertisement.len = entry.advertisement.len.saturating_add(ACK_OVERHEAD_LEN);
                 entry.at = now;
             }
             _ => entry.complete(ValidationResult::Valid, now),
         }
-        Some((entry.announcement, entry.result()))
+        Some((entry.advertisement, entry.result()))
     }
 
-    /// Returns the announcement that the pings with sequence number `seq` have validated
-    /// successfully. The announcement's join request is included only on the first call.
-    pub(crate) fn take_validated_announcement(
+    /// Returns the advertisement that the pings with sequence number `seq` have validated
+    /// successfully. The advertisement's join request is included only on the first call.
+    pub(crate) fn take_validated_advertisement(
         &mut self,
         seq: u32,
-    ) -> Option<AddressAnnouncement<A>> {
+    ) -> Option<AddressAdvertisement<A>> {
         let is_valid = |entry: &&mut AddressValidation<A>| {
             entry.seq == seq && entry.result() == Some(ValidationResult::Valid)
         };
         let entry = self.entries.as_mut_slice().iter_mut().find(is_valid)?;
-        let announcement = entry.announcement;
-        entry.announcement.join = None;
-        Some(announcement)
+        let advertisement = entry.advertisement;
+        entry.advertisement.join = None;
+        Some(advertisement)
     }
 
     /// Extends the cached result for the node `id` until `end`, so that the node is not pinged
@@ -302,7 +302,7 @@ impl<A: Copy + PartialEq, B: Limits> AddressValidations<A, B> {
     pub(crate) fn extend_cached_result(&mut self, id: NodeId, end: Instant) {
         let mut entries = self.entries.as_mut_slice().iter_mut();
         if let Some(entry) =
-            entries.find(|entry| entry.announcement.id == id && entry.is_complete())
+            entries.find(|entry| entry.advertisement.id == id && entry.is_complete())
         {
             entry.at = end;
         }
@@ -330,20 +330,20 @@ impl<A: Copy + PartialEq, B: Limits> AddressValidations<A, B> {
         let due = |entry: &&mut AddressValidation<A>| !entry.is_complete() && entry.at <= now;
         let entry = self.entries.as_mut_slice().iter_mut().find(due)?;
         let max_pings = entry.max_pings();
-        if entry.pings >= max_pings && entry.stage == ValidationStage::PingingAnnounced {
-            let is_first_hand = entry.announcement.is_first_hand;
+        if entry.pings >= max_pings && entry.stage == ValidationStage::PingingAdvertised {
+            let is_first_hand = entry.advertisement.is_first_hand;
             let result =
                 if is_first_hand { ValidationResult::Unreachable } else { ValidationResult::Valid };
             entry.complete(result, now);
-            return Some(ValidationStep::Failed(entry.announcement));
+            return Some(ValidationStep::Failed(entry.advertisement));
         }
         if entry.pings >= max_pings {
-            entry.start_pinging_announced(now);
+            entry.start_pinging_advertised(now);
         }
         entry.pings = entry.pings.saturating_add(1);
         entry.at = now.saturating_add(interval);
-        let AddressValidation { announcement, target, seq, .. } = *entry;
-        Some(ValidationStep::Ping { announcement, target, seq })
+        let AddressValidation { advertisement, target, seq, .. } = *entry;
+        Some(ValidationStep::Ping { advertisement, target, seq })
     }
 
     /// Returns when the next action is due, or [`Instant::MAX`] if no validation is in progress.
@@ -352,27 +352,27 @@ impl<A: Copy + PartialEq, B: Limits> AddressValidations<A, B> {
         pending.map(|entry| entry.at).min().unwrap_or(Instant::MAX)
     }
 
-    /// Returns the next event about an unreachable announced address or an ID that is already in
+    /// Returns the next event about an unreachable advertised address or an ID that is already in
     /// use.
     pub(crate) fn pop_event(&mut self) -> Option<Event<A>> {
         if !core::mem::replace(&mut self.is_local_reported, true) {
-            let (announced, observed) = self.local_unreachable?;
-            return Some(Event::AddressUnreachable { announced, observed });
+            let (advertised, observed) = self.local_unreachable?;
+            return Some(Event::AddressUnreachable { advertised, observed });
         }
         let entry = self.entries.as_mut_slice().iter_mut().find(|entry| entry.has_event())?;
         let result = entry.result()?;
         entry.reported = Some((result, entry.at));
-        let AddressAnnouncement { id, announced, observed, .. } = entry.announcement;
+        let AddressAdvertisement { id, advertised, observed, .. } = entry.advertisement;
         Some(match result {
             ValidationResult::IdInUse => Event::MemberConflict { id, other_address: observed },
-            _ => Event::MemberUnreachable { id, announced, observed },
+            _ => Event::MemberUnreachable { id, advertised, observed },
         })
     }
 
-    /// Records that a peer could not reach the local node at `announced`, and saw its packets
+    /// Records that a peer could not reach the local node at `advertised`, and saw its packets
     /// arrive from `observed`.
-    pub(crate) fn record_local_unreachable(&mut self, announced: A, observed: A) {
-        let local_unreachable = Some((announced, observed));
+    pub(crate) fn record_local_unreachable(&mut self, advertised: A, observed: A) {
+        let local_unreachable = Some((advertised, observed));
         self.is_local_reported &= self.local_unreachable == local_unreachable;
         self.local_unreachable = local_unreachable;
     }
@@ -402,26 +402,26 @@ impl<A: Copy + PartialEq, B: Limits> AddressValidations<A, B> {
 }
 
 impl<A: Copy + PartialEq> AddressValidation<A> {
-    /// Updates the validation when the node repeats its announcement, so that the response matches
+    /// Updates the validation when the node repeats its advertisement, so that the response matches
     /// its latest join request.
-    fn update_announcement(&mut self, repeated: AddressAnnouncement<A>) {
-        if repeated.announced == self.announcement.announced {
-            let join = repeated.join.or(self.announcement.join);
-            self.announcement = AddressAnnouncement { join, ..repeated };
+    fn update_advertisement(&mut self, repeated: AddressAdvertisement<A>) {
+        if repeated.advertised == self.advertisement.advertised {
+            let join = repeated.join.or(self.advertisement.join);
+            self.advertisement = AddressAdvertisement { join, ..repeated };
         }
     }
 
     /// Returns the number of unacked pings after which the target is considered unreachable.
     fn max_pings(&self) -> u8 {
-        match self.stage == ValidationStage::PingingHolder && !self.announcement.is_first_hand {
+        match self.stage == ValidationStage::PingingHolder && !self.advertisement.is_first_hand {
             true => PINGS_BEFORE_REPLACEMENT,
             false => MAX_PINGS,
         }
     }
 
-    fn start_pinging_announced(&mut self, now: Instant) {
-        self.stage = ValidationStage::PingingAnnounced;
-        self.target = self.announcement.announced;
+    fn start_pinging_advertised(&mut self, now: Instant) {
+        self.stage = ValidationStage::PingingAdvertised;
+        self.target = self.advertisement.advertised;
         (self.pings, self.at) = (0, now);
     }
 
@@ -432,7 +432,7 @@ impl<A: Copy + PartialEq> AddressValidation<A> {
     fn result(&self) -> Option<ValidationResult> {
         match self.stage {
             ValidationStage::Complete(result) => Some(result),
-            ValidationStage::PingingHolder | ValidationStage::PingingAnnounced => None,
+            ValidationStage::PingingHolder | ValidationStage::PingingAdvertised => None,
         }
     }
 
@@ -459,13 +459,13 @@ mod tests {
 
     const INTERVAL: Duration = Duration::from_millis(100);
 
-    fn announcement(id: u64) -> AddressAnnouncement<u16> {
+    fn advertisement(id: u64) -> AddressAdvertisement<u16> {
         let (incarnation, join) = (Incarnation::new(0), Some(77));
-        AddressAnnouncement {
+        AddressAdvertisement {
             id: NodeId::new(id),
             incarnation,
             generation: 1,
-            announced: 60,
+            advertised: 60,
             observed: 50,
             join,
             len: 256,
@@ -497,14 +497,14 @@ mod tests {
     #[test]
     fn a_silent_address_fails_after_four_pings_and_is_reported_once() {
         let mut validations = AddressValidations::<u16, _>::new(&ServerLimits);
-        assert!(validations.start(announcement(1), None, 5, at(0)));
+        assert!(validations.start(advertisement(1), None, 5, at(0)));
         assert_eq!(pings(&mut validations, at(9_000)), (vec![60; 4], Some(at(400))));
         let unreachable = Some(ValidationResult::Unreachable);
         assert_eq!(validations.cached_result((NodeId::new(1), 1), 60, at(500)), unreachable);
-        let AddressAnnouncement { id, announced, observed, .. } = announcement(1);
-        let event = Event::MemberUnreachable { id, announced, observed };
+        let AddressAdvertisement { id, advertised, observed, .. } = advertisement(1);
+        let event = Event::MemberUnreachable { id, advertised, observed };
         assert_eq!(validations.pop_event(), Some(event));
-        assert!(validations.start(announcement(1), None, 5, at(3_000)));
+        assert!(validations.start(advertisement(1), None, 5, at(3_000)));
         assert_eq!(pings(&mut validations, at(9_000)).1, Some(at(3_400)));
         assert_eq!((validations.pop_event(), validations.has_event()), (None, false));
     }
@@ -517,7 +517,7 @@ mod tests {
             (Some(60), ValidationStatus::Pending),
         ] {
             let mut validations = AddressValidations::<u16, _>::new(&ServerLimits);
-            assert!(validations.start(announcement(1), Some(40), 5, at(0)));
+            assert!(validations.start(advertisement(1), Some(40), 5, at(0)));
             assert_eq!(pings(&mut validations, at(0)).0, [40]);
             assert_eq!(validations.handle_ack(4, NodeId::new(1), claimed_address, at(1)), None);
             assert!(validations.handle_ack(5, NodeId::new(1), claimed_address, at(1)).is_some());
@@ -529,7 +529,7 @@ mod tests {
     fn an_id_whose_known_address_is_silent_goes_to_the_node_that_acks() {
         for is_unreachable in [false, true] {
             let mut validations = AddressValidations::<u16, _>::new(&ServerLimits);
-            assert!(validations.start(announcement(1), Some(40), 5, at(0)));
+            assert!(validations.start(advertisement(1), Some(40), 5, at(0)));
             assert_eq!(pings(&mut validations, at(0)).0, [40]);
             let end = if is_unreachable { 1 } else { 400 };
             let mut targets = Vec::new();
@@ -544,9 +544,9 @@ mod tests {
             assert!(validations.handle_ack(5, NodeId::new(1), Some(60), at(500)).is_some());
             let valid = Some(ValidationResult::Valid);
             assert_eq!(validations.cached_result((NodeId::new(1), 1), 60, at(500)), valid);
-            assert_eq!(validations.take_validated_announcement(5), Some(announcement(1)));
+            assert_eq!(validations.take_validated_advertisement(5), Some(advertisement(1)));
             assert_eq!(
-                validations.take_validated_announcement(5).and_then(|valid| valid.join),
+                validations.take_validated_advertisement(5).and_then(|valid| valid.join),
                 None
             );
         }
@@ -557,7 +557,7 @@ mod tests {
     fn a_node_that_acks_after_its_port_was_unreachable_is_valid() {
         for reports in 1..=2 {
             let mut validations = AddressValidations::<u16, _>::new(&ServerLimits);
-            assert!(validations.start(announcement(1), None, 5, at(0)));
+            assert!(validations.start(advertisement(1), None, 5, at(0)));
             validations.handle_port_unreachable(60, at(0));
             for _ in 0..reports {
                 assert_eq!(pings(&mut validations, at(0)), (vec![60], None));
@@ -571,10 +571,10 @@ mod tests {
 
     #[test]
     fn the_next_process_is_validated_again() {
-        let next = AddressAnnouncement { generation: 2, ..announcement(1) };
+        let next = AddressAdvertisement { generation: 2, ..advertisement(1) };
         for pings_before in [1, 4] {
             let mut validations = AddressValidations::<u16, _>::new(&ServerLimits);
-            assert!(validations.start(announcement(1), None, 5, at(0)));
+            assert!(validations.start(advertisement(1), None, 5, at(0)));
             let end = at(100 * pings_before);
             pings(&mut validations, end);
             assert_eq!(validations.cached_result((next.id, next.generation), 60, end), None);
@@ -587,16 +587,16 @@ mod tests {
     fn a_full_list_drops_results_but_no_running_validation() {
         let mut validations = AddressValidations::<u16, _>::new(&ServerLimits);
         let all = 1..=MAX_VALIDATIONS as u64;
-        assert!(all.clone().all(|id| validations.start(announcement(id), None, 5, at(id))));
-        assert!(!validations.start(announcement(99), None, 5, at(99)));
+        assert!(all.clone().all(|id| validations.start(advertisement(id), None, 5, at(id))));
+        assert!(!validations.start(advertisement(99), None, 5, at(99)));
         while pings(&mut validations, at(9_000)).1.is_some() {}
-        assert!(validations.start(announcement(99), None, 5, at(9_000)));
+        assert!(validations.start(advertisement(99), None, 5, at(9_000)));
     }
 
     #[test]
     fn an_unreachable_address_of_this_node_is_reported_once() {
         let mut validations = AddressValidations::<u16, _>::new(&ServerLimits);
-        let event = |observed| Some(Event::AddressUnreachable { announced: 60, observed });
+        let event = |observed| Some(Event::AddressUnreachable { advertised: 60, observed });
         for (observed, event) in [(50, event(50)), (50, None), (51, event(51))] {
             validations.record_local_unreachable(60, observed);
             assert_eq!(validations.pop_event(), event);
@@ -612,9 +612,9 @@ mod tests {
     fn a_confirmation_replaces_only_the_failure_of_that_node_at_that_address() {
         let mut validations = AddressValidations::<u16, _>::new(&ServerLimits);
         let [failed, pending, unknown] = [1, 2, 3].map(NodeId::new);
-        assert!(validations.start(announcement(1), None, 5, at(0)));
+        assert!(validations.start(advertisement(1), None, 5, at(0)));
         assert!(pings(&mut validations, at(9_000)).1.is_some());
-        assert!(validations.start(announcement(2), None, 6, at(500)));
+        assert!(validations.start(advertisement(2), None, 6, at(500)));
         for (id, address) in [(unknown, 60), (failed, 61), (pending, 60)] {
             validations.confirm_reachable(id, address);
             let unreachable = ValidationStatus::Complete(ValidationResult::Unreachable);
@@ -629,20 +629,20 @@ mod tests {
     }
 
     #[test]
-    fn only_the_pings_of_a_running_validation_are_as_long_as_its_announcement() {
+    fn only_the_pings_of_a_running_validation_are_as_long_as_its_advertisement() {
         let mut validations = AddressValidations::<u16, _>::new(&ServerLimits);
-        assert!(validations.start(announcement(1), None, 5, at(0)));
+        assert!(validations.start(advertisement(1), None, 5, at(0)));
         assert!(validations.start(
-            AddressAnnouncement { len: 40, ..announcement(2) },
+            AddressAdvertisement { len: 40, ..advertisement(2) },
             None,
             6,
             at(0)
         ));
         assert_eq!(
-            [5, 6, 7].map(|seq| validations.announcement_packet_len(seq)),
+            [5, 6, 7].map(|seq| validations.advertisement_packet_len(seq)),
             [Some(256), Some(40), None]
         );
         assert!(validations.handle_ack(5, NodeId::new(1), Some(60), at(1)).is_some());
-        assert_eq!(validations.announcement_packet_len(5), None);
+        assert_eq!(validations.advertisement_packet_len(5), None);
     }
 }

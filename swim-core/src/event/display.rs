@@ -54,9 +54,9 @@ impl<A: Display, M: Display> Display for EventDescription<'_, A, M> {
             Event::MemberConflict { other_address, .. } => {
                 write!(f, "{other_address} was not admitted: it has the same ID as {member}")
             }
-            Event::MemberUnreachable { announced, observed, .. } => write!(
+            Event::MemberUnreachable { advertised, observed, .. } => write!(
                 f,
-                "{member} was not admitted: no response at its announced address {announced}; \
+                "{member} was not admitted: no response at its advertised address {advertised}; \
                  its packets come from {observed}"
             ),
             Event::ClockBehind { seconds, .. } => write!(
@@ -75,9 +75,9 @@ impl<A: Display, M: Display> Display for EventDescription<'_, A, M> {
                 "ID conflict with {other_address}: this node is no longer a member; \
                  choose another name"
             ),
-            Event::AddressUnreachable { announced, observed } => write!(
+            Event::AddressUnreachable { advertised, observed } => write!(
                 f,
-                "peers cannot reach this node at its announced address {announced}; \
+                "peers cannot reach this node at its advertised address {advertised}; \
                  its packets come from {observed}"
             ),
             Event::UnknownKey { key_id, from } => {

@@ -1,9 +1,9 @@
-//! Address validation: pings the address that a node announces before that address is added to the
+//! Address validation: pings the address that a node advertises before that address is added to the
 //! table or gossiped (compare QUIC, RFC 9000, section 8.2).
 
 use crate::address::{Address, as_decoded_by_peers};
 use crate::contacts::address_validation::{
-    AddressAnnouncement, MAX_PINGS, ValidationResult, ValidationStatus, ValidationStep,
+    AddressAdvertisement, MAX_PINGS, ValidationResult, ValidationStatus, ValidationStep,
 };
 use crate::member::{Incarnation, NodeId, Status};
 use crate::members::Row;
@@ -37,7 +37,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     ///   live member with a different process at another address, the live member is pinged. If two
     ///   nodes share an ID, the table therefore keeps the one that it already recognizes.
     /// - The sender's own record is accepted if it changes nothing. If the packet comes from the
-    ///   announced address and no live member has the ID at another address, the record is treated
+    ///   advertised address and no live member has the ID at another address, the record is treated
     ///   like a record about another member.
     pub(super) fn check_update_address(
         &mut self,
@@ -122,14 +122,14 @@ impl<A: Address, S: Storage> Node<A, S> {
         can_ask && would_replace_live_member && !self.detector.prober.has_failing_probe(live.id)
     }
 
-    /// Returns the address that a node announces, whether or not it has been validated. Returns
+    /// Returns the address that a node advertises, whether or not it has been validated. Returns
     /// `None` if the node is unknown.
-    pub fn announced_address(&self, id: NodeId) -> Option<A> {
-        let announced = self.contacts.validations.pending_address(id);
-        announced.or_else(|| self.table.find_record(id).and_then(|row| row.address()))
+    pub fn advertised_address(&self, id: NodeId) -> Option<A> {
+        let advertised = self.contacts.validations.pending_address(id);
+        advertised.or_else(|| self.table.find_record(id).and_then(|row| row.address()))
     }
 
-    /// Starts validating the address that a packet announces for the node `id`. Returns `false` if
+    /// Starts validating the address that a packet advertises for the node `id`. Returns `false` if
     /// no validation slot is free.
     fn start_validation(
         &mut self,
@@ -143,11 +143,11 @@ impl<A: Address, S: Storage> Node<A, S> {
             Some(Message::Join(join)) if is_first_hand => Some(join.seq),
             _ => None,
         };
-        let announcement = AddressAnnouncement {
+        let advertisement = AddressAdvertisement {
             id,
             incarnation: info.incarnation,
             generation: info.generation,
-            announced: info.address,
+            advertised: info.address,
             observed: if is_first_hand { context.from } else { info.address },
             join,
             len: if is_first_hand {
@@ -158,7 +158,7 @@ impl<A: Address, S: Storage> Node<A, S> {
             is_first_hand,
         };
         let seq = self.random_seq();
-        let has_begun = self.contacts.validations.start(announcement, holder, seq, self.now);
+        let has_begun = self.contacts.validations.start(advertisement, holder, seq, self.now);
         match has_begun {
             true => self.step_validations(),
             false => self.stats.validations_full.inc(),
@@ -176,12 +176,12 @@ impl<A: Address, S: Storage> Node<A, S> {
             && let Some(step) = self.contacts.validations.step(interval, self.now)
         {
             match step {
-                ValidationStep::Ping { announcement, target, seq } => {
-                    self.send_validation_ping(&announcement, target, seq);
+                ValidationStep::Ping { advertisement, target, seq } => {
+                    self.send_validation_ping(&advertisement, target, seq);
                 }
-                ValidationStep::Failed(AddressAnnouncement {
+                ValidationStep::Failed(AddressAdvertisement {
                     id,
-                    announced,
+                    advertised,
                     join,
                     observed,
                     len,
@@ -191,7 +191,7 @@ impl<A: Address, S: Storage> Node<A, S> {
                     // process. Further pings would keep that mapping alive, so the failure is
                     // cached until the quiet period ends. See `docs/decisions/040-stale-flows.md`.
                     if let Some(end) =
-                        self.contacts.lost_peers.start_quiet_period(announced, self.now)
+                        self.contacts.lost_peers.start_quiet_period(advertised, self.now)
                     {
                         self.contacts.validations.extend_cached_result(id, end);
                     }
@@ -203,21 +203,26 @@ impl<A: Address, S: Storage> Node<A, S> {
         }
     }
 
-    /// Pings the announced address, or the address of the member that currently holds the ID.
+    /// Pings the advertised address, or the address of the member that currently holds the ID.
     ///
     /// A member includes its record in an ack only to refute something, so the ping reports a state
-    /// that the target has to refute. A ping to the current holder of the ID reports the announced
-    /// incarnation. A ping to the announcing node reports the incarnation in the table, or an
+    /// that the target has to refute. A ping to the current holder of the ID reports the advertised
+    /// incarnation. A ping to the advertising node reports the incarnation in the table, or an
     /// outdated incarnation if the table has none.
-    fn send_validation_ping(&mut self, announcement: &AddressAnnouncement<A>, target: A, seq: u32) {
-        let AddressAnnouncement { id, incarnation, announced, len, .. } = *announcement;
+    fn send_validation_ping(
+        &mut self,
+        advertisement: &AddressAdvertisement<A>,
+        target: A,
+        seq: u32,
+    ) {
+        let AddressAdvertisement { id, incarnation, advertised, len, .. } = *advertisement;
         let known = self
             .table
             .find_record(id)
             .and_then(|row| row.record_version())
             .map(|it| it.incarnation);
         let known_state = match known.filter(|known| known.serial_cmp(incarnation).is_ge()) {
-            _ if target != announced => KnownTargetState { incarnation, status: Status::Suspect },
+            _ if target != advertised => KnownTargetState { incarnation, status: Status::Suspect },
             Some(incarnation) => KnownTargetState { incarnation, status: Status::Suspect },
             None => {
                 let incarnation = Incarnation::new(incarnation.number().wrapping_sub(1));
@@ -226,9 +231,9 @@ impl<A: Address, S: Storage> Node<A, S> {
         };
         let ping = Ping { seq, target: id, known_state: Some(known_state), digest: None };
         let outgoing = OutgoingPacket::new(target, Some(Message::Ping(ping)));
-        // The announced address may belong to a third party, so send no more bytes than were
+        // The advertised address may belong to a third party, so send no more bytes than were
         // received.
-        let max_len = if target == announced { len } else { u16::MAX };
+        let max_len = if target == advertised { len } else { u16::MAX };
         self.enqueue(OutgoingPacket { contents: PacketContentKind::NoGossip, max_len, ..outgoing });
     }
 
@@ -239,8 +244,8 @@ impl<A: Address, S: Storage> Node<A, S> {
         let sender_record = context.find_update(sender);
         let address = sender_record.and_then(|update| update.info).map(|info| info.address);
         let outcome = self.contacts.validations.handle_ack(ack.seq, sender, address, self.now);
-        if let Some((announcement, Some(ValidationResult::IdInUse))) = outcome {
-            let AddressAnnouncement { id, observed, join, len, .. } = announcement;
+        if let Some((advertisement, Some(ValidationResult::IdInUse))) = outcome {
+            let AddressAdvertisement { id, observed, join, len, .. } = advertisement;
             self.send_id_in_use((id, observed), join, len);
         }
     }
@@ -252,12 +257,12 @@ impl<A: Address, S: Storage> Node<A, S> {
         ack: &Ack,
         context: &PacketContext<'_, A>,
     ) -> bool {
-        let Some(announcement) = self.contacts.validations.take_validated_announcement(ack.seq)
+        let Some(advertisement) = self.contacts.validations.take_validated_advertisement(ack.seq)
         else {
             return false;
         };
-        if let Some(seq) = announcement.join {
-            let context = PacketContext { max_len: announcement.len, ..*context };
+        if let Some(seq) = advertisement.join {
+            let context = PacketContext { max_len: advertisement.len, ..*context };
             self.handle_join(Join { seq }, &context, false);
         }
         true
@@ -298,7 +303,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         self.enqueue(OutgoingPacket { contents: PacketContentKind::NoGossip, max_len, ..outgoing });
     }
 
-    /// Tells a node that its announced address is unreachable, and which source address this node
+    /// Tells a node that its advertised address is unreachable, and which source address this node
     /// observes.
     pub(super) fn send_observed_address(&mut self, seq: u32, observed: A, max_len: u16) {
         let message = Message::ObservedAddress(ObservedAddress { seq, address: observed });
@@ -306,7 +311,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         self.enqueue(OutgoingPacket { contents: PacketContentKind::NoGossip, max_len, ..outgoing });
     }
 
-    /// Handles a peer's report that it cannot reach the address that this node announces.
+    /// Handles a peer's report that it cannot reach the address that this node advertises.
     pub(super) fn handle_observed_address(&mut self, observed: ObservedAddress<A>) {
         let ObservedAddress { seq, address } = observed;
         let is_reply = self.contacts.seeds.is_request_pending(seq)

@@ -230,7 +230,7 @@ struct DiscoveryPacket<A> {
     /// A random value that is chosen for a request and echoed by the offer.
     nonce: u32,
     sender: NodeId,
-    /// The address that the sender announces.
+    /// The address that the sender advertises.
     address: A,
 }
 

@@ -160,7 +160,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     }
 
     /// Tells the sender of a ping which source address this node observes, if the sender was not
-    /// admitted because its announced address is unreachable.
+    /// admitted because its advertised address is unreachable.
     fn report_unreachable_address(&mut self, ping: &Ping, context: &PacketContext<'_, A>) {
         let (sender, from) = (context.packet.header.sender, context.from);
         if self.contacts.validations.status(sender, from)

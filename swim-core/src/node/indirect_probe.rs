@@ -28,7 +28,7 @@ impl<A: Address, S: Storage> Node<A, S> {
             return self.send_ack(ack, known_state, false, trust, context);
         }
         if self.local.sleep.is_asleep() {
-            return self.stats.relays_refused.inc();
+            return self.stats.relays_rejected.inc();
         }
         let corrected = self.correct_outdated_requester(&request, context);
         if self.table.find_row(target).is_some_and(|row| row.is_asleep()) {
@@ -42,11 +42,11 @@ impl<A: Address, S: Storage> Node<A, S> {
         let address = corrected.unwrap_or(request.address);
         if !self.contacts.allowed.allows(&address) {
             self.stats.ignored_forbidden.inc();
-            return self.stats.relays_refused.inc();
+            return self.stats.relays_rejected.inc();
         }
         match self.max_relayed_ping_len(target, address, corrected.is_some(), context) {
             Some(max_len) => self.start_relayed_probe(&request, address, max_len, context),
-            None => self.stats.relays_refused.inc(),
+            None => self.stats.relays_rejected.inc(),
         }
     }
 
@@ -128,7 +128,7 @@ impl<A: Address, S: Storage> Node<A, S> {
             self.stats.relays.inc();
             self.send_relayed_ping(&relay);
         } else {
-            self.stats.relays_refused.inc();
+            self.stats.relays_rejected.inc();
         }
     }
 

@@ -14,7 +14,7 @@ pub struct Transmit<A> {
     pub len: usize,
     /// Whether the packet is a join request. Unlike all other packets, a join request may be sent
     /// from a different source address, because the seed responds to the address that this node
-    /// announces.
+    /// advertises.
     pub is_join: bool,
 }
 

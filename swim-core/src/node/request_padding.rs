@@ -37,7 +37,7 @@ impl<A: Address, S: Storage> Node<A, S> {
             Some(Message::Join(_)) => writer.pad(PADDED_JOIN_LEN),
             Some(Message::Ping(ping)) => {
                 let len = self.min_ping_len(&ping, writer);
-                let validated = self.contacts.validations.announcement_packet_len(ping.seq);
+                let validated = self.contacts.validations.advertisement_packet_len(ping.seq);
                 writer.pad_to_at_least(len.max(validated.unwrap_or(0).into()));
             }
             Some(Message::PingRequest(request)) => {

@@ -32,8 +32,8 @@ pub const MAX_SEEDS: usize = 8;
 /// member table.
 pub const MAX_SYNC_SESSIONS: usize = 4;
 
-/// Maximum number of announced addresses that are validated at the same time. When the limit is
-/// reached, a peer has to announce itself again.
+/// Maximum number of advertised addresses that are validated at the same time. When the limit is
+/// reached, a peer has to advertise its address again.
 pub const MAX_VALIDATIONS: usize = 32;
 
 /// Maximum number of subnets for which a node keeps an RTT estimate. When the limit is reached, the
@@ -136,7 +136,7 @@ impl EmbeddedLimits {
 ///   member that restarts at a different address is admitted only after its previous process has
 ///   been declared dead.
 /// - **Address validation.** The node admits a peer only if the peer's packets come from the
-///   address that it announces, so a peer behind a NAT needs a different seed.
+///   address that it advertises, so a peer behind a NAT needs a different seed.
 /// - **Events about wrong IDs, addresses, keys and clocks**, as well as
 ///   [`AllProbesFailing`](crate::Event::AllProbesFailing).
 /// - **Lost peers.** The node pings a dead member only while its tombstone is in the member table.

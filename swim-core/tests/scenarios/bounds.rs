@@ -283,7 +283,7 @@ fn a_relay_pings_only_known_addresses_for_unknown_requesters() {
         assert_eq!(sent.len(), usize::from(relayed), "{target} at {address}");
         assert!(sent.iter().all(|sent| sent.to == C && sent.bytes.len() <= bytes.len()));
     }
-    assert_eq!(world.stats(A).relays_refused, 2);
+    assert_eq!(world.stats(A).relays_rejected, 2);
     // A second copy of the same packet is a replay.
     world.inject(A, UNKNOWN_NODE, request(C.into(), C, 300), &[]).unwrap();
     assert_eq!((world.sent().len(), world.stats(A).relays_duplicate), (0, 1));

@@ -157,7 +157,7 @@ fn an_overloaded_relay_does_not_respond() {
     assert!(world.sent().iter().all(|sent| sent.to == C && sent.ping().is_some()));
     world.inject(A, F, request(99, C, 400), &[]).unwrap();
     assert!(world.sent().is_empty());
-    assert_eq!(world.stats(A).relays_refused, 1);
+    assert_eq!(world.stats(A).relays_rejected, 1);
     world.run(400);
     let nacks: Vec<_> = world.sent().iter().filter_map(Sent::nack).collect();
     assert_eq!(nacks.len(), MAX_RELAYS);
@@ -187,7 +187,7 @@ fn relay_slots_expire() {
     fill_relay_slots(&mut world);
     world.run(1_000);
     world.inject(A, B, request(99, C, 400), &[]).unwrap();
-    assert_eq!(world.stats(A).relays_refused, 0);
+    assert_eq!(world.stats(A).relays_rejected, 0);
 }
 
 #[test]

@@ -164,9 +164,9 @@ fn unknown_nodes_leave_relay_slots_to_members() {
     for number in 0..100 {
         world.inject(A, 300 + number as u16, request(number, C, 300), &[]).unwrap();
     }
-    let before = world.stats(A).relays_refused;
+    let before = world.stats(A).relays_rejected;
     world.inject(A, B, request(7, C, 300), &[]).unwrap();
-    assert_eq!(world.stats(A).relays_refused, before, "the member was refused");
+    assert_eq!(world.stats(A).relays_rejected, before, "the member was refused");
 }
 
 /// The death of an unknown node does not count as a new member.

@@ -221,8 +221,8 @@ impl<const MEMBERS: usize, const METADATA: usize> Twin<MEMBERS, METADATA> {
         both!(self, local())
     }
 
-    pub fn announced_by(&self, node: u16) -> Option<u16> {
-        both!(self, announced_address(id(node)))
+    pub fn advertised_by(&self, node: u16) -> Option<u16> {
+        both!(self, advertised_address(id(node)))
     }
 
     pub fn member(&self, member: u16) -> Option<Member<'_, u16>> {

@@ -501,7 +501,7 @@ fn a_node_that_left_pings_no_member() {
 }
 
 #[test]
-fn a_duplicate_that_announces_a_forbidden_address_is_not_pinged() {
+fn a_duplicate_that_advertises_a_forbidden_address_is_not_pinged() {
     // An unknown standing starts a vote. The highest standing makes the node ping the duplicate
     // immediately.
     for standing in [0, u16::MAX] {

@@ -331,5 +331,5 @@ fn a_sleeping_node_does_not_act_as_a_relay() {
         world.inject(A, B, Some(Message::PingRequest(request)), &[]).expect("a request");
     }
     assert!(!world.sent().iter().any(|sent| sent.to == C));
-    assert_eq!((world.stats(A).relays, world.stats(A).relays_refused), (0, 40));
+    assert_eq!((world.stats(A).relays, world.stats(A).relays_rejected), (0, 40));
 }

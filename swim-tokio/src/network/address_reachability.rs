@@ -61,14 +61,14 @@ impl RouteCache {
         }
     }
 
-    /// Records that a member that advertises `announced` sent a packet from `from`. If the IP
+    /// Records that a member that advertises `advertised` sent a packet from `from`. If the IP
     /// versions differ, the member is dual-stack, and this host may be able to reach only `from`.
-    pub(crate) fn record_observed_source(&self, announced: SocketAddr, from: SocketAddr) {
-        if announced.is_ipv4() == from.is_ipv4() {
+    pub(crate) fn record_observed_source(&self, advertised: SocketAddr, from: SocketAddr) {
+        if advertised.is_ipv4() == from.is_ipv4() {
             return;
         }
         let mut observed = self.observed_source.lock();
-        observed.insert(announced, from);
+        observed.insert(advertised, from);
         if observed.len() > MAX_OBSERVED_SOURCES {
             observed.pop_first();
         }
@@ -76,16 +76,16 @@ impl RouteCache {
 
     /// Returns the source address observed for a member, as a fallback if this host cannot send to
     /// the advertised address.
-    pub(crate) fn observed_source(&self, announced: SocketAddr) -> Option<SocketAddr> {
-        self.observed_source.lock().get(&announced).copied()
+    pub(crate) fn observed_source(&self, advertised: SocketAddr) -> Option<SocketAddr> {
+        self.observed_source.lock().get(&advertised).copied()
     }
 
     /// Maps an [observed](Self::observed_source) source address back to the address that the member
     /// advertises. Other addresses are returned unchanged.
     pub(crate) fn advertised_address_for(&self, address: SocketAddr) -> SocketAddr {
         let observed = self.observed_source.lock();
-        let announced = observed.iter().find(|(_, from)| **from == address);
-        announced.map_or(address, |(announced, _)| *announced)
+        let advertised = observed.iter().find(|(_, from)| **from == address);
+        advertised.map_or(address, |(advertised, _)| *advertised)
     }
 
     /// Records whether the latest send to `to` succeeded.

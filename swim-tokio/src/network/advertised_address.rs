@@ -185,22 +185,22 @@ mod tests {
 
     #[test]
     fn an_advertised_port_defaults_to_the_bound_one() {
-        for (advertise, announced) in [
+        for (advertise, expected) in [
             (None, "10.0.0.1:7946"),
             (Some("1.2.3.4:0"), "1.2.3.4:7946"),
             (Some("1.2.3.4:80"), "1.2.3.4:80"),
         ] {
             let advertised = advertised("10.0.0.1:7946", advertise);
-            assert_eq!(advertised.address, address(announced));
+            assert_eq!(advertised.address, address(expected));
         }
     }
 
     #[test]
     fn a_socket_bound_to_all_addresses_advertises_a_real_one() {
         for local in ["0.0.0.0:7946", "[::]:7946"] {
-            let announced = advertised(local, None).address;
-            assert!(!announced.ip().is_unspecified(), "{announced}");
-            assert_eq!(announced.port(), 7946);
+            let chosen = advertised(local, None).address;
+            assert!(!chosen.ip().is_unspecified(), "{chosen}");
+            assert_eq!(chosen.port(), 7946);
         }
     }
 

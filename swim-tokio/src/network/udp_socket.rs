@@ -138,8 +138,9 @@ impl DatagramSocket {
     /// errors other than "port unreachable".
     pub(crate) fn try_recv_port_unreachable(&self) -> io::Result<Option<PortUnreachable>> {
         let error = self.try_io(Interest::ERROR, icmp_errors::try_recv)?;
-        let announced = |peer| self.routes.advertised_address_for(self.routes.strip_scope_id(peer));
-        Ok(error.map(|(peer, quote)| (announced(peer), quote)))
+        let advertised =
+            |peer| self.routes.advertised_address_for(self.routes.strip_scope_id(peer));
+        Ok(error.map(|(peer, quote)| (advertised(peer), quote)))
     }
 
     /// Performs a non-blocking system call, even if the reactor does not consider the socket ready.

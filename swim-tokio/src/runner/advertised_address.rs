@@ -50,7 +50,7 @@ impl Runner {
     /// Handles a report that peers cannot reach the advertised address and see this member's
     /// packets coming from `observed`. Switches to `observed`, unless the operator configured the
     /// address, in which case the problem is reported in the seed status.
-    pub(super) fn handle_observed_address(&mut self, announced: SocketAddr, observed: SocketAddr) {
+    pub(super) fn handle_observed_address(&mut self, advertised: SocketAddr, observed: SocketAddr) {
         if self.join_socket.is_reading {
             // The observed port belongs to the secondary join socket, so it must not be advertised.
             return;
@@ -58,7 +58,7 @@ impl Runner {
         if self.advertised.should_adopt_observed(observed) {
             return self.set_advertised_address(observed);
         }
-        self.seeds.set_local_join_failure(JoinFailure::AddressUnreachable { announced, observed });
+        self.seeds.set_local_join_failure(JoinFailure::AddressUnreachable { advertised, observed });
     }
 
     pub(super) fn set_advertised_address(&mut self, address: SocketAddr) {

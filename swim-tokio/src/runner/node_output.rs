@@ -92,8 +92,8 @@ impl Runner {
             Event::PacketsRejected { key_id, from } => {
                 self.seeds.record_join_failure(from, &JoinFailure::PacketsRejected(key_id));
             }
-            Event::AddressUnreachable { announced, observed } => {
-                self.handle_observed_address(announced, observed);
+            Event::AddressUnreachable { advertised, observed } => {
+                self.handle_observed_address(advertised, observed);
             }
             Event::MemberDead(id) | Event::MemberLeft(id) => {
                 self.seeds.retry_seeds_of_departed_member(

@@ -120,8 +120,8 @@ impl Runner {
         }
         if let Ok(sender) = accepted.map(|received| received.sender) {
             self.update_address_for_peer(from, was_alone);
-            if let Some(announced) = self.node.announced_address(sender) {
-                self.shared.local.routes.record_observed_source(announced, from);
+            if let Some(advertised) = self.node.advertised_address(sender) {
+                self.shared.local.routes.record_observed_source(advertised, from);
             }
         }
         self.flush_node_output();

@@ -26,8 +26,8 @@ impl SeedAddressFilter {
         found: Vec<SocketAddr>,
     ) -> Result<Vec<SocketAddr>, JoinFailure> {
         use JoinFailure::{LocalAddress, NotAllowed, Unresolved};
-        let announced = |address| self.routes.strip_scope_id(normalize_address(address));
-        let mut addresses = found.into_iter().map(announced).collect();
+        let advertised = |address| self.routes.strip_scope_id(normalize_address(address));
+        let mut addresses = found.into_iter().map(advertised).collect();
         let is_real = |it: &SocketAddr| it.port() != 0 && !it.ip().is_unspecified();
         retain_or_fail(&mut addresses, is_real, Unresolved(ResolveError::NoAddress))?;
         retain_or_fail(

@@ -44,10 +44,10 @@ pub enum JoinFailure {
     /// The seed cannot reach this member at the address set by
     /// [`Options::advertise`](crate::Options::advertise). See
     /// [`Event::AddressUnreachable`](swim_protocol::Event::AddressUnreachable).
-    #[error("cannot reach this member at {announced}; its packets come from {observed}")]
+    #[error("cannot reach this member at {advertised}; its packets come from {observed}")]
     AddressUnreachable {
         /// The address that this member advertises.
-        announced: SocketAddr,
+        advertised: SocketAddr,
         /// The source address of this member's packets, as seen by the seed.
         observed: SocketAddr,
     },

@@ -223,7 +223,7 @@ impl Diagnosis {
 /// address has been unreachable since the node was last alive.
 fn unreachable_addresses(entries: &[HistoryEntry]) -> Option<(SocketAddr, SocketAddr)> {
     history_since_last_alive(entries).find_map(|step| match step {
-        HistoryEvent::Unreachable { announced, observed } => Some((announced, observed)),
+        HistoryEvent::Unreachable { advertised, observed } => Some((advertised, observed)),
         _ => None,
     })
 }
@@ -316,10 +316,10 @@ mod tests {
             by: a,
         });
         let restarted = HistoryEntry { event: HistoryEvent::Restarted, ..refused };
-        let [announced, observed] =
+        let [advertised, observed] =
             [7946, 1024].map(|port| SocketAddr::from(([10, 0, 0, 4], port)));
         let elsewhere =
-            HistoryEntry { event: HistoryEvent::Unreachable { announced, observed }, ..refused };
+            HistoryEntry { event: HistoryEvent::Unreachable { advertised, observed }, ..refused };
         let other_key =
             HistoryEntry { event: HistoryEvent::KeyMismatch(Key::new([1; 32]).id()), ..refused };
         for (status, generation, entries, diagnosis) in [

@@ -140,8 +140,8 @@ pub async fn handle_why(
         HistoryEvent::Decision(decision) => reasons.describe(decision),
         HistoryEvent::Joined => "joined".to_owned(),
         HistoryEvent::Restarted => "restarted".to_owned(),
-        HistoryEvent::Unreachable { announced, observed } => {
-            format!("not admitted: no response at {announced}; packets come from {observed}")
+        HistoryEvent::Unreachable { advertised, observed } => {
+            format!("not admitted: no response at {advertised}; packets come from {observed}")
         }
         HistoryEvent::KeyMismatch(key) => {
             format!("encrypts with key {key}, which cannot be decrypted here")

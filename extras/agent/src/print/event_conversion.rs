@@ -92,10 +92,10 @@ fn convert_event(event: &Event<SocketAddr>, member: Option<&MemberInfo>) -> Opti
 fn convert_address_event(event: &Event<SocketAddr>) -> Option<AgentEvent> {
     Some(match *event {
         Event::Conflict { other_address, won } => AgentEvent::Conflict { other_address, won },
-        Event::MemberUnreachable { id, announced: advertised, observed } => {
+        Event::MemberUnreachable { id, advertised, observed } => {
             AgentEvent::MemberUnreachable { id: id.to_string(), advertised, observed }
         }
-        Event::AddressUnreachable { announced: advertised, observed } => {
+        Event::AddressUnreachable { advertised, observed } => {
             AgentEvent::AddressUnreachable { advertised, observed }
         }
         Event::UnknownKey { key_id, from } => AgentEvent::UnknownKey {

@@ -10,8 +10,8 @@ use crate::control::extractors::ApiError;
 /// and cannot be embedded in a frame. Text supplied by members is therefore harmless even if a
 /// script mistakes it for HTML.
 const CSP: &str = "default-src 'none'; style-src 'self'; script-src 'self'; \
-                      connect-src 'self'; base-uri 'none'; form-action 'none'; \
-                      frame-ancestors 'none'";
+                   connect-src 'self'; base-uri 'none'; form-action 'none'; \
+                   frame-ancestors 'none'";
 
 const JAVASCRIPT_TYPE: &str = "text/javascript; charset=utf-8";
 /// The name, media type and contents of each asset that the UI loads.

@@ -214,11 +214,14 @@ fn an_agent_with_a_wrong_advertised_address_is_rejected_with_the_reason(
     let start = Instant::now();
     // No agent listens at the first address. Another member listens at the second one.
     let wrong = [(&c, "10.0.0.99:7946", "10.0.0.3:7946"), (&d, "10.0.0.2:7946", "10.0.0.4:7946")];
-    let refused = wrong.map(|(machine, announced, observed)| {
-        let agent = machine.agent(observed, &["--join", "10.0.0.1", "--advertise", announced]);
+    let refused = wrong.map(|(machine, advertised, observed)| {
+        let agent = machine.agent(observed, &["--join", "10.0.0.1", "--advertise", advertised]);
         let told = agent.wait_for(TIMEOUT, |event| event["event"] == "address_unreachable");
         let told = told.expect("it reports the reason");
-        assert_eq!((&told["advertised"], &told["observed"]), (&announced.into(), &observed.into()));
+        assert_eq!(
+            (&told["advertised"], &told["observed"]),
+            (&advertised.into(), &observed.into())
+        );
         agent
     });
     thread::sleep(quiet);

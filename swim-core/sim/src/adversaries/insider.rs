@@ -41,7 +41,7 @@ pub enum InsiderAttack {
         /// The index of the impersonated member.
         victim: usize,
     },
-    /// Announces wrong addresses for all members: either the insider's own address or unused ones.
+    /// Advertises wrong addresses for all members: either the insider's own address or unused ones.
     ForgeAddresses,
     /// Acks pings meant for any target, and acks every ping request without pinging the target.
     AckAll,

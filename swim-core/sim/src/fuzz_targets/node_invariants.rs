@@ -95,7 +95,7 @@ impl InvariantChecker {
         sound.unwrap_or_else(|violation| panic!("{violation}"));
         for member in node.members() {
             assert_eq!(node.member(member.id), Some(member));
-            assert!(member.address.is_none() || node.announced_address(member.id).is_some());
+            assert!(member.address.is_none() || node.advertised_address(member.id).is_some());
         }
         let mut sorted: Vec<_> = node.members_after(None).map(|member| member.id).collect();
         ids.sort_unstable();

@@ -182,7 +182,7 @@ impl RequestTracker {
             Message::PingRequest(it) if request.is_from_member && it.target != self.local => true,
             // A join reply is limited by the longest packet from that address, not by one request.
             // The reason is that the reply is deferred until the address is validated, and each new
-            // announcement restarts the validation.
+            // advertisement restarts the validation.
             Message::Join(_) => self.max_len.get(&to).is_some_and(|&max_len| len <= max_len),
             _ => len <= request.max_len,
         });
@@ -212,8 +212,8 @@ impl RequestTracker {
             (Sync(it), Busy(busy)) => (it.seq, busy.seq),
             _ => return false,
         };
-        // A joining node may announce an address other than its source address, and receives the
-        // reply at the announced one.
+        // A joining node may advertise an address other than its source address, and receives the
+        // reply at the advertised one.
         seq == reply_seq && (request.from == to || matches!(request.message, Join(_)))
     }
 

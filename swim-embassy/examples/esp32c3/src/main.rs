@@ -68,7 +68,7 @@ async fn main(spawner: Spawner) {
     let (stack, runner) = embassy_net::new(device, dhcp, sockets, hardware_random_u64());
     spawner.spawn(run_network_stack(runner).expect("it runs once"));
     stack.wait_config_up().await;
-    // Only the initial address is needed here. The runner announces address changes automatically.
+    // Only the initial address is needed here. The runner advertises address changes automatically.
     let address = stack.config_v4().expect("an address from DHCP").address.address();
     println!("{NAME} has address {address}, joining {SEED}");
 

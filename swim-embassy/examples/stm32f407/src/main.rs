@@ -81,7 +81,7 @@ async fn main(spawner: Spawner) {
     spawner.spawn(run_network_stack(runner).expect("it runs once"));
     console.print("waiting for DHCP");
     stack.wait_config_up().await;
-    // Only the initial address is needed here. The runner announces address changes automatically.
+    // Only the initial address is needed here. The runner advertises address changes automatically.
     let address = stack.config_v4().expect("an address from DHCP").address.address();
     console.print(format_args!("{NAME} has address {address}, joining {SEED}"));
 

@@ -34,7 +34,7 @@ pub enum HistoryEvent {
     Restarted,
     /// A node with this ID was not admitted, because it does not respond at its advertised address.
     Unreachable {
-        announced: SocketAddr,
+        advertised: SocketAddr,
         observed: SocketAddr,
     },
     /// The member's packets are encrypted with a key that this agent does not have or no longer
@@ -77,9 +77,9 @@ impl HistoryEvent {
                 (member.as_ref()?, Self::Restarted)
             }
             &Update::Event {
-                event: Event::MemberUnreachable { id, announced, observed }, ..
+                event: Event::MemberUnreachable { id, advertised, observed }, ..
             } => {
-                return Some((id, 0, Self::Unreachable { announced, observed }));
+                return Some((id, 0, Self::Unreachable { advertised, observed }));
             }
             _ => return None,
         };

@@ -44,11 +44,11 @@ fn the_first_line_has_the_bound_address_and_the_advertised_one_if_it_differs() {
 
 #[test]
 fn an_unreachable_address_is_reported_with_the_option_that_fixes_it() {
-    let (announced, observed) = ("10.0.0.9:1".parse().unwrap(), "10.0.0.3:2".parse().unwrap());
+    let (advertised, observed) = ("10.0.0.9:1".parse().unwrap(), "10.0.0.3:2".parse().unwrap());
     let id = NodeId::new(0xc0ffee);
     for event in [
-        Event::AddressUnreachable { announced, observed },
-        Event::MemberUnreachable { id, announced, observed },
+        Event::AddressUnreachable { advertised, observed },
+        Event::MemberUnreachable { id, advertised, observed },
     ] {
         let events = to_agent_events(&Update::Event { event, member: None });
         let [line] = &events.iter().map(format_event).collect::<Vec<_>>()[..] else {
