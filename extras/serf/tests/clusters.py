@@ -448,7 +448,8 @@ parser.add_argument('--kills', type=int, default=20, help='for `watchdog`')
 parser.add_argument('--minutes', type=float, default=10, help='for `mixed`')
 arguments = parser.parse_args()
 if arguments.list:
-    raise SystemExit('\n'.join(f'{name}: {it.__doc__}' for name, it in SCENARIOS.items()))
+    print('\n'.join(f'{name}: {it.__doc__}' for name, it in SCENARIOS.items()))
+    raise SystemExit
 missing = [command for command in ('serf', 'ip') if not shutil.which(command)]
 # Use a private network namespace (CLONE_NEWNET).
 if missing or ctypes.CDLL(None).unshare(0x40000000) != 0:
