@@ -12,7 +12,9 @@ readonly CRATES=("${LIBRARIES[@]}" swim-serf)
 target=$(realpath "${CARGO_TARGET_DIR:-target}")/published
 readonly target archives=$target/package
 project=$(mktemp -d)
-trap 'rm -rf "$project"' EXIT
+# Cargo records the temporary patches of `package_serf` in the lock file, so restore it afterwards.
+cp extras/Cargo.lock "$project/extras.lock"
+trap 'cp "$project/extras.lock" extras/Cargo.lock; rm -rf "$project"' EXIT
 
 main() {
     # Cargo reuses the sources and build of a version, even if its archive has changed.
