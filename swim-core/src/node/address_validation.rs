@@ -190,8 +190,10 @@ impl<A: Address, S: Storage> Node<A, S> {
                     // If a lost peer had this address, a NAT may still route the pings to its old
                     // process. Further pings would keep that mapping alive, so the failure is
                     // cached until the quiet period ends. See `docs/decisions/040-stale-flows.md`.
-                    if let Some(end) =
-                        self.contacts.lost_peers.start_quiet_period(advertised, self.now)
+                    // A packet from the address itself rules this out: the pings were just lost.
+                    if advertised != observed
+                        && let Some(end) =
+                            self.contacts.lost_peers.start_quiet_period(advertised, self.now)
                     {
                         self.contacts.validations.extend_cached_result(id, end);
                     }
