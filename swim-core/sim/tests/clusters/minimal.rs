@@ -2,8 +2,10 @@
 
 use std::time::Duration;
 
-use swim_protocol::Status;
-use swim_sim::{Cluster, Failure, Link, Scenario, SimStorage, storage, test_rng_seeds};
+use swim_protocol::{NodeId, Status};
+use swim_sim::{
+    Cluster, ClusterAction, Failure, Link, Scenario, SimStorage, storage, test_rng_seeds,
+};
 
 type Outcome<T = ()> = Result<T, Failure>;
 
@@ -90,12 +92,31 @@ fn a_second_node_with_the_id_of_a_member_does_not_replace_it() -> Outcome {
     Ok(())
 }
 
+/// The survivor has no relay left, so it may suspect the old process only after a long silence
+/// (R4). The packets of the new process must not interrupt that silence.
+#[test]
+fn the_last_survivor_admits_a_member_that_restarts_at_another_address() -> Outcome {
+    for seed in test_rng_seeds(0..4) {
+        let mut cluster = Cluster::new(Scenario::new("the_last_survivor_admits", seed, MINIMAL));
+        cluster.add_nodes(2);
+        cluster.add_node_with_storage(NodeId::new(1_000), storage::server(64, 32));
+        cluster.join_all(0);
+        cluster.run_for(SECOND * 10)?;
+        // The survivor sleeps through the gossip about this crash.
+        cluster.sleep(0, SECOND * 20);
+        cluster.crash_host(1);
+        cluster.apply_action(ClusterAction::RestartAtAnotherAddress(2, 0))?;
+        cluster.heal_and_converge()?;
+    }
+    Ok(())
+}
+
 /// Creates five servers and seven embedded devices that have joined through the first server.
 fn mixed_cluster(name: &'static str, seed: u64, device: SimStorage) -> Outcome<Cluster> {
     let mut cluster = Cluster::new(Scenario::new(name, seed, storage::server(64, 32)));
     cluster.add_nodes(SERVERS);
     for number in 0..DEVICES as u64 {
-        cluster.add_node_with_storage(swim_protocol::NodeId::new(1_000 + number), device);
+        cluster.add_node_with_storage(NodeId::new(1_000 + number), device);
     }
     cluster.join_all(0);
     let met = cluster.run_until(SECOND * 60, Cluster::all_tables_agree)?;
