@@ -196,23 +196,19 @@ fn option_combination_error(error: &clap::Error, settings: &[Setting]) -> CliErr
 
 /// Returns a clearer message for the mistakes that clap explains poorly, or `None` for any other.
 fn explain_clap_error(error: &clap::Error) -> Option<CliError> {
-    let context = |kind| match error.get(kind) {
-        Some(ContextValue::String(text)) => Some(text.as_str()),
-        _ => None,
-    };
-    let reason = match error.kind() {
+    let reason = match (error.kind(), error.get(ContextKind::InvalidArg)) {
         // `swim kv` and `swim state` take either arguments or a subcommand. For clap, any surplus
         // word, such as `a` in `swim kv put a b`, is a subcommand that conflicts with the
         // arguments.
-        ErrorKind::ArgumentConflict => format!(
-            "unexpected argument '{}'. If you meant to run a subcommand, check its name and put \
-             it before all options",
-            context(ContextKind::InvalidSubcommand)?
-        ),
-        ErrorKind::UnknownArgument
-            if matches!(context(ContextKind::InvalidArg)?, "--seed" | "--seeds") =>
+        (ErrorKind::ArgumentConflict, _) if error.get(ContextKind::InvalidSubcommand).is_some() => {
+            "too many arguments. If you meant to run a subcommand, check its name and put it \
+             before all options"
+                .to_owned()
+        }
+        (ErrorKind::UnknownArgument, Some(ContextValue::String(option)))
+            if option == "--seed" || option == "--seeds" =>
         {
-            "seeds are given with `swim agent --join HOST`".to_owned()
+            format!("unknown option {option}. Use `swim agent --join HOST` or `swim join HOST`")
         }
         _ => return None,
     };
