@@ -33,7 +33,7 @@ const ACK_OVERHEAD_LEN: u16 = 24;
 /// An address that a node advertises, with details of the packet that carried the advertisement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct AddressAdvertisement<A> {
-    /// The ID of the advertised node.
+    /// The ID of the node whose address is advertised.
     pub id: NodeId,
     /// The node's incarnation.
     pub incarnation: Incarnation,
@@ -41,7 +41,7 @@ pub(crate) struct AddressAdvertisement<A> {
     pub generation: u16,
     /// The advertised address.
     pub advertised: A,
-    /// The source address of the packet.
+    /// The source address of the packet, or the advertised address if the record was gossiped.
     pub observed: A,
     /// The sequence number of the join request, if the packet was a join request.
     pub join: Option<u32>,
@@ -226,6 +226,15 @@ impl<A: Copy + PartialEq, B: Limits> AddressValidations<A, B> {
             Some(None) => ValidationStatus::Pending,
             Some(Some(result)) => ValidationStatus::Complete(result),
         }
+    }
+
+    /// Returns whether the latest advertisement by the node `id` from the source address `observed`
+    /// needs a validation that has not succeeded.
+    pub(crate) fn is_pending_or_failed(&self, id: NodeId, observed: A) -> bool {
+        !matches!(
+            self.status(id, observed),
+            ValidationStatus::NotRequired | ValidationStatus::Complete(ValidationResult::Valid)
+        )
     }
 
     /// Returns the address advertised by the node `id`, if that address is still being validated.
