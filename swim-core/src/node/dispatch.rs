@@ -198,10 +198,11 @@ impl<A: Address, S: Storage> Node<A, S> {
         } else {
             known.is_none_or(|known| header.incarnation.distance_ahead_of(known.incarnation) > 0)
         };
+        let outdated_sender = context.sender_id_if_needs_correction(known, is_superseded);
         let subject = if wrong.is_some() || !is_alive || is_conflicting {
             Some(self.id())
         } else {
-            context.sender_id_if_needs_correction(known, is_superseded)
+            outdated_sender
         };
         let max_len = trust.max_reply_len(context);
         if subject.is_some() && max_len < u16::MAX {
@@ -211,7 +212,7 @@ impl<A: Address, S: Storage> Node<A, S> {
             // itself, or its digest would never be compared.
             ack.digest_result = DigestComparison::NotCompared;
             ack.unknown_node |= !is_conflicting
-                && (subject == Some(header.sender) || self.is_sender_at_other_address(context));
+                && (outdated_sender.is_some() || self.is_sender_at_other_address(context));
         }
         let contents = if is_conflicting {
             PacketContentKind::IdConflict
