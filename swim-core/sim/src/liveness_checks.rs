@@ -121,8 +121,8 @@ impl GuaranteeChecker<'_> {
             nodes.all(|node| !node.local().is_unstable())
         })?;
         // After a repair, anti-entropy keeps verifying the tables for a while, with exponential
-        // backoff.
-        self.cluster.run_for(self.config.tuning_values().max_sync_delay)?;
+        // backoff. Jitter can extend the last delay by half.
+        self.cluster.run_for(2 * self.config.tuning_values().max_sync_delay)?;
         self.settle_and_forbid_deaths()
     }
 

@@ -56,8 +56,8 @@ pub struct TuningValues {
     /// 8 members. Range: 1 ms to `max_sync_delay`. A shorter delay fills the tables of new members
     /// sooner, but sends more packets.
     pub min_sync_delay: Duration,
-    /// The maximum delay between reconciliations, up to 1 day. While reconciliations transfer fewer
-    /// than 8 members, the delay doubles until it reaches this value.
+    /// The maximum delay between reconciliations before jitter, up to 1 day. While reconciliations
+    /// transfer fewer than 8 members, the delay doubles until it reaches this value.
     pub max_sync_delay: Duration,
     /// The minimum time to wait for an anti-entropy response before repeating the request. Range:
     /// 1 ms to 1 h. The timeout is five times as long until RTTs have been measured.
