@@ -45,7 +45,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         let needs_other_grace_period = self.record_accusation_against_self(&update.state);
         // If a member recognizes another node under this ID, the member keeps that node's record
         // however old the record is.
-        let other = foreign.filter(|info| info.generation != self.table.local_record().generation);
+        let other = foreign.filter(|info| self.may_describe_conflicting_node(info));
         if let Some(info) = other.filter(|_| is_wrong || is_from_table) {
             self.ping_reported_duplicate((info.generation, info.address), context.max_len);
         }

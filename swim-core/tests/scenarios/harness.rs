@@ -327,7 +327,12 @@ impl<const MEMBERS: usize, const METADATA: usize> World<MEMBERS, METADATA> {
 
     pub fn start_as(&mut self, address: u16, identity: Identity<'_, u16>) {
         self.seed += 1;
-        let twin = Twin::new(identity, self.config, self.seed.into(), self.now).expect("a node");
+        self.start_with_secret(address, identity, self.seed.into());
+    }
+
+    /// Starts a node whose random choices, including its generation, derive from `secret`.
+    pub fn start_with_secret(&mut self, address: u16, identity: Identity<'_, u16>, secret: u128) {
+        let twin = Twin::new(identity, self.config, secret, self.now).expect("a node");
         self.nodes.insert(address, twin);
     }
 

@@ -168,6 +168,19 @@ fn a_new_node_does_not_take_the_id_of_a_member() {
     }
 }
 
+#[test]
+fn an_id_conflict_is_resolved_even_if_the_generations_are_equal() {
+    let mut world = cluster(Config::lan(), &[B, C]);
+    for (address, seed) in [(50, B), (51, C)] {
+        world.start_with_secret(address, Identity::new(id(A), address), 1_000);
+        world.join(address, seed);
+        world.run(20_000);
+    }
+    assert_eq!(world.node(50).local().generation, world.node(51).local().generation);
+    assert_eq!(winner_and_loser(&world), (50, 51));
+    assert_eq!(world.node(C).member(A).unwrap().address, Some(50));
+}
+
 /// The ID does not stay unused when the winner crashes.
 #[test]
 fn the_loser_of_an_id_conflict_rejoins_when_the_winner_is_gone() {
@@ -448,6 +461,8 @@ fn a_join_with_the_local_id_is_an_echo_only_if_this_process_has_sent_it() {
     });
     assert_eq!(world.inject_bytes(50, B, &own), Err(PacketError::SentBySelf));
     assert_eq!(world.inject_bytes(50, 51, &of_rival), Err(PacketError::LocalId));
+    world.act(50, |twin, now| twin.set_address(52, now));
+    assert_eq!(world.inject_bytes(50, B, &own), Err(PacketError::SentBySelf));
 }
 
 #[test]
