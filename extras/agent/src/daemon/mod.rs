@@ -38,7 +38,7 @@ pub use event_printer::EventPrinter;
 pub use fd_budget::ListenerConnectionLimits;
 pub use feed::member_history::{HistoryEntry, HistoryEvent};
 pub use feed::{EventFeed, INITIAL_SYNC_TIMEOUT};
-pub use handlers::{HandlerArgs, Handlers, MAX_ENV_VAR_LEN};
+pub use handlers::{HandlerArgs, Handlers, MAX_ENV_VAR_LEN, kill_all_commands};
 pub use health_transitions::HealthTransitions;
 pub use leader_campaigns::{CampaignState, Campaigns};
 pub use persistent_map::{ChangeError, ChangeSet};

@@ -306,6 +306,30 @@ fn an_agent_that_is_forced_to_exit_kills_its_handlers() {
     wait_for_exit(fs::read_to_string(pid).unwrap().trim());
 }
 
+/// In a container with cgroup v1, systemd waits 90 s for any process that outlives a service.
+#[cfg(target_os = "linux")]
+#[test]
+fn no_process_outlives_an_agent_that_has_run_handlers() {
+    let mut machine = Machine::new("guard");
+    machine.start_with("a", &[], &[("member-join", "echo joined >log")]);
+    machine.wait_for_file("log", "joined\n");
+    let agent = machine.agents[0].id().to_string();
+    let deadline = Instant::now() + TIMEOUT;
+    let guard = loop {
+        let found = Command::new("pgrep").args(["-P", &agent, "-f", "^swim-guard"]).output();
+        if let Ok(pid) = String::from_utf8(found.unwrap().stdout).unwrap().trim().parse::<u32>() {
+            break PathBuf::from(format!("/proc/{pid}"));
+        }
+        assert!(Instant::now() < deadline, "the guard does not start");
+        std::thread::sleep(Duration::from_millis(20));
+    };
+    // While its input is open, the guard does not exit by itself.
+    let _input = fs::File::options().write(true).open(guard.join("fd/0")).unwrap();
+    machine.output(&["leave", "--agent", "a"]);
+    assert!(wait(&mut machine.agents[0]).success());
+    assert!(!guard.exists());
+}
+
 #[test]
 fn a_handler_that_cannot_be_run_is_detected_at_startup() {
     let machine = Machine::new("missing");

@@ -197,9 +197,10 @@ pub fn validate_command(_: &str) -> Result<(), String> {
     Ok(())
 }
 
-/// Kills all running commands, for when the agent exits immediately.
+/// Kills all running commands and their guard process. Call this just before the agent exits.
 pub fn kill_all_commands() {
     std::mem::take(&mut *running_groups()).into_iter().for_each(kill);
+    orphan_guard::stop();
 }
 
 /// Reaps zombie processes that commands left in the background. Orphans become children of PID 1,

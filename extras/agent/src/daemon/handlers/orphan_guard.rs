@@ -1,6 +1,5 @@
 //! A small guard process that kills the running handler commands if the agent is killed. The agent
-//! keeps the guard informed of the running process groups, and the guard outlives the agent
-//! briefly.
+//! keeps the guard informed of the running process groups, and stops it before a normal exit.
 
 use std::collections::BTreeSet;
 
@@ -41,6 +40,15 @@ pub fn send_process_groups(running: &BTreeSet<u32>) {
 /// Does nothing, because non-Unix systems have no process groups.
 #[cfg(not(unix))]
 pub fn send_process_groups(_: &BTreeSet<u32>) {}
+
+/// Kills the guard and waits for it, so that a service manager finds no leftover process after the
+/// agent has exited.
+pub fn stop() {
+    #[cfg(unix)]
+    if let Some(mut guard) = super::lock(&GUARD).take() {
+        let _ = guard.kill().and_then(|()| guard.wait());
+    }
+}
 
 /// The guard process, or `None` until the first command runs.
 #[cfg(unix)]
