@@ -9,7 +9,7 @@ the false positives with the logs exactly. Every third agent has a wall clock th
 hours, and a monotonic clock with another origin. With --promtool, the metrics and the alert rules
 in docs/stats.md are checked too. The test takes about two minutes.
 
-Requires root, `ip`, `nft`, `unshare` and libfaketime.
+Requires root, `ip`, `nft`, `unshare` and libfaketime, which needs a dynamically linked `swim`.
 """
 import argparse
 import collections
