@@ -148,6 +148,8 @@ impl Serf {
                 _ = self.send_indirect_pings(sequence, &name)
             }
             (Some(CrashEvidence::Nack), CrashEvidence::ConnectionRefused) => {
+                // A member with a pending ping is not pinged again, and it may restart at once.
+                watchdog.cancel_ping(sequence);
                 self.declare_and_broadcast_dead(&name, now)
             }
             _ => {}

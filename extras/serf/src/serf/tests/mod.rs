@@ -52,6 +52,19 @@ fn a_watchdog_tells_all_of_a_crash_within_a_second() {
 }
 
 #[test]
+fn a_watchdog_reports_each_crash_of_a_crash_loop_within_a_second() {
+    let mut cluster = Cluster::new(8, |number, settings| settings.is_watchdog = number == 7);
+    for crash in 0..3 {
+        cluster.kill(3);
+        cluster.run(Duration::from_millis(1_100));
+        assert_eq!(cluster.statuses(3), [Status::Failed; 7], "crash {crash}");
+        cluster.start(Settings::new(name(3), address(3)));
+        cluster.run(Duration::from_millis(300));
+        assert!(!cluster.statuses(3).contains(&Status::Failed));
+    }
+}
+
+#[test]
 fn a_watchdog_reports_neither_a_pause_nor_a_firewall_nor_its_own_isolation() {
     let mut cluster = Cluster::new(6, |number, settings| settings.is_watchdog = number == 0);
     cluster.processes[3].is_running = false;
