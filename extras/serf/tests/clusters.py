@@ -12,6 +12,7 @@ import ctypes
 import json
 import os
 import random
+import re
 import shutil
 import signal
 import subprocess
@@ -275,24 +276,26 @@ def watchdog():
     all_see(agents, 'watchdog', 'alive')
     print(f'{len(agents)} agents, with a watchdog: {measure(arguments.kills)} s')
 
-    def failures(agent):
-        """Counts failures reported by others. A suspended agent detects false ones by itself."""
-        return agent.log().count('EventMemberFailed') - agent.log().count('Marking')
+    def reported_since(offsets):
+        """Returns the members that have failed, except those that a Serf agent timed out itself."""
+        text = ''.join(it.log()[offsets.get(id(it), 0):] for it in agents)
+        timed_out = re.findall(r'Marking (\S+) as failed', text)
+        return set(re.findall(r'EventMemberFailed: (\S+) ', text)) - set(timed_out)
 
-    before = sum(map(failures, agents))
+    offsets = {id(it): len(it.log()) for it in agents}
     # Round-robin, because two consecutive pauses of one agent would add up to 6 s.
     for number in range(arguments.kills):
         agent = others[number % len(others)]
         agent.signal(signal.SIGSTOP)
         time.sleep(3)
         agent.signal(signal.SIGCONT)
-    assert sum(map(failures, agents)) == before, 'a suspended member was reported'
+    assert not reported_since(offsets), 'a suspended member was reported'
     for _ in range(arguments.kills):
         agent = random.choice(others)
+        offsets = {id(it): len(it.log()) for it in agents if it is not agent}
         agent.kill()
-        before -= failures(agent)
         restart(agent)
-    assert sum(map(failures, agents)) == before, 'a restart was reported'
+        assert not reported_since(offsets), 'a restart was reported'
     print(f'{arguments.kills} pauses of 3 s and {arguments.kills} restarts: no failure reported')
     watchdog.kill()
 
