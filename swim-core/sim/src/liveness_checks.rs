@@ -140,7 +140,8 @@ impl GuaranteeChecker<'_> {
         self.cluster.expect("bounded message load: an idle member only probes", is_bounded)?;
         let is_regular = probes.abs_diff(periods) <= members;
         self.cluster.expect("each member completes one probe in each period", is_regular)?;
-        let is_idle = after.repairs == before.repairs && self.cluster.events().is_empty();
+        let is_idle =
+            after.repairs == before.repairs && checked_events(self.cluster).next().is_none();
         self.cluster.expect("an idle cluster repairs nothing and has no events", is_idle)
     }
 
@@ -158,8 +159,8 @@ impl GuaranteeChecker<'_> {
         )?;
         self.cluster.run_for(limit)?;
         let updated = Event::MemberUpdated(self.cluster.id(owner));
-        let is_reported = self.cluster.events().iter().all(|it| it.event == updated)
-            && self.cluster.events().len() == self.members.len() - 1;
+        let is_reported = checked_events(self.cluster).all(|it| it.event == updated)
+            && checked_events(self.cluster).count() == self.members.len() - 1;
         self.cluster.expect("each other member reports the update once", is_reported)?;
         let members = self.members.len() as u64;
         let transmits = (self.stat_totals().updates_sent - before.updates_sent) / members;
@@ -179,8 +180,8 @@ impl GuaranteeChecker<'_> {
         self.cluster.run_for(self.probe_intervals(OBSERVED_PERIODS))?;
         self.cluster.network.heal_partitions();
         let after = self.stat_totals();
-        let is_hidden =
-            after.probes_failed == before.probes_failed && self.cluster.events().is_empty();
+        let is_hidden = after.probes_failed == before.probes_failed
+            && checked_events(self.cluster).next().is_none();
         self.cluster.expect("accuracy: a broken link fails no probe", is_hidden)?;
         self.settle_and_forbid_deaths()
     }
@@ -254,7 +255,8 @@ impl GuaranteeChecker<'_> {
         // periods (SWIM, section 4.3). The limit also allows time for that probe to fail.
         let limit =
             self.probe_intervals(2 * self.members.len() as u32) + 2 * self.config.pause_tolerance;
-        self.cluster.expect_within(limit, expectation, |cluster| !cluster.events().is_empty())
+        self.cluster
+            .expect_within(limit, expectation, |cluster| checked_events(cluster).next().is_some())
     }
 
     /// Restarts a member at incarnation 0, and checks that it refutes its own death and rejoins.
@@ -394,6 +396,12 @@ struct StatTotals {
     /// The number of indirect probes, refutations and anti-entropy repairs, which are only needed
     /// after a fault.
     repairs: u64,
+}
+
+/// Returns the events since the last check, except for clock warnings. After a clock has jumped,
+/// drift can carry it past the warning threshold at any time.
+fn checked_events(cluster: &Cluster) -> impl Iterator<Item = &NodeEvent> {
+    cluster.events().iter().filter(|it| !matches!(it.event, Event::ClockBehind { .. }))
 }
 
 /// Returns whether every member lists every other member as alive, with a row that matches the
