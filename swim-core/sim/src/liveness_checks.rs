@@ -229,9 +229,13 @@ impl GuaranteeChecker<'_> {
         let crashed_at = self.cluster.now();
         self.cluster.crash_host(member);
         self.expect_failure_report("time-bounded detection: a crashed member is suspected")?;
-        let limit = self.config.pause_tolerance.max(grace_period)
-            + self.probe_intervals(1)
-            + self.max_gossip_time();
+        // Each member counts a grace period from its own suspicion. If gossip misses a member, that
+        // suspicion starts only when the member's own probe fails.
+        let timeout = match grace_period > self.config.pause_tolerance {
+            true => grace_period + self.probe_intervals(2 * self.members.len() as u32),
+            false => self.config.pause_tolerance,
+        };
+        let limit = timeout + self.probe_intervals(1) + self.max_gossip_time();
         self.expect_status(member, Status::Dead, limit, "time-bounded detection: declared dead")?;
         let earliest = crashed_at.saturating_add(self.config.pause_tolerance);
         let is_early = self.death_events().any(|death| death.at < earliest);

@@ -196,6 +196,10 @@ impl Cluster {
     /// Makes a node flush its layers and then leave the cluster. Its process keeps running until it
     /// is crashed.
     pub fn leave(&mut self, node: usize) {
+        // The leaving node may be the only one that another node can tell about its new address.
+        if self.has_recent_address_change() {
+            self.oracle.allow_false_deaths();
+        }
         self.with_layered_node(node, |node, now| node.leave(now));
     }
 
