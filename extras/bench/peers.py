@@ -93,7 +93,7 @@ class Member:
         self.known = {}
         self.process = subprocess.Popen(
             ['ip', 'netns', 'exec', self.name, *self.kind(self)], stdin=subprocess.DEVNULL,
-            stdout=subprocess.PIPE, stderr=subprocess.STDOUT, summarize=True)
+            stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
         output = self.process.stdout, self.known
         threading.Thread(target=self.read, args=output, daemon=True).start()
 
@@ -209,7 +209,7 @@ def version(kind):
     # `serf version` still reports 0.8.2 in later releases.
     command = {swim: [arguments.swim, '--version'], consul: [arguments.consul, 'version'],
                serf: ['dpkg-query', '--show', 'serf']}[kind]
-    return re.search(r'\d+\.\d+\.\d+', subprocess.check_output(command, summarize=True))[0]
+    return re.search(r'\d+\.\d+\.\d+', subprocess.check_output(command, text=True))[0]
 
 
 def compare():
