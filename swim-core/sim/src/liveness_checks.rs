@@ -121,7 +121,7 @@ impl GuaranteeChecker<'_> {
             nodes.all(|node| !node.local().is_unstable())
         })?;
         // After a repair, anti-entropy keeps verifying the tables for a while, with exponential
-        // backoff. Jitter can extend the last delay by half.
+        // backoff. Jitter can extend the last delay by half, and the last session takes time too.
         self.cluster.run_for(2 * self.config.tuning_values().max_sync_delay)?;
         self.settle_and_forbid_deaths()
     }
@@ -231,9 +231,10 @@ impl GuaranteeChecker<'_> {
         self.expect_failure_report("time-bounded detection: a crashed member is suspected")?;
         // Each member counts a grace period from its own suspicion. If gossip misses a member, that
         // suspicion starts only when the member's own probe fails.
-        let timeout = match grace_period > self.config.pause_tolerance {
-            true => grace_period + self.probe_intervals(2 * self.members.len() as u32),
-            false => self.config.pause_tolerance,
+        let timeout = if grace_period > self.config.pause_tolerance {
+            grace_period + self.probe_intervals(2 * self.members.len() as u32)
+        } else {
+            self.config.pause_tolerance
         };
         let limit = timeout + self.probe_intervals(1) + self.max_gossip_time();
         self.expect_status(member, Status::Dead, limit, "time-bounded detection: declared dead")?;

@@ -466,6 +466,30 @@ fn a_join_with_the_local_id_is_an_echo_only_if_this_process_has_sent_it() {
 }
 
 #[test]
+fn a_ping_that_is_echoed_after_an_address_change_is_not_a_conflict() {
+    let mut world = cluster(quiet(), &[A, B]);
+    world.act(A, |twin, now| twin.set_metadata(b"new", now)).unwrap();
+    let ping = world.next(|sent| {
+        let has_record = sent.updates().iter().any(|update| update.id == id(A));
+        sent.from == A && sent.ping().is_some() && has_record
+    });
+    world.act(A, |twin, now| twin.set_address(52, now));
+    assert_eq!(world.inject_bytes(A, B, &ping.bytes), Err(PacketError::SentBySelf));
+}
+
+#[test]
+fn an_address_change_cancels_the_ping_to_a_conflicting_node() {
+    let mut world = alone_with(quiet(), &[B]);
+    let mut duplicate = alive(A, 3);
+    duplicate.info.as_mut().unwrap().address = 51;
+    world.gossip(A, &[duplicate]);
+    assert!(world.sent().iter().any(|sent| sent.to == 51));
+    world.act(A, |twin, now| twin.set_address(52, now));
+    world.run(3_000);
+    assert!(!world.sent().iter().any(|sent| sent.to == 51));
+}
+
+#[test]
 fn a_suspect_that_moves_is_pinged_at_its_new_address() {
     let mut world = alone_with(Config { gossip_interval: Duration::ZERO, ..quiet() }, &[B]);
     world.gossip(A, &[suspect(B, 0, C)]);
