@@ -67,7 +67,9 @@ pub async fn fetch_missed_keys_on_rejoin(swim: Swim, keys: KeyStore, warn: fn(&s
         return;
     }
     let mut events = swim.events();
-    while wait_for_rejoin(&mut events).await.is_some() {
+    // The agent may have joined before this task subscribed to the events.
+    let mut has_joined = swim.members().iter().any(|member| member.id != swim.id());
+    while std::mem::take(&mut has_joined) || wait_for_rejoin(&mut events).await.is_some() {
         sleep(SETTLE_TIME).await;
         while let Ok(Some(_)) = timeout(Duration::ZERO, events.next()).await {}
         fetch_keys_from_peers(&swim, &keys, warn).await;
