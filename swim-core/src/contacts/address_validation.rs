@@ -45,8 +45,12 @@ pub(crate) struct AddressAdvertisement<A> {
     pub observed: A,
     /// The sequence number of the join request, if the packet was a join request.
     pub join: Option<u32>,
-    /// The length of the packet in bytes. To prevent amplification, no reply may be longer.
+    /// The length of the packet in bytes. To prevent amplification, no ping to the advertised
+    /// address may be longer.
     pub len: u16,
+    /// How many bytes may be sent to `observed` to report a failed validation. Only a packet that
+    /// gets no other reply adds to this budget, because its source address may be spoofed.
+    pub reply_budget: u16,
     /// Whether the advertisement came from the node itself rather than through gossip.
     pub is_first_hand: bool,
 }
@@ -250,6 +254,28 @@ impl<A: Copy + PartialEq, B: Limits> AddressValidations<A, B> {
         });
     }
 
+    /// Records that the node `id` has sent a packet of `len` bytes from the source address
+    /// `observed`, and that the packet gets no reply other than the report of a failed validation.
+    pub(crate) fn grant_reply_budget(&mut self, id: NodeId, observed: A, len: u16) {
+        if let Some(entry) = self.find_by_source_mut(id, observed) {
+            entry.advertisement.reply_budget = entry.advertisement.reply_budget.max(len);
+        }
+    }
+
+    /// Returns why the validation of the node `id` at the source address `observed` has failed, and
+    /// the maximum length of the report, which uses up the reply budget. Returns `None` if the
+    /// validation has not failed, or if there is no budget.
+    pub(crate) fn take_report(
+        &mut self,
+        id: NodeId,
+        observed: A,
+    ) -> Option<(ValidationResult, u16)> {
+        let entry = self.find_by_source_mut(id, observed)?;
+        let failure = entry.failure()?;
+        let max_len = core::mem::take(&mut entry.advertisement.reply_budget);
+        (max_len > 0).then_some((failure, max_len))
+    }
+
     /// Returns the length of the advertisement packet that triggered the outstanding ping with
     /// sequence number `seq`.
     pub(crate) fn advertisement_packet_len(&self, seq: u32) -> Option<u16> {
@@ -403,6 +429,12 @@ impl<A: Copy + PartialEq, B: Limits> AddressValidations<A, B> {
         self.entries.as_slice().iter().find(|entry| predicate(entry))
     }
 
+    fn find_by_source_mut(&mut self, id: NodeId, observed: A) -> Option<&mut AddressValidation<A>> {
+        let mut entries = self.entries.as_mut_slice().iter_mut();
+        entries
+            .find(|entry| entry.advertisement.id == id && entry.advertisement.observed == observed)
+    }
+
     fn oldest_completed_index(&self) -> Option<usize> {
         let entries = self.entries.as_slice().iter().enumerate();
         let completed = entries.filter(|(_, entry)| entry.is_complete());
@@ -413,11 +445,16 @@ impl<A: Copy + PartialEq, B: Limits> AddressValidations<A, B> {
 impl<A: Copy + PartialEq> AddressValidation<A> {
     /// Updates the validation when the node repeats its advertisement, so that the response matches
     /// its latest join request.
-    fn update_advertisement(&mut self, repeated: AddressAdvertisement<A>) {
-        if repeated.advertised == self.advertisement.advertised {
-            let join = repeated.join.or(self.advertisement.join);
-            self.advertisement = AddressAdvertisement { join, ..repeated };
+    fn update_advertisement(&mut self, mut repeated: AddressAdvertisement<A>) {
+        let known = &mut self.advertisement;
+        if repeated.advertised != known.advertised {
+            return;
         }
+        repeated.join = repeated.join.or(known.join);
+        if repeated.observed == known.observed {
+            repeated.reply_budget = repeated.reply_budget.max(known.reply_budget);
+        }
+        *known = repeated;
     }
 
     /// Returns the number of unacked pings after which the target is considered unreachable.
@@ -445,6 +482,10 @@ impl<A: Copy + PartialEq> AddressValidation<A> {
         }
     }
 
+    fn failure(&self) -> Option<ValidationResult> {
+        self.result().filter(|&result| result != ValidationResult::Valid)
+    }
+
     fn is_complete(&self) -> bool {
         self.result().is_some()
     }
@@ -452,8 +493,7 @@ impl<A: Copy + PartialEq> AddressValidation<A> {
     /// Returns whether the result needs to be reported to the application. Only failures are
     /// reported, and the same failure is reported at most once per [`REPORT_INTERVAL`].
     fn has_event(&self) -> bool {
-        let failure = self.result().filter(|&result| result != ValidationResult::Valid);
-        failure.is_some_and(|failure| {
+        self.failure().is_some_and(|failure| {
             let is_new =
                 |(last, at)| last != failure || self.at.duration_since(at) >= REPORT_INTERVAL;
             self.reported.is_none_or(is_new)
@@ -477,6 +517,7 @@ mod tests {
             advertised: 60,
             observed: 50,
             join,
+            reply_budget: 0,
             len: 256,
             is_first_hand: true,
         }

@@ -3,7 +3,7 @@
 
 use crate::address::{Address, as_decoded_by_peers};
 use crate::contacts::address_validation::{
-    AddressAdvertisement, MAX_PINGS, ValidationResult, ValidationStatus, ValidationStep,
+    AddressAdvertisement, MAX_PINGS, ValidationResult, ValidationStep,
 };
 use crate::member::{Incarnation, NodeId, Status};
 use crate::members::Row;
@@ -39,6 +39,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     /// - The sender's own record is accepted if it changes nothing. If the packet comes from the
     ///   advertised address and no live member has the ID at another address, the record is treated
     ///   like a record about another member.
+    #[cfg_attr(target_pointer_width = "32", inline(never))]
     pub(super) fn check_update_address(
         &mut self,
         update: &Update<'_, A>,
@@ -143,18 +144,23 @@ impl<A: Address, S: Storage> Node<A, S> {
             Some(Message::Join(join)) if is_first_hand => Some(join.seq),
             _ => None,
         };
+        // A third-party record has no source to report to, so the report goes to the advertised
+        // address in place of the pings.
+        let (observed, len, reply_budget) = if is_first_hand {
+            (context.from, context.max_len, 0)
+        } else {
+            let len = validation_ping_len(info, context.max_len);
+            (info.address, len, len)
+        };
         let advertisement = AddressAdvertisement {
             id,
             incarnation: info.incarnation,
             generation: info.generation,
             advertised: info.address,
-            observed: if is_first_hand { context.from } else { info.address },
+            observed,
             join,
-            len: if is_first_hand {
-                context.max_len
-            } else {
-                validation_ping_len(info, context.max_len)
-            },
+            len,
+            reply_budget,
             is_first_hand,
         };
         let seq = self.random_seq();
@@ -184,7 +190,6 @@ impl<A: Address, S: Storage> Node<A, S> {
                     advertised,
                     join,
                     observed,
-                    len,
                     ..
                 }) => {
                     // If a lost peer had this address, a NAT may still route the pings to its old
@@ -197,8 +202,8 @@ impl<A: Address, S: Storage> Node<A, S> {
                     {
                         self.contacts.validations.extend_cached_result(id, end);
                     }
-                    if let Some(join_seq) = join {
-                        self.send_observed_address(join_seq, observed, len);
+                    if join.is_some() {
+                        self.report_failed_validation(id, observed, join);
                     }
                 }
             }
@@ -247,8 +252,8 @@ impl<A: Address, S: Storage> Node<A, S> {
         let address = sender_record.and_then(|update| update.info).map(|info| info.address);
         let outcome = self.contacts.validations.handle_ack(ack.seq, sender, address, self.now);
         if let Some((advertisement, Some(ValidationResult::IdInUse))) = outcome {
-            let AddressAdvertisement { id, observed, join, len, .. } = advertisement;
-            self.send_id_in_use((id, observed), join, len);
+            let AddressAdvertisement { id, observed, join, .. } = advertisement;
+            self.report_failed_validation(id, observed, join);
         }
     }
 
@@ -278,39 +283,38 @@ impl<A: Address, S: Storage> Node<A, S> {
         context: &PacketContext<'_, A>,
     ) -> bool {
         let (id, from) = (context.packet.header.sender, context.from);
-        match self.contacts.validations.status(id, from) {
-            ValidationStatus::NotRequired | ValidationStatus::Complete(ValidationResult::Valid) => {
-                return true;
-            }
-            ValidationStatus::Pending => {}
-            ValidationStatus::Complete(ValidationResult::IdInUse) => {
-                self.send_id_in_use((id, from), Some(join.seq), context.max_len);
-            }
-            ValidationStatus::Complete(ValidationResult::Unreachable) => {
-                self.send_observed_address(join.seq, from, context.max_len);
-            }
+        if !self.contacts.validations.is_pending_or_failed(id, from) {
+            return true;
         }
+        self.contacts.validations.grant_reply_budget(id, from, context.max_len);
+        self.report_failed_validation(id, from, Some(join.seq));
         false
     }
 
-    /// Tells a node that its ID is already in use. The reply contains the record and address of the
-    /// member that holds the ID.
-    fn send_id_in_use(&mut self, (id, to): (NodeId, A), join: Option<u32>, max_len: u16) {
-        let reject = |seq| Message::JoinReject(JoinReject { seq, reason: RejectReason::IdInUse });
-        let outgoing =
-            OutgoingPacket { subject: Some(id), ..OutgoingPacket::new(to, join.map(reject)) };
-        if join.is_some() {
-            self.stats.join_rejects_sent.inc();
-        }
-        self.enqueue(OutgoingPacket { contents: PacketContentKind::NoGossip, max_len, ..outgoing });
-    }
-
-    /// Tells a node that its advertised address is unreachable, and which source address this node
-    /// observes.
-    pub(super) fn send_observed_address(&mut self, seq: u32, observed: A, max_len: u16) {
-        let message = Message::ObservedAddress(ObservedAddress { seq, address: observed });
-        let outgoing = OutgoingPacket::new(observed, Some(message));
-        self.enqueue(OutgoingPacket { contents: PacketContentKind::NoGossip, max_len, ..outgoing });
+    /// Tells the node `id` at the source address `observed` why its validation has failed, if it
+    /// has. `seq` is the sequence number of the join or ping that the report responds to.
+    ///
+    /// A node whose ID is in use gets the record of the member that holds the ID. A node whose
+    /// advertised address is unreachable learns which source address this node observes.
+    pub(super) fn report_failed_validation(&mut self, id: NodeId, observed: A, seq: Option<u32>) {
+        let Some((failure, max_len)) = self.contacts.validations.take_report(id, observed) else {
+            return;
+        };
+        let is_id_in_use = failure == ValidationResult::IdInUse;
+        let message = match seq {
+            Some(seq) if is_id_in_use => {
+                self.stats.join_rejects_sent.inc();
+                Some(Message::JoinReject(JoinReject { seq, reason: RejectReason::IdInUse }))
+            }
+            Some(seq) => Some(Message::ObservedAddress(ObservedAddress { seq, address: observed })),
+            None => None,
+        };
+        self.enqueue(OutgoingPacket {
+            subject: is_id_in_use.then_some(id),
+            contents: PacketContentKind::NoGossip,
+            max_len,
+            ..OutgoingPacket::new(observed, message)
+        });
     }
 
     /// Handles a peer's report that it cannot reach the address that this node advertises.

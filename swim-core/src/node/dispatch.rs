@@ -167,7 +167,7 @@ impl<A: Address, S: Storage> Node<A, S> {
             == ValidationStatus::Complete(ValidationResult::Unreachable)
             && self.sender_row(context).is_none_or(|row| !row.is_live())
         {
-            self.send_observed_address(ping.seq, from, context.max_len);
+            self.report_failed_validation(sender, from, Some(ping.seq));
         }
     }
 
@@ -265,10 +265,13 @@ impl<A: Address, S: Storage> Node<A, S> {
                 max_len,
                 ..context.build_reply(Some(Message::Ping(ping)))
             });
+        } else {
+            self.contacts.validations.grant_reply_budget(target, context.from, context.max_len);
         }
     }
 
     /// Matches an ack to its ping by sequence number and sender, and handles it accordingly.
+    #[cfg_attr(target_pointer_width = "32", inline(never))]
     fn handle_ack(&mut self, ack: Ack, context: &PacketContext<'_, A>) {
         let (seq, sender) = (ack.seq, context.packet.header.sender);
         if let Some(acked) = self.detector.prober.handle_ack(seq, sender, self.now) {

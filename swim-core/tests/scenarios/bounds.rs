@@ -261,6 +261,51 @@ fn assert_no_amplification(many: bool, len: usize) {
     assert!(to_victim <= from_victim, "{to_victim} for {from_victim}, {many} {len}");
 }
 
+/// A failed address validation is reported to the source of the advertisement. Each kind of packet
+/// gets a new node here, so that packets without a response cannot hide one with two responses.
+#[test]
+fn forged_advertisements_are_not_amplified() {
+    const NOWHERE: u16 = 88;
+    let messages = every_message(1, C);
+    let follow_ups = [None, ping(1, A), Some(Message::Join(Join { seq: 1 }))];
+    // The sender is unknown, a live member, or a member that has stopped responding.
+    for sender in [100, B, E] {
+        let header = world(passive()).header(sender);
+        for generation in [0, 999] {
+            let mut record = alive(sender, 1);
+            let info = record.info.as_mut().unwrap();
+            (info.address, info.generation) = (NOWHERE, generation);
+            for &message in &messages {
+                let first = forge(&header, message, &[record]);
+                assert_repeats_are_not_amplified(&[&first]);
+                for follow_up in follow_ups {
+                    let second = forge(&header, follow_up, &[]);
+                    assert_repeats_are_not_amplified(&[&first, &second]);
+                }
+            }
+        }
+    }
+}
+
+/// Sends `packets` in turn from the victim's address, for longer than a validation takes.
+fn assert_repeats_are_not_amplified(packets: &[&[u8]]) {
+    for interval in [700, 3_000] {
+        let mut world = alone_with(passive(), &[B, C, D, E]);
+        KNOWN.iter().for_each(|&member| world.add_stub(member));
+        world.sent();
+        let (mut from_victim, mut to_victim) = (0, 0);
+        for (round, packet) in packets.iter().cycle().take(6).enumerate() {
+            // Give the node something to gossip, so that its replies are as long as allowed.
+            world.act(A, |twin, now| twin.set_metadata(&[round as u8], now)).unwrap();
+            let _ = world.inject_bytes(A, VICTIM, packet);
+            world.run(interval);
+            from_victim += packet.len();
+            to_victim += bytes_to_victim(&mut world);
+            assert!(to_victim <= from_victim, "{to_victim} for {from_victim}: {packets:?}");
+        }
+    }
+}
+
 fn bytes_to_victim<const MEMBERS: usize, const METADATA: usize>(
     world: &mut World<MEMBERS, METADATA>,
 ) -> usize {
