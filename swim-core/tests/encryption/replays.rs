@@ -45,6 +45,28 @@ fn a_replayed_packet_does_not_revive_a_dead_member() {
     assert_eq!(world.nodes[&1].live_count(), 3, "it has died");
 }
 
+/// The replayed records have the node's own ID and generation, but a different address.
+#[test]
+fn replays_from_before_an_address_change_cause_no_id_conflict() {
+    let mut world = World::encrypted(3);
+    let recorded: Vec<_> = world.recorded.iter().filter(|sent| sent.from == 1).cloned().collect();
+    let mut node = world.nodes.remove(&1).unwrap();
+    node.set_address(9, world.now).unwrap();
+    world.nodes.insert(9, node);
+    for sent in recorded {
+        let _ = world.inject(9, 1, &sent.bytes);
+        let _ = world.inject(sent.to, 1, &sent.bytes);
+        world.run_millis(100);
+    }
+    world.run(10);
+    assert!(world.stats(9).rejected_local_id > 0, "no replay was decrypted");
+    assert_eq!(world.stats(9).conflicts, 0);
+    for node in world.nodes.values() {
+        let moved = node.member(id(1)).unwrap();
+        assert_eq!((moved.status, moved.address), (Status::Alive, Some(9)));
+    }
+}
+
 /// A node without a clock accepts the first packet that it can decrypt. The next current packet
 /// corrects its time.
 #[test]
