@@ -196,10 +196,7 @@ impl Cluster {
     /// Makes a node flush its layers and then leave the cluster. Its process keeps running until it
     /// is crashed.
     pub fn leave(&mut self, node: usize) {
-        // The leaving node may be the only one that another node can tell about its new address.
-        if self.has_recent_address_change() {
-            self.oracle.allow_false_deaths();
-        }
+        self.record_departure();
         self.with_layered_node(node, |node, now| node.leave(now));
     }
 
@@ -249,10 +246,7 @@ impl Cluster {
     }
 
     fn stop_process(&mut self, node: usize, host_is_up: bool) {
-        // The stopped node may be the only one that knows another node's new address.
-        if self.has_recent_address_change() {
-            self.oracle.allow_false_deaths();
-        }
+        self.record_departure();
         self.interrupt_disk_write(node);
         let process = &mut self.processes[node];
         while let Some(packet_id) = process.next_inbound() {
@@ -265,6 +259,14 @@ impl Cluster {
             self.oracle.clear_observed_rows(node);
             let step = if host_is_up { LoggedStep::Killed } else { LoggedStep::Crashed };
             self.recorder.record_step(self.now, node, step);
+        }
+    }
+
+    /// Allows false deaths if a node leaves or stops just after an address change, because it may
+    /// be the only node that could spread the new address.
+    fn record_departure(&mut self) {
+        if self.has_recent_address_change() {
+            self.oracle.allow_false_deaths();
         }
     }
 
