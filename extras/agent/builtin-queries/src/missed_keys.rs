@@ -68,12 +68,18 @@ pub async fn fetch_missed_keys_on_rejoin(swim: Swim, keys: KeyStore, warn: fn(&s
     }
     let mut events = swim.events();
     // The agent may have joined before this task subscribed to the events.
-    let mut has_joined = swim.members().iter().any(|member| member.id != swim.id());
-    while std::mem::take(&mut has_joined) || wait_for_rejoin(&mut events).await.is_some() {
+    let has_joined = swim.members().iter().any(|member| member.id != swim.id());
+    if !has_joined && wait_for_rejoin(&mut events).await.is_none() {
+        return;
+    }
+    loop {
         sleep(SETTLE_TIME).await;
         while let Ok(Some(_)) = timeout(Duration::ZERO, events.next()).await {}
         fetch_keys_from_peers(&swim, &keys, warn).await;
         sleep(MIN_FETCH_INTERVAL).await;
+        if wait_for_rejoin(&mut events).await.is_none() {
+            return;
+        }
     }
 }
 
