@@ -49,7 +49,7 @@ pub(crate) struct AddressAdvertisement<A> {
     /// address may be longer.
     pub len: u16,
     /// How many bytes may be sent to `observed` to report a failed validation. Only a packet that
-    /// gets no other reply adds to this budget, because its source address may be spoofed.
+    /// gets no other reply can pay for the report, because its source address may be spoofed.
     pub reply_budget: u16,
     /// Whether the advertisement came from the node itself rather than through gossip.
     pub is_first_hand: bool,

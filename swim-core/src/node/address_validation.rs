@@ -144,14 +144,14 @@ impl<A: Address, S: Storage> Node<A, S> {
             Some(Message::Join(join)) if is_first_hand => Some(join.seq),
             _ => None,
         };
-        // A third-party record has no source to report to, so the report goes to the advertised
-        // address in place of the pings.
-        let (observed, len, reply_budget) = if is_first_hand {
-            (context.from, context.max_len, 0)
+        let (observed, len) = if is_first_hand {
+            (context.from, context.max_len)
         } else {
-            let len = validation_ping_len(info, context.max_len);
-            (info.address, len, len)
+            (info.address, validation_ping_len(info, context.max_len))
         };
+        // The packet's source may still get a reply, so it has no budget yet. Any other address can
+        // use the bytes reserved for its pings, which are not sent if the ID is in use.
+        let reply_budget = if observed == context.from { 0 } else { len };
         let advertisement = AddressAdvertisement {
             id,
             incarnation: info.incarnation,

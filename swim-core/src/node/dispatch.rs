@@ -266,6 +266,7 @@ impl<A: Address, S: Storage> Node<A, S> {
                 ..context.build_reply(Some(Message::Ping(ping)))
             });
         } else {
+            // The packet gets no reply now, so it can pay for the report of a failed validation.
             self.contacts.validations.grant_reply_budget(target, context.from, context.max_len);
         }
     }

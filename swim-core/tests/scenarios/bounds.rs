@@ -287,6 +287,18 @@ fn forged_advertisements_are_not_amplified() {
     }
 }
 
+/// The member acks at its real address, so the report is the only packet that the record can cause.
+#[test]
+fn a_forged_record_that_moves_a_member_to_the_source_address_is_not_amplified() {
+    let mut record = alive(B, 1);
+    let info = record.info.as_mut().unwrap();
+    (info.address, info.generation) = (VICTIM, 999);
+    for message in every_message(1, C) {
+        let packet = forge(&world(passive()).header(100), message, &[record]);
+        assert_repeats_are_not_amplified(&[&packet]);
+    }
+}
+
 /// Sends `packets` in turn from the victim's address, for longer than a validation takes.
 fn assert_repeats_are_not_amplified(packets: &[&[u8]]) {
     for interval in [700, 3_000] {
