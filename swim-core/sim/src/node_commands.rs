@@ -196,7 +196,7 @@ impl Cluster {
     /// Makes a node flush its layers and then leave the cluster. Its process keeps running until it
     /// is crashed.
     pub fn leave(&mut self, node: usize) {
-        self.record_departure();
+        self.allow_false_deaths_after_address_change();
         self.with_layered_node(node, |node, now| node.leave(now));
     }
 
@@ -246,7 +246,7 @@ impl Cluster {
     }
 
     fn stop_process(&mut self, node: usize, host_is_up: bool) {
-        self.record_departure();
+        self.allow_false_deaths_after_address_change();
         self.interrupt_disk_write(node);
         let process = &mut self.processes[node];
         while let Some(packet_id) = process.next_inbound() {
@@ -264,7 +264,7 @@ impl Cluster {
 
     /// Allows false deaths if a node leaves or stops just after an address change, because it may
     /// be the only node that could spread the new address.
-    fn record_departure(&mut self) {
+    fn allow_false_deaths_after_address_change(&mut self) {
         if self.has_recent_address_change() {
             self.oracle.allow_false_deaths();
         }
