@@ -45,13 +45,13 @@ impl ChangeDebouncer {
         self.changes = Some((first, now));
     }
 
-    /// Returns the time at which the batch is due, or `None` if it is empty.
+    /// Returns when the recorded membership changes should be handled, or `None` if there are none.
     pub fn poll_timeout(&self) -> Option<Instant> {
         let (first, latest) = self.changes?;
         Some(latest.saturating_add(self.quiet_period).min(first.saturating_add(self.max_delay)))
     }
 
-    /// Empties the batch. Call this after handling its changes.
+    /// Clears the recorded membership changes. Call this after handling them.
     pub fn clear(&mut self) {
         self.changes = None;
     }

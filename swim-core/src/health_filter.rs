@@ -2,7 +2,8 @@
 
 use crate::member::{NodeId, Status};
 
-/// The number of members that must remain in a list for each unstable member that is excluded.
+/// Caps how many flapping members are left out of a list of healthy members: this many members must
+/// remain for each one that is excluded.
 const REMAINING_PER_EXCLUDED: usize = 3;
 
 /// The health of a member, as input to a [`HealthFilter`].
@@ -84,8 +85,8 @@ pub struct HealthFilter {
 }
 
 impl HealthFilter {
-    /// Creates the filter for a list of members, which may be in any order. A member that has
-    /// several items in the list can be passed once per item.
+    /// Creates the filter for a list of members, which may be in any order. The same member may be
+    /// passed more than once, if it has several entries in the list being filtered.
     ///
     /// This constructor iterates over the list once, or up to 66 times if the cap on exclusions is
     /// reached, and does not allocate.

@@ -12,8 +12,9 @@ use crate::node::AcceptedPacket;
 use crate::node::monitor_ping::{AckId, PingError};
 use crate::time::{self, Instant};
 
-/// The number of pings per interval while waiting for an ack. At 5% loss in each direction one ping
-/// in ten gets no ack, so φ should rise by at most one per ping.
+/// The number of pings per interval while waiting for an ack. Each unanswered ping should raise φ
+/// by at most one (a tenfold increase in confidence), because 5% packet loss in each direction
+/// already leaves one ping in ten unanswered.
 const PINGS_PER_INTERVAL: u32 = 4;
 /// During a long silence, the time between pings backs off to the length of the silence divided by
 /// this value. Otherwise the pings would fill the socket buffer of a paused process.
@@ -22,9 +23,10 @@ const BACKOFF_DIVISOR: u32 = 16;
 const MAX_BACKOFF: u32 = 1_000_000;
 /// The RTT that is assumed until the first ack arrives, in microseconds (as in RFC 6298).
 const INITIAL_RTT: u32 = 1_000_000;
-/// Controls how the step (the delay that raises φ by one) adapts. Each ack shortens the step by
-/// `1 / DECAY_DIVISOR` of its length, while an ack that is more than [`CALIBRATED_PHI`] steps late
-/// lengthens it. The two effects balance when about one ack in a thousand is that late.
+/// Controls how quickly the monitor adapts its `step`, the length of silence that raises φ by one.
+/// Each ack shortens the step by `1 / DECAY_DIVISOR` of its length, while an ack that is more than
+/// [`CALIBRATED_PHI`] steps late lengthens it. The two effects balance when about one ack in a
+/// thousand is that late.
 const DECAY_DIVISOR: u32 = 8_192;
 const CALIBRATED_PHI: u32 = 3;
 /// The minimum time between probes that are triggered by ICMP errors, because the errors may be
@@ -101,7 +103,7 @@ pub struct Monitor {
     interval: u32,
     /// An estimate of the median RTT, or `None` before the first ack.
     rtt: Option<u32>,
-    /// The delay that raises φ by one.
+    /// How much longer the member must stay silent for φ to rise by one.
     step: u32,
     next_ping_at: Instant,
     /// ICMP errors that arrive before this time do not trigger a probe.
@@ -120,8 +122,8 @@ pub struct Monitor {
 struct PingRound {
     started_at: Instant,
     ack: AckId,
-    /// The length of the silence up to the latest ping, excluding any time during which the local
-    /// node was not observing.
+    /// How long the member had been silent when the latest ping was sent, excluding any time during
+    /// which the local node was not monitoring it.
     silence: u32,
     /// The time of the latest ping, or `None` while the local node is asleep or has left.
     last_ping_at: Option<Instant>,
@@ -299,7 +301,8 @@ impl Monitor {
         round.silence.saturating_add(saturating_micros(observed))
     }
 
-    /// Updates the step and the RTT estimate after an ack that ended a silence of the given length.
+    /// Updates the RTT estimate and the rate at which φ rises, given how long the member was silent
+    /// before its ack.
     fn update_phi_scale_and_rtt(&mut self, silence: u32) {
         // Cap the first RTT sample, because a sample inflated by a pause would hide failures for
         // many intervals.

@@ -30,7 +30,8 @@ pub struct NoMessages;
 pub trait Sealed: Copy + 'static {
     /// The capability bits that the node advertises.
     const CAPABILITY: u8;
-    /// Whether the runner forwards acks to monitors.
+    /// Whether the profile supports φ-accrual monitors, to which the runner then forwards ping
+    /// acks.
     const HAS_MONITORS: bool = true;
     /// The node's capacity limits and optional features.
     type Limits: Limits + Copy + Default;

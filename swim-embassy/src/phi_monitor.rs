@@ -157,8 +157,8 @@ impl<const MEMBERS: usize, const METADATA: usize, M: Profile> fmt::Debug
     }
 }
 
-/// Receives acks from the runner on behalf of all monitors. It is created together with the first
-/// monitor.
+/// The inbox through which the runner passes ping acks to the φ-accrual monitors. It is created
+/// together with the first monitor.
 pub(crate) struct MonitorAckInbox {
     slots: [AwaitedAckSlot; MAX_MONITORS],
     /// Delivers an ack to the monitor that is waiting for it. This is a function pointer so that

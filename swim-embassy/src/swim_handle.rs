@@ -223,7 +223,8 @@ impl<'d, const MEMBERS: usize, const METADATA: usize, M: Profile> Swim<'d, MEMBE
         Ok(())
     }
 
-    /// Wakes up early from an announced sleep, or cancels a pending one.
+    /// Wakes this node early from the sleep that it announced to the cluster, or cancels the sleep
+    /// if it has not begun yet.
     pub fn wake(self) {
         self.shared.modify_node(|node| node.wake(clock::now()));
     }
@@ -322,7 +323,7 @@ pub struct MemberInfo<const METADATA: usize> {
     pub metadata: Vec<u8, METADATA>,
     /// When the member's status last changed. See [`Member::since`].
     pub since: Instant,
-    /// Whether the member is in an announced sleep. See [`Member::asleep`].
+    /// Whether the member has announced that it is asleep. See [`Member::asleep`].
     pub asleep: bool,
     /// Whether the member has announced that it is flapping. See [`Member::is_unstable`].
     pub unstable: bool,

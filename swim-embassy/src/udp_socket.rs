@@ -32,7 +32,8 @@ const MAX_RX_FULL_SIZE_DATAGRAMS: usize = 2;
 /// needed because a datagram that waits for an ARP reply delays all others, and spoofed requests
 /// can name any number of unresponsive hosts.
 const ARP_TIMEOUT_INTERVAL: Duration = Duration::from_millis(250);
-/// The burst size of the token bucket for ARP timeouts, expressed as a duration.
+/// The capacity of the token bucket that limits ARP timeouts, expressed as the time that the bucket
+/// takes to refill.
 const ARP_TIMEOUT_BURST: Duration = Duration::from_secs(1);
 
 /// A handle to the socket. The runner sends and receives datagrams, while the network stack's task

@@ -73,23 +73,24 @@ pub enum AgentEvent {
     MemberUpdated(MemberRecord),
     /// A member was evicted to add another one, because the member table is full.
     MemberForgotten(MemberRecord),
-    /// The φ of a member watched with `--monitor` reached the threshold. The member's status is
-    /// unchanged.
+    /// The phi-accrual suspicion level of a member watched with `--monitor` reached the threshold.
+    /// The member's status is unchanged.
     MemberUnresponsive(MemberRecord),
     /// A member that was reported as unresponsive is responding again.
     MemberResponsive(MemberRecord),
     /// Events were dropped because the agent could not print them in time. A `member_known` event
     /// follows for each member.
     Lagged { missed: u64 },
-    /// The current state of one member, reported after `lagged`.
+    /// The current state of one member. Follows a `lagged` event, so that a reader that missed
+    /// events can catch up.
     MemberKnown {
         #[serde(with = "StatusDef")]
         status: Status,
         #[serde(flatten)]
         member: MemberRecord,
     },
-    /// The agent refuted a claim by other members that it had failed, or a claim that was really
-    /// about its previous process.
+    /// The agent refuted a claim that it had failed. The claim may have been about the agent's
+    /// process from before a restart.
     Refuted {
         /// The incarnation number that the agent used to refute the claim.
         incarnation: u32,
@@ -132,8 +133,8 @@ pub enum AgentEvent {
     },
     /// The key file could not be reloaded. The keys are unchanged.
     KeyFileError { reason: String },
-    /// A key change skipped a rotation step, so this agent is cut off from the members that did not
-    /// make the same change.
+    /// The agent's keys were changed without following the key rotation order (install, use,
+    /// remove). The agent is cut off from members that did not make the same change.
     KeyStepSkipped { reason: String },
     /// The configuration and the token were reloaded.
     Reloaded {
@@ -195,12 +196,11 @@ pub enum AgentEvent {
     },
     /// The client was too slow and missed some log lines.
     LogLagged { missed: u64 },
-    /// A library event without a variant of its own, described by the library's `Display` text.
+    /// Any other event from the SWIM library, formatted with `Display`.
     Notice { text: String },
-    /// Neither probe targets nor relays respond, so the agent cannot detect failures.
+    /// All direct and indirect probes go unanswered, so the agent cannot detect failures.
     AllProbesFailing,
-    /// The agent is not receiving packets from any other member, and withholds reports of their
-    /// deaths.
+    /// The agent receives no packets from any other member, so it holds off reporting them as dead.
     Isolated,
     /// The agent is no longer isolated: it has regained contact, or has no other members left.
     IsolationEnded,
@@ -244,8 +244,8 @@ pub struct MemberRecord {
     pub generation: u16,
     /// Whether the member has announced that it is sleeping and will not respond for a while.
     pub asleep: bool,
-    /// Whether the member's host responded when the member was suspected, which indicates that only
-    /// the process is paused.
+    /// Whether the member's process appears to be paused: the member was suspected, but its host
+    /// still responded.
     #[serde(default)]
     pub paused: bool,
     /// Whether the member has announced that it is flapping. Omitted from JSON if `false`.

@@ -1,9 +1,9 @@
 //! Serf's Lamport clocks. A member gives each message a timestamp later than that of every message
 //! it has seen.
 
-/// Up to this Lamport time, a single message can advance a clock by any amount. Without the limit,
-/// a forged message could move a clock close to `u64::MAX`, where the clock would soon wrap around
-/// to zero.
+/// The Lamport time up to which a single message can advance a clock freely. Beyond this time, the
+/// size of each jump is limited. Without the limit, a forged message could move a clock close to
+/// `u64::MAX`, where the clock would soon wrap around to zero.
 const MAX_JUMP_TIME: u64 = 1 << 62;
 /// Beyond [`MAX_JUMP_TIME`], the maximum amount by which a single message can advance a clock.
 const MAX_STEP: u64 = 1 << 32;

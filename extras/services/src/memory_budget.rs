@@ -29,15 +29,15 @@ pub(crate) struct BudgetedServiceEntries {
     swim: Swim,
     changed: ChangedMembers,
     members: BTreeMap<NodeId, MemberEntries>,
-    /// The memory that the admitted entries of a single member may use, in bytes.
+    /// Each member's share of the memory budget for service entries, in bytes.
     share: usize,
 }
 
 #[derive(Default)]
 struct MemberEntries {
     admitted: Entries,
-    /// The number and the estimated memory use of all the member's service entries, admitted or
-    /// not.
+    /// The count and estimated memory use of the member's service entries, including those that do
+    /// not fit the memory budget.
     count: usize,
     cost: usize,
 }
@@ -52,7 +52,8 @@ impl BudgetedServiceEntries {
         self.members.get(&member)?.admitted.get(key)
     }
 
-    /// Returns the number of published service entries, including those that were not admitted.
+    /// Returns the number of published service entries, including those that do not fit the memory
+    /// budget.
     pub(crate) fn published_count(&self) -> usize {
         self.members.values().map(|member| member.count).sum()
     }
@@ -87,8 +88,8 @@ impl BudgetedServiceEntries {
         changed
     }
 
-    /// Recomputes the number and memory cost of a member's entries. Holds the replica's lock for
-    /// one pass over at most 1 MiB.
+    /// Recomputes the number and memory cost of a member's entries. The replicated state stays
+    /// locked while at most 1 MiB of entries is scanned.
     fn update_memory_cost(&mut self, id: NodeId) {
         let member = self.members.entry(id).or_default();
         member.count = 0;

@@ -7,7 +7,7 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
-/// The marker that separates the failure reason from the preceding fields.
+/// The marker in an encoded service entry that precedes the reason why the instance is unhealthy.
 const FAILING_MARKER: &str = " failing=";
 
 /// A service registration: the value that a member publishes in its [state
@@ -65,7 +65,7 @@ pub struct ServiceEntry {
     /// The results of the instance's health checks, at most [`MAX_CHECKS`](Self::MAX_CHECKS).
     ///
     /// The results are informational: `failing` alone determines whether the instance is healthy.
-    /// The agent omits the results for a service that has no ID and a single ordinary check.
+    /// The agent omits the results if the service has no ID and has only one ordinary check.
     pub checks: Vec<CheckResult>,
     /// The reason why the instance is unhealthy, or `None` if it is healthy.
     pub failing: Option<String>,

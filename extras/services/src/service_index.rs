@@ -157,7 +157,7 @@ impl ServiceIndex {
     }
 
     /// Returns the lowest member ID, starting at `first`, that has entries for the service `name`.
-    /// This is a tree lookup, so skipping the ignored entries of a member costs nothing.
+    /// The tree lookup jumps straight to that member without scanning the entries in between.
     fn next_member_with_service(&self, name: &str, first: NodeId) -> Option<NodeId> {
         let (id, _) = self.services.get(name)?.keys.range((first, Arc::default())..).next()?;
         Some(*id)

@@ -17,8 +17,8 @@ pub struct MessagesConfig {
     /// Minimum interval between announcements of new broadcast messages. The first message is
     /// announced immediately, and further messages within the interval are batched. Default: 10 ms.
     pub announce_interval: Duration,
-    /// Maximum number of new bytes that are piggybacked on an announcement. If there is more new
-    /// data, the other members pull it instead. Default: 128.
+    /// Maximum number of message bytes that are sent inline when new messages are announced to
+    /// peers. If there is more new data, the other members pull it instead. Default: 128.
     pub max_push: usize,
     /// Maximum number of bytes to request at once. The limit grows up to eightfold for peers with a
     /// long response time. Default: 32 KiB.
@@ -97,9 +97,9 @@ impl From<MessagesConfig> for ClampedConfig {
     }
 }
 
-/// Upper bound of [`MessagesConfig::retention`]. The bound is half the greatest age that a
-/// timestamp can represent. The other half keeps a message's age unambiguous if the message is
-/// queued for a long time before this process handles it.
+/// Upper bound of [`MessagesConfig::retention`]. Timestamps wrap around, so retention is limited to
+/// half their range. This leaves enough margin to compute a message's age even if it was queued for
+/// a long time.
 const MAX_RETENTION: micros::Duration = micros::Duration::from_micros(MAX_AGE.as_micros() / 2);
 /// Lower bound of [`MessagesConfig::window`], in bytes.
 const MIN_WINDOW: u32 = 64;

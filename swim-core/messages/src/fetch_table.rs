@@ -14,8 +14,8 @@ use crate::timestamp::Timestamp;
 /// the log starts a new fetch.
 pub(crate) const MAX_ATTEMPTS: u8 = 24;
 
-/// Number of requests without progress after which a fetch counts as stalled and can be evicted by
-/// a new one.
+/// A log download counts as stalled after this many requests yield no new data. A new download may
+/// then replace it.
 const STALLED_AFTER_ATTEMPTS: u8 = 4;
 
 /// Upper bound of the backoff between two requests, unless the peer's retry timeout is longer.
@@ -49,7 +49,8 @@ pub(crate) struct PendingPull {
     pub number: PullRequestId,
     /// The end position of the requested range.
     pub until: u64,
-    /// Whether the request was limited by the data that the peer had, rather than by the window.
+    /// Whether the request was smaller than the flow control window because the peer had no more
+    /// data.
     pub is_source_limited: bool,
     /// The [minimum length](crate::replicated_log::Log::min_owner_end) of the owner's log, as
     /// inferred from the local copy when the request was sent.
@@ -69,7 +70,7 @@ pub(crate) struct LogFetch<P> {
     pub is_relayed: bool,
     /// The highest end position that any peer has announced.
     pub announced_end: u64,
-    /// The highest announced end position that is known to be a record boundary.
+    /// The highest log position that a peer has announced as the end of a complete record.
     pub record_end: u64,
     /// The ranges that were received out of order, sorted and non-overlapping.
     out_of_order: P,
@@ -133,8 +134,8 @@ impl<P: List<ByteRange> + Default> LogFetch<P> {
         let _ = self.insert_out_of_order_range(range);
     }
 
-    /// Records that a peer has missing data. The peer replaces the known source that has the least
-    /// data.
+    /// Records that a peer has log data that this node lacks. The peer replaces whichever known
+    /// download source has the least data.
     pub(crate) fn add_source(&mut self, source: FetchSource) {
         self.announced_end = self.announced_end.max(source.next);
         if source.member == self.log.owner {
@@ -212,7 +213,7 @@ impl<P: List<ByteRange> + Default> LogFetch<P> {
     }
 
     /// Returns the end of the highest out-of-order range, or 0 if there is none.
-    pub(crate) fn highest_received(&self) -> u64 {
+    pub(crate) fn highest_out_of_order_end(&self) -> u64 {
         self.out_of_order.as_slice().last().map_or(0, |range| range.end)
     }
 
@@ -234,9 +235,9 @@ impl<P: List<ByteRange> + Default> LogFetch<P> {
         })
     }
 
-    /// Returns the end position for a request that starts at `next` and must cover `missing` bytes,
-    /// not counting the bytes that were already received.
-    pub(crate) fn request_end(&self, missing: u64, next: u64) -> u64 {
+    /// Returns the log position at which a request from `next` must end to fetch `missing` new
+    /// bytes, skipping ranges that have already arrived.
+    pub(crate) fn request_end_position(&self, missing: u64, next: u64) -> u64 {
         let mut end = next.saturating_add(missing);
         for range in self.out_of_order.as_slice() {
             if range.start >= end {
@@ -357,7 +358,7 @@ mod tests {
         assert_eq!(fetch.take_contiguous_ranges(20), 40);
         assert_eq!(fetch.missing_ranges(40, 45).collect::<Vec<_>>(), [range((40, 45))]);
         assert_eq!(fetch.take_contiguous_ranges(66), 66);
-        assert_eq!(fetch.highest_received(), 80);
+        assert_eq!(fetch.highest_out_of_order_end(), 80);
     }
 
     #[test]

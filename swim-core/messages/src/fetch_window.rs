@@ -15,8 +15,8 @@ pub(crate) const INITIAL_WINDOW: u32 = 4 << 10;
 const MIN_WINDOW: u32 = 1 << 10;
 /// Target for the time between the first and the last packet of a response.
 pub(crate) const TARGET_TRANSFER_TIME: Duration = Duration::from_millis(50);
-/// Number of timed-out requests that are tolerated before the window shrinks, on a path that has
-/// delivered a response before.
+/// Number of requests that may time out before the flow control window shrinks. Applies once the
+/// network path has delivered a response.
 const MAX_LOSSES: u8 = 3;
 /// Number of timed-out requests after which the path is suspected of dropping large packets.
 const SMALL_PACKETS_AFTER: u8 = 6;
@@ -50,7 +50,7 @@ impl FetchWindow {
 
     /// Returns how many bytes to request next, given the number of requests that have timed out.
     /// The result is at most `max_window`.
-    pub(crate) fn next_window(&mut self, timeouts: u8, max_window: u32) -> u32 {
+    pub(crate) fn next_window_size(&mut self, timeouts: u8, max_window: u32) -> u32 {
         self.window = self.window.min(max_window);
         if timeouts > if self.has_responded { MAX_LOSSES } else { 0 } {
             self.shrink_window();
@@ -104,7 +104,7 @@ mod tests {
 
     /// Simulates one request whose response takes `millis` milliseconds.
     fn respond(flow: &mut FetchWindow, millis: u64) -> u32 {
-        let requested = flow.next_window(0, MAX_WINDOW);
+        let requested = flow.next_window_size(0, MAX_WINDOW);
         flow.on_packet_received(false, Instant::ZERO);
         flow.on_response_complete(
             false,
@@ -120,10 +120,10 @@ mod tests {
         assert_eq!(fast, [4 << 10, 8 << 10, 16 << 10, 32 << 10, 64 << 10]);
         // 100 bytes per millisecond.
         for _ in 0..9 {
-            let len = flow.next_window(0, MAX_WINDOW);
+            let len = flow.next_window_size(0, MAX_WINDOW);
             respond(&mut flow, u64::from(len) / 100);
         }
-        assert!((4_900..5_100).contains(&flow.next_window(0, MAX_WINDOW)), "{flow:?}");
+        assert!((4_900..5_100).contains(&flow.next_window_size(0, MAX_WINDOW)), "{flow:?}");
     }
 
     #[test]
@@ -131,23 +131,23 @@ mod tests {
         let (mut flow, now) = (FetchWindow::new(), Instant::ZERO);
         assert_eq!(
             (
-                flow.next_window(0, MAX_WINDOW),
-                flow.next_window(1, MAX_WINDOW),
-                flow.next_window(5, MAX_WINDOW)
+                flow.next_window_size(0, MAX_WINDOW),
+                flow.next_window_size(1, MAX_WINDOW),
+                flow.next_window_size(5, MAX_WINDOW)
             ),
             (INITIAL_WINDOW, MIN_WINDOW, MIN_WINDOW)
         );
         assert_eq!(flow.max_chunk_len, u32::MAX);
-        flow.next_window(6, MAX_WINDOW);
+        flow.next_window_size(6, MAX_WINDOW);
         assert_eq!(flow.max_chunk_len, SMALL_CHUNK_LEN);
         flow.on_packet_received(true, now);
-        flow.next_window(0, MAX_WINDOW);
+        flow.next_window_size(0, MAX_WINDOW);
         assert_eq!(flow.max_chunk_len, u32::MAX, "it may have been loss");
-        flow.next_window(1, MAX_WINDOW);
+        flow.next_window_size(1, MAX_WINDOW);
         assert_eq!(flow.max_chunk_len, SMALL_CHUNK_LEN, "it was not");
-        flow.next_window(0, MAX_WINDOW);
+        flow.next_window_size(0, MAX_WINDOW);
         flow.on_packet_received(false, now);
-        flow.next_window(1, MAX_WINDOW);
+        flow.next_window_size(1, MAX_WINDOW);
         assert_eq!(flow.max_chunk_len, u32::MAX, "long packets arrive");
     }
 }

@@ -24,8 +24,8 @@ pub enum Kind {
     /// A compaction marker. Its payload is the log position, encoded as a varint, at which the
     /// member's state now starts.
     Start,
-    /// An empty record that a log's owner appends at a position where other members hold forged
-    /// bytes, so that those members detect the forgery. Fillers are not delivered to the
+    /// An empty record that exposes forged data. The log's owner appends it where other members
+    /// hold forged bytes, so that they notice the mismatch. Fillers are not delivered to the
     /// application.
     Filler,
     /// A kind that was introduced by a later release. Applications should ignore it.

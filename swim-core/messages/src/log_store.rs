@@ -27,7 +27,7 @@ const MAX_LOCAL_LOGS: usize = 1 << 14;
 /// The maximum rounding error of an age that is computed from timestamps.
 const TIMESTAMP_MARGIN: Duration = Duration::from_millis(20);
 
-/// Tolerance for the fact that members compute slightly different ages for the same message.
+/// Safety margin for message ages, which each member computes slightly differently.
 pub(crate) const CLOCK_MARGIN: Duration = Duration::from_secs(1);
 
 /// The properties of a log that anti-entropy compares.
@@ -87,8 +87,8 @@ impl<M: Memory> LogStore<M> {
     }
 
     /// Returns the maximum age of the messages to deliver when this node starts reading a log. The
-    /// age is less than the retention period, because this node may already have delivered and then
-    /// discarded a log that was idle for the whole period.
+    /// limit is below the retention period to avoid duplicates: this node may already have
+    /// delivered older messages and then discarded their log.
     pub(crate) fn max_delivery_age(&self, now: Instant) -> Duration {
         let since_cutoff =
             now.duration_since(self.delivery_cutoff).saturating_add(TIMESTAMP_MARGIN);
@@ -163,7 +163,7 @@ impl<M: Memory> LogStore<M> {
         id: LogId,
         update: impl FnOnce(&mut Log<M::Buffer>) -> R,
     ) -> Option<R> {
-        let (log, remote_bytes) = self.borrow_for_update(id)?;
+        let (log, remote_bytes) = self.borrow_log_and_subtract_len(id)?;
         let result = update(log);
         *remote_bytes = remote_bytes.saturating_add(log.len());
         Some(result)
@@ -172,7 +172,10 @@ impl<M: Memory> LogStore<M> {
     /// Borrows a remote log and the total byte count, after subtracting the log's length from the
     /// count. The caller must add the new length back. This is the non-generic part of
     /// `update_remote_log`, split out to save flash.
-    fn borrow_for_update(&mut self, id: LogId) -> Option<(&mut Log<M::Buffer>, &mut usize)> {
+    fn borrow_log_and_subtract_len(
+        &mut self,
+        id: LogId,
+    ) -> Option<(&mut Log<M::Buffer>, &mut usize)> {
         let position = self.index_of(id).ok()?;
         let log = self.remote.as_mut_slice().get_mut(position)?;
         self.remote_bytes = self.remote_bytes.saturating_sub(log.len());

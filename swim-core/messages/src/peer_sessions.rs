@@ -27,8 +27,8 @@ type SeenPacketNumbers<M> = <M as Memory>::List<u64, REPLAY_WINDOW_LEN_EMBEDDED,
 /// The peers from which packets have arrived, sorted by node ID and key ID.
 pub(crate) struct PeerSessions<M: Memory> {
     senders: M::Logs<PeerSession<SeenPacketNumbers<M>>>,
-    /// The latest packet number of the most recently evicted peer. Packets with this or a lower
-    /// number may be replays.
+    /// The last packet number received from the peer that was most recently evicted from this
+    /// table. Packets with this or a lower number may be replays.
     last_evicted: Option<PacketNumber>,
 }
 
@@ -69,7 +69,7 @@ impl<M: Memory> PeerSessions<M> {
         let packet = packet.unwrap_or(CLEARTEXT_PACKET_NUMBER);
         let position = match self.index_of(id, packet.key) {
             Ok(position) => position,
-            Err(_) if is_encrypted && self.may_be_evicted_replay(packet) => return false,
+            Err(_) if is_encrypted && self.may_be_replay_from_evicted_peer(packet) => return false,
             Err(_) => self.add(id, packet, now),
         };
         let Some(sender) = self.senders.as_mut_slice().get_mut(position) else { return false };
@@ -120,8 +120,8 @@ impl<M: Memory> PeerSessions<M> {
         idle.for_each(|sender| sender.seen.reset());
     }
 
-    /// Returns the first entry for a peer. A peer has one entry per encryption key, and the first
-    /// entry holds its cookie and response time.
+    /// Returns a peer's first entry in the session table. A peer has one entry per encryption key,
+    /// and the first entry holds its cookie and response time.
     fn first_entry(&self, id: NodeId) -> Option<&PeerSession<SeenPacketNumbers<M>>> {
         self.senders.as_slice().get(self.first_index_of(id)).filter(|sender| sender.id == id)
     }
@@ -134,7 +134,7 @@ impl<M: Memory> PeerSessions<M> {
         self.senders.as_slice().binary_search_by_key(&(id, key), PeerSession::sort_key)
     }
 
-    fn may_be_evicted_replay(&self, packet: PacketNumber) -> bool {
+    fn may_be_replay_from_evicted_peer(&self, packet: PacketNumber) -> bool {
         let is_same = |last: &PacketNumber| last.key == packet.key;
         self.last_evicted.filter(is_same).is_some_and(|last| packet.number <= last.number)
     }

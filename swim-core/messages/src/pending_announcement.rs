@@ -7,7 +7,8 @@ use crate::log_id::LogId;
 
 /// Maximum number of times an announcement is sent without being confirmed.
 pub(crate) const MAX_ATTEMPTS: u8 = 12;
-/// Number of unconfirmed attempts after which fallback peers also receive the announcement.
+/// Number of unconfirmed attempts after which the announcement is also sent to the next members in
+/// the ring.
 const ATTEMPTS_BEFORE_FALLBACK: u8 = 2;
 /// Maximum number of fallback peers in one attempt.
 const MAX_FALLBACK_PEERS: u8 = 128;

@@ -6,9 +6,9 @@ mod state_hash;
 use core::ops::Range;
 use swim_protocol::micros::Duration;
 
+use crate::advertisement_comparison::LogReadStage;
 use crate::frame::LogExtent;
 use crate::log_buffer::Buffer;
-use crate::log_compare::LogReadStage;
 use crate::log_id::LogId;
 use crate::log_record::{Kind, MAX_HEADER_LEN, RecordHeader, RecordInfo};
 use crate::timestamp::Timestamp;
@@ -71,8 +71,8 @@ impl<B: Buffer + ?Sized> Log<B> {
         self.stage = LogReadStage::Advertised;
     }
 
-    /// Starts reading the log at position `at`. `earlier` is the latest time at which any preceding
-    /// record may have been written.
+    /// Starts reading the log at position `at`. `earlier` is an upper bound on the write time of
+    /// the records before `at`.
     pub(crate) fn start_reading_at(&mut self, at: u64, earlier: Option<Timestamp>) {
         self.skip_to(at);
         self.timing.preceding_write = earlier.filter(|_| at > 0);
@@ -151,8 +151,8 @@ impl<B: Buffer + ?Sized> Log<B> {
         self.complete_position < self.next_position
     }
 
-    /// Returns the minimum length that the owner's log must have if the local copy is correct. The
-    /// minimum is the end of the trailing incomplete record if there is one, and otherwise
+    /// Returns a lower bound on the length of the original log, assuming that this copy is correct.
+    /// The minimum is the end of the trailing incomplete record if there is one, and otherwise
     /// [`next_position`](Self::next_position). Returns `u64::MAX` if the trailing bytes are not a
     /// valid record header.
     pub(crate) fn min_owner_end(&self) -> u64 {
@@ -275,7 +275,7 @@ impl<B: Buffer + ?Sized> Log<B> {
         let len = header.len().saturating_add(message.len());
         while self.len().saturating_add(len) > self.bytes.max_len() {
             let is_evictable =
-                min_retention.zip(self.oldest_age(now)).is_some_and(|(min, age)| age >= min);
+                min_retention.zip(self.oldest_record_age(now)).is_some_and(|(min, age)| age >= min);
             if !is_evictable || !self.drop_oldest_record() {
                 return false;
             }
@@ -285,13 +285,13 @@ impl<B: Buffer + ?Sized> Log<B> {
         self.write_at(message_at, message);
         self.next_position = self.next_position.saturating_add(len as u64);
         self.timing.on_write(now);
-        self.scan_complete_records();
+        self.advance_past_complete_records();
         (self.read_position, self.stage) = (self.next_position, LogReadStage::Reading);
         true
     }
 
-    /// Removes whole records from a local log and moves the later records up. The removed records
-    /// must not have been sent to any peer.
+    /// Removes whole records from a log that this node owns, and shifts the later records to close
+    /// the gap. The removed records must not have been sent to any peer.
     pub(crate) fn remove_range(&mut self, Range { start, end }: Range<u64>) {
         let (from, to, len) = (self.buffer_index(start), self.buffer_index(end), self.len());
         if from <= to && to <= len {
@@ -323,7 +323,7 @@ impl<B: Buffer + ?Sized> Log<B> {
     pub(crate) fn mark_received_up_to(&mut self, next: u64, now: Timestamp) {
         if next > self.next_position {
             self.next_position = next;
-            self.scan_complete_records();
+            self.advance_past_complete_records();
             self.timing.on_write(self.timing.owner_time(now));
         }
     }

@@ -1,7 +1,8 @@
 //! Counters for monitoring the messaging layer.
 
 swim_protocol::counters! {
-    /// Counts what the layer has processed and dropped since it was created.
+    /// Counters of the messages, frames and packets that the messaging layer has processed or
+    /// dropped.
     #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
     #[non_exhaustive]
     pub struct Stats {
@@ -33,8 +34,8 @@ swim_protocol::counters! {
         pub fetches_abandoned,
         /// Outgoing frames that were dropped because they did not fit in an empty packet.
         pub frames_too_long,
-        /// Outgoing frames that were dropped because the send queue was full. Later frames make up
-        /// for them.
+        /// Outgoing frames that were dropped because the send queue was full. Later frames recover
+        /// from the loss.
         pub outbox_full,
         /// Delivery and loss events that were dropped because the driver did not poll them in time.
         pub events_dropped,

@@ -11,13 +11,14 @@ pub trait Memory: Copy + Default {
     type Buffer: Buffer;
     /// The buffer type for a log that this node writes.
     type LocalBuffer: Buffer;
-    /// A list that can hold one item per remote log.
+    /// A list with room for one item for each log replicated from another member.
     type Logs<T>: List<T>;
-    /// A list with a capacity of `EMBEDDED` items in fixed memory and `SERVER` items on the heap.
+    /// A bounded list whose capacity is `EMBEDDED` with fixed-size storage, or `SERVER` with heap
+    /// storage.
     type List<T, const EMBEDDED: usize, const SERVER: usize>: List<T> + Default;
 
-    /// Whether this memory supports [`LayerKind::State`](crate::LayerKind::State). If it does not,
-    /// the compiler removes the code for per-node state.
+    /// Whether this memory supports [`LayerKind::State`](crate::LayerKind::State). If `false`, the
+    /// code that replicates per-node state is compiled out.
     const STATE: bool = true;
 
     /// Creates an empty buffer for a remote log.

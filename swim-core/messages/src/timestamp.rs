@@ -12,9 +12,9 @@ const TICK_MICROS: u64 = 10_000;
 /// age.
 pub(crate) const MAX_AGE: Duration = Duration::from_secs(300);
 
-/// A time on the clock of a log's owner, in units of 10 ms, which wraps around after 655 s. Each
-/// reader tracks the offset between the owner's clock and the local clock, so members do not need
-/// synchronized clocks.
+/// A timestamp from the clock of the member that writes a log. It counts in units of 10 ms and
+/// wraps around after 655 s. Each reader tracks the offset between the owner's clock and the local
+/// clock, so members do not need synchronized clocks.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Timestamp(#[serde(with = "postcard::fixint::le")] u16);
 
@@ -51,10 +51,11 @@ impl Timestamp {
         }
     }
 
-    /// Returns this clock offset updated with a new sample. Network delay can only make a sample
-    /// too low, so a higher sample is adopted immediately and a lower sample has little weight.
+    /// Combines this estimate of the offset between two clocks with a new sample, and returns the
+    /// new estimate. Network delay can only make a sample too low, so a higher sample is adopted
+    /// immediately and a lower sample has little weight.
     #[must_use]
-    pub(crate) const fn smooth_offset(self, measured: Self) -> Self {
+    pub(crate) const fn with_offset_sample(self, measured: Self) -> Self {
         match self.0.wrapping_sub(measured.0) {
             late @ 0..=HALF_RANGE => Self(self.0.wrapping_sub(late.div_ceil(8))),
             _ => measured,
@@ -86,7 +87,7 @@ mod tests {
 
     #[test]
     fn a_late_packet_hardly_changes_a_clock() {
-        let clock = at(100).smooth_offset(at(92));
-        assert_eq!((clock, clock.smooth_offset(at(101))), (at(99), at(101)));
+        let clock = at(100).with_offset_sample(at(92));
+        assert_eq!((clock, clock.with_offset_sample(at(101))), (at(99), at(101)));
     }
 }

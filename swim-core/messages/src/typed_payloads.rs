@@ -113,8 +113,8 @@ macro_rules! impl_payload_codec {
 impl_payload_codec!(NamedEvent, QueryRequest, QueryResponse);
 
 /// Selects the members that should respond to a query, by a comma-separated list of tags such as
-/// `role=cache,zone=eu`. A member must have all of the tags. A key without a value matches any
-/// value, and an empty filter matches all members.
+/// `role=cache,zone=eu`. A member must have all of the tags. A tag given without a value matches
+/// any member that has that tag. An empty filter matches all members.
 ///
 /// The sender of a query also applies the filter to its member table, to determine which members
 /// are expected to respond.

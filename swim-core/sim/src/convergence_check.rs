@@ -21,7 +21,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 impl Cluster {
     /// Clears all faults and runs until all member tables are equal. Once the faults are cleared,
-    /// any new false death counts as a violation again.
+    /// declaring a healthy member dead fails the run again.
     ///
     /// The nodes must find each other on their own, unless two groups of nodes have no current
     /// address for each other. In that case, one group is given a seed from the other group, as an
@@ -98,9 +98,9 @@ impl Cluster {
         }
     }
 
-    /// Returns whether `node` knows the address of `other`, either as a member, as a lost or saved
-    /// peer, or as a seed that it has not yet joined through. A node discards the address of a dead
-    /// member that never replied, because the address may be spoofed.
+    /// Returns whether `node` knows the address of `other`, from its member table, a peer that it
+    /// is trying to reconnect to, its snapshot, or a pending join. A node discards the address of a
+    /// dead member that never replied, because the address may be spoofed.
     fn knows_address(&self, node: usize, other: usize) -> bool {
         let (id, address) = (self.id(other), self.address(other));
         let process = &self.processes[node];

@@ -50,7 +50,8 @@ pub struct DeliveryReport {
     pub too_old: u64,
     /// The number of bytes that nodes reported as lost.
     pub missed_bytes: u64,
-    /// The number of reported losses of unknown length.
+    /// The number of times that a node reported lost messages without knowing how many bytes were
+    /// lost.
     pub missed_unknown: u64,
 }
 

@@ -22,7 +22,8 @@ use super::scenario::{CheckLevel, SimAddress, address_number};
 const MAX_OUTPUTS_PER_INPUT: usize = 1 << 20;
 /// With [`CheckLevel::Light`], the oracle checks one out of this many packets.
 const LIGHT_PACKET_SAMPLE_INTERVAL: u64 = 64;
-/// With [`CheckLevel::Light`], the oracle checks one table row per this many inputs.
+/// With [`CheckLevel::Light`], this is the number of inputs that a node handles for each member
+/// table row that the oracle checks.
 const LIGHT_INPUTS_PER_ROW: usize = 16;
 
 impl Cluster {

@@ -12,7 +12,7 @@ pub enum EventImpliedState {
     Live(Status),
     /// The member is dead or has left.
     Gone(Status),
-    /// The state is unknown because some events were not polled.
+    /// The member's state is unknown because some of the node's membership events were never read.
     Missed,
 }
 

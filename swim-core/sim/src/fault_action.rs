@@ -59,7 +59,7 @@ pub enum ClusterAction {
     Sleep(u8, u8),
     /// A sleeping node wakes up.
     Wake(u8),
-    /// A node sets its metadata to repetitions of this byte.
+    /// A node fills its metadata with the given byte value.
     SetMetadata(u8, u8),
     /// The first node drops the second from its member table.
     Forget(u8, u8),

@@ -19,7 +19,7 @@ const MIN_MEMBERS: usize = 3;
 /// The maximum Lifeguard local health score. It takes this many successful probes to bring the
 /// score from its maximum back to zero.
 const MAX_HEALTH_SCORE: u32 = 8;
-/// RTT estimates below this value leave all timeouts at their minimum.
+/// The RTT below which a node's adaptive timeouts all stay at their minimum values.
 const MAX_RTT: Duration = Duration::from_millis(50);
 /// How long each check observes the cluster, in probe intervals.
 const OBSERVED_PERIODS: u32 = 10;
@@ -98,7 +98,7 @@ impl GuaranteeChecker<'_> {
     /// Checks that local health and timeouts return to normal (Lifeguard, section IV-A).
     fn check_local_health_recovery(&mut self) -> Result<(), Failure> {
         let members = &self.members;
-        let limit = self.probe_intervals(2 * MAX_HEALTH_SCORE);
+        let limit = self.duration_of_probe_intervals(2 * MAX_HEALTH_SCORE);
         self.cluster.expect_within(limit, "local health returns to zero", |cluster| {
             let mut nodes = members.iter().filter_map(|&member| cluster.node(member));
             nodes.all(|node| node.health_score() == 0)
@@ -115,7 +115,8 @@ impl GuaranteeChecker<'_> {
         )?;
         // Probes that were in flight when the faults were cleared can still count toward flagging a
         // member as unstable (rule R15).
-        let limit = self.probe_intervals(u32::from(STABLE_AFTER_PROBES) + OBSERVED_PERIODS);
+        let limit =
+            self.duration_of_probe_intervals(u32::from(STABLE_AFTER_PROBES) + OBSERVED_PERIODS);
         self.cluster.expect_within(limit, "unstable members recover", |cluster| {
             let mut nodes = members.iter().filter_map(|&member| cluster.node(member));
             nodes.all(|node| !node.local().is_unstable())
@@ -130,7 +131,7 @@ impl GuaranteeChecker<'_> {
     /// 3.1).
     fn check_idle_packet_rate(&mut self) -> Result<(), Failure> {
         let before = self.stat_totals();
-        self.cluster.run_for(self.probe_intervals(OBSERVED_PERIODS))?;
+        self.cluster.run_for(self.duration_of_probe_intervals(OBSERVED_PERIODS))?;
         let after = self.stat_totals();
         let members = self.members.len() as u64;
         let periods = members * u64::from(OBSERVED_PERIODS);
@@ -140,8 +141,8 @@ impl GuaranteeChecker<'_> {
         self.cluster.expect("bounded message load: an idle member only probes", is_bounded)?;
         let is_regular = probes.abs_diff(periods) <= members;
         self.cluster.expect("each member completes one probe in each period", is_regular)?;
-        let is_idle =
-            after.repairs == before.repairs && checked_events(self.cluster).next().is_none();
+        let is_idle = after.repairs == before.repairs
+            && events_except_clock_warnings(self.cluster).next().is_none();
         self.cluster.expect("an idle cluster repairs nothing and has no events", is_idle)
     }
 
@@ -159,8 +160,8 @@ impl GuaranteeChecker<'_> {
         )?;
         self.cluster.run_for(limit)?;
         let updated = Event::MemberUpdated(self.cluster.id(owner));
-        let is_reported = checked_events(self.cluster).all(|it| it.event == updated)
-            && checked_events(self.cluster).count() == self.members.len() - 1;
+        let is_reported = events_except_clock_warnings(self.cluster).all(|it| it.event == updated)
+            && events_except_clock_warnings(self.cluster).count() == self.members.len() - 1;
         self.cluster.expect("each other member reports the update once", is_reported)?;
         let members = self.members.len() as u64;
         let transmits = (self.stat_totals().updates_sent - before.updates_sent) / members;
@@ -177,11 +178,11 @@ impl GuaranteeChecker<'_> {
         self.cluster.expect_within(MAX_CONVERGENCE_TIME, "the link is probed", |cluster| {
             cluster.sum_stat(|stats| stats.probes_indirect) > before.probes_indirect
         })?;
-        self.cluster.run_for(self.probe_intervals(OBSERVED_PERIODS))?;
+        self.cluster.run_for(self.duration_of_probe_intervals(OBSERVED_PERIODS))?;
         self.cluster.network.heal_partitions();
         let after = self.stat_totals();
         let is_hidden = after.probes_failed == before.probes_failed
-            && checked_events(self.cluster).next().is_none();
+            && events_except_clock_warnings(self.cluster).next().is_none();
         self.cluster.expect("accuracy: a broken link fails no probe", is_hidden)?;
         self.settle_and_forbid_deaths()
     }
@@ -203,8 +204,8 @@ impl GuaranteeChecker<'_> {
         self.expect_refutation(member)
     }
 
-    /// Checks that a member that was silent for the tolerated pause refutes any suspicion, and that
-    /// no other member is suspected.
+    /// Checks that a member refutes any suspicion after being unresponsive for `pause_tolerance`,
+    /// and that no other member is suspected.
     fn expect_refutation(&mut self, member: usize) -> Result<(), Failure> {
         self.cluster.run_for(self.max_suspicion_time())?;
         let id = self.cluster.id(member);
@@ -232,11 +233,11 @@ impl GuaranteeChecker<'_> {
         // Each member counts a grace period from its own suspicion. If gossip misses a member, that
         // suspicion starts only when the member's own probe fails.
         let timeout = if grace_period > self.config.pause_tolerance {
-            grace_period + self.probe_intervals(2 * self.members.len() as u32)
+            grace_period + self.duration_of_probe_intervals(2 * self.members.len() as u32)
         } else {
             self.config.pause_tolerance
         };
-        let limit = timeout + self.probe_intervals(1) + self.max_gossip_time();
+        let limit = timeout + self.duration_of_probe_intervals(1) + self.max_gossip_time();
         self.expect_status(member, Status::Dead, limit, "time-bounded detection: declared dead")?;
         let earliest = crashed_at.saturating_add(self.config.pause_tolerance);
         let is_early = self.death_events().any(|death| death.at < earliest);
@@ -258,10 +259,11 @@ impl GuaranteeChecker<'_> {
     fn expect_failure_report(&mut self, expectation: &'static str) -> Result<(), Failure> {
         // A member is usually probed in every period (rule R1), and at least once every 2n - 1
         // periods (SWIM, section 4.3). The limit also allows time for that probe to fail.
-        let limit =
-            self.probe_intervals(2 * self.members.len() as u32) + 2 * self.config.pause_tolerance;
-        self.cluster
-            .expect_within(limit, expectation, |cluster| checked_events(cluster).next().is_some())
+        let limit = self.duration_of_probe_intervals(2 * self.members.len() as u32)
+            + 2 * self.config.pause_tolerance;
+        self.cluster.expect_within(limit, expectation, |cluster| {
+            events_except_clock_warnings(cluster).next().is_some()
+        })
     }
 
     /// Restarts a member at incarnation 0, and checks that it refutes its own death and rejoins.
@@ -269,11 +271,11 @@ impl GuaranteeChecker<'_> {
         let seed = self.members.iter().copied().find(|&seed| seed != member).unwrap_or(member);
         self.cluster.restart(member);
         self.cluster.join(member, seed);
-        let limit = self.probe_intervals(1) + self.max_gossip_time();
+        let limit = self.duration_of_probe_intervals(1) + self.max_gossip_time();
         self.cluster.expect_within(limit, "a restarted member is back", are_tables_up_to_date)?;
         // For a few seconds, nodes distrust death reports about the member's previous process (rule
         // R9).
-        self.cluster.run_for(self.probe_intervals(OBSERVED_PERIODS))?;
+        self.cluster.run_for(self.duration_of_probe_intervals(OBSERVED_PERIODS))?;
         self.settle_and_forbid_deaths()
     }
 
@@ -296,7 +298,7 @@ impl GuaranteeChecker<'_> {
         self.cluster.network.heal_partitions();
         let limit = 3 * self.config.reconnect_interval + self.max_suspicion_time();
         self.cluster.expect_within(limit, "a partition heals by itself", are_tables_up_to_date)?;
-        self.cluster.run_for(self.probe_intervals(OBSERVED_PERIODS))?;
+        self.cluster.run_for(self.duration_of_probe_intervals(OBSERVED_PERIODS))?;
         self.settle_and_forbid_deaths()
     }
 
@@ -368,7 +370,7 @@ impl GuaranteeChecker<'_> {
         10 * self.config.gossip_interval
     }
 
-    fn probe_intervals(&self, count: u32) -> Duration {
+    fn duration_of_probe_intervals(&self, count: u32) -> Duration {
         count * self.config.probe_interval
     }
 
@@ -403,14 +405,14 @@ struct StatTotals {
     repairs: u64,
 }
 
-/// Returns the events since the last check, except for clock warnings. After a clock has jumped,
-/// drift can carry it past the warning threshold at any time.
-fn checked_events(cluster: &Cluster) -> impl Iterator<Item = &NodeEvent> {
+/// Returns the events since the last check, except for clock warnings. Clock warnings are ignored
+/// because a clock that jumped earlier can drift past the warning threshold at any time.
+fn events_except_clock_warnings(cluster: &Cluster) -> impl Iterator<Item = &NodeEvent> {
     cluster.events().iter().filter(|it| !matches!(it.event, Event::ClockBehind { .. }))
 }
 
-/// Returns whether every member lists every other member as alive, with a row that matches the
-/// listed member's own row.
+/// Returns whether every member lists every other member as alive, with the same data that the
+/// listed member has about itself.
 fn are_tables_up_to_date(cluster: &Cluster) -> bool {
     let mut views = cluster.live_nodes().flat_map(|node| cluster.live_members_seen_by(node));
     cluster.all_tables_agree() && views.all(|member| member.status == Status::Alive)

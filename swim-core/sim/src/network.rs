@@ -317,10 +317,10 @@ impl Network {
             return SendOutcome::Lost;
         }
         let after = self.sample_latency(from, to, &link);
-        let again = self.roll_permille(link.duplication_permille);
+        let again = self.random_bool_permille(link.duplication_permille);
         let duplicate_after = again.then(|| self.sample_latency(from, to, &link));
-        let is_late =
-            self.late_duplicates_permille > 0 && self.roll_permille(self.late_duplicates_permille);
+        let is_late = self.late_duplicates_permille > 0
+            && self.random_bool_permille(self.late_duplicates_permille);
         let late_after = is_late.then(|| self.rng.duration_below(MAX_DUPLICATE_DELAY));
         SendOutcome::Arrives { after, duplicate_after: late_after.or(duplicate_after) }
     }
@@ -333,13 +333,14 @@ impl Network {
     }
 
     fn is_lost(&mut self, from: usize, to: usize, link: &Link, now: Instant) -> bool {
-        let mut lost = self.roll_permille(link.loss_permille);
+        let mut lost = self.random_bool_permille(link.loss_permille);
         if let Some(burst) = link.burst.filter(|burst| burst.mean_loss_permille > 0) {
             lost |= self.is_lost_in_burst(from, to, burst, now);
         }
         if !self.node_faults.is_empty() {
             let node_faults = [self.faults_of_node(from), self.faults_of_node(to)];
-            lost |= node_faults.iter().any(|faults| self.roll_permille(faults.loss_permille));
+            lost |=
+                node_faults.iter().any(|faults| self.random_bool_permille(faults.loss_permille));
         }
         lost
     }
@@ -349,14 +350,15 @@ impl Network {
         let (from, to) = (end(from), end(to));
         let route = entry_or_default(entry_or_default(&mut self.routes, from), to);
         let route = route.get_or_insert_with(|| BurstState::new(&burst, now, &mut self.rng));
-        route.is_in_burst(&burst, now, &mut self.rng) && self.roll_permille(burst.loss_permille)
+        route.is_in_burst(&burst, now, &mut self.rng)
+            && self.random_bool_permille(burst.loss_permille)
     }
 
     fn faults_of_node(&self, node: usize) -> NodeFaults {
         self.node_faults.get(node).copied().unwrap_or_default()
     }
 
-    fn roll_permille(&mut self, permille: u16) -> bool {
+    fn random_bool_permille(&mut self, permille: u16) -> bool {
         permille > 0 && self.rng.below(1_000) < usize::from(permille)
     }
 }

@@ -193,8 +193,8 @@ impl Cluster {
         self.processes[node].read_delay_range = None;
     }
 
-    /// Makes a node flush its layers and then leave the cluster. Its process keeps running until it
-    /// is crashed.
+    /// Makes a node send the pending data of its protocol layers, such as messaging, and then leave
+    /// the cluster. Its process keeps running until it is crashed.
     pub fn leave(&mut self, node: usize) {
         self.allow_false_deaths_after_address_change();
         self.with_layered_node(node, |node, now| node.leave(now));

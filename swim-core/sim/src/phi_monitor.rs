@@ -8,7 +8,7 @@ use super::cluster::Cluster;
 use super::process::LayeredNode;
 use super::scenario::SimAddress;
 
-/// The highest integer φ level, which is also the last index of the histogram.
+/// The highest φ value that is tracked, which is also the last index of the φ histogram.
 const MAX_LEVEL: usize = 100;
 
 /// A φ-accrual monitor together with the history of its φ values. Thresholds are integers from 1

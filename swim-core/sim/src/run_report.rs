@@ -12,10 +12,11 @@ use super::scenario::SimAddress;
 
 /// Maximum number of stored events. Excess events are only counted.
 const MAX_EVENTS: usize = 1 << 20;
-/// Maximum number of recent steps kept, across all nodes.
+/// Maximum number of recent node inputs, outputs and faults that are kept for failure reports.
 const MAX_STEPS: usize = 4_096;
-/// Maximum number of steps shown in a failure. These are the most recent steps of the failing node,
-/// or of all nodes if the failure is cluster-wide.
+/// Maximum number of logged steps (node inputs, outputs and faults) printed in a failure report.
+/// These are the most recent steps of the failing node, or of all nodes if the failure is
+/// cluster-wide.
 const MAX_STEPS_SHOWN: usize = 40;
 
 /// An event that a node reported, with its time and origin.

@@ -33,10 +33,10 @@ pub(super) fn address_number(address: SimAddress) -> usize {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CheckLevel {
     /// Checks every packet, and every row that a packet or event can change. Also scans whole
-    /// tables, at an amortized cost of one row per input.
+    /// member tables periodically, averaging one row for each input that a node handles.
     Full,
-    /// Checks one packet in 64 and every row that has an event, and scans whole tables less often.
-    /// Intended for large clusters and long experiments.
+    /// Checks one packet in 64, and a member's table row whenever an event reports on that member.
+    /// Full table scans are less frequent. Intended for large clusters and long experiments.
     Light,
 }
 

@@ -5,8 +5,9 @@ use core::time::Duration;
 use swim_protocol::internals::Rng;
 
 /// Mean RTTs between AWS regions in 2017, in milliseconds: Virginia, Oregon, Ireland, Frankfurt,
-/// Tokyo, Singapore, Sydney, São Paulo. Each row holds the RTTs to the preceding regions. The RTT
-/// from Frankfurt to Singapore is lower via Ireland than on the direct path.
+/// Tokyo, Singapore, Sydney, São Paulo. The matrix is triangular: each region's row holds its RTTs
+/// to the regions listed before it. The RTT from Frankfurt to Singapore is lower via Ireland than
+/// on the direct path.
 ///
 /// Source: <https://acomputerscientistlearnsaws.blogspot.com/2017/04/aws-regions.html>.
 const AWS_RTTS_2017: &[&[u16]] = &[
@@ -136,8 +137,8 @@ impl WanTopology {
         self.extra_rtts[region] = by;
     }
 
-    /// Allocates an unused address in a node's zone and returns its number. A zone that is full
-    /// gets an additional subnet.
+    /// Allocates an unused address in a node's availability zone, and returns the address as an
+    /// integer. A zone that is full gets an additional subnet.
     pub fn allocate_address(&mut self, node: usize) -> u32 {
         let zones = self.addresses.len() as u32;
         let zone = self.wan.zone(node);

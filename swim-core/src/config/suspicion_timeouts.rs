@@ -21,15 +21,17 @@ const TIMEOUT_SIXTEENTHS: [u32; 4] = [64, 40, 26, 16];
 /// refute (R6).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SuspicionTimeouts {
-    /// The suspicion timeout with many accusers: the pause tolerance plus a margin for slow acks.
+    /// The suspicion timeout once many members have confirmed the suspicion: the pause tolerance
+    /// plus a margin for slow acks.
     pub min_timeout: Duration,
     /// The current ack timeout.
     pub ack_timeout: Duration,
 }
 
 impl SuspicionTimeouts {
-    /// Creates the timeouts for a suspect. The minimum is `tolerance` plus three times the amount
-    /// by which the ack timeout exceeds its lower bound.
+    /// Creates the timeouts for a suspect. The minimum suspicion timeout is `tolerance` plus a
+    /// margin for slow acks. The margin is three times the amount by which the ack timeout exceeds
+    /// its lower bound.
     pub fn new(tolerance: Duration, ack_timeout: Duration, min_ack_timeout: Duration) -> Self {
         let margin = ack_timeout.saturating_sub(min_ack_timeout).saturating_mul(3);
         Self { min_timeout: tolerance.saturating_add(margin), ack_timeout }
@@ -53,9 +55,9 @@ impl SuspicionTimeouts {
         self.min_timeout.max(MIN_PAUSED_TIMEOUT)
     }
 
-    /// Returns how long a paused process must have been suspect before a report of its death is
-    /// accepted. The minimum is needed because members that do not know that the process is only
-    /// paused declare it dead too early.
+    /// Returns how long a member whose process is paused must remain a suspect before gossip that
+    /// declares it dead is accepted. Members that are unaware of the pause declare the process dead
+    /// too early, so their reports must wait.
     pub fn min_suspicion_time_if_paused(&self) -> Duration {
         self.paused_process_timeout().div_by(3).saturating_mul(2)
     }

@@ -52,9 +52,10 @@ pub struct TuningValues {
     /// range, and a node that is missing many members *pulls* a peer's table in pages. Disable this
     /// only for experiments.
     pub anti_entropy: bool,
-    /// The delay between reconciliations, with ±50% jitter, as long as each one transfers at least
-    /// 8 members. Range: 1 ms to `max_sync_delay`. A shorter delay fills the tables of new members
-    /// sooner, but sends more packets.
+    /// The delay between anti-entropy reconciliations of the member table, with ±50% jitter. It
+    /// applies as long as each reconciliation transfers at least 8 members. Range: 1 ms to
+    /// `max_sync_delay`. A shorter delay fills the tables of new members sooner, but sends more
+    /// packets.
     pub min_sync_delay: Duration,
     /// The maximum delay between reconciliations before jitter, up to 1 day. While reconciliations
     /// transfer fewer than 8 members, the delay doubles until it reaches this value.
@@ -62,9 +63,10 @@ pub struct TuningValues {
     /// The minimum time to wait for an anti-entropy response before repeating the request. Range:
     /// 1 ms to 1 h. The timeout is five times as long until RTTs have been measured.
     pub sync_timeout: Duration,
-    /// The rate limit on table pages sent and reconciliations accepted, per second, after a burst
-    /// of 50. Range: 1 to 65,535. Excess requests are redirected to other members, which limits the
-    /// load on a seed when many nodes join at once.
+    /// How many anti-entropy requests a node serves per second, after an initial burst of 50. Each
+    /// page of the member table sent and each reconciliation accepted counts as one. Range: 1 to
+    /// 65,535. Excess requests are redirected to other members, which limits the load on a seed
+    /// when many nodes join at once.
     pub max_pages_per_second: u16,
     /// The delay after each of the first nine attempts to join through a seed, with ±50% jitter.
     /// Later attempts back off exponentially. Range: 1 ms to `max_join_retry`.
@@ -75,7 +77,7 @@ pub struct TuningValues {
     /// The maximum time until a leaving node reports `LeftCluster`, or a node that is going to
     /// sleep reports `Asleep`. Range: 1 ms to 1 h.
     pub leave_timeout: Duration,
-    /// How long a sleeping member may overrun its announced sleep before it is probed, to allow for
+    /// How long after its announced wake-up time a sleeping member is probed again, to allow for
     /// clock drift and wake-up time. Range: 0 to 1 h.
     pub sleep_margin: Duration,
     /// The rate limit on new members learned from unverified packets, per second. Gossip and joins
@@ -112,7 +114,7 @@ impl Config {
         self.tuning.0.leave_timeout
     }
 
-    /// Returns how long a sleeping member may overrun its announced sleep before it is probed. The
+    /// Returns how long after its announced wake-up time a sleeping member is probed again. The
     /// margin allows for clock drift and wake-up time.
     pub const fn sleep_margin(&self) -> Duration {
         self.tuning.0.sleep_margin

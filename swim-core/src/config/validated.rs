@@ -23,8 +23,8 @@ impl TimeoutRange {
     }
 }
 
-/// The minimum reconnect interval per live member, which limits the whole cluster to 20 pings to
-/// lost peers per second.
+/// The reconnect interval is at least this duration times the number of live members, so the whole
+/// cluster sends at most 20 reconnect pings per second.
 const RECONNECT_INTERVAL_PER_MEMBER: Duration = Duration::from_millis(50);
 
 /// The number of times that an update is gossiped, as a multiple of the logarithm of the cluster
@@ -35,8 +35,8 @@ const RETRANSMIT_MULT: u32 = 4;
 /// can extend the timeout by a factor of up to five.
 const MAX_PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// How long digests must keep differing before a reconciliation starts, as a multiple of the
-/// minimum ack timeout.
+/// How long the digests of two member tables must keep differing before anti-entropy reconciles the
+/// tables, as a multiple of the minimum ack timeout.
 const SYNC_START_DELAY_MULT: u32 = 10;
 
 /// Defines `ValidatedConfig` with the fields of [`Config`], replacing each `core::time::Duration`
@@ -161,8 +161,9 @@ impl ValidatedConfig {
         MAX_PROBE_TIMEOUT.max(self.probe_timeout.saturating_mul(5).div_by(2))
     }
 
-    /// Returns how long a run of three or more consecutive digest mismatches must last before a
-    /// reconciliation starts. Gossip repairs most differences within that time.
+    /// Returns how long member table digests must keep differing, over at least three consecutive
+    /// comparisons, before anti-entropy reconciles the tables. Gossip repairs most differences
+    /// within that time.
     pub(crate) fn mismatch_duration_before_sync(&self) -> Duration {
         self.min_probe_timeout.saturating_mul(SYNC_START_DELAY_MULT)
     }
@@ -173,8 +174,9 @@ impl ValidatedConfig {
         TimeoutRange { initial, min: self.sync_timeout, max: self.max_ack_timeout().max(initial) }
     }
 
-    /// Returns how much later a suspicion times out on members that did not accuse the suspect than
-    /// on its accusers (R6). The delay is the time that gossip needs to reach all `members`.
+    /// Returns the extra suspicion time for members that learned of a suspicion second-hand instead
+    /// of raising it themselves (R6). The delay is the time that gossip needs to reach all
+    /// `members`.
     pub(crate) fn non_accuser_timeout_extension(&self, members: usize) -> Duration {
         let bits = usize::BITS.saturating_sub(members.leading_zeros());
         let tick = match self.gossip_interval {

@@ -12,9 +12,9 @@ use crate::time::{Duration, Instant};
 
 /// Number of unacked pings after which an address is considered unreachable.
 pub(crate) const MAX_PINGS: u8 = 4;
-/// When a third node reports that a live member was replaced, this many unacked pings confirm that
-/// the member is unreachable. Fewer than [`MAX_PINGS`] are needed because the third node has
-/// already found the member unresponsive.
+/// Number of unacked pings after which a live member is considered unreachable, if a third node
+/// reports that another node has taken over its ID. Fewer than [`MAX_PINGS`] are needed because the
+/// third node has already found the member unresponsive.
 const PINGS_BEFORE_REPLACEMENT: u8 = 3;
 /// Number of pings that are still sent to an address after an ICMP port unreachable error, the
 /// first one immediately. The error alone is not conclusive, because it may refer to a packet that
@@ -37,7 +37,8 @@ pub(crate) struct AddressAdvertisement<A> {
     pub id: NodeId,
     /// The node's incarnation.
     pub incarnation: Incarnation,
-    /// The generation of the node's process. A validation result applies to one generation only.
+    /// Identifies one run of the node's process. A validation result does not carry over to another
+    /// run.
     pub generation: u16,
     /// The advertised address.
     pub advertised: A,
@@ -48,8 +49,8 @@ pub(crate) struct AddressAdvertisement<A> {
     /// The length of the packet in bytes. To prevent amplification, no ping to the advertised
     /// address may be longer.
     pub len: u16,
-    /// How many bytes may be sent to `observed` to report a failed validation. Only a packet that
-    /// gets no other reply can pay for the report, because its source address may be spoofed.
+    /// How many bytes may be sent to `observed` to report a failed validation. The source address
+    /// may be spoofed, so only a packet that gets no other reply counts toward this budget.
     pub reply_budget: u16,
     /// Whether the advertisement came from the node itself rather than through gossip.
     pub is_first_hand: bool,
@@ -78,7 +79,7 @@ pub(crate) enum ValidationStatus {
 
 /// An action that a validation requires.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum ValidationStep<A> {
+pub(crate) enum ValidationAction<A> {
     /// Ping `target` with sequence number `seq`.
     Ping { advertisement: AddressAdvertisement<A>, target: A, seq: u32 },
     /// No ack has arrived from the advertised address.
@@ -232,8 +233,8 @@ impl<A: Copy + PartialEq, B: Limits> AddressValidations<A, B> {
         }
     }
 
-    /// Returns whether the latest advertisement by the node `id` from the source address `observed`
-    /// needs a validation that has not succeeded.
+    /// Returns whether validation is pending or has failed for the address that the node `id` last
+    /// advertised from the source address `observed`.
     pub(crate) fn is_pending_or_failed(&self, id: NodeId, observed: A) -> bool {
         !matches!(
             self.status(id, observed),
@@ -254,18 +255,19 @@ impl<A: Copy + PartialEq, B: Limits> AddressValidations<A, B> {
         });
     }
 
-    /// Records that the node `id` has sent a packet of `len` bytes from the source address
-    /// `observed`, and that the packet gets no reply other than the report of a failed validation.
+    /// Grants the anti-amplification budget for telling the node `id` that its address validation
+    /// failed. Call this for a packet of `len` bytes from the source address `observed` that gets
+    /// no other reply.
     pub(crate) fn grant_reply_budget(&mut self, id: NodeId, observed: A, len: u16) {
         if let Some(entry) = self.find_by_source_mut(id, observed) {
             entry.advertisement.reply_budget = entry.advertisement.reply_budget.max(len);
         }
     }
 
-    /// Returns why the validation of the node `id` at the source address `observed` has failed, and
-    /// the maximum length of the report, which uses up the reply budget. Returns `None` if the
-    /// validation has not failed, or if there is no budget.
-    pub(crate) fn take_report(
+    /// Returns why address validation failed for the node `id` at the source address `observed`,
+    /// and how many bytes may be sent to tell that node. This uses up the anti-amplification budget
+    /// for the reply. Returns `None` if the validation has not failed, or if there is no budget.
+    pub(crate) fn take_failure_reply(
         &mut self,
         id: NodeId,
         observed: A,
@@ -361,7 +363,7 @@ impl<A: Copy + PartialEq, B: Limits> AddressValidations<A, B> {
 
     /// Returns an action that is due at `now`, if any. Pings to the same address are spaced
     /// `interval` apart.
-    pub(crate) fn step(&mut self, interval: Duration, now: Instant) -> Option<ValidationStep<A>> {
+    pub(crate) fn step(&mut self, interval: Duration, now: Instant) -> Option<ValidationAction<A>> {
         let due = |entry: &&mut AddressValidation<A>| !entry.is_complete() && entry.at <= now;
         let entry = self.entries.as_mut_slice().iter_mut().find(due)?;
         let max_pings = entry.max_pings();
@@ -370,7 +372,7 @@ impl<A: Copy + PartialEq, B: Limits> AddressValidations<A, B> {
             let result =
                 if is_first_hand { ValidationResult::Unreachable } else { ValidationResult::Valid };
             entry.complete(result, now);
-            return Some(ValidationStep::Failed(entry.advertisement));
+            return Some(ValidationAction::Failed(entry.advertisement));
         }
         if entry.pings >= max_pings {
             entry.start_pinging_advertised(now);
@@ -378,7 +380,7 @@ impl<A: Copy + PartialEq, B: Limits> AddressValidations<A, B> {
         entry.pings = entry.pings.saturating_add(1);
         entry.at = now.saturating_add(interval);
         let AddressValidation { advertisement, target, seq, .. } = *entry;
-        Some(ValidationStep::Ping { advertisement, target, seq })
+        Some(ValidationAction::Ping { advertisement, target, seq })
     }
 
     /// Returns when the next action is due, or [`Instant::MAX`] if no validation is in progress.
@@ -536,8 +538,8 @@ mod tests {
         while validations.deadline() <= end {
             let due = validations.deadline();
             match validations.step(INTERVAL, due) {
-                Some(ValidationStep::Ping { target, seq: 5, .. }) => targets.push(target),
-                Some(ValidationStep::Failed(_)) => return (targets, Some(due)),
+                Some(ValidationAction::Ping { target, seq: 5, .. }) => targets.push(target),
+                Some(ValidationAction::Failed(_)) => return (targets, Some(due)),
                 step => panic!("{step:?}"),
             }
         }

@@ -23,7 +23,7 @@ const UNKNOWN_SCORE: u16 = 0;
 /// The score of a node that gives up its ID regardless of the vote.
 pub(crate) const MIN_SCORE: u16 = 1;
 
-/// The highest possible score of a node that has no supporters.
+/// The highest possible ID conflict score of a node that no member has voted for.
 const MAX_UNSUPPORTED_SCORE: u16 = 255;
 
 /// The member table rows of the voters. Members added during the vote are excluded, because they
@@ -52,7 +52,7 @@ pub(crate) struct ConflictVote<A> {
 
 /// An action that a vote requires.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum VoteStep<A> {
+pub(crate) enum VoteAction<A> {
     /// Ping the voters in the `pending_voters` bitmask. `seq` is the sequence number for the first
     /// voter.
     PollVoters { seq: u32, pending_voters: u32 },
@@ -103,18 +103,18 @@ impl<A: Copy> ConflictVote<A> {
         interval: Duration,
         age: u32,
         now: Instant,
-    ) -> Option<VoteStep<A>> {
+    ) -> Option<VoteAction<A>> {
         if self.deadline() > now {
             return None;
         }
         let pending_voters = self.pending_voters();
         if pending_voters == 0 || self.rounds >= MAX_ROUNDS {
             self.result = Some((score(self.estimated_supporters(), age), now));
-            return Some(VoteStep::SendScore(self.opponent));
+            return Some(VoteAction::SendScore(self.opponent));
         }
         self.rounds = self.rounds.saturating_add(1);
         self.at = now.saturating_add(interval);
-        Some(VoteStep::PollVoters { seq: self.seq, pending_voters })
+        Some(VoteAction::PollVoters { seq: self.seq, pending_voters })
     }
 
     /// Returns when the next action is due, or [`Instant::MAX`] once the vote is complete.
@@ -139,7 +139,8 @@ impl<A: Copy> ConflictVote<A> {
         &self.voters
     }
 
-    /// Estimates how many members support the local node, by extrapolating from the sample.
+    /// Estimates how many members recognize the local node as the owner of the ID, by extrapolating
+    /// from the polled members.
     fn estimated_supporters(&self) -> usize {
         let count = |votes: u32| votes.count_ones() as usize;
         let votes = count(self.for_local | self.for_opponent).max(1);
@@ -228,7 +229,7 @@ mod tests {
     fn a_vote_completes_with_the_last_ack_and_keeps_its_result() {
         let at = Instant::from_secs;
         let mut vote = vote(0xff, 3, at(5));
-        let ask = |pending_voters| Some(VoteStep::PollVoters { seq: 0xe0, pending_voters });
+        let ask = |pending_voters| Some(VoteAction::PollVoters { seq: 0xe0, pending_voters });
         assert_eq!(vote.step(INTERVAL, 0, at(5)), ask(0b111));
         for (seq, is_for_local) in [(0xe1, true), (0xe1, false), (0xe3, true), (0xdf, true)] {
             vote.record_vote(seq, is_for_local, at(5));
@@ -240,7 +241,7 @@ mod tests {
         vote.record_vote(0xe0, false, at(6));
         vote.record_vote(0xe2, true, at(6));
         assert_eq!((vote.score(at(6)), vote.deadline()), (Some(UNKNOWN_SCORE), at(6)));
-        assert_eq!(vote.step(INTERVAL, 0, at(6)), Some(VoteStep::SendScore(OPPONENT)));
+        assert_eq!(vote.step(INTERVAL, 0, at(6)), Some(VoteAction::SendScore(OPPONENT)));
         assert_eq!((vote.step(INTERVAL, 0, at(7)), vote.deadline()), (None, Instant::MAX), "once");
         let result = Some(score(2, 0));
         assert_eq!([6, 15, 16].map(|now| vote.score(at(now))), [result, result, None]);
@@ -251,11 +252,11 @@ mod tests {
         let mut vote = vote(0, 100, Instant::ZERO);
         for round in 0..u64::from(MAX_ROUNDS) {
             let step = vote.step(INTERVAL, 0, Instant::from_secs(round));
-            assert!(matches!(step, Some(VoteStep::PollVoters { .. })), "{round}");
+            assert!(matches!(step, Some(VoteAction::PollVoters { .. })), "{round}");
         }
         (0..4).for_each(|seq| vote.record_vote(seq, seq < 3, Instant::ZERO));
         let end = Instant::from_secs(MAX_ROUNDS.into());
-        assert_eq!(vote.step(INTERVAL, 0, end), Some(VoteStep::SendScore(OPPONENT)));
+        assert_eq!(vote.step(INTERVAL, 0, end), Some(VoteAction::SendScore(OPPONENT)));
         assert_eq!(vote.score(end), Some(score(75, 0)));
     }
 }

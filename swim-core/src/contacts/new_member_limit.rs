@@ -32,8 +32,8 @@ pub(crate) struct NewMemberLimiter {
     /// Remaining [`MAX_AMPLIFICATION`] budget in bytes, shared by verification pings and pings
     /// caused by unverified updates.
     ping_bytes: u32,
-    /// The earliest time at which another member may be admitted from an unverified update without
-    /// being pinged.
+    /// The earliest time at which unverified gossip may add another member without a ping to check
+    /// its address.
     next_unverified_at: Instant,
     /// Whether all members are admitted from unverified updates. See
     /// `Node::trust_unverified_addresses`.

@@ -10,7 +10,8 @@ use crate::rng::Rng;
 use crate::storage::List;
 use crate::time::{Duration, Instant};
 
-/// Number of reconnect pings that a node without live peers sends per join retry delay.
+/// Number of reconnect pings that a node without live peers sends in the time between two join
+/// attempts.
 const ATTEMPTS_PER_DELAY: u64 = 4;
 
 /// Maximum number of outstanding reconnect pings. A node without live peers sends the next ping
@@ -68,7 +69,7 @@ impl<A: Copy> ReconnectSchedule<A> {
 
     /// Schedules the next ping of a node without live peers, using exponential backoff. The backoff
     /// delay grows from `min` to `max`, the bounds of the join retry delay. Several pings are sent
-    /// per delay, because any of them may be lost.
+    /// within each backoff interval, because any of them may be lost.
     pub(crate) fn back_off(
         &mut self,
         (min, max): (Duration, Duration),

@@ -25,8 +25,8 @@ pub enum SnapshotRecord<A> {
         /// The node's incarnation. The next run starts at the [`next`](Incarnation::next)
         /// incarnation.
         incarnation: Incarnation,
-        /// The grace period that the node requests from other members. Restore it to
-        /// [`Identity::grace_period`](crate::Identity::grace_period).
+        /// The minimum suspicion timeout that the node asks other members to apply to it. Restore
+        /// it to [`Identity::grace_period`](crate::Identity::grace_period).
         grace_period: core::time::Duration,
     },
     /// A member known to the node. Restore it with

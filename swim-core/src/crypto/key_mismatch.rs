@@ -1,13 +1,14 @@
-//! Rate limits for the key hints and events that undecryptable packets trigger, and the pending
-//! events.
+//! Rate-limited reactions to packets that cannot be decrypted: a reply to the sender (a key hint),
+//! and an event for the application.
 
 use crate::event::Event;
 use crate::member::NodeId;
 use crate::time::{Duration, Instant};
 use crate::wire::KeyId;
 
-/// Maximum number of key hints per second for all senders in one bucket. A key hint is an empty
-/// packet that tells the sender the current time or which key is in use.
+/// Maximum number of key hints per second, shared by all senders whose addresses hash to the same
+/// rate limit bucket. A key hint is an empty packet that tells the sender the current time or which
+/// key is in use.
 ///
 /// Each [`SenderTrustLevel`] has its own buckets, so that senders at one level cannot use up the
 /// hints of another level. A hint is shorter than the packet that triggers it, so this limit saves
@@ -43,14 +44,14 @@ pub(crate) enum SenderTrustLevel {
 /// events.
 pub(crate) struct KeyMismatchTracker<A> {
     keyholders: KeyHintRateLimiter,
-    known: SenderRateLimits<A>,
-    unknown: SenderRateLimits<A>,
+    known: KeyMismatchRateLimits<A>,
+    unknown: KeyMismatchRateLimits<A>,
     /// The key ID and address of a peer that cannot decrypt the local node's packets.
     pub packets_rejected: ThrottledEvent<(KeyId, A)>,
     /// The address of a peer whose unencrypted packets the local node rejects.
     pub cleartext_rejected: ThrottledEvent<A>,
-    /// The number of seconds by which a packet moved the shared time ahead of the local clock, and
-    /// the sender of that packet.
+    /// How many seconds a packet's timestamp pushed the cluster's replay protection clock ahead of
+    /// the local clock, and the sender of that packet.
     pub pending_clock_behind: Option<(u32, NodeId)>,
 }
 
@@ -58,8 +59,8 @@ impl<A: Copy> KeyMismatchTracker<A> {
     pub(crate) fn new() -> Self {
         Self {
             keyholders: KeyHintRateLimiter::default(),
-            known: SenderRateLimits::new(),
-            unknown: SenderRateLimits::new(),
+            known: KeyMismatchRateLimits::new(),
+            unknown: KeyMismatchRateLimits::new(),
             packets_rejected: ThrottledEvent::new(),
             cleartext_rejected: ThrottledEvent::new(),
             pending_clock_behind: None,
@@ -81,8 +82,8 @@ impl<A: Copy> KeyMismatchTracker<A> {
         limit.record_unknown_key(key, from, now);
     }
 
-    /// Takes one key hint from the rate limit of `bucket`. Returns `false` if the limit has been
-    /// reached.
+    /// Counts one key hint (a reply to an undecryptable packet) against the rate limit of `bucket`.
+    /// Returns `false` if the limit has been reached.
     pub(crate) fn try_acquire_key_hint(
         &mut self,
         sender: SenderTrustLevel,
@@ -146,7 +147,7 @@ impl KeyHintRateLimiter {
 }
 
 /// The rate limits on key hints and unknown-key events for one kind of sender.
-struct SenderRateLimits<A> {
+struct KeyMismatchRateLimits<A> {
     hints: KeyHintRateLimiter,
     /// The most recently reported keys, each with the time in seconds until which further reports
     /// are suppressed.
@@ -155,7 +156,7 @@ struct SenderRateLimits<A> {
     pending_event: Option<(KeyId, A)>,
 }
 
-impl<A> SenderRateLimits<A> {
+impl<A> KeyMismatchRateLimits<A> {
     fn new() -> Self {
         Self {
             hints: KeyHintRateLimiter::default(),

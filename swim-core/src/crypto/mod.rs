@@ -66,8 +66,9 @@ pub struct DecryptedPacket<'b> {
     /// The packet number and the ID of the key that encrypted the packet, or `None` if it arrived
     /// unencrypted.
     pub number: Option<PacketNumber>,
-    /// The number of seconds by which the packet moved the shared time ahead of the local clock,
-    /// and the packet's sender. Set only if the jump is new and exceeds the replay window.
+    /// How many seconds the packet's timestamp pushed the cluster's replay protection clock ahead
+    /// of the local clock, and the packet's sender. Set only if the jump is new and exceeds the
+    /// replay window.
     pub clock_jump: Option<(u32, NodeId)>,
 }
 

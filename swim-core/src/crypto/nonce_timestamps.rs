@@ -56,14 +56,15 @@ pub(super) struct NonceTimestamps {
     /// The local wall-clock time in seconds at the instant `at`, or 0 if it is unknown.
     seconds: u32,
     at: Instant,
-    /// The shared time of each key. The entry of a removed key is kept until its slot is needed,
-    /// because the key's timestamps must keep increasing if the key is added again.
-    times: [Option<KeyClock>; MAX_KEYS],
+    /// The cluster-wide clock that timestamps packets, one per encryption key. The entry of a
+    /// removed key is kept until its slot is needed, because the key's timestamps must keep
+    /// increasing if the key is added again.
+    times: [Option<PerKeyClock>; MAX_KEYS],
 }
 
 /// The shared time for one key.
 #[derive(Clone, Copy)]
-struct KeyClock {
+struct PerKeyClock {
     key: KeyId,
     /// How far the shared time is ahead of the local clock. The offset has sub-second precision,
     /// because otherwise two nodes whose seconds tick at different moments would push each other
@@ -80,8 +81,8 @@ struct KeyClock {
 pub(super) struct TimestampCheck {
     /// Whether the packet's age is within [`REPLAY_WINDOW`].
     pub is_recent: bool,
-    /// The number of seconds by which the packet moved its key's shared time ahead of the local
-    /// clock. Set only the first time that a jump exceeds [`REPLAY_WINDOW`].
+    /// How many seconds the packet's timestamp pushed the cluster-wide clock for its key ahead of
+    /// the local clock. Set only the first time that a jump exceeds [`REPLAY_WINDOW`].
     pub clock_jump: Option<u32>,
 }
 
@@ -155,22 +156,22 @@ impl NonceTimestamps {
 
     /// Returns the shared time entry for `key`, creating it if necessary. Returns `None` if no slot
     /// is free, which can only happen if `key` is not in `ring`.
-    fn key_clock_mut(&mut self, key: KeyId, ring: &KeyRing) -> Option<&mut KeyClock> {
+    fn key_clock_mut(&mut self, key: KeyId, ring: &KeyRing) -> Option<&mut PerKeyClock> {
         let known = self.times.iter().position(|time| time.is_some_and(|time| time.key == key));
-        let removed = |time: KeyClock| ring.find(time.key).is_none();
+        let removed = |time: PerKeyClock| ring.find(time.key).is_none();
         let slot = known
             .or_else(|| self.times.iter().position(Option::is_none))
             .or_else(|| self.times.iter().position(|time| time.is_some_and(removed)))?;
         let is_known = self.has_wall_clock();
         let slot = self.times.get_mut(slot)?;
         if known.is_none() {
-            *slot = Some(KeyClock { key, offset: Duration::ZERO, is_known, last: 0 });
+            *slot = Some(PerKeyClock { key, offset: Duration::ZERO, is_known, last: 0 });
         }
         slot.as_mut()
     }
 }
 
-impl KeyClock {
+impl PerKeyClock {
     fn seconds(&self, clock: Duration) -> u32 {
         whole_seconds(clock.saturating_add(self.offset))
     }

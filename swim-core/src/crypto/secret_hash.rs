@@ -27,7 +27,7 @@ pub(crate) enum HashDomain {
     PingSeries,
     /// Selecting the rate limit bucket for an address.
     RateLimitBucket = 5,
-    /// Deriving the secret of a layer that runs on top of the node.
+    /// Derives a separate secret for a protocol layer that runs on top of the node.
     LayerSecret,
     /// Sequence numbers of the pings sent by monitors.
     MonitorPing,

@@ -9,14 +9,15 @@
 /// Number of good probes after which past refutations are forgotten and an unstable node becomes
 /// stable again.
 pub const STABLE_AFTER_PROBES: u8 = 60;
-/// One bad probe cancels out this many good probes.
+/// One late or unanswered probe cancels out this many probes that were acked in time.
 const BAD_PROBE_WEIGHT: u8 = 3;
 /// Number of refutations, without a recovery in between, that make a node unstable.
 const UNSTABLE_AFTER_REFUTATIONS: u8 = 2;
 
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct FlapDetector {
-    /// Number of good probes still needed to recover.
+    /// Number of probes that must still be acked in time before the local node's past refutations
+    /// are forgotten.
     probes_needed: u8,
     /// Refutations since the last recovery.
     refutations: u8,
@@ -35,7 +36,7 @@ impl FlapDetector {
     }
 
     /// Records a probe that was acked late, or to which not even the relays responded.
-    pub(crate) fn record_bad_probe(&mut self) {
+    pub(crate) fn record_bad_local_probe(&mut self) {
         let needed = self.probes_needed.saturating_add(BAD_PROBE_WEIGHT);
         self.probes_needed = needed.min(STABLE_AFTER_PROBES);
     }
@@ -63,7 +64,7 @@ mod tests {
 
     fn unstable() -> FlapDetector {
         let mut stability = FlapDetector::default();
-        stability.record_bad_probe();
+        stability.record_bad_local_probe();
         stability.record_refutation();
         assert!(!stability.is_unstable(), "one refutation is not enough");
         stability.record_refutation();
@@ -88,7 +89,7 @@ mod tests {
         let mut stability = unstable();
         assert_eq!(probes_until_stable(stability), Some(STABLE_AFTER_PROBES));
         (0..50).for_each(|_| assert!(!stability.record_good_probe()));
-        stability.record_bad_probe();
+        stability.record_bad_local_probe();
         assert_eq!(probes_until_stable(stability), Some(13));
         stability.record_long_stall();
         assert_eq!(probes_until_stable(stability), Some(STABLE_AFTER_PROBES));

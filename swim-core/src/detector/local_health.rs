@@ -24,8 +24,8 @@ impl LocalHealth {
         self.score = self.score.saturating_add(1).min(MAX_SCORE);
     }
 
-    /// Scales `timeout` by local health, adding its original length once for every two points of
-    /// score (R2).
+    /// Extends `timeout` while the local node is unhealthy (R2). Every two points of the health
+    /// score add the original timeout once more.
     pub(crate) fn scale_timeout(self, timeout: Duration) -> Duration {
         timeout.saturating_mul(u32::from(self.score / 2).saturating_add(1))
     }

@@ -1,10 +1,10 @@
 //! The cluster-wide protocol period number, which determines the member to probe in each period
 //! (R1).
 //!
-//! Members are sorted by the hash of their ID. In each period, every member probes the member at
-//! the same offset from itself. A cyclic shift by any offset is a permutation, so every member is
-//! probed exactly once per period. With random targets, one in seven crashed members would go
-//! unprobed for more than two periods (SWIM section 3.1).
+//! Members are sorted by the hash of their ID. In each protocol period, all members use the same
+//! offset, and each probes the member that many positions ahead of it. A cyclic shift by any offset
+//! is a permutation, so every member is probed exactly once per period. With random targets, one in
+//! seven crashed members would go unprobed for more than two periods (SWIM section 3.1).
 //!
 //! If member tables differ, or hold only part of the cluster, target selection is effectively
 //! random.
@@ -15,9 +15,9 @@
 
 use crate::member::NodeId;
 
-/// A forward jump by more than this many periods (over an hour at one period per second) is
-/// reported. The node still follows the jump, because all that matters is that members agree on the
-/// number.
+/// A received protocol period number is reported if it is more than this many periods ahead (over
+/// an hour at one period per second). The node still follows the jump, because all that matters is
+/// that members agree on the number.
 const MAX_PERIODS_AHEAD: u16 = 4_096;
 
 /// Number of periods for which a node picks random targets after other members have changed its
@@ -37,12 +37,13 @@ pub(crate) struct PeriodSynchronizer {
     /// The local node's current period, which is sent in packet headers. Zero before the first
     /// period.
     pub current: u16,
-    /// The latest period that two members have reached.
+    /// The highest protocol period number that at least two members have announced.
     latest: u16,
     /// A later period that so far only the member `claimed_by` has announced.
     claimed: u16,
     claimed_by: NodeId,
-    /// How many more periods the node spends learning the period number.
+    /// For how many more protocol periods the node is still catching up with the cluster's period
+    /// number after startup or a stall.
     learning_periods_left: u8,
     /// How many more periods the node picks random targets instead of using the period number.
     random_periods_left: u8,
@@ -101,9 +102,10 @@ impl PeriodSynchronizer {
         self.latest = self.current;
     }
 
-    /// Returns the offset from each member to its probe target, in the range `1..live`, where
-    /// `live` is the number of live members. Returns `None` if the local node is alone, or if other
-    /// members have recently changed the period number.
+    /// Returns how many positions ahead in the sorted member list each member finds its probe
+    /// target. The offset is in the range `1..live`, where `live` is the number of live members.
+    /// Returns `None` if the local node is alone, or if it has recently adopted another member's
+    /// protocol period number.
     pub(crate) fn probe_target_offset(self, live: usize) -> Option<usize> {
         if self.random_periods_left > 0 {
             return None;

@@ -25,8 +25,8 @@ pub const MAX_RELAYS_PER_PROBE: usize = 12;
 const MAX_PINGS: usize = STAGES as usize + 1;
 /// Mask for the low bits of a sequence number, which hold the index of the ping within its probe.
 const PING_INDEX_MASK: u32 = 0b11;
-/// How long after the start of a finished probe a late ack is still accepted as an RTT sample, at a
-/// minimum.
+/// Minimum time for which a late ack is still used as an RTT sample, measured from the start of the
+/// probe.
 const MIN_LATE_ACK_WINDOW: Duration = Duration::from_secs(10);
 /// The late ack window as a multiple of the probe's timeout. The longer of this and
 /// [`MIN_LATE_ACK_WINDOW`] applies.
@@ -37,7 +37,7 @@ const MIN_UNREACHABLE_RELAYS: usize = 2;
 
 /// The prober's next action.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum ProbeStep {
+pub(crate) enum ProbeAction {
     /// Choose a target and start a probe.
     Start,
     /// No ack has arrived: send ping-reqs to relays, and ping the target again.
@@ -79,7 +79,7 @@ pub(crate) struct ProbeAck {
     pub ack_source: AckSource,
     /// Whether the ack arrived after the probe had already failed.
     pub late: bool,
-    /// Whether the first stage ended without an ack.
+    /// Whether the first round of indirect probes (ping-reqs) ended without an ack.
     pub has_first_stage_failed: bool,
 }
 
@@ -91,7 +91,8 @@ pub(crate) struct Probe {
     seq: u32,
     pub target: RecordVersion,
     timeout: Duration,
-    /// Number of stages started so far. The number of direct pings sent is `stage + 1`.
+    /// Number of rounds of indirect probes (ping-reqs) started so far. The number of direct pings
+    /// sent is `stage + 1`.
     stage: u8,
     pub started_at: Instant,
     /// When each ping was sent, in microseconds since the start of the probe.
@@ -176,10 +177,10 @@ impl Probe {
     }
 
     /// Starts the next stage, or fails the probe if the last stage has ended.
-    pub(crate) fn step(&mut self, now: Instant) -> ProbeStep {
+    pub(crate) fn step(&mut self, now: Instant) -> ProbeAction {
         if self.stage >= STAGES {
             self.step_at = None;
-            return ProbeStep::Failed { target: self.target, failure: self.failure(now) };
+            return ProbeAction::Failed { target: self.target, failure: self.failure(now) };
         }
         self.stage = self.stage.saturating_add(1);
         if let Some(after) = self.sent_after.get_mut(usize::from(self.stage)) {
@@ -189,7 +190,7 @@ impl Probe {
         self.step_at = Some(now.saturating_add(self.timeout));
         // Each ping has its own sequence number, which the ack echoes, so the RTT is measured
         // correctly even if later pings have been sent in the meantime.
-        ProbeStep::NextStage { target: self.target, seq: self.seq | u32::from(self.stage) }
+        ProbeAction::NextStage { target: self.target, seq: self.seq | u32::from(self.stage) }
     }
 
     fn failure(&self, now: Instant) -> ProbeFailure {
@@ -216,7 +217,7 @@ impl Probe {
         self.stage > 0
     }
 
-    /// Returns whether the first stage has ended without an ack.
+    /// Returns whether the first round of indirect probes (ping-reqs) has ended without an ack.
     pub(crate) fn has_first_stage_failed(&self) -> bool {
         self.stage > 1
     }
@@ -288,8 +289,8 @@ impl Probe {
         }
     }
 
-    /// Rolls back the stage that has just started and waits instead, if the target appears to be
-    /// paused and the probe is younger than `extra_wait` (R15). Returns whether the stage was
+    /// Postpones the round of ping-reqs that has just started until `extra_wait` after the start of
+    /// the probe, if the target's process appears to be paused (R15). Returns whether the stage was
     /// postponed.
     pub(crate) fn postpone_stage(&mut self, extra_wait: Duration, now: Instant) -> bool {
         let end = self.started_at.saturating_add(extra_wait);
@@ -359,8 +360,8 @@ impl Probe {
         able.min(MIN_UNREACHABLE_RELAYS)
     }
 
-    /// Returns whether the first ping has yet to time out. If so, the current stage is rescheduled
-    /// to end at that timeout.
+    /// Makes the probe wait until its first ping times out. Returns `false` and does nothing if
+    /// that ping has already timed out.
     pub(crate) fn defer_until_first_ack_timeout(&mut self, now: Instant) -> bool {
         let end = self.started_at.saturating_add(self.timeout);
         let is_in_time = now < end;

@@ -38,15 +38,15 @@ impl RefutationLimiter {
         Self { rate_limiter, replies, jump_target: None }
     }
 
-    /// Sets `reported` as the incarnation to overtake, unless an earlier target has not been
-    /// reached yet.
-    pub(crate) fn set_jump_target(&mut self, reported: Incarnation) {
+    /// Records that the local node must raise its incarnation above `reported`. Does nothing if it
+    /// is still catching up with an earlier report.
+    pub(crate) fn set_incarnation_to_overtake(&mut self, reported: Incarnation) {
         self.jump_target.get_or_insert(reported);
     }
 
-    /// Returns the incarnation that a node currently at `current` must exceed in its next jump, or
-    /// `None` if there is nothing to overtake. An incarnation exactly half the number space away
-    /// counts as being ahead.
+    /// Returns the incarnation that the local node must exceed next to refute a report about
+    /// itself, or `None` if no incarnation to overtake is recorded or `current` is already ahead of
+    /// it. An incarnation exactly half the number space away counts as being ahead.
     pub(crate) fn next_incarnation_jump(&mut self, current: Incarnation) -> Option<Incarnation> {
         let goal = self.jump_target?;
         if goal != current
@@ -74,7 +74,7 @@ mod tests {
     /// `goal`.
     fn jumps(goal: u32) -> Vec<u32> {
         let mut refutation = RefutationLimiter::new();
-        refutation.set_jump_target(Incarnation::new(goal));
+        refutation.set_incarnation_to_overtake(Incarnation::new(goal));
         let mut current = Incarnation::new(0);
         core::iter::from_fn(|| {
             current = refutation.next_incarnation_jump(current)?.next();
@@ -95,8 +95,8 @@ mod tests {
     #[test]
     fn a_second_goal_is_ignored_until_the_first_is_reached() {
         let mut refutation = RefutationLimiter::new();
-        refutation.set_jump_target(Incarnation::new(7));
-        refutation.set_jump_target(Incarnation::new(1 << 31));
+        refutation.set_incarnation_to_overtake(Incarnation::new(7));
+        refutation.set_incarnation_to_overtake(Incarnation::new(1 << 31));
         assert_eq!(
             refutation.next_incarnation_jump(Incarnation::new(3)),
             Some(Incarnation::new(7))
@@ -115,9 +115,9 @@ mod tests {
     #[test]
     fn a_goal_that_was_passed_otherwise_does_not_block_the_next_one() {
         let mut refutation = RefutationLimiter::new();
-        refutation.set_jump_target(Incarnation::new(7));
+        refutation.set_incarnation_to_overtake(Incarnation::new(7));
         assert_eq!(refutation.next_incarnation_jump(Incarnation::new(8)), None);
-        refutation.set_jump_target(Incarnation::new(100));
+        refutation.set_incarnation_to_overtake(Incarnation::new(100));
         assert_eq!(
             refutation.next_incarnation_jump(Incarnation::new(8)),
             Some(Incarnation::new(100))

@@ -10,8 +10,8 @@ use crate::wire::KnownTargetState;
 /// the requester's timeouts by up to this factor.
 const MAX_WAIT_FACTOR: u32 = 9;
 
-/// A single requester may use at most the total number of relay slots divided by this value. All
-/// unverified requesters together count as one requester.
+/// Keeps one requester from using all the capacity for relayed probes: it gets at most the capacity
+/// divided by this value. All unverified requesters together count as one requester.
 const REQUESTER_SHARE_DIVISOR: usize = 3;
 
 /// An indirect probe that the local node is performing for a requester. `A` is the address type.
@@ -56,7 +56,7 @@ pub(crate) struct RelayTiming {
 
 /// An action that an indirect probe requires.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum RelayStep<A> {
+pub(crate) enum RelayAction<A> {
     /// Ping the target once more.
     PingAgain(RelayedProbe<A>),
     /// Tell the requester that the target has not acked.
@@ -99,8 +99,9 @@ impl<A: Copy + PartialEq, B: Limits> RelayedProbes<A, B> {
     }
 
     /// Accepts a ping-req. Returns `false` if all slots are in use, or if the requester has used up
-    /// its share (see [`REQUESTER_SHARE_DIVISOR`]). The request expires after its lifetime or when
-    /// its nack is due, whichever is later, but after at most [`MAX_WAIT_FACTOR`] lifetimes.
+    /// its share (see [`REQUESTER_SHARE_DIVISOR`]). The request expires after `lifetime`, or when
+    /// its nack is due if that is later. It is never kept for longer than [`MAX_WAIT_FACTOR`] times
+    /// `lifetime`.
     pub(crate) fn add(
         &mut self,
         relay: RelayedProbe<A>,
@@ -164,7 +165,7 @@ impl<A: Copy + PartialEq, B: Limits> RelayedProbes<A, B> {
     }
 
     /// Returns an action that is due at `now`. If no action is due, removes the expired requests.
-    pub(crate) fn step(&mut self, now: Instant) -> Option<RelayStep<A>> {
+    pub(crate) fn step(&mut self, now: Instant) -> Option<RelayAction<A>> {
         let is_due = |at: Instant| at <= now && at < Instant::MAX;
         for probe in self.in_flight.as_mut_slice() {
             if is_due(probe.nack_at) {
@@ -173,11 +174,11 @@ impl<A: Copy + PartialEq, B: Limits> RelayedProbes<A, B> {
                 if probe.relay.is_requester_unverified() {
                     probe.expires_at = now;
                 }
-                return Some(RelayStep::Nack(probe.relay));
+                return Some(RelayAction::Nack(probe.relay));
             }
             if is_due(probe.retry_at) {
                 probe.retry_at = Instant::MAX;
-                return Some(RelayStep::PingAgain(probe.relay));
+                return Some(RelayAction::PingAgain(probe.relay));
             }
         }
         self.in_flight.retain(|probe| probe.expires_at > now);
@@ -232,7 +233,7 @@ mod tests {
         let mut relays = relaying(TIMING);
         assert_eq!(relays.deadline(), at(400));
         assert_eq!(relays.step(at(399)), None);
-        assert_eq!(relays.step(at(400)), Some(RelayStep::Nack(RELAY)));
+        assert_eq!(relays.step(at(400)), Some(RelayAction::Nack(RELAY)));
         assert_eq!(relays.step(at(400)), None);
         assert_eq!(relays.handle_ack(1, NodeId::new(5)), None, "not the target");
         assert_eq!(relays.handle_ack(1, TARGET), Some(RELAY));
@@ -244,10 +245,10 @@ mod tests {
         let timing = RelayTiming { retry_after: Some(Duration::from_millis(200)), ..TIMING };
         let mut relays = relaying(timing);
         assert_eq!(relays.step(at(199)), None);
-        assert_eq!(relays.step(at(200)), Some(RelayStep::PingAgain(RELAY)));
+        assert_eq!(relays.step(at(200)), Some(RelayAction::PingAgain(RELAY)));
         assert_eq!(relays.step(at(300)), None);
         let mut late = relaying(timing);
-        assert_eq!(late.step(at(500)), Some(RelayStep::Nack(RELAY)));
+        assert_eq!(late.step(at(500)), Some(RelayAction::Nack(RELAY)));
         assert_eq!(late.step(at(500)), None, "too late to ping");
         let mut acked = relaying(timing);
         assert!(acked.handle_ack(1, TARGET).is_some());
@@ -334,7 +335,7 @@ mod tests {
         let mut relays = RelayedProbes::<u16, ServerLimits>::new(&ServerLimits);
         let limited = RelayedProbe { max_len: 40, ..RELAY };
         assert!(relays.add(limited, TIMING, at(0)));
-        assert_eq!(relays.step(at(400)), Some(RelayStep::Nack(limited)));
+        assert_eq!(relays.step(at(400)), Some(RelayAction::Nack(limited)));
         assert_eq!(relays.step(at(400)), None);
         assert_eq!(relays.handle_ack(1, TARGET), None);
     }

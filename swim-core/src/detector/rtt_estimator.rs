@@ -35,8 +35,8 @@ pub struct AckTimeout {
 }
 
 impl AckTimeout {
-    /// Computes the timeouts for a member at a distance of `path_rtt`, given that the local node
-    /// typically reads acks `local_delay` late.
+    /// Computes the ack timeouts for a member whose typical RTT is `path_rtt`. `local_delay` is how
+    /// long an ack typically waits before the local node reads it.
     pub fn from_rtt(path_rtt: Duration, local_delay: Duration, range: TimeoutRange) -> Self {
         let typical = path_rtt.saturating_add(path_rtt.div_by(JITTER_DIVISOR));
         let slowness = local_delay.saturating_mul(TIMEOUT_RTT_MULTIPLIER);
@@ -55,7 +55,7 @@ pub(crate) struct RttEstimator<B: Limits> {
     subnets: B::OptionalList<SubnetRtt, { EmbeddedLimits::MAX_SUBNETS }, MAX_SUBNETS>,
     /// The median RTT across all known subnets. Cached because it may be needed for every packet.
     median: Option<Rtt>,
-    /// How much longer than their path RTT the most recent acks took.
+    /// How much longer the most recent acks took than the typical RTT to their senders.
     local_delays: DelaySamples,
 }
 

@@ -39,7 +39,7 @@ pub(crate) struct StallTracker {
     began_at: Instant,
     /// When the last stall or sleep ended, or when the node started if there has been neither.
     pub ended_at: Instant,
-    /// The grace period that would have covered the last stall.
+    /// The suspicion timeout that the local node would have needed to survive its last stall.
     needed_grace_period: GracePeriod,
     accusation: AccusationSeverity,
     /// The minimum suspicion timeout that the local node requests from other members.
@@ -93,8 +93,8 @@ impl StallTracker {
         }
     }
 
-    /// Records an accusation against the local node. Returns whether the requested grace period has
-    /// changed as a result.
+    /// Records that another member has suspected the local node or declared it dead. Returns
+    /// whether the requested grace period has changed as a result.
     pub(crate) fn record_accusation(
         &mut self,
         accusation: AccusationSeverity,

@@ -14,10 +14,11 @@ use crate::wire::PingRequest;
 pub(super) type SelectedRelays = heapless::Vec<u32, MAX_INDIRECT_PROBES>;
 
 impl<A: Address, B: Limits> FailureDetector<A, B> {
-    /// Returns the row of this period's probe target: the member whose offset from the local node
-    /// is given by the period number (R1). If the local node is a leaf, which knows only some
-    /// members, or if that member is asleep, the target is the next member in a shuffled list
-    /// instead (SWIM, section 4.3).
+    /// Returns the member table row of the member to probe in this protocol period. The
+    /// cluster-wide period number determines how far ahead of the local node that member is in the
+    /// sorted member list (R1). If the local node is a leaf, which knows only some members, or if
+    /// that member is asleep, the target is the next member in a shuffled list instead (SWIM,
+    /// section 4.3).
     pub(crate) fn next_target<S: Storage>(
         &self,
         is_leaf: bool,

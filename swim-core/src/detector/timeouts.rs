@@ -19,8 +19,8 @@ const CONFIRMATIONS: usize = MAX_ACCUSERS - 1;
 /// Minimum number of probe intervals without incoming packets before the local node considers
 /// itself isolated.
 const MIN_ISOLATION_PROBES: u32 = 4;
-/// The time for which a target was already silent shortens its suspicion by at most
-/// `pause_tolerance` divided by this value (R13).
+/// Limits how much a suspicion is shortened because the suspect was already silent during the probe
+/// (R13). The limit is `pause_tolerance` divided by this value.
 const SILENCE_CREDIT_DIVISOR: u32 = 2;
 /// A probe of an unstable member waits for this multiple of `pause_tolerance` (R15).
 const UNSTABLE_WAIT_MULTIPLIER: u32 = 2;
@@ -67,9 +67,9 @@ impl<A: Address, B: Limits> FailureDetector<A, B> {
         AckTimeout { timeout: self.health.scale_timeout(time.timeout), ..time }
     }
 
-    /// Returns how long a probe stage waits for its relays to respond (R3). Each relay applies its
-    /// own timeout to the target, and the relay's RTT to the target is assumed to be at most the
-    /// RTT via the local node.
+    /// Returns how long one round of indirect probes (ping-reqs) waits for its relays to respond
+    /// (R3). Each relay applies its own timeout to the target, and the relay's RTT to the target is
+    /// assumed to be at most the RTT via the local node.
     pub(crate) fn stage_timeout<S: Storage<Limits = B>>(
         &self,
         target: &MemberRecord<A>,
@@ -104,8 +104,8 @@ impl<A: Address, B: Limits> FailureDetector<A, B> {
     }
 
     /// Returns how much a suspicion is shortened because its target was already silent during the
-    /// probe (R13). Only silence beyond the normal duration of a probe of a nearby member counts.
-    /// That duration is one ack timeout per stage, or two if nacks were lost.
+    /// probe (R13). Only the time beyond what a failed probe of a nearby member normally takes is
+    /// deducted. That duration is one ack timeout per stage, or two if nacks were lost.
     pub(crate) fn suspicion_timeout_reduction(
         &self,
         failure: &ProbeFailure,

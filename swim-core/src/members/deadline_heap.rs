@@ -5,8 +5,8 @@ use crate::time::Instant;
 
 use super::position_index::{NONE, PositionIndex};
 
-/// A binary min-heap with at most one deadline per active state. Setting, clearing and popping a
-/// deadline take O(log N) time, and reading the earliest takes O(1).
+/// A binary min-heap of member timers, with at most one deadline per member. Setting, clearing and
+/// popping a deadline take O(log N) time, and reading the earliest takes O(1).
 pub(super) struct DeadlineHeap<S: Storage> {
     heap: S::List<TimerEntry<S::RowIndex>>,
     /// The position of each state in `heap`.

@@ -39,7 +39,7 @@ impl LastReportedState {
     ) -> Option<Event<A>> {
         match self.status {
             Some(reported) if reported.is_live() && status.is_live() => {
-                self.next_live_event(id, reported, status, generation)
+                self.next_event_for_live_member(id, reported, status, generation)
             }
             // The application never saw this member, so its death or departure produces no event.
             None if !status.is_live() => None,
@@ -58,7 +58,7 @@ impl LastReportedState {
         }
     }
 
-    fn next_live_event<A>(
+    fn next_event_for_live_member<A>(
         &mut self,
         id: NodeId,
         reported: Status,
@@ -80,14 +80,16 @@ impl LastReportedState {
         }
     }
 
-    /// Records a new generation as reported, which also covers any pending update.
+    /// Records that the application has been told about the member's current run (generation). Any
+    /// pending update counts as reported too.
     fn mark_generation_reported(&mut self, generation: u16) {
         self.generation = generation;
         self.updated = false;
     }
 }
 
-/// A FIFO queue of the active states that have pending events. Each state is queued at most once.
+/// A FIFO queue of the members that have events to report, identified by the index of their
+/// `ActiveState`. Each member is queued at most once.
 pub(super) struct PendingEventQueue<S: Storage> {
     next: S::List<S::RowIndex>,
     first: u32,

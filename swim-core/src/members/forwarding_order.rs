@@ -1,4 +1,5 @@
-//! The ring, which defines the order in which live members forward the data sent by layers.
+//! A ring of live members that defines the order in which they forward data for the protocols
+//! layered on top of SWIM.
 //!
 //! Members on the same host are adjacent in the ring. Even a host that runs thousands of fake
 //! members therefore occupies only one stretch of the ring, between two other hosts. Members with a

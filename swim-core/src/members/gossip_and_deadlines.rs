@@ -13,7 +13,11 @@ const MAX_REGOSSIPED_TOMBSTONES: usize = 4;
 impl<A: Address, S: Storage> MemberTable<A, S> {
     /// Applies `change` to the local-only state of another member, such as its suspicion
     /// verification, and then updates the queues and indexes.
-    pub(crate) fn modify_row(&mut self, row: u32, change: &dyn Fn(&mut RowMut<'_, A>)) {
+    pub(crate) fn modify_local_only_state(
+        &mut self,
+        row: u32,
+        change: &dyn Fn(&mut RowMut<'_, A>),
+    ) {
         let Some(record) = self.rows.remote_record_mut(row) else { return };
         let hash_before = record.hash_if_live();
         if let Some(mut row) = self.row_mut(row) {
@@ -188,7 +192,8 @@ impl<A: Address, S: Storage> MemberTable<A, S> {
         has_capacity.then_some(active)
     }
 
-    /// Frees the active state of a row if the state holds no information and is not in any queue.
+    /// Frees a member's `ActiveState` if it holds no information and is not in the gossip, event or
+    /// deadline queue.
     pub(super) fn release_row_state_if_idle(&mut self, row: u32) {
         let Some(record) = self.rows.get(row) else { return };
         let Some(active) = self.active_states.find_by_row(row) else { return };

@@ -5,15 +5,17 @@ use crate::storage::{List, RowIndex, Storage};
 
 use super::position_index::NONE;
 
-/// A priority queue of the active states whose updates are being gossiped. Updates with the fewest
-/// transmissions come first, and ties go to the newest (SWIM, section 4.1).
+/// A priority queue of the members whose updates are being gossiped, identified by the index of
+/// their `ActiveState`. Updates with the fewest transmissions come first, and ties go to the newest
+/// (SWIM, section 4.1).
 ///
 /// The queue keeps one doubly linked list per transmission count, so every operation is O(1).
 pub(super) struct GossipQueue<S: Storage> {
     heads: [S::RowIndex; MAX_TRANSMITS as usize],
     links: S::List<QueueLink<S::RowIndex>>,
-    /// The tail of a backward-linked chain of the states in the packet being written. These states
-    /// are kept out of the per-count lists so that no packet carries an update twice.
+    /// The last of the queue entries added to the packet being written, each of which links to the
+    /// previous one. These entries are kept out of the per-count lists so that no packet carries an
+    /// update twice.
     sent_tail: u32,
     /// Number of queued states.
     pub len: usize,

@@ -59,7 +59,7 @@ impl<S: Storage> ProbeList<S> {
         self.order.as_slice()
     }
 
-    /// Returns `true` if `row` is in one of the live sections.
+    /// Returns `true` if `row` is listed among the live members rather than the tombstones.
     pub(super) fn is_live(&self, row: u32) -> bool {
         self.positions.position_of(row).is_some_and(|position| position < self.live)
     }

@@ -17,13 +17,13 @@ const MAX_EXHAUSTIVE_ROWS: usize = 32;
 /// Maximum number of tombstones visited in one scan.
 const MAX_TOMBSTONES_PER_SCAN: usize = 256;
 
-/// Maximum number of rows visited from the start of a range index bucket. This bounds the cost if
-/// an attacker chooses IDs that all fall into one bucket.
+/// Maximum number of members to visit when scanning one bucket of the index over sort key ranges.
+/// This bounds the cost if an attacker chooses IDs that all fall into one bucket.
 const MAX_BUCKET_SCAN: usize = 256;
 
 impl<A: Address, S: Storage> MemberTable<A, S> {
-    /// Returns up to `N` distinct random rows whose members are awake, have a known address, and
-    /// satisfy `filter`.
+    /// Picks up to `N` distinct random members that are awake, have a known address, and satisfy
+    /// `filter`, and returns their row indices.
     ///
     /// If `tombstones` is `true`, dead and left members are candidates too, without lowering the
     /// chance that a live member is picked. A small table is searched exhaustively; in a large
@@ -43,7 +43,7 @@ impl<A: Address, S: Storage> MemberTable<A, S> {
     /// Returns up to `N` gossip targets, including tombstones, that are awake, have a known
     /// address, and satisfy `filter`. A small table is served round-robin, so that no member misses
     /// an update by chance.
-    pub(crate) fn next_gossip_targets<const N: usize>(
+    pub(crate) fn pick_gossip_targets<const N: usize>(
         &mut self,
         wanted: usize,
         rng: &mut Rng,
@@ -162,8 +162,9 @@ impl<A: Address, S: Storage> MemberTable<A, S> {
         rows.filter_map(|row| self.row(row.get()))
     }
 
-    /// Returns the live row that is `steps` positions after the local node in sort key order,
-    /// wrapping around at the end. Returns `None` if that row is the local node itself.
+    /// Returns the row index of the live member that comes `steps` positions after the local node
+    /// in sort key order, wrapping around at the end. Returns `None` if that row is the local node
+    /// itself.
     pub(crate) fn nth_live_row_after_local(&self, steps: usize) -> Option<u32> {
         let local_key = self.rows.local.id.sort_key();
         let (first_key, before) = self.range_index.prefix_digest(local_key);

@@ -27,16 +27,17 @@ impl<A: Address, S: Storage> MemberTable<A, S> {
     /// Hides the death of a member that was just declared dead from the application. The tombstone
     /// does not expire while the death is withheld.
     pub(crate) fn withhold_death(&mut self, row: u32) {
-        self.modify_row(row, &|dead| dead.record.withhold_death());
+        self.modify_local_only_state(row, &|dead| dead.record.withhold_death());
         self.withheld_death_count = self.withheld_death_count.saturating_add(1);
     }
 
-    /// Turns all withheld deaths into ordinary deaths, whose tombstones expire at `expire_at`. This
-    /// scans all tombstones, but runs only once per period of isolation.
+    /// Reveals to the application all deaths that were hidden from it while this node was isolated.
+    /// The tombstones of those members expire at `expire_at`. This scans all tombstones, but runs
+    /// only once per period of isolation.
     pub(crate) fn reveal_withheld_deaths(&mut self, expire_at: Instant, now: Instant) {
         for position in 0..self.probe_list.tombstones().len() {
             if let Some(row) = self.withheld_row_at(position) {
-                self.modify_row(row, &|dead| dead.record.reveal_death(now));
+                self.modify_local_only_state(row, &|dead| dead.record.reveal_death(now));
                 self.set_deadline(row, expire_at);
             }
         }

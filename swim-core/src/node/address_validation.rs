@@ -3,7 +3,7 @@
 
 use crate::address::{Address, as_decoded_by_peers};
 use crate::contacts::address_validation::{
-    AddressAdvertisement, MAX_PINGS, ValidationResult, ValidationStep,
+    AddressAdvertisement, MAX_PINGS, ValidationAction, ValidationResult,
 };
 use crate::member::{Incarnation, NodeId, Status};
 use crate::members::Row;
@@ -18,24 +18,27 @@ use super::Node;
 use super::receive::PacketContext;
 use super::unverified_addresses::UpdateAdmission;
 
-/// The ping length in bytes that allows the ack to carry a member's record, excluding metadata.
+/// How long a validation ping must be, in bytes, for its ack to have room for a member's record
+/// without metadata. An ack to an unverified address is never longer than its ping.
 const VALIDATION_PING_BASE_LEN: u16 = 100;
 
-/// Returns the ping length that allows the ack to carry this record, capped at `max_len`.
+/// Returns how long a validation ping must be for its ack to have room for the member's record,
+/// capped at `max_len`.
 fn validation_ping_len<A>(info: &NodeInfo<'_, A>, max_len: u16) -> u16 {
     let metadata_len = u16::try_from(info.metadata.len()).unwrap_or(u16::MAX);
     VALIDATION_PING_BASE_LEN.saturating_add(metadata_len).min(max_len)
 }
 
 impl<A: Address, S: Storage> Node<A, S> {
-    /// Decides whether an update may set its member's address. If not, validation starts, and the
-    /// member sends its record again in the ack.
+    /// Decides whether an update may set its member's address. If it may not, this node pings the
+    /// address to validate it, and the member sends its record again in the ack.
     ///
-    /// - A record about a member other than the sender is accepted if it cannot have been forged,
-    ///   because its first recipient has validated it. For records that may be forged, see
-    ///   [`admit_unverified_update`](Self::admit_unverified_update). Before a record replaces a
-    ///   live member with a different process at another address, the live member is pinged. If two
-    ///   nodes share an ID, the table therefore keeps the one that it already recognizes.
+    /// - A record about a member other than the sender is accepted if it cannot have been forged.
+    ///   The first node to receive that record has already validated the address. For records that
+    ///   may be forged, see [`admit_unverified_update`](Self::admit_unverified_update). Before a
+    ///   record replaces a live member with a different process at another address, the live member
+    ///   is pinged. As a result, if two nodes share an ID, the one that is already in the member
+    ///   table stays there.
     /// - The sender's own record is accepted if it changes nothing. If the packet comes from the
     ///   advertised address and no live member has the ID at another address, the record is treated
     ///   like a record about another member.
@@ -120,7 +123,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         });
         // Without validation, trust the members that forwarded the record.
         let can_ask = self.contacts.validations.is_enabled();
-        can_ask && would_replace_live_member && !self.detector.prober.has_failing_probe(live.id)
+        can_ask && would_replace_live_member && !self.detector.prober.has_overdue_probe(live.id)
     }
 
     /// Returns the address that a node advertises, whether or not it has been validated. Returns
@@ -166,14 +169,14 @@ impl<A: Address, S: Storage> Node<A, S> {
         let seq = self.random_seq();
         let has_begun = self.contacts.validations.start(advertisement, holder, seq, self.now);
         match has_begun {
-            true => self.step_validations(),
+            true => self.run_validation_timers(),
             false => self.stats.validations_full.inc(),
         }
         has_begun
     }
 
     /// Sends the validation pings that are due, and fails the validations that got no ack.
-    pub(super) fn step_validations(&mut self) {
+    pub(super) fn run_validation_timers(&mut self) {
         if self.contacts.validations.deadline() > self.now {
             return;
         }
@@ -182,10 +185,10 @@ impl<A: Address, S: Storage> Node<A, S> {
             && let Some(step) = self.contacts.validations.step(interval, self.now)
         {
             match step {
-                ValidationStep::Ping { advertisement, target, seq } => {
+                ValidationAction::Ping { advertisement, target, seq } => {
                     self.send_validation_ping(&advertisement, target, seq);
                 }
-                ValidationStep::Failed(AddressAdvertisement {
+                ValidationAction::Failed(AddressAdvertisement {
                     id,
                     advertised,
                     join,
@@ -212,10 +215,10 @@ impl<A: Address, S: Storage> Node<A, S> {
 
     /// Pings the advertised address, or the address of the member that currently holds the ID.
     ///
-    /// A member includes its record in an ack only to refute something, so the ping reports a state
-    /// that the target has to refute. A ping to the current holder of the ID reports the advertised
-    /// incarnation. A ping to the advertising node reports the incarnation in the table, or an
-    /// outdated incarnation if the table has none.
+    /// A member includes its record in an ack only as a refutation. To obtain the record, the ping
+    /// deliberately claims that the target is suspect or has an outdated incarnation. A ping to the
+    /// current holder of the ID reports the advertised incarnation. A ping to the advertising node
+    /// reports the incarnation in the table, or an outdated incarnation if the table has none.
     fn send_validation_ping(
         &mut self,
         advertisement: &AddressAdvertisement<A>,
@@ -291,13 +294,15 @@ impl<A: Address, S: Storage> Node<A, S> {
         false
     }
 
-    /// Tells the node `id` at the source address `observed` why its validation has failed, if it
-    /// has. `seq` is the sequence number of the join or ping that the report responds to.
+    /// If the address advertised by the node `id` failed validation, sends the reason to that
+    /// node's source address, `observed`. `seq` is the sequence number of the join or ping that the
+    /// report responds to.
     ///
     /// A node whose ID is in use gets the record of the member that holds the ID. A node whose
     /// advertised address is unreachable learns which source address this node observes.
     pub(super) fn report_failed_validation(&mut self, id: NodeId, observed: A, seq: Option<u32>) {
-        let Some((failure, max_len)) = self.contacts.validations.take_report(id, observed) else {
+        let Some((failure, max_len)) = self.contacts.validations.take_failure_reply(id, observed)
+        else {
             return;
         };
         let is_id_in_use = failure == ValidationResult::IdInUse;

@@ -1,5 +1,5 @@
-//! Anti-entropy: pulls a peer's member table page by page, or reconciles the differences between
-//! two tables step by step.
+//! Anti-entropy, which syncs the member table with a peer by either downloading the peer's whole
+//! table (a pull) or exchanging only the differences (a reconciliation).
 
 use crate::address::Address;
 use crate::config::MIN_DATAGRAM_LEN;
@@ -26,7 +26,7 @@ const MAX_PULL_ATTEMPTS_PER_PEER: u8 = 2;
 impl<A: Address, S: Storage> Node<A, S> {
     /// Starts a sync with a peer whose table has `members` members, unless a sync is running or has
     /// just finished.
-    pub(super) fn sync_with(&mut self, peer: SyncPeer<A>, members: u32) {
+    pub(super) fn maybe_start_sync(&mut self, peer: SyncPeer<A>, members: u32) {
         let can_start = self.local.lifecycle == Lifecycle::Alive
             && self.sync.sessions.may_start_session(self.now);
         // A leaf (a node that stores only part of the cluster) never syncs. Its table always
@@ -36,7 +36,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         }
         // A node whose table has already converged does not trust the peer's member count, so it
         // reconciles instead of pulling the whole table.
-        let pulls = self.sync.sessions.may_pull_pages() && !self.sync.sessions.is_converged;
+        let pulls = self.sync.sessions.may_pull_full_table() && !self.sync.sessions.is_converged;
         // A node with minimal limits does not split the pull into slices.
         match !self.has_minimal_limits()
             && pulls
@@ -47,7 +47,8 @@ impl<A: Address, S: Storage> Node<A, S> {
         }
     }
 
-    /// Pulls the table in slices, one from `peer` and the rest from random members.
+    /// Downloads the whole member table, requesting one part from `peer` and the other parts from
+    /// random members.
     fn start_table_pull(&mut self, peer: SyncPeer<A>, members: u32) {
         let page_len = usize::from(self.config.max_datagram_len) / TYPICAL_ROW_LEN;
         let pages = (members as usize).checked_div(page_len.saturating_mul(2)).unwrap_or(0);
@@ -98,8 +99,9 @@ impl<A: Address, S: Storage> Node<A, S> {
         }
     }
 
-    /// Sends a session's request, which asks for the next page or carries a reconciliation step.
-    /// The first step of a reconciliation covers the whole table.
+    /// Sends the next request of an anti-entropy session. It either asks for the next page of the
+    /// peer's member table, or continues comparing the two tables. The first step of a
+    /// reconciliation covers the whole table.
     fn send_sync_request(&mut self, session: SyncSession<A>) {
         let SyncSession { seq, peer, .. } = session;
         match session.kind {
@@ -114,13 +116,14 @@ impl<A: Address, S: Storage> Node<A, S> {
             SyncKind::Reconcile { .. } if !self.sync.reply.supports_reconciliation() => {}
             SyncKind::Reconcile { step } => {
                 self.sync.reply.start_reconciliation(seq);
-                self.send_sync_step(session, step);
+                self.send_reconciliation_packet(session, step);
             }
         }
     }
 
-    /// Sends the reconciliation step that is currently held in the reply builder.
-    fn send_sync_step(&mut self, session: SyncSession<A>, step: u8) {
+    /// Sends the next packet of a member table reconciliation, which the reply builder has already
+    /// prepared.
+    fn send_reconciliation_packet(&mut self, session: SyncSession<A>, step: u8) {
         let SyncSession { seq, peer, .. } = session;
         let sync =
             Sync { seq, cookie: peer.cookie, step, max_len: self.max_response_len(&session) };
@@ -192,7 +195,8 @@ impl<A: Address, S: Storage> Node<A, S> {
         self.close_sync_session(session.seq);
         // Pages omit dead members. If the pull yielded few new rows, reconcile with the same peer,
         // because it may be the only peer whose table differs.
-        let may_differ = self.sync.sessions.is_converged && !self.sync.sessions.may_pull_pages();
+        let may_differ =
+            self.sync.sessions.is_converged && !self.sync.sessions.may_pull_full_table();
         if may_differ && !self.is_leaf() && self.sync.reply.supports_reconciliation() {
             self.reconcile_with(session.peer);
         }
@@ -221,7 +225,7 @@ impl<A: Address, S: Storage> Node<A, S> {
             return self.send_busy(seq, max_len, context);
         }
         self.stats.syncs_served.inc();
-        self.sync.sessions.record_rows_from_peer_session(
+        self.sync.sessions.record_rows_from_inbound_sync(
             learned,
             self.sync_backoff(),
             &mut self.rng,
@@ -273,7 +277,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         }
         if step == 1
             && is_table_much_smaller(self.reported_live_count(), members)
-            && self.sync.sessions.may_pull_pages()
+            && self.sync.sessions.may_pull_full_table()
         {
             // Most rows are missing locally, so pull whole pages instead of searching for
             // differences.
@@ -291,7 +295,7 @@ impl<A: Address, S: Storage> Node<A, S> {
             session.max_len = session.max_len.min(clamp_to_min_datagram_len(max_len));
         });
         if let Some(session) = session {
-            self.send_sync_step(session, step);
+            self.send_reconciliation_packet(session, step);
         }
     }
 
@@ -350,7 +354,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         }
     }
 
-    pub(super) fn step_sync_sessions(&mut self) {
+    pub(super) fn run_sync_timers(&mut self) {
         // Step each session once, plus once more to start a new session.
         for _ in 0..=self.sync.sessions.max_sessions() {
             if !self.outbox.can_fit(1) {
@@ -365,8 +369,8 @@ impl<A: Address, S: Storage> Node<A, S> {
         }
     }
 
-    /// Retransmits a request that timed out. A reconciliation repeats its last step, or restarts if
-    /// the reply builder has since been used for another session.
+    /// Retransmits a request that timed out. A reconciliation resends its last packet, or starts
+    /// over if another sync session has since overwritten that packet's contents.
     fn retransmit_sync_request(&mut self, session: SyncSession<A>) {
         match session.kind {
             SyncKind::Pull { .. } if session.attempts <= MAX_PULL_ATTEMPTS_PER_PEER => {
@@ -376,7 +380,7 @@ impl<A: Address, S: Storage> Node<A, S> {
             // This arm is never taken; see `send_sync_request`.
             SyncKind::Reconcile { .. } if !self.sync.reply.supports_reconciliation() => {}
             SyncKind::Reconcile { step } if self.sync.reply.has_reply_for(session.seq) => {
-                self.send_sync_step(session, step);
+                self.send_reconciliation_packet(session, step);
             }
             SyncKind::Reconcile { .. } => {
                 let restarted = self.sync.sessions.update_session(session.seq, |session| {
@@ -414,7 +418,8 @@ impl<A: Address, S: Storage> Node<A, S> {
     }
 }
 
-/// Returns the member in `row` as a sync peer, if its address is known.
+/// Returns the member that `row` describes as a peer to sync the member table with, or `None` if
+/// its address is unknown.
 fn sync_peer<A: Address>(row: &MemberRecord<A>) -> Option<SyncPeer<A>> {
     Some(SyncPeer {
         address: row.address()?,

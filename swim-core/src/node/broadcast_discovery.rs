@@ -75,10 +75,11 @@ const OFFER_DELAY_DIVISOR: u32 = 2;
 pub struct Discovery<A> {
     /// When to decide whether to send the next request.
     request_at: Instant,
-    /// The nonce of this node's last request, until a matching offer arrives.
+    /// The nonce of this node's last discovery request. It is cleared when an offer echoes it.
     pending_nonce: Option<u32>,
     /// The address from the last offer, and the sequence number of the join requests sent to it.
-    /// The address remains a seed only until the next request, because the offer may be forged.
+    /// Discovery offers can be forged, so the address is used as a seed only until the next
+    /// discovery request.
     seed: Option<(A, u32)>,
     /// When to send the pending offer, or [`Instant::MAX`] if there is none. Further requests are
     /// ignored while an offer is pending.
@@ -176,8 +177,8 @@ impl<A: Address> Discovery<A> {
         self.cancel_join(node);
     }
 
-    /// Abandons the current attempt. Returns the nonce for a new request if this node is randomly
-    /// chosen to send one.
+    /// Abandons the current attempt to discover a cluster. Returns the nonce for a new request if
+    /// this node is randomly chosen to send one.
     fn maybe_start_request<S: Storage>(
         &mut self,
         node: &mut Node<A, S>,

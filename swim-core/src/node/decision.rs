@@ -71,11 +71,11 @@ pub enum Decision<A> {
     PortUnreachable {
         /// The member that is declared dead.
         member: NodeId,
-        /// The members that have received this error.
+        /// The members that got the ICMP "port unreachable" error.
         by: AccuserIds,
     },
-    /// This node refuted a report that it was suspect, dead or departed, or that confused it with
-    /// its previous process.
+    /// This node refuted a report about itself. The report either said that the node was suspect,
+    /// dead or departed, or described the node's previous process.
     Refuted {
         /// The status that was reported.
         claimed: Status,

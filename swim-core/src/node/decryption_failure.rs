@@ -1,5 +1,5 @@
-//! Handling of packets that cannot be decrypted, and key hints, which are empty packets that show
-//! the sender why decryption failed.
+//! Handles packets that cannot be decrypted. The node may reply with a *key hint*, an empty packet
+//! that shows the sender why decryption failed.
 
 use crate::address::Address;
 use crate::crypto::DecryptionError;

@@ -12,26 +12,27 @@ use super::receive::PacketContext;
 use super::{Lifecycle, Node};
 
 /// How long a recent departure is gossiped again to peers whose digest differs, in probe intervals.
-/// This applies to a member that has left, or whose port several members found unreachable. Gossip
-/// is needed because anti-entropy starts later, and because embedded nodes compare only live
-/// members.
+/// This applies to a member that has left, or whose port several members found unreachable.
+/// Anti-entropy alone is not enough to spread the departure, because it starts later and embedded
+/// nodes compare only live members.
 const TOMBSTONE_REGOSSIP_INTERVALS: u32 = 10;
 
 impl<A: Address, S: Storage> Node<A, S> {
     /// Returns the digest of the local table for the message with sequence number `seq`. Returns
-    /// `None` on a leaf, whose partial table is expected to differ from all others.
+    /// `None` if this node stores only part of the cluster, because its table is then expected to
+    /// differ from all others.
     pub(super) fn digest(&self, seq: u32) -> Option<Digest> {
         if !self.config.anti_entropy || self.local.lifecycle != Lifecycle::Alive || self.is_leaf() {
             return None;
         }
-        let all = self.table.full_digest();
+        let all = self.table.live_members_digest();
         let fingerprint = HashHalf::from_seq(seq).extract(all.hash_sum);
         Some(Digest { members: all.count as u32, fingerprint })
     }
 
     /// Returns the number of live members, as reported to other nodes.
     pub(super) fn reported_live_count(&self) -> u32 {
-        self.table.full_digest().count as u32
+        self.table.live_members_digest().count as u32
     }
 
     /// Handles the result of the digest comparison that a peer returned in its ack.
@@ -88,7 +89,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         let is_urgent = match self.sync.sessions.is_converged {
             true => {
                 is_table_much_smaller(ours.members, theirs.members)
-                    && self.sync.sessions.may_pull_pages()
+                    && self.sync.sessions.may_pull_full_table()
             }
             false => !is_table_much_smaller(theirs.members, ours.members),
         };
@@ -96,7 +97,7 @@ impl<A: Address, S: Storage> Node<A, S> {
             return;
         }
         if let Some(peer) = peer.or_else(|| self.random_sync_peer()) {
-            self.sync_with(peer, theirs.members);
+            self.maybe_start_sync(peer, theirs.members);
         }
     }
 

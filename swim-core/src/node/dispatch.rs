@@ -112,7 +112,7 @@ impl<A: Address, S: Storage> Node<A, S> {
             self.omit_gossip_for_monitor(&ping, &mut reply);
             self.enqueue(reply);
         } else {
-            self.report_unreachable_address(&ping, context);
+            self.notify_sender_if_unreachable(&ping, context);
             self.send_ack(ack, ping.known_state, is_superseded, trust, context);
         }
         match ping.digest {
@@ -139,8 +139,8 @@ impl<A: Address, S: Storage> Node<A, S> {
         }
     }
 
-    /// Sends the local record to a sender that was looking for another node. The sender is unknown
-    /// to this node, but may still know this node.
+    /// Replies with this node's own record to a packet that was meant for another node. The sender
+    /// is unknown to this node, but may still know this node.
     pub(super) fn introduce_to_sender(&mut self, context: &PacketContext<'_, A>) {
         let (subject, contents) = (Some(self.id()), PacketContentKind::NoGossip);
         self.enqueue(OutgoingPacket { subject, contents, ..context.build_reply(None) });
@@ -161,7 +161,7 @@ impl<A: Address, S: Storage> Node<A, S> {
 
     /// Tells the sender of a ping which source address this node observes, if the sender was not
     /// admitted because its advertised address is unreachable.
-    fn report_unreachable_address(&mut self, ping: &Ping, context: &PacketContext<'_, A>) {
+    fn notify_sender_if_unreachable(&mut self, ping: &Ping, context: &PacketContext<'_, A>) {
         let (sender, from) = (context.packet.header.sender, context.from);
         if self.contacts.validations.status(sender, from)
             == ValidationStatus::Complete(ValidationResult::Unreachable)
@@ -171,9 +171,10 @@ impl<A: Address, S: Storage> Node<A, S> {
         }
     }
 
-    /// Sends an ack, together with a record that corrects the requester's table if necessary. A
-    /// correction about this node takes priority (Lifeguard IV-C, the buddy system) over a
-    /// correction about the requester. `known_state` is this node's state in the requester's table.
+    /// Sends an ack, together with a record that corrects the requester's table if necessary. If
+    /// the requester has outdated records of both this node and itself, the ack carries this node's
+    /// record (the buddy system, Lifeguard IV-C). `known_state` is this node's state in the
+    /// requester's table.
     pub(super) fn send_ack(
         &mut self,
         mut ack: Ack,
@@ -212,7 +213,7 @@ impl<A: Address, S: Storage> Node<A, S> {
             // itself, or its digest would never be compared.
             ack.digest_result = DigestComparison::NotCompared;
             ack.unknown_node |= !is_conflicting
-                && (outdated_sender.is_some() || self.is_sender_at_other_address(context));
+                && (outdated_sender.is_some() || self.is_sender_id_used_elsewhere(context));
         }
         let contents = if is_conflicting {
             PacketContentKind::IdConflict
@@ -228,14 +229,14 @@ impl<A: Address, S: Storage> Node<A, S> {
     }
 
     /// Returns whether the sender's ID belongs to a live member at a different address.
-    fn is_sender_at_other_address(&self, context: &PacketContext<'_, A>) -> bool {
+    fn is_sender_id_used_elsewhere(&self, context: &PacketContext<'_, A>) -> bool {
         let sender = self.sender_row(context).filter(|row| row.is_live());
         sender.and_then(|row| row.address()).is_some_and(|address| address != context.from)
     }
 
     /// Handles a packet without a message, which is either gossip or a node introducing itself. If
-    /// the local table has a record that the sender must refute, replies with a ping, which is the
-    /// shortest packet that conveys that state.
+    /// this node has a record of the sender that the sender must refute, replies with a ping,
+    /// because a ping is the shortest packet that can tell the sender its recorded state.
     fn handle_gossip_only_packet(
         &mut self,
         context: &PacketContext<'_, A>,
@@ -302,7 +303,7 @@ impl<A: Address, S: Storage> Node<A, S> {
                 return self.send_local_record(context.from, None);
             }
             // After a partition, each side is missing the updates that the other side has seen.
-            self.sync.sessions.record_rows_from_peer_session(
+            self.sync.sessions.record_rows_from_inbound_sync(
                 usize::MAX,
                 self.sync_backoff(),
                 &mut self.rng,

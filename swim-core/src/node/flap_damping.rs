@@ -40,7 +40,8 @@ impl<A: Address, S: Storage> Node<A, S> {
         MemberHealth::new(member.status, member.asleep, member.is_unstable(), keep_suspects)
     }
 
-    /// Records an acked probe as good, or as bad if it was slow or needed a retry.
+    /// Counts an acked probe as evidence that this node is stable, or as evidence of instability if
+    /// the probe was slow or needed a retry.
     pub(super) fn record_acked_probe(&mut self, acked: ProbeAck) {
         if self.has_minimal_limits() {
             return;
@@ -52,7 +53,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         }
         // A late ack from an unstable member says nothing about this node's own health.
         if self.table.find_record(acked.target.id).is_some_and(|target| !target.is_unstable()) {
-            self.record_bad_probe();
+            self.record_bad_local_probe();
         }
     }
 
@@ -67,9 +68,9 @@ impl<A: Address, S: Storage> Node<A, S> {
         }
     }
 
-    pub(super) fn record_bad_probe(&mut self) {
+    pub(super) fn record_bad_local_probe(&mut self) {
         if !self.has_minimal_limits() {
-            self.detector.stability.record_bad_probe();
+            self.detector.stability.record_bad_local_probe();
         }
     }
 

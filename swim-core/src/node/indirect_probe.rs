@@ -2,7 +2,7 @@
 //! sending nacks (Lifeguard section IV-A).
 
 use crate::address::Address;
-use crate::detector::relayed_probes::{RelayStep, RelayTiming, RelayedProbe};
+use crate::detector::relayed_probes::{RelayAction, RelayTiming, RelayedProbe};
 use crate::member::NodeId;
 use crate::node::outbox::OutgoingPacket;
 use crate::storage::{Counter, List, Storage};
@@ -50,9 +50,9 @@ impl<A: Address, S: Storage> Node<A, S> {
         }
     }
 
-    /// Sends the requester the target's current record if the requester's copy is outdated, and
-    /// returns the current address in that case. Otherwise the requester would keep probing a
-    /// member that has moved.
+    /// If the sender of a ping-req has an outdated record of the target, sends it the current
+    /// record and returns the target's current address. Otherwise the requester would keep probing
+    /// a member that has moved.
     ///
     /// The address can be outdated even at the same incarnation, because the requester may have
     /// learned that incarnation from an accusation, which carries no address.
@@ -74,9 +74,9 @@ impl<A: Address, S: Storage> Node<A, S> {
         Some(address)
     }
 
-    /// Returns the maximum length of a relayed ping, or `None` if the ping must not be sent. This
-    /// prevents amplification: an unverified requester cannot make this node send an arbitrary
-    /// address more bytes than the request had.
+    /// Returns the maximum length of a relayed ping, or `None` if the ping must not be sent. The
+    /// limit prevents amplification attacks: a ping-req from an unverified sender cannot make this
+    /// node send more bytes to an arbitrary address than it received.
     fn max_relayed_ping_len(
         &self,
         target: NodeId,
@@ -134,10 +134,10 @@ impl<A: Address, S: Storage> Node<A, S> {
 
     /// Returns the retransmission and nack timing for a relayed ping.
     ///
-    /// The relay sends its nack when its own ack timeout for the target expires, because the
-    /// requester cannot know that timeout. A requester with poor local health may ask for a later
-    /// nack. The second ping is sent early enough for its ack to arrive before the nack is due. For
-    /// an unverified requester, the relay pings only once.
+    /// The relay times the nack by its own ack timeout for the target, which the requester has no
+    /// way of knowing. A requester with poor local health may ask for a later nack. The second ping
+    /// is sent early enough for its ack to arrive before the nack is due. For an unverified
+    /// requester, the relay pings only once.
     fn relay_timing(&self, relay: &RelayedProbe<A>, nack_after_ms: u32) -> RelayTiming {
         let requested = Duration::from_millis(nack_after_ms.into());
         let path = self
@@ -164,13 +164,13 @@ impl<A: Address, S: Storage> Node<A, S> {
     }
 
     /// Retransmits relayed pings, and sends nacks for those that were not acked in time.
-    pub(super) fn step_relayed_probes(&mut self) {
+    pub(super) fn run_relayed_probe_timers(&mut self) {
         while self.outbox.can_fit(1)
             && let Some(step) = self.detector.relays.step(self.now)
         {
             match step {
-                RelayStep::PingAgain(relay) => self.send_relayed_ping(&relay),
-                RelayStep::Nack(relay) => self.send_nack(&relay, false),
+                RelayAction::PingAgain(relay) => self.send_relayed_ping(&relay),
+                RelayAction::Nack(relay) => self.send_nack(&relay, false),
             }
         }
     }

@@ -15,8 +15,9 @@ impl<A: Address, S: Storage> Node<A, S> {
     ///
     /// The joining node's record has already been applied, unless the table was full. A node with a
     /// full table still sends a welcome, so that the members listed in the welcome can admit the
-    /// joining node. The welcome also does not wait for an unverified address to ack its ping. That
-    /// ping is sent first, so the ack arrives before the joining node requests the table.
+    /// joining node. If the joining node's address is unverified, the welcome is sent without
+    /// waiting for the ack to the verification ping. That ping is sent first, so the ack arrives
+    /// before the joining node requests the table.
     pub(super) fn handle_join(
         &mut self,
         join: Join,
@@ -68,7 +69,7 @@ impl<A: Address, S: Storage> Node<A, S> {
             return;
         }
         if self.sync.sessions.may_start_session(self.now) {
-            self.sync_with(context.sync_peer(cookie), members);
+            self.maybe_start_sync(context.sync_peer(cookie), members);
         } else {
             self.contacts.seeds.defer_sync(seq);
             self.sync.sessions.schedule_session(self.now);

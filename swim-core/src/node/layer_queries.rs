@@ -54,8 +54,9 @@ pub trait Members {
     /// Returns the typical round-trip time to a member, if known.
     fn rtt(&self, id: NodeId) -> Option<Duration>;
 
-    /// Returns how long a packet that is read at `now` may have been queued for this process. This
-    /// is the length of a stall that has just ended, or zero if the process did not stall.
+    /// Returns how long a packet that is read at `now` may have waited in the receive queue while
+    /// this process was stalled. This is the length of a stall that has just ended, or zero if the
+    /// process did not stall.
     fn stall_delay(&self, now: Instant) -> Duration;
 
     /// Returns whether the table holds every member of the cluster.

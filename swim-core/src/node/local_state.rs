@@ -79,8 +79,8 @@ pub(super) struct LocalNodeState {
     pub pending_leave: Option<PendingLeave>,
     /// When a leaving node stops waiting for its departure to be gossiped.
     pub leave_deadline: Instant,
-    /// When a node that knows no other member stops waiting for outstanding responses before it
-    /// leaves or falls asleep.
+    /// The deadline for responses to outstanding requests. A node that knows no other member waits
+    /// for those responses before it leaves or falls asleep.
     pub response_deadline: Instant,
     /// Whether [`Event::LeftCluster`](crate::Event::LeftCluster) is waiting to be polled.
     pub has_leave_event: bool,

@@ -83,9 +83,8 @@ impl<A: Address, S: Storage> Node<A, S> {
         Ok(AckId { sender: id, seq })
     }
 
-    /// Omits gossip from the ack to a monitor's ping. Each update is transmitted only a few times,
-    /// and a monitor pings so often that all of those transmissions would go to the monitoring
-    /// member.
+    /// Omits gossip from the ack to a monitor's ping. Each update is gossiped only a few times. A
+    /// monitor pings so often that its acks would use up all of those transmissions.
     ///
     /// A pending refutation is still included, but does not count as a transmission.
     pub(super) fn omit_gossip_for_monitor(&self, ping: &Ping, ack: &mut OutgoingPacket<A>) {

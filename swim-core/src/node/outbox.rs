@@ -31,7 +31,8 @@ impl<A> Transmit<A> {
 pub(crate) struct OutgoingPacket<A> {
     pub to: A,
     pub message: Option<Message<A>>,
-    /// The member whose record is written first. For a key hint, this holds the key ID instead.
+    /// The member whose record is written into the packet ahead of any gossip. For a key hint, this
+    /// holds the key ID instead.
     pub subject: Option<NodeId>,
     /// The only member that may accept the packet.
     pub receiver: ReceiverBinding,
@@ -43,10 +44,11 @@ pub(crate) struct OutgoingPacket<A> {
 /// Determines what an outgoing packet contains.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum PacketContentKind {
-    /// The message, the subject's record, and as much gossip as fits.
+    /// The packet contains the message, the record of the member named in `subject`, and as much
+    /// gossip as fits.
     WithGossip,
-    /// Only the message and the subject's record. No gossip is piggybacked, because a peer chose
-    /// the destination.
+    /// The packet contains only the message and the record of the member named in `subject`. No
+    /// gossip is piggybacked, because a peer chose the destination.
     NoGossip,
     /// Like `NoGossip`, but padded to the maximum length, because the reply may be no longer than
     /// this packet.
@@ -78,13 +80,14 @@ impl<A> OutgoingPacket<A> {
         Some(KeyId(key.number() as u32))
     }
 
-    /// Creates a gossip packet bound to the member `id`. Any other node at that address rejects it.
+    /// Creates a gossip packet that only the member `id` accepts. Any other node at that address
+    /// rejects it.
     pub(crate) fn gossip(to: A, id: NodeId) -> Self {
         Self { receiver: ReceiverBinding::for_member(id), ..Self::new(to, None) }
     }
 
-    /// Creates a ping-req bound to the member `relay`. Any other node at that address rejects it,
-    /// and so does not add the members in its gossip.
+    /// Creates a ping-req bound to the member `relay`. If a different node now has the relay's
+    /// address, it rejects the packet and does not learn of members from the piggybacked gossip.
     pub(crate) fn ping_request(to: A, relay: NodeId, request: PingRequest<A>) -> Self {
         Self { message: Some(Message::PingRequest(request)), ..Self::gossip(to, relay) }
     }

@@ -26,8 +26,8 @@ pub(super) enum SourceTrust {
 }
 
 impl SourceTrust {
-    /// Returns the maximum length of a reply. Only verified addresses get more bytes than they
-    /// sent.
+    /// Returns the maximum length of a reply. A reply may be longer than the request only if the
+    /// source address is verified.
     pub(super) fn max_reply_len<A>(self, context: &PacketContext<'_, A>) -> u16 {
         match self {
             Self::Verified => u16::MAX,
@@ -76,7 +76,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         found: Option<u32>,
         context: &PacketContext<'_, A>,
     ) -> bool {
-        if self.has_unreachable_address(update) {
+        if self.skip_if_address_unreachable(update) {
             return false;
         }
         if update.info.is_some_and(|info| !self.contacts.allowed.allows(&info.address)) {
@@ -127,8 +127,8 @@ impl<A: Address, S: Storage> Node<A, S> {
         }
     }
 
-    /// Pings a member at both of its addresses when a peer's table lists it at an implausible
-    /// incarnation.
+    /// Pings a member whose incarnation in a peer's table is implausible, both at the locally known
+    /// address and at the address that the peer lists.
     ///
     /// One of the two records is wrong, and only the member itself can supersede it. The member may
     /// be at either address, so the ping to each address reports the state from the other table.
@@ -158,8 +158,8 @@ impl<A: Address, S: Storage> Node<A, S> {
         }
     }
 
-    /// Returns whether a packet may come from another cluster. That is the case if the sender is
-    /// unknown and the packet names no member that this node knows, not even this node as the
+    /// Returns whether a packet may come from another cluster. A packet may be foreign if its
+    /// sender is unknown, it mentions no known member, and it does not name this node as its
     /// receiver. Another cluster may have reused a dead member's address, and contact with that
     /// address must not merge the two clusters.
     ///
@@ -211,9 +211,9 @@ impl<A: Address, S: Storage> Node<A, S> {
     }
 
     /// Returns whether a received incarnation is implausibly far ahead of the incarnation in the
-    /// member's own record. Accusations only repeat an incarnation that the member has reached, so
-    /// a series of accusations must not be able to raise it. A refutation may be one jump ahead of
-    /// an update that this node missed.
+    /// member's own record. Only the member itself raises its incarnation, so a series of suspect
+    /// or dead reports must not be able to push the incarnation ever higher. The limit is higher
+    /// for an alive update, because it may refute an update that this node missed.
     fn exceeds_incarnation_skew(&self, info: &NodeInfo<'_, A>, update: &Update<'_, A>) -> bool {
         let max_raised = match update.state.status {
             Status::Alive => MAX_JUMP,

@@ -13,8 +13,8 @@ use crate::wire::{Packet, Update};
 
 use super::{Lifecycle, Node};
 
-/// The number of bytes of a packet quoted in an ICMP error that are enough to recognize a ping from
-/// this node.
+/// How many bytes of the original packet, quoted in an ICMP error, are enough for this node to
+/// recognize its own ping.
 pub const MAX_QUOTE_LEN: usize = 64;
 
 impl<A: Address, S: Storage> Node<A, S> {
@@ -50,7 +50,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         let listens_there = |target| {
             self.unchanged_target_record(target).is_some_and(|row| row.address() == Some(address))
         };
-        let target = self.detector.prober.find_target(listens_there);
+        let target = self.detector.prober.find_active_probe_target(listens_there);
         // Forward the error only after the search above, because forwarding may start a new probe
         // that the error does not apply to.
         let relayed = self.forward_port_unreachable(address, read_at);
@@ -74,7 +74,8 @@ impl<A: Address, S: Storage> Node<A, S> {
         }
     }
 
-    /// Returns the member at `address` if a probe is waiting for its response as a relay.
+    /// Returns the member at `address` if this node sent it a ping-req and is still waiting for the
+    /// response.
     fn find_pending_relay_at(&self, address: A) -> Option<NodeId> {
         let relays = self.detector.prober.pending_relays();
         let mut relays = relays.filter_map(|relay| self.table.member_by_accuser(relay));
@@ -121,8 +122,8 @@ impl<A: Address, S: Storage> Node<A, S> {
         accepted
     }
 
-    /// Returns whether `address` is the closed port that the probe with sequence number `seq`
-    /// pings on its target's host (R14).
+    /// Returns whether `address` is the closed port that probe `seq` pings to check whether the
+    /// target's host is up (R14).
     fn is_probed_closed_port(&self, address: A, seq: u32) -> bool {
         let target = self
             .detector
@@ -144,8 +145,9 @@ impl<A: Address, S: Storage> Node<A, S> {
             if self.table.is_at_address(relay.target, address)
                 && let Some(row) = self.table.find_row_index(relay.target)
             {
-                self.table
-                    .modify_row(row, &|row| row.active.verification.record_port_unreachable());
+                self.table.modify_local_only_state(row, &|row| {
+                    row.active.verification.record_port_unreachable()
+                });
             }
             self.send_nack(&relay, true);
             // The requester cannot declare the target dead without ICMP errors of its own, so this
@@ -153,7 +155,11 @@ impl<A: Address, S: Storage> Node<A, S> {
             if relay.requester_lacks_icmp
                 && self.table.local_record().supports_icmp()
                 && self.table.find_record(relay.target).is_some_and(|row| row.is_live())
-                && self.detector.prober.find_target(|probed| probed.id == relay.target).is_none()
+                && self
+                    .detector
+                    .prober
+                    .find_active_probe_target(|probed| probed.id == relay.target)
+                    .is_none()
             {
                 self.start_unscheduled_probe(relay.target);
             }
@@ -225,7 +231,8 @@ impl<A: Address, S: Storage> Node<A, S> {
             return;
         }
         let prober = &mut self.detector.prober;
-        let target = prober.find_target(|target| self.table.is_at_address(target.id, from));
+        let target =
+            prober.find_active_probe_target(|target| self.table.is_at_address(target.id, from));
         if let Some(probe) = target.and_then(|target| prober.find_active_mut(target)) {
             probe.is_address_reused = true;
         }

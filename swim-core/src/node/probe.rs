@@ -3,7 +3,7 @@
 
 use crate::address::Address;
 use crate::detector::probe_state::{
-    Probe, ProbeFailure, ProbeStep, first_ping_seq, is_first_stage_seq,
+    Probe, ProbeAction, ProbeFailure, first_ping_seq, is_first_stage_seq,
 };
 use crate::detector::timeouts::extra_wait_if_unstable;
 use crate::member::{Accuser, NodeId, RecordVersion, Status};
@@ -27,9 +27,11 @@ impl<A: Address, S: Storage> Node<A, S> {
             }
             match self.detector.prober.step(self.now) {
                 None => return,
-                Some(ProbeStep::Start) => self.start_probe(),
-                Some(ProbeStep::NextStage { target, seq }) => self.start_probe_stage(target, seq),
-                Some(ProbeStep::Failed { target, failure }) => {
+                Some(ProbeAction::Start) => self.start_probe(),
+                Some(ProbeAction::NextStage { target, seq }) => {
+                    self.start_indirect_probe_stage(target, seq)
+                }
+                Some(ProbeAction::Failed { target, failure }) => {
                     self.handle_probe_failure(target, failure)
                 }
             }
@@ -63,7 +65,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         let seq = first_ping_seq(probe_seq);
         let ping = Ping { seq, target, known_state, digest: self.digest(seq) };
         self.send_message(address, Message::Ping(ping));
-        self.ping_host_if_unstable(address, target, seq);
+        self.ping_host_if_target_unstable(address, target, seq);
     }
 
     /// Probes a member immediately, in addition to the regular probe of this period. Returns
@@ -85,14 +87,14 @@ impl<A: Address, S: Storage> Node<A, S> {
         let seq = first_ping_seq(probe_seq);
         let ping = Ping { seq, target, known_state, digest: None };
         self.send_message(address, Message::Ping(ping));
-        self.ping_host_if_unstable(address, target, seq);
+        self.ping_host_if_target_unstable(address, target, seq);
         true
     }
 
     /// Pings the host of an unstable member at the start of a probe (R15). A probe waits longer for
     /// an unstable member only if its host responds, so that a host crash is detected as quickly as
     /// for any other member.
-    fn ping_host_if_unstable(&mut self, address: A, target: NodeId, seq: u32) {
+    fn ping_host_if_target_unstable(&mut self, address: A, target: NodeId, seq: u32) {
         if self.supports_icmp_errors()
             && self.table.find_record(target).is_some_and(MemberRecord::is_unstable)
         {
@@ -131,7 +133,7 @@ impl<A: Address, S: Storage> Node<A, S> {
 
     /// Starts the next stage of a probe after an ack timeout. Asks relays to ping the target (SWIM
     /// section 3.1), pings the target again (R3), and pings a closed port on its host (R14).
-    fn start_probe_stage(&mut self, target: RecordVersion, seq: u32) {
+    fn start_indirect_probe_stage(&mut self, target: RecordVersion, seq: u32) {
         if self.restart_probe_if_outdated(target) || self.declare_dead_if_unreachable(target) {
             return;
         }
@@ -196,8 +198,8 @@ impl<A: Address, S: Storage> Node<A, S> {
         }
     }
 
-    /// Handles a probe that got no ack by suspecting its target. If no relay responded either, the
-    /// fault may be local, so the suspicion may be withheld (R4).
+    /// Handles a probe that got no ack by suspecting its target. If no relay responded either, this
+    /// node's own network may be at fault, so the target is not necessarily suspected (R4).
     fn handle_probe_failure(&mut self, target: RecordVersion, failure: ProbeFailure) {
         if self.restart_probe_if_outdated(target) {
             return;
@@ -206,7 +208,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         let relays_silent = failure.relays_requested > 0 && failure.nacks == 0;
         if relays_silent {
             self.detector.health.worsen();
-            self.record_bad_probe();
+            self.record_bad_local_probe();
         }
         let members = self.table.live_count();
         let withheld = relays_silent
@@ -238,8 +240,9 @@ impl<A: Address, S: Storage> Node<A, S> {
     }
 
     /// Marks the target of a probe as suspect and notifies it directly (R7). The suspicion is
-    /// backdated by `credit` (R13). Does nothing if the target's record has changed since the probe
-    /// began, or if this node knows its address only from an earlier incarnation.
+    /// treated as if it had started `credit` earlier (R13). Does nothing if the target's record has
+    /// changed since the probe began, or if this node knows its address only from an earlier
+    /// incarnation.
     fn mark_suspect(&mut self, target: RecordVersion, accusers: Accusers, credit: Duration) {
         let row = self
             .unchanged_target_record(target)
@@ -255,7 +258,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         self.merge_update(&Update::state(target, state), self.address(), should_gossip);
         if let Some(row) = self.find_suspect(target) {
             let silent_since = self.now.saturating_sub(credit);
-            self.table.modify_row(row, &|suspect| {
+            self.table.modify_local_only_state(row, &|suspect| {
                 suspect.active.verification.record_local_accusation();
                 if let Some(alive_since) = alive_since {
                     suspect.record.since = silent_since.max(alive_since);

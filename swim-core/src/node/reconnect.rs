@@ -272,7 +272,8 @@ impl<A: Address, S: Storage> Node<A, S> {
         true
     }
 
-    /// Joins through a seed again if the member that responded at that address is gone.
+    /// Sends a new join request to a seed if the member that previously responded at the seed's
+    /// address is gone.
     fn rejoin_through_seed(&mut self) -> bool {
         let table = &self.table;
         let is_gone = |id| table.find_record(id).is_none_or(|row| !row.status().is_live());
@@ -300,8 +301,9 @@ impl<A: Address, S: Storage> Node<A, S> {
         self.enqueue(OutgoingPacket { max_len, subject: Some(self.id()), ..outgoing });
     }
 
-    /// Handles an ack that may respond to a reconnect attempt. Returns `true` if it does and this
-    /// node is alive or leaving, in which case the caller follows up with the sender.
+    /// Handles an ack that may respond to a reconnect attempt. Returns `true` if the ack matches a
+    /// reconnect attempt and this node is alive or leaving. The caller then follows up with the
+    /// sender.
     pub(super) fn handle_reconnect_ack(&mut self, seq: u32, sender: NodeId) -> bool {
         let is_acked = self.contacts.reconnect.handle_ack(seq);
         if is_acked {

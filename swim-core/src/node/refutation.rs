@@ -83,7 +83,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         let local = self.incarnation();
         let is_far = received.distance_ahead_of(local) > MAX_INCARNATION_SKEW;
         if is_from_table && (is_far || received.is_half_range_apart(local)) {
-            self.detector.refutation.set_jump_target(received);
+            self.detector.refutation.set_incarnation_to_overtake(received);
             return true;
         }
         if is_far {
@@ -92,7 +92,8 @@ impl<A: Address, S: Storage> Node<A, S> {
         is_far
     }
 
-    /// Makes the next jump toward an incarnation that was too far ahead, if there is one. See
+    /// Raises this node's incarnation by one more jump, if it is still catching up with a much
+    /// higher incarnation that a peer reported for it. See
     /// [`is_incarnation_too_far_ahead`](Self::is_incarnation_too_far_ahead).
     pub(super) fn jump_incarnation_if_due(&mut self) {
         if let Some(received) = self.detector.refutation.next_incarnation_jump(self.incarnation()) {

@@ -77,8 +77,9 @@ impl<A: Address, S: Storage> Node<A, S> {
         corrected_len.saturating_add(record_len).max(compared_len)
     }
 
-    /// Returns the minimum length of a ping-req. The relay may use the same number of bytes to ping
-    /// the target, and the target's ack must have space for an accusation against any relay.
+    /// Returns the minimum length of a ping-req. The length of the ping-req limits the relay's ping
+    /// and therefore the target's ack, which must have room to tell the relay that it is suspect or
+    /// dead.
     fn min_ping_request_len(
         &self,
         request: &PingRequest<A>,

@@ -84,7 +84,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         self.stats.probes_discarded.inc_by(self.detector.reset(self.now));
         self.detector.stall.record_planned_pause(self.now);
         self.detector.prober.schedule_next(self.config.probe_interval, self.now);
-        self.sync.sessions.record_rows_from_peer_session(
+        self.sync.sessions.record_rows_from_inbound_sync(
             usize::MAX,
             self.sync_backoff(),
             &mut self.rng,
@@ -111,14 +111,15 @@ impl<A: Address, S: Storage> Node<A, S> {
         self.detector.prober.cancel_probes(sleeper);
         let max_sleep = const { crate::time::Duration::from_std(MAX_SLEEP) };
         let granted = asleep.min(max_sleep).saturating_add(self.config.sleep_margin);
-        self.table.modify_row(change.row, &|row| row.active.reported.mark_update_pending());
+        self.table
+            .modify_local_only_state(change.row, &|row| row.active.reported.mark_update_pending());
         self.table.mark_asleep_until(change.row, self.now.saturating_add(granted));
     }
 
     /// Resumes probing another member whose announced sleep has ended.
     pub(super) fn handle_member_sleep_expired(&mut self, row: u32) {
         if row != LOCAL {
-            self.table.modify_row(row, &|sleeper| sleeper.wake());
+            self.table.modify_local_only_state(row, &|sleeper| sleeper.wake());
         }
     }
 }

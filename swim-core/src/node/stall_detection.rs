@@ -45,7 +45,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         let covering = if is_covered { GracePeriod::NONE } else { GracePeriod::at_least(wanted) };
         self.detector.stall.record_stall(period, covering);
         if is_covered {
-            self.detector.stability.record_bad_probe();
+            self.detector.stability.record_bad_local_probe();
         } else {
             self.detector.stability.record_long_stall();
         }

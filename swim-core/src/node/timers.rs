@@ -22,9 +22,9 @@ const MAX_PACKETS_PER_MEMBER_TIMER: usize = 2;
 impl<A: Address, S: Storage> Node<A, S> {
     /// Runs all timers that are due at `now`. Calling this early or twice is harmless.
     ///
-    /// Pass as `now` the time up to which the driver has read all packets, which may be earlier
-    /// than the time passed to other calls. Timers due after `now` wait for the next call, because
-    /// the ack that they are waiting for may still be unread.
+    /// The driver must have read every packet that arrived before `now`. For that reason, `now` may
+    /// be earlier than the time passed to other calls. Timers due after `now` wait for the next
+    /// call, because the ack that they are waiting for may still be unread.
     #[cfg_attr(feature = "internals", inline(never))]
     pub fn handle_timeout(&mut self, now: Instant) {
         let latest = self.advance_clock(now);
@@ -45,11 +45,11 @@ impl<A: Address, S: Storage> Node<A, S> {
             self.detect_isolation();
         }
         self.run_member_timers();
-        self.step_relayed_probes();
+        self.run_relayed_probe_timers();
         match self.local.lifecycle {
             Lifecycle::Left => {}
             Lifecycle::IdLost => {
-                self.step_id_conflict();
+                self.run_id_conflict_timers();
                 self.send_due_join_requests();
             }
             Lifecycle::Leaving => {
@@ -59,11 +59,11 @@ impl<A: Address, S: Storage> Node<A, S> {
             Lifecycle::Alive => {
                 self.step_probe();
                 self.gossip_if_due();
-                self.step_sync_sessions();
+                self.run_sync_timers();
                 self.reconnect_if_due();
                 self.send_due_join_requests();
-                self.step_validations();
-                self.step_id_conflict();
+                self.run_validation_timers();
+                self.run_id_conflict_timers();
             }
         }
     }
@@ -150,7 +150,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         let (now, window) = (self.now, self.config.gossip_to_dead_time);
         let lost = &self.contacts.lost_peers;
         let rows =
-            self.table.next_gossip_targets::<MAX_GOSSIP_NODES>(wanted, &mut self.rng, |row| {
+            self.table.pick_gossip_targets::<MAX_GOSSIP_NODES>(wanted, &mut self.rng, |row| {
                 let is_recent =
                     row.status() == Status::Dead && now.duration_since(row.since) <= window;
                 // Gossip would keep a stale NAT mapping for the address alive. See `lost_peers`.

@@ -24,7 +24,8 @@ const MAX_ACK_BASE_LEN: usize = 55;
 /// The minimum number of probe intervals between two admissions of a new member without a ping.
 const PROBE_INTERVALS_PER_UNVERIFIED_ADMISSION: u32 = 10;
 
-/// The number of outbox slots that these pings leave free for replies to the packet itself.
+/// The number of outbox slots that address verification pings must leave free, so that the received
+/// packet can still be answered.
 const RESERVED_OUTBOX_SLOTS: usize = 3;
 
 /// The result of checking the address in an update, which decides whether the update may be merged.
@@ -104,8 +105,8 @@ impl<A: Address, S: Storage> Node<A, S> {
         !context.is_encrypted() && !self.contacts.new_member_limiter.is_requested
     }
 
-    /// Returns whether a new or dead member is admitted without a ping. This may consume the rate
-    /// limit for such admissions.
+    /// Returns whether a new or dead member is admitted without a ping. Admitting the member may
+    /// count against the rate limit on unverified members.
     fn try_admit_without_ping(
         &mut self,
         id: NodeId,

@@ -17,8 +17,8 @@ use session::{MAX_STEPS, SyncScheduler};
 /// Burst size of the rate limit on responses to pull requests and reconciliations.
 const MAX_PAGES_BURST: u16 = 50;
 
-/// Maximum number of steps that a responder handles in one reconciliation. The initiator handles
-/// the other half of the steps.
+/// Maximum number of requests that a node answers in one member table reconciliation. This is half
+/// of the limit on packets in both directions.
 const MAX_RESPONDER_STEPS: u16 = MAX_STEPS as u16 / 2;
 
 /// The state for disseminating updates, by gossip and by anti-entropy for any updates that gossip

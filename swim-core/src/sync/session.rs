@@ -21,8 +21,8 @@ pub(crate) use divergence::DigestDifference;
 use divergence::DivergenceTracker;
 pub(crate) use state::{PageOutcome, SyncKind, SyncPeer, SyncSession};
 
-/// Maximum number of steps in one reconciliation, counting both peers. Any remaining differences
-/// are left to the next reconciliation.
+/// Maximum number of packets that two peers exchange in one member table reconciliation, counting
+/// both directions. Any remaining differences are left to the next reconciliation.
 pub const MAX_STEPS: u8 = 64;
 
 /// Maximum number of attempts for each request in a sync session.
@@ -35,19 +35,20 @@ const MAX_FULL_SIZE_ATTEMPTS: u8 = 2;
 /// Number of consecutive digest mismatches after which a difference counts as persistent.
 pub const MIN_MISMATCH_STREAK: u8 = 3;
 
-/// How long a node counts as recently diverged, as a multiple of the time for which a difference
-/// must persist. During that period, two consecutive digest mismatches are enough to trigger a
-/// session. The node may have seemed to converge only because its peer's table was equally
-/// outdated.
+/// How long a node stays quick to sync after starting up or receiving many member records at once,
+/// as a multiple of the time that a digest mismatch must normally last to trigger a sync. During
+/// that period, two consecutive digest mismatches are enough to trigger a session. The node may
+/// have seemed to converge only because its peer's table was equally outdated.
 const RECENTLY_DIVERGED_FACTOR: u32 = 5;
 const MIN_STREAK_IF_RECENTLY_DIVERGED: u8 = 2;
 
-/// A node that receives at least this many rows at once is considered diverged, because it is
-/// probably missing more.
+/// A node that receives at least this many member records at once considers its table out of date
+/// (diverged), because it is probably missing more.
 pub(crate) const MIN_ROWS_TO_DIVERGE: usize = 8;
 
-/// A node is considered converged once its backoff has grown to this multiple of the minimum delay.
-/// A single matching table is not enough evidence, because that table may lack the same rows.
+/// A node considers its member table up to date (converged) once the delay between its sync
+/// sessions has grown to this multiple of the minimum. A single matching table is not enough
+/// evidence, because that table may lack the same rows.
 const CONVERGED_DELAY_FACTOR: u32 = 32;
 
 /// After this many consecutive failed sessions, the node stops retrying until a digest mismatch
@@ -74,8 +75,9 @@ pub(crate) struct SyncScheduler<A, B: Limits> {
     next_at: Option<Instant>,
     backoff: Duration,
     consecutive_failures: u8,
-    /// Whether the last session was a pull that transferred only a few rows. Another pull would not
-    /// help, so only a reconciliation can find out why the table sizes differ.
+    /// Whether the last sync tried to download a peer's whole member table but gained only a few
+    /// records. Another pull would not help, so only a reconciliation can find out why the table
+    /// sizes differ.
     pull_failed: bool,
     progress: SyncProgress,
 }
@@ -154,8 +156,9 @@ impl<A: Copy + PartialEq, B: Limits> SyncScheduler<A, B> {
         sessions.min().or(self.next_at).unwrap_or(Instant::MAX)
     }
 
-    /// Returns `true` if the node may pull pages when its table is much smaller than the peer's.
-    pub(crate) fn may_pull_pages(&self) -> bool {
+    /// Returns `true` if the node may download a peer's whole member table when its own table is
+    /// much smaller.
+    pub(crate) fn may_pull_full_table(&self) -> bool {
         !self.pull_failed
     }
 
@@ -213,7 +216,7 @@ impl<A: Copy + PartialEq, B: Limits> SyncScheduler<A, B> {
 
     /// Records that a session started by a peer brought `rows` new rows. If there are at least
     /// [`MIN_ROWS_TO_DIVERGE`], marks the node as diverged and schedules a session.
-    pub(crate) fn record_rows_from_peer_session(
+    pub(crate) fn record_rows_from_inbound_sync(
         &mut self,
         rows: usize,
         backoff: SyncBackoff,
@@ -325,8 +328,8 @@ impl<A: Copy + PartialEq, B: Limits> SyncScheduler<A, B> {
             .filter(|session| session.attempts <= MAX_ATTEMPTS)
     }
 
-    /// Records a received page that covers the keys before `next`. A `next` of 0 marks the last
-    /// page.
+    /// Records that a page of the peer's member table has arrived, covering the sort keys before
+    /// `next`. A `next` of 0 marks the last page.
     pub(crate) fn record_page(&mut self, seq: u32, next: u64) -> PageOutcome {
         self.find_mut(seq).map_or(PageOutcome::Stale, |session| session.record_page(next))
     }
@@ -343,7 +346,8 @@ impl<A: Copy + PartialEq, B: Limits> SyncScheduler<A, B> {
         self.progress.failed = true;
     }
 
-    /// Removes a session without evaluating it, because another session replaces it.
+    /// Removes a sync session that is being replaced by another, without affecting when the next
+    /// sync is scheduled.
     pub(crate) fn remove(&mut self, seq: u32) {
         self.sessions.remove_first_matching(|session| session.seq == seq);
     }

@@ -24,7 +24,8 @@ pub struct Packet<'a, A> {
     pub header: Header,
     /// The request or response, if the packet contains one.
     pub message: Option<Message<A>>,
-    /// How the packet is bound to its receiver, or `None` if any node in the cluster may accept it.
+    /// Which receiver the packet is restricted to (a member ID, or one generation of that member),
+    /// or `None` if any node in the cluster may accept it.
     pub bound_to: Option<BindingScope>,
     /// The number of [`updates`](Self::updates).
     pub update_count: usize,
@@ -88,13 +89,13 @@ impl<'a, A: Address> Packet<'a, A> {
         split_frames(self.frames).filter_map(|frame| Update::read(frame).ok().flatten())
     }
 
-    /// Returns the reconciliation entries in packet order.
+    /// Returns the packet's anti-entropy entries, in the order in which they appear.
     pub fn sync_entries(&self) -> impl Iterator<Item = SyncEntry<'a>> + use<'a, A> {
         split_frames(self.frames).filter_map(|frame| SyncEntry::read(frame).ok().flatten())
     }
 
-    /// Returns the encoded frames if the packet is bound to one generation of its receiver, and an
-    /// empty slice otherwise.
+    /// Returns the encoded frames if the packet is addressed to one specific process (generation)
+    /// of the receiver, and an empty slice otherwise.
     pub(crate) fn generation_bound_frames(&self) -> &'a [u8] {
         if self.bound_to == Some(BindingScope::Generation) { self.frames } else { &[] }
     }
@@ -128,8 +129,8 @@ impl<'b> PacketWriter<'b> {
         Some(Self { buffer, header_len, len: header_len, reserved: 0, cookie: 0 })
     }
 
-    /// Marks the packet as bound to one generation of its receiver. `cookie` is the address
-    /// verification cookie for the receiver's address.
+    /// Marks the packet as valid only for one specific process (generation) of the receiver.
+    /// `cookie` is the address verification cookie for the receiver's address.
     #[must_use]
     pub fn bind_to_generation(mut self, cookie: u32) -> Self {
         self.cookie = cookie;
@@ -137,7 +138,8 @@ impl<'b> PacketWriter<'b> {
         self
     }
 
-    /// Marks the packet as bound to the receiver's ID, regardless of its generation.
+    /// Marks the packet as valid only for the member with the receiver's ID, even if that member
+    /// has restarted.
     pub fn bind_to_member(&mut self) {
         self.set_flag(ADDRESSED);
     }
@@ -148,9 +150,9 @@ impl<'b> PacketWriter<'b> {
         }
     }
 
-    /// Returns the cookie for the destination address of a layer's packet, which is never 0. The
-    /// receiver echoes the cookie to prove that it receives packets at that address; see
-    /// [`Members::check_cookie`](crate::Members::check_cookie).
+    /// Returns the address verification cookie for the destination of a layer's packet. The cookie
+    /// is never 0. The receiver echoes the cookie to prove that it receives packets at that
+    /// address; see [`Members::check_cookie`](crate::Members::check_cookie).
     pub fn cookie(&self) -> u32 {
         self.cookie
     }
@@ -222,7 +224,8 @@ impl<'b> PacketWriter<'b> {
         core::mem::replace(&mut self.len, len).saturating_sub(len)
     }
 
-    /// Turns an empty packet into a key hint. Returns `false` if the buffer is full.
+    /// Turns an empty packet into a key hint, which shows the receiver which encryption key the
+    /// sender uses. Returns `false` if the buffer is full.
     pub(crate) fn write_key_hint(&mut self) -> bool {
         self.write_padding(0)
     }

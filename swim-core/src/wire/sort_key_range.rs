@@ -97,7 +97,7 @@ impl SubrangeSet {
     }
 
     /// Adds the subrange `part` to the set. Returns `false` if `part` differs in size from the
-    /// other subranges, or is too far from them to share a bitmap.
+    /// other subranges, or if one bitmap cannot cover both `part` and those subranges.
     pub fn try_insert(&mut self, part: SortKeyRange) -> bool {
         let is_same_size = self.range.depth().saturating_add(self.halvings()) == part.depth();
         let differing_bits = part.0.checked_shr(self.halvings()).unwrap_or(0) ^ self.range.0;

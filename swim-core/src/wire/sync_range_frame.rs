@@ -1,5 +1,5 @@
-//! Reconciliation entries: frames that describe the sender's rows in one key range of its member
-//! table.
+//! Anti-entropy frames, each of which summarizes one range of the sender's member table so that a
+//! peer can find differences.
 
 use serde::{Deserialize, Serialize};
 
@@ -13,17 +13,18 @@ use super::kind;
 /// Maximum number of values in one entry.
 pub const MAX_ENTRY_VALUES: usize = 32;
 
-/// Describes the rows that the sender has, or requests, in a range of sort keys. Only live members
-/// are included.
+/// An anti-entropy entry that describes the member table rows that the sender has or requests
+/// within a range of sort keys. Only live members are included.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SyncEntry<'a> {
     /// The fingerprints of the 2^n equal subranges of the range, in ascending key order.
     Fingerprints(SortKeyRange, HashList<'a>),
-    /// The hashes of all rows in the range, in ascending key order.
+    /// One hash for each live member in this range of the member table, in ascending key order.
     Hashes(SortKeyRange, HashList<'a>),
-    /// The hashes of rows that the sender requests from its peer.
+    /// The hashes of the member table rows that the sender asks its peer to send.
     Wanted(SortKeyRange, HashList<'a>),
-    /// Subranges that differ, but whose fingerprints or hashes did not fit in the packet.
+    /// Subranges in which the two member tables differ, but whose fingerprints or hashes did not
+    /// fit in the packet.
     Differing(SubrangeSet),
 }
 

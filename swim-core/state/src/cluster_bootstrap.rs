@@ -39,7 +39,7 @@ pub(crate) enum PeerSyncStatus {
 #[derive(Debug)]
 pub(crate) struct BootstrapTimer {
     started_at: Instant,
-    /// The time since which a majority of the seeds has been reachable and unsynchronized.
+    /// The time since which a majority of the seeds has been reachable without interruption.
     majority_since: Option<Instant>,
 }
 

@@ -14,11 +14,11 @@ const RECORD_OVERHEAD: usize = 8;
 /// The additional memory that a stored entry uses, in bytes, for two allocations and its slot in
 /// the map.
 const MEMORY_OVERHEAD: usize = 128;
-/// The smallest string that sorts after the keys of all replica entries.
+/// The smallest string that sorts after all keys reserved for replicating the KV store.
 const AFTER_REPLICA_KEYS: &str = ">";
-/// The limit on a member's replica entries, in bytes, which is separate from the limit on its
-/// regular entries. It is large enough for one member to replicate every value and tombstone that
-/// it stores.
+/// The maximum total size, in bytes, of the entries through which a member replicates KV values.
+/// Regular entries have a separate limit. It is large enough for one member to replicate every
+/// value and tombstone that it stores.
 pub(crate) const MAX_REPLICA_ENTRIES_LEN: usize = 16 << 20;
 
 /// The state entries of one member, sorted by key.
@@ -39,8 +39,8 @@ pub(crate) struct EntrySizeTotals {
 #[derive(Debug)]
 struct StoredValue {
     bytes: Arc<[u8]>,
-    /// The log position where the record that set this value ends, or 0 for an entry of the local
-    /// node.
+    /// The position in the owner's log just past the record that set this value, or 0 if the local
+    /// node owns the entry.
     end: u64,
 }
 
@@ -67,7 +67,7 @@ impl EntryMap {
         Some((key, Some(bytes)))
     }
 
-    /// Removes the entries that were set by records ending at or before `position`.
+    /// Removes the entries that were last written at or before `position` in the member's log.
     pub(crate) fn remove_written_up_to(
         &mut self,
         position: u64,
@@ -146,12 +146,12 @@ impl EntryMap {
 
 impl EntrySizeTotals {
     pub(crate) fn add(&mut self, key: &str, value: &[u8]) {
-        let sum = self.total_for_key_kind(key);
+        let sum = self.total_for_key_mut(key);
         *sum = sum.saturating_add(entry_len(key, value));
     }
 
     pub(crate) fn subtract(&mut self, key: &str, value: &[u8]) {
-        let sum = self.total_for_key_kind(key);
+        let sum = self.total_for_key_mut(key);
         *sum = sum.saturating_sub(entry_len(key, value));
     }
 
@@ -159,13 +159,14 @@ impl EntrySizeTotals {
         self.regular.saturating_add(self.replicas)
     }
 
-    /// Returns whether both totals are within `factor` times their per-member limits.
+    /// Returns whether the regular entries and the KV replica entries each fit within `factor`
+    /// times their per-member size limit.
     pub(crate) const fn is_within_limits(self, max_regular_len: usize, factor: usize) -> bool {
         self.regular <= max_regular_len.saturating_mul(factor)
             && self.replicas <= MAX_REPLICA_ENTRIES_LEN.saturating_mul(factor)
     }
 
-    fn total_for_key_kind(&mut self, key: &str) -> &mut usize {
+    fn total_for_key_mut(&mut self, key: &str) -> &mut usize {
         if key.starts_with(REPLICA_PREFIX) { &mut self.replicas } else { &mut self.regular }
     }
 }

@@ -12,15 +12,16 @@ use swim_protocol::Instant;
 use crate::entry_map::{EntryMap, KeyChange, MAX_REPLICA_ENTRIES_LEN, entry_len};
 use crate::record_codec::{Entry, MAX_KEY_LEN, encode_record, is_valid_key};
 
-/// The minimum interval between two records from a node. Changes within the interval are coalesced,
-/// so only the latest value of each key is published.
+/// The minimum interval between two published batches of state changes. Changes within the interval
+/// are coalesced, so only the latest value of each key is published.
 const PUBLISH_INTERVAL: Duration = Duration::from_millis(50);
 /// The average rate at which a node may publish, in bytes per second. The limit keeps a node that
 /// writes constantly from using up the network's bandwidth.
 const PUBLISH_BYTES_PER_SECOND: u64 = 256 << 10;
 /// The number of bytes that a node may publish in a burst after being idle.
 const PUBLISH_BURST_BYTES: u64 = 1 << 20;
-/// The log is compacted when it exceeds twice the length of its entries by this many bytes.
+/// Extra bytes that the log may use, beyond twice the size of the current entries, before it is
+/// compacted.
 const COMPACTION_SLACK: u64 = 256;
 /// Values up to this many bytes count as short, and are written first when the log is compacted.
 const MAX_SHORT_LEN: usize = 1 << 10;
@@ -58,13 +59,13 @@ type PendingBatch = BTreeMap<Arc<str>, bool>;
 pub(crate) struct LocalEntries {
     entries: EntryMap,
     max_len: usize,
-    /// The unpublished changes, oldest first. Each batch becomes one record.
+    /// The unpublished changes, oldest first. Each batch is published as one log record.
     pending: Vec<PendingBatch>,
     /// The start and end positions of the local log.
     log: (u64, u64),
     publish_at: Instant,
-    /// The rate limiter's balance: the number of bytes that may be published now. A single
-    /// publication may exceed it.
+    /// The rate limiter's balance: the number of bytes that may be published now. A single batch
+    /// may overdraw the balance.
     credit: u64,
     credited_at: Instant,
 }
@@ -170,9 +171,9 @@ impl LocalEntries {
 
     /// Publishes the pending changes if they are due.
     ///
-    /// The log has capacity for five times the size limit of the entries. Two parts are for
-    /// obsolete entries, and one part each is for entries being set, entries being removed and the
-    /// compacted copy.
+    /// The log is sized for the worst case, which is five times the size limit of the entries.
+    /// Obsolete entries can take twice that limit. New entries, removals and the compacted copy can
+    /// each take the limit once.
     pub(crate) fn publish_if_due(&mut self, messages: &mut Messages<HeapMemory>, now: Instant) {
         if self.deadline().is_none_or(|at| at > now) {
             return;

@@ -5,7 +5,7 @@ use swim_protocol::Instant;
 
 use crate::record_codec::{Entry, encode_record};
 
-/// The bytes that a log needs in addition to the entries, for two headers and a position.
+/// The space that the state log needs for bookkeeping (two headers and a log position), in bytes.
 const LOG_OVERHEAD: usize = 32;
 
 /// Publishes the local node's state entries without allocating. Every update republishes all

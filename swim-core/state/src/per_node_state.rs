@@ -71,7 +71,7 @@ impl Change {
         move |(key, value)| Self { member, key, value }
     }
 
-    /// Returns a removal for each entry of a member that is being forgotten.
+    /// Returns the changes that remove all state entries of `member`.
     fn removals(member: NodeId, copy: &RemoteEntries) -> impl Iterator<Item = Self> {
         let keys = copy.entries().iter("").map(|(key, _)| (Arc::clone(key), None));
         keys.map(Self::for_member(member))
@@ -98,13 +98,14 @@ pub struct State {
     /// Whether the local node may have a value that no live member replicates. While this is set,
     /// the node does not tell peers that they are synchronized.
     has_unreplicated: bool,
-    /// Whether a replica entry for a previously unreplicated value is waiting to be published.
+    /// Whether the local node has started replicating a KV value that had no replica, but has not
+    /// published the value yet.
     is_taking_over: bool,
     bootstrap: BootstrapTimer,
     is_bootstrap_withheld: bool,
     acks: AckTracker,
-    /// The writers whose logs have been applied up to the position that they want acknowledged. The
-    /// [`KvStore`](crate::KvStore) decides whether to send the acks.
+    /// The members that have requested a write acknowledgment and whose writes have all been
+    /// applied locally. The [`KvStore`](crate::KvStore) decides whether to send the acks.
     ackable: BTreeSet<NodeId>,
 }
 
@@ -205,7 +206,7 @@ impl State {
         self.apply_received_records(now);
         if self.sweep_at <= now {
             self.sweep_at = now.saturating_add(SWEEP_INTERVAL);
-            self.remove_departed_members(members);
+            self.remove_departed_member_entries(members);
         }
     }
 
@@ -334,7 +335,8 @@ impl State {
     }
 
     /// Prevents or allows a bootstrap of the cluster. While `is_withheld` is `true`, the node does
-    /// not respond to its peers' state comparisons.
+    /// not respond when peers compare their state with it, so they cannot conclude that the cluster
+    /// is new.
     ///
     /// This is for a node with a KV snapshot that may only be restored into a new cluster. See
     /// [`is_cluster_new`](Self::is_cluster_new).
@@ -342,8 +344,8 @@ impl State {
         self.is_bootstrap_withheld = is_withheld;
     }
 
-    /// Returns whether the seeds would allow a bootstrap and no synchronized member has responded
-    /// for 5 s.
+    /// Returns whether the cluster appears to be new: enough seeds are reachable for a bootstrap,
+    /// and no synchronized member has responded for 5 s.
     ///
     /// Unlike [`try_bootstrap`](Self::try_bootstrap), this method does not require responses from
     /// peers, because the peers may be withholding their responses too. Call this method every 10
@@ -391,7 +393,7 @@ impl State {
                     self.memory_usage = self.memory_usage.saturating_sub(copy.memory_usage());
                     copy.apply(&record, self.max_member_len, on_change);
                     self.memory_usage = self.memory_usage.saturating_add(copy.memory_usage());
-                    self.evict_largest_states();
+                    self.evict_largest_member_states();
                     self.mark_ackable_if_applied(from);
                 }
                 Event::Missed { from, bytes: Some(len) } => {
@@ -418,8 +420,8 @@ impl State {
         }
     }
 
-    /// Returns the position that `writer` wants acknowledged, if its log has been applied up to
-    /// that position.
+    /// Returns the log position in the pending ack request from `writer`, if all its writes up to
+    /// that position have been applied locally.
     fn applied_ack_position(&self, writer: NodeId) -> Option<u64> {
         let request = self.acks.pending_request(writer)?;
         self.remote
@@ -428,9 +430,9 @@ impl State {
             .then_some(request.end)
     }
 
-    /// Evicts the largest states until the memory limit is met, so that one member cannot crowd out
-    /// all the others.
-    fn evict_largest_states(&mut self) {
+    /// Drops the entries of the members that use the most memory until the memory limit is met, so
+    /// that one member cannot crowd out all the others.
+    fn evict_largest_member_states(&mut self) {
         while self.memory_usage > self.max_memory {
             let largest = self.remote.iter_mut().max_by_key(|(_, copy)| copy.memory_usage());
             let Some((&member, copy)) = largest.filter(|(_, copy)| copy.memory_usage() > 0) else {
@@ -442,9 +444,9 @@ impl State {
     }
 
     /// Drops the entries of members that are no longer in the member table, and entries from
-    /// previous processes. Also forgets rejected states that may fit now, so that they are fetched
-    /// again.
-    fn remove_departed_members(&mut self, members: &dyn Members) {
+    /// previous processes. If a member's entries were rejected as too large but may fit now, clears
+    /// the rejection so that they are fetched again.
+    fn remove_departed_member_entries(&mut self, members: &dyn Members) {
         self.ackable.retain(|writer| self.remote.contains_key(writer));
         self.rejected_members.retain(|member, _| members.peer(*member).is_some());
         let mut free = self.max_memory.saturating_sub(self.memory_usage);

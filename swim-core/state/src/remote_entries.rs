@@ -17,15 +17,16 @@ pub(crate) struct RemoteEntries {
     /// The entries received since the member restarted or since records were skipped. Once
     /// complete, they replace `entries`.
     staged: Option<EntryMap>,
-    /// Whether the log is being read from its start and its end has not arrived yet. Replica
-    /// entries are ignored while the log is loading, because an early record may hold a deleted
-    /// value whose tombstone the cluster has already purged.
+    /// Whether the member's log is being read from the beginning and has not been fully received
+    /// yet. Replica entries are ignored while the log is loading, because an early record may hold
+    /// a deleted value whose tombstone the cluster has already purged.
     is_loading: bool,
     /// Whether the entries were written by a previous process of the member.
     is_from_previous_process: bool,
     /// Whether the member table listed a different generation for this member at the last check.
     is_outdated: bool,
-    /// Whether the entries were dropped because their generation is outdated.
+    /// Whether the entries were dropped because the member table lists a different process
+    /// (generation) of the member.
     is_dropped: bool,
     /// Set while the member's entries are rejected and therefore not stored. The member's log is
     /// still read and forwarded, because if the log were dropped, every anti-entropy round would
@@ -38,8 +39,8 @@ pub(crate) struct RemoteEntries {
 struct SizeRejection {
     /// The length of the entries when they were rejected, in bytes.
     len: usize,
-    /// The free memory, in bytes, at which the entries are loaded again. `None` while the entries
-    /// exceed the per-member limit.
+    /// How many bytes of memory must be free before the rejected entries are loaded again. `None`
+    /// while the entries exceed the per-member limit.
     memory_needed_to_reload: Option<usize>,
 }
 
@@ -201,7 +202,7 @@ impl RemoteEntries {
         self.generation == Some(generation) && self.log.1 >= end && is_loaded && is_kept
     }
 
-    /// Resets the copy so that the next record replaces all entries.
+    /// Makes the next record from the member's log replace all stored entries.
     pub(crate) fn replace_on_next_record(&mut self) {
         self.generation = None;
     }

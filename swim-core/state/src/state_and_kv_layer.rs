@@ -23,14 +23,15 @@ use crate::write_acks::{KV_CAPABILITY, WriteId};
 /// The minimum interval between checks for whether to bootstrap. The checks need no timer of their
 /// own, because `State` has frequent timeouts while it is not synchronized.
 const BOOTSTRAP_INTERVAL: Duration = Duration::from_millis(10);
-/// The extra interval per live member, because each bootstrap check scans the whole member table.
+/// The time added to the interval between bootstrap checks for each live member, because each check
+/// scans the whole member table.
 const BOOTSTRAP_INTERVAL_PER_MEMBER: Duration = Duration::from_micros(20);
 /// How long a leaving node waits for another member to acknowledge its writes. Docker kills a
 /// process 10 s after `SIGTERM`.
 const MAX_FLUSH_TIME: Duration = Duration::from_secs(8);
 const FLUSH_INTERVAL: Duration = Duration::from_millis(10);
-/// The maximum number of dead replicas to remember. A single dead replica makes `is_only_replica`
-/// return `false`, so replicas beyond the limit can be ignored.
+/// The maximum number of dead members running the KV store that the node remembers. One such member
+/// is enough for `is_only_replica` to return `false`, so any beyond the limit can be ignored.
 const MAX_DEAD_REPLICAS: usize = 1_024;
 
 /// The configuration of a [`Replica`].
@@ -105,8 +106,8 @@ struct WriteReplicationTracker {
     /// removed. They may only be partitioned, and are tracked here because the member table forgets
     /// them after a few minutes.
     dead_replicas: BTreeSet<NodeId>,
-    /// The number of withheld deaths after the last input. Withholding a death produces no event,
-    /// so it is detected by a change in this count.
+    /// The number of members that the node treats as dead without reporting their death, as of the
+    /// last input. These deaths produce no event, so they are detected by a change in this count.
     withheld_count: usize,
     unconfirmed_at_leave: usize,
 }
@@ -439,8 +440,8 @@ impl Replica {
         self.writes.track_dead_replica(&member);
     }
 
-    /// Runs after every input: records withheld deaths, sends acknowledgments, and checks whether
-    /// to bootstrap.
+    /// Runs after every input: records the deaths that the node has not reported, sends
+    /// acknowledgments, and checks whether to bootstrap.
     fn run_post_input_tasks<A: Address, S: Storage>(&mut self, node: &Node<A, S>, now: Instant) {
         let withheld_before = mem::replace(&mut self.writes.withheld_count, node.withheld_count());
         if node.withheld_count() > withheld_before {

@@ -2,8 +2,8 @@
 //! applied its log up to a given position.
 //!
 //! The confirmations in `swim_messages` are too weak to serve as write acknowledgments. They only
-//! show that a member knows that the bytes exist, and even members that do not run the KV store
-//! send them.
+//! show that a member has heard of the data, not that it stores the data, and even members that do
+//! not run the KV store send them.
 
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;

@@ -97,16 +97,17 @@ pub(super) enum Input<'a, A> {
     },
     #[serde(borrow)]
     Call(Call<'a, A>),
-    /// The saved peers that the call consumed, and the time at which their list was created.
+    /// The peers that `add_saved_peers` read from a saved peer list, and the time at which that
+    /// list was created.
     AddSavedPeers { members: Vec<SavedPeer<A>>, since: Instant },
-    /// The name under which the driver installed an address predicate.
+    /// The name of the address filter that was passed to `set_address_filter`.
     Allow(&'a str),
     /// The key IDs, starting with the primary key. The keys themselves are never recorded.
     SetKeys { keys: Vec<KeyId>, encryption_mode: EncryptionMode, nonces: NonceParams },
     /// The key IDs after the key ring was modified.
     KeysChanged(Vec<KeyId>),
-    /// A received discovery datagram. Handling it uses the node's seeds and random number
-    /// generator.
+    /// A received discovery datagram. The datagram is recorded because handling it uses the node's
+    /// seeds and random number generator.
     Broadcast(#[serde(with = "bytes")] &'a [u8]),
     /// Discovery was polled for its next broadcast.
     PollBroadcast,

@@ -17,7 +17,7 @@ pub enum StartError {
     /// The node does not announce [`CAPABILITY`](crate::CAPABILITY).
     #[error("the node does not announce the views layer; add `CAPABILITY` to its identity")]
     MissingCapability,
-    /// A view change would not fit into a datagram.
+    /// The node's maximum datagram length is too small to carry a change to the membership view.
     #[error("views need datagrams of {MIN_DATAGRAM_LEN} bytes; raise `max_datagram_len`")]
     DatagramTooShort,
     /// [`ViewsConfig::lease_duration`](crate::ViewsConfig::lease_duration) is out of range.
@@ -29,7 +29,7 @@ pub enum StartError {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum BootstrapError {
-    /// This member or one of its peers already has a view.
+    /// The cluster is already bootstrapped: this member or a peer has an agreed membership view.
     #[error(
         "view {number} already exists; force a bootstrap only if a majority of its voters is \
          permanently lost"
@@ -38,7 +38,8 @@ pub enum BootstrapError {
         /// The number of the existing view.
         number: u64,
     },
-    /// A seed is not a live member, or the peers have not reported yet whether they have a view.
+    /// The cluster may already be bootstrapped: a seed is not a live member, or the peers have not
+    /// yet reported whether they have a membership view.
     #[error(
         "cannot tell whether the cluster already has a view, because a seed or the other members \
          have not responded yet; start all seeds, and try again"

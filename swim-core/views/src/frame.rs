@@ -11,14 +11,15 @@ use crate::membership_view::{DiskId, View, ViewChange};
 /// The frame kind that identifies this layer's frames in a packet.
 pub const FRAME_KIND: u8 = 58;
 
-/// The maximum number of bytes that the seats (member and candidate entries) in a view change or a
-/// view page may use. The rest of the smallest supported datagram is reserved for encryption, the
-/// header, the voters and two ballots.
+/// The maximum size, in bytes, of the member and candidate entries (seats) in one frame. The rest
+/// of the smallest supported datagram is reserved for encryption, the header, the voters and two
+/// ballots.
 pub(crate) const MAX_SEATS_LEN: usize = 864;
 
 #[derive(Clone, Debug, Hash, Serialize, Deserialize)]
 pub(crate) struct Frame {
-    /// The lineage and number of the sender's view.
+    /// Identifies the sender's membership view: the random ID chosen at bootstrap (lineage),
+    /// followed by the view number.
     #[serde(with = "postcard::fixint::le")]
     pub lineage: u32,
     pub number: u64,
@@ -27,8 +28,8 @@ pub(crate) struct Frame {
 
 #[derive(Clone, Debug, Hash, Serialize, Deserialize)]
 pub(crate) enum FrameBody {
-    /// Asks a voter whether the sender's view is still the latest, and states what the sender wants
-    /// from the next view.
+    /// A lease renewal request. Asks a voter whether the sender's membership view is still the
+    /// latest, and states whether the sender wants to be in the next view and in which roles.
     Renew {
         #[serde(with = "postcard::fixint::le")]
         timestamp: u32,
@@ -40,7 +41,8 @@ pub(crate) enum FrameBody {
         generation: u16,
         intent: MembershipIntent,
     },
-    /// Confirms that the voter has the same view and has not accepted a successor to it.
+    /// Grants a lease renewal: the voter has the same membership view as the requester and has not
+    /// accepted a proposal for the next one.
     Grant {
         #[serde(with = "postcard::fixint::le")]
         timestamp: u32,
@@ -51,8 +53,9 @@ pub(crate) enum FrameBody {
     Hint {
         cookie: u32,
     },
-    /// Requests the changes that follow the sender's view. While the sender is loading a view in
-    /// pages, `loading` holds that view's number and the number of seats received so far.
+    /// Requests the membership view changes that the sender has missed. While the sender is
+    /// downloading a whole view in pages, `loading` holds that view's number and the number of its
+    /// entries (seats) received so far.
     Fetch {
         cookie: u32,
         loading: (u64, u16),
@@ -71,7 +74,7 @@ pub(crate) enum FrameBody {
 pub(crate) enum MembershipIntent {
     /// The process requests no change.
     Stay,
-    /// The process wants to be a member with exactly these candidacies.
+    /// The process wants to be in the membership view, as a candidate for exactly these roles.
     Request(CandidacyRequest),
     /// The process wants to be removed because its connection to the voters is unreliable.
     Withdraw,
@@ -82,15 +85,17 @@ pub(crate) enum MembershipIntent {
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) struct CandidacyRequest {
     pub disk: Option<DiskId>,
-    /// The ticket number and role of each candidacy.
+    /// The roles that the process is campaigning for, each with the sequence number (ticket) of
+    /// that candidacy.
     pub candidacies: Vec<(u32, String)>,
-    /// The sequence number (ticket) of the process's latest candidacy. The process has resigned
-    /// from every ticket up to this one that is not in `candidacies`. Tickets are never reused, so
+    /// The sequence number (ticket) of the process's latest candidacy. Any candidacy up to this
+    /// number that is missing from `candidacies` has been resigned. Tickets are never reused, so
     /// even a delayed request cannot cancel a newer candidacy.
     pub last_ticket: u32,
 }
 
-/// One page of a view, containing the view's seats from `offset` onward.
+/// A part of a membership view that fits in one datagram, with the member and candidate entries
+/// (seats) from `offset` onward.
 #[derive(Clone, Debug, Hash, Serialize, Deserialize)]
 pub(crate) struct ViewPage {
     pub offset: u16,

@@ -16,7 +16,7 @@ pub const MAX_VOTERS: usize = 5;
 pub const MAX_SEATS: usize = 4_096;
 /// The maximum length of the name of a role, in bytes.
 pub const MAX_ROLE_LEN: usize = 32;
-/// The role for which every member of a view is a candidate.
+/// The built-in role for which every member of the view is automatically a candidate.
 pub const ALL_MEMBERS: &str = "";
 
 /// Valid lease durations, in milliseconds.
@@ -35,7 +35,7 @@ pub struct View {
     pub(crate) number: u64,
     pub(crate) lease_millis: u32,
     pub(crate) voters: Vec<Voter>,
-    /// The seats of all members and candidates, oldest first.
+    /// One entry (seat) for each member and for each candidacy for a role, oldest first.
     pub(crate) seats: Vec<Seat>,
 }
 
@@ -45,11 +45,12 @@ pub(crate) struct Seat {
     pub id: NodeId,
     /// A random ID of the process. A member's 16-bit generation is too short to guarantee safety.
     pub run: u32,
-    /// The sequence number of this candidacy within its process, or zero for a member seat.
+    /// The sequence number that the process gave this candidacy, or zero if the entry lists a
+    /// member rather than a candidate.
     pub ticket: u32,
     /// The candidate's role, or [`ALL_MEMBERS`] for a member seat.
     pub role: String,
-    /// The member's disk ID. Set only on a member seat, and only if the member can vote.
+    /// The member's disk ID. `None` if this entry lists a candidate, or a member that cannot vote.
     pub disk: Option<DiskId>,
 }
 
@@ -66,9 +67,11 @@ pub(crate) struct Voter {
 /// The difference between a view and the next one. A change always fits in one datagram.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) struct ViewChange {
-    /// The seats to remove. Removing a member also removes its candidacies.
+    /// The member and candidate entries (seats) to remove from the view. Removing a member also
+    /// removes its candidacies.
     pub removed: Vec<SeatRemoval>,
-    /// The seat position and new disk ID of each member whose disk has failed or recovered.
+    /// The members whose disk has failed or recovered, each as its index in the view's `seats` and
+    /// its new disk ID.
     pub updated: Vec<(u16, Option<DiskId>)>,
     pub added: Vec<Seat>,
     pub voters: Vec<Voter>,
@@ -77,8 +80,8 @@ pub(crate) struct ViewChange {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) struct SeatRemoval {
     pub position: u16,
-    /// Whether the process has stopped using this seat's leases, so that successors do not have to
-    /// wait for them to expire.
+    /// Whether the removed member or candidate has released its leases, so that the next holders do
+    /// not have to wait for them to expire.
     pub is_released: bool,
 }
 
@@ -206,8 +209,8 @@ impl Seat {
         self.disk.map(|disk| Voter { id: self.id, disk })
     }
 
-    /// Returns an upper bound on the seat's encoded length: 10 bytes for the ID, 5 for the run, 1
-    /// for the length of the role, and 7 or 6 for the ticket and the disk ID.
+    /// Returns an upper bound on the seat's encoded length: 10 bytes for the member ID, 5 for the
+    /// random process ID, 1 for the length of the role, and 7 or 6 for the ticket and the disk ID.
     pub(crate) fn max_encoded_len(&self) -> usize {
         if self.is_member() { 23 } else { 22 + self.role.len() }
     }

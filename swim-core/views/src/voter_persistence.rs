@@ -53,7 +53,7 @@ pub enum RestoreOutcome {
 #[derive(Serialize, Deserialize)]
 pub(crate) struct SavedVoterState {
     pub label: Label,
-    /// The primary key at the time of the save.
+    /// The ID of the primary encryption key when the state was saved.
     pub key: KeyId,
     pub voter: Voter,
     pub view: View,
@@ -79,7 +79,8 @@ pub(crate) struct SaveTracker {
     running: Option<(u64, Instant)>,
     /// When the last save failed, unless one has succeeded since.
     failed_at: Option<Instant>,
-    /// The first version of the state that contains the current disk ID.
+    /// The state version that must be saved for the member's current voter identity (disk ID) to be
+    /// durable.
     id_version: u64,
 }
 

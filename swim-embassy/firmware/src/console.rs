@@ -71,8 +71,8 @@ async fn leave_and_exit(swim: Swim) {
     exit(EXIT_LEFT)
 }
 
-/// Announces a sleep to the cluster, and prints when the sleep begins and ends. The network stack
-/// is idle in the meantime, so only the clock and incoming frames wake the CPU.
+/// Tells the cluster that this node is going to sleep, and prints when the sleep begins and ends.
+/// The network stack is idle in the meantime, so only the clock and incoming frames wake the CPU.
 async fn announce_and_sleep(swim: Swim, duration: Duration) {
     let at = Instant::now() + duration;
     match swim.sleep_until(at).await {

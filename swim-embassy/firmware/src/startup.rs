@@ -13,8 +13,8 @@ use crate::arguments::Arguments;
 use crate::lan9118::Lan9118;
 use crate::{semihosting, status_output};
 
-/// Capacity of the member table, including this node. In a larger cluster, the node has a partial
-/// view.
+/// Capacity of the member table, including this node. In a larger cluster, the node knows only some
+/// of the members.
 const MAX_MEMBERS: usize = 32;
 /// Maximum length of metadata in bytes.
 const MAX_METADATA_LEN: usize = 16;
@@ -102,9 +102,9 @@ pub fn start_node(
     Ok(swim)
 }
 
-/// Returns a seed that differs between devices and boots. The seed is predictable, because the
-/// emulated board has no random number generator. On real hardware, use the hardware generator and
-/// give the node 128 random bits.
+/// Returns a seed for the random number generator that differs between devices and boots. The seed
+/// is predictable, because the emulated board has no random number generator. On real hardware, use
+/// the hardware generator and give the node 128 random bits.
 fn rng_seed(arguments: &Arguments) -> u64 {
     let entropy = u64::from(semihosting::unix_time()) << 32 ^ Instant::now().as_ticks();
     arguments.rng_seed.unwrap_or(entropy ^ u64::from(arguments.ip.to_bits()))

@@ -48,8 +48,8 @@ pub fn read_secret(path: &Path) -> Result<Zeroizing<String>, KeyFileError> {
     read_secret_file(SecretConsumer::ThisProcess, path)
 }
 
-/// Like [`read_secret`], but for a secret that a command sends to an agent. Root may read the
-/// agent's file even if the agent runs as another user.
+/// Like [`read_secret`], but for a secret that a command sends to an agent. A command that runs as
+/// root may read the secret file even if it belongs to the agent's user.
 ///
 /// # Errors
 ///
@@ -130,7 +130,8 @@ fn check_permissions(file: &File, reader: SecretConsumer) -> Result<(), KeyFileE
 /// user anyway.
 #[cfg(unix)]
 fn uid_for_permission_check(reader: SecretConsumer, user: u32, owner: u32) -> u32 {
-    /// A placeholder for any non-root user that may read a root-owned file through its group.
+    /// A placeholder user ID that stands for any non-root user with group access to a root-owned
+    /// file.
     const ANY_SERVICE_USER: u32 = u32::MAX;
     match (reader, user, owner) {
         (SecretConsumer::Agent, ROOT, ROOT) => ANY_SERVICE_USER,

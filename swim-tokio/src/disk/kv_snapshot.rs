@@ -68,9 +68,8 @@ impl KvSnapshot {
     }
 
     /// Returns the newest snapshot with `label` in the directory of `local_path`, provided that it
-    /// is newer than the file at `local_path`. A container that is recreated with the same volume
-    /// but a new member name needs this search, because its old snapshot has a different file name.
-    /// Blocks the thread.
+    /// is newer than the file at `local_path`. This lets a container find its old snapshot after it
+    /// is recreated with the same volume but a new member name. Blocks the thread.
     pub(crate) fn find_newer_snapshot_in_dir(local_path: &Path, label: Label) -> Option<Self> {
         let local_time = modification_time(local_path);
         let mut newer: Vec<(Option<SystemTime>, PathBuf)> = Vec::new();
@@ -122,9 +121,10 @@ impl ClusterIdentity {
         self.label == other.label && (has_common_key || self.keys == other.keys)
     }
 
-    /// Returns the KV keys of the marker tombstones that a cluster writes to record that it is the
-    /// successor of the cluster identified by `self`. Tombstones are used because listings never
-    /// show them and every member keeps them for a month.
+    /// Returns the KV keys of the successor markers for the cluster identified by `self`. A cluster
+    /// that restarts with new encryption keys writes these markers, as tombstones, to record that
+    /// it continues the old cluster. Tombstones are used because listings never show them and every
+    /// member keeps them for a month.
     pub(crate) fn successor_marker_keys(&self) -> Vec<String> {
         let prefix = format!("\0origin/{:08x}/", self.label.0);
         if self.keys.is_empty() {

@@ -1,10 +1,10 @@
 //! The state file, which holds the state that a member keeps across restarts.
 //!
 //! The format is line-based: the header `swim-data 1`, key-value pairs, the ID and address of each
-//! peer, and a checksum. A `member` line that ends with a generation describes a live member, and
-//! one without a generation describes a lost peer. A `left` line describes a member that had left.
-//! Readers skip unknown keys, so later versions can add new ones. An incompatible format changes
-//! the header.
+//! peer, and a checksum. The `member` line of a live member ends with its generation, which
+//! identifies its process. The line of a lost peer has no generation. A `left` line describes a
+//! member that had left. Readers skip unknown keys, so later versions can add new ones. An
+//! incompatible format changes the header.
 //!
 //! The file is replaced atomically.
 

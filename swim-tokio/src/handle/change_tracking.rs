@@ -1,4 +1,5 @@
-//! Change tracking for watches: the difference between a list and its last reported state.
+//! Tracks which items of a watched list were added, changed or removed since the watch last
+//! reported.
 
 use std::collections::BTreeMap;
 use std::ops::RangeBounds;
@@ -45,8 +46,8 @@ pub(crate) trait ChangeSubscriber {
 
     fn receiver(&mut self) -> &mut Receiver<Self::Change>;
 
-    /// Applies one change. `None` means that the subscriber has lagged, so anything may have
-    /// changed.
+    /// Applies one change. `None` means that the subscriber fell behind and missed changes, so any
+    /// item may have changed.
     fn apply_change(&mut self, change: Option<Self::Change>);
 
     /// Applies all queued changes without waiting.
@@ -69,7 +70,7 @@ pub(crate) trait ChangeSubscriber {
 pub(crate) struct ChangeTrackingMap<K, V> {
     /// The current contents. Must only be modified through [`set`](Self::set).
     pub current: BTreeMap<K, V>,
-    /// The last reported value of each key that has changed since then.
+    /// For each key with an unreported change, the value that was last reported.
     reported: BTreeMap<K, Option<V>>,
     is_equal: fn(&V, &V) -> bool,
     change_count: u64,

@@ -68,8 +68,8 @@ impl Swim {
     }
 
     /// Returns `true` if a [`Watch`] of all members would include this member. For a subset of the
-    /// members, use [`health`](Self::health) instead, because the number of unstable members that a
-    /// list may exclude depends on the list's length.
+    /// members, use [`health`](Self::health) instead. A list may omit only a fraction of its
+    /// members for flapping, so the result depends on the list's length.
     pub fn is_healthy(&self, member: &MemberInfo) -> bool {
         let health = self.health(member);
         if health != MemberHealth::Unstable {

@@ -12,7 +12,7 @@ use super::Swim;
 use super::entry_watch::{ChangedMembers, EntryWatch, EntryWatchFilter};
 use super::watch::MemberHealthScope;
 
-/// How often to check whether the initial synchronization has completed.
+/// How often to check whether this member has received the cluster's existing state entries.
 const SYNC_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// A handle to the per-node state of all members. Returned by [`Swim::entries`].
@@ -250,8 +250,8 @@ impl Entries {
         Ok(())
     }
 
-    /// Returns `true` if this member is unsynchronized and no live member can synchronize it,
-    /// because it is alone or all other members are unsynchronized too. In that state, this member
+    /// Returns `true` if this member has not completed its initial state sync and has no peer to
+    /// sync from: it is alone, or no live peer is synchronized either. In that state, this member
     /// has already received the entries of all live members. Does not wait.
     pub fn awaits_bootstrap(&self) -> bool {
         let replica = self.0.shared.view.lock_replica();

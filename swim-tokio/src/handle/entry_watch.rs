@@ -11,7 +11,7 @@ use tokio::sync::watch;
 use super::change_tracking::{ChangeSubscriber, ChangeTrackingMap, Changes};
 use super::member_health_filter::WatchHealthTracker;
 use super::watch::{ChangeTracker, MemberHealthScope, SharedListCache, Watch, WatchSource};
-use crate::shared::{ChangedEntry, MemberTableView, Replica};
+use crate::shared::{ChangedEntry, Replica, SharedMemberTable};
 
 /// A key-value entry in a member's per-node state.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -35,7 +35,7 @@ pub type EntryWatch = Watch<Entry>;
 /// [`Entries::changed_members`](crate::Entries::changed_members).
 #[derive(Debug)]
 pub struct ChangedMembers {
-    view: Arc<MemberTableView>,
+    view: Arc<SharedMemberTable>,
     prefix: Box<str>,
     changes: Receiver<ChangedEntry>,
     changed: BTreeSet<NodeId>,
@@ -50,7 +50,7 @@ type EntryId = (NodeId, Arc<str>);
 /// The criteria that select the entries of a watch.
 #[derive(Clone)]
 pub(super) struct EntryWatchFilter {
-    pub view: Arc<MemberTableView>,
+    pub view: Arc<SharedMemberTable>,
     pub prefix: Arc<str>,
     pub scope: MemberHealthScope,
 }
@@ -76,7 +76,7 @@ impl Entry {
 }
 
 impl ChangedMembers {
-    pub(super) fn new(view: Arc<MemberTableView>, prefix: &str) -> Self {
+    pub(super) fn new(view: Arc<SharedMemberTable>, prefix: &str) -> Self {
         let changes = view.subscribe_entry_changes();
         let (changed, known) = Default::default();
         let mut members = Self { view, prefix: prefix.into(), changes, changed, known };
@@ -170,7 +170,8 @@ impl EntryChangeTracker {
         entries.map(|((member, key), value)| Entry { member, key, value }).collect()
     }
 
-    /// Returns the members that have entries in either this tracker or the replica.
+    /// Returns the members that have state entries, either in this watch's copy or in the local
+    /// replica.
     fn members_with_entries(&self) -> BTreeSet<NodeId> {
         let replica = self.selection.view.lock_replica();
         let mut members: BTreeSet<_> = replica.iter().flat_map(|it| it.state().members()).collect();

@@ -13,9 +13,10 @@ use super::Swim;
 use super::change_tracking::{ChangeTrackingMap, Changes};
 use super::watch::{ChangeTracker, MemberHealthScope, SharedListCache, Watch, WatchSource};
 use crate::disk::kv_snapshot::KvSnapshot;
-use crate::shared::{Command, EntryError, KvError, MemberTableView};
+use crate::shared::{Command, EntryError, KvError, SharedMemberTable};
 
-/// How long a write waits for this member to synchronize. Longer than the bootstrap delay.
+/// How long a write waits for this member to receive the cluster's existing KV data. It is longer
+/// than the delay before a new cluster bootstraps.
 const SYNCHRONIZATION_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a write waits to be acknowledged by another member or saved to disk.
 const ACK_TIMEOUT: Duration = Duration::from_secs(2);
@@ -82,7 +83,7 @@ pub type KvWatch = Watch<Value>;
 /// The criteria that select the values of a watch.
 #[derive(Clone)]
 struct KvWatchFilter {
-    view: Arc<MemberTableView>,
+    view: Arc<SharedMemberTable>,
     prefix: Arc<str>,
 }
 
@@ -111,9 +112,9 @@ impl Swim {
     /// This member becomes [synchronized](crate::Entries::wait_synchronized) with the data it
     /// already has, and its writes no longer wait for members that are currently dead.
     ///
-    /// Only call this method at an operator's request. If other members are in fact running, the
-    /// stores merge when the members reconnect, and writes made on this side in the meantime
-    /// overwrite theirs.
+    /// Only call this method at an operator's request. If the missing members are only partitioned,
+    /// the two KV stores merge when the partition heals, and writes made here in the meantime
+    /// overwrite their values.
     ///
     /// # Errors
     ///
@@ -349,7 +350,8 @@ impl WatchSource<Value> for KvWatchSource {
         self.selection.view.notifier.subscribe()
     }
 
-    /// Ignores the scope, because KV values do not belong to any member.
+    /// Returns an equivalent source. Member health does not affect a KV watch, because KV values do
+    /// not belong to any member.
     fn with_scope(&self, _: MemberHealthScope) -> Arc<dyn WatchSource<Value>> {
         Arc::new(Self { selection: self.selection.clone(), list: SharedListCache::new() })
     }

@@ -11,9 +11,8 @@ use crate::shared::{Closed, GuardId, SharedViews};
 /// This member's candidacy for a role. Created by
 /// [`Views::campaign`](super::views::Views::campaign).
 ///
-/// The candidacy is withdrawn once this handle has been dropped and each of its [`Lease`]s has been
-/// dropped or has expired. A successor can then take over without waiting for a full lease
-/// duration.
+/// This member stops being a candidate once this handle is dropped and all of its [`Lease`]s are
+/// dropped or expired. A successor can then take over without waiting for a full lease duration.
 #[derive(Debug)]
 #[must_use = "dropping a candidate ends its candidacy"]
 pub struct Candidate {

@@ -1,11 +1,12 @@
-//! Applies the core's [`HealthFilter`] incrementally to the members of one watch.
+//! Decides which members are healthy enough to appear in a watch, by reapplying the
+//! [`HealthFilter`] as their health changes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use swim_protocol::{HealthFilter, MemberHealth, NodeId};
 
-/// The health of the members that pass a watch's filter. A list may exclude only a fraction of its
-/// members as unstable, so a change to one member can move another member into or out of the list.
+/// The health of the members that pass a watch's filter. A watch may omit only a fraction of its
+/// members for flapping, so a change in one member's health can add or remove another member.
 #[derive(Debug, Default)]
 pub(super) struct WatchHealthTracker {
     members: BTreeMap<NodeId, MemberHealth>,
@@ -38,8 +39,8 @@ impl WatchHealthTracker {
         self.members.keys().copied()
     }
 
-    /// Recomputes the cap on excluded unstable members, and returns the members that moved into or
-    /// out of the list as a result.
+    /// Recomputes which flapping members the watch omits, and returns the members that were added
+    /// to or removed from the watch as a result.
     pub(super) fn recompute_exclusions(&mut self) -> Vec<NodeId> {
         if self.unstable.is_empty() || !self.is_stale {
             return Vec::new();

@@ -12,7 +12,7 @@ use tokio::sync::watch;
 use super::change_tracking::{ChangeSubscriber, ChangeTrackingMap, Changes};
 use super::member_health_filter::WatchHealthTracker;
 use super::watch::{ChangeTracker, MemberHealthScope, SharedListCache, Watch, WatchSource};
-use crate::shared::{Clock, MemberInfo, MemberTableView};
+use crate::shared::{Clock, MemberInfo, SharedMemberTable};
 
 /// How long to wait for further changes before reporting one, because a joining node learns about
 /// many members at once.
@@ -84,7 +84,7 @@ impl MemberWatch {
     /// # Ok::<(), swim_tokio::TagsError>(())
     /// ```
     pub fn fixed(members: impl IntoIterator<Item = MemberInfo>) -> Self {
-        let view = MemberTableView::new(Clock::start(None));
+        let view = SharedMemberTable::new(Clock::start(None));
         for member in members {
             view.set_member(member.id, Some(member));
         }
@@ -92,7 +92,7 @@ impl MemberWatch {
         Self::with_filter(Arc::new(view), Arc::new(|_| true))
     }
 
-    pub(crate) fn with_filter(view: Arc<MemberTableView>, filter: MemberFilter) -> Self {
+    pub(crate) fn with_filter(view: Arc<SharedMemberTable>, filter: MemberFilter) -> Self {
         let selection = MemberWatchFilter { view, filter, scope: MemberHealthScope::Healthy };
         Self::new(MemberWatchSource { selection, list: SharedListCache::new() })
     }
@@ -122,7 +122,7 @@ fn splitmix64_finalize(mut value: u64) -> u64 {
 /// The criteria that select the members of a watch.
 #[derive(Clone)]
 struct MemberWatchFilter {
-    view: Arc<MemberTableView>,
+    view: Arc<SharedMemberTable>,
     filter: MemberFilter,
     scope: MemberHealthScope,
 }
@@ -280,7 +280,7 @@ mod tests {
 
     #[test]
     fn suspected_and_sleeping_members_are_listed_on_request_and_while_isolated() {
-        let view = Arc::new(MemberTableView::new(Clock::start(None)));
+        let view = Arc::new(SharedMemberTable::new(Clock::start(None)));
         let mut healthy = MemberWatch::with_filter(Arc::clone(&view), Arc::new(|_| true));
         let live = healthy.clone().with_suspected();
         let member = MemberInfo::named("cache", &[]).unwrap();
@@ -302,7 +302,7 @@ mod tests {
         }
     }
 
-    fn set(view: &MemberTableView, number: u64, status: Status, unstable: bool) {
+    fn set(view: &SharedMemberTable, number: u64, status: Status, unstable: bool) {
         let id = NodeId::new(number);
         view.set_member(id, Some(MemberInfo { status, unstable, ..MemberInfo::placeholder(id) }));
     }
@@ -313,7 +313,7 @@ mod tests {
 
     #[test]
     fn each_watch_caps_the_unstable_members_that_it_excludes() {
-        let view = Arc::new(MemberTableView::new(Clock::start(None)));
+        let view = Arc::new(SharedMemberTable::new(Clock::start(None)));
         let is_selected = |member: &MemberInfo| !member.id.number().is_multiple_of(3);
         let watch = MemberWatch::with_filter(Arc::clone(&view), Arc::new(is_selected));
         let mut rng = fastrand::Rng::with_seed(1);
@@ -335,8 +335,8 @@ mod tests {
     }
 
     /// Returns a batching watch over ten healthy members, whose first report has been consumed.
-    fn batching() -> (Arc<MemberTableView>, MemberWatch) {
-        let view = Arc::new(MemberTableView::new(Clock::start(None)));
+    fn batching() -> (Arc<SharedMemberTable>, MemberWatch) {
+        let view = Arc::new(SharedMemberTable::new(Clock::start(None)));
         (0..10).for_each(|number| set(&view, number, Status::Alive, false));
         let watch = MemberWatch::with_filter(Arc::clone(&view), Arc::new(|it| it.id.number() < 10));
         let mut watch = watch.batched(2 * SECOND, 5 * SECOND).with_suspected().clone();
@@ -346,7 +346,7 @@ mod tests {
 
     /// Declares these members dead, one per second.
     fn fail_in_turn(
-        view: Arc<MemberTableView>,
+        view: Arc<SharedMemberTable>,
         numbers: impl IntoIterator<Item = u64, IntoIter: Send + 'static>,
     ) {
         let numbers = numbers.into_iter();

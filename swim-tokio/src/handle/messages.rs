@@ -313,8 +313,8 @@ fn encode_named_event(name: &str, payload: &[u8]) -> Vec<u8> {
     encode_message_body(len, |buffer| NamedEvent { name, payload }.write(buffer))
 }
 
-/// Encodes a [`swim_messages`] body into a new buffer. `len` is the combined length of its strings
-/// and payload.
+/// Encodes a [`swim_messages`] message body into a new buffer. `len` is the combined length of the
+/// body's strings and payload.
 fn encode_message_body<F>(len: usize, write: F) -> Vec<u8>
 where
     F: for<'b> FnOnce(&'b mut [u8]) -> Option<&'b [u8]>,

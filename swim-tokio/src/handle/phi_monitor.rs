@@ -57,11 +57,11 @@ impl Swim {
 /// Clones read the same φ, but can wait for different thresholds. The monitor stops pinging when
 /// the last clone is dropped.
 ///
-/// A healthy member reaches a given φ on about one in 10<sup>φ</sup> pings (Hayashibara et al.,
-/// "The φ Accrual Failure Detector", SRDS 2004, section 4). **φ underestimates the likelihood of
-/// process pauses**, so only use it to trigger actions that are cheap to undo.
-/// [`swim_protocol::Monitor`] describes the model and its limits, and explains why φ is not
-/// computed for every member.
+/// With φ as the threshold, about one in 10<sup>φ</sup> pings to a healthy member raises a false
+/// alarm (Hayashibara et al., "The φ Accrual Failure Detector", SRDS 2004, section 4). **φ
+/// underestimates the likelihood of process pauses**, so only use it to trigger actions that are
+/// cheap to undo. [`swim_protocol::Monitor`] describes the model and its limits, and explains why φ
+/// is not computed for every member.
 #[derive(Clone, Debug)]
 pub struct Monitor {
     state: watch::Receiver<swim_protocol::Monitor>,

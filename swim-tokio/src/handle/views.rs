@@ -12,7 +12,8 @@ use super::Swim;
 use super::lease::Candidate;
 use crate::shared::{CallError, Closed, Command, SharedViews};
 
-/// How long a bootstrap waits for peers to respond and for the first write to disk.
+/// How long to wait for the peers and the disk to be ready when bootstrapping the first membership
+/// view.
 const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a bootstrap waits for the new view to be saved to disk.
 const SAVE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -32,7 +33,7 @@ pub struct Views {
 #[derive(Clone, Debug)]
 pub struct ViewWatch {
     shared: Arc<SharedViews>,
-    /// The number of the most recently returned view.
+    /// The sequence number of the last membership view that this watch returned.
     seen: Option<u64>,
 }
 
@@ -42,7 +43,7 @@ pub struct ViewWatch {
 pub struct VoterStatus {
     /// The voter's ID.
     pub id: NodeId,
-    /// Whether the voter has confirmed this member's view.
+    /// Whether the voter has confirmed the local member's current membership view.
     pub is_responding: bool,
 }
 
@@ -55,7 +56,7 @@ pub struct ViewsDisabled;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum BootstrapFailure {
-    /// The bootstrap was rejected, so no view was created.
+    /// The bootstrap request was rejected, so no initial membership view was created.
     #[error(transparent)]
     Rejected(#[from] swim_views::BootstrapError),
     /// The view was created, but has not been saved to disk yet. The member keeps trying to save
@@ -117,8 +118,9 @@ impl Views {
         Ok(Candidate::new(Arc::clone(&self.shared), candidacy))
     }
 
-    /// Creates a view with this member as its only voter, and returns the view's number once it has
-    /// been saved to disk. All other members then join that view.
+    /// Creates the cluster's initial membership view, with this member as the only voter. Returns
+    /// the view's sequence number once the view is saved to disk. All other members then join that
+    /// view.
     ///
     /// Only call this method at an operator's request. If the application called it automatically
     /// at startup, a member that starts with an empty disk during a partition would create a second

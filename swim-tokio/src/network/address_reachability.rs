@@ -9,17 +9,17 @@ use std::sync::atomic::{AtomicU32, Ordering};
 
 use crate::lock::NonPoisoningMutex;
 
-/// The maximum number of source addresses that [`RouteCache::record_observed_source`] remembers.
-/// When the limit is exceeded, the member with the lowest address is evicted until its next packet
-/// arrives.
+/// The maximum number of source addresses that [`ReachabilityCache::record_observed_source`]
+/// remembers. Beyond this limit, the cache entry with the lowest address is dropped. That member's
+/// next packet adds it again.
 const MAX_OBSERVED_SOURCES: usize = 4_096;
-/// The maximum number of addresses for which a send error is remembered. When the limit is
-/// exceeded, the lowest address is evicted until its next failure.
+/// The maximum number of addresses for which a send error is remembered. Beyond this limit, the
+/// error for the lowest address is forgotten.
 const MAX_SEND_ERRORS: usize = 256;
 
 /// The host-specific information needed to reach the addresses that members advertise.
 #[derive(Debug, Default)]
-pub(crate) struct RouteCache {
+pub(crate) struct ReachabilityCache {
     /// The interface index (scope ID) for addresses in `fe80::/10`. The OS requires it (RFC 4007),
     /// but it differs between hosts, so members do not advertise it.
     ///
@@ -33,7 +33,7 @@ pub(crate) struct RouteCache {
     send_errors: NonPoisoningMutex<BTreeMap<SocketAddr, io::ErrorKind>>,
 }
 
-impl RouteCache {
+impl ReachabilityCache {
     /// Creates the cache for a socket bound to `local`.
     pub(crate) fn new(local: SocketAddr) -> Self {
         let routes = Self::default();
@@ -41,8 +41,9 @@ impl RouteCache {
         routes
     }
 
-    /// Converts an address from the OS to its advertised form by removing the scope ID of the
-    /// cluster's link. The first scope ID seen determines that link.
+    /// Converts an address reported by the OS to the form that members advertise, by removing its
+    /// IPv6 scope ID if it names the cluster's network interface. The first scope ID seen
+    /// determines that interface.
     pub(crate) fn strip_scope_id(&self, address: SocketAddr) -> SocketAddr {
         let scope = ipv6_scope_id(address);
         let known = self.interface.compare_exchange(0, scope, Ordering::Relaxed, Ordering::Relaxed);
@@ -130,7 +131,9 @@ mod tests {
 
     #[test]
     fn all_link_local_members_share_one_interface() {
-        for routes in [RouteCache::new(address("[fe80::1%3]:7946")), RouteCache::default()] {
+        for routes in
+            [ReachabilityCache::new(address("[fe80::1%3]:7946")), ReachabilityCache::default()]
+        {
             assert_eq!(routes.strip_scope_id(address("[fe80::2%3]:1")), address("[fe80::2]:1"));
             assert_eq!(routes.add_scope_id(address("[fe80::9]:1")), address("[fe80::9%3]:1"));
             let elsewhere = address("[fe80::2%4]:1");
@@ -140,7 +143,7 @@ mod tests {
 
     #[test]
     fn a_member_of_the_other_ip_version_is_found_where_its_packets_come_from() {
-        let routes = RouteCache::default();
+        let routes = ReachabilityCache::default();
         let (v4, v6, other) =
             (address("10.0.0.1:7"), address("[fd00::1]:7"), address("10.0.0.2:7"));
         routes.record_observed_source(v4, v6);
@@ -158,7 +161,7 @@ mod tests {
 
     #[test]
     fn a_failed_send_counts_until_the_next_one_to_this_address_succeeds() {
-        let routes = RouteCache::default();
+        let routes = ReachabilityCache::default();
         let [one, two] = [address("10.0.0.1:7"), address("10.0.0.2:7")];
         routes.record_send_result(one, Err(io::ErrorKind::NetworkUnreachable));
         routes.record_send_result(two, Ok(()));
@@ -177,7 +180,7 @@ mod tests {
 
     #[test]
     fn other_addresses_stay_as_they_are() {
-        let routes = RouteCache::new(address("[fe80::1%3]:7946"));
+        let routes = ReachabilityCache::new(address("[fe80::1%3]:7946"));
         for text in ["10.0.0.1:7", "[fd00::1]:7", "[::1]:7"] {
             assert_eq!(routes.strip_scope_id(address(text)), address(text));
             assert_eq!(routes.add_scope_id(address(text)), address(text));

@@ -20,8 +20,8 @@ pub(crate) struct AdvertisedAddress {
     pub address: SocketAddr,
     /// Whether the operator configured the address.
     is_configured: bool,
-    /// The local IP address behind the advertised address, if the socket is bound to the wildcard
-    /// address.
+    /// The local source IP address that corresponds to the advertised address. Only set if the
+    /// socket is bound to the wildcard address.
     pub source: Option<IpAddr>,
     allow: IpAllowList,
 }

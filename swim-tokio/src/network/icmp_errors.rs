@@ -10,8 +10,8 @@ use std::net::SocketAddr;
 pub(super) use system::{CmsgBuffer, to_socket_addr};
 pub(crate) use system::{INTEREST, IS_SUPPORTED, enable_error_queue, try_recv};
 
-/// An ICMP "port unreachable" error: the address at which no process is listening, and the quoted
-/// start of the original datagram. A firewall can send the same error.
+/// An ICMP "port unreachable" error: the address at which no process is listening, and the first
+/// bytes of the datagram that caused the error. A firewall can send the same error.
 pub(crate) type PortUnreachable = (SocketAddr, Vec<u8>);
 
 #[cfg(target_os = "linux")]

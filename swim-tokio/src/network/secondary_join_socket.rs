@@ -20,13 +20,14 @@ const SILENCE_THRESHOLD: Duration = Duration::from_secs(2);
 /// packets. At other times, joins alternate between the two sockets, because a firewall may accept
 /// only the main port.
 const HAIRPIN_HOLD_TIME: Duration = Duration::from_secs(60);
-/// Joins sent within this interval form one round and use the same socket.
+/// The length of a round of join requests. All requests in a round use the same socket.
 const ROUND_DURATION: Duration = Duration::from_millis(100);
 
 /// Chooses the socket from which a member without peers sends its join requests.
 #[derive(Debug, Default)]
 pub(crate) struct SecondaryJoinSocket {
-    /// The secondary socket. It receives responses until a later round replaces it.
+    /// The secondary socket. It receives join responses until a later round of join requests opens
+    /// a new socket.
     socket: Option<DatagramSocket>,
     round_started_at: Option<Instant>,
     is_used: bool,

@@ -6,13 +6,15 @@ use std::sync::Arc;
 
 use crate::lock::NonPoisoningMutex;
 
-use super::{DatagramInfo, DatagramSocket, PortUnreachable, RouteCache, SocketStats, Transport};
+use super::{
+    DatagramInfo, DatagramSocket, PortUnreachable, ReachabilityCache, SocketStats, Transport,
+};
 
 /// A member's UDP socket or custom transport. The methods mirror those of [`DatagramSocket`].
 #[derive(Debug)]
 pub(crate) enum SocketOrTransport {
     Udp(DatagramSocket),
-    Custom { transport: Transport, route_cache: Arc<RouteCache> },
+    Custom { transport: Transport, route_cache: Arc<ReachabilityCache> },
 }
 
 impl SocketOrTransport {
@@ -23,7 +25,7 @@ impl SocketOrTransport {
         }
     }
 
-    pub(crate) fn route_cache(&self) -> &Arc<RouteCache> {
+    pub(crate) fn route_cache(&self) -> &Arc<ReachabilityCache> {
         match self {
             Self::Udp(DatagramSocket { routes: route_cache, .. })
             | Self::Custom { route_cache, .. } => route_cache,

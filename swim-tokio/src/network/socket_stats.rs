@@ -19,7 +19,8 @@ swim_protocol::counters! {
         pub broadcasts_ignored,
         /// Packets not sent because their destination is outside the allowed networks.
         pub sends_denied,
-        /// Errors while receiving datagrams. Most are caused by datagrams that were sent earlier.
+        /// Errors while receiving datagrams. Most are delayed error reports for datagrams that this
+        /// member sent.
         pub receive_errors,
         /// ICMP "port unreachable" errors read from the socket. Only Linux reports them.
         pub port_unreachable_read,
@@ -42,9 +43,10 @@ swim_protocol::counters! {
         /// Packets sent by the layers (messages, queries, per-node state and the KV store),
         /// including failed sends.
         pub layer_packets_sent,
-        /// UDP payload bytes of the packets sent by the layers.
+        /// UDP payload bytes sent by the layers above membership, such as messaging and state
+        /// replication.
         pub layer_bytes_sent,
-        /// Monitors that were not started because too many were running.
+        /// φ-accrual monitors that were not started because too many were already running.
         pub monitors_rejected,
     }
 }

@@ -10,7 +10,7 @@ use tokio::io::Interest;
 use crate::lock::NonPoisoningMutex;
 
 use super::{
-    DatagramInfo, PortUnreachable, RouteCache, SocketStats, broadcast_detection, icmp_errors,
+    DatagramInfo, PortUnreachable, ReachabilityCache, SocketStats, broadcast_detection, icmp_errors,
 };
 
 /// The requested size of the socket buffers. 2 MiB holds one second of traffic in a large cluster.
@@ -59,7 +59,7 @@ pub(crate) struct DatagramSocket {
     /// Whether the socket is bound to the wildcard address, and therefore also receives broadcasts
     /// and multicasts.
     pub is_wildcard: bool,
-    pub routes: Arc<RouteCache>,
+    pub routes: Arc<ReachabilityCache>,
 }
 
 impl DatagramSocket {
@@ -89,7 +89,7 @@ impl DatagramSocket {
         // open (rust-lang/rust#70719).
         #[cfg(windows)]
         socket2::SockRef::from(&tokio_socket).set_no_inherit(true)?;
-        let routes = Arc::new(RouteCache::new(local_addr));
+        let routes = Arc::new(ReachabilityCache::new(local_addr));
         Ok(Self {
             tokio_socket,
             std_socket,

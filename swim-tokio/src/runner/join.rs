@@ -1,4 +1,5 @@
-//! Joins the cluster through seeds, by connecting the seed list to the node and the resolver.
+//! Joins the cluster through seeds: resolves their host names and tells the protocol node which
+//! addresses to contact.
 
 use std::sync::atomic::Ordering;
 
@@ -60,7 +61,7 @@ impl Runner {
     /// Tells the node whether this member has seeds or expects to get some. Call this before
     /// reading packets.
     pub(super) fn update_expects_seeds(&mut self) {
-        if let Some(are_expected) = self.seeds.poll_expects_seeds(self.clock.now()) {
+        if let Some(are_expected) = self.seeds.poll_expects_seeds_change(self.clock.now()) {
             self.node.expect_seeds(are_expected);
         }
     }

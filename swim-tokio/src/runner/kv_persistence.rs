@@ -34,7 +34,7 @@ pub(super) struct KvPersistence {
     /// The path and contents of a backup of the startup snapshot, which must be written before the
     /// snapshot is replaced.
     backup: Option<(PathBuf, Vec<u8>)>,
-    /// The latest local write that the save in progress includes.
+    /// The ID of the latest local KV write in the snapshot that is currently being saved.
     saving: Option<WriteId>,
 }
 
@@ -118,7 +118,7 @@ impl KvPersistence {
                 shared.clock.now(),
             )
         } else {
-            self.back_up_if_keys_deleted(&snapshot, &replica)
+            self.back_up_if_values_deleted(&snapshot, &replica)
         };
         if report.is_some() {
             *shared.data_error.lock() = report;
@@ -223,9 +223,9 @@ impl KvPersistence {
 
     /// Restores or backs up a snapshot whose label or keys differ from this member's. Either the
     /// host was moved to another cluster, or the whole cluster was stopped and given a new key. A
-    /// key change is assumed if the label is unchanged and the cluster is new and empty. It is also
-    /// assumed if the label is unchanged and another member has written a successor marker, which
-    /// records that the cluster was empty.
+    /// key change is assumed if the label is unchanged and the cluster is new and empty. A key
+    /// change is also assumed if the label is unchanged and another member has already restored
+    /// such a snapshot, leaving a successor marker in the KV store.
     fn restore_or_back_up_foreign_snapshot(
         &mut self,
         node: &Node,
@@ -256,7 +256,7 @@ impl KvPersistence {
     /// Backs up the startup snapshot if the cluster has deleted any of its keys. An operator who
     /// restored the file from a backup expects those keys to return, but they stay deleted and the
     /// file is about to be overwritten.
-    fn back_up_if_keys_deleted(
+    fn back_up_if_values_deleted(
         &mut self,
         snapshot: &KvSnapshot,
         replica: &Replica,

@@ -1,18 +1,18 @@
-//! Keeps the [`MemberTableView`], which is the handles' copy of the member table, in sync with the
-//! node.
+//! Keeps the [`SharedMemberTable`], which is the handles' copy of the member table, in sync with
+//! the node.
 
 use std::sync::atomic::Ordering;
 
 use swim_protocol::NodeId;
 
-use crate::shared::{MemberInfo, MemberTableView, Node};
+use crate::shared::{MemberInfo, Node, SharedMemberTable};
 
-/// Copies a member's row into the view and returns the copy. Removes the member from the view if
-/// the node has no row for it.
-pub(crate) fn copy_member_to_view(
+/// Copies a member's state into the member table that `Swim` handles read, and returns the copy.
+/// Removes the member from that table if the node no longer knows it.
+pub(crate) fn copy_member_to_shared_table(
     id: NodeId,
     node: &Node,
-    view: &MemberTableView,
+    view: &SharedMemberTable,
 ) -> Option<MemberInfo> {
     let previous = view.member(id);
     let now = view.clock.system_time();
@@ -21,31 +21,32 @@ pub(crate) fn copy_member_to_view(
     member
 }
 
-/// Copies the state of the local node into the view.
-pub(crate) fn copy_local_node_to_view(node: &Node, view: &MemberTableView) {
+/// Makes the local node's current state, such as its health score, visible to `Swim` handles.
+pub(crate) fn copy_local_node_to_shared_table(node: &Node, view: &SharedMemberTable) {
     view.health_score.store(node.health_score(), Ordering::Relaxed);
     view.is_isolated.store(node.is_isolated(), Ordering::Relaxed);
     view.set_keep_suspects(node.is_withholding_deaths());
     copy_member_if_changed(node.id(), node, view);
     if let Some(id) = node.last_acked_member() {
-        copy_rtt_to_view(id, node, view);
+        copy_rtt_to_shared_table(id, node, view);
     }
 }
 
-/// Copies a member's row into the view if it has changed. Publishing an event may already have
-/// copied it.
-pub(crate) fn copy_member_if_changed(id: NodeId, node: &Node, view: &MemberTableView) {
+/// Updates a member in the table that `Swim` handles read, unless it is already up to date, for
+/// example because an event was just published for it.
+pub(crate) fn copy_member_if_changed(id: NodeId, node: &Node, view: &SharedMemberTable) {
     let is_same = match (node.member(id), view.read_members().get(&id)) {
         (Some(member), Some(known)) => known.matches_table_row(&member),
         (member, known) => member.is_none() && known.is_none(),
     };
     if !is_same {
-        copy_member_to_view(id, node, view);
+        copy_member_to_shared_table(id, node, view);
     }
 }
 
-/// Copies a member's RTT into the view without notifying watches, which do not report RTT changes.
-fn copy_rtt_to_view(id: NodeId, node: &Node, view: &MemberTableView) {
+/// Updates a member's RTT in the table that `Swim` handles read. Watches are not notified, because
+/// they do not report RTT changes.
+fn copy_rtt_to_shared_table(id: NodeId, node: &Node, view: &SharedMemberTable) {
     let rtt = node.rtt(id);
     let is_known = |known: &MemberInfo| known.rtt == rtt;
     if !view.read_members().get(&id).is_none_or(is_known)
@@ -83,7 +84,7 @@ mod tests {
         let identity = Identity::new(NodeId::new(0), SocketAddr::from(([127, 0, 0, 1], 2)));
         let storage = Growable::default();
         let node = Node::new(identity, Config::lan(), storage, 1, Instant::ZERO, None);
-        let (mut node, view) = (node.unwrap(), MemberTableView::new(Clock::start(None)));
+        let (mut node, view) = (node.unwrap(), SharedMemberTable::new(Clock::start(None)));
         node.track_changes();
         introduce(&mut node, 0);
         while node.poll_event().is_some() {}

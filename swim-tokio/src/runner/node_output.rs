@@ -21,11 +21,11 @@ impl Runner {
             counters.membership_packets_sent += 1;
             counters.membership_bytes_sent += transmit.len as u64;
         }
-        self.refresh_local_node_in_view();
+        self.refresh_shared_local_state();
         while let Some(decision) = self.node.poll_decision() {
             self.shared.decisions.send(decision);
         }
-        // Let the layers handle all events before the `MemberTableView` is updated. Otherwise a
+        // Let the layers handle all events before the `SharedMemberTable` is updated. Otherwise a
         // watch could list a restarted member with the state entries of its previous process.
         let events: Vec<_> = iter::from_fn(|| self.node.poll_event()).collect();
         for event in events {
@@ -58,16 +58,18 @@ impl Runner {
         }
     }
 
-    /// Copies the local node's state to the view. Call this before reporting a change, so that the
-    /// view already reflects it.
-    pub(super) fn refresh_local_node_in_view(&self) {
-        member_table_writer::copy_local_node_to_view(&self.node, &self.shared.view);
+    /// Makes the local node's current state visible to `Swim` handles. Call this before reporting a
+    /// change, so that handles never read older state.
+    pub(super) fn refresh_shared_local_state(&self) {
+        member_table_writer::copy_local_node_to_shared_table(&self.node, &self.shared.view);
     }
 
-    /// Publishes an event to the application. The view is updated first, so that it reflects every
-    /// published event.
+    /// Publishes an event to the application. The member table that `Swim` handles read is updated
+    /// first, so that it reflects every published event.
     fn publish_event(&self, event: Event<SocketAddr>) {
-        let copy = |id| member_table_writer::copy_member_to_view(id, &self.node, &self.shared.view);
+        let copy = |id| {
+            member_table_writer::copy_member_to_shared_table(id, &self.node, &self.shared.view)
+        };
         let member = event.member().and_then(copy);
         self.publish_update(Update::Event { event, member });
     }
@@ -112,7 +114,8 @@ impl Runner {
     }
 }
 
-/// Logs an update. Problems that an operator can fix are logged as warnings.
+/// Logs a membership event or notification. Problems that an operator can fix are logged as
+/// warnings.
 #[cfg(feature = "tracing")]
 fn log_update(update: &Update) {
     let Update::Event { event, .. } = update else { return tracing::warn!("{update}") };

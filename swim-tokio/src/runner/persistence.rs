@@ -20,7 +20,8 @@ use crate::disk::state_file::{DataError, MAX_SAVED_MEMBERS, SavedLocalState, Sav
 use crate::options::{BindError, Options};
 use crate::shared::{Node, Shared};
 
-/// How much each saved member adds to the minimum interval between two writes.
+/// The extra delay between writes of the state file for each member in it, so that larger files are
+/// written less often.
 const WRITE_INTERVAL_PER_MEMBER: Duration = Duration::from_micros(50);
 /// The initial delay before a failed write is retried. It doubles with each failure.
 const MIN_RETRY_DELAY: Duration = Duration::from_secs(1);
@@ -194,8 +195,8 @@ impl DataDirWriter {
         self.save_kv_at.get_or_insert(at);
     }
 
-    /// Called when the cluster turns out to have no synchronized member. A KV snapshot that was
-    /// saved under earlier encryption keys can then be restored.
+    /// Handles the discovery that the cluster is new, meaning that no member has synchronized
+    /// state. A KV snapshot that was saved under earlier encryption keys can then be restored.
     #[cfg(feature = "state")]
     pub(crate) fn handle_new_cluster(&mut self, node: &Node) {
         self.kv_file.reconcile_startup_snapshot(node, &self.shared, true);
@@ -231,10 +232,10 @@ impl DataDirWriter {
     /// Writes the final state, waiting at most [`CLOSE_TIMEOUT`] for the disk.
     pub(crate) async fn close(mut self, node: &Node) {
         let write_last = async {
-            self.wait_and_handle_write().await;
+            self.finish_running_write().await;
             if self.is_dirty || self.has_unsaved_changes(node) {
                 self.start_write(node);
-                self.wait_and_handle_write().await;
+                self.finish_running_write().await;
             }
         };
         let _ = time::timeout(CLOSE_TIMEOUT, write_last).await;
@@ -276,7 +277,7 @@ impl DataDirWriter {
 
     /// Waits for the write in progress and handles its result. Returns `None` if no write is
     /// running. Cancel safe.
-    pub(crate) async fn wait_and_handle_write(&mut self) -> Option<()> {
+    pub(crate) async fn finish_running_write(&mut self) -> Option<()> {
         let written = self.wait_for_write().await?;
         self.handle_write_result(written);
         Some(())

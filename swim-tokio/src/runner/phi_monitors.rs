@@ -25,7 +25,7 @@ impl PhiMonitors {
         if id == node.id() {
             return Err(MonitorError::LocalId);
         }
-        self.remove_unsubscribed();
+        self.remove_unused_monitors();
         for sender in &self.0 {
             let running = *sender.borrow();
             if running.id() == id && running.interval() == new.interval() {
@@ -50,7 +50,7 @@ impl PhiMonitors {
     /// Fires the timers of all monitors. Call this only when the node's outbox is empty, so that it
     /// has space for a ping from every monitor.
     pub(super) fn handle_timeout(&mut self, node: &mut Node, now: Instant) {
-        self.remove_unsubscribed();
+        self.remove_unused_monitors();
         for sender in &self.0 {
             sender.send_if_modified(|monitor| monitor.handle_timeout(node, now));
         }
@@ -73,7 +73,7 @@ impl PhiMonitors {
         }
     }
 
-    fn remove_unsubscribed(&mut self) {
+    fn remove_unused_monitors(&mut self) {
         self.0.retain(|sender| !sender.is_closed());
     }
 }

@@ -18,9 +18,9 @@ const MAX_DATAGRAMS_PER_ITERATION: usize = 64 * BATCH_LEN;
 const MAX_ICMP_ERRORS: usize = 128;
 
 impl Runner {
-    /// Reads all pending input, so that no timer fires for an ack that arrived while this process
-    /// was suspended. Returns the time up to which all input has been read. Timers that are due
-    /// later must wait for the next iteration.
+    /// Reads all pending datagrams and ICMP errors, so that a probe does not time out when its ack
+    /// arrived while this process was suspended. Returns the time up to which all input has been
+    /// read. Timers that are due later must wait for the next iteration.
     ///
     /// "Port unreachable" errors are read before the datagrams but handled after them, using the
     /// time at which the errors were read. A member that has responded since that time is therefore

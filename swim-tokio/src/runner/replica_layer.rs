@@ -1,4 +1,5 @@
-//! Connects the replica of the per-node state and the KV store to the node, the seeds and the disk.
+//! Drives the replication of per-node state and the KV store, including bootstrapping a new cluster
+//! and making writes durable.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -8,7 +9,7 @@ use swim_protocol::storage::Storage;
 use swim_protocol::{AcceptedPacket, Address, Event, Instant, Layer, Node, SeedCount, WritePacket};
 use swim_state::{KvUpdateError, WriteId};
 
-use crate::shared::{KvError, MemberTableView};
+use crate::shared::{KvError, SharedMemberTable};
 
 use super::Runner;
 
@@ -16,7 +17,7 @@ use super::Runner;
 const PEER_ACK_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// Exposes the shared replica as a [`Layer`] of the node. Each call locks the replica.
-pub(super) struct ReplicaLayer(pub Arc<MemberTableView>);
+pub(super) struct ReplicaLayer(pub Arc<SharedMemberTable>);
 
 impl Runner {
     /// Records that the application is waiting for synchronization, and returns whether this member
@@ -27,8 +28,9 @@ impl Runner {
         self.shared.view.lock_replica().is_none_or(|replica| replica.is_synchronized())
     }
 
-    /// Lets the replica bootstrap a new cluster if the state of the seeds allows it. The runner has
-    /// to count the seeds, because the node knows only resolved addresses.
+    /// Bootstraps the replicated state of a new cluster when due, based on which seeds have joined
+    /// and which are still missing. The runner has to count the seeds, because the node knows only
+    /// resolved addresses.
     pub(super) fn bootstrap_if_due(&mut self) {
         let now = self.clock.now();
         let shared = Arc::clone(&self.shared);
@@ -93,8 +95,8 @@ impl Runner {
     }
 
     /// Contacts all seed addresses that are not members yet, and counts the joined and missing
-    /// seeds. Returns `None` while this member has no peers but may be about to find a cluster,
-    /// because the application can still call `join` or saved members can still respond.
+    /// seeds. Returns `None` while this member is alone but may still find a cluster, through a
+    /// later `join` call or a peer saved by its previous run.
     fn contact_and_count_seeds(&mut self, now: Instant) -> Option<SeedCount> {
         let awaits_former = self
             .data_writer

@@ -45,9 +45,9 @@ pub(crate) struct SavedPeerReconnector {
 }
 
 impl SavedPeerReconnector {
-    /// Creates the set from the `saved` members. `previous_address` is this member's old address,
-    /// if it has changed. The old address is contacted too, because another member may be using it
-    /// after a restart of the whole cluster.
+    /// Creates a reconnector for the members in `saved`. `previous_address` is this member's old
+    /// address, if it has changed. The old address is contacted too, because another member may be
+    /// using it after a restart of the whole cluster.
     pub(crate) fn new(
         saved: &[SavedMember],
         previous_address: Option<SocketAddr>,
@@ -74,8 +74,8 @@ impl SavedPeerReconnector {
         Self { contacted, left, contact_left_at, started_at: now, generations }
     }
 
-    /// Handles a member that has joined. If the member still has its saved generation, the cluster
-    /// has kept running, so the saved members that had left are no longer contacted.
+    /// Handles a member that has joined. If that member has not restarted since it was saved, the
+    /// cluster has kept running, so members that had left are no longer contacted.
     pub(crate) fn handle_member_joined(&mut self, found: &Member<'_, SocketAddr>, now: Instant) {
         if self.generations.get(&found.id) != Some(&found.generation) || self.left.is_empty() {
             return;
@@ -86,8 +86,8 @@ impl SavedPeerReconnector {
         self.contact_left_at = None;
     }
 
-    /// Passes the saved members to `node`, which then contacts them. Returns `true` if this call
-    /// passed the last saved member.
+    /// Tells `node` to contact the members saved by the previous run. Returns `true` if this call
+    /// handed over the last of them.
     pub(crate) fn contact_saved_members(&mut self, node: &mut Node, now: Instant) -> bool {
         if self.contact_left_at.take_if(|at| *at <= now).is_some() {
             let left = self.left.iter().map(|(id, address)| (*id, *address));

@@ -34,7 +34,8 @@ pub(crate) struct ViewsDriver {
     saves_inline: bool,
     /// Whether a leave is waiting for the application to stop using its leases.
     is_leave_deferred: bool,
-    /// The layer's deadline at the time the handles were last woken.
+    /// The views layer's next timeout, as last observed. When it changes, waiting handles are woken
+    /// to check for a lease.
     tick_at: Option<Instant>,
     disk_status: DiskStatus,
 }
@@ -89,7 +90,7 @@ impl ViewsDriver {
         }
     }
 
-    fn refresh_and_save<A: Address, S: Storage>(&mut self, node: &Node<A, S>) {
+    fn refresh_leases_and_save_votes<A: Address, S: Storage>(&mut self, node: &Node<A, S>) {
         let result = self.take_save_result();
         let has_saved = result.is_some();
         let mut state = self.shared.lock();
@@ -186,11 +187,12 @@ pub(super) async fn wait_for_wakeup(views: Option<Arc<SharedViews>>) {
 }
 
 impl Runner {
-    /// Drives the views layer and starts a deferred leave once it is allowed. Call this after
-    /// handling input and before sending layer packets.
+    /// Drives the consistent views layer, and starts leaving the cluster if a leave was waiting for
+    /// leases that are no longer in use. Call this after handling input and before sending layer
+    /// packets.
     pub(super) fn drive_views(&mut self) {
         let Some(views) = &mut self.node.layers.0 else { return };
-        views.refresh_and_save(&self.node.node);
+        views.refresh_leases_and_save_votes(&self.node.node);
         if views.is_leave_deferred && self.revoke_leases_for_leave() {
             self.node.leave(self.clock.now());
             self.flush_node_output();
@@ -238,8 +240,9 @@ impl Runner {
         }
     }
 
-    /// Returns `true` if any seed is not a live member, since that seed might know an existing
-    /// view. The node cannot check this itself, because it does not know host names.
+    /// Returns `true` if any seed is not a live member. Such a seed might belong to a cluster that
+    /// already has a membership view. The node cannot check this itself, because it does not know
+    /// host names.
     fn has_missing_seeds(&self) -> bool {
         let live = || self.node.members().filter(|it| it.status.is_live() && !it.withheld);
         self.seeds.status().iter().any(|seed| {

@@ -5,7 +5,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket};
 use std::sync::Arc;
 
 use crate::lock::NonPoisoningMutex;
-use crate::network::{IpAllowList, RouteCache, normalize_address};
+use crate::network::{IpAllowList, ReachabilityCache, normalize_address};
 
 use super::{JoinFailure, ResolveError};
 
@@ -15,7 +15,7 @@ pub(crate) struct SeedAddressFilter {
     pub local_addr: SocketAddr,
     pub advertised: NonPoisoningMutex<SocketAddr>,
     pub allow: IpAllowList,
-    pub routes: Arc<RouteCache>,
+    pub routes: Arc<ReachabilityCache>,
 }
 
 impl SeedAddressFilter {

@@ -16,7 +16,8 @@ pub(super) struct SeedEntry {
     /// Whether the seed is a broadcast address that is used for discovery.
     pub is_broadcast: bool,
     pub stage: SeedJoinStage,
-    /// Whether a peer at this seed admitted this member, and has since died or left.
+    /// Whether this member joined through the seed, and the peer at that address has since died or
+    /// left.
     pub is_lost: bool,
     pub contacted_since: Instant,
     pub last_error: Option<JoinFailure>,
@@ -48,7 +49,8 @@ impl SeedEntry {
         }
     }
 
-    /// Returns `true` if this seed is pending and `address` is one of its addresses.
+    /// Returns `true` if `address` belongs to this seed and the seed has not accepted this member's
+    /// join yet.
     pub(super) fn is_pending_with_address(&self, address: SocketAddr) -> bool {
         self.is_join_pending() && self.addresses.contains(&address)
     }

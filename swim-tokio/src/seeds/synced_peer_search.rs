@@ -30,7 +30,8 @@ pub(super) struct SyncedPeerSearch {
     /// The addresses that have admitted this member. The members behind them may advertise
     /// different addresses.
     admitted: BTreeSet<SocketAddr>,
-    /// When the next round is due, or `None` if no address has been found missing yet.
+    /// When to contact the next batch of seed addresses, or `None` if none has needed contacting
+    /// yet.
     next_at: Option<Instant>,
 }
 
@@ -57,7 +58,7 @@ impl SeedList {
             {
                 continue;
             }
-            let (present, absent) = self.partition_by_joined(entry, members);
+            let (present, absent) = self.split_joined_and_missing(entry, members);
             unresolved += usize::from(entry.addresses.is_empty());
             joined.extend(present);
             missing.extend(absent);
@@ -72,8 +73,9 @@ impl SeedList {
         SeedCount { joined: joined.len(), missing, includes_self: self.includes_self }
     }
 
-    /// If a search round is due, contacts the missing addresses of the host names that have already
-    /// admitted this member. Returns lookups to resolve those names again.
+    /// If a search round is due, sends join requests to seed addresses that have not joined yet.
+    /// Only host names through which this member has already joined are considered. Returns the DNS
+    /// lookups that refresh those names.
     pub(crate) fn contact_missing_addresses(
         &mut self,
         members: &BTreeSet<SocketAddr>,
@@ -83,7 +85,7 @@ impl SeedList {
         let mut lookups = Vec::new();
         for entry in self.entries.iter().filter(|entry| !entry.is_join_pending()) {
             let ParsedSeed::Name { host, port } = &entry.target else { continue };
-            let (_, absent) = self.partition_by_joined(entry, members);
+            let (_, absent) = self.split_joined_and_missing(entry, members);
             if !absent.is_empty() {
                 lookups.push(DnsLookupRequest {
                     seed: entry.seed.clone(),
@@ -135,7 +137,7 @@ impl SeedList {
     }
 
     /// Splits the addresses of a seed into those that have joined and those that are missing.
-    fn partition_by_joined(
+    fn split_joined_and_missing(
         &self,
         entry: &SeedEntry,
         members: &BTreeSet<SocketAddr>,

@@ -37,8 +37,8 @@ pub(crate) enum Command {
         is_persistent: bool,
         reply: Reply<PendingJoin>,
     },
-    /// Starts leaving the cluster. Replies with the value that `LeaveState::count` will have once
-    /// the leave completes.
+    /// Starts leaving the cluster. Replies with the leave count to wait for: the leave is complete
+    /// when `LeaveState::count` reaches it.
     Leave(Reply<u64>),
     Rejoin(Reply<()>),
     ProbeNow(NodeId, Reply<()>),
@@ -106,7 +106,8 @@ pub(crate) enum Command {
         changes: Vec<(String, Option<Vec<u8>>)>,
         reply: Reply<Result<swim_state::WriteId, KvError>>,
     },
-    /// Replies `true` if this member is synchronized.
+    /// Records that the application is waiting for the initial state sync. Replies `true` if that
+    /// sync is already complete.
     #[cfg(feature = "state")]
     AwaitSynchronization(Reply<bool>),
     #[cfg(feature = "state")]

@@ -36,8 +36,8 @@ pub(crate) struct ViewsState {
     /// One entry for each lease guard that the application holds, oldest first.
     guards: BTreeMap<GuardId, HeldLease>,
     next_guard: GuardId,
-    /// The latest guard for each leadership or key, which prevents two tasks from holding the same
-    /// lease.
+    /// The most recent lease guard for each role's leadership and each leased key. Used to prevent
+    /// two tasks from holding the same lease.
     holders: BTreeMap<(Candidacy, Option<Vec<u8>>), GuardId>,
     /// Candidacies to withdraw as soon as all of their guards have been released or have expired.
     retiring: BTreeSet<Candidacy>,
@@ -111,8 +111,8 @@ impl SharedViews {
 }
 
 impl ViewsState {
-    /// Registers a guard if the candidacy currently holds the lease, and returns the guard's ID and
-    /// fencing token.
+    /// If the candidate currently holds the lease, creates a guard that tracks the application's
+    /// use of it. Returns the guard's ID and fencing token.
     pub(crate) fn acquire_lease_guard(
         &mut self,
         candidacy: Candidacy,
@@ -161,7 +161,7 @@ impl ViewsState {
         self.retiring.insert(candidacy);
     }
 
-    /// Marks the guards of one candidacy as lost, or all guards if `candidacy` is `None`.
+    /// Marks the leases held under `candidacy` as lost, or all leases if `candidacy` is `None`.
     pub(crate) fn revoke_leases(&mut self, candidacy: Option<Candidacy>) {
         for guard in self.guards.values_mut() {
             guard.is_lost |= candidacy.is_none_or(|candidacy| candidacy == guard.candidacy);
@@ -169,15 +169,15 @@ impl ViewsState {
     }
 
     /// Returns `true` if the application may still be working under a lease of `candidacy`, or
-    /// under any lease if it is `None`. Lost guards count until they expire, because stopping work
-    /// takes time.
+    /// under any lease if it is `None`. A lost lease counts as in use until it expires, because the
+    /// application needs time to stop its work.
     pub(crate) fn is_lease_in_use(&self, candidacy: Option<Candidacy>, now: Instant) -> bool {
         let mut unexpired = self.guards.values().filter(|guard| now < guard.lease.expires_at);
         unexpired.any(|guard| candidacy.is_none_or(|candidacy| candidacy == guard.candidacy))
     }
 
-    /// Updates the guards and the cached view after the views layer has processed its inputs.
-    /// Returns `true` if there is a new view or a guard was lost.
+    /// Updates the application's leases and the cached membership view from the views layer.
+    /// Returns `true` if there is a new view or a lease was lost.
     pub(crate) fn refresh_view_and_leases(&mut self, now: Instant) -> bool {
         let has_lost_guard = self.renew_lease_guards(now);
         let is_unused = |candidacy: &Candidacy| !self.is_lease_in_use(Some(*candidacy), now);

@@ -8,20 +8,21 @@ use std::time::{Duration, Instant};
 
 use swim_tokio::NodeId;
 
-/// How long a reservation stays valid. A key change takes at most two queries of 10 s, so after
-/// this time the holder is presumed to have exited.
+/// How long a reservation stays valid. A key change takes at most 20 s (two cluster queries), so a
+/// member whose reservation expires is presumed to have exited.
 const RESERVATION_TTL: Duration = Duration::from_secs(30);
 
-/// The error message of a member whose keys are already reserved.
+/// The error message that a member returns while another key change is in progress.
 pub const KEYS_RESERVED_ERROR: &str =
     "another change of the keys is in progress; try again, after 30 s at the latest";
 
-/// The holder and start time of the reservation on one agent's keys, if there is one.
+/// A lock that lets only one member at a time change this agent's keys. Records which member holds
+/// the lock, if any, and since when.
 #[derive(Default)]
 pub struct KeyReservation(Option<(NodeId, Instant)>);
 
 impl KeyReservation {
-    /// Reserves the keys for the member `by`.
+    /// Gives the member `by` the exclusive right to change this agent's keys.
     ///
     /// # Errors
     ///

@@ -11,20 +11,20 @@ use swim_tokio::{EncryptionMode, KeyId, KeyRing, NodeId, Status, Swim, blocking}
 use tokio::sync::{Mutex as AsyncMutex, Notify};
 
 use super::key_rotation_lock::KeyReservation;
-use super::mirror_detection::is_mirrored;
-use super::missed_keys::KeyInstallHistory;
+use super::mirrored_members::is_mirrored;
+use super::missed_key_recovery::KeyInstallHistory;
 use crate::format_error_chain;
-use crate::key_editing::{self, KeyChange, KeyChangeError};
+use crate::key_file_editing::{self, KeyChange, KeyChangeError};
 
-/// The maximum number of absent members listed in one response. A single absent member is enough to
-/// block a key change.
+/// The maximum number of dead or departed members listed in the response to a key request. The list
+/// can be incomplete, because one such member is enough to block a key change.
 const MAX_ABSENT_MEMBERS: usize = 100;
 
 /// One step of a key rotation on an agent. Every step is idempotent.
 #[derive(Clone, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum KeyRotationStep {
-    /// Install the key in this key file line, so that packets encrypted with it are accepted.
+    /// Install a key, given as a key file line, so that packets encrypted with it are accepted.
     Install(String),
     /// Make the key with this ID the primary (encryption) key.
     Use(String),
@@ -40,15 +40,16 @@ pub enum KeyRequest {
     List,
     /// List the key IDs, and also return the installed keys that no member encrypts with yet.
     ListNew,
-    /// Reserve the keys for the sender. During the reservation, other members may only install
-    /// keys; their other rotation steps are rejected.
+    /// Lock the recipient's keys for a key rotation by the sender. While the lock is held, other
+    /// members can install keys, but cannot switch or remove them.
     Reserve,
     /// Release the sender's reservation.
     Release,
-    /// Record that this member was removed and is not expected to rejoin.
+    /// Record that the member with the given ID was removed from the cluster and is not expected to
+    /// rejoin.
     Removed(NodeId),
-    /// Apply a rotation step. Every step except [`KeyRotationStep::Install`] requires a reservation
-    /// and releases it.
+    /// Apply one step of a key rotation. Except for [`KeyRotationStep::Install`], the sender must
+    /// have reserved the keys first, and the step releases that reservation.
     Change(KeyRotationStep),
 }
 
@@ -79,8 +80,8 @@ struct KeyStoreInner {
     change: AsyncMutex<KeyReservation>,
     changed: Notify,
     installed: Mutex<KeyInstallHistory>,
-    /// Members that were removed and are not expected to rejoin. Each entry stores the member's
-    /// generation, so it stops applying when the member restarts.
+    /// Members that were removed and are not expected to rejoin. Each member's generation is stored
+    /// too, so that a member that restarts no longer counts as removed.
     removed: Mutex<BTreeMap<NodeId, u16>>,
 }
 
@@ -147,7 +148,8 @@ impl KeyStore {
         self.activate_key_ring(ring.map_err(|error| error.to_string())??).await
     }
 
-    /// Handles a key request from the member `by`, which is the local agent for a CLI command.
+    /// Handles a key request from the member `by`. For a request from the CLI, `by` is the local
+    /// agent.
     ///
     /// # Errors
     ///
@@ -189,8 +191,8 @@ impl KeyStore {
         self.persist_and_activate_step(file, step, local).await
     }
 
-    /// Applies a step to the key file before activating it, so that the agent has the same keys
-    /// after a restart.
+    /// Saves a key rotation step to the key file and then activates the new keys, so that the
+    /// change survives a restart.
     async fn persist_and_activate_step(
         &self,
         file: PathBuf,
@@ -222,13 +224,13 @@ impl KeyStore {
 
     /// Returns the key file lines of the keys that were installed but have never been the primary
     /// key.
-    pub(crate) async fn unused_key_lines(&self) -> Vec<String> {
+    pub(crate) async fn never_primary_key_lines(&self) -> Vec<String> {
         let Ok(file) = self.key_file_path().map(Path::to_owned) else { return Vec::new() };
         let text = blocking::run_on_thread(move || Ok(key_file::read_secret(&file))).await;
         let Ok(Ok(text)) = text else { return Vec::new() };
         let installed = lock_ignoring_poison(&self.0.installed);
         let is_new = |line: &&str| {
-            key_editing::key_id_of_line(line).is_ok_and(|id| installed.was_never_primary(id))
+            key_file_editing::key_id_of_line(line).is_ok_and(|id| installed.was_never_primary(id))
         };
         text.lines().filter(is_new).map(str::to_owned).collect()
     }
@@ -239,7 +241,7 @@ impl KeyStore {
             !self.key_ids().contains(&id)
                 && !lock_ignoring_poison(&self.0.installed).was_ever_installed(id)
         };
-        key_editing::key_id_of_line(line).is_ok_and(is_missing)
+        key_file_editing::key_id_of_line(line).is_ok_and(is_missing)
     }
 
     /// Records that a member was removed, so that key changes no longer wait for it.
@@ -280,9 +282,9 @@ pub fn read_key_file(path: &Path) -> Result<KeyRing, String> {
         .map_err(|error| format!("key file {}: {}", path.display(), format_error_chain(&error)))
 }
 
-/// Applies a rotation step to the key file. Fails if the file differs from the keys `in_use`: edits
-/// that have not been loaded yet would take effect along with this step, and could isolate the
-/// agent.
+/// Applies a rotation step to the key file. Fails if the file no longer matches the active keys
+/// (`in_use`). Otherwise, edits that were never loaded would take effect too, and could cut the
+/// agent off from the cluster.
 fn edit_key_file(path: &Path, step: &KeyRotationStep, in_use: &[KeyId]) -> Result<KeyRing, String> {
     if !read_key_file(path)?.ids().eq(in_use.iter().copied()) {
         let file = path.display();
@@ -293,7 +295,7 @@ fn edit_key_file(path: &Path, step: &KeyRotationStep, in_use: &[KeyId]) -> Resul
         KeyRotationStep::Use(id) => KeyChange::Use(parse_key_id(id)?),
         KeyRotationStep::Remove(id) => KeyChange::Remove(parse_key_id(id)?),
     };
-    key_editing::change_key_file(path, change).map_err(|error| match error {
+    key_file_editing::change_key_file(path, change).map_err(|error| match error {
         // This error is about the new key and not about the file, so the message omits the path.
         KeyChangeError::NotOneKey => error.to_string(),
         error => format!("key file {}: {error}", path.display()),
@@ -319,8 +321,8 @@ mod tests {
     #[tokio::test]
     async fn an_installed_key_is_activated_but_unloaded_edits_of_the_file_are_not() {
         let file = std::env::temp_dir().join(format!("swim-keys-{}", std::process::id()));
-        let [(_, old), (new, line)] = [(); 2].map(|()| key_editing::generate_key().unwrap());
-        key_editing::create_key_file(&file, &old).unwrap();
+        let [(_, old), (new, line)] = [(); 2].map(|()| key_file_editing::generate_key().unwrap());
+        key_file_editing::create_key_file(&file, &old).unwrap();
         let ring = read_key_file(&file).unwrap();
         let builder = Swim::builder("a").bind("127.0.0.1:0").keys(ring.clone());
         let swim = builder.start().await.unwrap();
@@ -332,9 +334,9 @@ mod tests {
         assert_eq!(swim.diagnostics().key_ids().await.unwrap(), store.key_ids());
 
         // The agent has not loaded this edit, which would isolate it.
-        let (_, foreign) = key_editing::generate_key().unwrap();
+        let (_, foreign) = key_file_editing::generate_key().unwrap();
         std::fs::write(&file, &*foreign).unwrap();
-        let (_, line) = key_editing::generate_key().unwrap();
+        let (_, line) = key_file_editing::generate_key().unwrap();
         let install = KeyRequest::Change(KeyRotationStep::Install(line.to_string()));
         let refused = store.handle_request(install, swim.id()).await.unwrap_err();
         assert!(refused.contains("has changed"), "{refused}");

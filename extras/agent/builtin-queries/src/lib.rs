@@ -7,11 +7,11 @@
 #![forbid(unsafe_code)]
 
 mod bind_address_parser;
-pub mod key_editing;
+pub mod key_file_editing;
 mod key_rotation_lock;
 pub mod key_store;
-pub mod mirror_detection;
-mod missed_keys;
+pub mod mirrored_members;
+mod missed_key_recovery;
 mod responder;
 
 use std::error::Error;
@@ -19,7 +19,7 @@ use std::error::Error;
 pub use bind_address_parser::parse_bind_address;
 pub use key_rotation_lock::KEYS_RESERVED_ERROR;
 pub use key_store::{AbsentMember, KeyRequest, KeyRotationStep, KeyStore, parse_key_id};
-pub use missed_keys::fetch_missed_keys_on_rejoin;
+pub use missed_key_recovery::fetch_missed_keys_on_rejoin;
 pub use responder::{KEYS_QUERY, KeyResponse, RTT_QUERY, Responder, UNKNOWN_QUERY_RESPONSE};
 
 /// Formats an error and its chain of sources on one line.

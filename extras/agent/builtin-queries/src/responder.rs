@@ -11,8 +11,8 @@ use super::key_store::{AbsentMember, KeyRequest, KeyStore};
 /// The name of the query that carries a [`KeyRequest`]. Its payload can contain a key, so the query
 /// is never printed or passed to a handler.
 pub const KEYS_QUERY: &str = "swim:keys";
-/// The name of the query for the typical RTT between two members. Its payload is the name of the
-/// target member.
+/// The name of the query that asks a member for its typical round-trip time (RTT) to another
+/// member. Its payload is the name of the target member.
 pub const RTT_QUERY: &str = "rtt";
 
 /// The response that an agent sends to a query that is not built in and has no handler.
@@ -90,7 +90,7 @@ impl Responder {
             Err(_) => Err("unknown key request; the agent runs a different version".to_owned()),
         };
         let new = match &applied {
-            Ok(_) if wants_new => self.keys.unused_key_lines().await,
+            Ok(_) if wants_new => self.keys.never_primary_key_lines().await,
             _ => Vec::new(),
         };
         let (keys, error) = match applied {

@@ -7,7 +7,7 @@ use std::sync::{Arc, PoisonError, RwLock};
 use axum::http::HeaderMap;
 use axum::http::header::AUTHORIZATION;
 use ctutils::CtEq;
-use swim_builtin_queries::key_editing;
+use swim_builtin_queries::key_file_editing;
 use swim_tokio::key_file::{self, KeyFileError};
 use zeroize::Zeroizing;
 
@@ -98,7 +98,7 @@ impl Token {
     ///
     /// Returns an error if the operating system's random number generator fails.
     pub fn random() -> io::Result<Self> {
-        let (_, line) = key_editing::generate_key()?;
+        let (_, line) = key_file_editing::generate_key()?;
         let token = line.split_whitespace().next().and_then(Self::new);
         token.ok_or_else(|| io::Error::other("cannot generate a token"))
     }

@@ -3,7 +3,7 @@
 use std::io::{self, Write};
 use std::path::PathBuf;
 
-use swim_builtin_queries::key_editing;
+use swim_builtin_queries::key_file_editing;
 
 use crate::cli_error::CliError;
 
@@ -31,10 +31,10 @@ pub struct Args {
 /// cannot be written, or standard output is closed.
 pub fn run(args: Args) -> Result<(), CliError> {
     let (id, line) =
-        key_editing::generate_key().map_err(|error| CliError::Runtime(error.to_string()))?;
+        key_file_editing::generate_key().map_err(|error| CliError::Runtime(error.to_string()))?;
     let printed = match &args.out {
         Some(path) => {
-            key_editing::create_key_file(path, &line).map_err(|error| {
+            key_file_editing::create_key_file(path, &line).map_err(|error| {
                 CliError::Runtime(format!("cannot create {}: {error}", path.display()))
             })?;
             writeln!(io::stdout(), "{id}")

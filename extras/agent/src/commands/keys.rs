@@ -10,7 +10,7 @@ use std::time::Duration;
 use axum::Json;
 use axum::extract::State;
 use serde::{Deserialize, Serialize};
-use swim_builtin_queries::key_editing;
+use swim_builtin_queries::key_file_editing;
 use swim_tokio::{KeyId, key_file};
 use tokio::time::timeout;
 use zeroize::Zeroizing;
@@ -92,7 +92,7 @@ pub async fn run(args: Args, target: &AgentTarget) -> Result<(), CliError> {
     }
     let client = target.client().await?;
     let installed = args.install.map(|file| read_or_generate_key(file.as_deref())).transpose()?;
-    let installed_id = installed.as_deref().map(key_editing::key_id_of_line).transpose();
+    let installed_id = installed.as_deref().map(key_file_editing::key_id_of_line).transpose();
     let installed_id = installed_id
         .map_err(|error| CliError::Runtime(format!("the new key cannot be used: {error}")))?;
     let install = installed.map(KeyRotationStep::Install);
@@ -106,14 +106,14 @@ pub async fn run(args: Args, target: &AgentTarget) -> Result<(), CliError> {
         None => client.get("/v1/keys").await?,
     };
     target.print_text_or_json(&report, |report| format_report(report, installed_id))?;
-    warn_absent_and_check_failures(&report, installed_id.is_some())
+    report_absent_and_failed_members(&report, installed_id.is_some())
 }
 
 /// Returns the first key line in `file`, or a newly generated key line if there is no file.
 fn read_or_generate_key(file: Option<&Path>) -> Result<String, CliError> {
     let Some(file) = file else {
-        let generated =
-            key_editing::generate_key().map_err(|error| CliError::Runtime(error.to_string()))?;
+        let generated = key_file_editing::generate_key()
+            .map_err(|error| CliError::Runtime(error.to_string()))?;
         return Ok(generated.1.to_string());
     };
     let text = match file.to_str() {
@@ -146,7 +146,7 @@ fn format_report(
     lines.collect::<Vec<_>>().join("\n")
 }
 
-fn warn_absent_and_check_failures(
+fn report_absent_and_failed_members(
     report: &ClusterKeyReport,
     is_installed: bool,
 ) -> Result<(), CliError> {
@@ -317,8 +317,8 @@ mod tests {
         use std::os::unix::fs::PermissionsExt;
 
         let file = std::env::temp_dir().join(format!("swim-exposed-{}", std::process::id()));
-        let (_, line) = key_editing::generate_key().unwrap();
-        key_editing::create_key_file(&file, &format!("# prod\n{}", *line)).unwrap();
+        let (_, line) = key_file_editing::generate_key().unwrap();
+        key_file_editing::create_key_file(&file, &format!("# prod\n{}", *line)).unwrap();
         assert_eq!(read_or_generate_key(Some(&file)).unwrap(), line.trim_end());
         fs::set_permissions(&file, fs::Permissions::from_mode(0o644)).unwrap();
         let error = read_or_generate_key(Some(&file)).unwrap_err().to_string();

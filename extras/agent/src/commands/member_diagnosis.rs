@@ -90,13 +90,14 @@ impl Diagnosis {
     }
 
     fn for_alive_member(generation: u16, entries: &[HistoryEntry]) -> Self {
-        let is_problem =
-            |step: &HistoryEvent| step.worst_status().is_some() || *step == HistoryEvent::Restarted;
+        let is_problem = |step: &HistoryEvent| {
+            step.implied_status().is_some() || *step == HistoryEvent::Restarted
+        };
         let Some(index) = entries.iter().rposition(|entry| is_problem(&entry.event)) else {
             return Self::NoProblem;
         };
         let (last, until_then) = (&entries[index], &entries[..=index]);
-        match last.event.worst_status() {
+        match last.event.implied_status() {
             _ if matches!(last.event, HistoryEvent::Decision(Decision::Stalled { .. })) => {
                 Self::Stalled
             }
@@ -228,12 +229,13 @@ fn unreachable_addresses(entries: &[HistoryEntry]) -> Option<(SocketAddr, Socket
     })
 }
 
-/// Returns whether the node has used a different key since it was last alive.
+/// Returns whether the node's encryption key has differed from this agent's since the node was last
+/// alive.
 fn has_key_mismatch(entries: &[HistoryEntry]) -> bool {
     history_since_last_alive(entries).any(|step| matches!(step, HistoryEvent::KeyMismatch(_)))
 }
 
-/// Returns the history steps since the node was last reported alive, newest first.
+/// Returns the events recorded since the node was last reported alive, newest first.
 fn history_since_last_alive(entries: &[HistoryEntry]) -> impl Iterator<Item = HistoryEvent> {
     let is_alive_step = |step: &HistoryEvent| match step {
         HistoryEvent::Decision(Decision::StatusChanged { after, .. }) => *after == Status::Alive,
@@ -268,12 +270,12 @@ fn host_responded_while_suspected(entries: &[HistoryEntry]) -> bool {
 
 /// Returns whether the member was dead before its most recent status change.
 fn was_previously_dead(entries: &[HistoryEntry]) -> bool {
-    let last = entries.iter().rev().find(|entry| entry.event.worst_status().is_some());
+    let last = entries.iter().rev().find(|entry| entry.event.implied_status().is_some());
     last.is_some_and(|last| match last.event {
         HistoryEvent::Decision(Decision::StatusChanged { before, after: Status::Left, .. }) => {
             before == Status::Dead
         }
-        step => step.worst_status() == Some(Status::Dead),
+        step => step.implied_status() == Some(Status::Dead),
     })
 }
 

@@ -134,9 +134,9 @@ fn log_line_to_event(line: Result<Arc<LogLine>, Lagged>, agent: &Agent) -> Times
     match line {
         Ok(line) => {
             let (level, text) = (line.level.to_string(), line.text.clone());
-            agent.feed.timestamp_event_at(line.unix_ms, AgentEvent::Log { level, text })
+            agent.feed.to_timestamped_report_at(line.unix_ms, AgentEvent::Log { level, text })
         }
-        Err(Lagged(missed)) => agent.feed.timestamp_event(AgentEvent::LogLagged { missed }),
+        Err(Lagged(missed)) => agent.feed.to_timestamped_report(AgentEvent::LogLagged { missed }),
     }
 }
 

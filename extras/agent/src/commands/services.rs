@@ -13,7 +13,7 @@ use tokio::time::timeout;
 
 use super::member_diagnosis::Diagnosis;
 use super::members::format_table;
-use super::why::WhyReport;
+use super::why::DiagnosisReport;
 use super::{AgentTarget, print};
 use crate::cli_error::CliError;
 use crate::control::extractors::{ApiError, JsonBody};
@@ -291,7 +291,7 @@ fn list_instance_statuses(
 
 /// Explains the health of a service for `swim why`. Returns `None` if no live member has registered
 /// it.
-pub fn explain_service_health(catalog: &Catalog, name: &str) -> Option<WhyReport> {
+pub fn explain_service_health(catalog: &Catalog, name: &str) -> Option<DiagnosisReport> {
     let instances = catalog.service(name).with_failing().list();
     let failing = instances.iter().filter_map(|it| Some((it, it.failing.as_deref()?)));
     let reasons: Vec<_> = failing
@@ -321,7 +321,7 @@ pub fn explain_service_health(catalog: &Catalog, name: &str) -> Option<WhyReport
                 .to_owned(),
         ),
     };
-    Some(WhyReport {
+    Some(DiagnosisReport {
         name: name.to_owned(),
         address: None,
         status: Some(format!("a service, {healthy} of {all} instances healthy")),

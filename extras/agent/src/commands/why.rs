@@ -40,11 +40,11 @@ pub struct Args {
 /// Returns an error if the agent does not respond or does not know the member.
 pub async fn run(Args { name }: Args, target: &AgentTarget) -> Result<(), CliError> {
     let path = format!("/v1/why/{}", percent_encode(&name));
-    let why: WhyReport = target.client().await?.get(&path).await?;
+    let why: DiagnosisReport = target.client().await?.get(&path).await?;
     target.print_text_or_json(&why, format_report)
 }
 
-fn format_report(why: &WhyReport) -> EscapedText {
+fn format_report(why: &DiagnosisReport) -> EscapedText {
     let address = why.address.as_ref().map(|address| format!(" at {address}")).unwrap_or_default();
     let status = match &why.status {
         Some(status) if why.since_unix_ms == 0 => status.clone(),
@@ -73,7 +73,7 @@ fn status_color(status: &str) -> Option<Color> {
 
 /// The recent history and the diagnosis of a member or service, as returned by `GET /v1/why/NAME`.
 #[derive(Debug, Serialize, Deserialize)]
-pub struct WhyReport {
+pub struct DiagnosisReport {
     pub name: String,
     pub address: Option<String>,
     /// The member's status, or `null` if the node is not a member.
@@ -101,7 +101,7 @@ pub struct HistoryLine {
 pub async fn handle_why(
     State(Agent { swim, catalog, feed, .. }): State<Agent>,
     Path(name): Path<String>,
-) -> Result<Json<WhyReport>, ApiError> {
+) -> Result<Json<DiagnosisReport>, ApiError> {
     if let Some(service) = name.strip_prefix(SERVICE_KEY_PREFIX) {
         return services::explain_service_health(&catalog, service)
             .map(Json)
@@ -148,7 +148,7 @@ pub async fn handle_why(
         }
     };
     let lines = entries.iter().map(|it| HistoryLine { unix_ms: it.unix_ms, text: text(&it.event) });
-    Ok(Json(WhyReport {
+    Ok(Json(DiagnosisReport {
         address: member.and_then(|member| member.address).map(|address| address.to_string()),
         status: member.map(|member| member.status.to_string()),
         since_unix_ms: member.map_or(0, |member| to_unix_ms(member.since)),

@@ -93,7 +93,7 @@ impl MergedCommandLine {
 
     fn parse(command: Command) -> Result<Result<Self, clap::Error>, CliError> {
         let mut args: Vec<_> = std::env::args_os().collect();
-        let lenient = without_arg_constraints(&command);
+        let lenient = without_requires_and_conflicts(&command);
         let given = lenient.clone().try_get_matches_from(&args).ok();
         let settings =
             match given.as_ref().and_then(|given| given.subcommand_matches(AGENT_SUBCOMMAND)) {
@@ -167,7 +167,7 @@ fn load_settings(lenient: &Command, given: &ArgMatches) -> Result<Vec<Setting>, 
 /// Returns `command` without its `requires` and `conflicts_with` rules. The command line, the
 /// environment and the config file are first parsed separately, and these rules would reject an
 /// option that requires an option from another source.
-fn without_arg_constraints(command: &Command) -> Command {
+fn without_requires_and_conflicts(command: &Command) -> Command {
     let unconstrain = |arg: Arg| arg.requires(Resettable::Reset).conflicts_with(Resettable::Reset);
     command.clone().mut_subcommand(AGENT_SUBCOMMAND, |agent| agent.mut_args(unconstrain))
 }
@@ -241,7 +241,7 @@ fn split_comma_list(text: &str) -> Vec<OsString> {
 }
 
 /// Formats the argument `--option=value`.
-fn format_option(option: &str, value: &OsStr) -> OsString {
+fn option_to_cli_arg(option: &str, value: &OsStr) -> OsString {
     let mut arg = OsString::from(format!("--{option}="));
     arg.push(value);
     arg
@@ -268,7 +268,7 @@ impl Setting {
     fn to_cli_args(&self) -> Vec<OsString> {
         match &self.values[..] {
             [] if self.is_given => vec![format!("--{}", self.option).into()],
-            values => values.iter().map(|value| format_option(&self.option, value)).collect(),
+            values => values.iter().map(|value| option_to_cli_arg(&self.option, value)).collect(),
         }
     }
 }

@@ -5,9 +5,10 @@ use std::fmt::Write;
 use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches};
 
-use super::{MergedCommandLine, configurable_options, format_option, is_flag, is_repeatable};
+use super::{MergedCommandLine, configurable_options, is_flag, is_repeatable, option_to_cli_arg};
 
-/// A default value that is computed at run time, from the profile or the host name, and its source.
+/// An option's default value and where it came from, for defaults that depend on the profile or the
+/// host name.
 pub struct DerivedDefault {
     pub option: &'static str,
     pub value: String,
@@ -59,12 +60,12 @@ impl MergedCommandLine {
         }
     }
 
-    /// Returns whether a config file could set this option to its default value. It could not if
+    /// Returns whether a config file could set this option to its default value. Returns `false` if
     /// the option requires another option that is unset.
     fn can_set_default_explicitly(&self, arg: &Arg, given: &ArgMatches) -> bool {
         let name = arg.get_long().unwrap_or_default();
         let values = given.get_raw(arg.get_id().as_str()).filter(|_| !is_flag(arg));
-        let args = values.into_iter().flatten().map(|value| format_option(name, value));
+        let args = values.into_iter().flatten().map(|value| option_to_cli_arg(name, value));
         let args = self.args.iter().cloned().chain(args);
         self.command.clone().try_get_matches_from(args).is_ok()
     }

@@ -13,15 +13,15 @@ use super::response_cache::VersionedBody;
 use super::{ApiState, MAX_NAME_LEN};
 use crate::daemon::lock;
 
-/// How long the response is delayed for a client whose index is [`ClientIndexStatus::Ahead`] of
-/// this agent's index. The delay gives this agent time to catch up. It also prevents a busy loop
-/// when a client alternates between agents that have different data.
+/// How long to delay the response when the client's Consul index is newer than this agent's
+/// ([`ClientIndexStatus::Ahead`]). The delay gives this agent time to catch up. It also prevents a
+/// busy loop when a client alternates between agents that have different data.
 const CLIENT_AHEAD_DELAY: Duration = Duration::from_secs(1);
 
 impl ApiState {
     /// Blocks until the response differs from the client's copy or the `wait` timeout expires, then
     /// returns the response and the index to send to the client. `respond` builds the response,
-    /// given the current index of the topic.
+    /// given the current Consul index of the watched data.
     ///
     /// # Errors
     ///
@@ -93,11 +93,11 @@ impl ApiState {
         let is_unchanged = position == ClientIndexStatus::Current && version.digest == first.digest;
         Ok((
             response,
-            if is_unchanged { client_index } else { version.index_above_client(client_index) },
+            if is_unchanged { client_index } else { version.next_index_for_client(client_index) },
         ))
     }
 
-    /// Acquires a permit that counts a read as in progress.
+    /// Acquires one of the permits that limit the number of concurrent read requests.
     ///
     /// # Errors
     ///
@@ -125,7 +125,7 @@ impl ApiState {
         } else {
             self.wait_for_catalog().await?;
         }
-        self.read_queue.wait_in_queue().await;
+        self.read_queue.wait_for_turn().await;
         let mut source = lock(source);
         // Refresh first, so that a client always reads its own writes.
         source.refresh();

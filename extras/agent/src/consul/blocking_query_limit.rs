@@ -13,12 +13,12 @@ use crate::daemon::lock;
 /// Counts the blocked queries that returned early because a newer query needed their slot.
 pub static QUERIES_DISPLACED: AtomicU64 = AtomicU64::new(0);
 
-/// How long the response to a displaced client is delayed, unless too many responses are already
-/// being delayed. Without the delay, each displaced client would retry at once and displace the
-/// next one.
+/// How long to delay the response to a blocking query that was displaced (ended early to make room
+/// for a newer one). The delay is skipped if too many responses are already delayed. Without the
+/// delay, each displaced client would retry at once and displace the next one.
 const DISPLACED_DELAY: Duration = Duration::from_secs(1);
-/// Maximum number of connections reserved for writes. A machine that boots registers all of its
-/// services at once.
+/// Maximum number of connections reserved for writes. Writes come in bursts, because a machine
+/// registers all of its services when it boots.
 const MAX_WRITE_CONNECTIONS: usize = 1_024;
 /// Maximum number of connections reserved for non-blocking requests and for clients that have not
 /// sent their request yet.
@@ -34,7 +34,8 @@ pub struct ConnectionBudget {
     pub reads: usize,
     /// Maximum number of blocked reads. Prometheus keeps one blocking query open per service.
     blocked: usize,
-    /// Maximum number of displaced reads that are waiting for [`DISPLACED_DELAY`].
+    /// Maximum number of blocking queries that were ended early and whose response is being held
+    /// back for [`DISPLACED_DELAY`].
     delayed: usize,
 }
 
@@ -58,7 +59,7 @@ struct BlockedClientQueue {
 }
 
 /// A guard that frees a client's slot when dropped, even if the client disconnects.
-struct SlotGuard<'w>(&'w BlockedClients, u64);
+struct BlockedClientGuard<'w>(&'w BlockedClients, u64);
 
 impl ConnectionBudget {
     pub fn new(connections: usize) -> Self {
@@ -106,7 +107,7 @@ impl BlockedClients {
         lock(&self.clients).is_closed
     }
 
-    fn register(&self, sender: oneshot::Sender<()>) -> Option<SlotGuard<'_>> {
+    fn register(&self, sender: oneshot::Sender<()>) -> Option<BlockedClientGuard<'_>> {
         let mut clients = lock(&self.clients);
         if clients.is_closed {
             return None;
@@ -118,11 +119,11 @@ impl BlockedClients {
         clients.arrivals += 1;
         let number = clients.arrivals;
         clients.slots.insert(number, sender);
-        Some(SlotGuard(self, number))
+        Some(BlockedClientGuard(self, number))
     }
 }
 
-impl Drop for SlotGuard<'_> {
+impl Drop for BlockedClientGuard<'_> {
     fn drop(&mut self) {
         lock(&self.0.clients).slots.remove(&self.1);
     }

@@ -50,9 +50,8 @@ pub struct CatalogInstance {
 #[derive(Clone, PartialEq)]
 struct InstanceInputs {
     value: Arc<[u8]>,
-    /// Whether the instance counts as unhealthy. An instance on probation (recently recovered) is
-    /// marked as failing in its entry, but this flag is `false` if clients need that instance as a
-    /// fallback.
+    /// Whether the instance counts as unhealthy. A recently recovered instance is still published
+    /// as failing, but counts as healthy here if clients need it as a fallback.
     is_unhealthy: bool,
     is_avoided: bool,
 }
@@ -199,8 +198,8 @@ impl BlockingQuerySource for Catalog {
 }
 
 impl InstanceInputs {
-    /// Parses the entry into a [`Service`]. Parsing cannot fail in practice, because
-    /// `swim_services` has already parsed the same entry.
+    /// Builds a [`Service`] from the per-node state entry that describes the instance. Parsing
+    /// cannot fail in practice, because `swim_services` has already parsed the same entry.
     fn to_service(&self, key: &str, indexes: CreateModifyIndexes) -> Option<Service> {
         let mut entry: ServiceEntry = String::from_utf8_lossy(&self.value).parse().ok()?;
         if !self.is_unhealthy {
@@ -208,15 +207,15 @@ impl InstanceInputs {
         }
         let mut service = Service::new(ServiceEntry::service_name_from_key(key)?, entry, indexes);
         if self.is_avoided {
-            service.add_suspicion_check();
+            service.add_failing_suspicion_check();
         }
         Some(service)
     }
 }
 
-/// Returns, for each instance of one service, whether clients should avoid the instance because its
-/// member is suspected, asleep or unstable. As in DNS, a false suspicion never removes the last
-/// instance of a service or of a tag.
+/// Decides which instances of a service clients should avoid because their member is suspected,
+/// asleep or flapping. Returns one flag per instance. As in DNS, a false suspicion never removes
+/// the last instance of a service or of a tag.
 fn instances_to_avoid(instances: &[Instance]) -> Vec<bool> {
     if !instances.iter().any(|it| is_passing_but_unresponsive(it) || it.health().is_unstable()) {
         return vec![false; instances.len()];

@@ -16,7 +16,7 @@ use super::json_types::{
     CheckJson, Node, NodeJson, ServiceJson, json_response, with_index_headers,
 };
 use super::request::{ConsulError, QueryParameters};
-use super::response_memory::to_json_within_memory_limit;
+use super::response_memory_limit::to_json_within_memory_limit;
 use crate::daemon::lock;
 
 /// A catalog or health endpoint. All of these endpoints support blocking queries.

@@ -2,10 +2,10 @@
 //! blocking query the client sends the index of its last response, and the agent responds once it
 //! has a different index.
 //!
-//! In Consul, the index is a position in the single Raft log. swim agents do not share a log, so a
-//! swim index is the time of the last change in milliseconds, followed by a tag made of a few bits
-//! of the content digest. The tag lets an agent recognize that a client already has the same
-//! content from another agent.
+//! In Consul, the index is a position in the single Raft log. swim agents do not share a log, so
+//! they build the index from two parts: the time of the last change in milliseconds, and a tag,
+//! which is a short hash of the content. The tag lets an agent recognize that a client already has
+//! the same content from another agent.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -14,7 +14,8 @@ use tokio::sync::watch;
 
 use crate::unix_time::now_unix_ms;
 
-/// The width of the tag. With 11 bits, indexes stay below [`MAX_INDEX`] until the year 2109.
+/// The number of low bits of a Consul index that hold the content hash. With 11 bits, indexes stay
+/// below [`MAX_INDEX`] until the year 2109.
 const TAG_BITS: u32 = 11;
 const TAG_MASK: u64 = (1 << TAG_BITS) - 1;
 /// The largest integer that JavaScript represents exactly.
@@ -22,8 +23,9 @@ const MAX_INDEX: u64 = (1 << 53) - 1;
 /// Maximum number of key prefixes whose index is cached. This exceeds the number of clients that
 /// can block at once.
 const MAX_CACHED_PREFIXES: usize = 8_192;
-/// Maximum number of per-name indexes in excess of the number of current items. Beyond this limit,
-/// the per-name indexes are dropped and all names use the latest index.
+/// Limits the Consul indexes kept for deleted services and KV keys. If the tracked names outnumber
+/// the existing items by more than this, their indexes are dropped and every name uses the latest
+/// index.
 const MAX_SPARE_NAMES: usize = 10_000;
 
 /// The set of data that a blocking query watches for changes.
@@ -48,15 +50,15 @@ pub trait BlockingQuerySource: Send {
     fn indexes(&mut self) -> &mut TopicIndexes;
 }
 
-/// Tracks the index of the last change to each topic. A response can have an older index than its
-/// topic if the last change did not affect that response.
+/// Tracks the Consul index of the last change to each topic (a set of data that blocking queries
+/// can watch). A response that a change did not affect can keep its older index.
 pub struct TopicIndexes {
     /// The highest index assigned so far.
     last_index: u64,
     everything: u64,
     nodes: u64,
     names: BTreeMap<String, u64>,
-    /// The index of every name that is not in `names`.
+    /// The fallback Consul index for service names and KV keys that are not tracked in `names`.
     other_names: u64,
     /// Caches the index of each prefix until the next change, because hundreds of clients can watch
     /// the same prefix.
@@ -69,7 +71,8 @@ pub struct TopicIndexes {
 pub struct ResponseVersion {
     pub index: u64,
     pub digest: u64,
-    /// The index of the response's topic when the response was last known to be current.
+    /// The Consul index that the watched data had when this response was last known to be up to
+    /// date.
     pub topic_index: u64,
 }
 
@@ -85,9 +88,9 @@ pub enum ClientIndexStatus {
 }
 
 impl TopicIndexes {
-    /// Creates a table in which every topic starts with the index for the timestamp `unix_ms`.
+    /// Creates the initial Consul indexes, as if all data had last changed at `unix_ms`.
     pub fn new(unix_ms: u64) -> Self {
-        let last_index = make_index(unix_ms, 0);
+        let last_index = make_consul_index(unix_ms, 0);
         Self {
             last_index,
             everything: last_index,
@@ -130,7 +133,7 @@ impl TopicIndexes {
     /// Returns the index for the next change. It is higher than all earlier indexes, even if the
     /// system clock was set back.
     pub fn next_index(&self) -> u64 {
-        make_index(now_unix_ms().max(index_timestamp(self.last_index) + 1), 0)
+        make_consul_index(now_unix_ms().max(index_timestamp(self.last_index) + 1), 0)
     }
 
     /// Records a change to `topic`. The timestamp in `index` must be later than the timestamps of
@@ -187,20 +190,20 @@ impl ResponseVersion {
         }
     }
 
-    /// Returns the index to send to a client that holds different content with the index
-    /// `client_index`. The result is higher than `client_index` unless that value is implausibly
-    /// large, so a client never sees its index decrease.
-    pub fn index_above_client(&self, client_index: u64) -> u64 {
+    /// Returns the Consul index to send to a client whose copy of the response, at `client_index`,
+    /// differs from this one. The result is higher than `client_index` unless that value is
+    /// implausibly large, so a client never sees its index decrease.
+    pub fn next_index_for_client(&self, client_index: u64) -> u64 {
         if self.index > client_index || index_timestamp(client_index) >= index_timestamp(MAX_INDEX)
         {
             return self.index;
         }
-        make_index(index_timestamp(client_index) + 1, self.index)
+        make_consul_index(index_timestamp(client_index) + 1, self.index)
     }
 }
 
 /// Builds an index from the time of a change and the digest of the content.
-pub fn make_index(unix_ms: u64, digest: u64) -> u64 {
+pub fn make_consul_index(unix_ms: u64, digest: u64) -> u64 {
     (unix_ms << TAG_BITS) | (digest & TAG_MASK)
 }
 
@@ -246,17 +249,17 @@ mod tests {
     #[test]
     fn a_client_index_does_not_decrease_at_an_agent_whose_clock_is_behind() {
         let own = ResponseVersion {
-            index: make_index(1_000, 7),
+            index: make_consul_index(1_000, 7),
             digest: 7,
-            topic_index: make_index(1_000, 0),
+            topic_index: make_consul_index(1_000, 0),
         };
-        let foreign = make_index(5_000, 9);
+        let foreign = make_consul_index(5_000, 9);
         assert_eq!(own.compare_client_index(foreign), ClientIndexStatus::Ahead);
-        let next = own.index_above_client(foreign);
+        let next = own.next_index_for_client(foreign);
         assert!(next > foreign);
         assert_eq!(own.compare_client_index(next), ClientIndexStatus::Current);
-        assert_eq!(own.compare_client_index(make_index(999, 7)), ClientIndexStatus::Behind);
-        assert_eq!(own.index_above_client(u64::MAX), own.index);
+        assert_eq!(own.compare_client_index(make_consul_index(999, 7)), ClientIndexStatus::Behind);
+        assert_eq!(own.next_index_for_client(u64::MAX), own.index);
     }
 
     #[test]

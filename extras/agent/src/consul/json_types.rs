@@ -11,10 +11,10 @@ use serde::Serialize;
 use swim_services::{CheckResult, CheckStatus, ServiceEntry};
 use swim_tokio::{MemberInfo, NodeId, Status, Swim, Tags};
 
-use super::response_memory::track_response_memory;
+use super::response_memory_limit::track_response_memory;
 use crate::daemon::MAINTENANCE_REASON_PREFIX;
 use crate::daemon::definition::default_check_id;
-use crate::daemon::mirror_detection::reachable_member_ip;
+use crate::daemon::mirrored_members::reachable_member_ip;
 use crate::print::member_name;
 
 /// The prefix of the ID of a maintenance check. The service ID follows the prefix.
@@ -216,8 +216,8 @@ impl Node {
 }
 
 impl Service {
-    /// Converts a service entry. Consul clients judge health only by checks, so every health
-    /// condition in the entry is expressed as a check.
+    /// Converts a swim service entry to a Consul service. Consul clients judge health only by
+    /// checks, so everything that affects the service's health is reported as a check.
     pub fn new(name: &str, entry: ServiceEntry, indexes: CreateModifyIndexes) -> Self {
         let id = entry.id_or_address(name);
         let mut checks = entry.checks;
@@ -277,7 +277,7 @@ impl Service {
 
     /// Adds a critical check that makes clients avoid this instance because its member is
     /// unresponsive or unstable.
-    pub fn add_suspicion_check(&mut self) {
+    pub fn add_failing_suspicion_check(&mut self) {
         let mut check = critical_check("_service_suspected:", &self.id, "Agent Suspected");
         check.output = "its agent is unresponsive or unstable, and others are healthy".to_owned();
         self.checks.push(check);
@@ -350,7 +350,7 @@ impl Service {
 }
 
 impl CreateModifyIndexes {
-    /// Returns the indexes of an item that is created at `index`.
+    /// Returns the `CreateIndex` and `ModifyIndex` of a new node or service, both set to `index`.
     pub fn new(index: u64) -> Self {
         Self { create_index: index, modify_index: index }
     }

@@ -16,12 +16,12 @@ use swim_tokio::{KvError, KvStore, KvWatch, Swim, Value};
 use super::ApiState;
 use super::change_index::{
     BlockingQuerySource, ResponseVersion, TopicIndexes, WatchTopic, digest, index_timestamp,
-    make_index,
+    make_consul_index,
 };
 use super::json_types::{json_response, to_json, with_index_headers};
 use super::request::{ConsulError, QueryParameters};
 use super::response_cache::VersionedBody;
-use super::response_memory::to_json_within_memory_limit;
+use super::response_memory_limit::to_json_within_memory_limit;
 use crate::control::extractors::ApiError;
 use crate::daemon::lock;
 
@@ -30,14 +30,14 @@ pub const GET_PARAMETERS: &[&str] = &["raw", "recurse", "keys", "separator"];
 pub const PUT_PARAMETERS: &[&str] = &["flags", "cas", "acquire", "release"];
 pub const DELETE_PARAMETERS: &[&str] = &["recurse", "cas"];
 
-/// The timestamp in the index of a key that has never existed. It is not 0, because clients treat
-/// index 0 as "no index".
+/// The timestamp used to build the Consul index of a key that has never existed. It is not 0,
+/// because clients treat index 0 as "no index".
 const INITIAL_TIMESTAMP_MS: u64 = 1;
 /// The digest used for a key that does not exist.
 const ABSENT_DIGEST: u64 = 0;
 
-/// A copy of the KV store that adds a Consul index to each key. The copy is refreshed only on
-/// behalf of readers, so it does not slow down writes.
+/// A copy of the KV store that adds a Consul index to each key. The copy is refreshed only when a
+/// reader needs it, so it does not slow down writes.
 pub struct KvMirror {
     values: KvStore,
     watch: KvWatch,
@@ -47,8 +47,8 @@ pub struct KvMirror {
 
 struct KvPair {
     value: Arc<[u8]>,
-    /// Derived from the value and its timestamp, so the index is the same on all agents and after a
-    /// restart. Writing the same bytes again does not change the index.
+    /// The key's Consul index. It is derived from the value and its timestamp, so it is the same on
+    /// all agents and after a restart. Writing the same bytes again does not change the index.
     index: u64,
 }
 
@@ -102,7 +102,7 @@ impl KvMirror {
                 }
             }
             KvQuery::Keys { prefix, separator } => {
-                let keys = list_keys_to_separator(
+                let keys = list_keys_up_to_separator(
                     self.pairs_with_prefix(prefix).map(|(key, _)| key),
                     prefix,
                     separator,
@@ -130,7 +130,7 @@ impl KvMirror {
         let removed_at =
             self.values.tombstone(key).map_or(INITIAL_TIMESTAMP_MS, |tombstone| tombstone.time);
         ResponseVersion {
-            index: make_index(removed_at, ABSENT_DIGEST),
+            index: make_consul_index(removed_at, ABSENT_DIGEST),
             digest: ABSENT_DIGEST,
             topic_index,
         }
@@ -157,7 +157,7 @@ impl BlockingQuerySource for KvMirror {
                 previous.map_or(INITIAL_TIMESTAMP_MS, |previous| index_timestamp(previous.index))
                     + 1,
             );
-            let index = make_index(time, digest([&*value]));
+            let index = make_consul_index(time, digest([&*value]));
             // A write that arrives after a partition heals can be older than the last write to
             // another key. Use a fresh index in that case, so that the index of a prefix covering
             // both keys still increases.
@@ -352,7 +352,7 @@ impl From<KvError> for ConsulError {
 
 /// Lists keys like a directory: truncates each key after the first separator that follows the
 /// prefix, and removes duplicates.
-fn list_keys_to_separator<'v>(
+fn list_keys_up_to_separator<'v>(
     all: impl Iterator<Item = &'v str>,
     prefix: &str,
     separator: Option<&str>,

@@ -23,7 +23,7 @@ mod kv_api;
 mod registration;
 mod request;
 mod response_cache;
-mod response_memory;
+mod response_memory_limit;
 mod routes;
 
 use std::io;

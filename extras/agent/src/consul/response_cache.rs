@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use axum::body::Bytes;
 
-use super::change_index::{ResponseVersion, digest, index_timestamp, make_index};
+use super::change_index::{ResponseVersion, digest, index_timestamp, make_consul_index};
 use super::request::ConsulError;
 
 /// When the cached bodies exceed this many bytes, all bodies are evicted. Their versions are kept.
@@ -31,8 +31,8 @@ pub struct VersionedBody {
 }
 
 impl ResponseCache {
-    /// Returns the response to `query`. Calls `render` to produce the JSON, unless a cached body
-    /// has the same topic index.
+    /// Returns the response to `query`. Calls `render` to produce the JSON, unless the response is
+    /// cached and the watched data has not changed since.
     ///
     /// # Errors
     ///
@@ -51,7 +51,7 @@ impl ResponseCache {
         self.evict_if_full();
         let body = render()?;
         let digest = digest_ignoring_indexes(&body);
-        let mut index = make_index(index_timestamp(topic_index), digest);
+        let mut index = make_consul_index(index_timestamp(topic_index), digest);
         if let Some((previous, previous_body)) = self.entries.get(&query) {
             self.bodies_len -= previous_body.as_ref().map_or(0, Bytes::len);
             if previous.digest == digest {
@@ -95,7 +95,7 @@ mod tests {
 
     fn index(cache: &mut ResponseCache, time: u64, json: &'static str) -> u64 {
         cache
-            .get_or_render("query".into(), make_index(time, 0), || Ok(json.into()))
+            .get_or_render("query".into(), make_consul_index(time, 0), || Ok(json.into()))
             .unwrap()
             .version
             .index

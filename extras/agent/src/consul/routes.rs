@@ -12,7 +12,7 @@ use swim_services::CheckStatus::{Critical, Passing, Warning};
 use super::agent_api::{self, ReadEndpoint, WriteEndpoint};
 use super::catalog_api::{self, CatalogEndpoint};
 use super::request::{ConsulError, QueryParameters};
-use super::{ApiState, access_control, kv_api, response_memory};
+use super::{ApiState, access_control, kv_api, response_memory_limit};
 use crate::control::extractors::{ApiError, RawBody};
 
 /// The endpoint that a request path maps to.
@@ -128,9 +128,9 @@ pub async fn handle_request(
         Route::Catalog(list) => catalog_api::handle_request(api, list, name, &parameters).await,
         Route::Read(endpoint) => {
             let _permit = api.try_acquire_read_permit()?;
-            api.read_queue.wait_in_queue().await;
+            api.read_queue.wait_for_turn().await;
             let response = agent_api::handle_read(api, endpoint, name, &parameters).await?;
-            response_memory::check_memory_limit(response.body().size_hint().lower())?;
+            response_memory_limit::check_memory_limit(response.body().size_hint().lower())?;
             Ok(response)
         }
         Route::Write(change) => {

@@ -135,8 +135,9 @@ impl ConnectionLimits {
 }
 
 impl ExpensiveRequestQueue {
-    /// Waits for the caller's turn, which lasts until the caller's next `await`. Cancel safe.
-    pub async fn wait_in_queue(&self) {
+    /// Waits until it is the caller's turn to run an expensive request. The turn ends at the
+    /// caller's next `await`. Cancel safe.
+    pub async fn wait_for_turn(&self) {
         let _queue = self.0.lock().await;
         // The runtime polls its sockets and timers before it resumes a task that has yielded.
         yield_now().await;
@@ -162,7 +163,7 @@ pub async fn serve(listener: Listener, router: Router, limits: ConnectionLimits)
             }
             // The client reset its connection. Backing off here would let one client delay all
             // others.
-            Err(error) if is_client_accept_error(&error) => yield_now().await,
+            Err(error) if is_accept_error_caused_by_client(&error) => yield_now().await,
             Err(error) => {
                 if reported_at.is_none_or(|at| at.elapsed() >= ERROR_LOG_INTERVAL) {
                     tracing::warn!("cannot accept a control connection: {error}");
@@ -176,7 +177,7 @@ pub async fn serve(listener: Listener, router: Router, limits: ConnectionLimits)
 
 /// Returns `true` if an `accept` error was caused by the client. macOS reports `InvalidInput` when
 /// an option is set on a socket that was reset.
-fn is_client_accept_error(error: &io::Error) -> bool {
+fn is_accept_error_caused_by_client(error: &io::Error) -> bool {
     use io::ErrorKind::{ConnectionAborted, ConnectionReset, InvalidInput};
     matches!(error.kind(), ConnectionAborted | ConnectionReset | InvalidInput)
 }
@@ -278,7 +279,7 @@ impl ClientConnection {
             Some((quick, queue)) => {
                 // The semaphore is never closed.
                 let permit = quick.acquire().await.ok();
-                queue.wait_in_queue().await;
+                queue.wait_for_turn().await;
                 permit
             }
             None => None,
@@ -347,7 +348,7 @@ mod tests {
         for _ in 0..1_000 {
             let (queue, served) = (Arc::clone(&queue), Arc::clone(&served));
             tokio::spawn(async move {
-                queue.wait_in_queue().await;
+                queue.wait_for_turn().await;
                 served.add_permits(1);
             });
         }

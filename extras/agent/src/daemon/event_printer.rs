@@ -40,7 +40,7 @@ impl EventPrinter {
 
     /// Publishes an event and queues its line for printing, without blocking.
     pub fn publish_and_print(&self, event: AgentEvent) {
-        let report = self.feed.timestamp_event(event);
+        let report = self.feed.to_timestamped_report(event);
         self.feed.publish(&report);
         self.output.write(format_event_line(&report, self.form));
     }

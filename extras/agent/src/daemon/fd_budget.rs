@@ -4,8 +4,8 @@
 /// The open file limit that the agent requests. It gives every listener its maximum number of
 /// connections.
 const DESIRED_FILE_LIMIT: usize = 10_240;
-/// The minimum number of file descriptors withheld from clients. The reserve is a quarter of the
-/// limit if that is larger.
+/// The minimum number of file descriptors reserved for the agent's own use rather than for client
+/// connections. The reserve is a quarter of the limit if that is larger.
 const MIN_RESERVED_FILES: usize = 48;
 /// The maximum number of connections for each control listener (the socket and `--http`), for DNS,
 /// and for the Consul API.
@@ -18,7 +18,7 @@ const MIN_LISTENER_CONNECTIONS: usize = 5;
 /// The maximum number of concurrent connections for each listener.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ListenerConnectionLimits {
-    /// The limit for each of the two control listeners.
+    /// The connection limit for the control socket and, separately, for the `--http` listener.
     pub control: usize,
     pub dns: usize,
     pub consul: usize,
@@ -63,7 +63,7 @@ fn raise_open_file_limit() -> usize {
     usize::try_from(soft).unwrap_or(usize::MAX)
 }
 
-/// Returns the desired limit, because Windows does not limit sockets in this way.
+/// Returns the desired open file limit unchanged, because Windows has no such limit for sockets.
 #[cfg(not(unix))]
 fn raise_open_file_limit() -> usize {
     DESIRED_FILE_LIMIT

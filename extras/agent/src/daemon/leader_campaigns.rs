@@ -1,9 +1,9 @@
 //! Leader election campaigns that the agent runs on behalf of clients such as `swim lead`.
 //!
-//! A client polls its campaign, and each response promises the client the lease for a limited time.
-//! The agent resigns only when the client confirms that its work has stopped, or when the client
-//! has stopped polling and the last promise has expired. A campaign covers at most one term, so a
-//! delayed request cannot affect a later term.
+//! A client polls its campaign. While the client is the leader, each response promises that it
+//! keeps the lease for a limited time. The agent resigns only when the client confirms that its
+//! work has stopped, or when the client has stopped polling and the last promise has expired. A
+//! campaign covers at most one term, so a delayed request cannot affect a later term.
 
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher, RandomState};
@@ -21,7 +21,8 @@ use super::lock;
 
 /// How long a poll waits for the lease when the client is not the leader.
 const MAX_POLL_WAIT: Duration = Duration::from_secs(1);
-/// The number of poll responses that a leader receives per lease duration.
+/// How many times per lease duration the agent responds to the polls of a client that is the
+/// leader.
 const POLLS_PER_LEASE: u32 = 16;
 /// A client that does not poll again within this time after a response is presumed crashed or
 /// suspended.
@@ -30,7 +31,8 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(2);
 /// connections.
 const MAX_QUEUED_REQUESTS: usize = 4;
 
-/// All running campaigns, by ID. The views layer limits their number. Clones share the same state.
+/// All running campaigns, by ID. The library limits how many campaigns can run at once. Clones
+/// share the same state.
 #[derive(Clone, Default)]
 pub struct Campaigns(Arc<Mutex<BTreeMap<String, mpsc::Sender<CampaignRequest>>>>);
 
@@ -61,8 +63,8 @@ enum CampaignRequest {
 struct Campaign {
     views: Views,
     candidate: Candidate,
-    /// The lease, which is kept even after it is lost so that the agent's graceful leave waits for
-    /// the client.
+    /// The leader lease. This handle is kept even after leadership is lost, so that the agent waits
+    /// for the client before leaving the cluster.
     lease: Option<Lease>,
     /// The latest expiry time that may have been promised to the client.
     promised_until: Instant,

@@ -13,7 +13,7 @@ mod health_transitions;
 mod leader_campaigns;
 mod persistent_map;
 mod phi_monitors;
-mod saved_entries;
+mod saved_state_entries;
 mod saved_tags;
 mod services;
 pub mod shutdown;
@@ -43,7 +43,7 @@ pub use health_transitions::HealthTransitions;
 pub use leader_campaigns::{CampaignState, Campaigns};
 pub use persistent_map::{ChangeError, ChangeSet};
 pub use phi_monitors::{MonitorArgs, PhiMonitors};
-pub use saved_entries::{SavedEntry, SavedStateEntries};
+pub use saved_state_entries::{SavedEntry, SavedStateEntries};
 pub use saved_tags::{SavedTags, TagChange, Tags};
 pub use services::definition::{self, ServiceDefinition};
 pub use services::{
@@ -52,11 +52,11 @@ pub use services::{
 };
 pub use sources::EventSources;
 pub use suspend_detector::SuspendDetector;
-pub use swim_builtin_queries::mirror_detection::is_mirrored;
+pub use swim_builtin_queries::mirrored_members::is_mirrored;
 pub use swim_builtin_queries::{
     AbsentMember, KEYS_QUERY, KEYS_RESERVED_ERROR, KeyRequest, KeyResponse, KeyRotationStep,
     KeyStore, RTT_QUERY, Responder, UNKNOWN_QUERY_RESPONSE, fetch_missed_keys_on_rejoin, key_store,
-    mirror_detection, parse_bind_address, parse_key_id,
+    mirrored_members, parse_bind_address, parse_key_id,
 };
 pub use views_args::{ViewsArgs, disk_error, log_view_status};
 

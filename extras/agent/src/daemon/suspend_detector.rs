@@ -46,7 +46,8 @@ impl SuspendDetector {
         }
     }
 
-    /// Records a clock check, and returns the time from which responses are up to date.
+    /// Records the current clock reading, and returns the time at which the agent counts as caught
+    /// up after a suspension.
     fn record_clock_reading(&self, time: SystemTime, now: Instant) -> Instant {
         let mut times = lock(&self.0);
         if time.duration_since(times.seen_at).is_ok_and(|passed| passed >= MIN_SUSPEND_GAP) {

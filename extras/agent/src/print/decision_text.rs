@@ -146,8 +146,8 @@ impl<N: NameResolver> DecisionFormatter<N> {
     }
 }
 
-/// Returns the note that a member's host responded although its process did not (failure detector
-/// rule R14), or an empty string.
+/// Returns a note that a member's host responded although its process did not, or an empty string
+/// if that is not the case. See failure detector rule R14.
 const fn host_responded_note(host_responded: bool) -> &'static str {
     if host_responded { "; its host responded, so only the process is unresponsive" } else { "" }
 }

@@ -87,8 +87,9 @@ fn convert_event(event: &Event<SocketAddr>, member: Option<&MemberInfo>) -> Opti
     })
 }
 
-/// Converts the events about nodes that are only known by their address. The member names and this
-/// agent's key IDs are left empty, and are filled in later by `daemon/sources/key_events.rs`.
+/// Converts the library events that identify a node by its address rather than by its member ID.
+/// The member names and this agent's key IDs are left empty, and are filled in later by
+/// `daemon/sources/encryption_key_events.rs`.
 fn convert_address_event(event: &Event<SocketAddr>) -> Option<AgentEvent> {
     Some(match *event {
         Event::Conflict { other_address, won } => AgentEvent::Conflict { other_address, won },

@@ -15,8 +15,8 @@ use rand::rngs::SmallRng;
 
 use super::{Datagram, LibraryAdapter, MAX_DATAGRAM_LEN, address, local_address};
 
-/// The time to fill foca's update queue is quadratic in the number of members, and reaches minutes
-/// above this size.
+/// The largest cluster for which foca runs the backlog benchmark. Filling its update queue takes
+/// quadratic time, which is minutes for larger clusters.
 const MAX_BACKLOG_MEMBERS: usize = 10_000;
 
 pub struct FocaAdapter {

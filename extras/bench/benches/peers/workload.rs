@@ -14,10 +14,11 @@ const UPDATES_PER_PACKET: usize = 50;
 /// The number of members that send pings, spread evenly over the table. The workload never updates
 /// these members, so their pings change no state.
 const SENDERS: usize = 16;
-/// A library's round stops after this many samples, or after [`ROUND_TIME`].
+/// The maximum number of samples in one measurement round. A round also ends after [`ROUND_TIME`].
 const MAX_ROUND_SAMPLES: u32 = 400;
 const ROUND_TIME: Duration = Duration::from_millis(25);
-/// The limit on acks while draining the update queue. Gossiping all queued updates takes far fewer.
+/// The maximum number of pings sent to make the node empty its gossip queue by piggybacking updates
+/// on its acks. Gossiping all queued updates takes far fewer.
 const MAX_ACKS: usize = 1_000_000;
 
 /// A benchmark case: one kind of input.
@@ -201,8 +202,8 @@ impl LibraryBenchmark {
     }
 }
 
-/// Generates updates by cycling through the members that do not send pings, in an order that
-/// defeats CPU caches.
+/// Generates membership updates for the benchmark, visiting members in an order that causes CPU
+/// cache misses. Skips the members that send pings.
 struct UpdateGenerator {
     position: usize,
     members: usize,

@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 
 use swim_builtin_queries::format_error_chain;
 use swim_builtin_queries::key_store::read_key_file;
-use swim_builtin_queries::mirror_detection::{ADDRESS_TAG, GATEWAY_TAG};
+use swim_builtin_queries::mirrored_members::{ADDRESS_TAG, GATEWAY_TAG};
 use swim_serf::{Event, Member as SerfMember, Status as SerfStatus};
 use swim_tokio::{NodeId, Seed, Status, Swim, Tags, TagsBuf, TagsError};
 use tokio::time::{MissedTickBehavior, interval};
@@ -84,7 +84,7 @@ pub struct GatewayArgs {
 ///
 /// Returns a [`CliError`] if an option is invalid or a port is already in use.
 pub async fn run(args: GatewayArgs) -> Result<(), CliError> {
-    args.check_encryption_matches()?;
+    args.check_both_or_neither_encrypted()?;
     let mut stop = signals::listen_for_shutdown()?;
     let mut sighups = SighupListener::listen().map_err(CliError::signal_setup_failed)?;
     let mut gateway = tokio::select! {
@@ -129,7 +129,7 @@ pub async fn run(args: GatewayArgs) -> Result<(), CliError> {
 impl GatewayArgs {
     /// Returns an error if only one of the two clusters is encrypted, unless
     /// `--gateway-without-key` is set.
-    fn check_encryption_matches(&self) -> Result<(), CliError> {
+    fn check_both_or_neither_encrypted(&self) -> Result<(), CliError> {
         let missing = match (self.serf.has_keys(), self.swim_key_file.is_some()) {
             (false, true) => "--keyring-file, the keys of the Serf cluster",
             (true, false) => "--swim-key-file, the key of the swim cluster",

@@ -10,8 +10,8 @@ const MAX_BROADCASTS: usize = 1_024;
 /// The maximum length of a broadcast in bytes, chosen so that it fits in a packet with all headers.
 /// Longer broadcasts are dropped, because they would stay in the queue forever.
 const MAX_BROADCAST_LEN: usize = 1_100;
-/// The number of times that a broadcast is sent per decimal digit of the cluster size (memberlist's
-/// `RetransmitMult`).
+/// The retransmit multiplier (memberlist's `RetransmitMult`). Each broadcast is sent this many
+/// times the number of decimal digits in the cluster size.
 const RETRANSMIT_MULT: u32 = 4;
 
 /// What a broadcast is about. A new broadcast about a member's state, or about its join or leave

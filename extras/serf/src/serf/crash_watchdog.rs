@@ -1,5 +1,5 @@
-//! Fast detection of crashed processes. The watchdog notifies all members directly, whereas the
-//! cluster would take five seconds on its own.
+//! Fast detection of crashed processes. The watchdog reports a crash directly to all members.
+//! Normal failure detection would take five seconds.
 //!
 //! A running member always has its TCP port open. A process is therefore considered crashed when
 //! three conditions hold: it does not ack pings, its host refuses connections, and an indirect
@@ -7,7 +7,7 @@
 //! reported. A firewall between the watchdog and a member does not block the indirect probe, so it
 //! causes no false report.
 //!
-//! Consul and Nomad servers are not watched; see [`MemberRow::is_watched`].
+//! Consul and Nomad servers are not watched; see [`MemberRow::is_monitored_by_watchdog`].
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -21,7 +21,8 @@ use crate::wire::memberlist::Message;
 
 /// The minimum interval at which the watchdog pings all members.
 const MIN_INTERVAL: Duration = Duration::from_millis(250);
-/// The ping interval per watched member, which lengthens the interval in large clusters.
+/// The ping interval is at least this long per watched member, so that large clusters are pinged
+/// less often.
 const INTERVAL_PER_MEMBER: Duration = Duration::from_micros(2_500);
 /// How long to wait for an ack before gathering further evidence of a crash.
 const PING_TIMEOUT: Duration = Duration::from_millis(100);
@@ -78,14 +79,14 @@ impl CrashWatchdog {
 }
 
 impl MemberRow {
-    /// Returns whether the watchdog monitors this member, which must be verified and must not be a
-    /// Raft server.
+    /// Returns whether the crash watchdog monitors this member. It only monitors members that have
+    /// a verified address and are not Raft servers.
     ///
     /// Consul's leader may remove a server from the Raft peers while gossip lists that server as
     /// failed. Restarting another server could then lose quorum. The watchdog therefore leaves
     /// servers to the slower, normal failure detection, which gives them time to restart. Raft
     /// itself detects a dead server sooner than gossip does.
-    fn is_watched(&self) -> bool {
+    fn is_monitored_by_watchdog(&self) -> bool {
         self.is_verified && !self.is_raft_server()
     }
 }
@@ -108,8 +109,11 @@ impl Serf {
 
     fn ping_watched_members(&mut self, now: Instant) {
         let Some(watchdog) = self.watchdog.as_mut().filter(|it| now >= it.ping_at) else { return };
-        let live: Vec<_> =
-            self.members.live_remote_members().filter(|row| row.is_watched()).collect();
+        let live: Vec<_> = self
+            .members
+            .live_remote_members()
+            .filter(|row| row.is_monitored_by_watchdog())
+            .collect();
         let interval = INTERVAL_PER_MEMBER.saturating_mul(live.len() as u32).max(MIN_INTERVAL);
         watchdog.ping_at = now.saturating_add(interval);
         let silent: BTreeSet<_> = watchdog.pings.values().map(|it| &it.name).collect();

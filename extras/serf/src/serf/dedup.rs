@@ -10,7 +10,8 @@ use crate::wire::push_pull_state::MAX_EVENTS;
 pub(super) struct DedupBuffer<T> {
     pub clock: LamportClock,
     /// The lowest Lamport time that is accepted. Older messages are ignored, because they may
-    /// already have been evicted from the buffer. `None` until the cluster's time is known.
+    /// already have been evicted from the buffer. `None` until another member's Lamport time is
+    /// known.
     pub min_time: Option<u64>,
     pub seen: BTreeSet<(u64, T)>,
 }

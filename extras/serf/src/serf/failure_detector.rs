@@ -139,7 +139,7 @@ impl Serf {
         let Some(target) = self.next_probe_target() else { return };
         let Some(row) = self.members.get(&target) else { return };
         let (address, is_verified, accusation) =
-            (row.address, row.is_verified, self.encode_accusation(row));
+            (row.address, row.is_verified, self.encode_suspect_or_dead(row));
         let sequence = self.random.u32(..);
         let windows = self.detector.health_score.saturating_add(1);
         self.detector.probe = Some(PendingProbe {
@@ -266,13 +266,13 @@ impl Serf {
             return self.send(source, &messages);
         }
         // If the sender is considered suspect or dead, tell it so that it can refute immediately.
-        messages.extend(self.members.get(name).and_then(|row| self.encode_accusation(row)));
+        messages.extend(self.members.get(name).and_then(|row| self.encode_suspect_or_dead(row)));
         self.send_with_gossip(source, messages);
     }
 
     /// Encodes a suspect or dead message for a member in one of those states, or returns `None`
     /// otherwise.
-    fn encode_accusation(&self, row: &MemberRow) -> Option<Vec<u8>> {
+    fn encode_suspect_or_dead(&self, row: &MemberRow) -> Option<Vec<u8>> {
         let accusation =
             Accusation { node: &row.name, incarnation: row.incarnation, from: &self.name };
         match row.state {

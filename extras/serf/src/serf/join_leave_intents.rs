@@ -17,13 +17,13 @@ const MAX_BUFFERED_INTENTS: usize = 1_024;
 
 /// The Lamport clock for intents, and a buffer of intents for members that are not known yet.
 #[derive(Debug, Default)]
-pub(super) struct IntentState {
+pub(super) struct JoinLeaveIntents {
     pub clock: LamportClock,
     /// The Lamport time of each unknown member's latest intent, and whether it is a leave intent.
     buffered: BTreeMap<Arc<str>, (u64, bool)>,
 }
 
-impl IntentState {
+impl JoinLeaveIntents {
     /// Removes and returns the buffered intent for a member, as its Lamport time and whether it is
     /// a leave intent.
     pub(super) fn take_buffered_intent(&mut self, name: &str) -> Option<(u64, bool)> {

@@ -86,8 +86,8 @@ pub(super) struct MemberRow {
     /// The Lamport time of the member's latest join or leave intent.
     pub intent_time: u64,
     pub is_leaving: bool,
-    /// Whether this process represents the member. That is true for this member itself and for the
-    /// members that it mirrors.
+    /// Whether this process answers for the member: either the local member, or one that it mirrors
+    /// from another cluster.
     pub is_local: bool,
     /// Whether the member has proved that it receives packets at its address.
     pub is_verified: bool,
@@ -180,8 +180,7 @@ impl MemberTable {
         self.0.get_mut(name)
     }
 
-    /// Returns the members that other processes run, which excludes this member and its mirrored
-    /// members.
+    /// Returns all members except the local member and those that it mirrors from another cluster.
     pub(super) fn remote_members(&self) -> impl Iterator<Item = &MemberRow> {
         self.0.values().filter(|row| !row.is_local)
     }

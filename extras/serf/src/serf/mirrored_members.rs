@@ -54,7 +54,12 @@ impl Serf {
     /// Records a dead or departed member that has the same address as this process. Such a member
     /// was mirrored by this process before a restart, and its incarnation is needed to mirror it
     /// again.
-    pub(super) fn record_former_mirror(&mut self, node: Node<'_>, state: NodeState, now: Instant) {
+    pub(super) fn record_formerly_mirrored_member(
+        &mut self,
+        node: Node<'_>,
+        state: NodeState,
+        now: Instant,
+    ) {
         let local_address = self.members.get(&self.name).map(|row| row.address);
         let is_former =
             local_address == Some(node.address) && self.members.get(node.name).is_none();

@@ -42,7 +42,7 @@ use address_verification::PendingVerifications;
 use broadcast_queue::{BroadcastQueue, BroadcastSubject};
 use crash_watchdog::CrashWatchdog;
 use failure_detector::FailureDetector;
-use join_leave_intents::IntentState;
+use join_leave_intents::JoinLeaveIntents;
 use leave::LeaveState;
 use member_table::{MemberRow, MemberTable};
 use queries::QueryState;
@@ -99,7 +99,7 @@ pub struct Serf {
     watchdog: Option<CrashWatchdog>,
     seeds: SeedRetryState,
     streams: OutboundConnections,
-    intents: IntentState,
+    intents: JoinLeaveIntents,
     user_events: UserEventBuffer,
     /// Whether the next join skips user events that were sent before it.
     skip_old_events: bool,
@@ -147,7 +147,7 @@ impl Serf {
             watchdog: settings.is_watchdog.then(|| CrashWatchdog::new(now)),
             seeds: SeedRetryState::default(),
             streams: OutboundConnections::default(),
-            intents: IntentState::default(),
+            intents: JoinLeaveIntents::default(),
             user_events: UserEventBuffer {
                 min_time: settings.replay_events.then_some(0),
                 ..Default::default()

@@ -86,7 +86,7 @@ impl Serf {
             let accusation =
                 Accusation { node: node.name, incarnation: node.incarnation, from: &from };
             if state != NodeState::Alive {
-                self.record_former_mirror(node, state, now);
+                self.record_formerly_mirrored_member(node, state, now);
             }
             match state {
                 NodeState::Alive => self.apply_alive(node, now),

@@ -23,7 +23,8 @@ pub(super) const MAX_RESPONSE_LEN: usize = 1_024;
 /// The maximum number of incoming queries that await a response from the application. At the limit,
 /// the oldest query is dropped.
 const MAX_INCOMING_QUERIES: usize = 128;
-/// The query timeout per decimal digit of the cluster size.
+/// The base query timeout. It is multiplied by the number of digits in the member count, so the
+/// timeout grows logarithmically with the cluster size.
 const TIMEOUT_PER_DIGIT: Duration = Duration::from_millis(3_200);
 /// The maximum size of a compiled regular expression in bytes.
 const MAX_REGEX_SIZE: usize = 1 << 14;
@@ -120,7 +121,8 @@ impl Serf {
         Ok(id)
     }
 
-    /// Gossips a query that has not been seen before, and processes it once its sender is verified.
+    /// Gossips a query that has not been seen before, and processes it once the sender's address is
+    /// verified.
     pub(super) fn handle_incoming_query(
         &mut self,
         query: serf::Query<'_>,

@@ -11,8 +11,8 @@ use super::failure_detector::PROBE_INTERVAL;
 /// The minimum suspicion timeout, in probe intervals, for clusters of up to ten members
 /// (memberlist's `SuspicionMult`).
 const SUSPICION_MULT: f64 = 4.0;
-/// The ratio of the maximum suspicion timeout, which applies without confirmations, to the minimum
-/// timeout.
+/// The maximum suspicion timeout, as a multiple of the minimum. The maximum applies until another
+/// member confirms the suspicion.
 const MAX_TIMEOUT_MULT: f64 = 6.0;
 /// The number of confirmations that reduces the timeout to its minimum.
 const EXPECTED_CONFIRMATIONS: usize = 2;

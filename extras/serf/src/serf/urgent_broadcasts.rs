@@ -14,8 +14,8 @@ use crate::wire::memberlist::Message;
 /// The maximum number of members that receive an urgent broadcast directly. The remaining members
 /// receive it through gossip.
 const MAX_FANOUT: usize = 128;
-/// The maximum burst of urgent broadcast rounds. After a burst, only one round is sent per gossip
-/// interval, so that forged packets cannot cause a flood.
+/// The maximum number of rounds of urgent broadcasts that can be sent back to back. After a burst,
+/// only one round is sent per gossip interval, so that forged packets cannot cause a flood.
 const MAX_BURST: u32 = 20;
 /// How long to wait after joining before announcing mirrored members again. The delay gives the
 /// newly discovered members time to ack a verification ping, after which they receive urgent

@@ -210,7 +210,8 @@ pub(crate) fn compressed_payload(map: &[u8]) -> Result<&[u8], ReadError> {
 /// continues with the next message.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct PacketMessageIter<'a> {
-    /// The length table of a compound message, or `None` if the packet holds a single message.
+    /// The encoded lengths of the messages in a compound message, or `None` if the packet holds a
+    /// single message.
     lens: Option<&'a [u8]>,
     parts: Reader<'a>,
 }

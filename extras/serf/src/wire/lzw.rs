@@ -13,7 +13,7 @@ const FIRST_DICTIONARY_CODE: usize = 258;
 const MIN_WIDTH: u32 = 9;
 const MAX_WIDTH: u32 = 12;
 
-/// A table with this many entries is large enough for any input.
+/// The number of entries that the LZW decoding table needs to handle any input.
 pub(crate) const TABLE_LEN: usize = (1 << MAX_WIDTH) - FIRST_DICTIONARY_CODE + 1;
 
 /// Decompresses `input` into `output`, and returns the decompressed bytes. `starts` is scratch

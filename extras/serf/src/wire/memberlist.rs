@@ -142,8 +142,8 @@ impl<'a> Ping<'a> {
         })
     }
 
-    /// Writes the ping's fields as a map. The map header also counts `extra_fields` further fields,
-    /// which the caller must write afterward.
+    /// Writes the ping's fields as a map. The caller must then write `extra_fields` more fields,
+    /// which are included in the map's declared length.
     fn write(&self, writer: &mut Writer<'_>, extra_fields: usize) {
         let len = if self.source.is_some() { 5 } else { 2 };
         writer.map(extra_fields.saturating_add(len));

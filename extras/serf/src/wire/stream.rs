@@ -122,10 +122,10 @@ impl EnvelopeCodec<'_> {
 struct IncrementalParser {
     /// The number of bytes parsed so far.
     len: usize,
-    /// The number of values that remain to be parsed.
+    /// The number of msgpack values that remain to be parsed.
     values: usize,
-    /// The number of raw bytes that follow the values. This is `None` until the first value, which
-    /// declares that length, has been parsed.
+    /// The number of raw bytes that follow the stream's msgpack values. This is `None` until the
+    /// first value, which declares that length, has been parsed.
     tail_len: Option<usize>,
 }
 
@@ -240,8 +240,8 @@ impl<'a> StreamMessage<'a> {
         })
     }
 
-    /// Returns the number of values that follow the message header, and the number of raw bytes
-    /// that follow those values.
+    /// Returns the size of the message body: the number of msgpack values after the header, and the
+    /// number of raw bytes after those values.
     fn body_layout(bytes: &[u8]) -> Result<(usize, usize), ReadError> {
         let mut reader = Reader(bytes);
         let kind = reader.read_uint(1)? as u8;

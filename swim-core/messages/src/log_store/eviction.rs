@@ -10,12 +10,12 @@ use crate::replicated_log::Log;
 use crate::storage_backends::Memory;
 use crate::timestamp::{MAX_AGE, Timestamp};
 
-/// Maximum number of logs of one kind per member: one for its current process, and one for each
-/// earlier process that sent a message within the retention period.
+/// Maximum number of logs of each kind that are stored per member. A member has one log for its
+/// current run, plus one for each earlier run that sent a message within the retention period.
 const MAX_GENERATIONS: usize = 4;
-/// Number of expiry sweeps after which the idle log of a former process is discarded. The delay is
-/// needed because members disagree on when a log expires: a member that was suspended knows the age
-/// of its messages only roughly.
+/// Number of periodic expiry passes for which an idle log is kept after the process that wrote it
+/// is gone. The delay is needed because members disagree on when a log expires: a member that was
+/// suspended knows the age of its messages only roughly.
 const MAX_IDLE_SWEEPS: u8 = 8;
 /// Maximum number of logs that are examined to choose one for eviction.
 const EVICTION_CANDIDATES: usize = 1_024;

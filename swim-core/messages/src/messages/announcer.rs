@@ -1,4 +1,5 @@
-//! Announces new log data: reliably to the successor in the ring, and once to a few random members.
+//! Tells other members about new log data. The next member in the ring gets the announcement until
+//! it confirms, and a few random members get it once.
 //!
 //! Random gossip alone would miss about one member in fifty, and those members would have to wait
 //! for anti-entropy. The announcement to the ring successor ensures that no member is missed. If
@@ -24,8 +25,9 @@ use super::{EXPIRY_INTERVAL, MAX_RETRY_TIMEOUT, Messages};
 /// chosen at random.
 const FANOUT: usize = 3;
 /// Rate limit (per second, burst) for retransmitting announcements to unverified members. The limit
-/// keeps an attacker from flooding a victim by creating fake members with the victim's address.
-/// Announcements of local logs to fallback peers are exempt.
+/// keeps an attacker from flooding a victim by creating fake members with the victim's address. The
+/// limit does not apply when this node announces its own logs to the members after an unresponsive
+/// ring successor.
 pub(super) const UNVERIFIED_RATE_LIMIT: (u16, u16) = (4, 128);
 /// Maximum number of times a direct message is announced to an unverified recipient, including the
 /// first attempt.
@@ -77,8 +79,8 @@ impl<M: Memory> Messages<M> {
         self.now.max(self.timers.announced_at.saturating_add(self.config.announce_interval))
     }
 
-    /// Announces all new data if the announce interval has elapsed. Otherwise announces only direct
-    /// messages whose recipient has confirmed all earlier ones.
+    /// Announces all new data if the announce interval has elapsed. Before then, a direct message
+    /// is only announced if its recipient has confirmed all earlier messages.
     pub(super) fn send_announcements(&mut self, members: &dyn Members) {
         let (is_round, next) =
             (self.next_announce_time() <= self.now, self.ring_successor(members));
@@ -180,13 +182,13 @@ impl<M: Memory> Messages<M> {
     ) {
         let (log, retry) = (announcement.log, self.retry_timeout(members, peer));
         let (attempts, mut delay) = (announcement.attempts, announcement.backoff(retry));
-        let (since, try_acquire_retransmit) = if !log.kind.is_direct() {
+        let (since, may_retransmit) = if !log.kind.is_direct() {
             self.announce_to_fallback_peers(
                 members,
                 log,
                 (peer, announcement.fallback_peer_count()),
             );
-            (0, self.try_acquire_retransmit(members, peer))
+            (0, self.try_acquire_retransmit_permit(members, peer))
         } else if members.is_verified(peer) {
             (announcement.confirmed, true)
         } else {
@@ -195,7 +197,7 @@ impl<M: Memory> Messages<M> {
             delay = retry.saturating_mul(8 << attempts.min(4)).min(retry.max(MAX_RETRY_TIMEOUT));
             (announcement.confirmed, attempts < MAX_UNVERIFIED_DIRECT_ATTEMPTS)
         };
-        if try_acquire_retransmit {
+        if may_retransmit {
             self.queue_frame(
                 peer,
                 UnencodedFrame::Announcement { log, since, flags: FrameFlags::CONFIRM },
@@ -206,13 +208,13 @@ impl<M: Memory> Messages<M> {
 
     /// Returns `true` if an announcement may be retransmitted to `to`. For an unverified member,
     /// this consumes a token of the rate limiter.
-    fn try_acquire_retransmit(&mut self, members: &dyn Members, to: NodeId) -> bool {
+    fn try_acquire_retransmit_permit(&mut self, members: &dyn Members, to: NodeId) -> bool {
         members.is_verified(to) || self.unverified_limiter.try_acquire(self.now)
     }
 
-    /// Announces a log to the next `count` verified members after `peer` in the ring, and to the
-    /// next `count` unverified members. Unverified members are included because few members of a
-    /// new cluster are verified.
+    /// Announces a log to the members that follow `peer` in the ring: `count` whose address is
+    /// verified, and `count` whose address is not. The latter are included because few addresses
+    /// have been verified in a new cluster.
     fn announce_to_fallback_peers(
         &mut self,
         members: &dyn Members,
@@ -231,8 +233,8 @@ impl<M: Memory> Messages<M> {
                 let next = next.filter(|(position, _)| {
                     last.distance_from(local) < position.distance_from(local)
                 });
-                let next =
-                    next.filter(|(_, id)| is_local || self.try_acquire_retransmit(members, *id));
+                let next = next
+                    .filter(|(_, id)| is_local || self.try_acquire_retransmit_permit(members, *id));
                 let Some((position, id)) = next else { break };
                 last = position;
                 self.queue_frame(

@@ -13,7 +13,8 @@ use crate::storage_backends::Memory;
 
 use super::Messages;
 
-/// While no log is growing, the anti-entropy interval is the idle time divided by this value.
+/// Slows down anti-entropy in an idle cluster: the interval is the time since any log last grew,
+/// divided by this value.
 const IDLE_TIME_DIVISOR: u64 = 8;
 /// Minimum interval between two anti-entropy rounds.
 pub(super) const MIN_INTERVAL: Duration = Duration::from_secs(1);
@@ -22,7 +23,8 @@ pub(super) const MIN_INTERVAL: Duration = Duration::from_secs(1);
 const MAX_INTERVAL: Duration = Duration::from_secs(60);
 /// Minimum interval between two anti-entropy rounds during the initial state sync.
 const MIN_INITIAL_SYNC_INTERVAL: Duration = Duration::from_millis(20);
-/// Maximum number of responses to digests per second, for each group of members.
+/// Maximum number of anti-entropy digests answered per second, for each group of members that
+/// shares a rate limiter.
 const DIGEST_RESPONSES_PER_SECOND: u16 = 16;
 /// Number of groups that members are hashed into. Each group has its own rate limit, so a single
 /// member cannot starve all others.
@@ -32,7 +34,8 @@ const MAX_LOGS_PER_RESPONSE: usize = 1_024;
 /// Maximum number of advertised logs that are read from one packet.
 const MAX_LOGS_PER_PACKET: usize = 64;
 
-/// Number of digests that are sent to a new or restarted ring successor.
+/// Number of anti-entropy digests that are sent to the next member in the ring when that member is
+/// new or has restarted.
 const NEW_SUCCESSOR_DIGESTS: u8 = 3;
 
 /// Tracks the ring successor, so that a new or restarted successor quickly learns about all logs.
@@ -93,9 +96,9 @@ impl<M: Memory> Messages<M> {
         Duration::from_millis(time / 8).clamp(MIN_INITIAL_SYNC_INTERVAL, MIN_INTERVAL)
     }
 
-    /// Handles a digest by describing the local logs in the buckets that differ. A sender whose
-    /// address is unverified gets only a digest with a cookie, which it can echo to continue the
-    /// exchange.
+    /// Handles a peer's anti-entropy digest. For each bucket whose checksum differs, responds with
+    /// a summary of the logs that this node stores. A sender whose address is unverified gets only
+    /// a digest with a cookie, which it can echo to continue the exchange.
     pub(super) fn handle_digest(
         &mut self,
         members: &mut dyn Members,

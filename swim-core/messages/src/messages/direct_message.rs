@@ -36,8 +36,8 @@ impl<M: Memory> Messages<M> {
     /// the returned receipt: [`Event::Delivered`], or [`Event::TimedOut`] once `timeout` has
     /// elapsed.
     ///
-    /// Messages to an unresponsive recipient can use at most half of the memory that is not used by
-    /// messages to other recipients.
+    /// An unresponsive recipient cannot exhaust the memory for messages: it gets at most half of
+    /// what the other recipients leave free.
     ///
     /// # Errors
     ///
@@ -132,7 +132,7 @@ impl<M: Memory> Messages<M> {
     }
 
     /// Reports the direct messages up to position `next` as delivered, and discards them.
-    pub(super) fn confirm_direct_messages(&mut self, log: LogId, next: u64) {
+    pub(super) fn report_direct_messages_delivered(&mut self, log: LogId, next: u64) {
         let is_confirmed = |send: &UnconfirmedMessage| send.belongs_to(log) && send.end <= next;
         while let Some(position) = self.unconfirmed.as_slice().iter().position(is_confirmed)
             && let Some(send) = self.unconfirmed.remove(position)

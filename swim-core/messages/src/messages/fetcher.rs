@@ -3,13 +3,13 @@
 use swim_protocol::storage::Counter;
 use swim_protocol::{Members, NodeId};
 
+use crate::advertisement_comparison::{LogReadStage, PeerAdvertisement};
 use crate::fetch_policy::{
     FetchAction, FetchPolicyInput, FetchTarget, FetchTrigger, MAX_IMMEDIATE_RETRIES, next_action,
 };
 use crate::fetch_table::{ByteRange, FetchSource, MAX_ATTEMPTS, PendingPull};
 use crate::fetch_window;
 use crate::frame::{Cookie, Data, PullRequestId, ResponseHeader};
-use crate::log_compare::{LogReadStage, PeerAdvertisement};
 use crate::log_id::LogId;
 use crate::outbox::UnencodedFrame;
 use crate::replicated_log::Log;
@@ -24,7 +24,8 @@ use super::{MAX_RETRY_TIMEOUT, Messages};
 const MAX_ATTEMPTS_UNKNOWN_PEER: u8 = 10;
 /// Maximum factor by which the window grows on paths with a long RTT.
 const MAX_WINDOWS: u32 = 8;
-/// Maximum distance by which requested data may run ahead of the first missing byte, in windows.
+/// How far past the first missing byte of a log a request may reach, as a multiple of the flow
+/// control window.
 const MAX_READ_AHEAD_WINDOWS: u64 = 4;
 
 impl<M: Memory> Messages<M> {
@@ -127,10 +128,10 @@ impl<M: Memory> Messages<M> {
         // 1. Request as much as both the path and the buffer can take. The span is limited so that
         //    out-of-order data cannot fill the buffer while the first missing range keeps getting
         //    lost.
-        let window = fetch.flow.next_window(fetch.attempts, max_window);
+        let window = fetch.flow.next_window_size(fetch.attempts, max_window);
         let max_span = u64::from(max_window).saturating_mul(MAX_READ_AHEAD_WINDOWS);
         let until = fetch
-            .request_end(window.into(), log.next_position())
+            .request_end_position(window.into(), log.next_position())
             .min(log.max_storable_position())
             .min(log.next_position().saturating_add(max_span));
 
@@ -290,7 +291,7 @@ impl<M: Memory> Messages<M> {
 
         let requested_until = fetch.request.map_or(next, |request| request.until);
         if next < requested_until {
-            if fetch.highest_received() < requested_until {
+            if fetch.highest_out_of_order_end() < requested_until {
                 // The rest of the response is still in flight.
                 fetch.deadline = self.now.saturating_add(retry);
             } else {
@@ -320,7 +321,7 @@ impl<M: Memory> Messages<M> {
 
     /// Handles the rejection of a request with an invalid cookie, by resending the request with the
     /// new cookie.
-    pub(super) fn handle_cookie_retry(
+    pub(super) fn resend_with_new_cookie(
         &mut self,
         members: &dyn Members,
         from: NodeId,
@@ -368,7 +369,7 @@ impl<M: Memory> Messages<M> {
         if remote.is_owner && remote.is_response && remote.next <= next {
             // Even the owner has no more data, so the announcements of further bytes were wrong.
             self.end_fetch(id);
-            self.report_end_of_state(id);
+            self.report_state_up_to_date(id);
             return;
         }
         if remote.is_response || is_new {

@@ -4,12 +4,12 @@ use swim_protocol::micros::Duration;
 use swim_protocol::storage::Counter;
 use swim_protocol::{AcceptedPacket, Frame, Instant, Members, NodeId};
 
+use crate::advertisement_comparison::{
+    AdvertisementAction, LocalCopySummary, LogReadStage, PeerAdvertisement, compare_advertisement,
+};
 use crate::event::Event;
 use crate::fetch_table::FetchSource;
 use crate::frame::{self, Confirm, Data, Digest, FrameFlags, Have, Pull, PullRequestId};
-use crate::log_compare::{
-    AdvertisementAction, LocalCopySummary, LogReadStage, PeerAdvertisement, compare_advertisement,
-};
 use crate::log_id::{LogId, LogKind};
 use crate::log_record::RecordInfo;
 use crate::log_store::CLOCK_MARGIN;
@@ -20,11 +20,11 @@ use crate::timestamp::Timestamp;
 use super::Messages;
 
 /// Packets that may have been queued for longer than this are dropped, because the delay would
-/// distort the computed age of messages. Peers retransmit anything important. A shorter delay is
-/// harmless, because idle logs are remembered for longer than this limit.
+/// distort the computed age of messages. Peers retransmit anything important. A shorter queueing
+/// delay is harmless, because this node remembers idle logs for longer than that.
 const MAX_BACKLOG: Duration = Duration::from_secs(60);
-/// Maximum number of actions per advertisement. Two are needed because after this node starts
-/// reading a log, it compares the log with the advertisement again.
+/// Maximum number of actions taken for one `Have` frame. If the first action starts reading the
+/// log, the frame is evaluated again and may cause a second.
 const MAX_ACTIONS_PER_HAVE: usize = 2;
 
 impl<M: Memory> Messages<M> {
@@ -98,7 +98,7 @@ impl<M: Memory> Messages<M> {
                 members.check_cookie(from, proof.0, self.now);
                 self.handle_confirm(members, (from, self.resolve_log_id(log, from)?), end);
             }
-            frame::RETRY => self.handle_cookie_retry(members, from, frame.read().ok()?),
+            frame::RETRY => self.resend_with_new_cookie(members, from, frame.read().ok()?),
             frame::COMPLETE if M::STATE => self.handle_sync_complete(from, frame.read().ok()?),
             // Ignore unknown frame kinds, which a later release may add.
             _ => {}
@@ -116,7 +116,7 @@ impl<M: Memory> Messages<M> {
         }
         // Ignore an idle log whose owner is no longer in the member table, so that a discarded log
         // is not created again.
-        let is_forgotten = extent.is_idle && !id.is_current_generation(members);
+        let is_forgotten = extent.is_idle && !id.is_owner_generation_current(members);
         if is_forgotten || !self.admit_log(members, id) {
             return;
         }
@@ -150,7 +150,7 @@ impl<M: Memory> Messages<M> {
                     from != announcement.peer && end >= announcement.end;
             }
             if id.owner == self.id && id.kind.is_direct() {
-                self.confirm_direct_messages(id, end);
+                self.report_direct_messages_delivered(id, end);
             }
         }
     }
@@ -186,7 +186,7 @@ impl<M: Memory> Messages<M> {
                 // During a verification, the owner sends its log data before its `Have` frame, so
                 // the data has already been compared with the local copy.
                 AdvertisementAction::Resync if was_verifying => {
-                    self.resync_to_owner(id, &have.extent)
+                    self.resync_with_owner(id, &have.extent)
                 }
                 AdvertisementAction::Skip => self.skip_lost_bytes(id, remote.first),
                 AdvertisementAction::Fetch => {

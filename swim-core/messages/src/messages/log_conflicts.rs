@@ -5,11 +5,11 @@
 
 use swim_protocol::{Members, NodeId};
 
+use crate::advertisement_comparison::LogReadStage;
 use crate::event::Event;
 use crate::fetch_table::FetchSource;
 use crate::frame::{Data, LogExtent, PullRequestId};
 use crate::log_buffer::Buffer;
-use crate::log_compare::LogReadStage;
 use crate::log_id::LogId;
 use crate::log_record::Kind;
 use crate::outbox::UnencodedFrame;
@@ -24,8 +24,9 @@ pub(super) const VERIFICATIONS_PER_SECOND: u16 = 16;
 
 impl<M: Memory> Messages<M> {
     /// Asks the owner of a log to resolve a conflict between a peer's version and the local copy.
-    /// The conflict may be caused by a forged packet, a reordered packet, or a new process that
-    /// reuses a generation. The local copy stays unchanged until the owner responds with a `Have`.
+    /// The conflict may be caused by a forged packet, a reordered packet, or a restarted owner that
+    /// has the same generation number as before. The local copy stays unchanged until the owner
+    /// responds with a `Have`.
     pub(super) fn verify_with_owner(&mut self, members: &dyn Members, (id, end): (LogId, u64)) {
         let is_known = self.fetches.get(id).is_some_and(|fetch| fetch.verify_until.is_some());
         // Forged packets can trigger verifications, so the resulting requests to owners are
@@ -111,7 +112,7 @@ impl<M: Memory> Messages<M> {
 
     /// Resynchronizes a log with its owner, whose version is shorter than the local copy or has
     /// different contents.
-    pub(super) fn resync_to_owner(&mut self, id: LogId, owner_extent: &LogExtent) {
+    pub(super) fn resync_with_owner(&mut self, id: LogId, owner_extent: &LogExtent) {
         let now = Timestamp::new(self.now);
         let Some(position) =
             self.logs.update_remote_log(id, |log| log.repair_from_owner(owner_extent, now))
@@ -122,7 +123,7 @@ impl<M: Memory> Messages<M> {
         // No further record will arrive to replace the forged data, so report the end of the state
         // now.
         if position == owner_extent.next {
-            self.report_end_of_state(id);
+            self.report_state_up_to_date(id);
         }
     }
 

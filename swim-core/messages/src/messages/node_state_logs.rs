@@ -22,38 +22,38 @@ const MAX_POSITION_LEN: usize = 10;
 /// Maximum number of states that a node fetches concurrently during the initial sync. The limit
 /// keeps the responses from overflowing buffers along the network path.
 pub(super) const MAX_CONCURRENT_STATE_FETCHES: usize = 8;
-/// Timeout for the initial sync. A node's logs may never match a peer's logs if the node lacks
-/// capacity or the cluster writes continuously. Such a node counts as synchronized after this
-/// timeout, provided that synchronized peers have responded to [`MIN_IDLE_COMPARISONS`] digests
-/// while the node had nothing to fetch.
+/// Timeout for the initial sync. A node may never fully catch up if it is short of memory or the
+/// state keeps changing. After this timeout, it counts as synchronized anyway. Synchronized peers
+/// must first have answered [`MIN_IDLE_COMPARISONS`] digests while it had nothing to download.
 const INITIAL_SYNC_TIMEOUT: Duration = Duration::from_secs(30);
 const MIN_IDLE_COMPARISONS: u8 = 20;
 /// If the initial sync takes longer than this, the node also asks its peers whether they are
 /// synchronized.
 const SLOW_SYNC_THRESHOLD: Duration = Duration::from_secs(1);
-/// How long a node refrains from bootstrapping after a synchronized peer has responded.
+/// How long after hearing from a synchronized peer a node must wait before it may declare itself
+/// synchronized (bootstrap).
 const BOOTSTRAP_HOLDOFF: Duration = Duration::from_secs(20);
 /// Number of peers that receive a digest in each round of the initial sync.
 const INITIAL_SYNC_FANOUT: usize = 4;
-/// If more than [`MAX_POLLED_PEERS`] members start together, each polls a sample of the others for
-/// this long, and needs at least [`MIN_SAMPLE_SIZE`] responses.
+/// How long a node samples its peers' sync status when more than [`MAX_POLLED_PEERS`] members start
+/// together. At least [`MIN_SAMPLE_SIZE`] peers must respond.
 const SAMPLE_TIME: Duration = Duration::from_secs(2);
 const MIN_SAMPLE_SIZE: usize = 4;
-/// If at most this many members start together, each member asks every other member to confirm that
-/// it has received that member's full state.
+/// Maximum number of peers that a node polls one by one when members start together. Each peer is
+/// asked to confirm that the node has that peer's full state.
 const MAX_POLLED_PEERS: usize = 64;
 const MAX_POLLED_PEERS_EMBEDDED: usize = 4;
-/// How long the first member of a cluster waits before telling other members that they are
-/// synchronized. During this time, the first member may not have discovered all members that
-/// started with it.
+/// How long the first member of a cluster waits before telling other members that their initial
+/// state sync is complete. During this time, the first member may not have discovered all members
+/// that started with it.
 const FIRST_MEMBER_DELAY: Duration = Duration::from_secs(1);
 /// How long the set of peers must be unchanged before a node may bootstrap, because members that
 /// start together discover each other one by one.
 const MIN_STABLE_PEERS_TIME: Duration = Duration::from_millis(100);
-/// A log store below this size in bytes counts as small. If a node with a small store has dropped a
-/// member's state, it stops telling peers that they are synchronized, because a peer may have
-/// capacity for the dropped state. A node with a larger store keeps telling them, because otherwise
-/// a state that fits on no member would keep every joining node unsynchronized.
+/// The log store size, in bytes, below which a node that has dropped a member's state stops
+/// confirming its peers' initial sync. Those peers may have room for the dropped state. Nodes with
+/// larger stores keep confirming, so that a state too large for any member cannot block every
+/// joining node's sync.
 const SMALL_STORE_LEN: usize = 16 << 20;
 
 /// Progress of the initial state sync. A node is synchronized once it has bootstrapped the cluster
@@ -68,12 +68,12 @@ pub(super) struct InitialSyncProgress<M: Memory> {
     idle_comparisons: u8,
     /// Whether this node has local state that it has not started to publish yet.
     is_unpublished: bool,
-    /// Whether this node has a small store and has had to drop a member's state.
+    /// Whether this node has little memory for logs and had to drop another member's state.
     lacks_capacity: bool,
     /// When this node first learned of other members.
     started_at: Instant,
-    /// The peers that have reported being unsynchronized, and whose full state this node has.
-    /// Cleared whenever the set of peers changes.
+    /// The peers that are still in their initial sync and have confirmed that this node has their
+    /// full state. Cleared whenever the set of peers changes.
     confirmed: M::List<NodeId, MAX_POLLED_PEERS_EMBEDDED, MAX_POLLED_PEERS>,
     /// A hash of the set of peers, and the time since which that set has been unchanged.
     peers_hash: u64,
@@ -169,7 +169,8 @@ impl<M: Memory> InitialSyncProgress<M> {
         self.confirmed.as_slice().contains(&member)
     }
 
-    /// Returns the first peer after `member` that has not confirmed yet.
+    /// Returns the first peer after `member` that has not yet confirmed that this node has its full
+    /// state.
     fn next_unconfirmed_peer(&self, members: &dyn Members, mut member: NodeId) -> Option<NodeId> {
         for _ in 0..=self.confirmed.as_slice().len() {
             member = members.next_after(member, LayerKind::State.capability())?;
@@ -180,7 +181,7 @@ impl<M: Memory> InitialSyncProgress<M> {
         None
     }
 
-    /// Records that `member` has confirmed that this node has all of its state.
+    /// Records a confirmation from `member` that this node has received that member's full state.
     fn add_confirmation(&mut self, member: NodeId) {
         if !self.is_done && !self.has_confirmed(member) {
             // If the list is full, further confirmations are ignored.
@@ -297,9 +298,9 @@ impl<M: Memory> Messages<M> {
             || !self.fetches.is_empty()
     }
 
-    /// Responds to a matching digest by telling the peer that it has the states of all members. If
-    /// this node is unsynchronized or lacks capacity, it confirms only that the peer has this
-    /// node's state.
+    /// Tells a peer whose anti-entropy digest matches that its initial state sync is complete. If
+    /// this node is still syncing or has dropped a state for lack of memory, it only confirms that
+    /// the peer has this node's own state.
     pub(super) fn respond_to_matching_digest(&mut self, member: NodeId, bucket: DigestBucket) {
         if !self.is_state_layer() {
             return;
@@ -346,7 +347,7 @@ impl<M: Memory> Messages<M> {
     }
 
     /// Sets whether this node has local state that it has not started to publish yet. While the
-    /// flag is set, this node does not tell any peer that the peer has all states.
+    /// flag is set, this node does not confirm that a peer has received the state of all members.
     pub fn set_unpublished(&mut self, is_unpublished: bool) {
         self.initial_sync.is_unpublished = is_unpublished;
     }
@@ -390,8 +391,9 @@ impl<M: Memory> Messages<M> {
         len <= max_len && (self.logs.can_fit(len) || self.logs.find_state_to_evict(len).is_some())
     }
 
-    /// Evicts a much larger state if `len` newly received bytes of a state do not fit. Otherwise a
-    /// few large states would lock out the states of all members that join later.
+    /// Makes room for `len` newly received bytes of a member's state, if necessary, by evicting
+    /// another member's much larger state. Otherwise a few large states would lock out the states
+    /// of all members that join later.
     pub(super) fn evict_larger_state(&mut self, id: LogId, len: usize) {
         if !id.is_state::<M>() || self.logs.can_fit(len) {
             return;
@@ -411,9 +413,9 @@ impl<M: Memory> Messages<M> {
         }
     }
 
-    /// Reports the end of a member's state to the application again, after further bytes were
-    /// announced but turned out not to exist.
-    pub(super) fn report_end_of_state(&mut self, id: LogId) {
+    /// Tells the application that its copy of a member's state is up to date after all, because the
+    /// newer data that was announced does not exist.
+    pub(super) fn report_state_up_to_date(&mut self, id: LogId) {
         let log = self.logs.get(id).filter(|log| id.is_state::<M>() && !log.ends_mid_record());
         if let Some((first, end)) = log.map(|log| (log.first_position(), log.next_position())) {
             let (from, generation) = (id.owner, id.generation);

@@ -31,17 +31,17 @@ impl<M: Memory> Messages<M> {
         let next = next.and_then(|id| members.ring_position(id));
         let verified = match self.pick_verified {
             true => self
-                .member_after_shared_host(members, next)
+                .member_after_successor_host(members, next)
                 .or_else(|| self.random_verified_member(members, next)),
             false => None,
         };
         verified.or_else(|| self.random_live_member(members))
     }
 
-    /// If the ring successor is the first of several members on another host, returns the first
-    /// verified member after that host. The members on that host may all be fake and forward
+    /// Returns the first verified member in the ring after the successor's host, if that is a
+    /// remote host with several members. The members on that host may all be fake and forward
     /// nothing, so this node must announce to the next member itself.
-    fn member_after_shared_host(
+    fn member_after_successor_host(
         &self,
         members: &dyn Members,
         next: Option<RingPosition>,

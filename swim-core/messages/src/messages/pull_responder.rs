@@ -16,8 +16,8 @@ use super::Messages;
 /// [`MessagesConfig::window`](crate::MessagesConfig::window).
 const MAX_PULL_RESPONSE_LEN: u64 = 256 << 10;
 
-/// Rate limit for searching a log for a new reader's start position. A search costs one token, plus
-/// one for every [`RECORDS_PER_SEARCH`] records that it scans.
+/// Rate limit for scanning a log to find where a peer should start reading it. A search costs one
+/// token, plus one for every [`RECORDS_PER_SEARCH`] records that it scans.
 pub(super) const SEARCHES_PER_SECOND: u16 = 8_192;
 const RECORDS_PER_SEARCH: usize = 256;
 

@@ -4,13 +4,13 @@ use serde::Serialize;
 use swim_protocol::storage::{Counter, List};
 use swim_protocol::{Instant, NodeId, PacketWriter};
 
+use crate::advertisement_comparison::LogReadStage;
 use crate::fetch_table::{ByteRange, LogFetch, PendingPull};
 use crate::frame::{
     self, Complete, Confirm, Cookie, Data, Digest, DigestBucket, FrameFlags, Have, LogExtent,
     MAX_GAPS, MissingRanges, Pull, PullRequestId, ResponseHeader,
 };
 use crate::log_buffer::Buffer;
-use crate::log_compare::LogReadStage;
 use crate::log_id::LogId;
 use crate::outbox::UnencodedFrame;
 use crate::replicated_log::{Log, OVERLAP_LEN};
@@ -29,7 +29,7 @@ const DATA_OVERHEAD: usize = 35;
 /// drops large packets, so these packets stay below 576 bytes including encryption and the IP and
 /// UDP headers.
 const MAX_CONTROL_PACKET_LEN: usize = 500;
-/// Minimum number of log bytes for which a range is split to fill the rest of a packet.
+/// Log data is only split to fill the rest of a packet if at least this many bytes fit.
 const MIN_CHUNK_LEN: usize = 64;
 
 /// Number of bytes requested from a log's owner to verify the local copy. This many bytes fit in a
@@ -138,7 +138,7 @@ impl<M: Memory> Messages<M> {
             UnencodedFrame::Digest => {
                 self.write_digest(to, DigestBucket::ALL, &[self.total_checksum()], writer)
             }
-            UnencodedFrame::Bucket(bucket) => self.write_bucket_digest(to, bucket, writer),
+            UnencodedFrame::Bucket(bucket) => self.write_log_list_or_checksums(to, bucket, writer),
         };
         (!fits).then_some(content)
     }
@@ -233,7 +233,7 @@ impl<M: Memory> Messages<M> {
 
     /// Writes a list of all logs in `bucket`, or the checksums of its sub-buckets if the list does
     /// not fit in a packet.
-    fn write_bucket_digest(
+    fn write_log_list_or_checksums(
         &self,
         to: NodeId,
         bucket: DigestBucket,

@@ -4,9 +4,9 @@
 use swim_protocol::micros::Duration;
 
 use super::Log;
+use crate::advertisement_comparison::LogReadStage;
 use crate::frame::LogExtent;
 use crate::log_buffer::Buffer;
-use crate::log_compare::LogReadStage;
 use crate::log_record::RecordInfo;
 use crate::timestamp::Timestamp;
 
@@ -18,8 +18,8 @@ pub(super) struct LogTiming {
     clock_offset: Option<Timestamp>,
     /// When the newest record was written.
     pub(super) last_write: Timestamp,
-    /// The latest time at which a record before the first stored one may have been written. `None`
-    /// if there is no such record within the retention period.
+    /// An upper bound on the write time of the records that precede the stored part of the log.
+    /// `None` if there is no such record within the retention period.
     pub(super) preceding_write: Option<Timestamp>,
     /// Whether `last_write` is within the retention period. Older timestamps are ambiguous, because
     /// timestamps wrap around.
@@ -44,8 +44,8 @@ impl LogTiming {
 impl<B: Buffer + ?Sized> Log<B> {
     /// Updates the estimate of the owner's clock, which showed `theirs` at the local time `now`.
     /// The sample replaces the estimate if it comes from the owner or from a peer with newer data
-    /// (the peer has the log up to `end`). Any other sample is smoothed, because the packet may
-    /// have been delayed.
+    /// (the peer has the log up to `end`). Any other sample only adjusts the estimate gradually,
+    /// because its packet may have been delayed.
     pub(crate) fn update_clock_offset(
         &mut self,
         theirs: Timestamp,
@@ -56,7 +56,7 @@ impl<B: Buffer + ?Sized> Log<B> {
         let measured = theirs.offset_from(now);
         let known = self.timing.clock_offset.filter(|_| !is_exact);
         self.timing.clock_offset =
-            Some(known.map_or(measured, |clock| clock.smooth_offset(measured)));
+            Some(known.map_or(measured, |clock| clock.with_offset_sample(measured)));
     }
 
     /// Updates the estimate of the owner's clock from a peer's advertisement. If no record is
@@ -115,7 +115,8 @@ impl<B: Buffer + ?Sized> Log<B> {
     /// only its owner can compact.
     pub(crate) fn drop_older_than(&mut self, age: Duration, now: Timestamp) {
         let is_state = self.id.kind.is_state();
-        let is_older = |log: &Self| !is_state && log.oldest_age(now).is_some_and(|it| it > age);
+        let is_older =
+            |log: &Self| !is_state && log.oldest_record_age(now).is_some_and(|it| it > age);
         while is_older(self) && self.drop_oldest_record() {}
     }
 
@@ -141,7 +142,7 @@ impl<B: Buffer + ?Sized> Log<B> {
         (self.timing.is_recent, self.timing.preceding_write) = (false, None);
     }
 
-    pub(super) fn oldest_age(&self, now: Timestamp) -> Option<Duration> {
+    pub(super) fn oldest_record_age(&self, now: Timestamp) -> Option<Duration> {
         Some(self.age(&self.record_at(self.first_position)?, now))
     }
 

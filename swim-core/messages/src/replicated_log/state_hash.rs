@@ -6,8 +6,8 @@ use core::hash::Hasher;
 use siphasher::sip::SipHasher24;
 
 use super::Log;
+use crate::advertisement_comparison::LogReadStage;
 use crate::log_buffer::Buffer;
-use crate::log_compare::LogReadStage;
 
 /// The running hash of a state log.
 #[derive(Clone, Copy, Debug, Default)]
@@ -24,9 +24,9 @@ impl<B: Buffer + ?Sized> Log<B> {
         self.state_hash.hash
     }
 
-    /// Advances past the records that have become complete. For a state log, also adds them to the
-    /// hash.
-    pub(super) fn scan_complete_records(&mut self) {
+    /// Advances the log's `complete_position` past all records that have now been fully received.
+    /// For a state log, also adds them to the hash.
+    pub(super) fn advance_past_complete_records(&mut self) {
         while let Some(record) =
             self.record_at(self.complete_position).filter(|it| it.end <= self.next_position)
         {
@@ -42,7 +42,7 @@ impl<B: Buffer + ?Sized> Log<B> {
     pub(super) fn rehash(&mut self) {
         if self.id.kind.is_state() {
             (self.state_hash.hash, self.complete_position) = (0, self.first_position);
-            self.scan_complete_records();
+            self.advance_past_complete_records();
         }
     }
 
@@ -50,8 +50,8 @@ impl<B: Buffer + ?Sized> Log<B> {
     /// `position`, so all earlier records are discarded.
     ///
     /// An honest owner always rewrites its state after the previous compaction record, and
-    /// compaction records that break this rule are ignored. As a result, no owner can make a reader
-    /// hash a record, or search its entries, more than twice.
+    /// compaction records that break this rule are ignored. This bounds the work that a malicious
+    /// log owner can cause: a reader hashes and searches each record at most twice.
     pub(super) fn apply_compaction(&mut self, position: u64, end: u64) {
         if position >= self.state_hash.compacted_at {
             self.discard_up_to(position);
@@ -69,8 +69,8 @@ impl<B: Buffer + ?Sized> Log<B> {
     }
 }
 
-/// Extends the hash chain `before` with one record, using SipHash-2-4. The hash only links records
-/// and does not authenticate them, because every member would have to know the key.
+/// Extends the hash chain `before` with one record, using SipHash-2-4. The hash does not
+/// authenticate records, because that would require a secret key shared by all members.
 fn chain_hash(before: u64, record: &[u8]) -> u64 {
     let mut hasher = SipHasher24::new_with_keys(before, 0);
     hasher.write(record);

@@ -8,7 +8,7 @@
 
 use std::collections::{HashSet, VecDeque};
 
-use crate::log_compare::{
+use crate::advertisement_comparison::{
     AdvertisementAction, LocalCopySummary, LogReadStage, PeerAdvertisement, compare_advertisement,
 };
 

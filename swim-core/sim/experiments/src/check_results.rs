@@ -51,7 +51,7 @@ pub(crate) struct RegeneratedFile {
 
 impl RegeneratedFile {
     /// Counts a metric, and records a difference if its value has changed.
-    pub fn record_comparison(&mut self, command: &str, metric: &str, old: &str, new: &str) {
+    pub fn compare_metric(&mut self, command: &str, metric: &str, old: &str, new: &str) {
         self.count += 1;
         if old != new {
             self.differences.push(format!("swim-sim {command}: {metric} {old} -> {new}"));
@@ -135,7 +135,7 @@ fn remeasure_csv_metrics(old: &str, cache: &mut ResultCache) -> Result<Regenerat
         let value = round_to_six_decimals(cache.get_or_measure(command, metric)?.estimate.value);
         // An empty value means that the measured event never happened.
         let new_value = if value.is_finite() { value.to_string() } else { String::new() };
-        regenerated.record_comparison(command, metric, old_value, &new_value);
+        regenerated.compare_metric(command, metric, old_value, &new_value);
         regenerated.text += &format!("{command},{metric},{new_value}\n");
     }
     Ok(regenerated)

@@ -55,8 +55,9 @@ pub fn mean(samples: &[f64]) -> Estimate {
 /// Estimates the `q`-quantile of the times in `runs`. An infinite time stands for an event that
 /// never happened.
 ///
-/// If each run has at most one time, the confidence interval comes from order statistics.
-/// Otherwise, whole runs are bootstrapped, because the times within a run are correlated.
+/// If each run contributes at most one sample, the confidence interval is computed from order
+/// statistics. Otherwise, whole runs are bootstrapped, because the times within a run are
+/// correlated.
 pub fn quantile(runs: &[Vec<f64>], q: f64) -> Estimate {
     let mut pooled: Vec<f64> = runs.iter().flatten().copied().collect();
     pooled.sort_unstable_by(f64::total_cmp);
@@ -79,7 +80,7 @@ pub fn quantile(runs: &[Vec<f64>], q: f64) -> Estimate {
 
 /// Estimates a proportion from each run's `(hits, total)`.
 ///
-/// If each run has at most one case, the confidence interval is the Wilson score interval.
+/// If `total` is at most 1 in every run, the confidence interval is the Wilson score interval.
 /// Otherwise, whole runs are bootstrapped, because the cases within a run are correlated. If all or
 /// none of the cases are hits, bootstrapping is uninformative and the rule of three is used
 /// instead.

@@ -52,7 +52,7 @@ pub struct FlappingExperiment {
 
     /// What happens at the end of --duration.
     #[arg(long, value_enum, default_value = "recover")]
-    then: FaultEnding,
+    then: ActionAfterFault,
 
     /// Spread the members over eight regions. Use with --profile wan.
     #[arg(long)]
@@ -78,7 +78,7 @@ enum GrayFailure {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
-enum FaultEnding {
+enum ActionAfterFault {
     /// The faulty members recover.
     Recover,
     /// The hosts of the faulty members crash.
@@ -95,7 +95,7 @@ impl Experiment for FlappingExperiment {
     }
 
     fn faulty_node_count(&self) -> usize {
-        self.faulty + usize::from(self.then == FaultEnding::CrashHealthy)
+        self.faulty + usize::from(self.then == ActionAfterFault::CrashHealthy)
     }
 
     fn run(&self, trial: &Trial) -> Result<Vec<Measurement>, Failure> {
@@ -107,20 +107,20 @@ impl Experiment for FlappingExperiment {
         let mut measurements = self.run_fault_phase(&mut testbed, &faulty, &mut lists)?;
 
         let victims = match self.then {
-            FaultEnding::Recover => {
+            ActionAfterFault::Recover => {
                 self.set_fault_active(&mut testbed, &faulty, false);
                 let time = lists
-                    .run_until_all_listed(&mut testbed)?
-                    .map(|time| time + self.final_inactive_duration());
+                    .run_until_listed_as_healthy(&mut testbed)?
+                    .map(|time| time + self.fault_inactive_time_at_end());
                 measurements.push(Measurement::time("back in all lists", time));
                 return Ok(testbed.finish_with_common_measurements(measurements));
             }
-            FaultEnding::CrashHealthy => testbed.pick_faulty_nodes(1),
-            FaultEnding::Crash | FaultEnding::Kill => faulty,
+            ActionAfterFault::CrashHealthy => testbed.pick_faulty_nodes(1),
+            ActionAfterFault::Crash | ActionAfterFault::Kill => faulty,
         };
         for &victim in &victims {
             match self.then {
-                FaultEnding::Kill => testbed.cluster.kill_process(victim),
+                ActionAfterFault::Kill => testbed.cluster.kill_process(victim),
                 _ => testbed.cluster.crash_host(victim),
             }
         }
@@ -194,7 +194,7 @@ impl FlappingExperiment {
     }
 
     /// Returns how long an intermittent fault has already been inactive when the fault phase ends.
-    fn final_inactive_duration(&self) -> Duration {
+    fn fault_inactive_time_at_end(&self) -> Duration {
         if !self.is_intermittent() {
             return Duration::ZERO;
         }
@@ -278,7 +278,10 @@ impl FlapTracker {
 
     /// Runs until every observer lists every faulty member again. Returns the elapsed time, or
     /// `None` on timeout.
-    fn run_until_all_listed(&mut self, testbed: &mut Testbed) -> Result<Option<Duration>, Failure> {
+    fn run_until_listed_as_healthy(
+        &mut self,
+        testbed: &mut Testbed,
+    ) -> Result<Option<Duration>, Failure> {
         let mut waited = Duration::ZERO;
         while !self.unlisted.is_empty() && waited < MAX_WAIT {
             self.step_and_count_flaps(testbed)?;

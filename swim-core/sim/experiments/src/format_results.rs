@@ -46,8 +46,8 @@ pub(crate) fn format_table(columns: &[ExperimentResult]) -> String {
 }
 
 /// Returns the distinct row labels of all columns: the options, the number of runs, and the
-/// metrics. A metric is omitted if its upper confidence bound is zero in every column that reports
-/// the metric.
+/// metrics. A metric is omitted if it is always zero, including the upper bound of its confidence
+/// interval.
 fn row_labels(columns: &[ExperimentResult]) -> Vec<String> {
     let settings = columns.iter().flat_map(|column| &column.settings).map(|(option, _)| option);
     let metrics = columns.iter().flat_map(|column| &column.metrics);

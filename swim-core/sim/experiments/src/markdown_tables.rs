@@ -56,7 +56,7 @@ fn remeasure_table_row(
     let command = cells[cells.len() - 1].split('`').nth(1).ok_or_else(malformed)?.to_owned();
     for (cell, key) in cells[first_metric..].iter_mut().zip(keys) {
         let value = format_metric(cache.get_or_measure(&command, key)?);
-        regenerated.record_comparison(&command, key, cell, &value);
+        regenerated.compare_metric(&command, key, cell, &value);
         *cell = value;
     }
     Ok(format!("| {} |", cells.join(" | ")))

@@ -25,8 +25,7 @@ pub enum MeasuredValue {
         /// The total number of cases.
         total: u64,
     },
-    /// The time until each of several events, or `None` if an event did not happen within the time
-    /// limit.
+    /// How long each awaited event took to occur, or `None` for an event that timed out.
     Times(Vec<Option<Duration>>),
 }
 
@@ -41,13 +40,13 @@ impl Measurement {
         Self { name, value: MeasuredValue::Proportion { hits, total } }
     }
 
-    /// Creates a measurement of the time until a single event.
+    /// Creates a measurement of how long one event took to occur.
     pub fn time(name: &'static str, time: Option<Duration>) -> Self {
         Self { name, value: MeasuredValue::Times(vec![time]) }
     }
 
-    /// Creates the "first detection" and "full dissemination" measurements from each failure's pair
-    /// of times.
+    /// Creates the "first detection" and "full dissemination" measurements, given both times for
+    /// each failed member.
     pub fn detection_times(times: &[[Option<Duration>; 2]]) -> [Self; 2] {
         let [first, all] = [0, 1].map(|which| times.iter().map(|times| times[which]).collect());
         [

@@ -47,8 +47,8 @@ impl OverlayGraph {
         in_degrees.iter().rev().take(count).sum()
     }
 
-    /// Returns the number of table rows that list a failed member as live. Such stale rows are not
-    /// counted as edges of the graph.
+    /// Returns the number of table rows that list a failed member as live. These rows are not edges
+    /// of the overlay graph.
     pub fn stale_row_count(&self) -> usize {
         self.stale_row_count
     }

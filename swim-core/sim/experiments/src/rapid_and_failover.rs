@@ -109,7 +109,7 @@ impl Experiment for RapidPaperExperiment {
             let events = testbed.step_and_take_events(STEP)?;
             watch.count_changes(events.iter().filter(|event| event.node == healthy[0]));
             elapsed += STEP;
-            if removed_after.is_none() && testbed.cluster.agree_on_view(&healthy) {
+            if removed_after.is_none() && testbed.cluster.all_agree_on_view(&healthy) {
                 removed_after = Some(elapsed);
             }
         }
@@ -246,7 +246,7 @@ fn cluster_with_stable_view(trial: &Trial) -> Result<Testbed, Failure> {
     let is_created = matches!(cluster.bootstrap_views(0, Bootstrap::First), Some(Ok(_)));
     cluster.expect("the bootstrap succeeds", is_created)?;
     cluster.expect_within(MAX_WAIT, "all members join the view", |cluster| {
-        cluster.agree_on_view(&all)
+        cluster.all_agree_on_view(&all)
     })?;
     cluster.run_for(10 * SECOND + phase)?;
     cluster.take_events();

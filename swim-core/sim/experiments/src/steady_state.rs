@@ -66,7 +66,7 @@ impl Experiment for IdleExperiment {
         testbed.start_measuring_traffic();
         self.run_with_metadata_changes(&mut testbed, self.duration)?;
         testbed.stop_measuring_traffic();
-        let packets = testbed.packets_per_node_and_second() * trial.nodes as f64;
+        let packets = testbed.packet_rate_per_node() * trial.nodes as f64;
         Ok(testbed.finish_with_common_measurements(vec![Measurement::mean(
             "packets per second, all nodes",
             packets,

@@ -182,7 +182,7 @@ impl Testbed {
         self.window.rates = Some((rate(packets), rate(bytes)));
     }
 
-    /// Returns the mean number of bytes sent per running node since the traffic window opened.
+    /// Returns the mean number of bytes sent per running node since traffic measurement started.
     pub fn bytes_sent_per_node(&self) -> f64 {
         let bytes = self.cluster.run_summary().counts.bytes_sent - self.window.bytes;
         bytes as f64 / self.cluster.live_nodes().count().max(1) as f64
@@ -236,14 +236,14 @@ impl Testbed {
             .len() as u64
     }
 
-    /// Returns the mean number of packets sent per node per second, or zero until the traffic
-    /// window is closed.
-    pub fn packets_per_node_and_second(&self) -> f64 {
+    /// Returns the mean number of packets sent per node per second, or zero if traffic is still
+    /// being measured.
+    pub fn packet_rate_per_node(&self) -> f64 {
         self.window.rates.map_or(0.0, |(packets, _)| packets)
     }
 
     /// Appends the measurements common to all experiments to `measurements` and returns the list.
-    /// Closes the traffic window if it is still open.
+    /// Stops measuring traffic if the measurement is still running.
     pub fn finish_with_common_measurements(
         mut self,
         mut measurements: Vec<Measurement>,
@@ -301,7 +301,7 @@ impl Trial {
 pub(crate) struct DetectionTracker {
     since: Instant,
     victims: Vec<usize>,
-    /// For each victim, the time at which the last healthy node stopped listing it as live.
+    /// For each failed member, the time by which all healthy nodes had detected the failure.
     detected_at: Vec<Option<Instant>>,
 }
 

@@ -20,7 +20,7 @@ const CONFIRM: u8 = 44;
 const RETRY: u8 = 45;
 const STATE_KIND_OFFSET: u8 = 8;
 const STATE_LOG_KIND: u8 = 3;
-/// The kind of record that restarts a member's state from scratch.
+/// The record kind that compacts a state log by discarding earlier records.
 const START_RECORD: u8 = 5;
 const ENTRIES_RECORD: u8 = 4;
 
@@ -126,7 +126,7 @@ impl PacketForger<'_> {
         }
     }
 
-    /// Returns a random state record, which either sets an entry or restarts the state.
+    /// Returns a random state record, which either sets a state entry or compacts the state log.
     fn random_state_record(&mut self) -> Vec<u8> {
         let (kind, content) = match self.rng.below(2) {
             0 => (START_RECORD, vec![self.rng.below(128) as u8]),

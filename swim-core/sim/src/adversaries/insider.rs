@@ -49,24 +49,25 @@ pub enum InsiderAttack {
     NackAll,
     /// Sends digests that never match, and member tables full of fake members.
     FakeMembers,
-    /// Spoofs packets from other members, with probe periods chosen so that no member probes the
-    /// victim.
+    /// Tries to keep the victim from being probed, by spoofing the protocol period numbers from
+    /// which members derive their probe targets.
     SuppressProbes {
         /// The index of the victim.
         victim: usize,
     },
     /// Attacks the message and state layers. Announces fake members that use these layers, and
-    /// forges claims about the logs of all members: their lengths, positions, starts and ages, and
-    /// the contents of states.
+    /// forges claims about the logs of all members: their lengths, positions, start offsets and
+    /// ages, and the replicated state that they contain.
     ForgeLogs,
 }
 
-/// How far the incarnations that a Byzantine member sends are ahead of the known ones.
+/// How much a Byzantine member inflates the incarnation numbers in its forged updates.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum IncarnationSkew {
     /// Ahead by this many incarnations.
     By(u32),
-    /// Ahead by the maximum incarnation skew that nodes accept, counted from the last refutation.
+    /// The largest incarnation increase that nodes still accept, relative to the member's last
+    /// refutation.
     AtLimit,
     /// The largest incarnation that the wire format can represent.
     Max,
@@ -78,11 +79,11 @@ impl Cluster {
     /// Sends one forged packet from the Byzantine member `node`, if it is running.
     pub(super) fn send_insider_packet(&mut self, node: usize, insider: Insider) {
         let others = self.live_peers_of(node);
-        let Some(local) = self.local_member_of(node).filter(|_| !others.is_empty()) else {
+        let Some(local) = self.own_member_record(node).filter(|_| !others.is_empty()) else {
             return;
         };
         let victim = match insider.fault {
-            InsiderAttack::Impersonate { victim } => self.local_member_of(victim),
+            InsiderAttack::Impersonate { victim } => self.own_member_record(victim),
             _ => None,
         };
         let timestamp =
@@ -110,7 +111,7 @@ impl Cluster {
         let Some(Insider { fault, .. }) = self.adversaries.insider_attack_of(node) else {
             return false;
         };
-        let Some(local) = self.local_member_of(node) else { return false };
+        let Some(local) = self.own_member_record(node) else { return false };
         let InFlightPacket { from, ref bytes, .. } = *self.queue.packet(id);
         let decrypted = self.key_holder.decrypt_or_pass_through(bytes, self.now);
         let message = Packet::<SimAddress>::parse(decrypted).ok().and_then(|packet| packet.message);
@@ -169,7 +170,7 @@ impl Cluster {
         self.route_packet(node, flight);
     }
 
-    fn local_member_of(&self, node: usize) -> Option<KnownMember> {
+    fn own_member_record(&self, node: usize) -> Option<KnownMember> {
         to_known_member(self.node(node)?.local())
     }
 }

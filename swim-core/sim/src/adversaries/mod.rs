@@ -33,7 +33,7 @@ use outsider::CapturedPacket;
 /// Maximum number of captured packets. Beyond this limit, each new packet replaces a random old
 /// one.
 const MAX_CAPTURED: usize = 4_096;
-/// The address number of the first outsider.
+/// The index of the simulated address assigned to the first outside attacker.
 const FIRST_OUTSIDER_ADDRESS: u32 = 1 << 21;
 /// XORed with the seed so that the adversaries' random numbers are independent of the cluster's.
 const RNG_STREAM: u64 = 0x6d61_6c69_6365;
@@ -83,7 +83,7 @@ impl Adversary {
 #[derive(Debug)]
 pub(super) struct Adversaries {
     all: Vec<Adversary>,
-    /// The number of adversaries at the start of `all` that have been stopped.
+    /// The number of stopped adversaries. They are the first entries of `all`.
     stopped: usize,
     captured: Vec<CapturedPacket>,
     reflected_bytes: u64,

@@ -59,7 +59,8 @@ pub enum OutsiderAttack {
         /// Whether the packets are join requests. Otherwise they are acks.
         is_join: bool,
     },
-    /// Spoofs packets from members, with probe periods chosen so that no member probes the victim.
+    /// Tries to keep the victim from being probed, by spoofing the protocol period numbers from
+    /// which members derive their probe targets.
     SuppressProbes {
         /// The index of the victim.
         victim: usize,
@@ -105,7 +106,7 @@ pub(super) struct CapturedPacket {
 
 /// An attack packet that is ready to send.
 pub(super) struct AttackPacket {
-    /// The source address that matches the packet's contents.
+    /// The address of the sender that the packet claims to come from.
     from: SimAddress,
     to: SimAddress,
     pub bytes: Vec<u8>,

@@ -19,7 +19,7 @@ use super::insider::IncarnationSkew;
 
 /// Maximum number of updates in a random packet.
 const MAX_UPDATES: usize = 6;
-/// The first address number that is never assigned to a node.
+/// The start of the range of simulated addresses that are never assigned to a node.
 const FIRST_UNUSED_ADDRESS: u32 = 1 << 20;
 /// The first ID used for fake members. The IDs of real members have only 56 bits.
 const FIRST_FAKE_ID: u64 = 1 << 60;
@@ -101,8 +101,8 @@ impl<'a> PacketForger<'a> {
     }
 
     /// Builds a packet, spoofed as coming from `sender`, whose probe period number is chosen so
-    /// that `to` does not select `victim` as its probe target. `to` always adopts the forged period
-    /// number, because the number grows with `second`.
+    /// that `to` does not select `victim` as its probe target. The forged protocol period number
+    /// increases with `second`, so the recipient always accepts it as newer than its own.
     pub fn probe_suppression_packet(
         &self,
         sender: KnownMember,

@@ -26,9 +26,9 @@ const SLEEP: Duration = Duration::from_secs(20);
 pub struct ReflectionAttack {
     /// The number of members to announce in each packet. Members that do not fit are omitted.
     pub members: u8,
-    /// How the addresses of these members are distributed.
+    /// How the announced members' addresses are spread over the target's hosts and ports.
     pub spread: TargetAddressSpread,
-    /// What the packet claims about these members.
+    /// The forged status of the announced members.
     pub claim: ForgedMemberStatus,
 }
 
@@ -43,7 +43,8 @@ pub enum TargetAddressSpread {
     Hosts,
 }
 
-/// What a packet claims about the members at the third party's addresses.
+/// The status that a forged packet reports for the members that it places at the reflection
+/// target's addresses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ForgedMemberStatus {
     /// Fake members are alive.
@@ -52,9 +53,10 @@ pub enum ForgedMemberStatus {
     Asleep,
     /// Fake members are suspected.
     Suspect,
-    /// Fake members are dead, and were last seen at those addresses.
+    /// The packet reports fake members as dead, with last known addresses that belong to the
+    /// attack's target.
     Dead,
-    /// Real members have moved to those addresses.
+    /// The packet claims that real members have moved to addresses of the attack's target.
     Moved,
 }
 

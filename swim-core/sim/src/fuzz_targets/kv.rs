@@ -27,8 +27,8 @@ const UNIX_TIME: u64 = 1_800_000_000_000;
 /// and the current time mistakenly given in microseconds.
 const FORGED_TIMESTAMPS: [u64; 5] =
     [0, UNIX_TIME - 200, UNIX_TIME + 20_000, UNIX_TIME * 17, UNIX_TIME * 1_000];
-/// How long the members need to take over replication of a value and to decide what to do with old
-/// values.
+/// How long to wait for the KV store to settle, which includes taking over the replication of
+/// values and handling old values.
 const SETTLING_MILLIS: u64 = 15_000;
 
 /// Fuzzes the KV store. At the end, both honest members must have the same values and must be able

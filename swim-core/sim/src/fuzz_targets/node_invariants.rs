@@ -17,8 +17,8 @@ use super::snapshot::check_round_trip;
 pub(super) struct InvariantChecker {
     rows: BTreeMap<NodeId, LastObservedRow>,
     reported: BTreeMap<NodeId, EventImpliedState>,
-    /// A copy of the other members' rows, maintained as an application would by following
-    /// `poll_change`.
+    /// A mirror of the member table without the local node, updated from `poll_change` as an
+    /// application would do.
     table_copy: BTreeMap<NodeId, CopiedRow>,
     rows_gone: u64,
     packets: u64,
@@ -69,7 +69,8 @@ impl InvariantChecker {
         };
     }
 
-    /// Discards the tracked history. Call this when events were not polled or a row was removed.
+    /// Discards the tracked history. Call this after skipping some of the node's events or removing
+    /// a member from its table.
     pub fn reset(&mut self) {
         self.rows.clear();
         self.reported.values_mut().for_each(|reported| *reported = EventImpliedState::Missed);
@@ -81,7 +82,7 @@ impl InvariantChecker {
         self.check_rows_monotonic(node);
         self.check_events_match_table(node);
         self.check_all_changes_reported(node);
-        self.check_counters(node);
+        self.check_traffic_counters(node);
         check_snapshot_round_trip(node);
     }
 
@@ -148,7 +149,7 @@ impl InvariantChecker {
         assert_eq!(self.table_copy.len() + 1, node.members().count(), "a removal was not reported");
     }
 
-    fn check_counters<S: Storage>(&self, node: &Node<u16, S>) {
+    fn check_traffic_counters<S: Storage>(&self, node: &Node<u16, S>) {
         let stats = node.stats().widened();
         assert_eq!((stats.packets_sent, stats.bytes_sent), (self.packets, self.bytes));
     }

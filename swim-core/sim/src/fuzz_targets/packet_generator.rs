@@ -245,12 +245,18 @@ impl<S: Storage> PacketGenerator<'_, S> {
 
     fn random_pull(&self, bytes: &mut FuzzInput<'_>, seq: u32) -> Pull {
         let (from, last) = (bytes.read_u64_from_byte(), bytes.read_u64_from_byte());
-        Pull { seq, cookie: self.random_cookie(bytes), from, last, max_len: random_max_len(bytes) }
+        Pull {
+            seq,
+            cookie: self.random_cookie(bytes),
+            from,
+            last,
+            max_len: random_max_packet_len(bytes),
+        }
     }
 
     fn random_sync(&self, bytes: &mut FuzzInput<'_>, seq: u32) -> Sync {
         let (cookie, step) = (self.random_cookie(bytes), bytes.read_u8() % 16);
-        Sync { seq, cookie, step, max_len: random_max_len(bytes) }
+        Sync { seq, cookie, step, max_len: random_max_packet_len(bytes) }
     }
 
     fn random_cookie(&self, bytes: &mut FuzzInput<'_>) -> u32 {
@@ -355,7 +361,7 @@ fn random_member_count(bytes: &mut FuzzInput<'_>) -> u32 {
     }
 }
 
-fn random_max_len(bytes: &mut FuzzInput<'_>) -> u16 {
+fn random_max_packet_len(bytes: &mut FuzzInput<'_>) -> u16 {
     bytes.choose(&[1_400, 127, 128, 512, 65_535, 0])
 }
 
@@ -373,5 +379,10 @@ fn random_join_reject(bytes: &mut FuzzInput<'_>, seq: u32) -> JoinReject {
 
 fn random_sync_reply(bytes: &mut FuzzInput<'_>, seq: u32) -> SyncReply {
     let step = bytes.read_u8() % 16;
-    SyncReply { seq, step, members: random_member_count(bytes), max_len: random_max_len(bytes) }
+    SyncReply {
+        seq,
+        step,
+        members: random_member_count(bytes),
+        max_len: random_max_packet_len(bytes),
+    }
 }

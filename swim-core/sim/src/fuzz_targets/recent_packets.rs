@@ -27,7 +27,7 @@ pub(super) struct RecentPackets {
     packets: VecDeque<SentPacket>,
     seqs: VecDeque<u32>,
     ranges: VecDeque<SortKeyRange>,
-    /// The hashes in the most recent sync entry that had any.
+    /// The member table hashes that the node most recently sent during anti-entropy sync.
     pub values: Vec<[u8; 4]>,
     /// The most recent cookie.
     pub cookie: u32,

@@ -33,22 +33,25 @@ pub(super) struct RequestTracker {
     /// The addresses that have proved that they know the encryption key, or a sequence number or
     /// cookie sent by the node.
     verified: BTreeSet<u16>,
-    /// The length of the longest packet from each address, plus the overhead of an encrypted reply.
+    /// The reply size limit for each address: the longest packet received from it, plus the
+    /// encryption overhead.
     max_len: BTreeMap<u16, usize>,
     /// Whether the node may have outstanding requests that the driver has not seen.
     has_missed_packets: bool,
-    /// Whether the input may contain secrets that were never sent. The fuzzer observes comparisons,
-    /// so it can learn secrets and write them into raw packets.
+    /// Whether the fuzzer may have guessed sequence numbers or cookies that the node never sent.
+    /// The fuzzer observes comparisons, so it can learn secrets and write them into raw packets.
     may_guess_secrets: bool,
 }
 
 struct ReceivedRequest {
     from: u16,
     message: Message<u16>,
-    /// Maximum length of a reply, unless `from` is verified.
+    /// Maximum length of a reply, unless the source address `from` has been proven not to be
+    /// spoofed.
     max_len: usize,
     is_from_member: bool,
-    /// For a ping request, whether its target has since acked a ping from the node.
+    /// Whether the target of this ping-req has acked a ping from the node since the request
+    /// arrived.
     is_acked: bool,
 }
 

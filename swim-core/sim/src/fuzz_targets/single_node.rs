@@ -44,8 +44,8 @@ const VICTIM: u16 = 1_000;
 /// Feeds a single node with inputs derived from `bytes`: packets from members, unknown nodes and a
 /// correct peer, invalid packets, time that advances, jumps or goes backward, ICMP port unreachable
 /// errors, and all commands. After each input, polls the node's output and checks the invariants.
-/// Some inputs run on both fixed and growable tables of the same size, and must produce identical
-/// output.
+/// Some fuzzer inputs run twice, with fixed-size and with growable member tables of equal capacity,
+/// and both runs must produce identical output.
 ///
 /// # Panics
 ///
@@ -323,8 +323,8 @@ impl<S: Storage> NodeDriver<S> {
         self.receive(sent.transmit.to, &sent.bytes);
     }
 
-    /// Encrypts a packet if the node expects encryption. One time in four, does the opposite of
-    /// what the node expects.
+    /// Encrypts a packet if the node expects encryption. One packet in four deliberately uses the
+    /// wrong mode: cleartext instead of encrypted, or the reverse.
     fn maybe_encrypt(&mut self, bytes: &mut FuzzInput<'_>, packet: Vec<u8>) -> Vec<u8> {
         let Some(encryption_mode) = self.node.encryption_mode() else { return packet };
         let as_wanted = bytes.read_u8() < 192;
@@ -356,7 +356,7 @@ impl<S: Storage> NodeDriver<S> {
         self.last_packet = datagram.to_vec();
         let (cleartext, is_encrypted) = self.decrypt(datagram);
         let packet = Packet::<u16>::parse(&cleartext).ok();
-        let rows = peer_table_rows(&self.node);
+        let rows = other_member_rows(&self.node);
         let stats = self.node.stats().widened();
         let incarnation = self.node.incarnation();
 
@@ -364,7 +364,7 @@ impl<S: Storage> NodeDriver<S> {
         let outcome = self.node.handle_datagram(from, &mut copy, self.now);
 
         if let Err(rejected) = outcome {
-            assert_eq!(peer_table_rows(&self.node), rows, "{rejected} has changed the table");
+            assert_eq!(other_member_rows(&self.node), rows, "{rejected} has changed the table");
             self.outputs.push(RecordedOutput::Rejected(rejected));
         }
         let Some(packet) = packet else { return assert!(outcome.is_err()) };
@@ -553,7 +553,7 @@ impl<S: Storage> NodeDriver<S> {
 }
 
 /// Returns the table rows of all members other than the local node.
-fn peer_table_rows<S: Storage>(
+fn other_member_rows<S: Storage>(
     node: &Node<u16, S>,
 ) -> Vec<(NodeId, Incarnation, Status, Option<u16>)> {
     let others = node.members().skip(1);

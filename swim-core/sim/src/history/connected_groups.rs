@@ -36,8 +36,8 @@ impl ConnectedGroups {
     }
 
     /// Recomputes every group in which some member is listed as having left, because peers do not
-    /// contact a node that has left. A node that left and then restarted without knowing any peers
-    /// can appear to be in a group only until the leave message from its previous process arrives.
+    /// contact a node that has left. For example, a node may leave and then restart without knowing
+    /// any peers. It becomes disconnected once its peers receive the old leave message.
     fn split_groups_with_left_members(&mut self, cluster: &Cluster) {
         let (to_split, unchanged) =
             self.0.drain(..).partition(|group: &Vec<usize>| cluster.lists_any_as_left(group));
@@ -181,9 +181,9 @@ impl Cluster {
         self.lists_as_live(node, other) || self.processes[node].seeds.contains(&self.address(other))
     }
 
-    /// Returns whether `node` will soon reconnect to `other`. A prompt reconnect requires that
-    /// `node` remembers the address of `other`, and that either `node` has no peers or `other`
-    /// remembers `node` too.
+    /// Returns whether `node` will soon reconnect to `other`. For a prompt reconnect, `node` must
+    /// still know the address of `other`. In addition, either `node` has no peers or `other` also
+    /// knows the address of `node`.
     fn will_reconnect_soon(&self, node: usize, other: usize) -> bool {
         let is_alone = self.node(node).is_some_and(Node::is_alone);
         self.remembers_address(node, other) && (is_alone || self.remembers_address(other, node))

@@ -9,7 +9,8 @@ use super::FaultHistory;
 const RNG_STREAM: u64 = 0x4157_0129;
 /// Maximum number of nodes, limited because [`ClusterAction`] stores node indices in one byte.
 const MAX_NODES: usize = 250;
-/// Maximum number of faults in a history. One history in eight can have four times as many.
+/// Maximum number of faults in a history. The limit is four times higher for one in eight generated
+/// fault schedules.
 const MAX_FAULTS: usize = 8;
 
 /// A function that appends the actions for one kind of fault.
@@ -37,7 +38,7 @@ const WEIGHTED_FAULTS: [(usize, FaultFn); 21] = [
     (2, HistoryGenerator::delay_reads),
     (1, HistoryGenerator::set_metadata),
     (1, HistoryGenerator::forget_member),
-    (3, HistoryGenerator::repeat_random_fault),
+    (3, HistoryGenerator::add_repeated_fault),
 ];
 
 impl FaultHistory {
@@ -120,7 +121,7 @@ impl HistoryGenerator {
 
     /// Appends the same kind of fault several times in a row, with no wait added between the
     /// repetitions.
-    fn repeat_random_fault(&mut self) {
+    fn add_repeated_fault(&mut self) {
         let faults = [
             Self::join_new_node,
             Self::crash_or_kill,
@@ -342,9 +343,8 @@ impl HistoryGenerator {
         }
     }
 
-    /// Lets the clusters run for a while before the first fault, so that faults also hit members
-    /// that have reduced how often they compare tables. That reduction happens after the first few
-    /// seconds.
+    /// Runs the clusters for a while before the first fault. Members compare their tables less
+    /// often after the first few seconds, and faults should be tested in that state too.
     fn warm_up(&mut self) {
         let max = [1_000, 5_000, 20_000, 60_000][self.rng.below(4)];
         self.wait_up_to(max);

@@ -24,7 +24,7 @@ use connected_groups::ConnectedGroups;
 /// How long the member tables may differ after the last fault.
 pub const MAX_SETTLING_TIME: Duration = Duration::from_secs(30);
 /// Maximum time for the cluster to rediscover a restarted node that does not know any members. The
-/// limit allows for the node being one of many dead members that the cluster retries.
+/// limit is generous because the cluster may be trying to reconnect to many other dead members too.
 const MAX_REDISCOVERY_TIME: Duration = Duration::from_secs(300);
 /// How long the member tables must stay equal to count as converged.
 const MIN_STABLE_TIME: Duration = Duration::from_secs(3);
@@ -108,9 +108,9 @@ impl FaultHistory {
     }
 }
 
-/// Clears all persistent faults, and waits until no node is frozen or asleep. The last wake-up
-/// counts as the last fault. The cluster runs briefly first, because a node may have only just
-/// announced its sleep.
+/// Clears all persistent faults, and waits until no node is frozen or asleep. Convergence time is
+/// measured from when the last frozen or sleeping node resumes. The cluster runs briefly first,
+/// because a node may have only just announced its sleep.
 fn clear_all_faults(cluster: &mut Cluster, link: Link) -> Result<(), Failure> {
     cluster.network.heal_partitions();
     cluster.network.link = link;

@@ -12,7 +12,8 @@ use crate::{CheckLevel, Cluster, Failure, Link, Scenario, storage};
 
 const SECOND: Duration = Duration::from_secs(1);
 const FAULT_PHASE_DURATION: Duration = Duration::from_secs(120);
-/// Long enough for members to reconnect after a partition and to complete a probation period.
+/// Maximum time for the cluster to recover. It allows members to reconnect after a partition and to
+/// finish the probation that follows removal from the view.
 const MAX_RECOVERY_TIME: Duration = Duration::from_secs(120);
 /// XORed into the seed so that a history and its cluster use different random streams.
 const RNG_STREAM: u64 = 0x71e5_0001;
@@ -28,7 +29,7 @@ pub struct ViewHistoryStats {
     pub needed_bootstrap: bool,
 }
 
-struct ViewHistoryRunner {
+struct FaultHistoryRunner {
     cluster: Cluster,
     rng: Rng,
     /// The baseline link, without injected faults.
@@ -45,7 +46,7 @@ struct ViewHistoryRunner {
 /// Returns a [`Failure`] if a guarantee is violated, or if the cluster fails to recover even though
 /// most voters still have their disks.
 pub fn run_view_history(name: &'static str, seed: u64) -> Result<ViewHistoryStats, Failure> {
-    let mut run = ViewHistoryRunner::start(name, seed)?;
+    let mut run = FaultHistoryRunner::start(name, seed)?;
     let end = run.cluster.now().saturating_add(FAULT_PHASE_DURATION);
     while run.cluster.now() < end {
         let max_pause = choose(&mut run.rng, &[10, 500, 3_000, 8_000]);
@@ -57,7 +58,7 @@ pub fn run_view_history(name: &'static str, seed: u64) -> Result<ViewHistoryStat
     Ok(ViewHistoryStats { views, handovers: run.cluster.view_oracle.handovers, needed_bootstrap })
 }
 
-impl ViewHistoryRunner {
+impl FaultHistoryRunner {
     fn start(name: &'static str, seed: u64) -> Result<Self, Failure> {
         let mut rng = Rng::new(seed ^ RNG_STREAM);
         let mut millis = |choices: &[u64]| Duration::from_millis(choose(&mut rng, choices));
@@ -181,7 +182,8 @@ impl ViewHistoryRunner {
         let is_held =
             |cluster: &Cluster, target| all.iter().any(|&it| cluster.holds_lease(it, target));
         let is_healthy = |cluster: &Cluster| {
-            cluster.agree_on_view(&all) && LeaseTarget::all().all(|target| is_held(cluster, target))
+            cluster.all_agree_on_view(&all)
+                && LeaseTarget::all().all(|target| is_held(cluster, target))
         };
         cluster.run_until(MAX_RECOVERY_TIME, |it| is_healthy(it) || has_lost_voter_majority(it))?;
         if is_healthy(cluster) {
@@ -198,8 +200,8 @@ impl ViewHistoryRunner {
     }
 }
 
-/// Returns whether all nodes have the latest view, and most of that view's voters have lost their
-/// stored votes.
+/// Returns whether quorum is lost: all nodes have the same membership view, but at least half of
+/// its voters have lost their stored votes.
 fn has_lost_voter_majority(cluster: &Cluster) -> bool {
     let layers: Vec<_> = (0..cluster.len()).filter_map(|node| cluster.views(node)).collect();
     let view = layers[0].view();

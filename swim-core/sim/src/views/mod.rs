@@ -18,7 +18,7 @@ pub use fault_history::{ViewHistoryStats, run_view_history};
 pub use oracle::LeaseTarget;
 pub(super) use oracle::ViewOracle;
 
-/// The role that simulated applications campaign for.
+/// The role in whose leader election the simulated applications run as candidates.
 pub const ROLE: &str = "job";
 /// The retry interval for a disk write that cannot complete yet.
 const SAVE_RETRY_INTERVAL: Duration = Duration::from_millis(100);
@@ -131,7 +131,7 @@ impl Cluster {
     }
 
     /// Returns whether `nodes` all have the same view, and are exactly the members of that view.
-    pub fn agree_on_view(&self, nodes: &[usize]) -> bool {
+    pub fn all_agree_on_view(&self, nodes: &[usize]) -> bool {
         let view = |&node: &usize| self.views(node)?.view();
         let Some(first) = nodes.first().and_then(view) else { return false };
         let is_same = |node| view(node).is_some_and(|view| view.number() == first.number());
@@ -142,7 +142,7 @@ impl Cluster {
 
     /// Returns the number of distinct views that nodes have installed so far.
     pub fn installed_view_count(&self) -> usize {
-        self.view_oracle.view_count()
+        self.view_oracle.distinct_view_count()
     }
 
     /// Returns the number of bytes that a node's views layer has sent, including encryption
@@ -198,8 +198,8 @@ impl Cluster {
         }
     }
 
-    /// Starts a disk write if the views layer requests one, and checks the guarantees. Called after
-    /// each input.
+    /// Starts a disk write if the views layer requests one, and checks the view and lease
+    /// guarantees. Called after each input.
     pub(super) fn poll_and_check_views(&mut self, index: usize) -> Result<(), Violation> {
         let Some(scenario) = self.scenario.views else { return Ok(()) };
         let process = &mut self.processes[index];

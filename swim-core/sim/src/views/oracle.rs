@@ -72,7 +72,7 @@ impl LeaseTarget {
 }
 
 impl ViewOracle {
-    pub fn view_count(&self) -> usize {
+    pub fn distinct_view_count(&self) -> usize {
         self.views.len()
     }
 }
@@ -126,8 +126,8 @@ impl Cluster {
         Ok(())
     }
 
-    /// Records that a node's application has stopped using the leases of one candidacy, or of all
-    /// its candidacies if `candidacy` is `None`.
+    /// Records that a node's application has stopped using the leases that it won as the candidate
+    /// `candidacy`, or all of its leases if `candidacy` is `None`.
     pub(super) fn release_leases(&mut self, node: usize, candidacy: Option<Candidacy>) {
         let starts = self.processes[node].view_host.start_count;
         for holder in self.view_oracle.holders.values_mut() {

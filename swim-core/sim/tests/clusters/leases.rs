@@ -61,7 +61,7 @@ fn bootstrapped(name: &'static str, seed: u64, count: usize) -> Result<Cluster, 
 fn expect_shared_view_and_leader(cluster: &mut Cluster) -> Outcome {
     let nodes: Vec<_> = cluster.live_nodes().collect();
     cluster.expect_within(20 * SECOND, "one view with a leader", |cluster| {
-        cluster.agree_on_view(&nodes)
+        cluster.all_agree_on_view(&nodes)
             && nodes.iter().any(|&it| cluster.holds_lease(it, LeaseTarget::LEADER))
     })
 }

@@ -108,7 +108,7 @@ fn table_transfer_cost(max_len: u16) -> f64 {
     let rows_len = fill(&mut full, 0..10_000, &mut rng);
     let met = Update::alive(full.id(), NodeInfo::new(full.incarnation(), 0, full.address()));
     empty.merge_update(&met, full.address(), false);
-    empty.sync_with(peer(2), 10_001);
+    empty.maybe_start_sync(peer(2), 10_001);
     let bytes = exchange_packets(&mut empty, &mut full, START);
     assert_eq!(empty.table.live_count(), 10_002, "they have met as well");
     println!("a table of 10 000 in {max_len}-byte datagrams: {bytes} bytes for {rows_len}");

@@ -11,8 +11,8 @@ use crate::wire::{
 
 use super::{MAX_ROWS_VISITED, ReplyBuilder, ReplyItem, TYPICAL_ROW_LEN};
 
-/// Minimum number of digests or hashes per range when many ranges compete for space. Using this few
-/// takes more steps, but the fewest bytes in total.
+/// Minimum number of digests or hashes per range when many ranges compete for space. Sending so few
+/// per range takes more round trips, but minimizes the total number of bytes.
 const MIN_VALUES_PER_RANGE: usize = 4;
 
 /// A packet is considered full after this many rows have failed to fit.
@@ -21,7 +21,8 @@ const MAX_SKIPPED_ROWS: usize = 4;
 /// Maximum combined length of the packet header and the message, in bytes.
 const MAX_PREFIX_LEN: usize = 38;
 
-/// Maximum length of an entry excluding its values, in bytes.
+/// Maximum length of a reconciliation entry in bytes, excluding the hashes or digests that it
+/// lists.
 const MAX_ENTRY_OVERHEAD: usize = 13;
 
 /// Typical length of a `Differing` entry, in bytes.
@@ -37,9 +38,9 @@ impl<S: Storage> ReplyBuilder<S> {
     /// retransmit a lost packet.
     ///
     /// Ranges whose items do not fit are listed as differing, so that the peer compares them again.
-    /// Every packet contains more than just that list, so each step makes progress. Returns the
-    /// number of rows written, or `None` without writing anything if the reply belongs to another
-    /// reconciliation.
+    /// A packet never consists only of such postponed ranges, so the reconciliation always makes
+    /// progress. Returns the number of rows written, or `None` without writing anything if the
+    /// reply belongs to another reconciliation.
     pub(crate) fn write<A: Address>(
         &mut self,
         seq: u32,
@@ -78,8 +79,8 @@ impl<S: Storage> ReplyBuilder<S> {
         Some(rows_sent)
     }
 
-    /// Writes the first row for the peer that fits in the empty packet, and returns the position of
-    /// its item.
+    /// Writes the first member record that the peer lacks and that fits in the empty packet.
+    /// Returns its position in the list of reply items.
     fn write_first_fitting_row<A: Address>(
         &self,
         table: &MemberTable<A, S>,
@@ -117,7 +118,7 @@ impl<S: Storage> ReplyBuilder<S> {
             if wanted.is_empty() {
                 continue;
             }
-            let fitting = hashes_that_fit(writer.remaining()).min(wanted.len());
+            let fitting = max_hashes_per_entry(writer.remaining()).min(wanted.len());
             let values = HashList::new(wanted.get(..fitting).unwrap_or_default());
             wrote_any |= fitting > 0 && writer.write_sync_entry(SyncEntry::Wanted(range, values));
             if fitting < wanted.len() {
@@ -276,8 +277,8 @@ fn reserve_bytes(writer: &mut PacketWriter<'_>, len: usize) {
     let _ = writer.reserve(len);
 }
 
-/// Returns how many values fit in an entry of at most `remaining` bytes.
-const fn hashes_that_fit(remaining: usize) -> usize {
+/// Returns how many 4-byte hashes fit in a reconciliation entry of at most `remaining` bytes.
+const fn max_hashes_per_entry(remaining: usize) -> usize {
     remaining.saturating_sub(MAX_ENTRY_OVERHEAD) / 4
 }
 

@@ -8,11 +8,12 @@
 use crate::time::{Duration, Instant};
 use crate::wire::{Digest, HashHalf};
 
-/// How long a tracked difference is kept before another can replace it, as a multiple of the time
-/// for which a difference must persist.
+/// How long to keep watching one digest difference before switching to another, as a multiple of
+/// `persistence_time`.
 const RETENTION_FACTOR: u32 = 3;
 
-/// The difference between the fingerprints of two member tables, for one half of the hash sum.
+/// The arithmetic difference between the fingerprints of two member tables. A fingerprint is the
+/// low or high 32 bits of the sum of a table's record hashes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct DigestDifference {
     half: HashHalf,

@@ -37,11 +37,12 @@ pub(crate) struct SyncPeer<A> {
 pub(crate) enum SyncKind {
     /// Pulls the rows with sort keys from `from` to `last`, one page at a time.
     Pull { from: u64, last: u64, pages: u16 },
-    /// A range-based reconciliation in which both peers together have sent `step` steps.
+    /// Finds the differences between two member tables by comparing ranges. `step` counts the
+    /// packets exchanged so far, in both directions.
     Reconcile { step: u8 },
 }
 
-/// The effect of a received page on its pull session.
+/// How a received page affects the download of a peer's member table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum PageOutcome {
     /// The page is a duplicate or belongs to no session.
@@ -53,8 +54,8 @@ pub(crate) enum PageOutcome {
 }
 
 impl<A> SyncSession<A> {
-    /// Records a received page that covers the keys before `next`. A `next` of 0 marks the last
-    /// page.
+    /// Records that a page of the peer's member table has arrived, covering the sort keys before
+    /// `next`. A `next` of 0 marks the last page.
     pub(super) fn record_page(&mut self, next: u64) -> PageOutcome {
         let SyncKind::Pull { from, last, pages } = &mut self.kind else {
             return PageOutcome::Stale;

@@ -356,21 +356,21 @@ fn the_number_of_pages_is_limited() {
 fn a_pull_with_few_rows_is_followed_by_a_reconciliation() {
     let mut sync = converged();
     let mut rng = Rng::new(1);
-    assert!(sync.may_pull_pages());
+    assert!(sync.may_pull_full_table());
     start(&mut sync, 1, PULL, at(0));
     sync.record_transferred_rows(MIN_ROWS_TO_DIVERGE - 1, 0);
     sync.finish_session(1, BACKOFF, &mut rng, at(0));
     sync.record_digest_match(BACKOFF.min_delay);
-    assert!(!sync.may_pull_pages());
+    assert!(!sync.may_pull_full_table());
     session(&mut sync, 0, at(0));
-    assert!(sync.may_pull_pages());
+    assert!(sync.may_pull_full_table());
     start(&mut sync, 2, PULL, at(0));
     sync.record_failure();
     sync.finish_session(2, BACKOFF, &mut rng, at(0));
-    assert!(sync.may_pull_pages(), "a lost one says nothing");
+    assert!(sync.may_pull_full_table(), "a lost one says nothing");
     start(&mut sync, 3, SyncKind::Pull { from: 9, last: 9, pages: 0 }, at(0));
     sync.finish_session(3, BACKOFF, &mut rng, at(0));
-    assert!(sync.may_pull_pages(), "nor does one of a single row");
+    assert!(sync.may_pull_full_table(), "nor does one of a single row");
 }
 
 #[test]
@@ -379,7 +379,7 @@ fn a_pull_with_many_rows_may_be_followed_by_another() {
     start(&mut sync, 1, PULL, at(0));
     sync.record_transferred_rows(MIN_ROWS_TO_DIVERGE, 0);
     sync.finish_session(1, BACKOFF, &mut Rng::new(1), at(0));
-    assert!(sync.may_pull_pages());
+    assert!(sync.may_pull_full_table());
 }
 
 #[test]
@@ -405,12 +405,12 @@ fn a_session_ends_after_too_many_busy_responses() {
 fn many_rows_from_a_peers_session_schedule_a_local_session() {
     let mut sync = converged();
     let mut rng = Rng::new(1);
-    sync.record_rows_from_peer_session(MIN_ROWS_TO_DIVERGE - 1, BACKOFF, &mut rng, at(0));
+    sync.record_rows_from_inbound_sync(MIN_ROWS_TO_DIVERGE - 1, BACKOFF, &mut rng, at(0));
     assert_eq!(sync.deadline(), Instant::MAX);
-    sync.record_rows_from_peer_session(MIN_ROWS_TO_DIVERGE, BACKOFF, &mut rng, at(0));
+    sync.record_rows_from_inbound_sync(MIN_ROWS_TO_DIVERGE, BACKOFF, &mut rng, at(0));
     let next = sync.deadline();
     assert!(next >= at(10) && next < at(30), "{next:?}");
-    sync.record_rows_from_peer_session(MIN_ROWS_TO_DIVERGE, BACKOFF, &mut rng, at(5));
+    sync.record_rows_from_inbound_sync(MIN_ROWS_TO_DIVERGE, BACKOFF, &mut rng, at(5));
     assert_eq!(sync.deadline(), next, "not put off");
     assert!(!sync.is_converged);
 }

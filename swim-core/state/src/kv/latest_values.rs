@@ -18,7 +18,7 @@ const MAX_KEPT_VALUES_LEN: usize = 2 * MAX_KV_STORE_LEN;
 /// tombstones.
 const MAX_KEPT_TOMBSTONES_LEN: usize = MAX_REPLICA_ENTRIES_LEN - MAX_KEPT_VALUES_LEN;
 
-/// Versions, by key, that are candidates for the table but may not all fit.
+/// The versions to store in the table, by key, before any are evicted for lack of space.
 pub(super) type CandidateVersions<'c> = BTreeMap<&'c str, VersionRef<'c>>;
 
 #[derive(Debug, Default)]
@@ -28,7 +28,8 @@ pub(super) struct LatestValueTable {
     revision: u64,
 }
 
-/// The number and total size of the values and tombstones in a table, excluding the horizon.
+/// The number and total size of the values and tombstones in a table, excluding the special
+/// tombstone that marks the latest purge.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct TableUsage {
     pub values: usize,
@@ -42,7 +43,8 @@ impl LatestValueTable {
         self.versions.get(key)
     }
 
-    /// Returns the versions whose keys start with `prefix`, in key order, including the horizon.
+    /// Returns the versions whose keys start with `prefix`, in key order, including the special
+    /// tombstone that marks the latest purge.
     pub(super) fn iter<'t>(
         &'t self,
         prefix: &'t str,
@@ -78,9 +80,9 @@ impl LatestValueTable {
         let mut usage = self.usage;
         for (key, version) in versions {
             if let Some(previous) = self.get(key) {
-                usage.add_or_subtract(key, previous.borrowed(), usize::saturating_sub);
+                usage.adjust_for_version(key, previous.borrowed(), usize::saturating_sub);
             }
-            usage.add_or_subtract(key, version, usize::saturating_add);
+            usage.adjust_for_version(key, version, usize::saturating_add);
         }
         usage
     }
@@ -89,10 +91,10 @@ impl LatestValueTable {
     /// checked the capacity.
     pub(super) fn set(&mut self, key: &str, version: Option<Version>) {
         if let Some(previous) = self.versions.remove(key) {
-            self.usage.add_or_subtract(key, previous.borrowed(), usize::saturating_sub);
+            self.usage.adjust_for_version(key, previous.borrowed(), usize::saturating_sub);
         }
         if let Some(version) = version {
-            self.usage.add_or_subtract(key, version.borrowed(), usize::saturating_add);
+            self.usage.adjust_for_version(key, version.borrowed(), usize::saturating_add);
             self.versions.insert(key.into(), version);
         }
         self.bump_revision();
@@ -129,7 +131,7 @@ impl TableUsage {
         self.values_len > MAX_KEPT_VALUES_LEN || self.tombstones_len > MAX_KEPT_TOMBSTONES_LEN
     }
 
-    fn add_or_subtract(
+    fn adjust_for_version(
         &mut self,
         key: &str,
         version: VersionRef<'_>,
@@ -189,7 +191,8 @@ struct EvictionCandidate<'c> {
     len: usize,
 }
 
-/// A version, with the total space that its writer uses if this version is kept.
+/// A version of a KV value, with a running total of the space used by its writer's versions up to
+/// and including this one.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct CumulativeWriterUsage<'c> {
     writer_total: usize,

@@ -40,21 +40,22 @@ const MIN_TOMBSTONE_TTL: Duration = Duration::from_secs(3_600);
 const MAX_OLD_TOMBSTONES_LEN: usize = 1 << 20;
 /// A writer accepts new keys only while values and tombstones together fit in this many bytes.
 /// Values count toward the limit because deletions are never rejected, so any value can become a
-/// tombstone. The limit covers the old tombstones, a full store, and ten replacements of all keys.
+/// tombstone. The limit leaves room for the old tombstones, a full store, and the tombstones from
+/// replacing every key ten times.
 const MAX_VERSIONS_LEN: usize = MAX_OLD_TOMBSTONES_LEN + 11 * MAX_KV_STORE_LEN;
 /// The interval between sweeps that purge expired tombstones.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(600);
-/// Rate limit, per second, for the scans that check whether all of a writer's versions are stored
-/// before its writes are acknowledged. Only a node whose table is missing versions needs these
+/// The maximum number of scans per second that verify, before sending an ack, that all of a
+/// member's writes are stored locally. Only a node whose table is missing versions needs these
 /// scans.
 const ACK_SCANS_PER_SECOND: u16 = 20;
 /// A node does not replicate values until it is synchronized or has known a peer for this long.
 /// Otherwise every restart would send all saved values to all members.
 const STARTUP_DELAY: Duration = Duration::from_secs(1);
-/// How long the application has after startup to set its state entries before replica entries are
-/// published. The first record of a new process replaces the previous process's entries on all
-/// peers. If that record held only replica entries, the node's regular entries would be missing for
-/// a while.
+/// How long after startup the node avoids replicating KV values that already have a replica, so
+/// that the application can set its own state entries first. The first record of a new process
+/// replaces the previous process's entries on all peers. If that record held only replica entries,
+/// the node's regular entries would be missing for a while.
 const ENTRIES_GRACE_PERIOD: Duration = Duration::from_secs(2);
 /// The minimum time between first seeing a live peer and replicating any [`StaleSnapshotValues`].
 /// The node replicates such a value only if the cluster cannot have deleted it, which it judges by
@@ -68,8 +69,8 @@ const STALE_DROP_DELAY: Duration = Duration::from_secs(10);
 /// The delay between exceeding the capacity and rebuilding the table. All members receive the new
 /// versions during the delay, so a deletion takes effect even if its tombstone is then evicted.
 const REBUILD_DELAY: Duration = Duration::from_secs(1);
-/// The extra delay for each replica entry that the previous rebuild read, so that a flood of
-/// replica entries cannot keep a node busy.
+/// The extra delay before the table is rebuilt, per replica entry that the previous rebuild read.
+/// It keeps a flood of entries from causing constant rebuilds.
 const REBUILD_DELAY_PER_REPLICA_ENTRY: Duration = Duration::from_micros(20);
 
 /// A cluster-wide key-value store that is replicated through the per-node [`State`].
@@ -95,11 +96,11 @@ pub struct KvStore {
     stale_values: Option<StaleSnapshotValues>,
     /// Whether another live member that runs the state layer was known at the last timeout.
     has_live_peer: bool,
-    /// When to next check whether the startup delay is over and whether stale values can be
-    /// resolved.
+    /// When to next check whether replication may start, and whether to keep or drop the values
+    /// restored from a stale snapshot.
     startup_check_at: Option<Instant>,
-    /// Whether peers replicate versions that the local table lacks. While this is set, any change
-    /// may free capacity for those versions.
+    /// Whether peers replicate versions that the local table lacks. While this flag is set, any
+    /// change to the table may make room for the missing versions.
     is_missing_versions: bool,
     rebuild_at: Option<Instant>,
     rebuild_delay: Duration,
@@ -497,8 +498,8 @@ impl KvStore {
         Ok(time)
     }
 
-    /// Returns whether the table has every version that `writer` wrote and still replicates, or a
-    /// newer version of the same key.
+    /// Returns whether every write that `writer` made and still publishes is stored locally or
+    /// superseded by a newer version.
     fn has_all_writes_from(&self, state: &State, writer: NodeId) -> bool {
         state.replica_entries(writer).all(|(key, bytes)| {
             let Some(version) = VersionRef::decode(bytes) else { return false };
@@ -600,8 +601,8 @@ impl KvStore {
         }
     }
 
-    /// Enables replication and resolves stale values once the local node has received its peers'
-    /// values.
+    /// Once the local node has received its peers' values, starts replication and decides whether
+    /// to keep the values restored from a stale snapshot.
     fn finish_startup_if_ready(&mut self, state: &State, members: &dyn Members, now: Instant) {
         self.has_live_peer =
             members.next_after(state.id(), LayerKind::State.capability()).is_some();
@@ -620,7 +621,7 @@ impl KvStore {
             }
         }
         if state.is_synchronized() && self.has_known_peer_for(STALE_KEEP_DELAY, now) {
-            self.resolve_stale_values(now);
+            self.keep_or_drop_stale_values(now);
         }
         if self.stale_values.take_if(|stale| stale.keys.is_empty()).is_some() {
             // Bump the revision so that the values are saved again with a current time.
@@ -631,7 +632,7 @@ impl KvStore {
         self.startup_check_at = is_starting.then(|| now.saturating_add(SETTLE_TIME));
     }
 
-    fn resolve_stale_values(&mut self, now: Instant) {
+    fn keep_or_drop_stale_values(&mut self, now: Instant) {
         let Some(stale) = &self.stale_values else { return };
         // Drop values only while a peer is live. A peer that exited before publishing its values
         // may have been the only other member that had them.

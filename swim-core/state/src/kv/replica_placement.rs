@@ -26,9 +26,10 @@ use crate::record_codec::Entry;
 const REPLICATION_FACTOR: usize = 2;
 /// How long a node waits after a change before it acts, because more changes may be in flight.
 pub(super) const SETTLE_TIME: Duration = Duration::from_millis(100);
-/// The length of a takeover round. If the highest-ranked member has not replicated a value after
-/// one round, the next two members do, then the next four, and so on. Later rounds are needed
-/// because embedded devices and members that are out of memory never take over.
+/// How long to wait for a member to start replicating a value before more members try. If the
+/// highest-ranked member has not replicated a value after one round, the next two members do, then
+/// the next four, and so on. Later rounds are needed because embedded devices and members that are
+/// out of memory never take over.
 const TAKEOVER_ROUND: Duration = Duration::from_secs(1);
 /// The maximum number of keys checked in one call, so that the call does not stall the node. The
 /// remaining keys stay due.
@@ -42,8 +43,8 @@ const MAX_CANDIDATES: usize = 16_384;
 pub(super) struct Replicator {
     /// The entry key and the member ID of every replica entry that peers have published.
     replica_entries: BTreeSet<(Arc<str>, NodeId)>,
-    /// The keys that may have too few or too many replicas. A key is included only if the local
-    /// table has held it at some point since the key was last checked.
+    /// The keys that may have too few or too many replicas. Only keys that have been in the local
+    /// table since their last check are included.
     pending: BTreeMap<Arc<str>, PendingReplicaCheck>,
     /// The keys in `pending`, ordered by their [`due`](PendingReplicaCheck::due) time.
     queue: BTreeSet<(Instant, Arc<str>)>,
@@ -66,7 +67,8 @@ pub(super) struct ReplicationContext<'s> {
     /// `false` during startup, while the local node may not have received its peers' replica
     /// entries yet.
     pub may_replicate: bool,
-    /// Until this time, the local node only takes over values that no other member replicates.
+    /// Until this time, the local node starts replicating a value only if no other member
+    /// replicates it.
     pub grace_period_end: Instant,
     /// The keys that the local node must not replicate yet. See
     /// [`StaleSnapshotValues`](super::snapshot::StaleSnapshotValues).
@@ -108,8 +110,9 @@ impl Replicator {
         }
     }
 
-    /// Restarts the takeover rounds for a key whose version has changed. Without the restart, every
-    /// member would soon replicate a value that changes constantly.
+    /// Restarts the selection of replicas from the highest-ranked member, because the key has a new
+    /// version. Without the restart, every member would soon replicate a value that changes
+    /// constantly.
     pub(super) fn restart_takeover_rounds(&mut self, key: &str, now: Instant) {
         self.unschedule(key);
         self.schedule_check(key, now);
@@ -324,7 +327,7 @@ fn decide_replication(
     now: Instant,
 ) -> ReplicationDecision {
     let key = NodeId::from_name(key).number();
-    let higher_ranked_replicas = count_higher_ranked(key, local_id, &count.replicas);
+    let higher_ranked_replicas = count_higher_ranked_members(key, local_id, &count.replicas);
     // Check again later, because no change is reported if a member's new process publishes the same
     // replica entry as its previous process.
     let recheck_at = count.has_outdated_entry.then(|| now.saturating_add(TAKEOVER_ROUND));
@@ -337,8 +340,8 @@ fn decide_replication(
     }
     // The `missing` highest-ranked members take over immediately. Each further round doubles the
     // number of members that take over.
-    let higher_ranked_idle =
-        count_higher_ranked(key, local_id, candidates).saturating_sub(higher_ranked_replicas);
+    let higher_ranked_idle = count_higher_ranked_members(key, local_id, candidates)
+        .saturating_sub(higher_ranked_replicas);
     let position = higher_ranked_idle.saturating_sub(missing.saturating_sub(1));
     let takeover_at =
         since.saturating_add(TAKEOVER_ROUND.saturating_mul(position.saturating_add(1).ilog2()));
@@ -349,7 +352,7 @@ fn decide_replication(
 }
 
 /// Returns how many of `members` rank higher than the local node for `key`.
-fn count_higher_ranked(key: u64, local_id: NodeId, members: &[NodeId]) -> usize {
+fn count_higher_ranked_members(key: u64, local_id: NodeId, members: &[NodeId]) -> usize {
     let local_rank = rendezvous_rank(key, local_id);
     members.iter().filter(|member| rendezvous_rank(key, **member) > local_rank).count()
 }

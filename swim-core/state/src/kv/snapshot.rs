@@ -41,10 +41,11 @@ pub(super) struct Snapshot<'s> {
 /// whether they were deleted.
 #[derive(Debug)]
 pub(super) struct StaleSnapshotValues {
-    /// The keys for which no other member has published a version yet.
+    /// The restored keys that may have been deleted, because no other member has published a
+    /// version of them yet.
     pub keys: BTreeSet<Arc<str>>,
     pub saved_at: u64,
-    /// The tombstone horizon stored in the snapshot.
+    /// The timestamp of the newest tombstone that had been purged when the snapshot was saved.
     pub horizon: u64,
 }
 

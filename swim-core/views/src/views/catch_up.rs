@@ -12,16 +12,17 @@ use crate::membership_view::{MAX_SEATS, View, ViewChange};
 
 /// The number of recent changes that are kept for lagging members.
 const MAX_LOG_LEN: usize = 64;
-/// The number of frames from peers without a view that a member must receive before it concludes
-/// that no view exists. One frame is not enough, because its sender may have just started and not
-/// found the view yet.
+/// How many frames a member must receive from peers that have no membership view before it
+/// concludes that the cluster is not bootstrapped. One frame is not enough, because its sender may
+/// have just started and not found the view yet.
 const MIN_FRAMES_HEARD: u8 = 4;
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct CatchUpState {
     /// The changes that led to the current view, oldest first.
     log: VecDeque<ViewChange>,
-    /// The view being loaded in pages, whose last seats are still missing.
+    /// The membership view that is being downloaded from a peer page by page and is still
+    /// incomplete.
     loading: Option<View>,
     /// The earliest time for the next fetch request, unless the previous request gets a response
     /// first.
@@ -54,8 +55,9 @@ impl Views {
         self.send(from, FrameBody::Fetch { cookie, loading });
     }
 
-    /// Responds to a fetch with the next change or with a page of the view. `parent` is the number
-    /// of the requester's view, if that view has the same lineage as the local one.
+    /// Responds to a lagging member with the next view change that it missed, or with one page of
+    /// the whole membership view. `parent` is the number of the requester's view, if that view has
+    /// the same lineage as the local one.
     pub(super) fn handle_fetch(&mut self, from: NodeId, parent: Option<u64>, loading: (u64, u16)) {
         if self.view().is_none() || parent >= Some(self.view.number) {
             return;
@@ -116,9 +118,9 @@ impl CatchUpState {
         self.frames_heard = self.frames_heard.saturating_add(1);
     }
 
-    /// Stores a peer's cookie. While a fetch is outstanding, only the cookie of the member being
-    /// fetched from is accepted.
-    pub(super) fn note_cookie(&mut self, from: NodeId, cookie: u32, now: Instant) {
+    /// Stores the cookie that is needed to fetch the membership view from a peer. While a fetch is
+    /// outstanding, only the cookie of the member being fetched from is accepted.
+    pub(super) fn store_fetch_cookie(&mut self, from: NodeId, cookie: u32, now: Instant) {
         let is_waiting = now < self.next_fetch_at;
         match self.source {
             Some((peer, _)) if peer != from && is_waiting => {}
@@ -135,7 +137,7 @@ impl CatchUpState {
         self.highest_peer_view_number
     }
 
-    pub(super) fn has_heard_enough_frames(&self) -> bool {
+    pub(super) fn has_heard_enough_to_bootstrap(&self) -> bool {
         self.frames_heard >= MIN_FRAMES_HEARD
     }
 

@@ -19,23 +19,23 @@ const RENEWAL_TICKS: u32 = 5;
 /// one, so the score grows if fewer than a third of the requests are granted. For comparison, half
 /// of the requests are granted with 30% packet loss in each direction.
 const GRANT_WEIGHT: u8 = 3;
-/// The loss score at which a member withdraws from the view.
+/// The packet loss score at which a member asks to be removed from the membership view.
 const WITHDRAW_LOSS_SCORE: u8 = 40;
 const MAX_LOSS_SCORE: u8 = 60;
 /// The number of attempts per renewal that count toward the loss score. Later attempts are ignored
 /// so that a single outage does not look like persistent packet loss.
 const SCORED_ATTEMPTS: u8 = 3;
-/// The number of renewal attempts after which the lease has expired.
+/// The number of unsuccessful renewal attempts that use up the lease's remaining time.
 const MAX_ATTEMPTS: u8 = 12;
-/// One in this many renewals is also sent to a random member, which may know about a later
-/// bootstrap.
+/// On average, one in this many lease renewals also goes to a random member, to find out whether
+/// the cluster has been bootstrapped again.
 const RENEWALS_PER_LOOKUP: u64 = 8;
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct RenewalState {
     /// The latest grant from each voter in this view, newest first.
     grants: Vec<LeaseGrant>,
-    /// When the local node sent the latest request that a majority granted.
+    /// When the local node sent the latest lease renewal that a majority of the voters granted.
     granted_at: Option<Instant>,
     /// The time since which the local node has had a quorum without interruption.
     quorum_since: Instant,
@@ -68,8 +68,8 @@ impl Views {
         self.force_renewal(now);
     }
 
-    /// Returns when the local node sent the latest request that `voter` granted in the current
-    /// view.
+    /// Returns the send time of the latest lease renewal that `voter` granted in the current
+    /// membership view.
     pub fn last_grant(&self, voter: NodeId) -> Option<Instant> {
         self.renewal.grants.iter().find(|grant| grant.voter == voter).map(|grant| grant.asked_at)
     }
@@ -107,7 +107,7 @@ impl Views {
         // member may have bootstrapped at the same time.
         let is_in_doubt = self.renewal.attempts >= SCORED_ATTEMPTS
             || self.view().is_none()
-            || (self.is_voter() && !self.is_established_member());
+            || (self.is_voter() && !self.is_eligible_for_leases());
         if is_in_doubt || self.next_random().is_multiple_of(RENEWALS_PER_LOOKUP) {
             let member = self.random_member(table).filter(|id| !targets.contains(id));
             targets.extend(member);
@@ -149,7 +149,7 @@ impl Views {
         }
         let is_lossy =
             self.renewal.loss_score >= WITHDRAW_LOSS_SCORE || self.renewal.attempts > MAX_ATTEMPTS;
-        if is_lossy && self.is_established_member() {
+        if is_lossy && self.is_eligible_for_leases() {
             return MembershipIntent::Withdraw;
         }
         if is_lossy && self.renewal.probation_end.is_some() {
@@ -159,7 +159,7 @@ impl Views {
         if self.renewal.probation_end.is_some_and(|end| self.now < end) {
             return MembershipIntent::Stay;
         }
-        self.seat_request().map_or(MembershipIntent::Stay, MembershipIntent::Request)
+        self.pending_candidacy_request().map_or(MembershipIntent::Stay, MembershipIntent::Request)
     }
 
     pub(super) fn handle_renew(&mut self, from: NodeId, timestamp: u32, is_current: bool) {

@@ -1,10 +1,11 @@
 //! Candidacies for roles, and the rules that determine when a candidate holds a lease.
 //!
-//! Voters keep no record of leases. A voter grants leases only until it accepts a next view. A
-//! lease needs grants from a majority, and is counted from when the member *requested* it. Every
-//! lease on a view therefore began before the next view was chosen, and has expired one lease
-//! duration after any member learns of a later view. A candidate that gains a role or a key waits
-//! one lease duration before using it. Roles and keys that keep their holder are not interrupted.
+//! Voters keep no record of leases. A voter stops granting leases on a view once it accepts a
+//! proposal for the next view. A lease needs grants from a majority, and is counted from when the
+//! member *requested* it. Every lease on a view therefore began before the next view was chosen,
+//! and has expired one lease duration after any member learns of a later view. A candidate that
+//! gains a role or a key waits one lease duration before using it. Roles and keys that keep their
+//! holder are not interrupted.
 
 use alloc::collections::BTreeMap;
 use alloc::string::String;
@@ -51,20 +52,23 @@ impl Candidacy {
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct LeaseTracker {
-    /// The roles that the application campaigns for, by ticket.
+    /// The roles that the application campaigns for, keyed by the candidacy's sequence number
+    /// (ticket).
     wanted: BTreeMap<u32, String>,
     last_ticket: u32,
-    /// The local process's seats in the view, keyed by ticket. Each value is the time by which all
-    /// leases that predate the seat have expired.
+    /// When each of the local process's entries (seats) in the view may start holding leases, keyed
+    /// by its sequence number (ticket). By that time, all leases that predate the entry have
+    /// expired.
     ready_at: BTreeMap<u32, Instant>,
     predecessors: Vec<PreviousLeaseHolder>,
     leave: Option<LeaveState>,
 }
 
-/// A seat that was removed from the view but whose process may still be using a lease.
+/// A member or candidate that was removed from the view but may still be using a lease.
 #[derive(Clone, Debug)]
 struct PreviousLeaseHolder {
-    /// The ticket of the local process's seat for the same role.
+    /// The sequence number (ticket) of the local candidacy for the same role, which may have to
+    /// wait for this holder's lease to expire.
     ticket: u32,
     id: NodeId,
     was_older: bool,
@@ -149,9 +153,9 @@ impl Views {
         }
     }
 
-    /// Returns the lease if `holder` is this candidacy's seat and the leases of all earlier holders
-    /// have expired. `could_hold` tells whether a removed seat would have held the lease instead of
-    /// this seat.
+    /// Returns the lease if the view entry `holder` belongs to this local candidacy and the leases
+    /// of all earlier holders have expired. `could_hold` tells whether a candidate that was removed
+    /// from the view could have held the same lease.
     fn lease_if_held(
         &self,
         Candidacy(ticket): Candidacy,
@@ -170,8 +174,8 @@ impl Views {
         (is_ready && !must_wait && now < expires_at).then_some(lease)
     }
 
-    /// Records the seats that `change` removes from the roles that the local process is a candidate
-    /// for.
+    /// Remembers the candidates that `change` removes and that share a role with the local process,
+    /// because they may still hold leases.
     pub(super) fn record_removed_holders(&mut self, change: &ViewChange) {
         let (now, expires_at) = (self.now, self.earlier_leases_expire_at());
         let seats = &self.view.seats;
@@ -204,9 +208,10 @@ impl Views {
         }
     }
 
-    /// Starts the wait for earlier leases to expire, for each new seat of the local process. Also
-    /// starts the probation period if the process was removed from the view.
-    pub(super) fn start_waits_for_new_seats(&mut self) {
+    /// Makes each newly added membership or candidacy of the local process wait until earlier
+    /// leases have expired. Also starts the probation period if the process was removed from the
+    /// view.
+    pub(super) fn start_lease_waits_for_new_seats(&mut self) {
         let was_member = self.is_member();
         let expired_at = self.earlier_leases_expire_at();
         let local = self.view.seats.iter().filter(|seat| self.is_local_seat(seat));
@@ -219,9 +224,9 @@ impl Views {
         }
     }
 
-    /// Returns the seats to request in the next view, or `None` if the current view already has the
-    /// right seats.
-    pub(super) fn seat_request(&self) -> Option<CandidacyRequest> {
+    /// Returns the membership and candidacies that the local process wants in the next view, or
+    /// `None` if the current view already matches.
+    pub(super) fn pending_candidacy_request(&self) -> Option<CandidacyRequest> {
         let LeaseTracker { wanted, ready_at, last_ticket, .. } = &self.leases;
         let can_vote = self.settings.may_vote && self.disk.can_become_voter(self.now);
         let disk = can_vote.then_some(self.disk_id);
@@ -272,7 +277,7 @@ impl Views {
     }
 
     /// Returns whether the local process has been a member for long enough to hold leases.
-    pub(super) fn is_established_member(&self) -> bool {
+    pub(super) fn is_eligible_for_leases(&self) -> bool {
         self.leases.ready_at.get(&0).is_some_and(|&ready_at| self.now >= ready_at)
     }
 
@@ -288,8 +293,8 @@ impl Views {
 }
 
 impl LeaseTracker {
-    /// Makes all local seats wait one lease duration as if they were new, because the process does
-    /// not know which members have held their leases in the meantime.
+    /// Makes the local process wait one lease duration before it holds any lease again, because it
+    /// does not know which members have held the leases in the meantime.
     pub(super) fn restart_lease_waits(&mut self) {
         self.ready_at.clear();
     }

@@ -98,15 +98,17 @@ pub enum Bootstrap {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub struct Stats {
-    /// Views that were installed by applying a change.
+    /// The number of membership views that were installed by applying an incremental change.
     pub changes_applied: u64,
-    /// Views that were loaded as a whole.
+    /// The number of membership views that were loaded in full rather than through an incremental
+    /// change.
     pub views_loaded: u64,
     /// Paxos rounds that the local node has started.
     pub rounds_started: u64,
     /// Saves that failed.
     pub saves_failed: u64,
-    /// Frames that were malformed, or arrived while encryption was not required.
+    /// The number of frames that were rejected because they were malformed, or because the node was
+    /// not set to require encryption.
     pub frames_rejected: u64,
     /// Frames that were dropped because a queue or a table was full.
     pub frames_dropped: u64,
@@ -136,8 +138,8 @@ pub struct Views {
     outbox: VecDeque<(NodeId, Frame)>,
     /// Frames addressed to the local node, which sends requests to itself when it is a voter.
     loopback: VecDeque<Frame>,
-    /// Paxos frames that are waiting for a save, each with the version of the state that must be on
-    /// disk before the frame is sent.
+    /// Outgoing Paxos frames that are held back until the voter's state is on disk, each with the
+    /// state version that must be saved first.
     held_frames: VecDeque<(u64, NodeId, Frame)>,
     /// The time of the latest input.
     now: Instant,
@@ -369,7 +371,7 @@ impl Views {
                 return Err(BootstrapError::ViewExists { number });
             }
             let has_peers = table.next_live_member_after(self.id).is_some();
-            if has_missing_seeds || (has_peers && !self.catch_up.has_heard_enough_frames()) {
+            if has_missing_seeds || (has_peers && !self.catch_up.has_heard_enough_to_bootstrap()) {
                 return Err(BootstrapError::PeersUnknown);
             }
         }
@@ -436,7 +438,7 @@ impl Views {
             FrameBody::Grant { timestamp, is_saved } if is_current => {
                 self.handle_grant(from, timestamp, is_saved)
             }
-            FrameBody::Hint { cookie } => self.catch_up.note_cookie(from, cookie, self.now),
+            FrameBody::Hint { cookie } => self.catch_up.store_fetch_cookie(from, cookie, self.now),
             FrameBody::Fetch { loading, .. } if is_cookie_valid => {
                 self.handle_fetch(from, is_same_lineage.then_some(number), loading);
             }
@@ -526,7 +528,8 @@ impl Views {
         self.install_view(next);
     }
 
-    /// Installs a view without knowing the changes that led to it.
+    /// Replaces the current membership view with a complete new one, instead of applying
+    /// incremental changes.
     fn replace_view(&mut self, view: View) {
         self.catch_up.clear_change_log();
         self.leases.restart_lease_waits();
@@ -545,11 +548,11 @@ impl Views {
         self.planner.reset();
         self.catch_up.allow_next_fetch();
         self.renewal.forget_grants();
-        self.start_waits_for_new_seats();
+        self.start_lease_waits_for_new_seats();
     }
 
-    /// Records a key rotation. The state must be saved again with the new key, or it would be
-    /// rejected as foreign after a restart.
+    /// Records a key rotation. The voter state must be saved again with the new key, or after a
+    /// restart it would appear to belong to another cluster.
     fn set_primary_key(&mut self, key: KeyId) {
         if self.primary_key != key && self.uses_disk() {
             self.disk.mark_dirty();

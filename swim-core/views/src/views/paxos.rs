@@ -1,6 +1,6 @@
 //! Single-decree Paxos, run once per view so that the view's voters choose the change to the next
-//! view. Each instance has its own voters, so any set of voters can succeed any other (Lamport,
-//! Malkhi and Zhou, "Reconfiguring a State Machine", 2010).
+//! view. Each Paxos instance has its own voters, so a view change can replace the voters with any
+//! other set (Lamport, Malkhi and Zhou, "Reconfiguring a State Machine", 2010).
 
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;

@@ -1,8 +1,8 @@
 //! Decides which view change a voter proposes, and when.
 //!
 //! A mistake in this module can cause a delay or an unnecessary view, but does not affect safety.
-//! The one exception is that a removal may be marked as released only if the removed process has
-//! reported releasing its leases.
+//! There is one exception: a change may let successors skip the wait for a removed process's leases
+//! only if that process has reported releasing them.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
@@ -31,11 +31,13 @@ const UPDATE_LEN: usize = 8;
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct ViewChangePlanner {
-    /// The latest intent of each member that has recently sent this voter a renewal.
+    /// What each member wants in the next view (to be a member or to be removed), from its latest
+    /// lease renewal to this voter.
     intents: BTreeMap<NodeId, ReceivedIntent>,
     pending: Option<DebouncedChange>,
     backoff_until: Instant,
-    /// The number of ballots promised in this view, which is the exponent of the backoff.
+    /// The number of Paxos ballots that this voter has promised in the current view. The backoff
+    /// doubles with each one.
     backoff_count: u32,
 }
 
@@ -59,7 +61,8 @@ struct DebouncedChange {
 struct ChangePlan {
     change: ViewChange,
     bytes_left: usize,
-    /// Whether some seat did not fit and has to wait for a later change.
+    /// Whether the change ran out of space, so that some member or candidate has to wait for a
+    /// later view change.
     is_full: bool,
 }
 
@@ -132,7 +135,7 @@ impl Views {
         let quorum_held_for = self.quorum_held_for()?;
         let mut plan =
             ChangePlan { change: ViewChange::default(), bytes_left: MAX_SEATS_LEN, is_full: false };
-        let mut seats = self.plan_removals(table, quorum_held_for, &mut plan);
+        let mut seats = self.plan_removals_and_disk_updates(table, quorum_held_for, &mut plan);
         self.plan_additions(table, &mut seats, &mut plan);
         let ViewChange { removed, updated, added, .. } = &plan.change;
         if removed.is_empty() && updated.is_empty() && added.is_empty() {
@@ -142,9 +145,9 @@ impl Views {
         Some(plan)
     }
 
-    /// Adds seat removals and disk updates to `plan`. Returns the remaining seats with the updates
-    /// applied.
-    fn plan_removals(
+    /// Adds to `plan` the members and candidates to remove, and the members whose disk ID has
+    /// changed. Returns the remaining seats with the updates applied.
+    fn plan_removals_and_disk_updates(
         &self,
         table: &dyn MemberLookup,
         quorum_held_for: Duration,
@@ -267,7 +270,7 @@ impl Views {
         if voters.is_empty() { current.clone() } else { voters }
     }
 
-    /// Returns the latest intent of the process that holds `seat`.
+    /// Returns what the process listed in `seat` last requested for the next view.
     fn intent_of(&self, seat: &Seat) -> Option<&MembershipIntent> {
         let received = self.planner.intents.get(&seat.id)?;
         (received.run == seat.run).then_some(&received.intent)
@@ -275,8 +278,8 @@ impl Views {
 }
 
 impl ViewChangePlanner {
-    /// Discards intents older than half a lease. Members repeat their intent with each renewal, so
-    /// older intents are obsolete.
+    /// Discards members' requests for the next view that are older than half the lease duration.
+    /// Members repeat their request with each lease renewal, so older ones are obsolete.
     pub(super) fn expire_intents(&mut self, lease: Duration, now: Instant) {
         self.intents.retain(|_, received| now.saturating_duration_since(received.at) < lease / 2);
     }

@@ -10,7 +10,7 @@ use super::{Args, reject_reserved_state_keys, tag_args};
 use crate::agent_event::AgentEvent;
 use crate::cli_error::CliError;
 use crate::configuration::MergedCommandLine;
-use crate::daemon::sources::key_events;
+use crate::daemon::sources::encryption_key_events;
 use crate::daemon::{Agent, EncryptionArgs, ServiceDefinition};
 use crate::signals::SighupListener;
 
@@ -39,7 +39,7 @@ impl ConfigReloader {
         loop {
             hangups.next().await;
             let mut events = match self.agent.keys.has_file() {
-                true => key_events::reload_key_file(&self.agent.keys).await,
+                true => encryption_key_events::reload_key_file(&self.agent.keys).await,
                 false => Vec::new(),
             };
             let token = match self.agent.token.clone() {

@@ -113,14 +113,15 @@ impl DemoCluster {
     /// agents.
     async fn measure_convergence(&mut self, change: &str) -> Result<(), CliError> {
         let started = Instant::now();
-        self.wait_until(|demo| (0..NAMES.len()).all(|agent| demo.has_converged(agent))).await?;
+        self.wait_until(|demo| (0..NAMES.len()).all(|agent| demo.knows_all_actual_statuses(agent)))
+            .await?;
         let seconds = started.elapsed().as_secs_f32();
         print(&format!("{change:<20}known to all others after {seconds:.2} s"))
     }
 
     /// Returns whether `observer` reports the actual status of all other agents. Returns `true` if
     /// `observer` is not running.
-    fn has_converged(&self, observer: usize) -> bool {
+    fn knows_all_actual_statuses(&self, observer: usize) -> bool {
         let DemoAgent { status, reported, .. } = &self.agents[observer];
         let mut others = self.agents.iter().zip(reported).enumerate();
         *status != Some(Status::Alive)

@@ -15,11 +15,11 @@ const MAX_NAMED_MEMBERS: usize = 5;
 /// The combined responses of all members to a key request, including this agent's.
 #[derive(Default, Serialize, Deserialize)]
 pub struct ClusterKeyReport {
-    /// The number of members that applied the step.
+    /// The number of members that handled the key request successfully.
     pub members: usize,
     /// The usage of each key, by key ID.
     pub keys: BTreeMap<String, KeyUsageCounts>,
-    /// The live members that did not apply the step, each with the reason.
+    /// The live members on which the key request failed, each with the reason.
     pub failures: BTreeMap<String, String>,
     /// The members that have died or left but may return. They need the new key file before they
     /// can rejoin.
@@ -34,7 +34,7 @@ pub struct ClusterKeyReport {
 pub struct KeyUsageCounts {
     /// The number of members that accept packets encrypted with this key.
     pub accepted_by: usize,
-    /// The number of members that also encrypt with this key.
+    /// The number of members that use this key as their primary (encryption) key.
     pub used_by: usize,
 }
 
@@ -104,8 +104,8 @@ impl ClusterKeyReport {
         ))
     }
 
-    /// Returns a message for each member that the step might lock out, giving the reason and the
-    /// remedy.
+    /// Returns a message for each member that the key change might lock out of the cluster, saying
+    /// why and how to fix it.
     fn lockout_reasons(&self, id: &str, is_use: bool) -> Vec<String> {
         let absent = self.absent.iter().map(|(name, status)| {
             let name = quote_if_needed(name);

@@ -1,5 +1,5 @@
-//! The main process of `swim lead`, which campaigns for the role through the agent and keeps
-//! renewing the lease.
+//! The main process of `swim lead`. It asks the agent to run for leader of a role, and keeps
+//! renewing the leader lease once elected.
 
 use std::convert::Infallible;
 use std::future::pending;
@@ -26,7 +26,8 @@ const STARTUP_TIMEOUT: Duration = Duration::from_secs(10);
 /// resigns on its own later.
 const RESIGN_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// A candidacy for the role, registered with the agent. It lasts for at most one term as leader.
+/// One attempt to become the leader of a role, registered with the agent. A campaign covers at most
+/// one term as leader.
 struct Campaign {
     client: Client,
     id: CampaignId,
@@ -176,8 +177,9 @@ impl Campaign {
         }
     }
 
-    /// Keeps renewing the lease and extending the supervisor's deadlines. Renewal continues while
-    /// the command shuts down, so that the command can use its full stop timeout.
+    /// Keeps renewing the lease and extending the supervisor's deadlines. The lease is also renewed
+    /// while the command shuts down, so that the command is not killed before its stop timeout
+    /// expires.
     async fn keep_renewing_lease(&self, supervisor: &SupervisorHandle) -> Infallible {
         loop {
             let requested_at = time_since_boot();
@@ -203,8 +205,8 @@ impl Campaign {
         self.client.post("/v1/lead/poll", &self.id).await
     }
 
-    /// Gives up the candidacy. A successor can then start immediately, so the command must already
-    /// have exited.
+    /// Withdraws from the leader election. Call this only after the command has exited, because the
+    /// next leader can start immediately.
     async fn resign(&self) {
         let resigned = self.client.post::<CampaignState>("/v1/lead/resign", &self.id);
         let _ = timeout(RESIGN_TIMEOUT, resigned).await;
@@ -213,9 +215,9 @@ impl Campaign {
 
 /// Computes when to send SIGTERM and SIGKILL if the lease is not renewed.
 ///
-/// While renewals succeed, more than half of the lease duration always remains. With the default
-/// duration of 4 s, SIGTERM is sent 1.25 s before the lease expires, and SIGKILL 0.5 s before. This
-/// safety margin also covers clock drift when the agent runs on another machine.
+/// As long as renewals succeed, the lease always has more than half of its duration left. With the
+/// default duration of 4 s, SIGTERM is sent 1.25 s before the lease expires, and SIGKILL 0.5 s
+/// before. This safety margin also covers clock drift when the agent runs on another machine.
 fn compute_kill_deadlines(
     requested_at: Duration,
     valid_for_ms: u64,

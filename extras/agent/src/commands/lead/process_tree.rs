@@ -21,8 +21,8 @@ const MAX_KILL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The descendants of this process.
 pub struct ProcessTree {
-    /// Children that this process already had, which are not part of the tree. They exist if a
-    /// shell with running children starts this program with `exec`.
+    /// Child processes that predate the tree and must not be killed. This program inherits such
+    /// children when a shell with running children starts it with `exec`.
     excluded: BTreeSet<u32>,
 }
 
@@ -72,7 +72,8 @@ pub fn kill_group(leader: u32) {
 }
 
 impl ProcessTree {
-    /// Creates a tree of all children that this process gains from now on, and their descendants.
+    /// Creates a process tree that covers all future children of this process and their
+    /// descendants, but not its current children.
     pub fn excluding_current_children() -> io::Result<Self> {
         let children = children_by_parent()?.remove(&process::id());
         Ok(Self { excluded: children.into_iter().flatten().collect() })

@@ -8,7 +8,8 @@ use swim_tokio::NodeId;
 
 use super::verify::{PrintableAddress, VerifiedTrace};
 
-/// The events that cause a member to be listed, in order of priority for sorting.
+/// The kinds of events that put a member in the replay summary. Members are sorted by how often
+/// each kind occurred, in this order.
 const NOTABLE_EVENTS: [&str; 5] = ["dead", "suspected", "recovered", "restarted", "left"];
 
 #[derive(Serialize)]
@@ -19,8 +20,8 @@ struct SummaryRow<'r> {
     events: &'r BTreeMap<&'static str, u64>,
 }
 
-/// Returns one line for each member with notable events. Text output also gives the number of
-/// remaining members.
+/// Returns one line for each member with notable events. Text output also counts the members that
+/// had no such events.
 pub fn format_member_summaries<A: PrintableAddress>(
     VerifiedTrace { events, directory, .. }: &VerifiedTrace<A>,
     json: bool,

@@ -53,7 +53,8 @@ pub fn replay_timeline<A: PrintableAddress>(
     .map(drop)
 }
 
-/// Returns whether a recorded decision already reports this event, together with its reason.
+/// Returns whether the timeline can omit an event, because a recorded protocol decision already
+/// reports the same change and its reason.
 const fn is_redundant_with_decision<A>(event: &Event<A>) -> bool {
     matches!(
         event,

@@ -19,7 +19,7 @@ pub trait PrintableAddress: Address + Display + FromStr {}
 
 impl<A: Address + Display + FromStr> PrintableAddress for A {}
 
-/// The totals, members and events of a trace that replayed identically.
+/// The totals, members and events of a trace whose replay matched the recording.
 pub struct VerifiedTrace<A> {
     pub counts: ReplayCounts,
     pub directory: MemberIndex<A>,
@@ -99,8 +99,7 @@ impl Display for TraceEndReason {
     }
 }
 
-/// Replays a trace to its end, calling `visit` after each entry with the entry's event, if it has
-/// one.
+/// Replays a whole trace. After each trace entry, calls `visit` with that entry's event, if any.
 ///
 /// # Errors
 ///
@@ -130,7 +129,7 @@ pub fn replay_to_end<A: PrintableAddress>(
                 }
                 None
             }
-            Err(error) => return Err(mismatch_error(&replay, &entry, number, &error)),
+            Err(error) => return Err(replay_mismatch_error(&replay, &entry, number, &error)),
         };
         visit(&mut replay, &entry, event)?;
     }
@@ -145,7 +144,7 @@ pub fn seconds_since_start(at: Instant) -> f64 {
     at.saturating_duration_since(Instant::ZERO).as_secs_f64()
 }
 
-fn mismatch_error<A: PrintableAddress>(
+fn replay_mismatch_error<A: PrintableAddress>(
     replay: &Replay<A, Growable>,
     entry: &Entry<'_, A>,
     number: u64,

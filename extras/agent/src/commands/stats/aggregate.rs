@@ -11,11 +11,12 @@ use serde::{Deserialize, Serialize};
 use swim_tokio::{DisplayName, NodeId};
 
 use super::StatsQueryParams;
-use super::collect::{AgentStatsReport, ResponseCoverage, TimeBounds};
+use super::collect::{AgentStatsReport, MemberCoverage, TimeBounds};
 use crate::daemon::stats::{IncidentOutcome, TrafficCounters};
 
-/// The maximum number of deaths, and of members with false positives, that are listed individually.
-/// The totals include the rest. This also bounds the cardinality of the metrics' `member` label.
+/// The maximum length of the list of recent deaths, and of the list of falsely accused members.
+/// Items that do not fit still count toward the totals. This also bounds the cardinality of the
+/// metrics' `member` label.
 pub const MAX_LISTED: usize = 32;
 /// The minimum period over which rates are averaged, because a new agent's uptime is almost zero.
 const MIN_PERIOD_MS: u64 = 1_000;
@@ -24,7 +25,7 @@ const HOUR_MS: f64 = 3_600_000.0;
 /// The result of `swim stats`.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct ClusterStats {
-    pub agents: ResponseCoverage,
+    pub agents: MemberCoverage,
     pub traffic: TrafficStats,
     /// The period that `deaths` and `false_positives` cover: the requested window, or the longest
     /// agent uptime if that is shorter.
@@ -58,7 +59,7 @@ pub struct TrafficRate {
 pub struct DeathStats {
     /// The number of deaths in the period, including false positives.
     pub count: usize,
-    /// The real death with the longest dissemination time.
+    /// The death that took the longest to spread through the cluster, excluding false positives.
     pub slowest: Option<DeathDissemination>,
     /// The most recent deaths, newest first, limited to [`MAX_LISTED`].
     pub recent: Vec<DeathDissemination>,
@@ -68,7 +69,7 @@ pub struct DeathStats {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct DeathDissemination {
     pub member: String,
-    /// Whether the process that was declared dead refuted its death.
+    /// Whether the death was a false positive, which the same process later refuted.
     pub is_false: bool,
     /// The time since the first agent learned of the death.
     pub age_ms: u64,
@@ -76,13 +77,14 @@ pub struct DeathDissemination {
     pub dissemination_ms: u64,
     /// The largest possible error of `dissemination_ms`.
     pub uncertainty_ms: u64,
-    /// The time until half of the observers had learned of the death.
+    /// The time until half of the agents that reported the death had learned of it.
     pub median_ms: u64,
     pub first_agent: String,
     pub last_agent: String,
     /// The number of agents that reported the death.
     pub observers: usize,
-    /// The number of observers, plus the other responding agents that were running at the time.
+    /// The number of agents that could have reported the death: those that did, plus the other
+    /// responding agents that were running at the time.
     pub possible_observers: usize,
 }
 
@@ -112,13 +114,14 @@ pub struct MemberFalsePositives {
     pub sole_observer: Option<String>,
 }
 
-/// The member, generation and incarnation that an incident is about.
+/// Identifies a suspicion or death by the member's ID, generation and incarnation.
 type IncidentKey = (NodeId, u16, u32);
 
-/// The time at which each agent learned of an incident, keyed by the index of its report.
+/// The time at which each agent learned of a suspicion or death, keyed by the agent's position in
+/// the list of reports.
 type ObservationTimes = BTreeMap<usize, TimeBounds>;
 
-/// One incident, merged from the reports of all agents.
+/// One suspicion or death of a member, merged from the reports of all agents.
 #[derive(Default)]
 struct MergedIncident<'a> {
     member: &'a str,
@@ -130,7 +133,7 @@ struct MergedIncident<'a> {
 impl ClusterStats {
     pub fn new(
         reports: &[AgentStatsReport],
-        agents: ResponseCoverage,
+        agents: MemberCoverage,
         parameters: StatsQueryParams,
     ) -> Self {
         let uptime_ms = reports.iter().map(|report| report.response.uptime_ms).max().unwrap_or(0);
@@ -138,8 +141,8 @@ impl ClusterStats {
         let period_ms = parameters.window_ms.min(known_ms);
         let mut incidents = merge_incidents(reports);
         for incident in incidents.values_mut() {
-            clear_if_before_window(&mut incident.suspect, parameters.window_ms);
-            clear_if_before_window(&mut incident.dead, parameters.window_ms);
+            clear_if_first_seen_before_window(&mut incident.suspect, parameters.window_ms);
+            clear_if_first_seen_before_window(&mut incident.dead, parameters.window_ms);
         }
         Self {
             agents,
@@ -186,8 +189,8 @@ fn merge_incidents(reports: &[AgentStatsReport]) -> BTreeMap<IncidentKey, Merged
     incidents
 }
 
-/// Merges the real deaths of each process into one. A process dies only once, but agents that
-/// missed an update report the death at an older incarnation.
+/// Merges duplicate reports of the same process's death, excluding false positives. A process dies
+/// only once, but agents that missed an update report the death at an older incarnation.
 fn merge_duplicate_deaths(incidents: &mut BTreeMap<IncidentKey, MergedIncident<'_>>) {
     let mut deaths = BTreeMap::<_, &mut ObservationTimes>::new();
     for (&(id, generation, _), incident) in incidents {
@@ -203,7 +206,7 @@ fn merge_duplicate_deaths(incidents: &mut BTreeMap<IncidentKey, MergedIncident<'
 
 /// Clears `sightings` if any agent learned of the incident before the reporting window began. An
 /// incident counts only if it was first seen within the window.
-fn clear_if_before_window(sightings: &mut ObservationTimes, window_ms: u64) {
+fn clear_if_first_seen_before_window(sightings: &mut ObservationTimes, window_ms: u64) {
     if sightings.values().any(|bounds| -bounds.midpoint() > window_ms as f64) {
         sightings.clear();
     }
@@ -298,8 +301,8 @@ impl DeathDissemination {
 }
 
 /// Returns the largest possible error of `estimate`, the time between the first and the last agent
-/// learning of a death. All agents are considered, because any agent with wide time bounds may have
-/// been the first or the last.
+/// learning of a death. All agents are considered, because any agent with an imprecise timestamp
+/// may really have been the first or the last.
 fn dissemination_uncertainty(sightings: &ObservationTimes, estimate: f64) -> f64 {
     if sightings.len() < 2 {
         return 0.0;

@@ -18,22 +18,24 @@ use crate::daemon::stats::{STATS_QUERY, StatsRequest, StatsResponse};
 use crate::daemon::{Agent, UNKNOWN_QUERY_RESPONSE};
 use crate::print::member_name;
 
-/// The total number of incidents requested from all agents, which limits the responses to a few MB.
+/// The total number of suspicions and deaths to request from all agents. This limit keeps the
+/// responses to a few MB.
 const INCIDENT_BUDGET: usize = 32_768;
-/// Each agent may report at least this many incidents, regardless of the cluster size.
+/// The minimum number of suspicions and deaths that each agent is allowed to report, however large
+/// the cluster is.
 const MIN_INCIDENTS_PER_AGENT: usize = 16;
-/// How much further back than the requested window the agents report incidents. Without this
-/// margin, a death at the start of the window would be reported only by the agents that learned of
-/// it last.
+/// Extra time added to the reporting window when asking agents for their suspicions and deaths.
+/// Without this margin, a death at the start of the window would be reported only by the agents
+/// that learned of it last.
 const WINDOW_MARGIN_MS: u64 = 60_000;
-/// If the error of an agent's clock offset exceeds this, the clock is read again with a direct
-/// request.
+/// The maximum acceptable uncertainty in an agent's clock offset. Above this limit, the agent's
+/// clock is read again with a direct request.
 const MAX_CLOCK_ERROR_MS: f64 = 10.0;
 /// The limit on concurrent clock requests, which is low so that they do not queue behind each
 /// other.
 const MAX_CONCURRENT_CLOCK_READS: usize = 4;
-/// The time after which no further clock reads are started. The clocks with the largest offset
-/// error are read first.
+/// The time limit for starting requests that measure other agents' clock offsets. The clocks with
+/// the largest offset error are read first.
 const CLOCK_READ_BUDGET: Duration = Duration::from_secs(2);
 const CLOCK_READ_TIMEOUT: Duration = Duration::from_secs(1);
 /// The assumed worst rate error of a monotonic clock: 50 ppm, the tolerance of a common crystal.
@@ -46,7 +48,8 @@ pub struct AgentStatsReport {
     pub id: NodeId,
     pub name: String,
     pub response: StatsResponse,
-    /// When the agent measured the uptime and the ages in its response.
+    /// When the agent took its statistics. The uptime and ages in its response are relative to this
+    /// time.
     pub measured_at: TimeBounds,
 }
 
@@ -60,7 +63,7 @@ pub struct TimeBounds {
 
 /// Which members the statistics cover. Each list contains sorted member names.
 #[derive(Debug, Default, Serialize, Deserialize)]
-pub struct ResponseCoverage {
+pub struct MemberCoverage {
     /// The number of valid responses, including that of the querying agent.
     pub responded: usize,
     /// Members that did not respond in time, or died, left or restarted during the query.
@@ -72,7 +75,7 @@ pub struct ResponseCoverage {
     /// Members that were not queried because they are dead, including those on the other side of a
     /// partition.
     pub dead: Vec<String>,
-    /// Agents that could not report all incidents in the window.
+    /// Agents that could not report all suspicions and deaths in the requested time window.
     pub truncated: Vec<String>,
 }
 
@@ -84,7 +87,7 @@ pub struct ResponseCoverage {
 pub async fn query_all_agents(
     agent: &Agent,
     parameters: StatsQueryParams,
-) -> Result<(Vec<AgentStatsReport>, ResponseCoverage), ApiError> {
+) -> Result<(Vec<AgentStatsReport>, MemberCoverage), ApiError> {
     let swim = &agent.swim;
     let members = swim.members();
     let live = members.iter().filter(|member| member.status.is_live()).count();
@@ -100,7 +103,7 @@ pub async fn query_all_agents(
         response: agent.stats.build_response(&request),
         measured_at: TimeBounds::between(sent, Instant::now(), sent),
     }];
-    let mut coverage = ResponseCoverage::default();
+    let mut coverage = MemberCoverage::default();
 
     let mut query = swim.query("", STATS_QUERY, encode_request(&request)).await?;
     let deadline = sent + Duration::from_millis(parameters.timeout_ms);
@@ -157,7 +160,7 @@ async fn refine_clock_offsets(swim: &Swim, reports: &mut [AgentStatsReport], ori
         }
         let Some(result) = reads.join_next().await else { return };
         if let Ok((index, Some((uptime_ms, read)))) = result {
-            reports[index].refine_measurement_time(uptime_ms, read);
+            reports[index].narrow_measurement_time_bounds(uptime_ms, read);
         }
     }
 }
@@ -178,7 +181,7 @@ fn encode_request(request: &StatsRequest) -> Vec<u8> {
     serde_json::to_vec(request).unwrap_or_default()
 }
 
-impl ResponseCoverage {
+impl MemberCoverage {
     fn finalize_member_lists(&mut self, reports: &[AgentStatsReport], members: &[MemberInfo]) {
         self.responded = reports.len();
         let dead = members.iter().filter(|member| member.status == Status::Dead);
@@ -194,13 +197,15 @@ impl ResponseCoverage {
 }
 
 impl AgentStatsReport {
-    /// Converts an age in the agent's response to a time on the local clock.
+    /// Returns when an event happened on the local clock, given how long ago the remote agent says
+    /// it happened.
     pub fn age_to_local_time(&self, age_ms: u64) -> TimeBounds {
         self.measured_at.subtract_remote_elapsed(age_ms as f64)
     }
 
-    /// Narrows `measured_at` using a later reading of the agent's uptime.
-    pub fn refine_measurement_time(&mut self, uptime_ms: u64, read: TimeBounds) {
+    /// Makes the estimate of when the agent took its statistics (`measured_at`) more precise, using
+    /// a later reading of its uptime.
+    pub fn narrow_measurement_time_bounds(&mut self, uptime_ms: u64, read: TimeBounds) {
         let implied =
             read.subtract_remote_elapsed(uptime_ms as f64 - self.response.uptime_ms as f64);
         let earliest = self.measured_at.earliest.max(implied.earliest);
@@ -229,8 +234,8 @@ impl TimeBounds {
         }
     }
 
-    /// Returns the time that is `elapsed_ms` earlier according to another agent's clock, widening
-    /// the bounds for drift and rounding.
+    /// Moves the bounds back by `elapsed_ms`, a duration measured on another agent's clock. Widens
+    /// the bounds to allow for clock drift and rounding.
     fn subtract_remote_elapsed(self, elapsed_ms: f64) -> Self {
         let error = elapsed_ms.abs() * MAX_DRIFT + ROUNDING_ERROR_MS;
         Self {

@@ -2,7 +2,7 @@
 //! window and can decrease, so they are gauges.
 
 use super::aggregate::{ClusterStats, DeathStats, FalsePositiveStats, TrafficStats};
-use super::collect::ResponseCoverage;
+use super::collect::MemberCoverage;
 use crate::commands::metrics_endpoint::add_metric;
 use crate::print::escape_unprintable;
 
@@ -18,7 +18,7 @@ pub fn render(stats: &ClusterStats) -> String {
     metrics
 }
 
-fn add_coverage_metrics(metrics: &mut String, agents: &ResponseCoverage) {
+fn add_coverage_metrics(metrics: &mut String, agents: &MemberCoverage) {
     let results = [
         ("responded", agents.responded),
         ("no_response", agents.no_response.len()),

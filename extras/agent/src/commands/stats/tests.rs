@@ -3,7 +3,7 @@
 use swim_tokio::NodeId;
 
 use super::aggregate::{ClusterStats, MAX_LISTED, MemberFalsePositives, TrafficRate};
-use super::collect::{AgentStatsReport, ResponseCoverage, TimeBounds};
+use super::collect::{AgentStatsReport, MemberCoverage, TimeBounds};
 use super::{StatsQueryParams, prometheus, text_report};
 use crate::daemon::stats::{Incident, IncidentOutcome, StatsResponse, TrafficCounters};
 
@@ -37,7 +37,7 @@ fn suspicion(member: &str, incarnation: u32, outcome: IncidentOutcome) -> Incide
 }
 
 fn summary(reports: &[AgentStatsReport]) -> ClusterStats {
-    ClusterStats::new(reports, ResponseCoverage::default(), StatsQueryParams::default())
+    ClusterStats::new(reports, MemberCoverage::default(), StatsQueryParams::default())
 }
 
 #[test]
@@ -93,9 +93,9 @@ fn dissemination_is_corrected_for_the_delay_of_the_query() {
 
     let read = TimeBounds { earliest: 3_099.0, latest: 3_101.0 };
     // The uptime of a new process says nothing about the old one.
-    reports[1].refine_measurement_time(20, read);
+    reports[1].narrow_measurement_time_bounds(20, read);
     assert_eq!(reports[1].measured_at, TimeBounds { earliest: 0.0, latest: 3_002.0 });
-    reports[1].refine_measurement_time(2 * HOUR_MS + 100, read);
+    reports[1].narrow_measurement_time_bounds(2 * HOUR_MS + 100, read);
     let deaths = summary(&reports).deaths;
     let death = deaths.slowest.unwrap();
     assert_eq!((deaths.count, death.dissemination_ms, death.uncertainty_ms), (1, 600, 6));

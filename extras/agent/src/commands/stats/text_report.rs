@@ -8,7 +8,7 @@ use humantime::format_duration;
 use super::aggregate::{
     ClusterStats, DeathDissemination, DeathStats, FalsePositiveStats, TrafficRate, TrafficStats,
 };
-use super::collect::ResponseCoverage;
+use super::collect::MemberCoverage;
 use crate::commands::members::format_table;
 use crate::print::quote_if_needed;
 
@@ -18,7 +18,7 @@ const HEADERS_LEN: f64 = 28.0;
 pub fn render(stats: &ClusterStats) -> String {
     let period = format_whole_seconds(stats.period_ms);
     let sections = [
-        format_coverage(&stats.agents),
+        format_member_coverage(&stats.agents),
         format_traffic(&stats.traffic),
         format_deaths(&stats.deaths, &period),
         format_false_positives(&stats.false_positives, &period),
@@ -26,7 +26,7 @@ pub fn render(stats: &ClusterStats) -> String {
     sections.join("\n\n")
 }
 
-fn format_coverage(agents: &ResponseCoverage) -> String {
+fn format_member_coverage(agents: &MemberCoverage) -> String {
     let mut text = format!("Agents that responded: {}", agents.responded);
     for (label, names) in [
         ("No response", &agents.no_response),

@@ -10,24 +10,26 @@ use swim_tokio::{NodeId, Tags};
 
 use super::zone::{LookupError, NameRecords, RankedAddress, label_to_ip};
 use crate::daemon::EventFeed;
-use crate::daemon::mirror_detection::reachable_member_ip;
+use crate::daemon::mirrored_members::reachable_member_ip;
 
 /// Maximum number of cached service lookups. When the cache is full, it is cleared.
 const MAX_CACHED_LOOKUPS: usize = 1_024;
-/// How long an address remains resolvable under `addr` after its member or service is gone.
+/// How long the DNS name of an IP address (in the `addr` subzone) keeps resolving after the member
+/// or service at that address is gone.
 const ADDRESS_RETENTION: Duration = Duration::from_secs(60);
-/// Maximum number of known addresses. If lookups have added more, the set is cleared and collected
-/// again.
+/// Maximum number of member and service IP addresses to remember. Beyond this limit, the set is
+/// cleared and rebuilt.
 const MAX_ADDRESSES: usize = 1 << 16;
-/// The upper bound on the delay that is enforced between two scans for all member and service
-/// addresses.
+/// The longest time that the resolver must wait before it can rebuild its set of member and service
+/// addresses again.
 const MAX_COLLECTION_DELAY: Duration = Duration::from_secs(10);
-/// The delay between two reads of an instance list, as a multiple of the time that the first read
-/// took. The delay bounds the share of CPU time spent on a member that keeps changing thousands of
-/// entries, or on queries for nonexistent addresses. A typical list takes microseconds to read.
+/// Throttles refreshes of cached data: after reading a list of service instances, the resolver
+/// waits this many times as long as the read took. The delay bounds the share of CPU time spent on
+/// a member that keeps changing thousands of entries, or on queries for nonexistent addresses. A
+/// typical list takes microseconds to read.
 const READ_DELAY_FACTOR: u32 = 10;
-/// Caps the delay between reads, because a read also appears slow if the process is suspended
-/// during it.
+/// The maximum delay between two reads of a service's instance list. The delay grows with the
+/// duration of the last read, which is misleadingly long if the process was suspended.
 const MAX_READ_DELAY: Duration = Duration::from_millis(200);
 
 /// Resolves names in the `service`, `node` and `addr` subzones. Names are given without the domain.
@@ -68,7 +70,7 @@ impl NameResolver {
     pub fn lookup(&mut self, name: &str) -> Result<Arc<NameRecords>, LookupError> {
         let (name, kind) = name.rsplit_once('.').unwrap_or(("", name));
         if kind == "addr"
-            && let Some(records) = self.lookup_addr_label(name)
+            && let Some(records) = self.lookup_encoded_ip_name(name)
         {
             return Ok(Arc::new(records));
         }
@@ -179,7 +181,7 @@ impl NameResolver {
     /// Looks up a name under `addr`. Only the addresses of members and services resolve. Otherwise
     /// a web page at any IP address could get a name in the internal domain, and browsers would
     /// treat that page as internal.
-    fn lookup_addr_label(&mut self, label: &str) -> Option<NameRecords> {
+    fn lookup_encoded_ip_name(&mut self, label: &str) -> Option<NameRecords> {
         let ip = label_to_ip(label)?.to_canonical();
         let KnownAddresses { known, next_collection_at } = &self.addresses;
         let kept_for = if known.contains(&ip) { ADDRESS_RETENTION } else { Duration::ZERO };

@@ -13,12 +13,12 @@ use tokio::time::{Instant, timeout};
 /// Maximum number of concurrent connections from one remote address. Loopback is exempt, because
 /// all local processes share that address.
 const MAX_CLIENTS_PER_SOURCE: usize = 16;
-/// A client that has not received a response yet counts as idle this long after it connected.
+/// How long a new client that has not received a response yet is protected from eviction.
 const FIRST_QUERY_GRACE_PERIOD: Duration = Duration::from_millis(100);
 /// How long to wait before searching again for an idle client to evict.
 const EVICTION_RETRY_INTERVAL: Duration = Duration::from_millis(10);
-/// How many times to yield so that connection tasks can read pending queries. The first yield only
-/// wakes the tasks.
+/// How many times to yield to the runtime before evicting an idle client, so that connection tasks
+/// can read pending queries. The first yield only wakes the tasks.
 const YIELDS_BEFORE_EVICTION: usize = 2;
 
 /// The connected TCP clients, oldest first.
@@ -46,8 +46,8 @@ impl RespondedFlag {
 }
 
 impl TcpClientLimiter {
-    /// Creates an empty list. Beyond `max` concurrent clients, a new client evicts the oldest idle
-    /// client.
+    /// Creates a limiter with no connected clients. Beyond `max` concurrent clients, a new client
+    /// evicts the oldest idle client.
     pub fn new(max: usize) -> Self {
         Self { slots: Arc::new(Semaphore::new(max)), connected: VecDeque::new() }
     }

@@ -40,7 +40,8 @@ impl DnsSocket {
         self.0.async_io(Interest::READABLE, || system::receive(&self.0, buffer)).await
     }
 
-    /// Sends a response back along the path on which the query arrived.
+    /// Sends a response to the client, from the local address that received the query if it is
+    /// known.
     pub async fn send_response(&self, bytes: &[u8], path: QueryAddresses) -> io::Result<()> {
         self.0.async_io(Interest::WRITABLE, || system::send(&self.0, bytes, path)).await
     }

@@ -33,10 +33,10 @@ const SRV_OVERHEAD: usize = RECORD_HEADER_LEN + 8;
 const FORMAT_ERROR: u8 = 1;
 const NOT_IMPLEMENTED: u8 = 4;
 
-/// Step sizes for round-robin rotation: the fractional parts of the golden ratio and of the square
-/// root of two, scaled to 2^64. Multiples of these steps stay evenly distributed even if a client
-/// sees only every second or third value. That case is common, because most clients alternate
-/// between A and AAAA queries.
+/// Step sizes that rotate the order of addresses evenly from one DNS response to the next. They are
+/// the fractional parts of the golden ratio and of the square root of two, scaled to 2^64.
+/// Multiples of these steps stay evenly distributed even if a client sees only every second or
+/// third value. That case is common, because most clients alternate between A and AAAA queries.
 const MEMBER_ROTATION_STEP: u64 = 0x9e37_79b9_7f4a_7c15;
 const INSTANCE_ROTATION_STEP: u64 = 0x6a09_e667_f3bc_c909;
 
@@ -62,7 +62,7 @@ pub struct RankedAddress {
 }
 
 impl NameRecords {
-    /// Creates the data for a name that has a single address and no port.
+    /// Creates the records for a DNS name that resolves to one IP address without a port.
     pub fn from_ip(ip: IpAddr) -> Self {
         let candidate = RankedAddress { address: SocketAddr::new(ip, 0), distance: 0, member: 0 };
         Self { addresses: vec![candidate], texts: Vec::new() }
@@ -251,7 +251,8 @@ impl<F: FnMut(&str) -> Result<Arc<NameRecords>, LookupError>> Zone<F> {
         );
     }
 
-    /// Returns the position, out of `count`, that comes first in the current round-robin step.
+    /// Returns the index, below `count`, of the item that round-robin rotation puts first in this
+    /// response.
     fn round_robin_offset(&self, step: u64, count: usize) -> usize {
         ((u128::from(self.rotation.wrapping_mul(step)) * count as u128) >> u64::BITS) as usize
     }
@@ -268,7 +269,7 @@ impl RankedAddress {
     }
 }
 
-/// Returns how many address records fit in a response that has no answers yet.
+/// Returns how many A or AAAA records fit in a DNS response whose answer section is still empty.
 fn max_address_records(reply: &Packet<'_>, kind: QTYPE, max_len: usize) -> usize {
     let record_len = match kind {
         QTYPE::TYPE(TYPE::A) => RECORD_HEADER_LEN + 4,
@@ -282,7 +283,8 @@ fn remaining_space(reply: &Packet<'_>, max_len: usize) -> usize {
     reply.build_bytes_vec_compressed().map_or(0, |message| max_len.saturating_sub(message.len()))
 }
 
-/// The subzones under each domain. A resolver can forward any one of them on its own.
+/// The subzones under each domain. A DNS resolver can be set up to forward just one subzone to the
+/// agent.
 const SUBZONES: [&str; 3] = ["service", "node", "addr"];
 
 /// Returns the most specific zone that contains `name`, which consists of `prefix` and a domain.

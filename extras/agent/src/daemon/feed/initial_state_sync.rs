@@ -9,9 +9,9 @@ use swim_tokio::{JoinFailure, Swim};
 use tokio::sync::SetOnce;
 use tokio::time::sleep;
 
-/// How long after startup a request for a list may wait for the initial sync before the request
-/// fails. Within this time, the agent has usually received the other members' entries or found that
-/// it is the first member of its cluster.
+/// How long after startup a request for cluster-wide data, such as the service list, waits for the
+/// initial sync before failing. Within this time, the agent has usually received the other members'
+/// entries or found that it is the first member of its cluster.
 pub const INITIAL_SYNC_TIMEOUT: Duration = Duration::from_millis(3_500);
 /// If the agent finds no synchronized member within this time, it serves the services that it
 /// knows. The other members may have failed while the local services are still healthy.
@@ -30,8 +30,8 @@ pub struct InitialSyncTracker {
 }
 
 impl InitialSyncTracker {
-    /// Sets both flags as their conditions are met. Returns once the agent is synchronized or has
-    /// stopped.
+    /// Follows the initial sync, and sets `synchronized` and `catalog_ready` when each becomes
+    /// true. Returns once the agent is synchronized or has stopped.
     pub async fn track(&self, swim: &Swim) {
         tokio::select! {
             () = self.wait_for_sync(swim) => {}

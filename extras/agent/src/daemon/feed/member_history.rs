@@ -10,7 +10,7 @@ use crate::unix_time::now_unix_ms;
 /// The maximum number of entries across all members. A new entry evicts the oldest.
 const MAX_ENTRIES: usize = 4_096;
 /// The maximum number of entries per member, so that a flapping member does not evict the entries
-/// of other members. This many entries fit on one screen.
+/// of other members. The limit also keeps a member's history short enough for one screen.
 const MAX_ENTRIES_PER_MEMBER: usize = 12;
 
 /// The most recent entries for all members, oldest first.
@@ -21,7 +21,7 @@ pub struct MemberHistory(VecDeque<(NodeId, HistoryEntry)>);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HistoryEntry {
     pub unix_ms: u64,
-    /// The member's generation at that time, which identifies its process.
+    /// The member's generation when the event happened, which tells restarts of the member apart.
     pub generation: u16,
     pub event: HistoryEvent,
 }
@@ -102,9 +102,9 @@ impl HistoryEvent {
         }
     }
 
-    /// Returns the worst status that this event could have left the member in, or `None` if the
-    /// event does not indicate a problem.
-    pub const fn worst_status(&self) -> Option<Status> {
+    /// Returns the member status that this event points to, such as suspect or dead, or `None` if
+    /// the event does not indicate a problem.
+    pub const fn implied_status(&self) -> Option<Status> {
         match self {
             Self::Decision(decision) => match decision {
                 Decision::ProbeFailed { suspects: true, .. }

@@ -60,7 +60,7 @@ impl EventFeed {
     }
 
     /// Wraps an event in a report with the current time.
-    pub fn timestamp_event(&self, event: AgentEvent) -> TimestampedEvent {
+    pub fn to_timestamped_report(&self, event: AgentEvent) -> TimestampedEvent {
         TimestampedEvent {
             t_ms: duration_to_ms(self.started.elapsed()),
             unix_ms: now_unix_ms(),
@@ -68,16 +68,16 @@ impl EventFeed {
         }
     }
 
-    /// Returns a snapshot of the current members, which replaces the `missed` events for a lagging
-    /// reader.
+    /// Returns a snapshot of the current members, for a subscriber that fell behind and lost
+    /// `missed` events.
     pub fn member_snapshot(&self, missed: u64) -> impl Iterator<Item = TimestampedEvent> {
         let update = Update::Lagged { missed, members: self.swim.members() };
-        to_agent_events(&update).into_iter().map(|event| self.timestamp_event(event))
+        to_agent_events(&update).into_iter().map(|event| self.to_timestamped_report(event))
     }
 
     /// Wraps an event in a report with the given Unix time in milliseconds.
-    pub fn timestamp_event_at(&self, unix_ms: u64, event: AgentEvent) -> TimestampedEvent {
-        let now = self.timestamp_event(event);
+    pub fn to_timestamped_report_at(&self, unix_ms: u64, event: AgentEvent) -> TimestampedEvent {
+        let now = self.to_timestamped_report(event);
         let age_ms = now.unix_ms.saturating_sub(unix_ms);
         TimestampedEvent { t_ms: now.t_ms.saturating_sub(age_ms), unix_ms, ..now }
     }
@@ -118,7 +118,7 @@ impl EventFeed {
         }
     }
 
-    /// Records in a member's history that it uses a different key.
+    /// Records in a member's history that its encryption key does not match this agent's keys.
     fn record_key_mismatch(&self, event: &Event<SocketAddr>) {
         let (Event::UnknownKey { key_id, from } | Event::PacketsRejected { key_id, from }) = event
         else {
@@ -246,7 +246,7 @@ impl EventFeed {
     }
 
     /// Like [`name_of`](Self::name_of), but falls back to the ID if the agent has forgotten the
-    /// member. A KV value can outlive all knowledge of its writer.
+    /// member. A KV value can still exist after the agent has forgotten the member that wrote it.
     pub fn name_or_id(&self, id: NodeId) -> String {
         self.name_of(id).unwrap_or_else(|| fallback_name(id))
     }

@@ -15,7 +15,8 @@ pub struct Readiness {
     /// after all of them are gone.
     has_met_others: AtomicBool,
     is_leaving: AtomicBool,
-    /// If the other members reject this agent's key, a message with the cause and the remedy.
+    /// A message that explains why other members reject this agent's encryption key and how to fix
+    /// it, if they do.
     key_rejection: Mutex<Option<String>>,
 }
 

@@ -11,9 +11,9 @@ use swim_tokio::NodeId;
 /// After this many service failures have been delivered in a row, another kind of change is
 /// delivered. Otherwise a member whose instances keep failing would starve all new instances.
 const MAX_CONSECUTIVE_FAILURES: usize = 16;
-/// Members with at most this many pending changes are served on every second turn. When a machine
-/// with a few instances dies, its removals then do not each wait for a full round through all
-/// members.
+/// Every second change delivered to the handler is taken, if possible, from a member with at most
+/// this many pending changes. This lets the handler learn quickly that a machine with a few service
+/// instances has died, even if other members have long queues.
 const MAX_SHORT_QUEUE_LEN: usize = 16;
 
 /// A change to a state entry.
@@ -31,7 +31,8 @@ pub enum EntryChange {
 #[derive(Default)]
 pub struct ChangeBacklog {
     members: BTreeMap<NodeId, PerMemberChanges>,
-    /// A logical clock that orders both the arrival of changes and the members' turns.
+    /// A counter that records the order in which changes were queued and in which members were
+    /// served.
     clock: u64,
     consecutive_failures: usize,
     prefers_short_queues: bool,
@@ -67,7 +68,7 @@ impl ChangeBacklog {
             queue.priority_set_for(&change).insert((seq, Arc::clone(&key)));
             queue.changes.insert(key, (seq, change));
         }
-        self.remove_idle_queue(member);
+        self.remove_queue_if_unused(member);
     }
 
     /// Removes and returns the next change. Failures and removals have priority. Members are served
@@ -94,12 +95,12 @@ impl ChangeBacklog {
         }
         let is_consecutive = prefers_failures && change.is_failure();
         self.consecutive_failures = if is_consecutive { self.consecutive_failures + 1 } else { 0 };
-        self.remove_idle_queue(member);
+        self.remove_queue_if_unused(member);
         Some((member, key, change))
     }
 
-    /// Returns `true` if the handler knows entries of this member, or if the member has pending
-    /// changes.
+    /// Returns `true` if this member has pending changes, or state entries that were delivered to
+    /// the handler and not removed since.
     pub fn contains_member(&self, member: NodeId) -> bool {
         self.members.contains_key(&member)
     }
@@ -120,7 +121,7 @@ impl ChangeBacklog {
         orders.filter_map(BTreeSet::first).all(|(seq, _)| *seq > mark)
     }
 
-    fn remove_idle_queue(&mut self, member: NodeId) {
+    fn remove_queue_if_unused(&mut self, member: NodeId) {
         let queue = self.members.get(&member);
         if queue.is_some_and(|queue| queue.changes.is_empty() && queue.delivered_entries == 0) {
             self.members.remove(&member);
@@ -146,7 +147,7 @@ impl PerMemberChanges {
 
 impl EntryChange {
     /// Returns the entry's value after the change, or `None` for a removal.
-    pub fn into_value(self) -> Option<Arc<[u8]>> {
+    pub fn into_new_value(self) -> Option<Arc<[u8]>> {
         match self {
             Self::Added(value) | Self::Changed(value) | Self::Failed(value) => Some(value),
             Self::Removed => None,
@@ -157,7 +158,7 @@ impl EntryChange {
     /// before the handler saw it.
     fn merge(self, later: Self) -> Option<Self> {
         match (self, later) {
-            (Self::Added(_), later) => later.into_value().map(Self::Added),
+            (Self::Added(_), later) => later.into_new_value().map(Self::Added),
             (_, Self::Added(value)) => Some(Self::Changed(value)),
             (_, later) => Some(later),
         }
@@ -254,13 +255,13 @@ mod tests {
                 (Some(_), 1) => EntryChange::Failed(value(round)),
                 (Some(_), _) => EntryChange::Removed,
             };
-            entries.extend(change.clone().into_value().map(|it| ((member, key.clone()), it)));
+            entries.extend(change.clone().into_new_value().map(|it| ((member, key.clone()), it)));
             backlog.push(member, key, change);
             let count = if round % 50 == 0 { usize::MAX } else { rng.usize(0..2) };
             for (member, key, change) in std::iter::from_fn(|| backlog.pop()).take(count) {
                 let was_told = told.remove(&(member, key.clone())).is_some();
                 assert_eq!(was_told, !matches!(change, EntryChange::Added(_)));
-                told.extend(change.into_value().map(|value| ((member, key), value)));
+                told.extend(change.into_new_value().map(|value| ((member, key), value)));
             }
             assert!(!backlog.is_empty() || told == entries);
         }

@@ -21,7 +21,8 @@ pub const MAX_OUTPUT_LEN: usize = 64 << 10;
 const READ_BUFFER_LEN: usize = 64 << 10;
 /// The maximum number of bytes logged from a command's standard error. The rest is discarded.
 const MAX_LOGGED_STDERR_LEN: u64 = 8 << 10;
-/// The delay after each read of discarded output, which limits the CPU cost of a flood.
+/// The delay between reads of output that is being discarded, so that a command that prints
+/// endlessly uses little CPU in the agent.
 const DISCARD_DELAY: Duration = Duration::from_millis(1);
 /// The number of trailing bytes kept from a health check's output.
 const OUTPUT_TAIL_LEN: usize = 4 << 10;
@@ -30,8 +31,9 @@ const KILL_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How long to keep reading output after a command has exited but left background processes.
 const READ_TIMEOUT: Duration = Duration::from_millis(50);
-/// Limits the number of commands whose background processes have their output drained. Beyond this
-/// limit, the pipes of the newest command are closed, so its processes get write errors.
+/// Limits how many finished commands can have their pipes kept open and drained for the background
+/// processes that they left running. Beyond this limit, the pipes of the newest command are closed,
+/// so its processes get write errors.
 static DRAIN_PERMITS: Semaphore = Semaphore::const_new(128);
 
 /// The maximum number of processes that [`reap_orphans`] reaps per call.
@@ -140,21 +142,21 @@ async fn spawn_and_wait<E: Future<Output = ()> + Send + 'static>(
         drop(group);
         // This times out if the OS cannot kill the process. The runtime then reaps it later.
         let _ = timeout(KILL_TIMEOUT, child.wait()).await;
-        keep_draining_output(io_task);
+        drain_background_output(io_task);
         let max_time = humantime::format_duration(max_time);
         return Err(RunError::Failed(format!("killed after {max_time}")));
     };
     group.disarm();
     // The process has exited, so all its output is already in the pipes.
     if timeout(READ_TIMEOUT, &mut io_task).await.is_err() {
-        keep_draining_output(io_task);
+        drain_background_output(io_task);
     }
     status.map_err(|error| RunError::Failed(error.to_string()))
 }
 
 /// Keeps draining the output of background processes, because writing to a closed pipe would kill
 /// them.
-fn keep_draining_output(io_task: JoinHandle<()>) {
+fn drain_background_output(io_task: JoinHandle<()>) {
     match DRAIN_PERMITS.try_acquire() {
         Ok(permit) => drop(tokio::spawn(async move {
             // This fails only if the agent is shutting down.
@@ -343,8 +345,8 @@ impl ProcessGroupGuard {
         Self(id)
     }
 
-    /// Releases the group without killing it, because its leader has exited and the OS may reuse
-    /// the ID.
+    /// Releases the process group without killing it, because the command's main process has exited
+    /// and the OS may reuse the group ID.
     fn disarm(mut self) {
         if let Some(id) = self.0.take() {
             unregister_group(id);

@@ -22,7 +22,7 @@ pub enum HandlerEvent {
     /// A change in the KV store. `value` is `None` if the key was deleted, and `writer` is also
     /// `None` if the agent dropped the value.
     Kv { key: Arc<str>, value: Option<Arc<[u8]>>, writer: Option<String> },
-    /// The handler has received all state that existed when it started.
+    /// Signals that the handler has caught up with the state that existed when the handler started.
     Complete,
     /// A user event or a query.
     Message(UserEventOrQuery),
@@ -151,8 +151,8 @@ pub fn format_member_line(member: &MemberInfo) -> String {
     format!("{name}\t{address}\t{role}\t{}\n", tags.join(","))
 }
 
-/// Makes a member name safe for the shell's `read`, which splits at spaces and strips backslashes,
-/// so that a script would mistake `db x` for `db`. Such a name becomes `db_x@ID`, which `swim`
+/// Makes a member name safe for the shell's `read`, which splits at spaces and strips backslashes.
+/// Otherwise a script would mistake `db x` for `db`. Such a name becomes `db_x@ID`, which `swim`
 /// commands also accept.
 fn shell_safe_name(name: &str) -> String {
     let escaped = name.replace(|c: char| c.is_whitespace() || c == '\\', "_");

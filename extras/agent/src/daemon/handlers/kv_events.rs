@@ -10,7 +10,8 @@ use super::event_encoding::HandlerEvent;
 use super::event_filter::{EventType, HandlerSpec};
 use crate::daemon::EventFeed;
 
-/// The single backlog queue for all KV changes, since KV values do not belong to a member.
+/// The placeholder member ID under which all KV changes are queued, because KV values do not belong
+/// to a member.
 const KV_QUEUE_ID: NodeId = NodeId::new(0);
 
 /// The KV events for one handler.
@@ -74,7 +75,7 @@ impl KvEventSource {
             None => self.swim.kv().tombstone(&key).map(|tombstone| tombstone.writer),
         };
         let writer = writer.map(|id| self.feed.name_or_id(id));
-        Some(HandlerEvent::Kv { key, value: change.into_value(), writer })
+        Some(HandlerEvent::Kv { key, value: change.into_new_value(), writer })
     }
 
     /// Returns the backlog of pending changes.

@@ -12,7 +12,8 @@ use super::event_filter::EventType::{
 };
 use crate::daemon::sources::new_poll_interval;
 
-/// The membership events for one handler, derived from the members that the handler already knows.
+/// Produces membership events for one handler by comparing each member with what the handler was
+/// last told about it.
 ///
 /// Member liveness comes only from the member watch, not from the member table. The table may be
 /// ahead of the watch, so reading the table could make the handler miss a change.

@@ -9,7 +9,8 @@ use std::collections::BTreeSet;
 pub fn send_process_groups(running: &BTreeSet<u32>) {
     use std::io::{ErrorKind, Write};
 
-    /// Keeps the line below 4 KiB, so that the write to the pipe is atomic.
+    /// The maximum number of process group IDs sent to the guard process. The limit keeps the list
+    /// below 4 KiB, so that writing it to the pipe is atomic.
     const MAX_GROUPS: usize = 400;
 
     let mut guard = super::lock(&GUARD);

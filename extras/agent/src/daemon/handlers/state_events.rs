@@ -28,8 +28,9 @@ pub struct StateEventSource {
     /// changes out.
     values: BTreeMap<(NodeId, Arc<str>), InstanceValue>,
     backlog: ChangeBacklog,
-    /// The name of each member whose entries the handler knows. A removal must be reported under
-    /// the original name, even if the member was renamed or the agent has forgotten it.
+    /// The name of each member whose state entries have been reported to the handler. A removal
+    /// must be reported under the original name, even if the member was renamed or the agent has
+    /// forgotten it.
     names: BTreeMap<NodeId, String>,
     feed: EventFeed,
 }
@@ -121,7 +122,7 @@ impl StateEventSource {
         } else {
             self.names.remove(&member)
         };
-        Some(HandlerEvent::State { member: name?, key, value: change.into_value() })
+        Some(HandlerEvent::State { member: name?, key, value: change.into_new_value() })
     }
 
     /// Returns the backlog of pending changes.

@@ -20,7 +20,8 @@ use crate::agent_event::AgentEvent;
 use crate::daemon::{EventFeed, lock};
 use crate::print::format_event;
 
-/// The time within which a watch reports changes that have already happened.
+/// How long the worker waits for membership changes that have happened but have not been reported
+/// to it yet.
 const WATCH_TIMEOUT: Duration = Duration::from_millis(20);
 
 /// The maximum number of times that a stopping worker collects the changes made while its command

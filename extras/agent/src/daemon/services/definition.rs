@@ -38,8 +38,8 @@ const QUOTE_HINT: &str = "if this is an argument of script=, put it in quotes";
 const MAX_LABEL_LEN: usize = 63;
 /// Maximum length of a service's state key, which contains its name and ID, in bytes.
 const MAX_KEY_LEN: usize = 255;
-/// The space reserved in an entry for each failure reason, in bytes: four per character, plus the
-/// surrounding syntax.
+/// The number of bytes reserved in a service's state entry so that the longest possible failure
+/// reason of a check still fits.
 const RESERVED_REASON_LEN: usize = 4 * MAX_REASON_LEN + 40;
 
 /// The definition of a service: its name, address, tags and health checks. This is the parsed value
@@ -139,8 +139,8 @@ struct CheckBuilder {
     /// Whether an option has set the check type, or `no-check` was given.
     has_kind: bool,
     is_unchecked: bool,
-    /// Whether this check's `check=` option ended a script command, and so might have been meant as
-    /// an argument of that command.
+    /// Whether this check directly follows a `script=` command, in which case the user may have
+    /// meant `check=` as an argument of the script.
     follows_script: bool,
 }
 
@@ -257,7 +257,8 @@ impl ServiceDefinition {
         SocketAddr::new(self.ip.unwrap_or(agent_ip), self.port)
     }
 
-    /// Returns an entry that contains only the fields from which the key is derived.
+    /// Returns a minimal service entry with only the fields needed to compute the service's state
+    /// key.
     fn entry_with_key_fields_only(&self) -> ServiceEntry {
         let mut entry = ServiceEntry::new(self.port);
         entry.ip = self.ip;

@@ -7,8 +7,8 @@ use tokio::time::Instant;
 
 use super::run_check::CheckError;
 
-/// The number of consecutive failures that make a check unhealthy. A single definitive failure is
-/// enough.
+/// The number of consecutive failures that make a check unhealthy. A definitive failure, such as a
+/// closed port, makes the check unhealthy immediately.
 const FAILURE_THRESHOLD: u32 = 2;
 /// The delay before a first failure is confirmed by a second check. It is long enough to ride out a
 /// lost packet or a brief stall.
@@ -18,8 +18,8 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Only failures within this window count toward the probation and flapping thresholds.
 const FLAP_WINDOW: Duration = Duration::from_secs(600);
-/// A service that has failed this many times is put on probation when it recovers. Two deployments
-/// in a row stay below this threshold.
+/// A service that has failed this many times is put on probation when it recovers. The threshold is
+/// high enough that restarts for two consecutive deployments do not trigger probation.
 const PROBATION_THRESHOLD: usize = 3;
 /// How long a service on probation must keep passing before it counts as healthy.
 const PROBATION_PERIOD: Duration = Duration::from_secs(4);
@@ -30,9 +30,9 @@ const PROBATION_PERIOD: Duration = Duration::from_secs(4);
 const FLAPPING_THRESHOLD: usize = 10;
 const FLAPPING_HOLD_DOWN: Duration = Duration::from_secs(1);
 
-/// The minimum time between published changes of the failure reason. The interval grows with the
-/// age of the failure, up to the maximum, because some reasons contain a number that changes with
-/// every check.
+/// The minimum time between published changes of the failure reason. The longer a check has been
+/// failing, the less often its reason is republished, because some reasons contain a number that
+/// changes with every check.
 const MIN_REASON_INTERVAL: Duration = Duration::from_secs(4);
 const MAX_REASON_INTERVAL: Duration = Duration::from_secs(60);
 
@@ -129,7 +129,7 @@ impl HealthTracker {
     fn record_failure(&mut self, error: CheckError, now: Instant) -> bool {
         self.passing_since = None;
         if let HealthState::Unhealthy(reason) = &self.state {
-            if *reason == error.reason || !self.can_update_reason(now) {
+            if *reason == error.reason || !self.can_publish_new_reason(now) {
                 return false;
             }
         } else {
@@ -148,7 +148,7 @@ impl HealthTracker {
         true
     }
 
-    fn can_update_reason(&self, now: Instant) -> bool {
+    fn can_publish_new_reason(&self, now: Instant) -> bool {
         let Some(reason_published_at) = self.reason_published_at else { return true };
         let failed_at = self.failed_at.back().copied().unwrap_or(reason_published_at);
         let interval =

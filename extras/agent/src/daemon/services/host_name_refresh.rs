@@ -21,8 +21,8 @@ const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
 /// A host name is resolved as often as its service is checked, clamped to this range.
 const MIN_RESOLVE_INTERVAL: Duration = Duration::from_secs(1);
 const MAX_RESOLVE_INTERVAL: Duration = Duration::from_secs(5);
-/// When a name has several addresses, how many of them are tried to find one that accepts
-/// connections, and the timeout for each attempt.
+/// The maximum number of a host name's addresses that are tried to find one that accepts
+/// connections.
 const MAX_CANDIDATES: usize = 8;
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(250);
 

@@ -30,15 +30,16 @@ pub struct LocalService {
     pub check_states: Vec<CheckState>,
     /// The task that resolves the service's host name periodically, if the service has one.
     pub resolver: Option<AbortOnDrop>,
-    /// Whether the entry was removed because an update did not fit in the per-node state.
+    /// Whether the service is no longer published, because its updated entry exceeded the size
+    /// limit of the per-node state.
     pub is_withdrawn: bool,
 }
 
 /// The current state of one health check.
 #[derive(Clone)]
 pub struct CheckState {
-    /// The result of the agent's own probing. For a TTL check, this only reflects whether the
-    /// service's port has closed.
+    /// The health that the agent observed by running the check itself. For a TTL check, this only
+    /// reflects whether the service's port has closed.
     pub state: HealthState,
     /// The latest report of a TTL check, or `None` for other check types.
     pub report: Option<TtlReport>,

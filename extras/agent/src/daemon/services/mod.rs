@@ -510,7 +510,7 @@ impl LocalServices {
 
     fn warn_if_port_is_reused(&self, added: &ServiceDefinition, registry: &Registry) {
         let agent_ip = self.0.swim.advertised_addr().ip();
-        let Some(failing) = registry.find_unhealthy_at_same_address(added, agent_ip) else {
+        let Some(failing) = registry.find_unhealthy_service_at_same_address(added, agent_ip) else {
             return;
         };
         let [new, old] = [added, &*failing.definition].map(|it| escape_unprintable(&it.id()));
@@ -586,7 +586,7 @@ impl LocalServices {
             drop(registry);
             // Count from the latest registration, because an application that has just
             // re-registered may be about to start.
-            let time_gone = checker.track_time_gone(is_gone, now).min(now - added_at);
+            let time_gone = checker.track_downtime(is_gone, now).min(now - added_at);
             if check.remove_after.is_some_and(|max_time| time_gone >= max_time) {
                 // Remove the service in a separate task, because the removal aborts this task.
                 tokio::spawn(self.clone().remove_expired_service(key.clone(), added_at));

@@ -18,8 +18,8 @@ use crate::print::escape_unprintable;
 const INITIAL_CHECK_TIMEOUT: Duration = Duration::from_secs(1);
 /// The failure reason for an initial check that has not finished in time.
 const NO_RESPONSE_YET: &str = "no response yet";
-/// The initial check interval for a service that passes its check although no local socket listens
-/// on its port.
+/// The initial delay between checks of a service that passes although no local socket listens on
+/// its port. The delay grows to the normal interval over time.
 const NO_LISTENER_INTERVAL: Duration = Duration::from_millis(200);
 /// The maximum delay before retrying a check that the agent could not run.
 const INCONCLUSIVE_RETRY_INTERVAL: Duration = Duration::from_secs(1);
@@ -34,8 +34,8 @@ pub struct ServiceWithInitialChecks {
 /// Runs one health check of a service periodically.
 pub struct PeriodicChecker {
     swim: Swim,
-    /// The service definition at the time the check was added. Only the key, the address and this
-    /// check are guaranteed to still be current.
+    /// The service definition at the time the check was added. The service may have been edited
+    /// since, so rely only on its state key, its address and this check.
     pub definition: Arc<ServiceDefinition>,
     /// The index of this check in `definition.checks`.
     check_index: usize,
@@ -126,7 +126,7 @@ impl PeriodicChecker {
     /// identical check that is already running. The previous state is kept in two cases: when the
     /// new check is merely slow to respond, and when the running check has seen the service's port
     /// close.
-    pub fn overrides_previous_state(&self, previous: &HealthState) -> bool {
+    pub fn should_replace_previous_state(&self, previous: &HealthState) -> bool {
         match (previous, self.state()) {
             (HealthState::Unhealthy(reason), HealthState::Healthy) => reason != PORT_CLOSED,
             (HealthState::Healthy | HealthState::Probation, HealthState::Unhealthy(reason)) => {
@@ -196,9 +196,9 @@ impl PeriodicChecker {
         self.health.record_result(result, now)
     }
 
-    /// Records whether the application appears to be gone, and returns for how long it has been
-    /// gone.
-    pub fn track_time_gone(&mut self, is_gone: bool, now: Instant) -> Duration {
+    /// Records whether the checked application appears to have stopped, and returns how long that
+    /// has been the case, for `remove-after`.
+    pub fn track_downtime(&mut self, is_gone: bool, now: Instant) -> Duration {
         if !is_gone {
             self.gone_since = None;
             return Duration::ZERO;

@@ -113,8 +113,8 @@ impl Registry {
         })
     }
 
-    /// Returns the keys of existing services that `added` replaces under a different key. This
-    /// happens when an ID is registered again with a new service name.
+    /// Returns the old state keys of services that `added` replaces with a service that has a
+    /// different key. This happens when an ID is registered again with a new service name.
     pub fn keys_replaced_by(&self, added: &[ServiceWithInitialChecks]) -> Vec<String> {
         let mut keys = Vec::new();
         for ServiceWithInitialChecks { definition, .. } in added {
@@ -194,7 +194,7 @@ impl Registry {
     /// Finds an unhealthy service that has the same address as `added` but a different name. If the
     /// unhealthy service's process has exited, its health check could wrongly pass by reaching the
     /// process of `added`.
-    pub fn find_unhealthy_at_same_address(
+    pub fn find_unhealthy_service_at_same_address(
         &self,
         added: &ServiceDefinition,
         agent_ip: IpAddr,
@@ -231,7 +231,7 @@ impl Registry {
             if let Some((same, running)) = before
                 && is_same_address
                 && same == check
-                && !checker.overrides_previous_state(&running.state)
+                && !checker.should_replace_previous_state(&running.state)
             {
                 check_states.push(running.clone());
                 continue;
@@ -311,8 +311,8 @@ impl Registry {
         self.saved_services.queue_write();
     }
 
-    /// Returns `true` if the TTL reports should be saved again, because the saved copies may expire
-    /// much earlier than the current reports.
+    /// Returns `true` if there are unsaved TTL reports and the minimum time between disk writes has
+    /// passed.
     pub fn should_save_ttl_reports(&self, now: Instant) -> bool {
         self.has_unsaved_reports && now - self.reports_saved_at >= REPORT_SAVE_INTERVAL
     }

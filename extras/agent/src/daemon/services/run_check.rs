@@ -18,8 +18,8 @@ use crate::print::escape_unprintable;
 pub const PORT_CLOSED: &str = "its port is closed";
 /// The grace period for applications that touch their heartbeat file slightly late.
 const MAX_TOUCH_DELAY: Duration = Duration::from_secs(1);
-/// If a timer fires this late, the agent itself was stalled, so the timeout does not count against
-/// the service.
+/// If a check's timeout fires this much too late, the agent itself was stalled, so the service is
+/// not considered to have failed.
 const STALL_THRESHOLD: Duration = Duration::from_secs(1);
 
 /// The reason why a health check failed.

@@ -9,8 +9,8 @@ use tokio::time::Instant;
 use super::run_check::sanitize_reason;
 use crate::unix_time::duration_to_ms;
 
-/// How often a report is checked for expiry and for unpublished output, unless the report expires
-/// sooner.
+/// The maximum time between two tests of whether a TTL report has expired or has new output to
+/// publish.
 pub const UPDATE_INTERVAL: Duration = Duration::from_secs(5);
 /// The minimum time between published updates that change only the output, because some
 /// applications include a timestamp in every report.
@@ -68,9 +68,8 @@ impl TtlReport {
         Self { published_output: output.clone(), output, ..Self::new(saved.status, remaining, now) }
     }
 
-    /// Converts the report to its saved form. `failure` is a failure that the agent detected
-    /// itself, and is saved as a critical status because the agent could not detect it again after
-    /// a restart.
+    /// Converts the report to its saved form. If the agent itself detected a `failure`, the report
+    /// is saved as critical, because a restarted agent could not detect that failure again.
     pub fn to_saved(
         &self,
         failure: Option<&str>,

@@ -52,12 +52,13 @@ pub async fn is_trusted_client(connection: AcceptedConnection) -> bool {
     {
         HAS_SOCK_DIAG.store(true, Ordering::Relaxed);
         // A `sock_diag` lookup takes microseconds, so it does not need a blocking thread.
-        return has_trusted_owner(connection, |local, remote| {
+        return is_owned_by_root_or_agent_user(connection, |local, remote| {
             sock_diag::find_connected_socket(local, remote).ok()
         });
     }
     let _reader = TABLE_READER.lock().await;
-    let lookup = move || Ok(has_trusted_owner(connection, proc_net_tcp::find_connected_socket));
+    let lookup =
+        move || Ok(is_owned_by_root_or_agent_user(connection, proc_net_tcp::find_connected_socket));
     swim_tokio::blocking::run_on_thread(lookup).await.unwrap_or(false)
 }
 
@@ -70,7 +71,7 @@ pub async fn is_trusted_client(_connection: AcceptedConnection) -> bool {
 /// Returns `true` if root or the agent's user owns the client's socket. `find` looks up a socket by
 /// its local and remote addresses.
 #[cfg(target_os = "linux")]
-fn has_trusted_owner(
+fn is_owned_by_root_or_agent_user(
     connection: AcceptedConnection,
     find: impl Fn(SocketAddr, SocketAddr) -> Option<SocketInfo>,
 ) -> bool {
@@ -118,7 +119,10 @@ mod tests {
             let stream = TcpStream::connect((host, server.port())).unwrap();
             let (mut accepted, connection) = accept(&listener);
             assert!(is_trusted_client(connection).await, "{host}");
-            assert!(has_trusted_owner(connection, proc_net_tcp::find_connected_socket), "{host}");
+            assert!(
+                is_owned_by_root_or_agent_user(connection, proc_net_tcp::find_connected_socket),
+                "{host}"
+            );
             let listed = proc_net_tcp::find_connected_socket(connection.client, server).unwrap();
             // Sandboxes such as gVisor do not support `sock_diag`.
             if sock_diag::SockDiag::default().listening_sockets().is_ok() {
@@ -164,6 +168,6 @@ mod tests {
         let (_accepted, connection) = accept(&listener);
         assert!(is_trusted_client(connection).await);
         assert!(!is_trusted_client(reset_ends).await);
-        assert!(!has_trusted_owner(reset_ends, proc_net_tcp::find_connected_socket));
+        assert!(!is_owned_by_root_or_agent_user(reset_ends, proc_net_tcp::find_connected_socket));
     }
 }

@@ -12,8 +12,9 @@ use crate::daemon::{Agent, EventFeed};
 use crate::print::{DecisionFormatter, decision_subject_id};
 use crate::unix_time::duration_to_ms;
 
-/// The delay between a refutation and its event. Further refutations within this time are merged
-/// into the same event. The delay also lets the accuser's name arrive if it is a new member.
+/// How long the agent waits after refuting an accusation before it reports the refutation as an
+/// event. Further refutations within this time are merged into the same event. If the accuser has
+/// just joined, the delay also gives the agent time to learn its name.
 const REFUTATION_EVENT_DELAY: Duration = Duration::from_secs(1);
 /// The shortest stall that is reported as an event. Shorter stalls are common on a busy machine.
 const MIN_REPORTED_STALL: Duration = Duration::from_secs(1);

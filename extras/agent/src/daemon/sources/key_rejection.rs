@@ -1,6 +1,5 @@
-//! Detects that no other member accepts this agent's primary key. The library reports only
-//! individual nodes that reject the key, which does not show whether that node or this agent missed
-//! a key rotation.
+//! Detects that no other member accepts this agent's primary key. The library reports each
+//! rejecting node separately, and one rejection does not show which side missed a key rotation.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -29,7 +28,8 @@ pub struct KeyRejectionDetector {
 struct KeyRejectionReport {
     reason: String,
     at: Instant,
-    /// The numbers of acked and failed probes when the first report arrived.
+    /// The counts of acked and failed probes at the time of the first key rejection, for comparison
+    /// with later counts.
     baseline: Option<(u64, u64)>,
 }
 

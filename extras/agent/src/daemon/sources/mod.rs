@@ -1,8 +1,8 @@
 //! The sources of the events that an agent reports, with one source per file.
 
-mod awaiting_names;
 mod decision_logger;
-pub mod key_events;
+pub mod encryption_key_events;
+mod events_awaiting_names;
 mod key_rejection;
 pub mod message_dispatcher;
 mod status_poller;
@@ -16,14 +16,14 @@ use tokio::time::{Interval, MissedTickBehavior, interval};
 use super::Agent;
 use crate::agent_event::AgentEvent;
 use crate::print::to_agent_events;
-use awaiting_names::EventsAwaitingNames;
 use decision_logger::DecisionLogger;
+use events_awaiting_names::EventsAwaitingNames;
 use key_rejection::KeyRejectionDetector;
 use message_dispatcher::MessageDispatcher;
 use status_poller::StatusPoller;
 
-/// The polling interval for changes that have no library event. A change that is reverted within
-/// one interval may go unreported.
+/// How often the agent polls for status changes that the swim library does not report as events. A
+/// change that is reverted within one interval may go unreported.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Merges all sources of printable events.
@@ -82,13 +82,13 @@ impl EventSources {
                     std::iter::from_fn(|| self.pending_names.try_next()).collect();
                 events.extend(to_agent_events(&update));
                 for event in &mut events {
-                    key_events::add_member_name_and_key_ids(event, &self.agent);
+                    encryption_key_events::add_member_name_and_key_ids(event, &self.agent);
                     self.key_rejection.record_event(event);
                 }
                 return Some(events);
             }
             () = self.agent.keys.wait_for_key_change() => {
-                key_events::active_keys_event(&self.agent.keys)
+                encryption_key_events::active_keys_event(&self.agent.keys)
             }
             event = self.pending_names.next() => event,
             event = self.key_rejection.next_event() => event,

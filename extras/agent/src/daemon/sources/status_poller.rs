@@ -1,4 +1,5 @@
-//! Polls once per second for changes that have no library event.
+//! Polls once per second for status changes that the swim library does not report as events, such
+//! as seed failures and disk errors.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::mem::replace;

@@ -96,7 +96,8 @@ impl IncidentLog {
         &mut self.records[index]
     }
 
-    /// Closes the open incidents of `member` whose outcome follows from its current status.
+    /// Records the outcome of each unresolved suspicion or death of `member`, if the member's
+    /// current status shows how it ended.
     fn resolve_member_incidents(&mut self, member: &MemberInfo) {
         for record in &mut self.records {
             if record.id != member.id || record.outcome != IncidentOutcome::Open {

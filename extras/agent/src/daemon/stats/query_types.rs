@@ -42,7 +42,7 @@ pub struct StatsResponse {
     pub uptime_ms: u64,
     pub traffic: TrafficCounters,
     pub incidents: Vec<Incident>,
-    /// Whether incidents in the window may be missing.
+    /// Whether the response may omit some suspicions or deaths from the requested time window.
     pub is_truncated: bool,
 }
 
@@ -50,8 +50,8 @@ pub struct StatsResponse {
 /// agent.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Incident {
-    /// The member's display name. The ID is derived from the name, so a response cannot attach a
-    /// name to a different ID.
+    /// The member's display name. The receiver derives the member ID from this name, so an
+    /// untrusted response cannot pair a name with the wrong ID.
     pub member: String,
     pub generation: u16,
     pub incarnation: u32,
@@ -70,7 +70,8 @@ pub struct Incident {
 pub enum IncidentOutcome {
     /// The member is still suspect or dead.
     Open,
-    /// The same process was alive at a higher incarnation, so the incident was a false positive.
+    /// The member was later seen alive at a higher incarnation without having restarted, so the
+    /// incident was a false positive.
     Refuted,
     /// The member restarted with this generation.
     Restarted(u16),
@@ -80,7 +81,7 @@ pub enum IncidentOutcome {
 
 /// The reason why a statistics response is ignored.
 #[derive(Debug)]
-pub enum InvalidResponse {
+pub enum InvalidStatsResponse {
     TooLong,
     Malformed(serde_json::Error),
     TooManyIncidents,
@@ -93,34 +94,35 @@ impl StatsResponse {
     ///
     /// # Errors
     ///
-    /// Returns [`InvalidResponse`] if the response is malformed, exceeds a limit or contradicts
-    /// itself.
-    pub fn parse(payload: &[u8], request: &StatsRequest) -> Result<Self, InvalidResponse> {
+    /// Returns [`InvalidStatsResponse`] if the response is malformed, exceeds a limit or
+    /// contradicts itself.
+    pub fn parse(payload: &[u8], request: &StatsRequest) -> Result<Self, InvalidStatsResponse> {
         let max_incidents = request.max_incidents.min(MAX_RESPONSE_INCIDENTS);
         if payload.len() > MAX_HEADER_LEN + max_incidents * MAX_INCIDENT_LEN {
-            return Err(InvalidResponse::TooLong);
+            return Err(InvalidStatsResponse::TooLong);
         }
-        let response: Self = serde_json::from_slice(payload).map_err(InvalidResponse::Malformed)?;
+        let response: Self =
+            serde_json::from_slice(payload).map_err(InvalidStatsResponse::Malformed)?;
         if response.incidents.len() > max_incidents {
-            return Err(InvalidResponse::TooManyIncidents);
+            return Err(InvalidStatsResponse::TooManyIncidents);
         }
         if response.uptime_ms > MAX_UPTIME_MS {
-            return Err(InvalidResponse::ImpossibleTime);
+            return Err(InvalidStatsResponse::ImpossibleTime);
         }
         for incident in &response.incidents {
             if incident.member.len() > MAX_NAME_LEN {
-                return Err(InvalidResponse::NameTooLong);
+                return Err(InvalidStatsResponse::NameTooLong);
             }
             let oldest = incident.suspect_age_ms.max(incident.dead_age_ms);
             if oldest.is_none_or(|age_ms| age_ms > response.uptime_ms) {
-                return Err(InvalidResponse::ImpossibleTime);
+                return Err(InvalidStatsResponse::ImpossibleTime);
             }
         }
         Ok(response)
     }
 }
 
-impl fmt::Display for InvalidResponse {
+impl fmt::Display for InvalidStatsResponse {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::TooLong => f.write_str("it is too long"),
@@ -133,11 +135,11 @@ impl fmt::Display for InvalidResponse {
     }
 }
 
-impl std::error::Error for InvalidResponse {}
+impl std::error::Error for InvalidStatsResponse {}
 
 #[cfg(test)]
 mod tests {
-    use super::InvalidResponse::*;
+    use super::InvalidStatsResponse::*;
     use super::*;
 
     const REQUEST: StatsRequest =
@@ -158,7 +160,7 @@ mod tests {
         StatsResponse { uptime_ms: MAX_UPTIME_MS, incidents, ..StatsResponse::default() }
     }
 
-    fn error_after(change: impl FnOnce(&mut StatsResponse)) -> InvalidResponse {
+    fn error_after(change: impl FnOnce(&mut StatsResponse)) -> InvalidStatsResponse {
         let mut response = longest();
         change(&mut response);
         StatsResponse::parse(&serde_json::to_vec(&response).unwrap(), &REQUEST).unwrap_err()

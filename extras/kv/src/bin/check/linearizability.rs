@@ -154,9 +154,9 @@ fn group_by_key(operations: Vec<RecordedOperation>) -> BTreeMap<u64, Vec<Recorde
     keys
 }
 
-struct RegisterSpecification;
+struct ReadWriteRegisterModel;
 
-impl Specification for RegisterSpecification {
+impl Specification for ReadWriteRegisterModel {
     type State = u64;
     type Operation = OperationKind;
 
@@ -184,7 +184,7 @@ fn is_linearizable(operations: &[RecordedOperation]) -> bool {
         .collect();
     events.sort_by_key(|(at, ..)| *at);
     let actions = events.into_iter().map(|(_, number, action)| (number, action)).collect();
-    WGLChecker::<RegisterSpecification>::is_linearizable(History::from_actions(actions))
+    WGLChecker::<ReadWriteRegisterModel>::is_linearizable(History::from_actions(actions))
 }
 
 /// Changes one read to return an already overwritten value, as a node with stale data would.

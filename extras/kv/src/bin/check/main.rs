@@ -70,7 +70,8 @@ async fn check_voter_changes(cluster: &mut ProcessCluster, count: usize) {
     println!("3 nodes vote {} s after {count} of them have failed", start.elapsed().as_secs());
 }
 
-/// Waits until the client's node is one of exactly `count` voters.
+/// Waits until the cluster has exactly `count` Raft voters, including the node that the client is
+/// connected to.
 async fn wait_for_voter_count(client: &mut KvClient, count: usize, time: Duration) {
     let (start, voters) = (Instant::now(), format!(" {count} voters"));
     while !client.request("status", SECOND).await.is_ok_and(|it| it.ends_with(&voters)) {

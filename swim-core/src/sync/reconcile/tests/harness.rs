@@ -234,7 +234,7 @@ impl<S: Storage, T: Storage> Pair<S, T> {
     }
 
     pub fn is_equal(&self) -> bool {
-        self.near.table.full_digest() == self.far.table.full_digest()
+        self.near.table.live_members_digest() == self.far.table.live_members_digest()
     }
 
     /// Runs one session. Lost packets are retransmitted as often as a real node would retransmit
@@ -297,7 +297,7 @@ impl<S: Storage, T: Storage> Pair<S, T> {
     }
 
     fn reply(&self, seq: u32, step: u8) -> Message<Ip> {
-        let members = self.far.table.full_digest().count as u32;
+        let members = self.far.table.live_members_digest().count as u32;
         let max_len = self.far.max_len as u16;
         Message::SyncReply(SyncReply { seq, step, members, max_len })
     }

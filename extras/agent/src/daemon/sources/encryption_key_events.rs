@@ -43,7 +43,7 @@ pub async fn reload_key_file(keys: &KeyStore) -> Vec<AgentEvent> {
         Err(reason) => return vec![AgentEvent::KeyFileError { reason }],
     };
     // While an agent sends cleartext, no other member depends on its keys.
-    let skipped = skipped_rotation_step(&previous, &keys.key_ids())
+    let skipped = describe_unsafe_key_rotation(&previous, &keys.key_ids())
         .filter(|_| keys.encryption_mode() >= EncryptionMode::Send);
     let skipped = skipped.map(|reason| AgentEvent::KeyStepSkipped { reason });
     std::iter::once(active_keys_event(keys)).chain(skipped).collect()
@@ -52,7 +52,7 @@ pub async fn reload_key_file(keys: &KeyStore) -> Vec<AgentEvent> {
 /// Checks whether switching directly between two key lists skips a rotation step, which would
 /// disconnect other members. Returns a description of the skipped step, or `None` if the change is
 /// safe.
-fn skipped_rotation_step(previous: &[KeyId], new: &[KeyId]) -> Option<String> {
+fn describe_unsafe_key_rotation(previous: &[KeyId], new: &[KeyId]) -> Option<String> {
     let (old, primary) = (previous.first()?, new.first()?);
     match (previous.contains(primary), new.contains(old)) {
         (true, true) => None,
@@ -71,12 +71,12 @@ mod tests {
         let [old, new] = [KeyId(1), KeyId(2)];
         let rings = [&[old][..], &[old, new], &[new, old], &[new]];
         for steps in rings.windows(2) {
-            assert_eq!(skipped_rotation_step(steps[0], steps[1]), None, "{steps:?}");
-            assert_eq!(skipped_rotation_step(steps[1], steps[0]), None, "{steps:?}");
+            assert_eq!(describe_unsafe_key_rotation(steps[0], steps[1]), None, "{steps:?}");
+            assert_eq!(describe_unsafe_key_rotation(steps[1], steps[0]), None, "{steps:?}");
         }
         for (previous, new) in [(0, 2), (0, 3), (1, 3), (3, 0)] {
             assert!(
-                skipped_rotation_step(rings[previous], rings[new]).is_some(),
+                describe_unsafe_key_rotation(rings[previous], rings[new]).is_some(),
                 "{previous} to {new}"
             );
         }

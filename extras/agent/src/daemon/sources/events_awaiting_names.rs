@@ -15,7 +15,7 @@ use crate::print::fallback_name;
 /// How long an event waits for its member's name.
 const NAME_TIMEOUT: Duration = Duration::from_secs(1);
 /// The maximum number of events that wait for names. Beyond this limit, the oldest event is
-/// released with the member's ID instead.
+/// reported with the member's ID in place of its name.
 const MAX_PENDING_EVENTS: usize = 64;
 
 /// A queue of events that are waiting for a member's name, oldest first.

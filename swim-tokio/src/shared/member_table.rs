@@ -23,12 +23,12 @@ pub(crate) const PAGE_LEN: usize = 512;
 /// The local node's view of the cluster: a copy of the member table, plus the state replica. Only
 /// the runner writes to the table.
 #[derive(Debug)]
-pub(crate) struct MemberTableView {
+pub(crate) struct SharedMemberTable {
     pub clock: Clock,
     rows: RwLock<BTreeMap<NodeId, MemberInfo>>,
     #[cfg(feature = "state")]
     replica: Option<NonPoisoningMutex<Replica>>,
-    /// The IDs of members whose rows have changed.
+    /// A channel that announces the ID of each member whose state has changed.
     pub changes: BroadcastChannel<NodeId>,
     pub notifier: Arc<ChangeNotifier>,
     /// Incremented whenever a row changes.
@@ -41,7 +41,7 @@ pub(crate) struct MemberTableView {
     keeps_suspects: AtomicBool,
 }
 
-impl MemberTableView {
+impl SharedMemberTable {
     pub(crate) fn new(clock: Clock) -> Self {
         Self {
             clock,
@@ -65,8 +65,8 @@ impl MemberTableView {
         Self { replica: Some(NonPoisoningMutex::new(replica)), ..self }
     }
 
-    /// Returns all members. The rows are copied one page at a time, so that the runner never waits
-    /// long for the lock.
+    /// Returns all members. They are copied in small batches, so that the runner never waits long
+    /// for the lock.
     pub(crate) fn members(&self) -> Vec<MemberInfo> {
         let mut members: Vec<MemberInfo> = Vec::new();
         loop {
@@ -97,7 +97,8 @@ impl MemberTableView {
         self.live_count.load(Ordering::Relaxed)
     }
 
-    /// Returns a version number that changes whenever a row changes. RTT updates do not count.
+    /// Returns a version number that changes whenever any member's state changes. RTT updates do
+    /// not count.
     pub(crate) fn version(&self) -> u64 {
         self.version.load(Ordering::Acquire)
     }
@@ -117,7 +118,7 @@ impl MemberTableView {
         self.replica.as_ref().map(NonPoisoningMutex::lock)
     }
 
-    /// Returns a member's status without cloning its row.
+    /// Returns a member's status without cloning its `MemberInfo`.
     #[cfg(feature = "state")]
     pub(crate) fn status(&self, id: NodeId) -> Option<Status> {
         self.read_members().get(&id).map(|member| member.status)
@@ -159,7 +160,7 @@ impl MemberTableView {
         }
     }
 
-    /// Replaces a member's row, or removes the row if `member` is `None`.
+    /// Updates a member in the table, or removes it if `member` is `None`.
     pub(crate) fn set_member(&self, id: NodeId, member: Option<MemberInfo>) {
         let is_live = member.as_ref().is_some_and(|member| member.status.is_live());
         // Hold the replica lock, so that no watch reads entries before the row is updated and the

@@ -29,12 +29,11 @@ pub(crate) struct LocalCopySummary {
     pub stage: LogReadStage,
     /// The position up to which the local copy has no gaps.
     pub next: u64,
-    /// The minimum length that the owner's log must have if the local copy is correct. If the
-    /// peer's advertisement is a response, this length is the one computed when the request was
-    /// sent.
+    /// A lower bound on the length of the original log, assuming that the local copy is correct.
+    /// When handling a response, this is the bound from the time of the request.
     pub min_owner_end: u64,
-    /// Whether this is a state log for which a peer has supplied a start position, but no bytes
-    /// have arrived yet.
+    /// Whether this is a per-node state log whose start position is known but whose data has not
+    /// started to arrive.
     pub is_unread: bool,
 }
 
@@ -64,7 +63,8 @@ pub(crate) enum AdvertisementAction {
     TrackEnd,
     /// Start reading the log at the advertised position `first`.
     StartReading,
-    /// Send a request to the peer, which has missing data or knows where to start reading.
+    /// Send a request to the peer, because it has data that this node lacks or knows where this
+    /// node should start reading.
     Fetch,
     /// The peer cannot supply any of the missing data.
     NothingToFetch,

@@ -24,7 +24,7 @@ const MAX_LOCK_ATTEMPTS: usize = 1_024;
 /// One step of a key rotation. Every step is idempotent.
 #[derive(Clone, Copy)]
 pub enum KeyChange<'a> {
-    /// Appends the key in this line, which has the format that [`generate_key`] returns.
+    /// Appends a key to the file. The string is a key file line, as returned by [`generate_key`].
     Add(&'a str),
     /// Moves a key to the front, which makes it the primary (encryption) key.
     Use(KeyId),
@@ -41,8 +41,8 @@ pub fn key_id_of_line(line: &str) -> Result<KeyId, KeyFileError> {
     parse_key_line(strip_comment(line), 1)
 }
 
-/// Generates a random key. Returns its ID, and a key file line with the key and a comment that
-/// states the ID.
+/// Generates a random key. Returns the key's ID and the line to write to a key file. The line ends
+/// with the ID as a comment.
 ///
 /// # Errors
 ///
@@ -143,14 +143,15 @@ fn apply_change_to_text(
     text: &str,
     change: KeyChange<'_>,
 ) -> Result<Zeroizing<String>, KeyChangeError> {
-    let lines = (1..).zip(text.lines()).map(|(number, line)| ParsedLine::parse(line, number));
+    let lines =
+        (1..).zip(text.lines()).map(|(number, line)| ParsedKeyFileLine::parse(line, number));
     let mut lines = lines.collect::<Result<Vec<_>, _>>()?;
     let first = lines.iter().position(|line| line.key.is_some()).unwrap_or_default();
     let find = |id| lines.iter().position(|line| line.key == Some(id));
     match change {
         KeyChange::Add(line) => {
-            let added =
-                ParsedLine::parse(line.trim_end(), 1).map_err(|_| KeyChangeError::NotOneKey)?;
+            let added = ParsedKeyFileLine::parse(line.trim_end(), 1)
+                .map_err(|_| KeyChangeError::NotOneKey)?;
             let id = added.key.filter(|_| !added.text.contains('\n'));
             if find(id.ok_or(KeyChangeError::NotOneKey)?).is_none() {
                 lines.push(added);
@@ -176,13 +177,13 @@ fn apply_change_to_text(
     Ok(changed)
 }
 
-struct ParsedLine<'a> {
+struct ParsedKeyFileLine<'a> {
     text: &'a str,
     /// The ID of the key in this line, or `None` for a comment or blank line.
     key: Option<KeyId>,
 }
 
-impl<'a> ParsedLine<'a> {
+impl<'a> ParsedKeyFileLine<'a> {
     fn parse(text: &'a str, number: usize) -> Result<Self, KeyFileError> {
         let key = match strip_comment(text) {
             "" => None,
@@ -218,7 +219,7 @@ pub enum KeyChangeError {
     /// The key is not in the file, or the change would remove the primary key.
     #[error(transparent)]
     Key(#[from] KeyError),
-    /// The string to add is not exactly one line with a key.
+    /// The text to add to the key file is not a single line containing one key.
     #[error("expected one line with a key, as printed by `swim keygen`")]
     NotOneKey,
     /// The updated file could not be written.

@@ -14,12 +14,13 @@ use tokio::time::{sleep, timeout};
 
 use super::{KEYS_QUERY, KeyRequest, KeyResponse, KeyRotationStep, KeyStore};
 
-/// The maximum number of members to query. One is not enough, because a member that started after a
-/// key was installed does not know that the key is new.
+/// The maximum number of members to query. Querying one member is not enough, because a member only
+/// hands out keys that were installed while it was running.
 const MAX_PEERS_QUERIED: usize = 5;
-/// The delay after a rejoin, which gives the agent time to learn about most members.
-const SETTLE_TIME: Duration = Duration::from_secs(1);
-/// The minimum interval between two rounds of requests.
+/// How long to wait after a rejoin before fetching missed keys, so that the agent can first learn
+/// about most members.
+const FETCH_DELAY_AFTER_REJOIN: Duration = Duration::from_secs(1);
+/// The minimum interval between two attempts to fetch missed keys.
 const MIN_FETCH_INTERVAL: Duration = Duration::from_secs(60);
 /// The maximum number of keys to track. Beyond this limit, the key with the lowest ID is forgotten.
 const MAX_TRACKED_KEYS: usize = 256;
@@ -73,7 +74,7 @@ pub async fn fetch_missed_keys_on_rejoin(swim: Swim, keys: KeyStore, warn: fn(&s
         return;
     }
     loop {
-        sleep(SETTLE_TIME).await;
+        sleep(FETCH_DELAY_AFTER_REJOIN).await;
         while let Ok(Some(_)) = timeout(Duration::ZERO, events.next()).await {}
         fetch_keys_from_peers(&swim, &keys, warn).await;
         sleep(MIN_FETCH_INTERVAL).await;

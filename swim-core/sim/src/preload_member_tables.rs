@@ -8,8 +8,8 @@ use super::oracle::Violation;
 use super::scenario::SimAddress;
 use super::storage::SimStorage;
 
-/// Bytes reserved for the trailing frame of a sync page (one packet of a member table transfer), so
-/// that preloaded pages have the same length as real ones.
+/// Bytes reserved for the final frame in each packet of a member table transfer, so that preloaded
+/// packets are as long as real ones.
 const MAX_PAGE_FRAME_LEN: usize = 24;
 
 impl Cluster {
@@ -65,8 +65,8 @@ impl Cluster {
         pages
     }
 
-    /// Loads the members from all `pages` into the table of node `index`. `first_page` selects the
-    /// page to start with, wrapping around.
+    /// Fills the member table of node `index` from `pages`, which are packets of encoded member
+    /// records. Loading starts with the packet at index `first_page` and wraps around.
     fn preload_table(
         &mut self,
         index: usize,
