@@ -109,7 +109,7 @@ pub struct Monitor {
     /// ICMP errors that arrive before this time do not trigger a probe.
     next_icmp_probe_at: Instant,
     /// The current round of pings, if it is still waiting for an ack.
-    round: Option<PingRound>,
+    round: Option<PingsSinceLastAck>,
     /// Whether the member was not live when a ping was due, and has not responded since.
     is_unavailable: bool,
     /// The generation of the member's process that `step` was learned from.
@@ -119,7 +119,7 @@ pub struct Monitor {
 /// All the pings sent between two acks. The pings share one sequence number, so an ack is still
 /// recognized if the RTT is longer than the time between two pings.
 #[derive(Clone, Copy, Debug)]
-struct PingRound {
+struct PingsSinceLastAck {
     started_at: Instant,
     ack: AckId,
     /// How long the member had been silent when the latest ping was sent, excluding any time during
@@ -215,7 +215,8 @@ impl Monitor {
         let mut delay = self.interval;
         match node.ping(self.id, started_at, now) {
             Ok(ack) => {
-                self.round = Some(PingRound { started_at, ack, silence, last_ping_at: Some(now) });
+                self.round =
+                    Some(PingsSinceLastAck { started_at, ack, silence, last_ping_at: Some(now) });
                 if !self.is_unavailable {
                     let backoff = (silence / BACKOFF_DIVISOR).min(MAX_BACKOFF);
                     delay = backoff.max(self.interval / PINGS_PER_INTERVAL);
@@ -228,8 +229,11 @@ impl Monitor {
             // Freeze φ, so that an application that is leaving gracefully does not conclude that
             // its primary has failed.
             Err(PingError::Inactive) => {
-                self.round =
-                    self.round.map(|round| PingRound { silence, last_ping_at: None, ..round });
+                self.round = self.round.map(|round| PingsSinceLastAck {
+                    silence,
+                    last_ping_at: None,
+                    ..round
+                });
             }
         }
         self.next_ping_at = now.saturating_add(time::Duration::from_micros(delay.into()));

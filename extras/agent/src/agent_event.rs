@@ -214,7 +214,7 @@ pub enum AgentEvent {
 
 impl AgentEvent {
     /// Returns the member that this event is about and its status, if the event implies a status.
-    pub fn member_status(&self) -> Option<(&MemberRecord, Status)> {
+    pub fn member_and_implied_status(&self) -> Option<(&MemberRecord, Status)> {
         match self {
             Self::MemberJoined(member)
             | Self::MemberRecovered(member)

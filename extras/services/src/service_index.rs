@@ -30,7 +30,7 @@ pub(crate) struct ServiceIndex {
     /// entries.
     entries: Option<BudgetedServiceEntries>,
     /// The services, keyed by lowercase name.
-    services: BTreeMap<Arc<str>, IndexedService>,
+    services: BTreeMap<Arc<str>, ServiceEntries>,
     all: Option<CachedInstances>,
     /// The RTT that is reported for each member. See
     /// [`live_member_with_damped_rtt`](Self::live_member_with_damped_rtt).
@@ -39,7 +39,7 @@ pub(crate) struct ServiceIndex {
 
 /// The entries of one service, and the instances parsed from them.
 #[derive(Debug, Default)]
-struct IndexedService {
+struct ServiceEntries {
     /// The member ID and key of each entry.
     keys: BTreeSet<(NodeId, Arc<str>)>,
     /// The parsed instances, or `None` if the service has not been looked up since one of its

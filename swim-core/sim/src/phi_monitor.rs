@@ -81,7 +81,7 @@ impl PhiMonitors {
     pub fn handle_timeout(&mut self, node: &mut LayeredNode, now: Instant, at: Instant) {
         for log in &mut self.0 {
             if log.monitor.handle_timeout(&mut node.node, now) {
-                log.threshold_reached_at.resize(floor_phi(log.monitor.phi(now)), at);
+                log.threshold_reached_at.resize(round_phi_down(log.monitor.phi(now)), at);
             }
         }
     }
@@ -90,7 +90,7 @@ impl PhiMonitors {
         for log in &mut self.0 {
             let peak = log.monitor.phi(now);
             if log.monitor.handle_packet(received, now) {
-                log.peaks[floor_phi(peak)] += 1;
+                log.peaks[round_phi_down(peak)] += 1;
                 log.threshold_reached_at.clear();
             }
         }
@@ -108,6 +108,6 @@ impl PhiMonitors {
     }
 }
 
-fn floor_phi(phi: Phi) -> usize {
+fn round_phi_down(phi: Phi) -> usize {
     phi.hundredths() as usize / 100
 }

@@ -37,11 +37,11 @@ pub struct NonceParams {
     /// The current Unix time in seconds, or 0 if it is unknown. Values of `0xf0000000` and above
     /// are treated as 0.
     ///
-    /// When the node decrypts a packet with a later time, the node adopts that time for the
-    /// packet's key. A node that does not know the time accepts replayed packets until it has
-    /// learned the time from another member's packet. If no member has a correct clock, packets
-    /// captured before a restart of the whole cluster can be replayed. Rotate the key to invalidate
-    /// such captured packets.
+    /// The node keeps one clock per key, and advances it whenever it decrypts a packet with that
+    /// key and a later timestamp. A node that does not know the time accepts replayed packets until
+    /// it has learned the time from another member's packet. If no member has a correct clock,
+    /// packets captured before a restart of the whole cluster can be replayed. Rotate the key to
+    /// invalidate such captured packets.
     pub seconds: u32,
 }
 
@@ -67,8 +67,8 @@ pub(super) struct NonceTimestamps {
 struct PerKeyClock {
     key: KeyId,
     /// How far the shared time is ahead of the local clock. The offset has sub-second precision,
-    /// because otherwise two nodes whose seconds tick at different moments would push each other
-    /// forward indefinitely.
+    /// because otherwise two nodes whose seconds tick at different moments would each see the other
+    /// as ahead, and advance their clocks indefinitely.
     offset: Duration,
     /// Whether the time has been set from a wall clock or learned from another member.
     is_known: bool,

@@ -1,6 +1,6 @@
 //! Unambiguous display names, which keep one member from impersonating another in output.
 //!
-//! A member can put any name in its metadata, and only IDs are unique among live members. A name
+//! Unlike IDs, names are not unique, because a member can put any name in its metadata. A name
 //! therefore identifies a member only if the member's ID is the hash of that name.
 
 use core::fmt::{self, Write};

@@ -52,12 +52,12 @@ impl<S: Storage> DeadlineHeap<S> {
 
     /// Returns `true` if `active` has a deadline.
     pub(super) fn contains(&self, active: u32) -> bool {
-        self.positions.position_of(active).is_some()
+        self.positions.list_position_of_row(active).is_some()
     }
 
     /// Returns the deadline of `active`, if it has one.
     pub(super) fn deadline(&self, active: u32) -> Option<Instant> {
-        Some(self.heap.as_slice().get(self.positions.position_of(active)?)?.at)
+        Some(self.heap.as_slice().get(self.positions.list_position_of_row(active)?)?.at)
     }
 
     /// Sets or replaces the deadline of `active`, which is the active state of `row`.
@@ -75,7 +75,7 @@ impl<S: Storage> DeadlineHeap<S> {
 
     /// Removes the deadline of `active`, if it has one.
     pub(super) fn clear(&mut self, active: u32) {
-        let Some(position) = self.positions.position_of(active) else { return };
+        let Some(position) = self.positions.list_position_of_row(active) else { return };
         self.swap(position, self.heap.len().saturating_sub(1));
         self.heap.pop();
         self.positions.clear(active);

@@ -27,7 +27,7 @@ impl<S: Storage> PositionIndex<S> {
     }
 
     /// Returns the position of `row`, or `None` if the row is not in the list.
-    pub(super) fn position_of(&self, row: u32) -> Option<usize> {
+    pub(super) fn list_position_of_row(&self, row: u32) -> Option<usize> {
         let position = self.positions.as_slice().get(row as usize)?.get();
         (position != NONE).then_some(position as usize)
     }

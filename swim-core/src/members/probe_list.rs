@@ -61,7 +61,7 @@ impl<S: Storage> ProbeList<S> {
 
     /// Returns `true` if `row` is listed among the live members rather than the tombstones.
     pub(super) fn is_live(&self, row: u32) -> bool {
-        self.positions.position_of(row).is_some_and(|position| position < self.live)
+        self.positions.list_position_of_row(row).is_some_and(|position| position < self.live)
     }
 
     /// Adds a row to the tombstone section. Returns `false` if the storage is full.
@@ -77,7 +77,7 @@ impl<S: Storage> ProbeList<S> {
     /// Removes a row.
     pub(super) fn remove(&mut self, row: u32) {
         self.set_live(row, false);
-        let Some(position) = self.positions.position_of(row) else { return };
+        let Some(position) = self.positions.list_position_of_row(row) else { return };
         self.swap(position, self.order.len().saturating_sub(1));
         self.order.pop();
         self.positions.clear(row);
@@ -86,7 +86,7 @@ impl<S: Storage> ProbeList<S> {
     /// Moves a row into or out of the live sections. A row that becomes live is probed within the
     /// current rotation.
     pub(super) fn set_live(&mut self, row: u32, live: bool) {
-        let Some(position) = self.positions.position_of(row) else { return };
+        let Some(position) = self.positions.list_position_of_row(row) else { return };
         match (position < self.live, live) {
             (false, true) => {
                 self.swap(position, self.live);

@@ -92,8 +92,8 @@ impl<A: Address, S: Storage> Node<A, S> {
         is_far
     }
 
-    /// Raises this node's incarnation by one more jump, if it is still catching up with a much
-    /// higher incarnation that a peer reported for it. See
+    /// If a peer has reported an incarnation for this node that is too high to overtake at once,
+    /// raises the local incarnation by the next bounded step. See
     /// [`is_incarnation_too_far_ahead`](Self::is_incarnation_too_far_ahead).
     pub(super) fn jump_incarnation_if_due(&mut self) {
         if let Some(received) = self.detector.refutation.next_incarnation_jump(self.incarnation()) {

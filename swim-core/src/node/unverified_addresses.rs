@@ -45,8 +45,9 @@ impl UpdateAdmission {
 
 impl<A: Address, S: Storage> Node<A, S> {
     /// Decides whether to admit a record whose address may be unverified, and pings the address if
-    /// the record is rejected. The record is either about a member other than the sender, or is the
-    /// sender's own record sent from the advertised address. `found` is the member's row index.
+    /// the record is rejected. Call this only for a record about a member other than the sender, or
+    /// for the sender's own record if it came from the advertised address. `found` is the member's
+    /// row index.
     pub(super) fn admit_unverified_update(
         &mut self,
         update: &Update<'_, A>,

@@ -9,7 +9,7 @@ use tokio::sync::watch::Receiver;
 
 use super::Swim;
 use super::change_tracking::{ChangeTrackingMap, Changes};
-use super::watch::{ChangeTracker, MemberHealthScope, Watch, WatchSource};
+use super::watch::{ChangeTracker, RequiredHealth, Watch, WatchSource};
 use crate::shared::{ChangeNotifier, MemberInfo};
 
 /// A list that the application derives from members, state entries or the KV store. Pass it to
@@ -37,7 +37,7 @@ pub trait DerivedList: Send + Sync + 'static {
 
 struct DerivedWatchSource<L> {
     list: Arc<L>,
-    scope: MemberHealthScope,
+    scope: RequiredHealth,
     notifier: Arc<ChangeNotifier>,
 }
 
@@ -56,7 +56,7 @@ impl Swim {
         let notifier = Arc::clone(&self.shared.view.notifier);
         Watch::new(DerivedWatchSource {
             list: Arc::new(list),
-            scope: MemberHealthScope::Healthy,
+            scope: RequiredHealth::Healthy,
             notifier,
         })
     }
@@ -88,14 +88,14 @@ impl Swim {
 }
 
 impl<L> DerivedWatchSource<L> {
-    fn clone_with_scope(&self, scope: MemberHealthScope) -> Self {
+    fn clone_with_scope(&self, scope: RequiredHealth) -> Self {
         Self { list: Arc::clone(&self.list), scope, notifier: Arc::clone(&self.notifier) }
     }
 }
 
 impl<L: DerivedList> WatchSource<L::Item> for DerivedWatchSource<L> {
     fn list(&self) -> Arc<[L::Item]> {
-        self.list.list(self.scope == MemberHealthScope::Live)
+        self.list.list(self.scope == RequiredHealth::Live)
     }
 
     fn new_tracker(&self) -> Box<dyn ChangeTracker<L::Item>> {
@@ -108,7 +108,7 @@ impl<L: DerivedList> WatchSource<L::Item> for DerivedWatchSource<L> {
         self.notifier.subscribe()
     }
 
-    fn with_scope(&self, scope: MemberHealthScope) -> Arc<dyn WatchSource<L::Item>> {
+    fn with_scope(&self, scope: RequiredHealth) -> Arc<dyn WatchSource<L::Item>> {
         Arc::new(self.clone_with_scope(scope))
     }
 }

@@ -10,7 +10,7 @@ use crate::shared::{Command, EntryError, MemberInfo};
 
 use super::Swim;
 use super::entry_watch::{ChangedMembers, EntryWatch, EntryWatchFilter};
-use super::watch::MemberHealthScope;
+use super::watch::RequiredHealth;
 
 /// How often to check whether this member has received the cluster's existing state entries.
 const SYNC_POLL_INTERVAL: Duration = Duration::from_millis(10);
@@ -178,7 +178,7 @@ impl Entries {
     /// ```
     pub fn watch(&self, prefix: &str) -> EntryWatch {
         let view = Arc::clone(&self.0.shared.view);
-        EntryWatchFilter { view, prefix: prefix.into(), scope: MemberHealthScope::Healthy }.watch()
+        EntryWatchFilter { view, prefix: prefix.into(), scope: RequiredHealth::Healthy }.watch()
     }
 
     /// Calls `visit` for each entry of a live member whose key starts with `prefix`, in key order

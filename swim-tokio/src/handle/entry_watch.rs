@@ -10,7 +10,7 @@ use tokio::sync::watch;
 
 use super::change_tracking::{ChangeSubscriber, ChangeTrackingMap, Changes};
 use super::member_health_filter::WatchHealthTracker;
-use super::watch::{ChangeTracker, MemberHealthScope, SharedListCache, Watch, WatchSource};
+use super::watch::{ChangeTracker, RequiredHealth, SharedListCache, Watch, WatchSource};
 use crate::shared::{ChangedEntry, Replica, SharedMemberTable};
 
 /// A key-value entry in a member's per-node state.
@@ -52,7 +52,7 @@ type EntryId = (NodeId, Arc<str>);
 pub(super) struct EntryWatchFilter {
     pub view: Arc<SharedMemberTable>,
     pub prefix: Arc<str>,
-    pub scope: MemberHealthScope,
+    pub scope: RequiredHealth,
 }
 
 struct EntryWatchSource {
@@ -130,8 +130,8 @@ impl EntryWatchFilter {
             return MemberHealth::Unavailable;
         }
         match self.scope {
-            MemberHealthScope::Healthy => self.view.health_by_id(member),
-            MemberHealthScope::Live => MemberHealth::Healthy,
+            RequiredHealth::Healthy => self.view.health_by_id(member),
+            RequiredHealth::Live => MemberHealth::Healthy,
         }
     }
 }
@@ -149,7 +149,7 @@ impl WatchSource<Entry> for EntryWatchSource {
         self.selection.view.notifier.subscribe()
     }
 
-    fn with_scope(&self, scope: MemberHealthScope) -> Arc<dyn WatchSource<Entry>> {
+    fn with_scope(&self, scope: RequiredHealth) -> Arc<dyn WatchSource<Entry>> {
         let selection = EntryWatchFilter { scope, ..self.selection.clone() };
         Arc::new(Self { selection, list: SharedListCache::new() })
     }

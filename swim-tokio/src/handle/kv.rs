@@ -11,7 +11,7 @@ use tokio::time::timeout;
 
 use super::Swim;
 use super::change_tracking::{ChangeTrackingMap, Changes};
-use super::watch::{ChangeTracker, MemberHealthScope, SharedListCache, Watch, WatchSource};
+use super::watch::{ChangeTracker, RequiredHealth, SharedListCache, Watch, WatchSource};
 use crate::disk::kv_snapshot::KvSnapshot;
 use crate::shared::{Command, EntryError, KvError, SharedMemberTable};
 
@@ -352,7 +352,7 @@ impl WatchSource<Value> for KvWatchSource {
 
     /// Returns an equivalent source. Member health does not affect a KV watch, because KV values do
     /// not belong to any member.
-    fn with_scope(&self, _: MemberHealthScope) -> Arc<dyn WatchSource<Value>> {
+    fn with_scope(&self, _: RequiredHealth) -> Arc<dyn WatchSource<Value>> {
         Arc::new(Self { selection: self.selection.clone(), list: SharedListCache::new() })
     }
 }

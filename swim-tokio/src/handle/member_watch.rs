@@ -11,7 +11,7 @@ use tokio::sync::watch;
 
 use super::change_tracking::{ChangeSubscriber, ChangeTrackingMap, Changes};
 use super::member_health_filter::WatchHealthTracker;
-use super::watch::{ChangeTracker, MemberHealthScope, SharedListCache, Watch, WatchSource};
+use super::watch::{ChangeTracker, RequiredHealth, SharedListCache, Watch, WatchSource};
 use crate::shared::{Clock, MemberInfo, SharedMemberTable};
 
 /// How long to wait for further changes before reporting one, because a joining node learns about
@@ -93,7 +93,7 @@ impl MemberWatch {
     }
 
     pub(crate) fn with_filter(view: Arc<SharedMemberTable>, filter: MemberFilter) -> Self {
-        let selection = MemberWatchFilter { view, filter, scope: MemberHealthScope::Healthy };
+        let selection = MemberWatchFilter { view, filter, scope: RequiredHealth::Healthy };
         Self::new(MemberWatchSource { selection, list: SharedListCache::new() })
     }
 }
@@ -124,7 +124,7 @@ fn splitmix64_finalize(mut value: u64) -> u64 {
 struct MemberWatchFilter {
     view: Arc<SharedMemberTable>,
     filter: MemberFilter,
-    scope: MemberHealthScope,
+    scope: RequiredHealth,
 }
 
 struct MemberWatchSource {
@@ -144,9 +144,9 @@ impl MemberWatchFilter {
     /// unavailable.
     fn health(&self, member: &MemberInfo) -> MemberHealth {
         let health = match self.scope {
-            MemberHealthScope::Healthy => self.view.health(member),
-            MemberHealthScope::Live if member.status.is_live() => MemberHealth::Healthy,
-            MemberHealthScope::Live => MemberHealth::Unavailable,
+            RequiredHealth::Healthy => self.view.health(member),
+            RequiredHealth::Live if member.status.is_live() => MemberHealth::Healthy,
+            RequiredHealth::Live => MemberHealth::Unavailable,
         };
         let is_selected = health != MemberHealth::Unavailable && (self.filter)(member);
         if is_selected { health } else { MemberHealth::Unavailable }
@@ -167,7 +167,7 @@ impl WatchSource<MemberInfo> for MemberWatchSource {
         self.selection.view.notifier.subscribe()
     }
 
-    fn with_scope(&self, scope: MemberHealthScope) -> Arc<dyn WatchSource<MemberInfo>> {
+    fn with_scope(&self, scope: RequiredHealth) -> Arc<dyn WatchSource<MemberInfo>> {
         let selection =
             MemberWatchFilter { scope: scope.max(self.selection.scope), ..self.selection.clone() };
         Arc::new(Self { selection, list: SharedListCache::new() })

@@ -236,7 +236,7 @@ impl KeyStore {
     }
 
     /// Returns `true` if the key in `line` has never been installed on this agent.
-    pub(crate) fn has_never_had_key(&self, line: &str) -> bool {
+    pub(crate) fn was_key_never_installed(&self, line: &str) -> bool {
         let is_missing = |id| {
             !self.key_ids().contains(&id)
                 && !lock_ignoring_poison(&self.0.installed).was_ever_installed(id)

@@ -107,7 +107,8 @@ async fn fetch_keys_from_peers(swim: &Swim, keys: &KeyStore, warn: fn(&str)) {
     for member in others.iter().take(MAX_PEERS_QUERIED) {
         let Ok(response) = swim.request(member.id, KEYS_QUERY, &request).await else { continue };
         let Ok(KeyResponse { new, .. }) = serde_json::from_slice(&response) else { continue };
-        for line in new.into_iter().take(MAX_KEYS).filter(|line| keys.has_never_had_key(line)) {
+        for line in new.into_iter().take(MAX_KEYS).filter(|line| keys.was_key_never_installed(line))
+        {
             let install = KeyRequest::Change(KeyRotationStep::Install(line));
             if let Err(reason) = keys.handle_request(install, swim.id()).await {
                 warn(&format!("cannot install a key that this agent had missed: {reason}"));

@@ -1,7 +1,7 @@
 //! The `swim-serf gateway` command, which joins a Serf cluster and a swim cluster and mirrors the
 //! members of each into the other.
 
-mod mirror_limiter;
+mod mirrored_member_limit;
 mod query_handler;
 mod skipped_members;
 
@@ -23,13 +23,13 @@ use crate::cli_error::CliError;
 use crate::event_printer::event_name_and_fields;
 use crate::signals::{self, SighupListener};
 use crate::value_parsers::parse_bind_address;
-use mirror_limiter::MirrorLimiter;
+use mirrored_member_limit::MirroredMemberLimit;
 use query_handler::QueryHandler;
 use skipped_members::SkippedMemberWarnings;
 
 /// How often the mirrored members are reconciled with the member lists of both clusters.
 const RECONCILE_INTERVAL: Duration = Duration::from_millis(200);
-/// The placeholder that warnings use as the member name once the [`MirrorLimiter`] is full.
+/// The placeholder that warnings use as the member name once the [`MirroredMemberLimit`] is full.
 const OVER_LIMIT_PLACEHOLDER: &str = "any more members";
 /// The maximum length of a name prefix in bytes. The limit keeps prefixed names short enough for
 /// Serf.
@@ -158,7 +158,7 @@ struct Gateway {
     /// The swim nodes that represent mirrored Serf members, keyed by prefixed name.
     mirrored_in_swim: BTreeMap<String, Swim>,
     /// Limits how many distinct Serf members are mirrored into the swim cluster.
-    name_limiter: MirrorLimiter,
+    name_limiter: MirroredMemberLimit,
     skipped_in_serf: SkippedMemberWarnings,
     skipped_in_swim: SkippedMemberWarnings,
     is_leaving: bool,
@@ -192,7 +192,7 @@ impl Gateway {
             serf_prefix: args.serf_prefix,
             mirrored_in_serf: BTreeSet::new(),
             mirrored_in_swim: BTreeMap::new(),
-            name_limiter: MirrorLimiter::default(),
+            name_limiter: MirroredMemberLimit::default(),
             skipped_in_serf: SkippedMemberWarnings::default(),
             skipped_in_swim: SkippedMemberWarnings::default(),
             is_leaving: false,

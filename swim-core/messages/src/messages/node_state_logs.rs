@@ -298,9 +298,9 @@ impl<M: Memory> Messages<M> {
             || !self.fetches.is_empty()
     }
 
-    /// Tells a peer whose anti-entropy digest matches that its initial state sync is complete. If
-    /// this node is still syncing or has dropped a state for lack of memory, it only confirms that
-    /// the peer has this node's own state.
+    /// If a peer's anti-entropy digest matches this node's, tells the peer that it has finished its
+    /// initial state sync. If this node is still syncing or has dropped a state for lack of memory,
+    /// it only confirms that the peer has this node's own state.
     pub(super) fn respond_to_matching_digest(&mut self, member: NodeId, bucket: DigestBucket) {
         if !self.is_state_layer() {
             return;

@@ -170,7 +170,9 @@ impl FlappingExperiment {
                     |&number: &_| node(number).is_some_and(|it| it.local().is_unstable());
                 unstable.extend(testbed.healthy_nodes().filter(is_unstable));
                 let observers = lists.observers.iter().copied().filter_map(node);
-                max_removed = observers.map(fraction_listed_unhealthy).fold(max_removed, f64::max);
+                max_removed = observers
+                    .map(fraction_of_responsive_members_excluded)
+                    .fold(max_removed, f64::max);
             }
         }
         testbed.stop_measuring_traffic();
@@ -246,7 +248,7 @@ impl FlappingExperiment {
 
 /// Returns the fraction of responsive members that `node` excludes from its list of healthy
 /// members.
-fn fraction_listed_unhealthy(node: &Node<SimAddress, SimStorage>) -> f64 {
+fn fraction_of_responsive_members_excluded(node: &Node<SimAddress, SimStorage>) -> f64 {
     let responsive = node.members().filter(|member| node.health(member).is_responsive()).count();
     let listed = node.healthy_members(|_| true).count();
     (responsive - listed) as f64 / responsive.max(1) as f64

@@ -16,7 +16,7 @@ mod input_reader;
 mod key_fixtures;
 mod kv;
 mod messages;
-mod node_invariants;
+mod node_invariant_checker;
 mod packet_generator;
 mod parsers;
 mod phi_monitor_checker;

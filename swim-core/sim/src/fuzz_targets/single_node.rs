@@ -14,7 +14,7 @@ use swim_protocol::{
 use super::FuzzInput;
 use super::honest_peer::HonestPeer;
 use super::key_fixtures::{enable_encryption, insider_crypto, test_key};
-use super::node_invariants::InvariantChecker;
+use super::node_invariant_checker::InvariantChecker;
 use super::packet_generator::PacketGenerator;
 use super::phi_monitor_checker::PhiMonitorChecker;
 use super::random_config::{is_address_allowed, random_config, random_encryption_mode};

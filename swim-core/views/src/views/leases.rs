@@ -127,8 +127,8 @@ impl Views {
         self.force_renewal(now);
     }
 
-    /// Returns the leadership lease for the candidacy's role, or `None` if the candidacy does not
-    /// currently hold it.
+    /// Returns the leader's lease if this member currently leads the role that it applied for with
+    /// the given candidacy, or `None` otherwise.
     pub fn leadership(&self, candidacy: Candidacy, now: Instant) -> Option<Lease> {
         let leader = self.view.leader_seat(self.role_of(candidacy)?)?;
         self.lease_if_held(candidacy, leader, now, |predecessor| predecessor.was_older)

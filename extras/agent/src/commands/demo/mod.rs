@@ -158,7 +158,7 @@ impl DemoCluster {
                 agent.address = Some(address);
                 Ok(())
             }
-            Some(event) => match event.member_status() {
+            Some(event) => match event.member_and_implied_status() {
                 Some((member, status)) => self.record_reported_status(observer, &member.id, status),
                 None => Ok(()),
             },

@@ -10,7 +10,7 @@ use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
 
 use super::LocalServices;
-use super::check_endpoint::{is_same_host, resolve_host};
+use super::check_connection::{is_same_host, resolve_host};
 use super::definition::ServiceDefinition;
 use super::health_tracker::HealthState;
 use super::periodic_checker::ServiceWithInitialChecks;

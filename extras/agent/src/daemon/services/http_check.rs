@@ -13,7 +13,7 @@ use tokio::io::{
 };
 use tokio::time::timeout;
 
-use super::check_endpoint::{CheckEndpoint, is_same_host, strip_brackets};
+use super::check_connection::{CheckEndpoint, is_same_host, strip_brackets};
 use super::definition::{HTTP_PORT, HttpOptions};
 use super::run_check::CheckError;
 

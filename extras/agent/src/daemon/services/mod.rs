@@ -2,7 +2,7 @@
 //! entry in its per-node state. An entry is updated when a check's status or the service's
 //! maintenance state changes, and at a limited rate when a check's output changes.
 
-mod check_endpoint;
+mod check_connection;
 pub mod definition;
 mod edit;
 mod health_tracker;

@@ -7,7 +7,7 @@ use std::time::{Duration, SystemTime};
 
 use tokio::time::{Instant, timeout};
 
-use super::check_endpoint::CheckEndpoint;
+use super::check_connection::CheckEndpoint;
 use super::definition::{Check, CheckKind, CheckTarget, MAX_REASON_LEN, ServiceDefinition};
 use super::heartbeat_file::HeartbeatFileTracker;
 use super::http_check;

@@ -11,9 +11,9 @@ const NAME_TTL: Duration = Duration::from_secs(10 * 60);
 
 /// Limits the number of recently mirrored names. Maps each name to when its member was last seen.
 #[derive(Default)]
-pub struct MirrorLimiter(BTreeMap<String, Instant>);
+pub struct MirroredMemberLimit(BTreeMap<String, Instant>);
 
-impl MirrorLimiter {
+impl MirroredMemberLimit {
     /// Admits a new name, or refreshes a known one. Call this periodically for every live member.
     ///
     /// # Errors
@@ -44,7 +44,7 @@ mod tests {
 
     #[test]
     fn the_number_of_distinct_names_is_limited() {
-        let mut names = MirrorLimiter::default();
+        let mut names = MirroredMemberLimit::default();
         let start = Instant::now();
         let at = |seconds| start + Duration::from_secs(seconds);
         let mut admitted = 0;
