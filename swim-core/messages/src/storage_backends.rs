@@ -11,7 +11,7 @@ pub trait Memory: Copy + Default {
     type Buffer: Buffer;
     /// The buffer type for a log that this node writes.
     type LocalBuffer: Buffer;
-    /// A list with room for one item for each log replicated from another member.
+    /// A list with capacity for one item for each log replicated from another member.
     type Logs<T>: List<T>;
     /// A bounded list whose capacity is `EMBEDDED` with fixed-size storage, or `SERVER` with heap
     /// storage.

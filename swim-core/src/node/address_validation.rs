@@ -18,11 +18,11 @@ use super::Node;
 use super::receive::PacketContext;
 use super::unverified_addresses::UpdateAdmission;
 
-/// How long a validation ping must be, in bytes, for its ack to have room for a member's record
+/// How long a validation ping must be, in bytes, for its ack to have space for a member's record
 /// without metadata. An ack to an unverified address is never longer than its ping.
 const VALIDATION_PING_BASE_LEN: u16 = 100;
 
-/// Returns how long a validation ping must be for its ack to have room for the member's record,
+/// Returns how long a validation ping must be for its ack to have space for the member's record,
 /// capped at `max_len`.
 fn validation_ping_len<A>(info: &NodeInfo<'_, A>, max_len: u16) -> u16 {
     let metadata_len = u16::try_from(info.metadata.len()).unwrap_or(u16::MAX);

@@ -78,8 +78,8 @@ impl<A: Address, S: Storage> Node<A, S> {
     }
 
     /// Returns the minimum length of a ping-req. The length of the ping-req limits the relay's ping
-    /// and therefore the target's ack, which must have room to tell the relay that it is suspect or
-    /// dead.
+    /// and therefore the target's ack, which must have space to tell the relay that it is suspect
+    /// or dead.
     fn min_ping_request_len(
         &self,
         request: &PingRequest<A>,

@@ -10,8 +10,8 @@ use swim_protocol::NodeId;
 use super::private_file;
 use crate::options::BindError;
 
-/// The maximum size of a voter file. It leaves ample room for the largest membership view. A larger
-/// file is treated as corrupt.
+/// The maximum size of a voter file. It leaves ample space for the largest membership view. A
+/// larger file is treated as corrupt.
 const MAX_FILE_LEN: u64 = 1 << 20;
 
 #[cfg(unix)]

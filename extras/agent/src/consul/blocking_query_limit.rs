@@ -13,7 +13,7 @@ use crate::daemon::lock;
 /// Counts the blocked queries that returned early because a newer query needed their slot.
 pub static QUERIES_DISPLACED: AtomicU64 = AtomicU64::new(0);
 
-/// How long to delay the response to a blocking query that was displaced (ended early to make room
+/// How long to delay the response to a blocking query that was displaced (ended early to make space
 /// for a newer one). The delay is skipped if too many responses are already delayed. Without the
 /// delay, each displaced client would retry at once and displace the next one.
 const DISPLACED_DELAY: Duration = Duration::from_secs(1);

@@ -51,8 +51,8 @@ const FIRST_MEMBER_DELAY: Duration = Duration::from_secs(1);
 /// start together discover each other one by one.
 const MIN_STABLE_PEERS_TIME: Duration = Duration::from_millis(100);
 /// The log store size, in bytes, below which a node that has dropped a member's state stops
-/// confirming its peers' initial sync. Those peers may have room for the dropped state. Nodes with
-/// larger stores keep confirming, so that a state too large for any member cannot block every
+/// confirming its peers' initial sync. Those peers may have capacity for the dropped state. Nodes
+/// with larger stores keep confirming, so that a state too large for any member cannot block every
 /// joining node's sync.
 const SMALL_STORE_LEN: usize = 16 << 20;
 
@@ -391,7 +391,7 @@ impl<M: Memory> Messages<M> {
         len <= max_len && (self.logs.can_fit(len) || self.logs.find_state_to_evict(len).is_some())
     }
 
-    /// Makes room for `len` newly received bytes of a member's state, if necessary, by evicting
+    /// Frees capacity for `len` newly received bytes of a member's state, if necessary, by evicting
     /// another member's much larger state. Otherwise a few large states would lock out the states
     /// of all members that join later.
     pub(super) fn evict_larger_state(&mut self, id: LogId, len: usize) {

@@ -21,8 +21,8 @@ const MAX_STEPS: usize = 100;
 const MEMBERS: usize = 3;
 /// Maximum number of frames that are kept for replay and mutation.
 const MAX_RECORDED: usize = 64;
-/// Maximum number of packets that may be sent while the simulated clock stands still. Exceeding it
-/// counts as an infinite loop.
+/// Maximum number of packets that may be sent while the simulated clock does not advance. Exceeding
+/// it counts as an infinite loop.
 const MAX_PACKETS_AT_ONCE: usize = 10_000;
 const STEP: Duration = Duration::from_millis(50);
 const ROLES: [&str; 4] = ["a", "b", "", "not valid"];

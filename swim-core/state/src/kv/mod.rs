@@ -40,7 +40,7 @@ const MIN_TOMBSTONE_TTL: Duration = Duration::from_secs(3_600);
 const MAX_OLD_TOMBSTONES_LEN: usize = 1 << 20;
 /// A writer accepts new keys only while values and tombstones together fit in this many bytes.
 /// Values count toward the limit because deletions are never rejected, so any value can become a
-/// tombstone. The limit leaves room for the old tombstones, a full store, and the tombstones from
+/// tombstone. The limit leaves space for the old tombstones, a full store, and the tombstones from
 /// replacing every key ten times.
 const MAX_VERSIONS_LEN: usize = MAX_OLD_TOMBSTONES_LEN + 11 * MAX_KV_STORE_LEN;
 /// The interval between sweeps that purge expired tombstones.
@@ -100,7 +100,7 @@ pub struct KvStore {
     /// restored from a stale snapshot.
     startup_check_at: Option<Instant>,
     /// Whether peers replicate versions that the local table lacks. While this flag is set, any
-    /// change to the table may make room for the missing versions.
+    /// change to the table may free capacity for the missing versions.
     is_missing_versions: bool,
     rebuild_at: Option<Instant>,
     rebuild_delay: Duration,
