@@ -243,7 +243,7 @@ impl Monitor {
     /// Handles a packet that the node has accepted. Returns whether it contained the ack that this
     /// monitor was waiting for.
     pub fn handle_packet(&mut self, received: &AcceptedPacket<'_>, now: Instant) -> bool {
-        received.ack().is_some_and(|ack| self.handle_ack(ack, now))
+        received.ack_id().is_some_and(|ack| self.handle_ack(ack, now))
     }
 
     /// Like [`handle_packet`](Self::handle_packet), but takes only the ack's ID, for a driver that

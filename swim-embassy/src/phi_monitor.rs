@@ -115,7 +115,7 @@ impl<const MEMBERS: usize, const METADATA: usize, M: Profile> Monitor<'_, MEMBER
 
     /// Returns how long a ping would currently have to go without an ack for φ to reach
     /// `threshold`.
-    pub fn timeout(&self, threshold: Phi) -> Duration {
+    pub fn timeout_for_threshold(&self, threshold: Phi) -> Duration {
         self.state.timeout_for_phi(threshold)
     }
 

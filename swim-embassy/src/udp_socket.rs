@@ -41,12 +41,12 @@ const ARP_TIMEOUT_BURST: Duration = Duration::from_secs(1);
 /// No borrow is held across an `await`.
 #[derive(Clone, Copy)]
 pub(crate) struct Socket<'d> {
-    pub state: &'d RefCell<SocketState>,
+    pub state: &'d RefCell<SharedUdpSocket>,
     pub buffers: &'d RefCell<dyn SocketBuffers>,
     pub signals: &'d SignalsAndCounters,
 }
 
-pub(crate) struct SocketState {
+pub(crate) struct SharedUdpSocket {
     /// Whether the link uses ARP. This is `false` on links that carry bare IP packets.
     needs_arp: bool,
     /// The bound UDP port, or `None` while there is no runner.
@@ -181,7 +181,7 @@ impl Socket<'_> {
     /// returns the datagram's length.
     pub(crate) fn send_broadcast(self, write: impl FnOnce(&mut [u8]) -> Option<usize>) {
         let mut state = self.state.borrow_mut();
-        let SocketState {
+        let SharedUdpSocket {
             network: Some(network),
             port: Some(port),
             broadcast_seed: Some(seed),
@@ -294,7 +294,7 @@ impl Socket<'_> {
     }
 }
 
-impl SocketState {
+impl SharedUdpSocket {
     pub(crate) fn new(interface: &LinkProperties) -> Self {
         Self {
             needs_arp: interface.mac.is_some(),

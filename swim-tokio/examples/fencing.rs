@@ -8,7 +8,7 @@ use std::error::Error;
 use std::time::Duration;
 
 use swim_tokio::testing::TestNetwork;
-use swim_tokio::views::{Bootstrap, Voting};
+use swim_tokio::views::{BootstrapMode, Voting};
 use swim_tokio::{Key, KeyRing};
 
 /// A fenced store. The SQL equivalent is `UPDATE config SET value = $1, token = $2 WHERE token <=
@@ -44,7 +44,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let members = [start("a").await?, start("b").await?, start("c").await?];
     let (a, b) = (members[0].views()?, members[1].views()?);
     // In production, an operator bootstraps the cluster once.
-    a.bootstrap(Bootstrap::First).await?;
+    a.bootstrap(BootstrapMode::First).await?;
     let mut store = FencedStore::default();
 
     let first = a.campaign("writer")?;

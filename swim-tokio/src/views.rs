@@ -40,8 +40,8 @@
 //! operations, and [`swim_views`] for the protocol and its guarantees.
 
 pub use swim_views::{
-    Bootstrap, BootstrapError, CampaignError, DiskStatus, RestoreOutcome, StartError, Stats, View,
-    ViewsConfig,
+    BootstrapError, BootstrapMode, CampaignError, DiskStatus, RestoreOutcome, StartError, Stats,
+    View, ViewsConfig,
 };
 
 pub use crate::handle::lease::{Candidate, Lease};

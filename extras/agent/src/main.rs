@@ -83,7 +83,7 @@ enum Command {
 
 fn main() -> ExitCode {
     signals::block_sighup();
-    let outcome = MergedCommandLine::read(Cli::command()).and_then(run);
+    let outcome = MergedCommandLine::from_process_args(Cli::command()).and_then(run);
     let status = match outcome {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {

@@ -151,7 +151,7 @@ impl BenchNode {
 
     fn receive_left(&mut self, members: Range<u32>) {
         self.receive_updates(members, |member| {
-            Update::state(id(member), MemberState::new(Incarnation::new(3), Status::Left))
+            Update::from_state(id(member), MemberState::new(Incarnation::new(3), Status::Left))
         });
     }
 

@@ -72,7 +72,7 @@ impl LibraryAdapter for Swim {
     const NAME: &str = "swim";
 
     async fn start(number: usize, seed: Option<usize>, entries: Vec<(String, String)>) -> Self {
-        let builder = Swim::builder(&name(number)).bind(address::<Self>(number));
+        let builder = Swim::builder(&node_name(number)).bind(address::<Self>(number));
         let builder = builder.join_all(seed.map(address::<Self>));
         let builder = entries.iter().fold(builder, |builder, (key, value)| {
             if value.len() == SHORT_LEN { builder.entry(key, value) } else { builder }
@@ -89,12 +89,12 @@ impl LibraryAdapter for Swim {
     }
 
     async fn has_entry(&self, member: usize, key: &str, value: &str) -> bool {
-        let found = self.entries().get(swim_tokio::NodeId::from_name(&name(member)), key);
+        let found = self.entries().get(swim_tokio::NodeId::from_name(&node_name(member)), key);
         found.is_some_and(|found| *found == *value.as_bytes())
     }
 
     async fn count_entries(&self, members: usize, prefix: &str) -> usize {
-        let ids = (0..members).map(|member| swim_tokio::NodeId::from_name(&name(member)));
+        let ids = (0..members).map(|member| swim_tokio::NodeId::from_name(&node_name(member)));
         ids.map(|id| self.entries().list(id, prefix).len()).sum()
     }
 
@@ -150,7 +150,7 @@ impl LibraryAdapter for ChitchatHandle {
     }
 }
 
-fn name(number: usize) -> String {
+fn node_name(number: usize) -> String {
     format!("node-{number}")
 }
 
@@ -160,7 +160,7 @@ fn address<P: LibraryAdapter>(number: usize) -> SocketAddr {
 }
 
 fn chitchat_id(number: usize) -> ChitchatId {
-    ChitchatId::new(name(number), 1, address::<ChitchatHandle>(number))
+    ChitchatId::new(node_name(number), 1, address::<ChitchatHandle>(number))
 }
 
 /// The label and the formatted value of each row of the result table.

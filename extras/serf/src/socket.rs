@@ -184,7 +184,7 @@ impl Socket {
                 // The connection may have been closed in the meantime.
                 let _ = reply.send((action, received));
             }
-            ConnectionEvent::Failed(id, error) => self.serf.handle_connect_error(id, error, now),
+            ConnectionEvent::Failed(id, error) => self.serf.handle_connection_error(id, error, now),
         }
     }
 }

@@ -6,8 +6,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use fastrand::Rng;
 use swim_tokio::{EntryError, Swim};
 
-use crate::allow_list::ServiceAllowList;
 use crate::instance::Instance;
+use crate::registration_rules::ServiceAllowList;
 use crate::service_entry::ServiceEntry;
 use crate::service_index::ServiceIndex;
 

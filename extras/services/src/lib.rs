@@ -24,17 +24,17 @@
 #![forbid(unsafe_code)]
 #![warn(unreachable_pub)]
 
-mod allow_list;
 mod catalog;
 mod instance;
 mod memory_budget;
+mod registration_rules;
 mod service_entry;
 mod service_index;
 mod service_watch;
 
-pub use allow_list::{AllowListError, ServiceAllowList};
 pub use catalog::{Catalog, RegisterError};
-pub use instance::{Endpoint, Instance};
+pub use instance::{Instance, RankedEndpoint};
+pub use registration_rules::{AllowListError, ServiceAllowList};
 pub use service_entry::{CheckResult, CheckStatus, ServiceEntry, ServiceEntryError};
 pub use service_watch::ServiceWatch;
 

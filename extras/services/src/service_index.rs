@@ -10,9 +10,9 @@ use std::time::Duration;
 use swim_tokio::{MemberInfo, NodeId, Swim};
 use tokio::time::Instant;
 
-use crate::allow_list::ServiceAllowList;
 use crate::instance::{Instance, is_similar_rtt, promote_fallback_instances};
 use crate::memory_budget::BudgetedServiceEntries;
+use crate::registration_rules::ServiceAllowList;
 use crate::service_entry::ServiceEntry;
 
 /// How long the instance list of one service is cached. The cache has to expire because RTTs change
@@ -30,7 +30,7 @@ pub(crate) struct ServiceIndex {
     /// entries.
     entries: Option<BudgetedServiceEntries>,
     /// The services, keyed by lowercase name.
-    services: BTreeMap<Arc<str>, ServiceEntries>,
+    services: BTreeMap<Arc<str>, IndexedService>,
     all: Option<CachedInstances>,
     /// The RTT that is reported for each member. See
     /// [`live_member_with_damped_rtt`](Self::live_member_with_damped_rtt).
@@ -39,7 +39,7 @@ pub(crate) struct ServiceIndex {
 
 /// The entries of one service, and the instances parsed from them.
 #[derive(Debug, Default)]
-struct ServiceEntries {
+struct IndexedService {
     /// The member ID and key of each entry.
     keys: BTreeSet<(NodeId, Arc<str>)>,
     /// The parsed instances, or `None` if the service has not been looked up since one of its
@@ -145,7 +145,7 @@ impl ServiceIndex {
             let (Some(service), Some(entries)) = (self.services.get(name), &self.entries) else {
                 break;
             };
-            let health = self.swim.health(&member);
+            let health = self.swim.member_health(&member);
             let keys = service.keys.range((id, Arc::default())..).take_while(|key| key.0 == id);
             for (_, key) in keys.take(ServiceEntry::MAX_INSTANCES) {
                 let Some(value) = entries.get(id, key) else { continue };

@@ -9,7 +9,7 @@ use std::time::Duration;
 use swim_tokio::{DerivedList, NodeId, Watch};
 
 use crate::catalog::Catalog;
-use crate::instance::{Endpoint, Instance};
+use crate::instance::{Instance, RankedEndpoint};
 
 /// Watches the healthy instances of one service or of all services.
 ///
@@ -109,15 +109,16 @@ impl ServiceWatch {
     /// Every call reshuffles the addresses. On a `TestNetwork`, the order is determined by the
     /// network's seed.
     pub fn addresses(&self) -> Vec<SocketAddr> {
-        // Start from the unfiltered instances. This watch and `Endpoint::from_instances` each
-        // exclude up to a quarter of the instances for being on unstable members, and that filter
-        // must not be applied twice.
+        // Start from the unfiltered instances. This watch and
+        // `RankedEndpoint::rank_usable_instances` each exclude up to a quarter of the instances for
+        // being on unstable members, and that filter must not be applied twice.
         let listed = self.list();
         let all = self.selection.catalog.instances(self.selection.name.as_deref());
         let services = all.chunk_by(|one, next| one.service == next.service).filter(|instances| {
             listed.binary_search_by_key(&&instances[0].service, |it| &it.service).is_ok()
         });
-        let mut endpoints: Vec<_> = services.flat_map(Endpoint::from_instances).collect();
+        let mut endpoints: Vec<_> =
+            services.flat_map(RankedEndpoint::rank_usable_instances).collect();
         // Clients prefer the first address, so shuffle the addresses to spread the load. The agent
         // applies the same rule to DNS responses, which can be truncated.
         endpoints.sort_by_key(|endpoint| (endpoint.distance, endpoint.member));

@@ -12,7 +12,7 @@
 
 /// Whether the local node reads a log, only tracks its length, or has given up on it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum LogReadStage {
+pub(crate) enum LogReadMode {
     /// Nothing has been read. The end position comes from peers' advertisements and is only used
     /// for anti-entropy.
     #[default]
@@ -26,7 +26,7 @@ pub(crate) enum LogReadStage {
 /// A summary of the local copy of a log.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct LocalCopySummary {
-    pub stage: LogReadStage,
+    pub stage: LogReadMode,
     /// The position up to which the local copy has no gaps.
     pub next: u64,
     /// A lower bound on the length of the original log, assuming that the local copy is correct.
@@ -84,19 +84,19 @@ pub(crate) fn compare_advertisement(
     let is_authoritative = remote.is_owner && remote.is_response;
     let is_shorter = (remote.is_owner || local.is_unread) && remote.next < local.min_owner_end;
     match local.stage {
-        LogReadStage::Reading if (is_shorter || remote.has_conflict) && is_authoritative => {
+        LogReadMode::Reading if (is_shorter || remote.has_conflict) && is_authoritative => {
             AdvertisementAction::Resync
         }
-        LogReadStage::Reading if is_shorter || remote.has_conflict => AdvertisementAction::Verify,
-        LogReadStage::Reading if local.next < remote.first && is_authoritative => {
+        LogReadMode::Reading if is_shorter || remote.has_conflict => AdvertisementAction::Verify,
+        LogReadMode::Reading if local.next < remote.first && is_authoritative => {
             AdvertisementAction::Skip
         }
         // Only a response from the owner can declare data lost.
-        LogReadStage::Reading if local.next < remote.first && !remote.is_owner => {
+        LogReadMode::Reading if local.next < remote.first && !remote.is_owner => {
             AdvertisementAction::NothingToFetch
         }
-        LogReadStage::Reading if local.next < remote.next => AdvertisementAction::Fetch,
-        LogReadStage::Reading => AdvertisementAction::NothingToFetch,
+        LogReadMode::Reading if local.next < remote.next => AdvertisementAction::Fetch,
+        LogReadMode::Reading => AdvertisementAction::NothingToFetch,
         _ if remote.can_start_reading => AdvertisementAction::StartReading,
         _ if remote.is_old && remote.next != local.next => AdvertisementAction::TrackEnd,
         _ if remote.is_old || remote.is_response => AdvertisementAction::NothingToFetch,
@@ -109,7 +109,7 @@ mod tests {
     use super::*;
 
     const READ: LocalCopySummary = LocalCopySummary {
-        stage: LogReadStage::Reading,
+        stage: LogReadMode::Reading,
         next: 50,
         min_owner_end: 50,
         is_unread: false,
@@ -166,7 +166,7 @@ mod tests {
     fn an_unread_log_starts_only_at_a_requested_position() {
         use AdvertisementAction::*;
         let heard = |next| LocalCopySummary {
-            stage: LogReadStage::Advertised,
+            stage: LogReadMode::Advertised,
             next,
             min_owner_end: next,
             is_unread: false,
@@ -193,7 +193,7 @@ mod tests {
         ];
         for (name, local, remote, expected) in table {
             assert_eq!(actions(local, remote), expected, "{name}");
-            let oversized = LocalCopySummary { stage: LogReadStage::Oversized, ..local };
+            let oversized = LocalCopySummary { stage: LogReadMode::Oversized, ..local };
             assert_eq!(actions(oversized, remote), expected, "{name}");
         }
     }

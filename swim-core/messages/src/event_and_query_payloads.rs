@@ -3,9 +3,9 @@
 use serde::{Deserialize, Serialize};
 use swim_protocol::{DisplayName, Member};
 
-use crate::log_record::Kind;
+use crate::log_record::PayloadKind;
 
-/// A message payload, decoded according to its [`Kind`].
+/// A message payload, decoded according to its [`PayloadKind`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Body<'a> {
@@ -22,13 +22,16 @@ pub enum Body<'a> {
 impl<'a> Body<'a> {
     /// Decodes a message. Returns `None` if the message is malformed or its kind is not an
     /// application payload known to this release.
-    pub fn read(kind: Kind, message: &'a [u8]) -> Option<Self> {
+    pub fn read(kind: PayloadKind, message: &'a [u8]) -> Option<Self> {
         match kind {
-            Kind::Message => Some(Self::Bytes(message)),
-            Kind::Event => NamedEvent::read(message).map(Self::Event),
-            Kind::Query => QueryRequest::read(message).map(Self::Query),
-            Kind::Response => QueryResponse::read(message).map(Self::Response),
-            Kind::Entries | Kind::Start | Kind::Filler | Kind::Unknown(_) => None,
+            PayloadKind::Message => Some(Self::Bytes(message)),
+            PayloadKind::Event => NamedEvent::read(message).map(Self::Event),
+            PayloadKind::Query => QueryRequest::read(message).map(Self::Query),
+            PayloadKind::Response => QueryResponse::read(message).map(Self::Response),
+            PayloadKind::Entries
+            | PayloadKind::Start
+            | PayloadKind::Filler
+            | PayloadKind::Unknown(_) => None,
         }
     }
 
@@ -44,7 +47,7 @@ impl<'a> Body<'a> {
     }
 }
 
-/// A named event, which is the payload of a [`Kind::Event`] message.
+/// A named event, which is the payload of a [`PayloadKind::Event`] message.
 ///
 /// ```
 /// use swim_messages::NamedEvent;
@@ -55,7 +58,7 @@ impl<'a> Body<'a> {
 /// assert_eq!(NamedEvent::read(message), Some(deploy));
 /// ```
 ///
-/// [`Kind::Event`]: crate::Kind::Event
+/// [`PayloadKind::Event`]: crate::PayloadKind::Event
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NamedEvent<'a> {
     /// The name of the event.
@@ -65,9 +68,9 @@ pub struct NamedEvent<'a> {
 }
 
 /// A query for a single member or for all members that match a filter. It is the payload of a
-/// [`Kind::Query`] message.
+/// [`PayloadKind::Query`] message.
 ///
-/// [`Kind::Query`]: crate::Kind::Query
+/// [`PayloadKind::Query`]: crate::PayloadKind::Query
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct QueryRequest<'a> {
     /// The sequence number that identifies the query. Each response echoes it.
@@ -81,9 +84,10 @@ pub struct QueryRequest<'a> {
     pub payload: &'a [u8],
 }
 
-/// One member's response to a [`QueryRequest`]. It is the payload of a [`Kind::Response`] message.
+/// One member's response to a [`QueryRequest`]. It is the payload of a [`PayloadKind::Response`]
+/// message.
 ///
-/// [`Kind::Response`]: crate::Kind::Response
+/// [`PayloadKind::Response`]: crate::PayloadKind::Response
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct QueryResponse<'a> {
     /// The sequence number of the query that this response belongs to.

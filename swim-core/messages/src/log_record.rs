@@ -10,7 +10,7 @@ pub(crate) const MAX_HEADER_LEN: usize = 8;
 /// The type of a message's payload.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
-pub enum Kind {
+pub enum PayloadKind {
     /// Opaque application data.
     Message,
     /// A named event: see [`NamedEvent`](crate::NamedEvent).
@@ -33,17 +33,17 @@ pub enum Kind {
 }
 
 /// The record kinds, indexed by their wire value.
-const KINDS: [Kind; 7] = [
-    Kind::Message,
-    Kind::Event,
-    Kind::Query,
-    Kind::Response,
-    Kind::Entries,
-    Kind::Start,
-    Kind::Filler,
+const KINDS: [PayloadKind; 7] = [
+    PayloadKind::Message,
+    PayloadKind::Event,
+    PayloadKind::Query,
+    PayloadKind::Response,
+    PayloadKind::Entries,
+    PayloadKind::Start,
+    PayloadKind::Filler,
 ];
 
-impl Kind {
+impl PayloadKind {
     fn to_wire(self) -> u8 {
         if let Self::Unknown(number) = self {
             return number;
@@ -66,7 +66,7 @@ pub(crate) struct RecordHeader {
 }
 
 impl RecordHeader {
-    pub(crate) fn new(kind: Kind, timestamp: Timestamp, len: usize) -> Self {
+    pub(crate) fn new(kind: PayloadKind, timestamp: Timestamp, len: usize) -> Self {
         Self { kind: kind.to_wire(), timestamp, len: u32::try_from(len).unwrap_or(u32::MAX) }
     }
 
@@ -79,7 +79,7 @@ impl RecordHeader {
 /// The decoded header of a record, with the record's position in its log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct RecordInfo {
-    pub kind: Kind,
+    pub kind: PayloadKind,
     /// When the record was written, on the clock of the log's owner.
     pub timestamp: Timestamp,
     pub start: u64,
@@ -96,7 +96,7 @@ impl RecordInfo {
             postcard::take_from_bytes(bytes).ok()?;
         let payload_start = start.saturating_add(bytes.len().saturating_sub(rest.len()) as u64);
         let end = payload_start.saturating_add(len.into());
-        Some(Self { kind: Kind::from_wire(kind), timestamp, start, payload_start, end })
+        Some(Self { kind: PayloadKind::from_wire(kind), timestamp, start, payload_start, end })
     }
 
     /// Returns the length of the record including its header, in bytes.
@@ -117,11 +117,11 @@ mod tests {
         let timestamp = Timestamp::new(Instant::from_secs(3));
         let bytes = [0x06, 0x2c, 0x01, 0x00];
         assert_eq!(
-            RecordHeader::new(Kind::Filler, timestamp, 0).write(&mut [0; MAX_HEADER_LEN]),
+            RecordHeader::new(PayloadKind::Filler, timestamp, 0).write(&mut [0; MAX_HEADER_LEN]),
             bytes
         );
         let record =
-            RecordInfo { kind: Kind::Filler, timestamp, start: 0, payload_start: 4, end: 4 };
+            RecordInfo { kind: PayloadKind::Filler, timestamp, start: 0, payload_start: 4, end: 4 };
         assert_eq!(RecordInfo::read(&bytes, 0), Some(record));
     }
 }

@@ -204,7 +204,7 @@ impl<M: Memory> LogStore<M> {
 
     /// Returns `true` if `len` more bytes of remote logs fit in the store.
     pub(crate) fn can_fit(&self, len: usize) -> bool {
-        self.remote_bytes.saturating_add(len) <= self.memory.max_store()
+        self.remote_bytes.saturating_add(len) <= self.memory.max_remote_log_bytes()
     }
 
     /// Marks all bytes of a log before `next` as received.

@@ -45,7 +45,7 @@ const LARGE_RESPONSE_LEN: u64 = 400;
 
 impl UnencodedFrame {
     /// Creates an advertisement of the whole local copy of a log.
-    pub(crate) fn have(log: LogId, request_id: PullRequestId) -> Self {
+    pub(crate) fn new_have(log: LogId, request_id: PullRequestId) -> Self {
         Self::Have { log, first: 0, flags: FrameFlags::default(), request_id }
     }
 

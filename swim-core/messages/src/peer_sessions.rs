@@ -80,12 +80,13 @@ impl<M: Memory> PeerSessions<M> {
 
     /// Returns the time since the first packet from the peer arrived.
     pub(crate) fn time_since_first_packet(&self, id: NodeId, now: Instant) -> Duration {
-        self.first_entry(id).map_or(Duration::ZERO, |sender| now.duration_since(sender.known_since))
+        self.first_session_of(id)
+            .map_or(Duration::ZERO, |sender| now.duration_since(sender.known_since))
     }
 
     /// Returns the cookie to include in requests to the peer, or zero if none is known.
     pub(crate) fn cookie(&self, id: NodeId) -> Cookie {
-        self.first_entry(id).map(|sender| sender.cookie).unwrap_or_default()
+        self.first_session_of(id).map(|sender| sender.cookie).unwrap_or_default()
     }
 
     /// Stores the cookie that a peer expects in requests, and updates its response time. A slower
@@ -108,7 +109,7 @@ impl<M: Memory> PeerSessions<M> {
 
     /// Returns the peer's typical response time, or zero if it is unknown.
     pub(crate) fn response_time(&self, id: NodeId) -> Duration {
-        let response_time = self.first_entry(id).map_or(0, |sender| sender.response_time);
+        let response_time = self.first_session_of(id).map_or(0, |sender| sender.response_time);
         Duration::from_micros(response_time.into())
     }
 
@@ -122,7 +123,7 @@ impl<M: Memory> PeerSessions<M> {
 
     /// Returns a peer's first entry in the session table. A peer has one entry per encryption key,
     /// and the first entry holds its cookie and response time.
-    fn first_entry(&self, id: NodeId) -> Option<&PeerSession<SeenPacketNumbers<M>>> {
+    fn first_session_of(&self, id: NodeId) -> Option<&PeerSession<SeenPacketNumbers<M>>> {
         self.senders.as_slice().get(self.first_index_of(id)).filter(|sender| sender.id == id)
     }
 
@@ -151,7 +152,7 @@ impl<M: Memory> PeerSessions<M> {
             self.last_evicted = removed.map(|sender| sender.latest);
         }
         let position = self.index_of(id, packet.key).unwrap_or_else(|position| position);
-        let known = self.first_entry(id);
+        let known = self.first_session_of(id);
         let sender = PeerSession {
             id,
             latest: packet,

@@ -73,7 +73,7 @@ impl PendingAnnouncement {
 
     /// Lowers the announced position to `end` after the log was truncated, for example because a
     /// message was canceled.
-    pub(crate) fn truncate(&mut self, end: u64) {
+    pub(crate) fn lower_announced_end(&mut self, end: u64) {
         (self.end, self.confirmed) = (self.end.min(end), self.confirmed.min(end));
     }
 

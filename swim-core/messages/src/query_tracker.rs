@@ -105,7 +105,7 @@ impl<C> Queries<C> {
     }
 
     /// Closes all open queries.
-    pub fn close(&mut self) {
+    pub fn close_all(&mut self) {
         self.0.values_mut().for_each(|query| query.sink = None);
     }
 }

@@ -6,11 +6,11 @@ mod state_hash;
 use core::ops::Range;
 use swim_protocol::micros::Duration;
 
-use crate::advertisement_comparison::LogReadStage;
+use crate::advertisement_comparison::LogReadMode;
 use crate::frame::LogExtent;
 use crate::log_buffer::Buffer;
 use crate::log_id::LogId;
-use crate::log_record::{Kind, MAX_HEADER_LEN, RecordHeader, RecordInfo};
+use crate::log_record::{MAX_HEADER_LEN, PayloadKind, RecordHeader, RecordInfo};
 use crate::timestamp::Timestamp;
 
 use expiry::LogTiming;
@@ -37,7 +37,7 @@ pub(crate) struct Log<B: ?Sized> {
     complete_position: u64,
     next_position: u64,
     /// Whether this node reads the log or only tracks its length.
-    pub stage: LogReadStage,
+    pub stage: LogReadMode,
     timing: LogTiming,
     /// Whether the log is included in anti-entropy digests.
     pub is_in_digest: bool,
@@ -55,7 +55,7 @@ impl<B: Buffer> Log<B> {
             read_position: 0,
             complete_position: 0,
             next_position: 0,
-            stage: LogReadStage::Advertised,
+            stage: LogReadMode::Advertised,
             timing: LogTiming::default(),
             is_in_digest: true,
             state_hash: StateHash::default(),
@@ -68,7 +68,7 @@ impl<B: Buffer + ?Sized> Log<B> {
     /// Records the end position that a peer advertised, without starting to read the log.
     pub(crate) fn set_advertised_end(&mut self, end: u64) {
         self.skip_to(end);
-        self.stage = LogReadStage::Advertised;
+        self.stage = LogReadMode::Advertised;
     }
 
     /// Starts reading the log at position `at`. `earlier` is an upper bound on the write time of
@@ -87,7 +87,7 @@ impl<B: Buffer + ?Sized> Log<B> {
         (self.complete_position, self.next_position) = (position, position);
         self.state_hash = StateHash { hash: 0, compacted_at: position };
         (self.timing.preceding_write, self.stage) =
-            (Some(self.timing.last_write), LogReadStage::Reading);
+            (Some(self.timing.last_write), LogReadMode::Reading);
         missed
     }
 
@@ -114,12 +114,12 @@ impl<B: Buffer + ?Sized> Log<B> {
         if self.id.kind.is_state() || end >= self.next_position {
             self.start_reading_at(end, Some(now));
         } else {
-            self.truncate(end);
+            self.truncate_after(end);
         }
     }
 
     /// Discards everything after `end`, including data that was received out of order.
-    pub(crate) fn truncate(&mut self, end: u64) {
+    pub(crate) fn truncate_after(&mut self, end: u64) {
         self.bytes.resize(self.buffer_index(end).min(self.len()));
         (self.read_position, self.next_position) =
             (self.read_position.min(end), self.next_position.min(end));
@@ -128,7 +128,7 @@ impl<B: Buffer + ?Sized> Log<B> {
 
     /// Discards all bytes that have not been delivered yet, so they must be fetched again.
     pub(crate) fn drop_undelivered(&mut self) {
-        self.truncate(self.read_position);
+        self.truncate_after(self.read_position);
     }
 
     /// Returns the position of the first stored byte.
@@ -157,7 +157,7 @@ impl<B: Buffer + ?Sized> Log<B> {
     /// valid record header.
     pub(crate) fn min_owner_end(&self) -> u64 {
         match self.record_at(self.complete_position) {
-            _ if self.stage != LogReadStage::Reading => 0,
+            _ if self.stage != LogReadMode::Reading => 0,
             Some(record) => record.end,
             None if self.next_position.saturating_sub(self.complete_position)
                 >= MAX_HEADER_LEN as u64 =>
@@ -176,7 +176,7 @@ impl<B: Buffer + ?Sized> Log<B> {
 
     /// Returns `true` if this node has received any bytes of the log.
     pub(crate) fn has_received_data(&self) -> bool {
-        self.len() > 0 || (self.next_position > 0 && self.stage == LogReadStage::Reading)
+        self.len() > 0 || (self.next_position > 0 && self.stage == LogReadMode::Reading)
     }
 
     /// Returns the number of bytes in the buffer.
@@ -266,7 +266,7 @@ impl<B: Buffer + ?Sized> Log<B> {
     /// fit.
     pub(crate) fn append(
         &mut self,
-        (kind, message): (Kind, &[u8]),
+        (kind, message): (PayloadKind, &[u8]),
         now: Timestamp,
         min_retention: Option<Duration>,
     ) -> bool {
@@ -286,7 +286,7 @@ impl<B: Buffer + ?Sized> Log<B> {
         self.next_position = self.next_position.saturating_add(len as u64);
         self.timing.on_write(now);
         self.advance_past_complete_records();
-        (self.read_position, self.stage) = (self.next_position, LogReadStage::Reading);
+        (self.read_position, self.stage) = (self.next_position, LogReadMode::Reading);
         true
     }
 
@@ -352,7 +352,7 @@ impl<B: Buffer + ?Sized> Log<B> {
         } else {
             self.read_position = record.end;
         }
-        if record.kind == Kind::Start {
+        if record.kind == PayloadKind::Start {
             let position = self.payload(&record).and_then(|it| postcard::from_bytes(it).ok());
             self.apply_compaction(position.unwrap_or(0), record.end);
         }
@@ -421,16 +421,16 @@ mod tests {
     #[test]
     fn a_full_log_drops_only_messages_that_had_time_to_spread() {
         let mut log = log();
-        assert!(log.append((Kind::Message, &[1; 16]), at(1), Some(MIN_RETENTION)));
-        assert!(log.append((Kind::Message, &[2; 16]), at(1), Some(MIN_RETENTION)));
+        assert!(log.append((PayloadKind::Message, &[1; 16]), at(1), Some(MIN_RETENTION)));
+        assert!(log.append((PayloadKind::Message, &[2; 16]), at(1), Some(MIN_RETENTION)));
         assert!(
-            !log.append((Kind::Message, &[3; 16]), at(5), Some(MIN_RETENTION)),
+            !log.append((PayloadKind::Message, &[3; 16]), at(5), Some(MIN_RETENTION)),
             "the oldest is 4 s old"
         );
-        assert!(log.append((Kind::Message, &[3; 16]), at(6), Some(MIN_RETENTION)));
+        assert!(log.append((PayloadKind::Message, &[3; 16]), at(6), Some(MIN_RETENTION)));
         assert_eq!((log.advertised_extent(at(6)).first, log.next_position()), (20, 60));
         assert!(
-            !log.append((Kind::Message, &[4; 37]), at(99), Some(MIN_RETENTION)),
+            !log.append((PayloadKind::Message, &[4; 37]), at(99), Some(MIN_RETENTION)),
             "longer than the log"
         );
     }
@@ -438,15 +438,15 @@ mod tests {
     #[test]
     fn chunks_are_read_as_whole_records_in_order() {
         let (mut owner, mut reader) = (log(), log());
-        assert!(owner.append((Kind::Message, b"first"), at(1), Some(MIN_RETENTION)));
-        assert!(owner.append((Kind::Event, b"second"), at(2), Some(MIN_RETENTION)));
+        assert!(owner.append((PayloadKind::Message, b"first"), at(1), Some(MIN_RETENTION)));
+        assert!(owner.append((PayloadKind::Event, b"second"), at(2), Some(MIN_RETENTION)));
         let bytes = owner.bytes_from(0).to_vec();
         reader.start_reading_at(0, None);
         assert!(reader.store_received(10, &bytes[10..]) && reader.read_next_record().is_none());
         assert!(reader.store_received(0, &bytes[..10]));
         reader.mark_received_up_to(12, at(2));
         let first = RecordInfo {
-            kind: Kind::Message,
+            kind: PayloadKind::Message,
             timestamp: at(1),
             start: 0,
             payload_start: 4,
@@ -457,7 +457,7 @@ mod tests {
         assert_eq!(reader.read_next_record(), None);
         reader.mark_received_up_to(bytes.len() as u64, at(2));
         let second = RecordInfo {
-            kind: Kind::Event,
+            kind: PayloadKind::Event,
             timestamp: at(2),
             start: 9,
             payload_start: 13,
@@ -473,7 +473,7 @@ mod tests {
         let mut reader = log();
         reader.start_reading_at(100, None);
         let mut buffer = [0; MAX_HEADER_LEN];
-        let header = RecordHeader::new(Kind::Message, at(1), 1_000).write(&mut buffer);
+        let header = RecordHeader::new(PayloadKind::Message, at(1), 1_000).write(&mut buffer);
         assert!(reader.store_received(100, header));
         reader.mark_received_up_to(100 + header.len() as u64, at(2));
         let skipped = reader.read_next_record().unwrap();
@@ -486,8 +486,8 @@ mod tests {
     fn a_wrong_record_is_noticed_also_before_a_right_one() {
         let (mut owner, mut reader) = (log(), log());
         for (owner_extent, readers) in [(b"real", b"fake"), (b"last", b"last")] {
-            assert!(owner.append((Kind::Message, owner_extent), at(1), Some(MIN_RETENTION)));
-            assert!(reader.append((Kind::Message, readers), at(1), Some(MIN_RETENTION)));
+            assert!(owner.append((PayloadKind::Message, owner_extent), at(1), Some(MIN_RETENTION)));
+            assert!(reader.append((PayloadKind::Message, readers), at(1), Some(MIN_RETENTION)));
         }
         assert_eq!(reader.find_divergence(0, owner.bytes_from(0)), Some(16));
         reader.roll_back_to(16, at(2));
@@ -501,9 +501,9 @@ mod tests {
     #[test]
     fn a_forged_record_across_the_end_of_the_owner_is_wrong() {
         let (mut owner, mut reader) = (log(), log());
-        assert!(owner.append((Kind::Message, &[1, 0]), at(1), Some(MIN_RETENTION)));
-        assert!(reader.append((Kind::Message, b"x"), at(1), Some(MIN_RETENTION)));
-        assert!(reader.append((Kind::Message, b"x"), at(1), Some(MIN_RETENTION)));
+        assert!(owner.append((PayloadKind::Message, &[1, 0]), at(1), Some(MIN_RETENTION)));
+        assert!(reader.append((PayloadKind::Message, b"x"), at(1), Some(MIN_RETENTION)));
+        assert!(reader.append((PayloadKind::Message, b"x"), at(1), Some(MIN_RETENTION)));
         assert_eq!(reader.find_divergence(0, owner.bytes_from(0)), Some(0));
     }
 
@@ -511,7 +511,7 @@ mod tests {
     fn the_position_of_an_age_is_the_first_younger_message() {
         let mut log = log();
         for secs in [1, 3, 5] {
-            assert!(log.append((Kind::Message, b"abcd"), at(secs), Some(MIN_RETENTION)));
+            assert!(log.append((PayloadKind::Message, b"abcd"), at(secs), Some(MIN_RETENTION)));
         }
         let position =
             |secs| log.first_position_within_age(Duration::from_secs(secs), at(10), &mut 0);

@@ -30,7 +30,7 @@ pub trait Memory: Copy + Default {
 
     /// Returns the maximum total size of all remote logs, in bytes. When this size is exceeded, the
     /// oldest messages are evicted.
-    fn max_store(&self) -> usize;
+    fn max_remote_log_bytes(&self) -> usize;
 }
 
 /// Maximum number of concurrent fetches on a server. The same limit applies to pending
@@ -80,7 +80,7 @@ impl<const LOGS: usize, const LEN: usize, const LOCAL: usize, const STATE: bool>
         heapless::Vec::new()
     }
 
-    fn max_store(&self) -> usize {
+    fn max_remote_log_bytes(&self) -> usize {
         usize::MAX
     }
 }
@@ -136,7 +136,7 @@ mod heap {
             Growable::new(self.max_logs, 0).new_list()
         }
 
-        fn max_store(&self) -> usize {
+        fn max_remote_log_bytes(&self) -> usize {
             self.max_store
         }
     }

@@ -42,7 +42,7 @@ pub(super) fn transmission_time(packet_len: usize, bits_per_second: u64) -> Dura
 /// Tracks how long each node remains busy sending, receiving and reading packets. A packet can take
 /// less than a microsecond, so these times have a finer resolution than [`Instant`].
 #[derive(Clone, Debug)]
-pub(super) struct BandwidthModel {
+pub(super) struct BandwidthTracker {
     limit: BandwidthLimit,
     interfaces: Vec<InterfaceBusyTimes>,
 }
@@ -54,7 +54,7 @@ struct InterfaceBusyTimes {
     reads_until: Duration,
 }
 
-impl BandwidthModel {
+impl BandwidthTracker {
     pub const fn new(limit: BandwidthLimit) -> Self {
         Self { limit, interfaces: Vec::new() }
     }
@@ -91,9 +91,9 @@ mod tests {
 
     #[test]
     fn packets_are_transmitted_one_after_another() {
-        let mut lines = BandwidthModel::new(BandwidthLimit::gigabit());
+        let mut lines = BandwidthTracker::new(BandwidthLimit::gigabit());
         let now = Instant::from_secs(1);
-        let micros = |lines: &mut BandwidthModel, now| {
+        let micros = |lines: &mut BandwidthTracker, now| {
             lines.enqueue_send(0, 1_250 - HEADERS_LEN, now).as_micros()
         };
         assert_eq!([1, 2, 3].map(|_| micros(&mut lines, now)), [10, 20, 30]);
@@ -103,7 +103,7 @@ mod tests {
 
     #[test]
     fn a_full_queue_drops_packets_until_some_were_read() {
-        let mut lines = BandwidthModel::new(BandwidthLimit::gigabit());
+        let mut lines = BandwidthTracker::new(BandwidthLimit::gigabit());
         let now = Instant::from_secs(1);
         let taken = (0..1_000).take_while(|_| lines.enqueue_receive(0, 0, now).is_some()).count();
         // Each packet takes 224 ns to transmit and 5 µs to read.

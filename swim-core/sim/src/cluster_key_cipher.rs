@@ -49,14 +49,14 @@ impl ClusterKeyCipher {
     /// Encrypts a packet as a member that has the cluster's key would.
     pub fn encrypt_or_pass_through(&mut self, packet: Vec<u8>, now: Instant) -> Vec<u8> {
         match self.packet_crypto.key_ring() {
-            Some(_) => encrypted(&mut self.packet_crypto, &packet, now).unwrap_or_default(),
+            Some(_) => encrypt_to_vec(&mut self.packet_crypto, &packet, now).unwrap_or_default(),
             None => packet,
         }
     }
 }
 
 /// Encrypts `packet`. Returns `None` if the packet is too short.
-pub(super) fn encrypted(
+pub(super) fn encrypt_to_vec(
     packet_crypto: &mut PacketCrypto,
     packet: &[u8],
     now: Instant,

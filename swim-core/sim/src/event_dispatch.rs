@@ -156,7 +156,7 @@ impl Cluster {
         if !self.processes[node].try_unfreeze(self.now) {
             return Ok(());
         }
-        self.recorder.record_step(self.now, node, LoggedStep::Resumed);
+        self.recorder.log_step(self.now, node, LoggedStep::Resumed);
         while let Some(packet_id) = self.processes[node].next_inbound() {
             self.deliver_packet(node, packet_id)?;
         }
@@ -187,7 +187,7 @@ impl Cluster {
         process.handle_timeout(now, self.now);
         process.check_for_timer_loop(self.now)?;
         self.recorder.counts.inputs += 1;
-        self.recorder.record_step(self.now, index, LoggedStep::TimedOut);
+        self.recorder.log_step(self.now, index, LoggedStep::TimedOut);
         self.drain_output(index)
     }
 
@@ -230,7 +230,7 @@ impl Cluster {
             true => LoggedStep::PortUnreachable(from),
             false => LoggedStep::Received(from, bytes.len()),
         };
-        self.recorder.record_step(self.now, index, step);
+        self.recorder.log_step(self.now, index, step);
         let outcome = self.drain_output(index).and_then(|()| match port_unreachable {
             true => Ok(()),
             false => self.check_updated_rows(index, id),

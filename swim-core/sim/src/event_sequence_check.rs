@@ -18,7 +18,7 @@ pub enum EventImpliedState {
 
 impl EventImpliedState {
     /// Returns the state after `event`, or `None` if the event is not valid in this state.
-    pub fn after_event<A: std::fmt::Debug>(self, event: &Event<A>) -> Option<Self> {
+    pub fn state_after<A: std::fmt::Debug>(self, event: &Event<A>) -> Option<Self> {
         use Status::{Alive, Dead, Left, Suspect};
         let is_live = matches!(self, Self::Live(_) | Self::Missed);
         let known = self != Self::Unknown;
@@ -58,7 +58,7 @@ mod tests {
     fn after(events: &[fn(NodeId) -> Event<u16>]) -> Option<EventImpliedState> {
         let id = NodeId::new(1);
         events.iter().try_fold(EventImpliedState::Unknown, |reported, event| {
-            reported.after_event(&event(id))
+            reported.state_after(&event(id))
         })
     }
 

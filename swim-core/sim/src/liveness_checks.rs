@@ -41,7 +41,7 @@ impl Cluster {
     /// core, or if the cluster has fewer than three distinct IDs.
     pub fn heal_and_check_guarantees(&mut self) -> Result<(), Failure> {
         self.heal_and_converge()?;
-        let members = self.ensure_one_member_per_id()?;
+        let members = self.crash_duplicate_id_processes()?;
         self.expect("the cluster has three members", members.len() >= MIN_MEMBERS)?;
         let config = self.scenario.config;
         let mut checks = GuaranteeChecker { cluster: self, members, config };
@@ -59,7 +59,7 @@ impl Cluster {
 
     /// Ensures that exactly one process per ID is a member, and stops the other processes. Returns
     /// the indices of the members.
-    fn ensure_one_member_per_id(&mut self) -> Result<Vec<usize>, Failure> {
+    fn crash_duplicate_id_processes(&mut self) -> Result<Vec<usize>, Failure> {
         let mut members: Vec<usize> = Vec::new();
         let running_first: Vec<usize> = self.live_nodes().chain(0..self.len()).collect();
         for node in running_first {
@@ -229,7 +229,7 @@ impl GuaranteeChecker<'_> {
         let grace_period = self.cluster.node(member).map(Node::grace_period).unwrap_or_default();
         let crashed_at = self.cluster.now();
         self.cluster.crash_host(member);
-        self.expect_failure_report("time-bounded detection: a crashed member is suspected")?;
+        self.run_until_failure_reported("time-bounded detection: a crashed member is suspected")?;
         // Each member counts a grace period from its own suspicion. If gossip misses a member, that
         // suspicion starts only when the member's own probe fails.
         let timeout = if grace_period > self.config.pause_tolerance {
@@ -249,14 +249,14 @@ impl GuaranteeChecker<'_> {
     fn check_port_unreachable_detection(&mut self) -> Result<(), Failure> {
         let [member] = self.pick_random_members();
         self.cluster.kill_process(member);
-        self.expect_failure_report("a killed process is reported")?;
+        self.run_until_failure_reported("a killed process is reported")?;
         let limit = self.max_gossip_time();
         self.expect_status(member, Status::Dead, limit, "a killed process is declared dead")?;
         self.check_rejoin(member)
     }
 
     /// Runs until some member reports the failure of another member.
-    fn expect_failure_report(&mut self, expectation: &'static str) -> Result<(), Failure> {
+    fn run_until_failure_reported(&mut self, expectation: &'static str) -> Result<(), Failure> {
         // A member is usually probed in every period (rule R1), and at least once every 2n - 1
         // periods (SWIM, section 4.3). The limit also allows time for that probe to fail.
         let limit = self.duration_of_probe_intervals(2 * self.members.len() as u32)

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use swim_protocol::Instant;
 use swim_protocol::internals::Rng;
 
-use super::bandwidth::{BandwidthLimit, BandwidthModel, HEADERS_LEN};
+use super::bandwidth::{BandwidthLimit, BandwidthTracker, HEADERS_LEN};
 use super::burst_loss::{BurstLoss, BurstState};
 use super::link::Link;
 use super::uplink::Uplink;
@@ -70,7 +70,7 @@ pub struct Network {
     /// The latency model for each pair of nodes, if this is a wide area network.
     paths: Option<WanTopology>,
     /// The bandwidth model, if bandwidth is limited.
-    bandwidth: Option<BandwidthModel>,
+    bandwidth: Option<BandwidthTracker>,
     /// The rate-limited uplinks, keyed by node index.
     uplinks: BTreeMap<usize, Uplink>,
     tunnels: Vec<MtuLimitedTunnel>,
@@ -121,7 +121,7 @@ impl Network {
     /// Limits the bandwidth and the receive queue length of every node. By default, both are
     /// unlimited.
     pub fn limit_bandwidth(&mut self, limit: BandwidthLimit) {
-        self.bandwidth = Some(BandwidthModel::new(limit));
+        self.bandwidth = Some(BandwidthTracker::new(limit));
     }
 
     /// Routes all of a node's outgoing packets through an uplink of the given speed. `buffer` is

@@ -150,7 +150,7 @@ impl Cluster {
         self.processes[node].freeze(until);
         self.queue.push(until, ScheduledEvent::Wake { process: node as u32 });
         self.oracle.allow_false_deaths();
-        self.recorder.record_step(self.now, node, LoggedStep::Froze);
+        self.recorder.log_step(self.now, node, LoggedStep::Froze);
     }
 
     /// Makes a node announce a planned [sleep](Traced::sleep), and returns whether it accepted the
@@ -178,7 +178,7 @@ impl Cluster {
         }
         self.processes[node].power_off(until);
         self.queue.push(until, ScheduledEvent::Wake { process: node as u32 });
-        self.recorder.record_step(self.now, node, LoggedStep::Froze);
+        self.recorder.log_step(self.now, node, LoggedStep::Froze);
     }
 
     /// Delays each packet that a node reads by a random time in `read_delay`, which reorders
@@ -239,7 +239,7 @@ impl Cluster {
         }
         let now = process.clock.to_local_time(self.now);
         let result = method(process.node.as_mut()?, now);
-        self.recorder.record_step(self.now, node, LoggedStep::Command);
+        self.recorder.log_step(self.now, node, LoggedStep::Command);
         let outcome = self.drain_output(node).and_then(|()| self.check_and_schedule_deadline(node));
         self.record_first_violation(node, outcome);
         Some(result)
@@ -258,7 +258,7 @@ impl Cluster {
             self.oracle.update_ground_truth(process.id_index, Incarnation::default(), has_left);
             self.oracle.clear_observed_rows(node);
             let step = if host_is_up { LoggedStep::Killed } else { LoggedStep::Crashed };
-            self.recorder.record_step(self.now, node, step);
+            self.recorder.log_step(self.now, node, step);
         }
     }
 
@@ -324,7 +324,7 @@ impl Cluster {
                 let views = self.start_views(index, &node, now);
                 let layers = (messages, (replica, views));
                 self.processes[index].start(Layered::new(node, layers), clock);
-                self.recorder.record_step(self.now, index, LoggedStep::Started);
+                self.recorder.log_step(self.now, index, LoggedStep::Started);
                 self.drain_output(index).and_then(|()| self.check_and_schedule_deadline(index))
             }
             None => Err(Violation::InvalidConfig),

@@ -235,7 +235,7 @@ pub(super) struct RunRecorder {
 
 impl RunRecorder {
     /// Stores `step` so that it can be shown if the run fails.
-    pub fn record_step(&mut self, at: Instant, node: usize, step: LoggedStep) {
+    pub fn log_step(&mut self, at: Instant, node: usize, step: LoggedStep) {
         if self.steps.len() == MAX_STEPS {
             self.steps.pop_front();
         }
@@ -250,7 +250,7 @@ impl RunRecorder {
         self.hash.write_u64(node as u64);
         self.hash.write_u64(to.ip().to_bits().into());
         self.hash.write_bytes(bytes);
-        self.record_step(at, node, LoggedStep::Sent(to, bytes.len()));
+        self.log_step(at, node, LoggedStep::Sent(to, bytes.len()));
     }
 
     /// Records an event reported by `node`.
@@ -267,7 +267,7 @@ impl RunRecorder {
         } else {
             self.counts.events_dropped += 1;
         }
-        self.record_step(at, node, LoggedStep::Reported(event));
+        self.log_step(at, node, LoggedStep::Reported(event));
     }
 
     pub fn trace_hash(&self) -> u64 {
@@ -356,7 +356,7 @@ mod tests {
     #[test]
     fn a_failure_has_the_seed_the_time_and_the_replay_command() {
         let mut recorder = RunRecorder::default();
-        recorder.record_step(Instant::from_millis(1_250), 3, LoggedStep::TimedOut);
+        recorder.log_step(Instant::from_millis(1_250), 3, LoggedStep::TimedOut);
         let at = Instant::from_millis(1_500);
         let (counts, trace_hash) = (recorder.counts, recorder.trace_hash());
         let report = RunSummary { seed: 42, at, trace_hash, counts, false_deaths: 0 };
@@ -376,11 +376,7 @@ mod tests {
     fn a_failure_has_the_last_steps_of_its_node() {
         let mut recorder = RunRecorder::default();
         for second in 0..2 * MAX_STEPS {
-            recorder.record_step(
-                Instant::from_secs(second as u64),
-                second % 2,
-                LoggedStep::TimedOut,
-            );
+            recorder.log_step(Instant::from_secs(second as u64), second % 2, LoggedStep::TimedOut);
         }
         assert_eq!(recorder.steps.len(), MAX_STEPS);
         let (at, trace_hash, counts) = (Instant::ZERO, 0, RunCounters::default());

@@ -7,7 +7,7 @@ use super::{Config, Label, MAX_TRANSMITS, Tuning, TuningValues};
 
 /// The initial value and the bounds of an adaptive timeout.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct TimeoutRange {
+pub struct AdaptiveTimeoutBounds {
     /// The timeout to use until an RTT has been measured.
     pub initial: Duration,
     /// The lower bound of the timeout.
@@ -16,7 +16,7 @@ pub struct TimeoutRange {
     pub max: Duration,
 }
 
-impl TimeoutRange {
+impl AdaptiveTimeoutBounds {
     /// Clamps `timeout` to this range. If `min` is greater than `max`, returns `max`.
     pub(crate) fn clamp(&self, timeout: Duration) -> Duration {
         timeout.max(self.min).min(self.max)
@@ -59,7 +59,7 @@ macro_rules! define_validated_config {
 
         impl ValidatedConfig {
             /// Converts `config` without checking its ranges.
-            pub(crate) const fn from_config(config: &Config) -> Self {
+            pub(crate) const fn from_config_unchecked(config: &Config) -> Self {
                 Self {
                     $($duration: Duration::from_std(config.$duration),)*
                     $($other: config.$other,)*
@@ -144,8 +144,8 @@ impl ValidatedConfig {
     }
 
     /// Returns the initial value and the bounds of the ack timeout.
-    pub(crate) fn ack_timeout_range(&self) -> TimeoutRange {
-        TimeoutRange {
+    pub(crate) fn ack_timeout_range(&self) -> AdaptiveTimeoutBounds {
+        AdaptiveTimeoutBounds {
             initial: self.probe_timeout,
             min: self.min_ack_timeout(),
             max: self.max_ack_timeout(),
@@ -169,9 +169,13 @@ impl ValidatedConfig {
     }
 
     /// Returns the initial value and the bounds of the timeout for anti-entropy responses.
-    pub(crate) fn sync_timeout_range(&self) -> TimeoutRange {
+    pub(crate) fn sync_timeout_range(&self) -> AdaptiveTimeoutBounds {
         let initial = self.sync_timeout.saturating_mul(5);
-        TimeoutRange { initial, min: self.sync_timeout, max: self.max_ack_timeout().max(initial) }
+        AdaptiveTimeoutBounds {
+            initial,
+            min: self.sync_timeout,
+            max: self.max_ack_timeout().max(initial),
+        }
     }
 
     /// Returns the extra suspicion time for members that learned of a suspicion second-hand instead
@@ -215,21 +219,21 @@ mod tests {
     fn a_validated_config_converts_back_unchanged() {
         let presets = [Config::lan(), Config::lan_fast(), Config::wan(), Config::local()];
         for config in presets.into_iter().chain([Config::radio()]) {
-            assert_eq!(ValidatedConfig::from_config(&config).config(), config);
+            assert_eq!(ValidatedConfig::from_config_unchecked(&config).config(), config);
         }
     }
 
     #[test]
     fn members_that_are_not_accusers_wait_until_gossip_has_reached_all() {
         let lead = |members| {
-            ValidatedConfig::from_config(&Config::lan())
+            ValidatedConfig::from_config_unchecked(&Config::lan())
                 .non_accuser_timeout_extension(members)
                 .as_millis()
         };
         assert_eq!([2, 128, 100_000].map(lead), [400, 1_600, 3_400]);
         let piggybacked = Config { gossip_interval: core::time::Duration::ZERO, ..Config::lan() };
         assert_eq!(
-            ValidatedConfig::from_config(&piggybacked).non_accuser_timeout_extension(2),
+            ValidatedConfig::from_config_unchecked(&piggybacked).non_accuser_timeout_extension(2),
             Duration::from_secs(2)
         );
     }
@@ -238,7 +242,7 @@ mod tests {
     fn retransmissions_grow_with_the_logarithm() {
         for (members, limit) in [(1, 8), (9, 8), (99, 8), (100, 12), (999, 12), (1_000, 16)] {
             assert_eq!(
-                ValidatedConfig::from_config(&Config::lan()).max_transmits(members),
+                ValidatedConfig::from_config_unchecked(&Config::lan()).max_transmits(members),
                 limit,
                 "{members}"
             );

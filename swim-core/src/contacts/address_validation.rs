@@ -32,7 +32,7 @@ const ACK_OVERHEAD_LEN: u16 = 24;
 
 /// An address that a node advertises, with details of the packet that carried the advertisement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct AddressAdvertisement<A> {
+pub(crate) struct PeerAddressClaim<A> {
     /// The ID of the node whose address is advertised.
     pub id: NodeId,
     /// The node's incarnation.
@@ -50,7 +50,9 @@ pub(crate) struct AddressAdvertisement<A> {
     /// address may be longer.
     pub len: u16,
     /// How many bytes may be sent to `observed` to report a failed validation. The source address
-    /// may be spoofed, so only a packet that gets no other reply counts toward this budget.
+    /// may be spoofed, so only a packet that gets no other reply counts toward this budget. If
+    /// `observed` is not the packet's source, it gets no other reply, and the budget starts at
+    /// `len`.
     pub reply_budget: u16,
     /// Whether the advertisement came from the node itself rather than through gossip.
     pub is_first_hand: bool,
@@ -81,9 +83,9 @@ pub(crate) enum ValidationStatus {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ValidationAction<A> {
     /// Ping `target` with sequence number `seq`.
-    Ping { advertisement: AddressAdvertisement<A>, target: A, seq: u32 },
+    Ping { advertisement: PeerAddressClaim<A>, target: A, seq: u32 },
     /// No ack has arrived from the advertised address.
-    Failed(AddressAdvertisement<A>),
+    Failed(PeerAddressClaim<A>),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -97,7 +99,7 @@ enum ValidationStage {
 
 #[derive(Debug)]
 pub(crate) struct AddressValidation<A> {
-    advertisement: AddressAdvertisement<A>,
+    advertisement: PeerAddressClaim<A>,
     /// The address being pinged.
     target: A,
     /// The sequence number of the pings.
@@ -141,7 +143,7 @@ impl<A: Copy + PartialEq, B: Limits> AddressValidations<A, B> {
     /// node will advertise its address again later.
     pub(crate) fn start(
         &mut self,
-        advertisement: AddressAdvertisement<A>,
+        advertisement: PeerAddressClaim<A>,
         holder: Option<A>,
         seq: u32,
         now: Instant,
@@ -190,11 +192,8 @@ impl<A: Copy + PartialEq, B: Limits> AddressValidations<A, B> {
         now: Instant,
     ) -> Option<ValidationResult> {
         let is_match = |entry: &AddressValidation<A>| {
-            let AddressAdvertisement {
-                id: entry_id,
-                generation: entry_generation,
-                advertised: at,
-                ..
+            let PeerAddressClaim {
+                id: entry_id, generation: entry_generation, advertised: at, ..
             } = entry.advertisement;
             (entry_id, entry_generation, at) == (id, generation, advertised)
         };
@@ -211,7 +210,7 @@ impl<A: Copy + PartialEq, B: Limits> AddressValidations<A, B> {
     /// `Unreachable` result for that address.
     pub(crate) fn confirm_reachable(&mut self, id: NodeId, address: A) {
         let is_unreachable = |entry: &&mut AddressValidation<A>| {
-            let AddressAdvertisement { id: entry_id, advertised, .. } = entry.advertisement;
+            let PeerAddressClaim { id: entry_id, advertised, .. } = entry.advertisement;
             (entry_id, advertised) == (id, address)
                 && entry.result() == Some(ValidationResult::Unreachable)
         };
@@ -223,10 +222,7 @@ impl<A: Copy + PartialEq, B: Limits> AddressValidations<A, B> {
     /// Returns the status of the latest advertisement by the node `id` that came from the source
     /// address `observed`.
     pub(crate) fn status(&self, id: NodeId, observed: A) -> ValidationStatus {
-        let is_match = |entry: &AddressValidation<A>| {
-            entry.advertisement.id == id && entry.advertisement.observed == observed
-        };
-        match self.find(is_match).map(AddressValidation::result) {
+        match self.find(|entry| entry.is_from(id, observed)).map(AddressValidation::result) {
             None => ValidationStatus::NotRequired,
             Some(None) => ValidationStatus::Pending,
             Some(Some(result)) => ValidationStatus::Complete(result),
@@ -250,15 +246,13 @@ impl<A: Copy + PartialEq, B: Limits> AddressValidations<A, B> {
 
     /// Removes the advertisement of a node that was admitted without validation.
     pub(crate) fn forget(&mut self, id: NodeId, observed: A) {
-        self.entries.remove_first_matching(|entry| {
-            (entry.advertisement.id, entry.advertisement.observed) == (id, observed)
-        });
+        self.entries.remove_first_matching(|entry| entry.is_from(id, observed));
     }
 
     /// Grants the anti-amplification budget for telling the node `id` that its address validation
     /// failed. Call this for a packet of `len` bytes from the source address `observed` that gets
     /// no other reply.
-    pub(crate) fn grant_reply_budget(&mut self, id: NodeId, observed: A, len: u16) {
+    pub(crate) fn grant_failure_reply_budget(&mut self, id: NodeId, observed: A, len: u16) {
         if let Some(entry) = self.find_by_source_mut(id, observed) {
             entry.advertisement.reply_budget = entry.advertisement.reply_budget.max(len);
         }
@@ -294,7 +288,7 @@ impl<A: Copy + PartialEq, B: Limits> AddressValidations<A, B> {
         id: NodeId,
         claimed_address: Option<A>,
         now: Instant,
-    ) -> Option<(AddressAdvertisement<A>, Option<ValidationResult>)> {
+    ) -> Option<(PeerAddressClaim<A>, Option<ValidationResult>)> {
         let awaits = |entry: &&mut AddressValidation<A>| {
             entry.seq == seq && entry.advertisement.id == id && !entry.is_complete()
         };
@@ -321,10 +315,7 @@ impl<A: Copy + PartialEq, B: Limits> AddressValidations<A, B> {
 
     /// Returns the advertisement that the pings with sequence number `seq` have validated
     /// successfully. The advertisement's join request is included only on the first call.
-    pub(crate) fn take_validated_advertisement(
-        &mut self,
-        seq: u32,
-    ) -> Option<AddressAdvertisement<A>> {
+    pub(crate) fn take_validated_advertisement(&mut self, seq: u32) -> Option<PeerAddressClaim<A>> {
         let is_valid = |entry: &&mut AddressValidation<A>| {
             entry.seq == seq && entry.result() == Some(ValidationResult::Valid)
         };
@@ -363,7 +354,11 @@ impl<A: Copy + PartialEq, B: Limits> AddressValidations<A, B> {
 
     /// Returns an action that is due at `now`, if any. Pings to the same address are spaced
     /// `interval` apart.
-    pub(crate) fn step(&mut self, interval: Duration, now: Instant) -> Option<ValidationAction<A>> {
+    pub(crate) fn poll_action(
+        &mut self,
+        interval: Duration,
+        now: Instant,
+    ) -> Option<ValidationAction<A>> {
         let due = |entry: &&mut AddressValidation<A>| !entry.is_complete() && entry.at <= now;
         let entry = self.entries.as_mut_slice().iter_mut().find(due)?;
         let max_pings = entry.max_pings();
@@ -399,7 +394,7 @@ impl<A: Copy + PartialEq, B: Limits> AddressValidations<A, B> {
         let entry = self.entries.as_mut_slice().iter_mut().find(|entry| entry.has_event())?;
         let result = entry.result()?;
         entry.reported = Some((result, entry.at));
-        let AddressAdvertisement { id, advertised, observed, .. } = entry.advertisement;
+        let PeerAddressClaim { id, advertised, observed, .. } = entry.advertisement;
         Some(match result {
             ValidationResult::IdInUse => Event::MemberConflict { id, other_address: observed },
             _ => Event::MemberUnreachable { id, advertised, observed },
@@ -432,9 +427,7 @@ impl<A: Copy + PartialEq, B: Limits> AddressValidations<A, B> {
     }
 
     fn find_by_source_mut(&mut self, id: NodeId, observed: A) -> Option<&mut AddressValidation<A>> {
-        let mut entries = self.entries.as_mut_slice().iter_mut();
-        entries
-            .find(|entry| entry.advertisement.id == id && entry.advertisement.observed == observed)
+        self.entries.as_mut_slice().iter_mut().find(|entry| entry.is_from(id, observed))
     }
 
     fn oldest_completed_index(&self) -> Option<usize> {
@@ -445,9 +438,14 @@ impl<A: Copy + PartialEq, B: Limits> AddressValidations<A, B> {
 }
 
 impl<A: Copy + PartialEq> AddressValidation<A> {
+    /// Returns whether the node `id` sent the advertisement from the source address `observed`.
+    fn is_from(&self, id: NodeId, observed: A) -> bool {
+        self.advertisement.id == id && self.advertisement.observed == observed
+    }
+
     /// Updates the validation when the node repeats its advertisement, so that the response matches
     /// its latest join request.
-    fn update_advertisement(&mut self, mut repeated: AddressAdvertisement<A>) {
+    fn update_advertisement(&mut self, mut repeated: PeerAddressClaim<A>) {
         let known = &mut self.advertisement;
         if repeated.advertised != known.advertised {
             return;
@@ -510,9 +508,9 @@ mod tests {
 
     const INTERVAL: Duration = Duration::from_millis(100);
 
-    fn advertisement(id: u64) -> AddressAdvertisement<u16> {
+    fn advertisement(id: u64) -> PeerAddressClaim<u16> {
         let (incarnation, join) = (Incarnation::new(0), Some(77));
-        AddressAdvertisement {
+        PeerAddressClaim {
             id: NodeId::new(id),
             incarnation,
             generation: 1,
@@ -537,7 +535,7 @@ mod tests {
         let mut targets = Vec::new();
         while validations.deadline() <= end {
             let due = validations.deadline();
-            match validations.step(INTERVAL, due) {
+            match validations.poll_action(INTERVAL, due) {
                 Some(ValidationAction::Ping { target, seq: 5, .. }) => targets.push(target),
                 Some(ValidationAction::Failed(_)) => return (targets, Some(due)),
                 step => panic!("{step:?}"),
@@ -553,7 +551,7 @@ mod tests {
         assert_eq!(pings(&mut validations, at(9_000)), (vec![60; 4], Some(at(400))));
         let unreachable = Some(ValidationResult::Unreachable);
         assert_eq!(validations.cached_result((NodeId::new(1), 1), 60, at(500)), unreachable);
-        let AddressAdvertisement { id, advertised, observed, .. } = advertisement(1);
+        let PeerAddressClaim { id, advertised, observed, .. } = advertisement(1);
         let event = Event::MemberUnreachable { id, advertised, observed };
         assert_eq!(validations.pop_event(), Some(event));
         assert!(validations.start(advertisement(1), None, 5, at(3_000)));
@@ -623,7 +621,7 @@ mod tests {
 
     #[test]
     fn the_next_process_is_validated_again() {
-        let next = AddressAdvertisement { generation: 2, ..advertisement(1) };
+        let next = PeerAddressClaim { generation: 2, ..advertisement(1) };
         for pings_before in [1, 4] {
             let mut validations = AddressValidations::<u16, _>::new(&ServerLimits);
             assert!(validations.start(advertisement(1), None, 5, at(0)));
@@ -685,7 +683,7 @@ mod tests {
         let mut validations = AddressValidations::<u16, _>::new(&ServerLimits);
         assert!(validations.start(advertisement(1), None, 5, at(0)));
         assert!(validations.start(
-            AddressAdvertisement { len: 40, ..advertisement(2) },
+            PeerAddressClaim { len: 40, ..advertisement(2) },
             None,
             6,
             at(0)

@@ -175,15 +175,17 @@ impl<A: Ord> Contender<A> {
 /// node has supporters, the older node wins, on the assumption that the younger node was started by
 /// mistake.
 pub(crate) fn score(estimated_supporters: usize, age: u32) -> u16 {
-    let (estimated_supporters, age) =
-        (log_scale(estimated_supporters as u32), log_scale(age).saturating_add(1));
+    let (estimated_supporters, age) = (
+        quantize_log_scale(estimated_supporters as u32),
+        quantize_log_scale(age).saturating_add(1),
+    );
     estimated_supporters << 8
         | if estimated_supporters > 0 { MAX_UNSUPPORTED_SCORE.saturating_sub(age) } else { age }
 }
 
 /// Maps `value` monotonically to a logarithmic scale that stays below 240. Values up to 15 are
 /// exact, and larger values are grouped in steps of one eighth.
-fn log_scale(value: u32) -> u16 {
+fn quantize_log_scale(value: u32) -> u16 {
     let shift = 28u32.saturating_sub(value.leading_zeros());
     (shift << 3).saturating_add(value >> shift) as u16
 }
@@ -218,9 +220,14 @@ mod tests {
             score(0, u32::MAX) <= MAX_UNSUPPORTED_SCORE
                 && score(1, u32::MAX) > MAX_UNSUPPORTED_SCORE
         );
-        assert!((0..1_000).all(|seq| log_scale(seq) <= log_scale(seq + 1)));
+        assert!((0..1_000).all(|seq| quantize_log_scale(seq) <= quantize_log_scale(seq + 1)));
         assert_eq!(
-            (log_scale(0), log_scale(15), log_scale(16), log_scale(u32::MAX)),
+            (
+                quantize_log_scale(0),
+                quantize_log_scale(15),
+                quantize_log_scale(16),
+                quantize_log_scale(u32::MAX)
+            ),
             (0, 15, 16, 239)
         );
     }

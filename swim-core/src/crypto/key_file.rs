@@ -19,7 +19,7 @@ impl KeyRing {
     /// use swim_protocol::{Key, KeyRing, KeyTextError};
     ///
     /// let keys = KeyRing::from_text("BwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwc=  # prod\n")?;
-    /// assert_eq!(keys.primary(), Key::new([7; 32]).id());
+    /// assert_eq!(keys.primary_id(), Key::new([7; 32]).id());
     /// # Ok::<(), KeyTextError>(())
     /// ```
     ///

@@ -25,7 +25,7 @@ pub const MAX_KEYS: usize = 4;
 /// keys.add(new)?;
 /// keys.use_key(new_id)?;
 /// keys.remove(old_id)?;
-/// assert_eq!(keys.primary(), new_id);
+/// assert_eq!(keys.primary_id(), new_id);
 /// # Ok::<(), KeyError>(())
 /// ```
 #[derive(Clone, Debug)]
@@ -67,7 +67,7 @@ impl KeyRing {
     ///
     /// Returns [`KeyError::Unknown`] if the key is not in the ring. The ring is left unchanged.
     pub fn use_key(&mut self, id: KeyId) -> Result<(), KeyError> {
-        if id == self.primary() {
+        if id == self.primary_id() {
             return Ok(());
         }
         let mut others = self.others.iter_mut().flatten();
@@ -83,7 +83,7 @@ impl KeyRing {
     /// Returns [`KeyError::Primary`] if `id` is the primary key, or [`KeyError::Unknown`] if the
     /// key is not in the ring. The ring is left unchanged.
     pub fn remove(&mut self, id: KeyId) -> Result<(), KeyError> {
-        if id == self.primary() {
+        if id == self.primary_id() {
             return Err(KeyError::Primary(id));
         }
         let has_id = |slot: &&mut Option<Key>| slot.as_ref().is_some_and(|key| key.id() == id);
@@ -92,7 +92,7 @@ impl KeyRing {
     }
 
     /// Returns the ID of the primary key, which encrypts outgoing packets.
-    pub const fn primary(&self) -> KeyId {
+    pub const fn primary_id(&self) -> KeyId {
         self.primary.id()
     }
 

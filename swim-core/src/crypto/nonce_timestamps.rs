@@ -226,16 +226,16 @@ mod tests {
         }
 
         fn next(&mut self, now: Instant) -> Option<(u64, u64)> {
-            self.0.next_salt_and_timestamp(self.1.primary(), &self.1, now)
+            self.0.next_salt_and_timestamp(self.1.primary_id(), &self.1, now)
         }
 
         fn observe(&mut self, timestamp: u64, now: Instant) -> bool {
-            self.0.check_and_advance(timestamp, self.1.primary(), &self.1, now).is_recent
+            self.0.check_and_advance(timestamp, self.1.primary_id(), &self.1, now).is_recent
         }
 
         fn seconds(&mut self, now: Instant) -> u32 {
             let clock = self.0.local_time(now);
-            self.0.key_clock_mut(self.1.primary(), &self.1).unwrap().seconds(clock)
+            self.0.key_clock_mut(self.1.primary_id(), &self.1).unwrap().seconds(clock)
         }
     }
 
@@ -284,11 +284,13 @@ mod tests {
             let now = START.saturating_add(Duration::from_millis(tenth * 100));
             for sender in 0..members.len() {
                 let (_, sent) =
-                    members[sender].next_salt_and_timestamp(ring.primary(), &ring, now).unwrap();
+                    members[sender].next_salt_and_timestamp(ring.primary_id(), &ring, now).unwrap();
                 let passed = u64::from(seconds(sent) - CLOCK);
                 assert!((tenth / 10 - 1..=tenth / 10).contains(&passed), "{passed} s at {now:?}");
                 for member in &mut members {
-                    assert!(member.check_and_advance(sent, ring.primary(), &ring, now).is_recent);
+                    assert!(
+                        member.check_and_advance(sent, ring.primary_id(), &ring, now).is_recent
+                    );
                 }
             }
         }
@@ -302,7 +304,7 @@ mod tests {
                 .0
                 .check_and_advance(
                     timestamp_from_seconds(seconds),
-                    timestamps.1.primary(),
+                    timestamps.1.primary_id(),
                     &timestamps.1,
                     now,
                 )
@@ -387,13 +389,13 @@ mod tests {
             let mut timestamps = NonceTimestamps::new(NonceParams { salt, seconds: 0 }, START);
             timestamps.check_and_advance(
                 timestamp_from_seconds(MAX_SECONDS),
-                ring.primary(),
+                ring.primary_id(),
                 &ring,
                 START,
             );
             for number in 0..70_000u32 {
                 let nonce =
-                    timestamps.next_salt_and_timestamp(ring.primary(), &ring, START).unwrap();
+                    timestamps.next_salt_and_timestamp(ring.primary_id(), &ring, START).unwrap();
                 assert!(seen.insert(nonce), "salt {salt}, packet {number}: {nonce:?} again");
             }
         }

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use crate::member::NodeId;
 use crate::time::{Duration, Instant};
 use crate::wire::{
-    ENCRYPTION_OVERHEAD, ENVELOPE_LEN, EncryptionEnvelope, KeyId, OuterHeader, TAG_LEN,
+    ENCRYPTION_OVERHEAD, ENVELOPE_LEN, EncryptionHeader, KeyId, OuterHeader, TAG_LEN,
 };
 
 use super::key::NONCE_LEN;
@@ -71,7 +71,7 @@ impl PacketCrypto {
     /// Returns the ID of the key that encrypts outgoing packets, or `None` if packets are sent
     /// unencrypted.
     pub fn primary_key_id(&self) -> Option<KeyId> {
-        self.keys.as_ref().filter(|_| self.overhead_len() > 0).map(|keys| keys.ring.primary())
+        self.keys.as_ref().filter(|_| self.overhead_len() > 0).map(|keys| keys.ring.primary_id())
     }
 
     /// Returns the minimum time for which tombstones must be kept. This is longer than the replay
@@ -120,7 +120,7 @@ impl PacketCrypto {
             return Err(DecryptionError::Stale(envelope.key, header));
         }
         let opened_len = bytes.len().saturating_sub(TAG_LEN);
-        let packet = bytes.get_mut(..opened_len).and_then(EncryptionEnvelope::remove_from);
+        let packet = bytes.get_mut(..opened_len).and_then(EncryptionHeader::remove_from);
         let number = Some(envelope.packet_number());
         let clock_jump = age.clock_jump.map(|seconds| (seconds, header.sender));
         packet
@@ -151,7 +151,7 @@ impl PacketCrypto {
         let (salt, timestamp) = timestamps.next_salt_and_timestamp(key.id(), ring, now)?;
         let packet = buffer.get(ENVELOPE_LEN..payload_end)?;
         let synthetic_iv = key.synthetic_nonce_part(salt, timestamp, packet);
-        let envelope = EncryptionEnvelope { key: key.id(), salt, timestamp, synthetic_iv };
+        let envelope = EncryptionHeader { key: key.id(), salt, timestamp, synthetic_iv };
         let written = buffer.get_mut(..payload_end)?;
         envelope.insert_into(written)?;
         let Ok(OuterHeader::Encrypted { header, encrypted, .. }) = OuterHeader::read(written)
@@ -177,7 +177,7 @@ impl PacketCrypto {
         let clear_len = prefix.len().checked_sub(encrypted.len())?;
         let (_, encrypted) = prefix.split_at_mut_checked(clear_len)?;
         key.decrypt_unauthenticated(&build_nonce(header.sender, &envelope), encrypted);
-        EncryptionEnvelope::remove_from(prefix).map(|packet| &*packet)
+        EncryptionHeader::remove_from(prefix).map(|packet| &*packet)
     }
 
     /// Changes the nonce salt. Returns `false` and does nothing if no keys are set.
@@ -197,7 +197,7 @@ impl PacketCrypto {
 
 /// Builds a nonce from the sender ID, salt, timestamp and synthetic part, each in little-endian
 /// order.
-fn build_nonce(sender: NodeId, envelope: &EncryptionEnvelope) -> [u8; NONCE_LEN] {
+fn build_nonce(sender: NodeId, envelope: &EncryptionHeader) -> [u8; NONCE_LEN] {
     let [a, b, c, d, e, f, g, h] = sender.number().to_le_bytes();
     let [s0, s1, s2, s3, s4, s5, ..] = envelope.salt.to_le_bytes();
     let [m0, m1, m2, m3, m4, m5, ..] = envelope.timestamp.to_le_bytes();

@@ -73,7 +73,7 @@ pub(crate) enum AckSource {
 
 /// An ack that matched a probe.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct ProbeAck {
+pub(crate) struct MatchedProbeAck {
     /// The record that was probed.
     pub target: RecordVersion,
     pub ack_source: AckSource,
@@ -180,7 +180,7 @@ impl Probe {
     pub(crate) fn step(&mut self, now: Instant) -> ProbeAction {
         if self.stage >= STAGES {
             self.step_at = None;
-            return ProbeAction::Failed { target: self.target, failure: self.failure(now) };
+            return ProbeAction::Failed { target: self.target, failure: self.failure_report(now) };
         }
         self.stage = self.stage.saturating_add(1);
         if let Some(after) = self.sent_after.get_mut(usize::from(self.stage)) {
@@ -193,7 +193,7 @@ impl Probe {
         ProbeAction::NextStage { target: self.target, seq: self.seq | u32::from(self.stage) }
     }
 
-    fn failure(&self, now: Instant) -> ProbeFailure {
+    fn failure_report(&self, now: Instant) -> ProbeFailure {
         let present =
             self.requests.iter().filter(|request| request.response != RelayResponse::Gone);
         // A relay that reports port unreachable has responded, so the report counts as a nack (R4).
@@ -218,7 +218,7 @@ impl Probe {
     }
 
     /// Returns whether the first round of indirect probes (ping-reqs) has ended without an ack.
-    pub(crate) fn has_first_stage_failed(&self) -> bool {
+    pub(crate) fn has_indirect_round_failed(&self) -> bool {
         self.stage > 1
     }
 

@@ -165,7 +165,7 @@ impl<A: Copy + PartialEq, B: Limits> RelayedProbes<A, B> {
     }
 
     /// Returns an action that is due at `now`. If no action is due, removes the expired requests.
-    pub(crate) fn step(&mut self, now: Instant) -> Option<RelayAction<A>> {
+    pub(crate) fn poll_action(&mut self, now: Instant) -> Option<RelayAction<A>> {
         let is_due = |at: Instant| at <= now && at < Instant::MAX;
         for probe in self.in_flight.as_mut_slice() {
             if is_due(probe.nack_at) {
@@ -232,9 +232,9 @@ mod tests {
     fn a_nack_is_sent_once_and_a_late_ack_is_still_forwarded() {
         let mut relays = relaying(TIMING);
         assert_eq!(relays.deadline(), at(400));
-        assert_eq!(relays.step(at(399)), None);
-        assert_eq!(relays.step(at(400)), Some(RelayAction::Nack(RELAY)));
-        assert_eq!(relays.step(at(400)), None);
+        assert_eq!(relays.poll_action(at(399)), None);
+        assert_eq!(relays.poll_action(at(400)), Some(RelayAction::Nack(RELAY)));
+        assert_eq!(relays.poll_action(at(400)), None);
         assert_eq!(relays.handle_ack(1, NodeId::new(5)), None, "not the target");
         assert_eq!(relays.handle_ack(1, TARGET), Some(RELAY));
         assert_eq!(relays.handle_ack(1, TARGET), None);
@@ -244,12 +244,12 @@ mod tests {
     fn the_target_is_pinged_once_more_unless_it_has_acked() {
         let timing = RelayTiming { retry_after: Some(Duration::from_millis(200)), ..TIMING };
         let mut relays = relaying(timing);
-        assert_eq!(relays.step(at(199)), None);
-        assert_eq!(relays.step(at(200)), Some(RelayAction::PingAgain(RELAY)));
-        assert_eq!(relays.step(at(300)), None);
+        assert_eq!(relays.poll_action(at(199)), None);
+        assert_eq!(relays.poll_action(at(200)), Some(RelayAction::PingAgain(RELAY)));
+        assert_eq!(relays.poll_action(at(300)), None);
         let mut late = relaying(timing);
-        assert_eq!(late.step(at(500)), Some(RelayAction::Nack(RELAY)));
-        assert_eq!(late.step(at(500)), None, "too late to ping");
+        assert_eq!(late.poll_action(at(500)), Some(RelayAction::Nack(RELAY)));
+        assert_eq!(late.poll_action(at(500)), None, "too late to ping");
         let mut acked = relaying(timing);
         assert!(acked.handle_ack(1, TARGET).is_some());
         assert_eq!(acked.deadline(), Instant::MAX);
@@ -277,7 +277,7 @@ mod tests {
     #[test]
     fn a_relay_waits_as_long_as_its_requester() {
         let mut relays = relaying(RelayTiming { nack_after: Duration::from_secs(2), ..TIMING });
-        assert_eq!(relays.step(at(1_500)), None);
+        assert_eq!(relays.poll_action(at(1_500)), None);
         assert!(relays.handle_ack(1, TARGET).is_some());
     }
 
@@ -293,7 +293,7 @@ mod tests {
         let of_peers = |peer| RelayedProbe { requester: peer as u16, ..RELAY };
         assert!((0..MAX_RELAYS).all(|peer| relays.add(of_peers(peer), TIMING, at(0))));
         assert!(!relays.add(of_peers(MAX_RELAYS), TIMING, at(0)));
-        while relays.step(at(1_000)).is_some() {}
+        while relays.poll_action(at(1_000)).is_some() {}
         assert_eq!(relays.deadline(), Instant::MAX);
     }
 
@@ -335,8 +335,8 @@ mod tests {
         let mut relays = RelayedProbes::<u16, ServerLimits>::new(&ServerLimits);
         let limited = RelayedProbe { max_len: 40, ..RELAY };
         assert!(relays.add(limited, TIMING, at(0)));
-        assert_eq!(relays.step(at(400)), Some(RelayAction::Nack(limited)));
-        assert_eq!(relays.step(at(400)), None);
+        assert_eq!(relays.poll_action(at(400)), Some(RelayAction::Nack(limited)));
+        assert_eq!(relays.poll_action(at(400)), None);
         assert_eq!(relays.handle_ack(1, TARGET), None);
     }
 }

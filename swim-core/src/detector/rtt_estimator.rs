@@ -7,7 +7,7 @@
 //! all members.
 
 use crate::address::Address;
-use crate::config::TimeoutRange;
+use crate::config::AdaptiveTimeoutBounds;
 use crate::members::MemberRecord;
 use crate::rtt::Rtt;
 use crate::storage::{EmbeddedLimits, Limits, List, MAX_SUBNETS};
@@ -37,7 +37,11 @@ pub struct AckTimeout {
 impl AckTimeout {
     /// Computes the ack timeouts for a member whose typical RTT is `path_rtt`. `local_delay` is how
     /// long an ack typically waits before the local node reads it.
-    pub fn from_rtt(path_rtt: Duration, local_delay: Duration, range: TimeoutRange) -> Self {
+    pub fn from_rtt(
+        path_rtt: Duration,
+        local_delay: Duration,
+        range: AdaptiveTimeoutBounds,
+    ) -> Self {
         let typical = path_rtt.saturating_add(path_rtt.div_by(JITTER_DIVISOR));
         let slowness = local_delay.saturating_mul(TIMEOUT_RTT_MULTIPLIER);
         Self {
@@ -114,7 +118,7 @@ impl<B: Limits> RttEstimator<B> {
     pub(crate) fn ack_timeout(
         &self,
         path_rtt: Option<Duration>,
-        range: TimeoutRange,
+        range: AdaptiveTimeoutBounds,
     ) -> AckTimeout {
         if let Some(path_rtt) = path_rtt {
             return AckTimeout::from_rtt(path_rtt, self.local_delays.median(), range);
@@ -166,7 +170,7 @@ mod tests {
     use super::*;
     use crate::storage::{EmbeddedLimits, ServerLimits};
 
-    const RANGE: TimeoutRange = TimeoutRange {
+    const RANGE: AdaptiveTimeoutBounds = AdaptiveTimeoutBounds {
         initial: Duration::from_millis(500),
         min: Duration::from_millis(200),
         max: Duration::from_secs(3),

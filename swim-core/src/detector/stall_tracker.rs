@@ -127,7 +127,10 @@ mod tests {
     /// Records a stall of `secs` seconds that ends at second `at`.
     fn end(stall: &mut StallTracker, secs: u64, at: u64) {
         let len = Duration::from_secs(secs);
-        stall.record_stall((AT(at).saturating_sub(len), AT(at)), GracePeriod::at_least(len));
+        stall.record_stall(
+            (AT(at).saturating_sub(len), AT(at)),
+            GracePeriod::from_duration_ceil(len),
+        );
     }
 
     fn requested(stall: &StallTracker) -> u64 {

@@ -3,14 +3,14 @@
 use crate::storage::{List, RowIndex, Storage};
 use crate::time::Instant;
 
-use super::position_index::{NONE, PositionIndex};
+use super::list_positions::{ListPositions, NONE};
 
 /// A binary min-heap of member timers, with at most one deadline per member. Setting, clearing and
 /// popping a deadline take O(log N) time, and reading the earliest takes O(1).
 pub(super) struct DeadlineHeap<S: Storage> {
     heap: S::List<TimerEntry<S::RowIndex>>,
     /// The position of each state in `heap`.
-    positions: PositionIndex<S>,
+    positions: ListPositions<S>,
     /// Maps each active state to its row. Used only with pooled storage.
     rows: S::AuxList<S::RowIndex>,
 }
@@ -26,7 +26,7 @@ impl<S: Storage> DeadlineHeap<S> {
     pub(super) fn new(storage: &S) -> Self {
         Self {
             heap: storage.new_list(),
-            positions: PositionIndex::new(storage),
+            positions: ListPositions::new(storage),
             rows: storage.new_aux_list(),
         }
     }
@@ -62,7 +62,7 @@ impl<S: Storage> DeadlineHeap<S> {
 
     /// Sets or replaces the deadline of `active`, which is the active state of `row`.
     pub(super) fn set(&mut self, active: u32, row: u32, at: Instant) {
-        self.clear(active);
+        self.remove(active);
         if let Some(slot) = self.rows.as_mut_slice().get_mut(active as usize) {
             *slot = S::RowIndex::new(row);
         }
@@ -74,7 +74,7 @@ impl<S: Storage> DeadlineHeap<S> {
     }
 
     /// Removes the deadline of `active`, if it has one.
-    pub(super) fn clear(&mut self, active: u32) {
+    pub(super) fn remove(&mut self, active: u32) {
         let Some(position) = self.positions.list_position_of_row(active) else { return };
         self.swap(position, self.heap.len().saturating_sub(1));
         self.heap.pop();
@@ -86,7 +86,7 @@ impl<S: Storage> DeadlineHeap<S> {
     /// Removes the earliest deadline if it has expired at `now`, and returns its row.
     pub(super) fn pop_expired(&mut self, now: Instant) -> Option<u32> {
         let due = *self.heap.as_slice().first().filter(|due| { due.at } <= now)?;
-        self.clear(due.active.get());
+        self.remove(due.active.get());
         Some(self.row_for_timer(&due))
     }
 
@@ -166,7 +166,7 @@ mod tests {
                     model[row] = Some(at);
                 }
                 2 => {
-                    timers.clear(63 - row as u32);
+                    timers.remove(63 - row as u32);
                     model[row] = None;
                 }
                 _ => {

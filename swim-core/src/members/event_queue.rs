@@ -4,7 +4,7 @@ use crate::event::Event;
 use crate::member::{NodeId, Status};
 use crate::storage::{List, RowIndex, Storage};
 
-use super::position_index::NONE;
+use super::list_positions::NONE;
 
 /// What the application was last told about a member.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -20,7 +20,7 @@ pub(crate) struct LastReportedState {
 impl LastReportedState {
     /// Creates the value for a member whose current status and generation have already been
     /// reported.
-    pub(crate) const fn fully_reported(status: Status, generation: u16) -> Self {
+    pub(crate) const fn new_fully_reported(status: Status, generation: u16) -> Self {
         Self { status: Some(status), generation, updated: false }
     }
 

@@ -8,7 +8,7 @@
 
 use crate::address::Address;
 use crate::member::{NodeId, mix};
-use crate::storage::{Index, Limits, Storage};
+use crate::storage::{Limits, SortKeyIndex, Storage};
 
 use super::{LOCAL, MemberRecord, MemberTable, Row};
 
@@ -30,7 +30,7 @@ impl RingPosition {
     }
 
     /// Creates a random ring position from 64 random bits.
-    pub const fn random(bits: u64) -> Self {
+    pub const fn from_random(bits: u64) -> Self {
         Self(bits & !VERIFIED_BIT)
     }
 
@@ -62,7 +62,7 @@ impl<A: Address> MemberRecord<A> {
         RingPosition::new(self.id, self.address)
     }
 
-    fn ring_key(&self) -> u64 {
+    fn packed_ring_position(&self) -> u64 {
         self.ring_position().0 | if self.is_address_verified() { VERIFIED_BIT } else { 0 }
     }
 }
@@ -112,8 +112,8 @@ impl<A: Address, S: Storage> MemberTable<A, S> {
         if !record.is_live() || !record.runs_any_layer() {
             return self.remove_from_ring(row);
         }
-        let (key, rows) = (record.ring_key(), &self.rows);
-        let key_of = |row| rows.get(row).map_or(0, MemberRecord::ring_key);
+        let (key, rows) = (record.packed_ring_position(), &self.rows);
+        let key_of = |row| rows.get(row).map_or(0, MemberRecord::packed_ring_position);
         // Only members on the same host can collide at one position. The member inserted first
         // keeps the position.
         if self.ring.find(key, key_of).is_none() {
@@ -127,14 +127,14 @@ impl<A: Address, S: Storage> MemberTable<A, S> {
             return;
         }
         let (key, rows) = (self.ring_key(row), &self.rows);
-        let key_of = |row| rows.get(row).map_or(0, MemberRecord::ring_key);
+        let key_of = |row| rows.get(row).map_or(0, MemberRecord::packed_ring_position);
         if self.ring.find(key, key_of) == Some(row) {
             self.ring.remove(key, key_of);
         }
     }
 
     fn ring_key(&self, row: u32) -> u64 {
-        self.rows.get(row).map_or(0, MemberRecord::ring_key)
+        self.rows.get(row).map_or(0, MemberRecord::packed_ring_position)
     }
 }
 
@@ -198,7 +198,7 @@ mod tests {
             let (id, host) = (NodeId::new(1 + rng.below(60) as u64), rng.below(5) as u8);
             let dead = MemberState::new(Incarnation::new(step), Status::Dead);
             match (rng.below(4), table.find_row_index(id)) {
-                (0, _) => apply(&mut table, &Update::state(id, dead)),
+                (0, _) => apply(&mut table, &Update::from_state(id, dead)),
                 (1, Some(row)) => table.mark_address_verified(row),
                 (2, Some(row)) => {
                     while table.poll_member_event().is_some() {}
@@ -206,7 +206,7 @@ mod tests {
                 }
                 _ => apply(&mut table, &Update::alive(id, info(host, step))),
             }
-            let start = RingPosition::random(rng.next_u64());
+            let start = RingPosition::from_random(rng.next_u64());
             for is_verified in [false, true] {
                 let fits =
                     |row: &Row<'_, _>| row.is_live() && row.is_address_verified() == is_verified;

@@ -36,7 +36,7 @@ impl<A: Address, S: Storage> MemberTable<A, S> {
     /// Removes the deadline of a row.
     pub(crate) fn clear_deadline(&mut self, row: u32) {
         if let Some(active) = self.active_states.find_by_row(row) {
-            self.timers.clear(active);
+            self.timers.remove(active);
             self.release_row_state_if_idle(row);
         }
     }
@@ -56,7 +56,7 @@ impl<A: Address, S: Storage> MemberTable<A, S> {
         let Some(index) = self.active_states.find_by_row(LOCAL) else { return };
         if let Some(active) = self.active_states.get_mut(index) {
             active.asleep = false;
-            self.timers.clear(index);
+            self.timers.remove(index);
         }
         self.release_row_state_if_idle(LOCAL);
     }
@@ -213,7 +213,7 @@ impl<A: Address, S: Storage> MemberTable<A, S> {
     /// Frees an active state and removes it from the queues.
     pub(super) fn drop_active_state(&mut self, active: u32) {
         self.gossip.remove(active);
-        self.timers.clear(active);
+        self.timers.remove(active);
         self.active_states.release(active);
         self.shrink_active_states();
     }

@@ -3,7 +3,7 @@
 use crate::config::MAX_TRANSMITS;
 use crate::storage::{List, RowIndex, Storage};
 
-use super::position_index::NONE;
+use super::list_positions::NONE;
 
 /// A priority queue of the members whose updates are being gossiped, identified by the index of
 /// their `ActiveState`. Updates with the fewest transmissions come first, and ties go to the newest
@@ -59,7 +59,7 @@ impl<S: Storage> GossipQueue<S> {
 
     /// Returns `true` if `active` is in the queue.
     pub(super) fn contains(&self, active: u32) -> bool {
-        self.link(active).transmits != u8::MAX
+        self.link_of(active).transmits != u8::MAX
     }
 
     /// Queues `active` with a transmission count of zero, even if it is already queued.
@@ -85,7 +85,7 @@ impl<S: Storage> GossipQueue<S> {
 
     /// Returns the state that follows `active` in priority order.
     pub(super) fn next_after(&self, active: u32) -> Option<u32> {
-        let QueueLink { next, transmits, .. } = self.link(active);
+        let QueueLink { next, transmits, .. } = self.link_of(active);
         if next.get() != NONE {
             return Some(next.get());
         }
@@ -100,7 +100,7 @@ impl<S: Storage> GossipQueue<S> {
             return;
         }
         self.unlink(active);
-        let transmits = self.link(active).transmits;
+        let transmits = self.link_of(active).transmits;
         self.set_link(active, QueueLink::new(self.sent_tail, NONE, transmits));
         self.sent_tail = active;
     }
@@ -113,7 +113,7 @@ impl<S: Storage> GossipQueue<S> {
         // preserves the order of the states.
         while self.sent_tail != NONE {
             let active = self.sent_tail;
-            let QueueLink { prev, transmits, .. } = self.link(active);
+            let QueueLink { prev, transmits, .. } = self.link_of(active);
             self.sent_tail = prev.get();
             let count = transmits.saturating_add(1);
             if count < max_transmits.min(MAX_TRANSMITS) {
@@ -135,7 +135,7 @@ impl<S: Storage> GossipQueue<S> {
     }
 
     fn unlink(&mut self, active: u32) {
-        let QueueLink { prev, next, transmits } = self.link(active);
+        let QueueLink { prev, next, transmits } = self.link_of(active);
         if prev.get() != NONE {
             self.update_link(prev.get(), |link| link.next = next);
         } else if let Some(head) = self.heads.get_mut(usize::from(transmits)) {
@@ -144,7 +144,7 @@ impl<S: Storage> GossipQueue<S> {
         self.update_link(next.get(), |link| link.prev = prev);
     }
 
-    fn link(&self, active: u32) -> QueueLink<S::RowIndex> {
+    fn link_of(&self, active: u32) -> QueueLink<S::RowIndex> {
         self.links.as_slice().get(active as usize).copied().unwrap_or_else(QueueLink::unqueued)
     }
 

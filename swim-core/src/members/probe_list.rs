@@ -3,7 +3,7 @@
 use crate::rng::Rng;
 use crate::storage::{List, RowIndex, Storage};
 
-use super::position_index::PositionIndex;
+use super::list_positions::ListPositions;
 
 /// A permutation of all rows except the local node's, divided into three sections:
 ///
@@ -19,7 +19,7 @@ use super::position_index::PositionIndex;
 pub(super) struct ProbeList<S: Storage> {
     order: S::List<S::RowIndex>,
     /// The position of each row in `order`.
-    positions: PositionIndex<S>,
+    positions: ListPositions<S>,
     live: usize,
     cursor: usize,
 }
@@ -28,7 +28,7 @@ impl<S: Storage> ProbeList<S> {
     pub(super) fn new(storage: &S) -> Self {
         Self {
             order: storage.new_list(),
-            positions: PositionIndex::new(storage),
+            positions: ListPositions::new(storage),
             live: 0,
             cursor: 0,
         }
@@ -40,7 +40,7 @@ impl<S: Storage> ProbeList<S> {
     }
 
     /// Returns the rows of live members.
-    pub(super) fn live(&self) -> &[S::RowIndex] {
+    pub(super) fn live_rows(&self) -> &[S::RowIndex] {
         self.order.as_slice().get(..self.live).unwrap_or_default()
     }
 
@@ -113,7 +113,7 @@ impl<S: Storage> ProbeList<S> {
         }
         let ahead = rng.below(self.live.saturating_sub(self.cursor));
         self.swap(self.cursor, self.cursor.saturating_add(ahead));
-        let row = self.live().get(self.cursor)?.get();
+        let row = self.live_rows().get(self.cursor)?.get();
         self.cursor = self.cursor.saturating_add(1);
         Some(row)
     }
@@ -226,10 +226,12 @@ mod tests {
             }
             let count = |live| model.iter().filter(|&&state| state == Some(live)).count();
             assert_eq!(
-                (probe_list.live().len(), probe_list.tombstones().len()),
+                (probe_list.live_rows().len(), probe_list.tombstones().len()),
                 (count(true), count(false))
             );
-            assert!(probe_list.live().iter().all(|row| model[row.get() as usize] == Some(true)));
+            assert!(
+                probe_list.live_rows().iter().all(|row| model[row.get() as usize] == Some(true))
+            );
         }
     }
 

@@ -40,7 +40,7 @@ impl RangeDigest {
     /// Returns the digest with the rows of `subset` removed. Those rows must all be included in
     /// `self`.
     #[must_use]
-    pub(crate) const fn without(self, subset: Self) -> Self {
+    pub(crate) const fn without_subset(self, subset: Self) -> Self {
         Self {
             count: self.count.saturating_sub(subset.count),
             hash_sum: self.hash_sum.wrapping_sub(subset.hash_sum),

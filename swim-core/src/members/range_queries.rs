@@ -1,7 +1,7 @@
 //! Range queries on the member table, used by anti-entropy to compute digests and list rows.
 
 use crate::address::Address;
-use crate::storage::{Index, Storage};
+use crate::storage::{SortKeyIndex, Storage};
 use crate::wire::SortKeyRange;
 
 use super::range_digest_index::RangeDigest;
@@ -34,7 +34,7 @@ impl<A: Address, S: Storage> MemberTable<A, S> {
             Some(next) => self.range_index.prefix_digest(next).1,
             None => self.range_index.total,
         };
-        Some(through.without(before))
+        Some(through.without_subset(before))
     }
 
     /// Calls `visitor` with the index and contents of each row in `range`, in ascending sort key

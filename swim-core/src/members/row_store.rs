@@ -3,7 +3,7 @@
 use crate::storage::{List, Metadata, Storage};
 
 use super::LOCAL;
-use super::position_index::NONE;
+use super::list_positions::NONE;
 use super::row::MemberRecord;
 
 /// Stores one record per member. The indices of removed rows are reused.

@@ -81,7 +81,7 @@ impl<A: Address, S: Storage> MemberTable<A, S> {
         rng: &mut Rng,
         filter: &dyn Fn(&Row<'_, A>) -> bool,
     ) {
-        let live = self.probe_list.live();
+        let live = self.probe_list.live_rows();
         let rows = if tombstones { self.probe_list.all() } else { live };
         let mut consider = |row: Option<&S::RowIndex>| -> bool {
             let Some(row) = row.map(|row| row.get()) else { return false };
@@ -117,11 +117,11 @@ impl<A: Address, S: Storage> MemberTable<A, S> {
         rng: &mut Rng,
         filter: impl Fn(NodeId) -> bool,
     ) -> Option<(u32, NodeId)> {
-        let live = self.probe_list.live();
+        let live = self.probe_list.live_rows();
         (0..MAX_DRAWS_PER_PICK).find_map(|_| {
             let row = live.get(rng.below(live.len()))?.get();
             let found = self.rows.get(row).filter(|found| filter(found.id))?;
-            if !self.is_quiescent(row) {
+            if !self.is_member_quiescent(row) {
                 return None;
             }
             Some((row, found.id))
@@ -131,7 +131,7 @@ impl<A: Address, S: Storage> MemberTable<A, S> {
     /// Returns `true` if a member is alive and has no change waiting to be gossiped or reported.
     /// Pending gossip about a sleeping member is ignored, because that gossip would never be sent
     /// if all members were asleep.
-    pub(crate) fn is_quiescent(&self, row: u32) -> bool {
+    pub(crate) fn is_member_quiescent(&self, row: u32) -> bool {
         let Some(member) = self.row(row) else { return false };
         let queued = |active| {
             self.events.contains(active) || (self.gossip.contains(active) && !member.is_asleep())
@@ -198,7 +198,7 @@ impl<A: Address, S: Storage> MemberTable<A, S> {
         {
             return;
         }
-        let others = self.probe_list.live().iter().map(|row| row.get());
+        let others = self.probe_list.live_rows().iter().map(|row| row.get());
         for row in core::iter::once(LOCAL).chain(others) {
             let Some(found) = self.rows.get(row) else { continue };
             self.range_index.update_row_hash(found.id.sort_key(), None, found.hash_if_live());

@@ -3,7 +3,7 @@
 
 use crate::address::{Address, as_decoded_by_peers};
 use crate::contacts::address_validation::{
-    AddressAdvertisement, MAX_PINGS, ValidationAction, ValidationResult,
+    MAX_PINGS, PeerAddressClaim, ValidationAction, ValidationResult,
 };
 use crate::member::{Incarnation, NodeId, Status};
 use crate::members::Row;
@@ -123,7 +123,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         });
         // Without validation, trust the members that forwarded the record.
         let can_ask = self.contacts.validations.is_enabled();
-        can_ask && would_replace_live_member && !self.detector.prober.has_overdue_probe(live.id)
+        can_ask && would_replace_live_member && !self.detector.prober.is_probing_indirectly(live.id)
     }
 
     /// Returns the address that a node advertises, whether or not it has been validated. Returns
@@ -155,7 +155,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         // The packet's source may still get a reply, so it has no budget yet. Any other address can
         // use the bytes reserved for its pings, which are not sent if the ID is in use.
         let reply_budget = if observed == context.from { 0 } else { len };
-        let advertisement = AddressAdvertisement {
+        let advertisement = PeerAddressClaim {
             id,
             incarnation: info.incarnation,
             generation: info.generation,
@@ -182,13 +182,13 @@ impl<A: Address, S: Storage> Node<A, S> {
         }
         let interval = self.detector.ack_timeout_for_rtt(None, &self.config).timeout.div_by(2);
         while self.outbox.can_fit(1)
-            && let Some(step) = self.contacts.validations.step(interval, self.now)
+            && let Some(step) = self.contacts.validations.poll_action(interval, self.now)
         {
             match step {
                 ValidationAction::Ping { advertisement, target, seq } => {
                     self.send_validation_ping(&advertisement, target, seq);
                 }
-                ValidationAction::Failed(AddressAdvertisement {
+                ValidationAction::Failed(PeerAddressClaim {
                     id,
                     advertised,
                     join,
@@ -206,7 +206,7 @@ impl<A: Address, S: Storage> Node<A, S> {
                         self.contacts.validations.extend_cached_result(id, end);
                     }
                     if join.is_some() {
-                        self.report_failed_validation(id, observed, join);
+                        self.send_validation_failure(id, observed, join);
                     }
                 }
             }
@@ -219,13 +219,8 @@ impl<A: Address, S: Storage> Node<A, S> {
     /// deliberately claims that the target is suspect or has an outdated incarnation. A ping to the
     /// current holder of the ID reports the advertised incarnation. A ping to the advertising node
     /// reports the incarnation in the table, or an outdated incarnation if the table has none.
-    fn send_validation_ping(
-        &mut self,
-        advertisement: &AddressAdvertisement<A>,
-        target: A,
-        seq: u32,
-    ) {
-        let AddressAdvertisement { id, incarnation, advertised, len, .. } = *advertisement;
+    fn send_validation_ping(&mut self, advertisement: &PeerAddressClaim<A>, target: A, seq: u32) {
+        let PeerAddressClaim { id, incarnation, advertised, len, .. } = *advertisement;
         let known = self
             .table
             .find_record(id)
@@ -255,8 +250,8 @@ impl<A: Address, S: Storage> Node<A, S> {
         let address = sender_record.and_then(|update| update.info).map(|info| info.address);
         let outcome = self.contacts.validations.handle_ack(ack.seq, sender, address, self.now);
         if let Some((advertisement, Some(ValidationResult::IdInUse))) = outcome {
-            let AddressAdvertisement { id, observed, join, .. } = advertisement;
-            self.report_failed_validation(id, observed, join);
+            let PeerAddressClaim { id, observed, join, .. } = advertisement;
+            self.send_validation_failure(id, observed, join);
         }
     }
 
@@ -289,8 +284,8 @@ impl<A: Address, S: Storage> Node<A, S> {
         if !self.contacts.validations.is_pending_or_failed(id, from) {
             return true;
         }
-        self.contacts.validations.grant_reply_budget(id, from, context.max_len);
-        self.report_failed_validation(id, from, Some(join.seq));
+        self.contacts.validations.grant_failure_reply_budget(id, from, context.max_len);
+        self.send_validation_failure(id, from, Some(join.seq));
         false
     }
 
@@ -300,7 +295,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     ///
     /// A node whose ID is in use gets the record of the member that holds the ID. A node whose
     /// advertised address is unreachable learns which source address this node observes.
-    pub(super) fn report_failed_validation(&mut self, id: NodeId, observed: A, seq: Option<u32>) {
+    pub(super) fn send_validation_failure(&mut self, id: NodeId, observed: A, seq: Option<u32>) {
         let Some((failure, max_len)) = self.contacts.validations.take_failure_reply(id, observed)
         else {
             return;
@@ -323,7 +318,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     }
 
     /// Handles a peer's report that it cannot reach the address that this node advertises.
-    pub(super) fn handle_observed_address(&mut self, observed: ObservedAddress<A>) {
+    pub(super) fn handle_unreachable_report(&mut self, observed: ObservedAddress<A>) {
         let ObservedAddress { seq, address } = observed;
         let is_reply = self.contacts.seeds.is_request_pending(seq)
             || self.detector.prober.find_by_seq(seq).is_some();

@@ -10,7 +10,7 @@ use crate::node::outbox::{OutgoingPacket, PacketContentKind};
 use crate::storage::{Counter, List, MAX_SYNC_SESSIONS, Storage};
 use crate::sync::reconcile::TYPICAL_ROW_LEN;
 use crate::sync::session::{
-    MAX_STEPS, PageOutcome, SyncAction, SyncKind, SyncOutcome, SyncPeer, SyncSession,
+    CombinedSyncOutcome, MAX_STEPS, PageOutcome, SyncAction, SyncKind, SyncPeer, SyncSession,
 };
 use crate::wire::{
     Busy, Cookie, Message, Packet, Page, Pull, ReceiverBinding, Sync, SyncReply, Update,
@@ -69,7 +69,7 @@ impl<A: Address, S: Storage> Node<A, S> {
             let is_last = slice.saturating_add(1) == slices;
             let last =
                 if is_last { u64::MAX } else { from.saturating_add(width).saturating_sub(1) };
-            let other = others.get(slice).and_then(|&row| sync_peer(self.table.record(row)?));
+            let other = others.get(slice).and_then(|&row| to_sync_peer(self.table.record(row)?));
             let source = match other {
                 Some(other) if slice != peer_slice => other,
                 _ => peer,
@@ -152,7 +152,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         }
         self.stats.pages_sent.inc();
         let (contents, max_len) =
-            (PacketContentKind::PullResponse, clamp_to_min_datagram_len(pull.max_len));
+            (PacketContentKind::PullResponse, at_least_min_datagram_len(pull.max_len));
         self.enqueue(OutgoingPacket {
             contents,
             max_len,
@@ -172,7 +172,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         self.stats.busy_sent.inc();
         let busy = context.build_reply(Some(Message::Busy(Busy { seq })));
         self.enqueue(OutgoingPacket {
-            max_len: clamp_to_min_datagram_len(max_len).min(context.max_len),
+            max_len: at_least_min_datagram_len(max_len).min(context.max_len),
             ..busy
         });
     }
@@ -239,7 +239,7 @@ impl<A: Address, S: Storage> Node<A, S> {
             max_len: self.config.max_datagram_len,
         };
         let reply = context.build_reply(Some(Message::SyncReply(reply)));
-        self.enqueue(OutgoingPacket { max_len: clamp_to_min_datagram_len(max_len), ..reply });
+        self.enqueue(OutgoingPacket { max_len: at_least_min_datagram_len(max_len), ..reply });
     }
 
     fn apply_sync_entries(&mut self, seq: u32, packet: &Packet<'_, A>) {
@@ -263,7 +263,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         // Requests are retransmitted, so a response can arrive twice. Only the response to the
         // latest step counts.
         let last = SyncKind::Reconcile { step: step.saturating_sub(1) };
-        let session = self.sync.sessions.find(seq).filter(|session| session.kind == last);
+        let session = self.sync.sessions.find_by_seq(seq).filter(|session| session.kind == last);
         let Some(session) = session.filter(|_| self.sync.reply.supports_reconciliation()) else {
             return;
         };
@@ -292,7 +292,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         self.sync.sessions.record_response(seq, self.sync_backoff().timeout, self.now);
         let session = self.sync.sessions.update_session(seq, |session| {
             session.kind = SyncKind::Reconcile { step };
-            session.max_len = session.max_len.min(clamp_to_min_datagram_len(max_len));
+            session.max_len = session.max_len.min(at_least_min_datagram_len(max_len));
         });
         if let Some(session) = session {
             self.send_reconciliation_packet(session, step);
@@ -302,7 +302,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     /// Repeats a request with the peer's cookie, unless the request already carried that cookie.
     pub(super) fn retry_sync_with_cookie(&mut self, received: Cookie) {
         let Cookie { seq, cookie } = received;
-        let session = self.sync.sessions.find(seq);
+        let session = self.sync.sessions.find_by_seq(seq);
         if session.is_none_or(|session| session.peer.cookie == cookie) {
             return;
         }
@@ -316,7 +316,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     /// Handles a busy response from a sync peer. The response lists other members, which have
     /// already been added to the table, so a pull continues with one of them.
     pub(super) fn handle_sync_peer_busy(&mut self, busy: Busy, learned: usize) {
-        if self.sync.sessions.find(busy.seq).is_none() {
+        if self.sync.sessions.find_by_seq(busy.seq).is_none() {
             return;
         }
         self.sync.sessions.record_transferred_rows(learned, 0);
@@ -348,9 +348,9 @@ impl<A: Address, S: Storage> Node<A, S> {
         let ended =
             self.sync.sessions.finish_session(seq, self.sync_backoff(), &mut self.rng, self.now);
         match ended {
-            SyncOutcome::Empty => self.stats.syncs_empty.inc(),
-            SyncOutcome::Failed => self.stats.syncs_timed_out.inc(),
-            SyncOutcome::RowsTransferred | SyncOutcome::StillRunning => {}
+            CombinedSyncOutcome::Empty => self.stats.syncs_empty.inc(),
+            CombinedSyncOutcome::Failed => self.stats.syncs_timed_out.inc(),
+            CombinedSyncOutcome::RowsTransferred | CombinedSyncOutcome::StillRunning => {}
         }
     }
 
@@ -414,23 +414,23 @@ impl<A: Address, S: Storage> Node<A, S> {
     /// Returns a random live member as a sync peer.
     pub(super) fn random_sync_peer(&mut self) -> Option<SyncPeer<A>> {
         let live = self.table.pick_random::<1>(1, false, &mut self.rng, |_| true);
-        sync_peer(self.table.record(*live.first()?)?)
+        to_sync_peer(self.table.record(*live.first()?)?)
     }
 }
 
 /// Returns the member that `row` describes as a peer to sync the member table with, or `None` if
 /// its address is unknown.
-fn sync_peer<A: Address>(row: &MemberRecord<A>) -> Option<SyncPeer<A>> {
+fn to_sync_peer<A: Address>(row: &MemberRecord<A>) -> Option<SyncPeer<A>> {
     Some(SyncPeer {
         address: row.address()?,
-        receiver: ReceiverBinding::for_member(row.id),
+        receiver: ReceiverBinding::for_any_generation(row.id),
         cookie: 0,
     })
 }
 
 /// Raises the packet length that a peer accepts to at least [`MIN_DATAGRAM_LEN`]. With shorter
 /// packets, a reconciliation would make no progress.
-const fn clamp_to_min_datagram_len(max_len: u16) -> u16 {
+const fn at_least_min_datagram_len(max_len: u16) -> u16 {
     let min = MIN_DATAGRAM_LEN as u16;
     if max_len < min { min } else { max_len }
 }

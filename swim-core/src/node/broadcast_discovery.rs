@@ -126,7 +126,7 @@ impl<A: Address> Discovery<A> {
             .table
             .find_record(packet.sender)
             .is_some_and(|row| row.is_live() && row.address() == Some(packet.address));
-        if is_member || !is_node_active(node) {
+        if is_member || !is_alive_and_awake(node) {
             return;
         }
         if packet.kind == KIND_REQUEST && self.offer_at == Instant::MAX {
@@ -150,14 +150,14 @@ impl<A: Address> Discovery<A> {
         now: Instant,
         buffer: &mut [u8],
     ) -> Option<usize> {
-        if !is_node_active(node) {
+        if !is_alive_and_awake(node) {
             self.offer_at = Instant::MAX;
         }
         let (kind, nonce) = if self.offer_at <= now {
             self.offer_at = Instant::MAX;
             (KIND_OFFER, self.offer_nonce)
         } else if self.request_at <= now {
-            (KIND_REQUEST, self.maybe_start_request(node, now)?)
+            (KIND_REQUEST, self.restart_discovery(node, now)?)
         } else {
             return None;
         };
@@ -169,7 +169,7 @@ impl<A: Address> Discovery<A> {
     /// node is asleep or has left.
     #[must_use]
     pub fn poll_timeout<S: Storage>(&self, node: &Node<A, S>) -> Instant {
-        if is_node_active(node) { self.request_at.min(self.offer_at) } else { Instant::MAX }
+        if is_alive_and_awake(node) { self.request_at.min(self.offer_at) } else { Instant::MAX }
     }
 
     /// Stops discovery, and cancels any join that discovery started and that is still in progress.
@@ -179,7 +179,7 @@ impl<A: Address> Discovery<A> {
 
     /// Abandons the current attempt to discover a cluster. Returns the nonce for a new request if
     /// this node is randomly chosen to send one.
-    fn maybe_start_request<S: Storage>(
+    fn restart_discovery<S: Storage>(
         &mut self,
         node: &mut Node<A, S>,
         now: Instant,
@@ -190,7 +190,7 @@ impl<A: Address> Discovery<A> {
         // members, so it scales up its count.
         let factor = if node.is_leaf() { LEAF_CLUSTER_SIZE_FACTOR } else { 1 };
         let is_chosen = node.rng.below(node.table.live_count().saturating_mul(factor)) == 0;
-        self.pending_nonce = (is_chosen && is_node_active(node)).then(|| node.random_seq());
+        self.pending_nonce = (is_chosen && is_alive_and_awake(node)).then(|| node.random_seq());
         self.pending_nonce
     }
 
@@ -220,7 +220,7 @@ impl<A: Address> Discovery<A> {
     }
 }
 
-fn is_node_active<A: Address, S: Storage>(node: &Node<A, S>) -> bool {
+fn is_alive_and_awake<A: Address, S: Storage>(node: &Node<A, S>) -> bool {
     node.local.lifecycle == Lifecycle::Alive && !node.local.sleep.is_asleep()
 }
 

@@ -107,7 +107,7 @@ impl<A: Address, S: Storage> Node<A, S> {
             sender != SenderTrustLevel::Unknown || self.config.key_hints_to_unknown_nodes;
         let is_active = overhead_len > 0 && self.local.lifecycle == Lifecycle::Alive;
         let Some(key) = key.filter(|_| is_allowed && is_active) else { return };
-        let hint = OutgoingPacket::key_hint(packet.from, key);
+        let hint = OutgoingPacket::new_key_hint(packet.from, key);
         let header_len = self.header(&hint).encoded_len();
         let hint_len = header_len.saturating_add(KEY_HINT_FRAME_LEN).saturating_add(overhead_len);
         let share = self.crypto.secret.rate_limit_bucket(packet.from);

@@ -26,7 +26,7 @@ impl<A: Address, S: Storage> Node<A, S> {
             return None;
         }
         let all = self.table.live_members_digest();
-        let fingerprint = HashHalf::from_seq(seq).extract(all.hash_sum);
+        let fingerprint = HashHalf::for_seq(seq).select_bits(all.hash_sum);
         Some(Digest { members: all.count as u32, fingerprint })
     }
 
@@ -78,7 +78,7 @@ impl<A: Address, S: Storage> Node<A, S> {
             return self.sync.sessions.record_digest_match(self.config.min_sync_delay);
         }
         self.stats.digest_mismatches.inc();
-        let difference = DigestDifference::between(ours, theirs, HashHalf::from_seq(seq));
+        let difference = DigestDifference::between(ours, theirs, HashHalf::for_seq(seq));
         let is_persistent = self.sync.sessions.record_digest_mismatch(
             difference,
             self.config.mismatch_duration_before_sync(),

@@ -10,7 +10,7 @@
 
 use crate::address::Address;
 use crate::contacts::address_validation::{ValidationResult, ValidationStatus};
-use crate::detector::probe_state::{AckSource, ProbeAck};
+use crate::detector::probe_state::{AckSource, MatchedProbeAck};
 use crate::member::Status;
 use crate::merge::MemberState;
 use crate::node::outbox::{OutgoingPacket, PacketContentKind};
@@ -66,7 +66,7 @@ impl<A: Address, S: Storage> Node<A, S> {
             Message::Welcome(welcome) => self.handle_welcome(welcome, context),
             // An unsolicited rejection. `process_datagram` has already handled the expected ones.
             Message::JoinReject(_) => {}
-            Message::ObservedAddress(observed) => self.handle_observed_address(observed),
+            Message::ObservedAddress(observed) => self.handle_unreachable_report(observed),
             // Anti-entropy (push/pull in memberlist) that transfers whole pages of the table.
             Message::Pull(pull) => self.handle_pull(pull, context),
             Message::Page(page) => self.handle_pull_response(page, learned),
@@ -167,7 +167,7 @@ impl<A: Address, S: Storage> Node<A, S> {
             == ValidationStatus::Complete(ValidationResult::Unreachable)
             && self.sender_row(context).is_none_or(|row| !row.is_live())
         {
-            self.report_failed_validation(sender, from, Some(ping.seq));
+            self.send_validation_failure(sender, from, Some(ping.seq));
         }
     }
 
@@ -187,7 +187,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         let wrong =
             reported.filter(|known| known.cmp_precedence(&self.table.local_row().state()).is_ne());
         if let Some(wrong) = wrong {
-            self.handle_record_about_self(&Update::state(self.id(), wrong), context, true);
+            self.handle_record_about_self(&Update::from_state(self.id(), wrong), context, true);
         }
         let is_alive = self.local.lifecycle == Lifecycle::Alive;
         let header = &context.packet.header;
@@ -268,7 +268,11 @@ impl<A: Address, S: Storage> Node<A, S> {
             });
         } else {
             // The packet gets no reply now, so it can pay for the report of a failed validation.
-            self.contacts.validations.grant_reply_budget(target, context.from, context.max_len);
+            self.contacts.validations.grant_failure_reply_budget(
+                target,
+                context.from,
+                context.max_len,
+            );
         }
     }
 
@@ -326,7 +330,7 @@ impl<A: Address, S: Storage> Node<A, S> {
 
     fn handle_probe_ack(
         &mut self,
-        acked: ProbeAck,
+        acked: MatchedProbeAck,
         unknown_node: bool,
         context: &PacketContext<'_, A>,
     ) {

@@ -1,7 +1,7 @@
 //! Flap damping (R15): collects evidence that this node is unstable, and lists healthy members.
 
 use crate::address::Address;
-use crate::detector::probe_state::{AckSource, ProbeAck};
+use crate::detector::probe_state::{AckSource, MatchedProbeAck};
 use crate::health_filter::{HealthFilter, MemberHealth};
 use crate::member::{Member, Status};
 use crate::storage::Storage;
@@ -42,7 +42,7 @@ impl<A: Address, S: Storage> Node<A, S> {
 
     /// Counts an acked probe as evidence that this node is stable, or as evidence of instability if
     /// the probe was slow or needed a retry.
-    pub(super) fn record_acked_probe(&mut self, acked: ProbeAck) {
+    pub(super) fn record_acked_probe(&mut self, acked: MatchedProbeAck) {
         if self.has_minimal_limits() {
             return;
         }

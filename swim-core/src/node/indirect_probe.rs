@@ -166,7 +166,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     /// Retransmits relayed pings, and sends nacks for those that were not acked in time.
     pub(super) fn run_relayed_probe_timers(&mut self) {
         while self.outbox.can_fit(1)
-            && let Some(step) = self.detector.relays.step(self.now)
+            && let Some(step) = self.detector.relays.poll_action(self.now)
         {
             match step {
                 RelayAction::PingAgain(relay) => self.send_relayed_ping(&relay),

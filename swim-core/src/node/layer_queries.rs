@@ -10,7 +10,7 @@ use crate::storage::{Limits, Storage};
 use crate::time::Instant;
 
 use super::Node;
-use super::local_state::PendingLeave;
+use super::local_state::DeferredLeave;
 
 /// The maximum number of members to skip when searching for one that runs a given layer.
 const MAX_SKIPPED_MEMBERS: usize = 1_024;
@@ -57,7 +57,7 @@ pub trait Members {
     /// Returns how long a packet that is read at `now` may have waited in the receive queue while
     /// this process was stalled. This is the length of a stall that has just ended, or zero if the
     /// process did not stall.
-    fn stall_delay(&self, now: Instant) -> Duration;
+    fn stall_queueing_delay(&self, now: Instant) -> Duration;
 
     /// Returns whether the table holds every member of the cluster.
     fn is_complete(&self) -> bool;
@@ -110,7 +110,7 @@ impl<A: Address, S: Storage> Members for Node<A, S> {
         Self::rtt(self, id)
     }
 
-    fn stall_delay(&self, now: Instant) -> Duration {
+    fn stall_queueing_delay(&self, now: Instant) -> Duration {
         self.detector.stall.max_queueing_delay(now).into()
     }
 
@@ -184,11 +184,11 @@ impl<A: Address, S: Storage> Node<A, S> {
         self.table.storage.limits().supports_layers()
     }
 
-    pub(crate) fn pending_leave(&self) -> Option<PendingLeave> {
+    pub(crate) fn pending_leave(&self) -> Option<DeferredLeave> {
         if self.has_layers() { self.local.pending_leave } else { None }
     }
 
     pub(crate) const fn postpone_leave(&mut self, requested_at: Instant, check_at: Instant) {
-        self.local.pending_leave = Some(PendingLeave { requested_at, check_at });
+        self.local.pending_leave = Some(DeferredLeave { requested_at, check_at });
     }
 }

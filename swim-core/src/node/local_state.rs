@@ -67,7 +67,7 @@ pub enum Lifecycle {
 
 /// A leave that is waiting for the layers to flush. See [`Layered::leave`](crate::Layered::leave).
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct PendingLeave {
+pub(crate) struct DeferredLeave {
     pub requested_at: Instant,
     /// When to check again whether the layers have flushed.
     pub check_at: Instant,
@@ -76,7 +76,7 @@ pub(crate) struct PendingLeave {
 /// The lifecycle, sleep, partial-view and isolation state of the local node.
 pub(super) struct LocalNodeState {
     pub lifecycle: Lifecycle,
-    pub pending_leave: Option<PendingLeave>,
+    pub pending_leave: Option<DeferredLeave>,
     /// When a leaving node stops waiting for its departure to be gossiped.
     pub leave_deadline: Instant,
     /// The deadline for responses to outstanding requests. A node that knows no other member waits

@@ -45,10 +45,10 @@ impl<A: Address, S: Storage> Node<A, S> {
     /// Pings a member directly. Unlike with [`probe_now`](Self::probe_now), a missing ack has no
     /// consequences. [`Monitor`](crate::Monitor) is built on this method.
     ///
-    /// Returns the value that [`AcceptedPacket::ack`](crate::AcceptedPacket::ack) will return for
-    /// the matching ack. The value depends on `id` and `round`, so pass `now` as `round` for a new
-    /// ping, and the time of the original ping for a retransmission. If the outbox is nearly full,
-    /// the ping is dropped and counted in [`Stats::outbox_full`](crate::Stats::outbox_full).
+    /// Returns the value that [`AcceptedPacket::ack_id`](crate::AcceptedPacket::ack_id) will return
+    /// for the matching ack. The value depends on `id` and `round`, so pass `now` as `round` for a
+    /// new ping, and the time of the original ping for a retransmission. If the outbox is nearly
+    /// full, the ping is dropped and counted in [`Stats::outbox_full`](crate::Stats::outbox_full).
     ///
     /// # Errors
     ///

@@ -69,7 +69,7 @@ impl<A> OutgoingPacket<A> {
     }
 
     /// Creates a key hint, which is an empty packet encrypted with `key`.
-    pub(crate) fn key_hint(to: A, key: KeyId) -> Self {
+    pub(crate) fn new_key_hint(to: A, key: KeyId) -> Self {
         let subject = Some(NodeId::new(key.0.into()));
         Self { contents: PacketContentKind::KeyHint, subject, ..Self::new(to, None) }
     }
@@ -83,7 +83,7 @@ impl<A> OutgoingPacket<A> {
     /// Creates a gossip packet that only the member `id` accepts. Any other node at that address
     /// rejects it.
     pub(crate) fn gossip(to: A, id: NodeId) -> Self {
-        Self { receiver: ReceiverBinding::for_member(id), ..Self::new(to, None) }
+        Self { receiver: ReceiverBinding::for_any_generation(id), ..Self::new(to, None) }
     }
 
     /// Creates a ping-req bound to the member `relay`. If a different node now has the relay's

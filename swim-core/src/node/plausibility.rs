@@ -54,7 +54,7 @@ impl<A: Address, S: Storage> Node<A, S> {
                 || self
                     .table
                     .find_row_index(sender.id)
-                    .is_some_and(|row| self.table.is_quiescent(row))
+                    .is_some_and(|row| self.table.is_member_quiescent(row))
         };
         match self.sender_row(context) {
             Some(sender) if sender.address() == Some(context.from) && is_stable(&sender) => {

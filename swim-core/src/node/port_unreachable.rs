@@ -111,7 +111,7 @@ impl<A: Address, S: Storage> Node<A, S> {
                 || self.contacts.validations.is_awaiting_ack(seq)
         });
         match seq.filter(|_| accepted) {
-            Some(seq) if self.is_probed_closed_port(address, seq) => {
+            Some(seq) if self.is_host_check_port(address, seq) => {
                 if let Some(probe) = self.detector.prober.find_by_seq_mut(seq) {
                     probe.host_responded = true;
                 }
@@ -124,7 +124,7 @@ impl<A: Address, S: Storage> Node<A, S> {
 
     /// Returns whether `address` is the closed port that probe `seq` pings to check whether the
     /// target's host is up (R14).
-    fn is_probed_closed_port(&self, address: A, seq: u32) -> bool {
+    fn is_host_check_port(&self, address: A, seq: u32) -> bool {
         let target = self
             .detector
             .prober
@@ -191,7 +191,7 @@ impl<A: Address, S: Storage> Node<A, S> {
             member: target.id,
             by: node.accuser_ids(&accusers),
         });
-        self.merge_update(&Update::state(target.id, state), self.address(), true)
+        self.merge_update(&Update::from_state(target.id, state), self.address(), true)
     }
 
     /// If `distrust_icmp` is set, downgrades a death that other members inferred from ICMP errors

@@ -157,7 +157,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         let request = PingRequest { seq, target, address, known_state, nack_after_ms };
         let wanted = self.config.indirect_probes.into();
         let relays = self.detector.select_relays(&request, wanted, &self.table, &mut self.rng);
-        let wait = self.detector.stage_timeout(&row, &relays, &self.table, &self.config);
+        let wait = self.detector.indirect_round_timeout(&row, &relays, &self.table, &self.config);
         let (has_host, is_local_address) =
             (row.accusers().has_host_response(), address == self.address());
         self.send_message(address, ping);
@@ -255,7 +255,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         }
         let state = MemberState { incarnation, status: Status::Suspect, accusers };
         let should_gossip = !self.are_all_members_silent();
-        self.merge_update(&Update::state(target, state), self.address(), should_gossip);
+        self.merge_update(&Update::from_state(target, state), self.address(), should_gossip);
         if let Some(row) = self.find_suspect(target) {
             let silent_since = self.now.saturating_sub(credit);
             self.table.modify_local_only_state(row, &|suspect| {

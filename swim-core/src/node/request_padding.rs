@@ -118,5 +118,5 @@ fn accusation_len<A: Address>(
     writer: &mut PacketWriter<'_>,
 ) -> usize {
     let state = MemberState::new(incarnation, Status::Suspect);
-    writer.measure_appended_len(|writer| writer.write_update(&Update::<A>::state(id, state)))
+    writer.measure_appended_len(|writer| writer.write_update(&Update::<A>::from_state(id, state)))
 }

@@ -33,7 +33,7 @@ impl<A: Address, S: Storage> Node<A, S> {
             self.contacts.id_conflict.record_long_stall(now);
         }
         self.log_decision(|_| Decision::Stalled { lateness: lateness.into() });
-        self.stats.probes_discarded.inc_by(self.detector.reset(now));
+        self.stats.probes_discarded.inc_by(self.detector.cancel_all_probes(now));
         self.detector.health.worsen();
         if self.has_minimal_limits() {
             return self.detector.stall.record_planned_pause(now);
@@ -42,7 +42,8 @@ impl<A: Address, S: Storage> Node<A, S> {
         // stalls need none, because the regular suspicion timeout already covers them.
         let wanted = lateness.saturating_add(lateness.div_by(4)).min(self.config.max_grace_period);
         let is_covered = wanted <= self.config.pause_tolerance.div_by(2);
-        let covering = if is_covered { GracePeriod::NONE } else { GracePeriod::at_least(wanted) };
+        let covering =
+            if is_covered { GracePeriod::NONE } else { GracePeriod::from_duration_ceil(wanted) };
         self.detector.stall.record_stall(period, covering);
         if is_covered {
             self.detector.stability.record_bad_local_probe();

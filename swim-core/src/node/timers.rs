@@ -127,7 +127,7 @@ impl<A: Address, S: Storage> Node<A, S> {
             let Some(index) = self.table.pop_expired_deadline(self.now) else { return };
             let Some(row) = self.table.record(index) else { continue };
             match row.status() {
-                Status::Alive => self.handle_member_sleep_expired(index),
+                Status::Alive => self.resume_probing_sleeper(index),
                 Status::Suspect => self.ping_suspect_or_declare_dead(index),
                 Status::Dead | Status::Left => self.handle_tombstone_timer(index),
             }

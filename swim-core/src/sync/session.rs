@@ -9,7 +9,7 @@
 //! reconciles after the first mismatch, and keeps reconciling with other members until several
 //! consecutive sessions have transferred only a few rows.
 
-mod divergence;
+mod persistent_mismatch;
 mod state;
 
 use crate::config::SAFE_DATAGRAM_LEN;
@@ -17,8 +17,8 @@ use crate::rng::Rng;
 use crate::storage::{EmbeddedLimits, Limits, List, MAX_SYNC_SESSIONS};
 use crate::time::{Duration, Instant};
 
-pub(crate) use divergence::DigestDifference;
-use divergence::DivergenceTracker;
+pub(crate) use persistent_mismatch::DigestDifference;
+use persistent_mismatch::DivergenceTracker;
 pub(crate) use state::{PageOutcome, SyncKind, SyncPeer, SyncSession};
 
 /// Maximum number of packets that two peers exchange in one member table reconciliation, counting
@@ -79,12 +79,12 @@ pub(crate) struct SyncScheduler<A, B: Limits> {
     /// records. Another pull would not help, so only a reconciliation can find out why the table
     /// sizes differ.
     pull_failed: bool,
-    progress: SyncProgress,
+    progress: SyncTotals,
 }
 
 /// The accumulated results of the running sync sessions.
 #[derive(Clone, Copy, Debug, Default)]
-struct SyncProgress {
+struct SyncTotals {
     rows_received: usize,
     rows_sent: usize,
     failed: bool,
@@ -104,7 +104,7 @@ pub(crate) enum SyncAction<A> {
 
 /// The combined outcome of the sync sessions, determined when one of them finishes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum SyncOutcome {
+pub(crate) enum CombinedSyncOutcome {
     /// Other sessions are still running.
     StillRunning,
     /// Rows were transferred.
@@ -143,7 +143,7 @@ impl<A: Copy + PartialEq, B: Limits> SyncScheduler<A, B> {
             backoff: (delay),
             consecutive_failures: 0,
             pull_failed: false,
-            progress: SyncProgress { rows_received: 0, rows_sent: 0, failed: false, pulled: false },
+            progress: SyncTotals { rows_received: 0, rows_sent: 0, failed: false, pulled: false },
         }
     }
 
@@ -285,12 +285,12 @@ impl<A: Copy + PartialEq, B: Limits> SyncScheduler<A, B> {
     /// Cancels all running and scheduled sessions.
     pub(crate) fn cancel_all(&mut self) {
         self.sessions.reset();
-        self.progress = SyncProgress::default();
+        self.progress = SyncTotals::default();
         self.next_at = None;
     }
 
     /// Returns the session with sequence number `seq`.
-    pub(crate) fn find(&self, seq: u32) -> Option<SyncSession<A>> {
+    pub(crate) fn find_by_seq(&self, seq: u32) -> Option<SyncSession<A>> {
         self.sessions.as_slice().iter().find(|session| session.seq == seq).copied()
     }
 
@@ -359,7 +359,7 @@ impl<A: Copy + PartialEq, B: Limits> SyncScheduler<A, B> {
         backoff: SyncBackoff,
         rng: &mut Rng,
         now: Instant,
-    ) -> SyncOutcome {
+    ) -> CombinedSyncOutcome {
         self.remove(seq);
         self.evaluate_and_reschedule(backoff, rng, now)
     }
@@ -371,11 +371,11 @@ impl<A: Copy + PartialEq, B: Limits> SyncScheduler<A, B> {
         backoff: SyncBackoff,
         rng: &mut Rng,
         now: Instant,
-    ) -> SyncOutcome {
+    ) -> CombinedSyncOutcome {
         if !self.sessions.is_empty() {
-            return SyncOutcome::StillRunning;
+            return CombinedSyncOutcome::StillRunning;
         }
-        let SyncProgress { rows_received, rows_sent, failed, pulled } =
+        let SyncTotals { rows_received, rows_sent, failed, pulled } =
             core::mem::take(&mut self.progress);
         let doubled = self.backoff.saturating_mul(2);
         let has_diverged = rows_received >= MIN_ROWS_TO_DIVERGE;
@@ -410,9 +410,9 @@ impl<A: Copy + PartialEq, B: Limits> SyncScheduler<A, B> {
         // Forget the differences seen so far, because they predate this session.
         self.divergence = DivergenceTracker::default();
         match (rows_received > 0 || rows_sent > 0, failed) {
-            (true, _) => SyncOutcome::RowsTransferred,
-            (false, true) => SyncOutcome::Failed,
-            (false, false) => SyncOutcome::Empty,
+            (true, _) => CombinedSyncOutcome::RowsTransferred,
+            (false, true) => CombinedSyncOutcome::Failed,
+            (false, false) => CombinedSyncOutcome::Empty,
         }
     }
 }

@@ -31,12 +31,12 @@ pub enum HashHalf {
 
 impl HashHalf {
     /// Returns the half used by a message with sequence number `seq`.
-    pub const fn from_seq(seq: u32) -> Self {
+    pub const fn for_seq(seq: u32) -> Self {
         if seq & 1 == 0 { Self::Low } else { Self::High }
     }
 
     /// Returns the selected 32 bits of `hash`.
-    pub const fn extract(self, hash: u64) -> u32 {
+    pub const fn select_bits(self, hash: u64) -> u32 {
         match self {
             Self::Low => hash as u32,
             Self::High => (hash >> 32) as u32,

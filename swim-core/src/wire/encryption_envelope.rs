@@ -53,7 +53,7 @@ pub const ENCRYPTION_OVERHEAD: usize = ENVELOPE_LEN + TAG_LEN;
 
 /// The key ID and the nonce of an encrypted packet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub struct EncryptionEnvelope {
+pub struct EncryptionHeader {
     /// The ID of the key that encrypts the packet.
     pub key: KeyId,
     /// A random 48-bit value that the sender generates at startup.
@@ -66,7 +66,7 @@ pub struct EncryptionEnvelope {
     pub synthetic_iv: u32,
 }
 
-impl EncryptionEnvelope {
+impl EncryptionHeader {
     /// Returns the packet number, which consists of the key ID and the timestamp.
     pub const fn packet_number(&self) -> PacketNumber {
         PacketNumber { key: self.key, number: self.timestamp }
@@ -123,7 +123,7 @@ pub enum OuterHeader<'a> {
     /// An encrypted packet.
     Encrypted {
         /// The key ID and nonce.
-        envelope: EncryptionEnvelope,
+        envelope: EncryptionHeader,
         /// The cleartext header. The sender that it names has not been authenticated yet.
         header: Header,
         /// The encrypted frames, followed by the authentication tag.
@@ -141,10 +141,10 @@ impl<'a> OuterHeader<'a> {
     pub fn read(bytes: &'a [u8]) -> Result<Self, ParseError> {
         let (Preamble { label, is_encrypted, .. }, rest) = Preamble::split_first(bytes)?;
         if !is_encrypted {
-            return Ok(Self::Cleartext(Header::split_first(label, rest)?.0));
+            return Ok(Self::Cleartext(Header::parse_prefix(label, rest)?.0));
         }
-        let (envelope, rest) = EncryptionEnvelope::split_first(rest)?;
-        let (header, encrypted) = Header::split_first(label, rest)?;
+        let (envelope, rest) = EncryptionHeader::split_first(rest)?;
+        let (header, encrypted) = Header::parse_prefix(label, rest)?;
         Ok(Self::Encrypted { envelope, header, encrypted })
     }
 }
@@ -158,7 +158,7 @@ mod tests {
         let packet = [1, 4, 9, 9, 9, 9, 5, 5, 5];
         let mut bytes = [0; ENVELOPE_LEN].to_vec();
         bytes.extend(packet);
-        let envelope = EncryptionEnvelope {
+        let envelope = EncryptionHeader {
             key: KeyId(7),
             salt: 0xffee_ddcc_bbaa,
             timestamp: 0x1122_3344_5566,
@@ -166,20 +166,20 @@ mod tests {
         };
         envelope.insert_into(&mut bytes).unwrap();
         assert_eq!(bytes[..PREAMBLE_LEN], [1, 4 | ENCRYPTED, 9, 9, 9, 9]);
-        let (read, rest) = EncryptionEnvelope::split_first(&bytes[PREAMBLE_LEN..]).unwrap();
+        let (read, rest) = EncryptionHeader::split_first(&bytes[PREAMBLE_LEN..]).unwrap();
         assert_eq!((read, rest), (envelope, &[5, 5, 5][..]));
-        assert_eq!(EncryptionEnvelope::remove_from(&mut bytes).unwrap(), packet);
+        assert_eq!(EncryptionHeader::remove_from(&mut bytes).unwrap(), packet);
     }
 
     #[test]
     fn packets_that_are_too_short_are_not_changed() {
-        let envelope = EncryptionEnvelope { key: KeyId(7), salt: 1, timestamp: 2, synthetic_iv: 3 };
+        let envelope = EncryptionHeader { key: KeyId(7), salt: 1, timestamp: 2, synthetic_iv: 3 };
         let mut bytes = [3; ENVELOPE_LEN + PREAMBLE_LEN - 1];
         assert_eq!(envelope.insert_into(&mut bytes), None);
-        assert_eq!(EncryptionEnvelope::remove_from(&mut bytes), None);
+        assert_eq!(EncryptionHeader::remove_from(&mut bytes), None);
         assert_eq!(bytes, [3; ENVELOPE_LEN + PREAMBLE_LEN - 1]);
         assert_eq!(
-            EncryptionEnvelope::split_first(&bytes[..ENVELOPE_LEN - 1]),
+            EncryptionHeader::split_first(&bytes[..ENVELOPE_LEN - 1]),
             Err(ParseError::TooShort)
         );
     }

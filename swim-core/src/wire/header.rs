@@ -45,7 +45,7 @@ pub struct Header {
 impl Header {
     /// Parses the header fields that follow the label, and returns the header with the remaining
     /// bytes.
-    pub(super) fn split_first(label: Label, bytes: &[u8]) -> Result<(Self, &[u8]), ParseError> {
+    pub(super) fn parse_prefix(label: Label, bytes: &[u8]) -> Result<(Self, &[u8]), ParseError> {
         let ((sender, incarnation), rest) =
             postcard::take_from_bytes(bytes).map_err(|_| ParseError::TooShort)?;
         let (&period, rest) = rest.split_first_chunk().ok_or(ParseError::TooShort)?;
@@ -77,7 +77,7 @@ pub(crate) struct Preamble {
     /// Whether an envelope follows the label and the frames are encrypted.
     pub is_encrypted: bool,
     /// How the packet is bound to its receiver, or `None` if any node in the cluster may accept it.
-    pub bound_to: Option<BindingScope>,
+    pub bound_to: Option<ReceiverBindingScope>,
 }
 
 impl Preamble {
@@ -91,8 +91,8 @@ impl Preamble {
         let label = Label(u32::from_le_bytes([a, b, c, d]));
         let bound_to = match flags & (BOUND | ADDRESSED) {
             0 => None,
-            ADDRESSED => Some(BindingScope::Member),
-            _ => Some(BindingScope::Generation),
+            ADDRESSED => Some(ReceiverBindingScope::Member),
+            _ => Some(ReceiverBindingScope::Generation),
         };
         Ok((Self { label, is_encrypted: flags & ENCRYPTED != 0, bound_to }, rest))
     }
@@ -108,7 +108,7 @@ impl ReceiverBinding {
     pub const NONE: Self = Self(0);
 
     /// Creates a binding to member `id`, regardless of its generation.
-    pub const fn for_member(id: NodeId) -> Self {
+    pub const fn for_any_generation(id: NodeId) -> Self {
         Self(id.sort_key() as u32)
     }
 
@@ -127,10 +127,10 @@ impl ReceiverBinding {
 
 /// Specifies whether a bound packet is addressed to a member, or to only one generation of it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum BindingScope {
+pub enum ReceiverBindingScope {
     /// One generation of one member; see [`ReceiverBinding::new`].
     Generation,
-    /// Any generation of one member; see [`ReceiverBinding::for_member`].
+    /// Any generation of one member; see [`ReceiverBinding::for_any_generation`].
     Member,
 }
 

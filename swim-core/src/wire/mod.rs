@@ -27,20 +27,20 @@ mod update;
 
 pub use digest::{Digest, HashHalf};
 pub use encryption_envelope::{
-    ENCRYPTION_OVERHEAD, ENVELOPE_LEN, EncryptionEnvelope, KeyId, OuterHeader, PREAMBLE_LEN,
+    ENCRYPTION_OVERHEAD, ENVELOPE_LEN, EncryptionHeader, KeyId, OuterHeader, PREAMBLE_LEN,
     PacketNumber, TAG_LEN,
 };
 pub use error::ParseError;
 pub use frame::Frame;
 pub(crate) use header::Preamble;
-pub use header::{BindingScope, Header, ReceiverBinding, VERSION};
+pub use header::{Header, ReceiverBinding, ReceiverBindingScope, VERSION};
 pub use message::{
     Ack, Busy, Cookie, DigestComparison, Join, JoinReject, KnownTargetState, Message, Nack,
     ObservedAddress, Page, Ping, PingRequest, Pull, RejectReason, Sync, SyncReply, Welcome,
 };
 pub(crate) use packet::{KEY_HINT_FRAME_LEN, split_frames};
 pub use packet::{Packet, PacketWriter, reencode};
-pub use sync_range_frame::{HashList, MAX_ENTRY_VALUES, SyncEntry};
+pub use sync_range_frame::{HashList, MAX_ENTRY_VALUES, SyncRangeEntry};
 pub use update::Update;
 
 pub use sort_key_range::{SortKeyRange, SubrangeSet};

@@ -6,9 +6,9 @@ use crate::address::Address;
 
 use super::error::ParseError;
 use super::frame::{Frame, prepend_frame_header, split_length_prefix, write_frame};
-use super::header::{ADDRESSED, BOUND, BindingScope, Header, Preamble};
+use super::header::{ADDRESSED, BOUND, Header, Preamble, ReceiverBindingScope};
 use super::message::Message;
-use super::sync_range_frame::SyncEntry;
+use super::sync_range_frame::SyncRangeEntry;
 use super::update::Update;
 use super::{MIN_LAYER_KIND, kind};
 
@@ -26,7 +26,7 @@ pub struct Packet<'a, A> {
     pub message: Option<Message<A>>,
     /// Which receiver the packet is restricted to (a member ID, or one generation of that member),
     /// or `None` if any node in the cluster may accept it.
-    pub bound_to: Option<BindingScope>,
+    pub bound_to: Option<ReceiverBindingScope>,
     /// The number of [`updates`](Self::updates).
     pub update_count: usize,
     frames: &'a [u8],
@@ -43,7 +43,7 @@ impl<'a, A: Address> Packet<'a, A> {
         if is_encrypted {
             return Err(ParseError::Encrypted);
         }
-        let (header, frames) = Header::split_first(label, rest)?;
+        let (header, frames) = Header::parse_prefix(label, rest)?;
         let (mut message, mut update_count) = (None, 0usize);
         let mut rest = frames;
         while !rest.is_empty() {
@@ -54,7 +54,7 @@ impl<'a, A: Address> Packet<'a, A> {
                     Update::<A>::validate(frame)?;
                     update_count = update_count.saturating_add(1);
                 }
-                kind::FINGERPRINTS..=kind::DIFFERING => _ = SyncEntry::read(frame)?,
+                kind::FINGERPRINTS..=kind::DIFFERING => _ = SyncRangeEntry::read(frame)?,
                 _ => match Message::read(frame)? {
                     Some(_) if message.is_some() => return Err(ParseError::MultipleMessages),
                     Some(found) => message = Some(found),
@@ -71,7 +71,7 @@ impl<'a, A: Address> Packet<'a, A> {
     /// Use this function for ICMP errors, which quote the start of the packet that caused them.
     pub fn quoted_ping_seq(prefix: &[u8]) -> Option<u32> {
         let (preamble, rest) = Preamble::split_first(prefix).ok()?;
-        let (_, frames) = Header::split_first(preamble.label, rest).ok()?;
+        let (_, frames) = Header::parse_prefix(preamble.label, rest).ok()?;
         let (_, frame) = split_length_prefix(frames)?;
         let (&kind, body) = frame.split_first()?;
         let seq = body.first_chunk().map(|seq| u32::from_le_bytes(*seq));
@@ -90,14 +90,14 @@ impl<'a, A: Address> Packet<'a, A> {
     }
 
     /// Returns the packet's anti-entropy entries, in the order in which they appear.
-    pub fn sync_entries(&self) -> impl Iterator<Item = SyncEntry<'a>> + use<'a, A> {
-        split_frames(self.frames).filter_map(|frame| SyncEntry::read(frame).ok().flatten())
+    pub fn sync_entries(&self) -> impl Iterator<Item = SyncRangeEntry<'a>> + use<'a, A> {
+        split_frames(self.frames).filter_map(|frame| SyncRangeEntry::read(frame).ok().flatten())
     }
 
     /// Returns the encoded frames if the packet is addressed to one specific process (generation)
     /// of the receiver, and an empty slice otherwise.
     pub(crate) fn generation_bound_frames(&self) -> &'a [u8] {
-        if self.bound_to == Some(BindingScope::Generation) { self.frames } else { &[] }
+        if self.bound_to == Some(ReceiverBindingScope::Generation) { self.frames } else { &[] }
     }
 }
 
@@ -169,7 +169,7 @@ impl<'b> PacketWriter<'b> {
 
     /// Appends a reconciliation entry. Returns `false` and writes nothing if the entry does not
     /// fit.
-    pub fn write_sync_entry(&mut self, entry: SyncEntry<'_>) -> bool {
+    pub fn write_sync_entry(&mut self, entry: SyncRangeEntry<'_>) -> bool {
         self.append(|free| entry.write(free))
     }
 
@@ -291,8 +291,8 @@ pub fn reencode<A: Address>(packet: &[u8], buffer: &mut [u8]) -> Result<usize, P
     let packet = Packet::<A>::parse(packet)?;
     let mut writer = PacketWriter::new(buffer, &packet.header).ok_or(ParseError::TooShort)?;
     match packet.bound_to {
-        Some(BindingScope::Generation) => writer = writer.bind_to_generation(0),
-        Some(BindingScope::Member) => writer.bind_to_member(),
+        Some(ReceiverBindingScope::Generation) => writer = writer.bind_to_generation(0),
+        Some(ReceiverBindingScope::Member) => writer.bind_to_member(),
         None => {}
     }
     let mut rest = packet.frames;
@@ -300,7 +300,7 @@ pub fn reencode<A: Address>(packet: &[u8], buffer: &mut [u8]) -> Result<usize, P
         rest = tail;
         let fits = if let Some(update) = Update::<A>::read(frame)? {
             writer.write_update(&update)
-        } else if let Some(entry) = SyncEntry::read(frame)? {
+        } else if let Some(entry) = SyncRangeEntry::read(frame)? {
             writer.write_sync_entry(entry)
         } else if let Some(message) = Message::<A>::read(frame)? {
             writer.write_message(&message)

@@ -87,12 +87,12 @@ impl SubrangeSet {
     }
 
     /// Returns the parent range that contains all the subranges.
-    pub const fn range(self) -> SortKeyRange {
+    pub const fn parent_range(self) -> SortKeyRange {
         self.range
     }
 
     /// Returns the bitmap of selected subranges, including the sentinel bit.
-    pub const fn bits(self) -> u64 {
+    pub const fn bitmap(self) -> u64 {
         self.bits
     }
 
@@ -183,16 +183,19 @@ mod tests {
             let there: Vec<_> = parts.iter().map(SortKeyRange::number).collect();
             assert_eq!(there, numbers[..=index]);
         }
-        assert_eq!((parts.range(), parts.bits() >> 16), (SortKeyRange::ALL, 1));
+        assert_eq!((parts.parent_range(), parts.bitmap() >> 16), (SortKeyRange::ALL, 1));
         assert!(!parts.try_insert(SortKeyRange(0b10_0000)), "narrower");
         assert!(!parts.try_insert(SortKeyRange(0b1000)), "wider");
-        assert_eq!(SubrangeSet::new(parts.range(), parts.bits()), Some(parts));
+        assert_eq!(SubrangeSet::new(parts.parent_range(), parts.bitmap()), Some(parts));
 
         let mut far = SubrangeSet::from_range(SortKeyRange(0b100_0000));
         assert!(
             far.try_insert(SortKeyRange(0b101_1111)) && !far.try_insert(SortKeyRange(0b110_0000))
         );
-        assert_eq!((far.range(), far.bits()), (SortKeyRange(2), (1 << 32) | (1 << 31) | 1));
+        assert_eq!(
+            (far.parent_range(), far.bitmap()),
+            (SortKeyRange(2), (1 << 32) | (1 << 31) | 1)
+        );
     }
 
     #[test]

@@ -16,7 +16,7 @@ pub const MAX_ENTRY_VALUES: usize = 32;
 /// An anti-entropy entry that describes the member table rows that the sender has or requests
 /// within a range of sort keys. Only live members are included.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum SyncEntry<'a> {
+pub enum SyncRangeEntry<'a> {
     /// The fingerprints of the 2^n equal subranges of the range, in ascending key order.
     Fingerprints(SortKeyRange, HashList<'a>),
     /// One hash for each live member in this range of the member table, in ascending key order.
@@ -61,7 +61,7 @@ struct SyncEntryBody<'a> {
     values: &'a [u8],
 }
 
-impl<'a> SyncEntry<'a> {
+impl<'a> SyncRangeEntry<'a> {
     /// Decodes the entry in `frame`. Returns `None` if the frame is not a reconciliation entry.
     pub(super) fn read(frame: Frame<'a>) -> Result<Option<Self>, ParseError> {
         let malformed = ParseError::InvalidBody { kind: frame.kind };
@@ -103,7 +103,7 @@ impl<'a> SyncEntry<'a> {
             Self::Hashes(range, values) => (kind::HASHES, range, values),
             Self::Wanted(range, values) => (kind::WANTED, range, values),
             Self::Differing(parts) => {
-                let body = (parts.range().number(), parts.bits());
+                let body = (parts.parent_range().number(), parts.bitmap());
                 return write_frame(buffer, kind::DIFFERING, &body);
             }
         };
@@ -121,15 +121,15 @@ mod tests {
         let mut parts = SubrangeSet::from_range(SortKeyRange::new(0b100_0001).unwrap());
         assert!(parts.try_insert(SortKeyRange::new(0b100_0100).unwrap()));
         let mut buffer = [0; 32];
-        let len = SyncEntry::Differing(parts).write(&mut buffer).unwrap();
+        let len = SyncRangeEntry::Differing(parts).write(&mut buffer).unwrap();
         // Subranges 1 and 4 of the eight subranges of range 8, and the sentinel bit.
         assert_eq!(buffer[..len], [3, 27, 8, 0b1001_0010, 0b10]);
         let (frame, _) = Frame::split_first(&buffer[..len]).unwrap();
-        assert_eq!(SyncEntry::read(frame), Ok(Some(SyncEntry::Differing(parts))));
+        assert_eq!(SyncRangeEntry::read(frame), Ok(Some(SyncRangeEntry::Differing(parts))));
         for bad in [&[2, 27, 0, 3][..], &[2, 27, 1, 1], &[2, 27, 1, 0b1000], &[1, 27, 1]] {
             let (frame, _) = Frame::split_first(bad).unwrap();
             assert_eq!(
-                SyncEntry::read(frame),
+                SyncRangeEntry::read(frame),
                 Err(ParseError::InvalidBody { kind: 27 }),
                 "{bad:?}"
             );

@@ -4,7 +4,7 @@ use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
 use core::ops::Bound;
 
-use crate::record_codec::{Entry, REPLICA_PREFIX};
+use crate::record_codec::{EntryUpdate, REPLICA_PREFIX};
 
 /// A changed key and its new value, which is `None` if the entry was removed.
 pub(crate) type KeyChange = (Arc<str>, Option<Arc<[u8]>>);
@@ -47,7 +47,7 @@ struct StoredValue {
 impl EntryMap {
     /// Sets or removes an entry, and returns the change. `end` is the log position where the
     /// entry's record ends. Setting an entry to its current value does not count as a change.
-    pub(crate) fn apply(&mut self, entry: &Entry<'_>, end: u64) -> Option<KeyChange> {
+    pub(crate) fn apply(&mut self, entry: &EntryUpdate<'_>, end: u64) -> Option<KeyChange> {
         let Some(bytes) = entry.value else {
             let (key, previous) = self.values.remove_entry(entry.key)?;
             self.size_totals.subtract(&key, &previous.bytes);

@@ -10,7 +10,7 @@ use swim_messages::{HeapMemory, Messages};
 use swim_protocol::Instant;
 
 use crate::entry_map::{EntryMap, KeyChange, MAX_REPLICA_ENTRIES_LEN, entry_len};
-use crate::record_codec::{Entry, MAX_KEY_LEN, encode_record, is_valid_key};
+use crate::record_codec::{EntryUpdate, MAX_KEY_LEN, encode_record, is_valid_key};
 
 /// The minimum interval between two published batches of state changes. Changes within the interval
 /// are coalesced, so only the latest value of each key is published.
@@ -93,7 +93,7 @@ impl LocalEntries {
     /// once, its last change wins.
     pub(crate) fn update(
         &mut self,
-        changes: &[Entry<'_>],
+        changes: &[EntryUpdate<'_>],
         now: Instant,
     ) -> Result<Vec<KeyChange>, UpdateError> {
         if let Some(invalid) = changes.iter().find(|change| !is_valid_key(change.key)) {
@@ -122,7 +122,7 @@ impl LocalEntries {
         let (mut changed, mut batch) = (Vec::new(), PendingBatch::new());
         for (key, value) in changes {
             let was_set = self.get(key).is_some();
-            if let Some(change) = self.entries.apply(&Entry { key, value }, 0) {
+            if let Some(change) = self.entries.apply(&EntryUpdate { key, value }, 0) {
                 batch.insert(Arc::clone(&change.0), was_set);
                 changed.push(change);
             }
@@ -160,7 +160,7 @@ impl LocalEntries {
     }
 
     /// Returns whether the node has entries but has not published any yet.
-    pub(crate) fn is_unpublished(&self) -> bool {
+    pub(crate) fn awaits_first_publish(&self) -> bool {
         self.log.1 == 0 && !self.pending.is_empty()
     }
 
@@ -206,9 +206,9 @@ impl LocalEntries {
     fn append_pending_changes(&mut self, messages: &mut Messages<HeapMemory>, now: Instant) -> u64 {
         let start = self.log.1;
         for batch in core::mem::take(&mut self.pending) {
-            let changes = batch
-                .iter()
-                .map(|(key, peers_have_key)| (Entry { key, value: self.get(key) }, peers_have_key));
+            let changes = batch.iter().map(|(key, peers_have_key)| {
+                (EntryUpdate { key, value: self.get(key) }, peers_have_key)
+            });
             // Skip the removal of an entry that peers never received.
             let changes = changes
                 .filter(|(change, peers_have_key)| change.value.is_some() || **peers_have_key);
@@ -229,8 +229,10 @@ impl LocalEntries {
     /// Compacts a mostly obsolete log by writing all current entries again. The short entries go
     /// first, in a single record.
     fn compact_log(&mut self, messages: &mut Messages<HeapMemory>, now: Instant) {
-        let entries = self.entries.iter("").map(|(key, value)| Entry { key, value: Some(value) });
-        let is_short = |it: &Entry<'_>| it.value.is_none_or(|value| value.len() <= MAX_SHORT_LEN);
+        let entries =
+            self.entries.iter("").map(|(key, value)| EntryUpdate { key, value: Some(value) });
+        let is_short =
+            |it: &EntryUpdate<'_>| it.value.is_none_or(|value| value.len() <= MAX_SHORT_LEN);
         let (short, long): (Vec<_>, Vec<_>) = entries.partition(is_short);
         for record in short.chunks(short.len().max(1)).chain(long.chunks(1)) {
             append_record(messages, record, now);
@@ -259,7 +261,7 @@ impl LocalEntries {
 /// Appends one record with `entries` to the log, and returns the position where the record ends.
 fn append_record(
     messages: &mut Messages<HeapMemory>,
-    entries: &[Entry<'_>],
+    entries: &[EntryUpdate<'_>],
     now: Instant,
 ) -> Option<u64> {
     let lens = entries.iter().map(|it| entry_len(it.key, it.value.unwrap_or_default()));

@@ -3,7 +3,7 @@
 use swim_messages::{Memory, Messages, SendError};
 use swim_protocol::Instant;
 
-use crate::record_codec::{Entry, encode_record};
+use crate::record_codec::{EntryUpdate, encode_record};
 
 /// The space that the state log needs for bookkeeping (two headers and a log position), in bytes.
 const LOG_OVERHEAD: usize = 32;
@@ -28,7 +28,7 @@ impl StatePublisher {
     pub fn replace<'e, M: Memory>(
         &mut self,
         messages: &mut Messages<M>,
-        entries: impl IntoIterator<Item = Entry<'e>>,
+        entries: impl IntoIterator<Item = EntryUpdate<'e>>,
         buffer: &mut [u8],
         now: Instant,
     ) -> Result<(), SendError> {

@@ -9,10 +9,10 @@ use swim_messages::{Event, HeapMemory, LayerKind, Members, Messages, MessagesCon
 use swim_protocol::PacketWriter;
 use swim_protocol::{AcceptedPacket, Instant, NodeId, SeedCount};
 
-use crate::cluster_bootstrap::{BootstrapTimer, PeerSyncStatus};
 use crate::entry_map::{EntryMap, KeyChange, MAX_REPLICA_ENTRIES_LEN};
 use crate::local_entries::{LocalEntries, UpdateError};
-use crate::record_codec::{Entry, REPLICA_PREFIX};
+use crate::new_cluster_detection::{BootstrapTimer, ClusterSyncStatus};
+use crate::record_codec::{EntryUpdate, REPLICA_PREFIX};
 use crate::remote_entries::{RemoteEntries, RemoteLogRecord};
 use crate::write_acks::{AckTracker, WriteId};
 
@@ -72,7 +72,7 @@ impl Change {
     }
 
     /// Returns the changes that remove all state entries of `member`.
-    fn removals(member: NodeId, copy: &RemoteEntries) -> impl Iterator<Item = Self> {
+    fn removals_for_member(member: NodeId, copy: &RemoteEntries) -> impl Iterator<Item = Self> {
         let keys = copy.entries().iter("").map(|(key, _)| (Arc::clone(key), None));
         keys.map(Self::for_member(member))
     }
@@ -152,7 +152,7 @@ impl State {
     ///
     /// Returns an [`UpdateError`] if a key starts with `=`, a key is empty or too long, or the
     /// entries would exceed their size limit. The entries are then unchanged.
-    pub fn update(&mut self, changes: &[Entry<'_>], now: Instant) -> Result<(), UpdateError> {
+    pub fn update(&mut self, changes: &[EntryUpdate<'_>], now: Instant) -> Result<(), UpdateError> {
         if changes.iter().any(|change| change.key.starts_with(REPLICA_PREFIX)) {
             return Err(UpdateError::ReservedKey);
         }
@@ -175,7 +175,7 @@ impl State {
     ) {
         let lacks_replica = self.has_unreplicated || self.is_taking_over;
         self.messages.set_unpublished(
-            self.local.is_unpublished() || lacks_replica || self.is_bootstrap_withheld,
+            self.local.awaits_first_publish() || lacks_replica || self.is_bootstrap_withheld,
         );
         self.messages.handle_frames(members, received, now);
         self.apply_received_records(now);
@@ -271,7 +271,7 @@ impl State {
     /// After a member restarts, the entries of its previous process are kept until the new ones
     /// arrive.
     pub fn is_current(&self, member: NodeId, generation: u16) -> bool {
-        self.remote.get(&member).is_none_or(|copy| copy.is_current(generation))
+        self.remote.get(&member).is_none_or(|copy| copy.is_from_generation(generation))
     }
 
     /// Returns the members that have state entries or replicate KV values, including the local
@@ -310,11 +310,11 @@ impl State {
             return true;
         }
         let peers = if !self.are_peers_unsynchronized(members, now) {
-            PeerSyncStatus::MaybeSynchronized
+            ClusterSyncStatus::MaybeSynchronized
         } else if members.next_after(self.id, LayerKind::State.capability()).is_some() {
-            PeerSyncStatus::Unsynchronized
+            ClusterSyncStatus::Unsynchronized
         } else {
-            PeerSyncStatus::None
+            ClusterSyncStatus::None
         };
         if self.bootstrap.is_due(seeds, peers, seedless_delay, now) && !self.is_bootstrap_withheld {
             self.bootstrap();
@@ -353,17 +353,17 @@ impl State {
     pub fn is_cluster_new(&mut self, seeds: SeedCount, now: Instant) -> bool {
         let may_exist = self.is_synchronized() || self.messages.is_synchronizing(now);
         let peers = if may_exist {
-            PeerSyncStatus::MaybeSynchronized
+            ClusterSyncStatus::MaybeSynchronized
         } else {
-            PeerSyncStatus::NotAllResponded
+            ClusterSyncStatus::NotAllResponded
         };
         self.bootstrap.is_due(seeds, peers, Duration::ZERO, now)
     }
 
     /// Returns the ID of the latest local write that another member has acknowledged. The ack also
     /// covers all earlier writes. See [`KvStore::request_ack`](crate::KvStore::request_ack).
-    pub const fn acknowledged(&self) -> WriteId {
-        self.acks.acknowledged()
+    pub const fn last_acked_write(&self) -> WriteId {
+        self.acks.last_acknowledged()
     }
 
     /// Returns the number of acks and ack requests that were dropped because too many were queued.
@@ -400,7 +400,7 @@ impl State {
                     self.rejected_members.insert(from, len);
                     let copy = self.remote.remove(&from).unwrap_or_default();
                     self.memory_usage = self.memory_usage.saturating_sub(copy.memory_usage());
-                    self.changes.extend(Change::removals(from, &copy));
+                    self.changes.extend(Change::removals_for_member(from, &copy));
                 }
                 // The local copy of the log was wrong because of forged packets, and is being
                 // fetched again.
@@ -415,14 +415,14 @@ impl State {
     }
 
     fn mark_ackable_if_applied(&mut self, writer: NodeId) {
-        if self.applied_ack_position(writer).is_some() {
+        if self.position_to_ack(writer).is_some() {
             self.ackable.insert(writer);
         }
     }
 
     /// Returns the log position in the pending ack request from `writer`, if all its writes up to
     /// that position have been applied locally.
-    fn applied_ack_position(&self, writer: NodeId) -> Option<u64> {
+    fn position_to_ack(&self, writer: NodeId) -> Option<u64> {
         let request = self.acks.pending_request(writer)?;
         self.remote
             .get(&writer)?
@@ -463,7 +463,7 @@ impl State {
                 is_valid = false;
             }
             if !is_valid {
-                changes.extend(Change::removals(member, copy));
+                changes.extend(Change::removals_for_member(member, copy));
                 messages.forget_state(member);
             }
             is_valid
@@ -481,13 +481,13 @@ impl State {
 
     /// Returns the value of one of a member's replica entries. `name` is the entry's key, including
     /// the prefix.
-    pub(crate) fn replica_entry(&self, member: NodeId, name: &str) -> Option<&[u8]> {
-        self.loaded_entries_of(member)?.get(name).map(|bytes| &**bytes)
+    pub(crate) fn kv_replication_entry(&self, member: NodeId, name: &str) -> Option<&[u8]> {
+        self.complete_entries_of(member)?.get(name).map(|bytes| &**bytes)
     }
 
     /// Returns a member's replica entries as pairs of KV key and encoded version.
     pub(crate) fn replica_entries(&self, member: NodeId) -> impl Iterator<Item = (&str, &[u8])> {
-        let entries = self.loaded_entries_of(member);
+        let entries = self.complete_entries_of(member);
         let replica_entries = entries.into_iter().flat_map(|it| it.iter(REPLICA_PREFIX));
         replica_entries
             .filter_map(|(name, bytes)| Some((name.strip_prefix(REPLICA_PREFIX)?, &**bytes)))
@@ -497,7 +497,7 @@ impl State {
     /// `poll_change`.
     pub(crate) fn update_replica_entries(
         &mut self,
-        changes: &[Entry<'_>],
+        changes: &[EntryUpdate<'_>],
         now: Instant,
     ) -> Result<(), UpdateError> {
         self.local.update(changes, now).map(drop)
@@ -521,7 +521,7 @@ impl State {
             return;
         }
         for writer in core::mem::take(&mut self.ackable) {
-            let Some(end) = self.applied_ack_position(writer) else { continue };
+            let Some(end) = self.position_to_ack(writer) else { continue };
             let end = is_stored(self, writer).then_some(end);
             self.acks.finish_pending_request(writer, end);
         }
@@ -536,7 +536,7 @@ impl State {
         self.is_taking_over = self.local.deadline().is_some();
     }
 
-    fn loaded_entries_of(&self, member: NodeId) -> Option<&EntryMap> {
+    fn complete_entries_of(&self, member: NodeId) -> Option<&EntryMap> {
         if member == self.id {
             return Some(self.local.entries());
         }

@@ -12,7 +12,7 @@ pub(crate) const REPLICA_PREFIX: &str = "=";
 
 /// A change to one key: either a new value or a removal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Entry<'r> {
+pub struct EntryUpdate<'r> {
     /// The key, which is 1 to 255 bytes long. State entries whose keys start with `=` are reserved
     /// for the KV store.
     pub key: &'r str,
@@ -24,16 +24,16 @@ pub struct Entry<'r> {
 /// the first malformed entry.
 ///
 /// ```
-/// use swim_state::{Entry, decode_record, encode_record};
+/// use swim_state::{EntryUpdate, decode_record, encode_record};
 ///
-/// let entries = [Entry { key: "grpc", value: Some(b"10.0.0.7:5000") }];
+/// let entries = [EntryUpdate { key: "grpc", value: Some(b"10.0.0.7:5000") }];
 /// let mut buffer = [0; 64];
 /// let record = encode_record(entries, &mut buffer).unwrap();
 /// assert!(decode_record(record).eq(entries));
 /// ```
-pub fn decode_record(mut record: &[u8]) -> impl Iterator<Item = Entry<'_>> {
+pub fn decode_record(mut record: &[u8]) -> impl Iterator<Item = EntryUpdate<'_>> {
     core::iter::from_fn(move || {
-        let (entry, rest) = postcard::take_from_bytes::<Entry<'_>>(record).ok()?;
+        let (entry, rest) = postcard::take_from_bytes::<EntryUpdate<'_>>(record).ok()?;
         record = rest;
         Some(entry).filter(|entry| is_valid_key(entry.key))
     })
@@ -42,7 +42,7 @@ pub fn decode_record(mut record: &[u8]) -> impl Iterator<Item = Entry<'_>> {
 /// Encodes `entries` as a record in `buffer`, and returns the encoded bytes. Returns `None` if the
 /// record does not fit.
 pub fn encode_record<'r, 'b>(
-    entries: impl IntoIterator<Item = Entry<'r>>,
+    entries: impl IntoIterator<Item = EntryUpdate<'r>>,
     buffer: &'b mut [u8],
 ) -> Option<&'b [u8]> {
     let mut len = 0usize;

@@ -190,7 +190,7 @@ impl RemoteEntries {
 
     /// Returns whether the entries were written by the process with this `generation`. Also returns
     /// `true` if there are no entries.
-    pub(crate) fn is_current(&self, generation: u16) -> bool {
+    pub(crate) fn is_from_generation(&self, generation: u16) -> bool {
         self.entries.is_empty()
             || (self.generation == Some(generation) && !self.is_from_previous_process)
     }

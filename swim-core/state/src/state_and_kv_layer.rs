@@ -13,11 +13,11 @@ use swim_protocol::{
     SeedCount, Status, WritePacket,
 };
 
-use crate::cluster_bootstrap::BOOTSTRAP_DELAY;
 use crate::kv::{CorruptSnapshot, KvStore, KvUpdateError};
 use crate::local_entries::UpdateError;
+use crate::new_cluster_detection::BOOTSTRAP_DELAY;
 use crate::per_node_state::{Change, Limits, State};
-use crate::record_codec::Entry;
+use crate::record_codec::EntryUpdate;
 use crate::write_acks::{KV_CAPABILITY, WriteId};
 
 /// The minimum interval between checks for whether to bootstrap. The checks need no timer of their
@@ -171,13 +171,13 @@ impl Replica {
     /// Returns the same errors as [`State::update`]. The entries are then unchanged.
     pub fn update_entries(
         &mut self,
-        changes: &[Entry<'_>],
+        changes: &[EntryUpdate<'_>],
         ttl: Option<Duration>,
         now: Instant,
     ) -> Result<(), UpdateError> {
         self.state.update(changes, now)?;
         self.dispatch_entry_changes(now);
-        for Entry { key, value } in changes {
+        for EntryUpdate { key, value } in changes {
             if let Some(ttl) = ttl
                 && value.is_some()
             {
@@ -201,7 +201,7 @@ impl Replica {
     pub fn update_kv<A: Address, S: Storage>(
         &mut self,
         node: &Node<A, S>,
-        changes: &[Entry<'_>],
+        changes: &[EntryUpdate<'_>],
         now: Instant,
     ) -> Result<(), KvUpdateError> {
         if is_stopping(node) {
@@ -234,7 +234,7 @@ impl Replica {
 /// # Durability
 impl Replica {
     /// Publishes the local node's writes immediately, and asks other members to acknowledge them.
-    /// Another member has the writes once [`State::acknowledged`] reaches the returned ID.
+    /// Another member has the writes once [`State::last_acked_write`] reaches the returned ID.
     pub fn request_ack(&mut self, members: &dyn Members, now: Instant) -> WriteId {
         self.writes.requested = self.kv.request_ack(&mut self.state, members, now);
         self.writes.has_unrequested = false;
@@ -242,12 +242,12 @@ impl Replica {
     }
 
     /// Returns the ID from the latest call to [`request_ack`](Self::request_ack).
-    pub const fn requested_write(&self) -> WriteId {
+    pub const fn last_ack_request(&self) -> WriteId {
         self.writes.requested
     }
 
     /// Returns whether another live member runs the KV store and can therefore acknowledge a write.
-    pub fn has_live_peer(&self, members: &dyn Members) -> bool {
+    pub fn has_live_kv_peer(&self, members: &dyn Members) -> bool {
         members.next_after(self.state.id(), KV_CAPABILITY).is_some()
     }
 
@@ -255,7 +255,7 @@ impl Replica {
     /// partitioned. In that case no member could acknowledge a write, so there is nothing to wait
     /// for.
     pub fn is_only_replica(&self, members: &dyn Members) -> bool {
-        self.writes.dead_replicas.is_empty() && !self.has_live_peer(members)
+        self.writes.dead_replicas.is_empty() && !self.has_live_kv_peer(members)
     }
 
     /// Returns the number of local writes that no other member had when the node started to leave.
@@ -399,11 +399,12 @@ impl Layer for Replica {
     ) -> Option<Instant> {
         self.writes.unconfirmed_at_leave = 0;
         let is_acknowledged =
-            !self.writes.has_unrequested && self.state.acknowledged() >= self.writes.requested;
+            !self.writes.has_unrequested && self.state.last_acked_write() >= self.writes.requested;
         if is_acknowledged || self.is_only_replica(node) {
             return None;
         }
-        if self.has_live_peer(node) && now.saturating_duration_since(requested_at) < MAX_FLUSH_TIME
+        if self.has_live_kv_peer(node)
+            && now.saturating_duration_since(requested_at) < MAX_FLUSH_TIME
         {
             self.request_ack(node, now);
             return Some(now.saturating_add(FLUSH_INTERVAL));
@@ -486,7 +487,8 @@ impl Replica {
         let expired = self.expiries.iter().filter(|(_, expiry)| **expiry <= now);
         let keys: Vec<_> = expired.map(|(key, _)| key.clone()).collect();
         if !keys.is_empty() {
-            let removals: Vec<_> = keys.iter().map(|key| Entry { key, value: None }).collect();
+            let removals: Vec<_> =
+                keys.iter().map(|key| EntryUpdate { key, value: None }).collect();
             // Removing entries cannot exceed a limit, so this cannot fail.
             let _ = self.update_entries(&removals, None, now);
         }

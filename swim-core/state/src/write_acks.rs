@@ -121,7 +121,7 @@ impl AckTracker {
         first
     }
 
-    pub(crate) const fn acknowledged(&self) -> WriteId {
+    pub(crate) const fn last_acknowledged(&self) -> WriteId {
         WriteId(self.acknowledged)
     }
 

@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
-use swim_protocol::wire::{EncryptionEnvelope, OuterHeader};
+use swim_protocol::wire::{EncryptionHeader, OuterHeader};
 use swim_protocol::{Config, EncryptionMode, Event, NodeId, PacketError};
 use swim_test_node::TestNode;
 
@@ -39,7 +39,7 @@ fn an_old_replayed_packet_does_not_lock_out_members_without_a_clock() {
 
 /// Tracks nonces, to check that all packets encrypted with the same nonce are identical.
 #[derive(Default)]
-struct Nonces(HashMap<(NodeId, EncryptionEnvelope), Vec<u8>>);
+struct Nonces(HashMap<(NodeId, EncryptionHeader), Vec<u8>>);
 
 impl Nonces {
     fn record_all(&mut self, world: &mut World) {

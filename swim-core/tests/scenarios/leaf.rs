@@ -80,7 +80,7 @@ fn a_leaf_with_free_rows_becomes_a_full_member() {
 #[test]
 fn sleeping_and_recovered_members_can_be_replaced_in_a_leaf() {
     let nap = Duration::from_secs(80_000);
-    let sleepers = [B, C, D].map(|member| alive(member, 1).asleep(nap));
+    let sleepers = [B, C, D].map(|member| alive(member, 1).with_remaining_sleep(nap));
     for updates in [sleepers, [B, C, D].map(|member| alive(member, 1))] {
         let mut world =
             World::<4, 8>::empty(quiet().with_tuning(|tuning| tuning.anti_entropy = true));

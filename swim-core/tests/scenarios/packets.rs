@@ -76,7 +76,7 @@ pub fn reported_dead(member: u16, incarnation: u32, reporters: &[u16]) -> Update
 /// Returns an alive update that requests a grace period.
 pub fn with_grace_period(member: u16, incarnation: u32, wanted: Duration) -> Update<'static, u16> {
     let info = NodeInfo {
-        grace_period: GracePeriod::at_least(wanted),
+        grace_period: GracePeriod::from_duration_ceil(wanted),
         ..NodeInfo::new(at(incarnation), member, member)
     };
     Update::alive(id(member), info)
@@ -89,7 +89,7 @@ pub fn accusers_of(members: &[u16]) -> Accusers {
 }
 
 fn state(member: u16, state: MemberState) -> Update<'static, u16> {
-    Update::state(id(member), state)
+    Update::from_state(id(member), state)
 }
 
 pub fn ping(seq: u32, target: u16) -> Option<Message<u16>> {

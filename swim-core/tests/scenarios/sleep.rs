@@ -114,7 +114,7 @@ fn a_sleep_is_accepted_up_to_the_receivers_maximum() {
     let mut world =
         alone_with(Config { probe_interval: Duration::from_secs(600), ..exact() }, &[B]);
     [B, C].iter().for_each(|&member| world.add_stub(member));
-    world.gossip(A, &[alive(C, 1).asleep(MAX_SLEEP * 2)]);
+    world.gossip(A, &[alive(C, 1).with_remaining_sleep(MAX_SLEEP * 2)]);
     assert_eq!((world.stats(A).sleeps_received, asleep(&world, A, C)), (1, Some(true)));
     let margin_deadline =
         world.now.saturating_add(MAX_SLEEP).saturating_add(world.config.sleep_margin());
@@ -122,7 +122,7 @@ fn a_sleep_is_accepted_up_to_the_receivers_maximum() {
     assert_eq!(asleep(&world, A, C), Some(true));
     world.run(1_000);
     assert_eq!(asleep(&world, A, C), Some(false));
-    world.gossip(A, &[alive(C, 1).asleep(SLEEP_TIME)]);
+    world.gossip(A, &[alive(C, 1).with_remaining_sleep(SLEEP_TIME)]);
     assert_eq!(asleep(&world, A, C), Some(false), "a repeated update is not another sleep");
 }
 
@@ -130,7 +130,7 @@ fn a_sleep_is_accepted_up_to_the_receivers_maximum() {
 fn an_update_at_a_later_incarnation_ends_a_sleep() {
     for (later, status) in [(alive(C, 2), Status::Alive), (suspect(C, 1, B), Status::Suspect)] {
         let mut world = alone_with(exact(), &[B]);
-        world.gossip(A, &[alive(C, 1).asleep(SLEEP_TIME)]);
+        world.gossip(A, &[alive(C, 1).with_remaining_sleep(SLEEP_TIME)]);
         world.gossip(A, &[suspect(C, 0, B)]);
         assert_eq!((asleep(&world, A, C), world.status(A, C)), (Some(true), Some(Status::Alive)));
         world.gossip(A, &[later]);
@@ -188,7 +188,7 @@ fn a_probe_ends_without_a_suspicion_when_its_target_falls_asleep() {
     let mut world = alone_with(exact(), &[B]);
     let ping = world.next(|sent| matches!(sent.message(), Some(Message::Ping(_))));
     assert_eq!(ping.to, B);
-    world.gossip(A, &[alive(B, 1).asleep(SLEEP_TIME)]);
+    world.gossip(A, &[alive(B, 1).with_remaining_sleep(SLEEP_TIME)]);
     world.run(20_000);
     assert_eq!(world.status(A, B), Some(Status::Alive));
     assert_eq!(world.stats(A).probes_failed, 0);
@@ -198,7 +198,7 @@ fn a_probe_ends_without_a_suspicion_when_its_target_falls_asleep() {
 #[test]
 fn a_relay_reports_the_sleep_of_the_target_instead_of_a_nack() {
     let mut world = alone_with(exact(), &[B]);
-    world.gossip(A, &[alive(C, 1).asleep(SLEEP_TIME)]);
+    world.gossip(A, &[alive(C, 1).with_remaining_sleep(SLEEP_TIME)]);
     world.sent();
     let (known_state, nack_after_ms) =
         (Some(KnownTargetState { incarnation: at(0), status: Status::Alive }), 200);
@@ -212,7 +212,7 @@ fn a_relay_reports_the_sleep_of_the_target_instead_of_a_nack() {
 
 #[test]
 fn a_sleep_includes_its_last_microsecond() {
-    let moment = alive(C, 1).asleep(Duration::from_micros(1));
+    let moment = alive(C, 1).with_remaining_sleep(Duration::from_micros(1));
     let mut world = alone_with(exact(), &[B]);
     world.gossip(A, &[moment]);
     assert_eq!(asleep(&world, A, C), Some(true));
@@ -222,7 +222,7 @@ fn a_sleep_includes_its_last_microsecond() {
 #[test]
 fn a_restarted_process_at_the_same_incarnation_is_awake() {
     let mut world = alone_with(exact(), &[B]);
-    world.gossip(A, &[alive(C, 1).asleep(SLEEP_TIME)]);
+    world.gossip(A, &[alive(C, 1).with_remaining_sleep(SLEEP_TIME)]);
     let mut again = alive(C, 1);
     again.info.as_mut().expect("a card").generation = C + 1;
     world.gossip(A, &[again]);
@@ -312,7 +312,7 @@ fn a_late_sleeper_is_not_suspected_within_the_margin() {
 #[test]
 fn a_relay_sends_no_nack_about_a_sleeping_member() {
     let mut world = alone_with(exact(), &[B]);
-    world.gossip(A, &[alive(C, 1).asleep(SLEEP_TIME)]);
+    world.gossip(A, &[alive(C, 1).with_remaining_sleep(SLEEP_TIME)]);
     world.sent();
     let (known_state, nack_after_ms) =
         (Some(KnownTargetState { incarnation: at(1), status: Status::Alive }), 200);

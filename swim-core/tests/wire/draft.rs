@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use swim_protocol::wire::{
     HashList, Header, Message, Packet, PacketWriter, ParseError, SortKeyRange, SubrangeSet,
-    SyncEntry, Update, reencode,
+    SyncRangeEntry, Update, reencode,
 };
 use swim_protocol::{
     Accuser, Accusers, Address, GracePeriod, Incarnation, Label, MemberState, NodeId, NodeInfo,
@@ -80,7 +80,7 @@ impl<A: Address> Draft<A> {
         self.updates.iter().map(OwnedUpdate::update).collect()
     }
 
-    pub fn entries(&self) -> Vec<SyncEntry<'_>> {
+    pub fn entries(&self) -> Vec<SyncRangeEntry<'_>> {
         self.entries.iter().map(OwnedEntry::entry).collect()
     }
 
@@ -123,14 +123,14 @@ impl<A: Address> Draft<A> {
 }
 
 impl OwnedEntry {
-    pub fn entry(&self) -> SyncEntry<'_> {
+    pub fn entry(&self) -> SyncRangeEntry<'_> {
         match self {
             Self::Fingerprints(range, values) => {
-                SyncEntry::Fingerprints(*range, HashList::new(values))
+                SyncRangeEntry::Fingerprints(*range, HashList::new(values))
             }
-            Self::Hashes(range, values) => SyncEntry::Hashes(*range, HashList::new(values)),
-            Self::Wanted(range, values) => SyncEntry::Wanted(*range, HashList::new(values)),
-            Self::Differing(parts) => SyncEntry::Differing(*parts),
+            Self::Hashes(range, values) => SyncRangeEntry::Hashes(*range, HashList::new(values)),
+            Self::Wanted(range, values) => SyncRangeEntry::Wanted(*range, HashList::new(values)),
+            Self::Differing(parts) => SyncRangeEntry::Differing(*parts),
         }
     }
 }
@@ -163,7 +163,7 @@ fn bytes_of(values: &[u32]) -> Vec<[u8; 4]> {
 impl<A: Address> OwnedUpdate<A> {
     fn update(&self) -> Update<'_, A> {
         match &self.said {
-            None => Update::state(self.id, self.state),
+            None => Update::from_state(self.id, self.state),
             Some(words) => {
                 let OwnedInfo { generation, grace_period, capabilities, address, .. } = *words;
                 let (incarnation, metadata) = (self.state.incarnation, &words.metadata);
@@ -175,7 +175,7 @@ impl<A: Address> OwnedUpdate<A> {
                     address,
                     metadata,
                 };
-                Update::alive(self.id, info).asleep(words.asleep)
+                Update::alive(self.id, info).with_remaining_sleep(words.asleep)
             }
         }
     }
@@ -229,7 +229,7 @@ pub fn state<A>(
 }
 
 pub fn grace_period_of(tenths: u16) -> GracePeriod {
-    GracePeriod::at_least(tenths_of(tenths.into()))
+    GracePeriod::from_duration_ceil(tenths_of(tenths.into()))
 }
 
 pub fn tenths_of(tenths: u32) -> Duration {

@@ -243,7 +243,7 @@ fn digest(rows: &[u64]) -> Digest {
 
 /// Returns the hash half selected by the sequence number of the vectors.
 fn half(hash: u64) -> u32 {
-    assert_eq!(HashHalf::from_seq(SEQ), HashHalf::High);
+    assert_eq!(HashHalf::for_seq(SEQ), HashHalf::High);
     (hash >> 32) as u32
 }
 

@@ -27,7 +27,7 @@ pub struct Entry<'a, A> {
 
 impl<A> Entry<'_, A> {
     /// Returns the number that identifies the node within the trace.
-    pub const fn node(&self) -> u32 {
+    pub const fn node_number(&self) -> u32 {
         self.node
     }
 

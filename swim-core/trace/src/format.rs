@@ -108,7 +108,7 @@ impl<R: Read> Reader<R> {
     }
 
     /// Returns the number of entries read so far.
-    pub const fn entries(&self) -> u64 {
+    pub const fn entries_read(&self) -> u64 {
         self.entries
     }
 

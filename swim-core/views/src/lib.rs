@@ -53,7 +53,7 @@
 //! use swim_protocol::storage::Growable;
 //! use swim_protocol::{Config, EncryptionMode, Identity, Instant, Key, KeyRing, Layered};
 //! use swim_protocol::{Node, NodeId, NonceParams};
-//! use swim_views::{Bootstrap, CAPABILITY, ViewsConfig, Views};
+//! use swim_views::{BootstrapMode, CAPABILITY, ViewsConfig, Views};
 //!
 //! let (mut now, unix_time) = (Instant::ZERO, Duration::from_secs(1_800_000_000));
 //! let identity = Identity::new(NodeId::from_name("db-1"), 1u16);
@@ -74,7 +74,7 @@
 //!     }
 //!     if member.layers.view().is_none() {
 //!         // A real application does this only when an operator asks for it.
-//!         member.layers.bootstrap(&member.node, Bootstrap::First, unix_time, now)?;
+//!         member.layers.bootstrap(&member.node, BootstrapMode::First, unix_time, now)?;
 //!     }
 //! }
 //! # Ok::<(), Box<dyn std::error::Error>>(())
@@ -107,7 +107,7 @@ mod voter_persistence;
 pub use error::{BootstrapError, CampaignError, StartError};
 pub use frame::FRAME_KIND;
 pub use membership_view::{ALL_MEMBERS, MAX_ROLE_LEN, MAX_SEATS, MAX_VOTERS, View};
-pub use views::{Bootstrap, Candidacy, Lease, MAX_CANDIDACIES, Stats, Views, ViewsConfig};
+pub use views::{BootstrapMode, Candidacy, Lease, MAX_CANDIDACIES, Stats, Views, ViewsConfig};
 pub use voter_persistence::{DiskStatus, RestoreOutcome};
 
 /// The bit that a member running this layer sets in

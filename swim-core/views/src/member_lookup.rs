@@ -12,7 +12,7 @@ pub(crate) trait MemberLookup {
     fn status(&self, id: NodeId) -> Option<Status>;
 
     /// Returns the generation of a member's current process. The member may be the local node.
-    fn generation(&self, id: NodeId) -> Option<u16>;
+    fn generation_of(&self, id: NodeId) -> Option<u16>;
 
     /// Returns the live member that follows `id` in a cyclic order, skipping the local node.
     fn next_live_member_after(&self, id: NodeId) -> Option<NodeId>;
@@ -28,7 +28,7 @@ impl<A: Address, S: Storage> MemberLookup for Node<A, S> {
         Some(member.status)
     }
 
-    fn generation(&self, id: NodeId) -> Option<u16> {
+    fn generation_of(&self, id: NodeId) -> Option<u16> {
         self.member(id).map(|member| member.generation)
     }
 

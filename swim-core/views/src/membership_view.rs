@@ -111,7 +111,7 @@ impl View {
 
     /// Returns the roles that have candidates, in sorted order, excluding [`ALL_MEMBERS`].
     pub fn roles(&self) -> impl Iterator<Item = &str> {
-        let candidates = self.seats.iter().filter(|seat| !seat.is_member());
+        let candidates = self.seats.iter().filter(|seat| !seat.is_member_seat());
         candidates.map(|seat| seat.role.as_str()).collect::<BTreeSet<_>>().into_iter()
     }
 
@@ -201,22 +201,22 @@ impl View {
 }
 
 impl Seat {
-    pub(crate) fn is_member(&self) -> bool {
+    pub(crate) fn is_member_seat(&self) -> bool {
         self.ticket == 0
     }
 
-    pub(crate) fn voter(&self) -> Option<Voter> {
+    pub(crate) fn as_voter(&self) -> Option<Voter> {
         self.disk.map(|disk| Voter { id: self.id, disk })
     }
 
     /// Returns an upper bound on the seat's encoded length: 10 bytes for the member ID, 5 for the
     /// random process ID, 1 for the length of the role, and 7 or 6 for the ticket and the disk ID.
     pub(crate) fn max_encoded_len(&self) -> usize {
-        if self.is_member() { 23 } else { 22 + self.role.len() }
+        if self.is_member_seat() { 23 } else { 22 + self.role.len() }
     }
 
     pub(crate) fn is_valid(&self) -> bool {
-        if self.is_member() {
+        if self.is_member_seat() {
             self.role == ALL_MEMBERS
         } else {
             is_valid_role(&self.role) && self.disk.is_none()

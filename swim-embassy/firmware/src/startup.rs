@@ -36,7 +36,8 @@ type Memory = swim_embassy::FixedMemory<16, 72, 256>;
 type Memory = swim_embassy::NoMessages;
 
 pub type Swim = swim_embassy::Swim<'static, MAX_MEMBERS, MAX_METADATA_LEN, Memory>;
-type Attachment = swim_embassy::Attachment<'static, MAX_MEMBERS, MAX_METADATA_LEN, Memory>;
+type AttachedResources =
+    swim_embassy::AttachedResources<'static, MAX_MEMBERS, MAX_METADATA_LEN, Memory>;
 
 /// Starts the network stack with the address in `arguments`.
 // `start_network_stack` and `start_node` are never inlined. Otherwise, their large stack frames
@@ -46,7 +47,7 @@ pub fn start_network_stack(
     network: &'static mut Lan9118,
     arguments: &Arguments,
     spawner: Spawner,
-) -> (Stack<'static>, Attachment) {
+) -> (Stack<'static>, AttachedResources) {
     static RESOURCES: ConstStaticCell<
         Resources<MAX_MEMBERS, MAX_METADATA_LEN, MAX_DATAGRAM_LEN, Memory>,
     > = ConstStaticCell::new(Resources::new());
@@ -82,7 +83,7 @@ impl fmt::Display for StartError {
 #[inline(never)]
 pub fn start_node(
     stack: Stack<'static>,
-    attachment: Attachment,
+    attachment: AttachedResources,
     arguments: &Arguments,
     spawner: Spawner,
 ) -> Result<Swim, StartError> {

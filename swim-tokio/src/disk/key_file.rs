@@ -55,7 +55,7 @@ pub fn read_secret(path: &Path) -> Result<Zeroizing<String>, KeyFileError> {
 ///
 /// Returns the same errors as [`read_secret`].
 #[doc(hidden)]
-pub fn read_agent_secret(path: &Path) -> Result<Zeroizing<String>, KeyFileError> {
+pub fn read_secret_for_agent(path: &Path) -> Result<Zeroizing<String>, KeyFileError> {
     read_secret_file(SecretConsumer::Agent, path)
 }
 
@@ -212,7 +212,7 @@ mod tests {
     fn key(number: usize) -> (KeyId, String) {
         let line =
             format!("{}A=  # a key\n", char::from(b'A' + number as u8).to_string().repeat(42));
-        (parse_key_ring(&line).unwrap().primary(), line)
+        (parse_key_ring(&line).unwrap().primary_id(), line)
     }
 
     fn ids(ring: &KeyRing) -> Vec<KeyId> {

@@ -9,7 +9,7 @@ pub(crate) mod state_file;
 #[cfg(feature = "trace")]
 pub mod trace;
 #[cfg(not(feature = "trace"))]
-#[path = "untraced.rs"]
+#[path = "trace_stub.rs"]
 pub(crate) mod trace;
 #[cfg(feature = "views")]
 pub(crate) mod voter_file;

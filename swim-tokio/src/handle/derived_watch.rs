@@ -63,24 +63,24 @@ impl Swim {
 
     /// Classifies a member's health, for use in a derived list. To select the same members as a
     /// built-in [`Watch`], pass the health of every member in your list to a [`HealthFilter`].
-    pub fn health(&self, member: &MemberInfo) -> MemberHealth {
-        self.shared.view.health(member)
+    pub fn member_health(&self, member: &MemberInfo) -> MemberHealth {
+        self.shared.view.member_health(member)
     }
 
     /// Returns `true` if a [`Watch`] of all members would include this member. For a subset of the
-    /// members, use [`health`](Self::health) instead. A list may omit only a fraction of its
-    /// members for flapping, so the result depends on the list's length.
+    /// members, use [`member_health`](Self::member_health) instead. A list may omit only a fraction
+    /// of its members for flapping, so the result depends on the list's length.
     pub fn is_healthy(&self, member: &MemberInfo) -> bool {
-        let health = self.health(member);
+        let health = self.member_health(member);
         if health != MemberHealth::Unstable {
             return health.is_responsive();
         }
         let members = self.members();
-        let filter = HealthFilter::new(members.iter().map(|it| (it.id, self.health(it))));
+        let filter = HealthFilter::new(members.iter().map(|it| (it.id, self.member_health(it))));
         filter.includes(member.id, health)
     }
 
-    /// Returns a version number that changes whenever a member or its [health](Self::health)
+    /// Returns a version number that changes whenever a member or its [health](Self::member_health)
     /// changes. RTT updates do not count. Use the number to invalidate a cache.
     pub fn members_version(&self) -> u64 {
         self.shared.view.version()
@@ -88,7 +88,7 @@ impl Swim {
 }
 
 impl<L> DerivedWatchSource<L> {
-    fn clone_with_scope(&self, scope: RequiredHealth) -> Self {
+    fn clone_with_required_health(&self, scope: RequiredHealth) -> Self {
         Self { list: Arc::clone(&self.list), scope, notifier: Arc::clone(&self.notifier) }
     }
 }
@@ -100,7 +100,7 @@ impl<L: DerivedList> WatchSource<L::Item> for DerivedWatchSource<L> {
 
     fn new_tracker(&self) -> Box<dyn ChangeTracker<L::Item>> {
         let (source, items) =
-            (self.clone_with_scope(self.scope), ChangeTrackingMap::new(L::is_same));
+            (self.clone_with_required_health(self.scope), ChangeTrackingMap::new(L::is_same));
         Box::new(DerivedChangeTracker { source, last_list: [].into(), items })
     }
 
@@ -108,8 +108,8 @@ impl<L: DerivedList> WatchSource<L::Item> for DerivedWatchSource<L> {
         self.notifier.subscribe()
     }
 
-    fn with_scope(&self, scope: RequiredHealth) -> Arc<dyn WatchSource<L::Item>> {
-        Arc::new(self.clone_with_scope(scope))
+    fn with_required_health(&self, scope: RequiredHealth) -> Arc<dyn WatchSource<L::Item>> {
+        Arc::new(self.clone_with_required_health(scope))
     }
 }
 

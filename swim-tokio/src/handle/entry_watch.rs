@@ -87,7 +87,7 @@ impl ChangedMembers {
     /// Returns the members whose entries or health may have changed since the previous call. The
     /// first call returns every member that has entries. Use
     /// [`Entries::for_each`](crate::Entries::for_each) to read their entries. Does not wait.
-    pub fn take(&mut self) -> BTreeSet<NodeId> {
+    pub fn take_changed_members(&mut self) -> BTreeSet<NodeId> {
         self.apply_pending_changes();
         self.known.extend(&self.changed);
         if self.known.len() > 2 * self.view.read_members().len() {
@@ -138,7 +138,10 @@ impl EntryWatchFilter {
 
 impl WatchSource<Entry> for EntryWatchSource {
     fn list(&self) -> Arc<[Entry]> {
-        self.list.get(|| EntryChangeTracker::new(self.selection.clone()), EntryChangeTracker::items)
+        self.list.refreshed_list(
+            || EntryChangeTracker::new(self.selection.clone()),
+            EntryChangeTracker::items,
+        )
     }
 
     fn new_tracker(&self) -> Box<dyn ChangeTracker<Entry>> {
@@ -149,7 +152,7 @@ impl WatchSource<Entry> for EntryWatchSource {
         self.selection.view.notifier.subscribe()
     }
 
-    fn with_scope(&self, scope: RequiredHealth) -> Arc<dyn WatchSource<Entry>> {
+    fn with_required_health(&self, scope: RequiredHealth) -> Arc<dyn WatchSource<Entry>> {
         let selection = EntryWatchFilter { scope, ..self.selection.clone() };
         Arc::new(Self { selection, list: SharedListCache::new() })
     }
@@ -177,7 +180,7 @@ impl EntryChangeTracker {
         let mut members: BTreeSet<_> = replica.iter().flat_map(|it| it.state().members()).collect();
         drop(replica);
         members.extend(self.entries.current.keys().map(|(member, _)| *member));
-        members.extend(self.health.members());
+        members.extend(self.health.tracked_members());
         members
     }
 }
@@ -220,7 +223,8 @@ impl ChangeSubscriber for EntryChangeTracker {
             return;
         }
         let Some(replica) = view.lock_replica() else { return };
-        let is_listed = self.health.set_health(member, self.selection.health(&replica, member));
+        let is_listed =
+            self.health.record_member_health(member, self.selection.health(&replica, member));
         if let Some(key) = key {
             let value = replica.state().get(member, &key).filter(|_| is_listed).cloned();
             drop(replica);

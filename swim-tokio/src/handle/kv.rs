@@ -219,7 +219,7 @@ impl KvStore {
 
     /// Returns the value of `key` from the local copy of the store.
     pub fn get(&self, key: &str) -> Option<Value> {
-        Value::from_version(&key.into(), self.0.shared.view.lock_replica()?.kv().get(key)?)
+        Value::from_stored_version(&key.into(), self.0.shared.view.lock_replica()?.kv().get(key)?)
     }
 
     /// Returns when and by which member `key` was deleted. Returns `None` if the key has a value,
@@ -234,7 +234,11 @@ impl KvStore {
     /// the store.
     pub fn list(&self, prefix: &str) -> Vec<Value> {
         let Some(replica) = self.0.shared.view.lock_replica() else { return Vec::new() };
-        replica.kv().versions(prefix).filter_map(|(key, it)| Value::from_version(key, it)).collect()
+        replica
+            .kv()
+            .latest_versions(prefix)
+            .filter_map(|(key, it)| Value::from_stored_version(key, it))
+            .collect()
     }
 
     /// Returns a watch over the values whose keys start with `prefix`.
@@ -319,12 +323,12 @@ impl Value {
         let versions = swim_state::decode_kv_snapshot(&saved.bytes)?;
         Ok(versions
             .iter()
-            .filter_map(|(key, it)| Self::from_version(&Arc::from(*key), it))
+            .filter_map(|(key, it)| Self::from_stored_version(&Arc::from(*key), it))
             .collect())
     }
 
     /// Converts a stored version into a value. Returns `None` for a tombstone.
-    fn from_version(key: &Arc<str>, version: &Version) -> Option<Self> {
+    fn from_stored_version(key: &Arc<str>, version: &Version) -> Option<Self> {
         let value = version.value.clone()?;
         Some(Self { key: Arc::clone(key), value, time: version.time, writer: version.writer })
     }
@@ -339,7 +343,8 @@ impl Value {
 
 impl WatchSource<Value> for KvWatchSource {
     fn list(&self) -> Arc<[Value]> {
-        self.list.get(|| KvChangeTracker::new(self.selection.clone()), KvChangeTracker::items)
+        self.list
+            .refreshed_list(|| KvChangeTracker::new(self.selection.clone()), KvChangeTracker::items)
     }
 
     fn new_tracker(&self) -> Box<dyn ChangeTracker<Value>> {
@@ -352,7 +357,7 @@ impl WatchSource<Value> for KvWatchSource {
 
     /// Returns an equivalent source. Member health does not affect a KV watch, because KV values do
     /// not belong to any member.
-    fn with_scope(&self, _: RequiredHealth) -> Arc<dyn WatchSource<Value>> {
+    fn with_required_health(&self, _: RequiredHealth) -> Arc<dyn WatchSource<Value>> {
         Arc::new(Self { selection: self.selection.clone(), list: SharedListCache::new() })
     }
 }
@@ -375,9 +380,9 @@ impl ChangeTracker<Value> for KvChangeTracker {
             return;
         }
         self.revision = replica.kv().revision();
-        let versions = replica.kv().versions(&self.selection.prefix);
+        let versions = replica.kv().latest_versions(&self.selection.prefix);
         let values: Vec<_> =
-            versions.filter_map(|(key, it)| Value::from_version(key, it)).collect();
+            versions.filter_map(|(key, it)| Value::from_stored_version(key, it)).collect();
         drop(replica);
         self.values
             .replace_range(.., values.into_iter().map(|value| (Arc::clone(&value.key), value)));

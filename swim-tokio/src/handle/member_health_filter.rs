@@ -20,7 +20,7 @@ impl WatchHealthTracker {
     /// Records a member's health, and returns `true` if the member belongs in the list. For an
     /// unstable member, the result is provisional until the next
     /// [`recompute_exclusions`](Self::recompute_exclusions).
-    pub(super) fn set_health(&mut self, id: NodeId, health: MemberHealth) -> bool {
+    pub(super) fn record_member_health(&mut self, id: NodeId, health: MemberHealth) -> bool {
         let previous = match health {
             MemberHealth::Unavailable => self.members.remove(&id),
             _ => self.members.insert(id, health),
@@ -35,7 +35,7 @@ impl WatchHealthTracker {
     }
 
     /// Returns all tracked members. Unavailable members are not tracked.
-    pub(super) fn members(&self) -> impl Iterator<Item = NodeId> {
+    pub(super) fn tracked_members(&self) -> impl Iterator<Item = NodeId> {
         self.members.keys().copied()
     }
 

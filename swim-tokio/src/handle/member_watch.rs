@@ -142,9 +142,9 @@ struct MemberChangeTracker {
 impl MemberWatchFilter {
     /// Returns a member's health for this watch. A member that does not pass the filter counts as
     /// unavailable.
-    fn health(&self, member: &MemberInfo) -> MemberHealth {
+    fn effective_health(&self, member: &MemberInfo) -> MemberHealth {
         let health = match self.scope {
-            RequiredHealth::Healthy => self.view.health(member),
+            RequiredHealth::Healthy => self.view.member_health(member),
             RequiredHealth::Live if member.status.is_live() => MemberHealth::Healthy,
             RequiredHealth::Live => MemberHealth::Unavailable,
         };
@@ -155,8 +155,10 @@ impl MemberWatchFilter {
 
 impl WatchSource<MemberInfo> for MemberWatchSource {
     fn list(&self) -> Arc<[MemberInfo]> {
-        self.list
-            .get(|| MemberChangeTracker::new(self.selection.clone()), MemberChangeTracker::items)
+        self.list.refreshed_list(
+            || MemberChangeTracker::new(self.selection.clone()),
+            MemberChangeTracker::items,
+        )
     }
 
     fn new_tracker(&self) -> Box<dyn ChangeTracker<MemberInfo>> {
@@ -167,7 +169,7 @@ impl WatchSource<MemberInfo> for MemberWatchSource {
         self.selection.view.notifier.subscribe()
     }
 
-    fn with_scope(&self, scope: RequiredHealth) -> Arc<dyn WatchSource<MemberInfo>> {
+    fn with_required_health(&self, scope: RequiredHealth) -> Arc<dyn WatchSource<MemberInfo>> {
         let selection =
             MemberWatchFilter { scope: scope.max(self.selection.scope), ..self.selection.clone() };
         Arc::new(Self { selection, list: SharedListCache::new() })
@@ -219,14 +221,15 @@ impl ChangeSubscriber for MemberChangeTracker {
 
     fn apply_change(&mut self, changed: Option<NodeId>) {
         let Some(id) = changed else {
-            let mut ids: BTreeSet<_> = self.health.members().collect();
+            let mut ids: BTreeSet<_> = self.health.tracked_members().collect();
             ids.extend(self.selection.view.members().iter().map(|member| member.id));
             return ids.into_iter().for_each(|id| self.apply_change(Some(id)));
         };
         let member = self.selection.view.member(id);
-        let health =
-            member.as_ref().map_or(MemberHealth::Unavailable, |it| self.selection.health(it));
-        let is_listed = self.health.set_health(id, health);
+        let health = member
+            .as_ref()
+            .map_or(MemberHealth::Unavailable, |it| self.selection.effective_health(it));
+        let is_listed = self.health.record_member_health(id, health);
         self.members.set(id, member.filter(|_| is_listed));
     }
 }

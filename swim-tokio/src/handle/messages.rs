@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use swim_messages::{Filter, Kind, NamedEvent, QueryResponse};
+use swim_messages::{Filter, NamedEvent, PayloadKind, QueryResponse};
 use swim_protocol::NodeId;
 use tokio::sync::mpsc;
 
@@ -40,7 +40,8 @@ impl Swim {
     /// if too much was broadcast in the last 5 s. Both limits are set in
     /// [`MessageOptions`](crate::MessageOptions).
     pub async fn broadcast(&self, message: impl Into<Vec<u8>>) -> Result<(), SendError> {
-        self.call_runner(|reply| Command::Broadcast(Kind::Message, message.into(), reply)).await?
+        self.call_runner(|reply| Command::Broadcast(PayloadKind::Message, message.into(), reply))
+            .await?
     }
 
     /// Sends a named event to all other members, which receive it from [`messages`](Self::messages)
@@ -63,7 +64,7 @@ impl Swim {
         payload: impl AsRef<[u8]>,
     ) -> Result<(), SendError> {
         let event = encode_named_event(name, payload.as_ref());
-        self.call_runner(|reply| Command::Broadcast(Kind::Event, event, reply)).await?
+        self.call_runner(|reply| Command::Broadcast(PayloadKind::Event, event, reply)).await?
     }
 
     /// Sends a named message to one other member, and waits until it has been delivered. The
@@ -99,8 +100,14 @@ impl Swim {
         name: &str,
         payload: impl AsRef<[u8]>,
     ) -> Result<(), SendError> {
-        send(&self.commands, to, Kind::Event, encode_named_event(name, payload.as_ref()), None)
-            .await
+        send(
+            &self.commands,
+            to,
+            PayloadKind::Event,
+            encode_named_event(name, payload.as_ref()),
+            None,
+        )
+        .await
     }
 
     /// Sends a request to one other member and returns its response. The recipient receives an
@@ -161,7 +168,7 @@ impl Swim {
         tokio::select! {
             biased;
             response = query.next() => response.map(|it| it.payload).ok_or(SendError::TimedOut),
-            Err(error) = send(&self.commands, to, Kind::Query, request, Some(timeout)) => {
+            Err(error) = send(&self.commands, to, PayloadKind::Query, request, Some(timeout)) => {
                 Err(error)
             }
         }
@@ -182,7 +189,7 @@ impl Swim {
     /// for member in responses.missing() {
     ///     println!("{member} did not respond");
     /// }
-    /// for member in responses.departed_members() {
+    /// for member in responses.departed_recipients() {
     ///     println!("{member} has died or left");
     /// }
     /// # Ok(())
@@ -258,7 +265,7 @@ impl IncomingQuery {
         let (to, payload) = (self.from.id, response.as_ref());
         let response = QueryResponse { seq: self.seq, payload };
         let message = encode_message_body(payload.len(), |buffer| response.write(buffer));
-        send(&commands, to, Kind::Response, message, None).await
+        send(&commands, to, PayloadKind::Response, message, None).await
     }
 }
 
@@ -299,7 +306,7 @@ impl MessageStats {
 async fn send(
     commands: &mpsc::Sender<Command>,
     to: NodeId,
-    kind: Kind,
+    kind: PayloadKind,
     message: Vec<u8>,
     timeout: Option<Duration>,
 ) -> Result<(), SendError> {

@@ -87,7 +87,7 @@ impl Monitor {
     /// # Errors
     ///
     /// Returns [`InvalidThreshold`] unless `threshold` is greater than 0 and at most 100.
-    pub fn timeout(&self, threshold: f64) -> Result<Duration, InvalidThreshold> {
+    pub fn timeout_for_threshold(&self, threshold: f64) -> Result<Duration, InvalidThreshold> {
         validate_threshold(threshold)?;
         let threshold = Phi::from_hundredths((threshold * 100.0).round() as u32);
         Ok(self.state.borrow().timeout_for_phi(threshold))

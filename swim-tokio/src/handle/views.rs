@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use swim_protocol::{Instant, NodeId};
-use swim_views::{Bootstrap, CampaignError, DiskStatus, RestoreOutcome, Stats, View};
+use swim_views::{BootstrapMode, CampaignError, DiskStatus, RestoreOutcome, Stats, View};
 use thiserror::Error;
 use tokio::time;
 
@@ -130,7 +130,7 @@ impl Views {
     ///
     /// Returns a [`BootstrapFailure`] if the view cannot be created or saved. If the peers or the
     /// disk are not ready, this method retries for five seconds before it fails.
-    pub async fn bootstrap(&self, purpose: Bootstrap) -> Result<u64, BootstrapFailure> {
+    pub async fn bootstrap(&self, purpose: BootstrapMode) -> Result<u64, BootstrapFailure> {
         use swim_views::BootstrapError::{DiskUnavailable, PeersUnknown};
 
         let deadline = time::Instant::now() + BOOTSTRAP_TIMEOUT;
@@ -183,8 +183,8 @@ impl Views {
     }
 
     /// Returns whether the votes saved by the previous run could be restored.
-    pub fn restored(&self) -> RestoreOutcome {
-        self.shared.lock().layer.restored()
+    pub fn restore_outcome(&self) -> RestoreOutcome {
+        self.shared.lock().layer.restore_outcome()
     }
 
     /// Returns the counters of the views layer.

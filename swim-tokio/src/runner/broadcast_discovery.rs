@@ -11,7 +11,7 @@ use crate::seeds::{JoinFailure, KeepRetryingFlag, Seed};
 use super::Runner;
 
 impl Runner {
-    pub(super) fn add_broadcast_seed(
+    pub(super) fn add_broadcast_address(
         &mut self,
         seed: &Seed,
         address: SocketAddr,
@@ -35,7 +35,7 @@ impl Runner {
     }
 
     pub(super) fn discovery_deadline(&self) -> Option<Instant> {
-        self.is_discovery_started.then(|| self.node.poll_broadcast_timeout())
+        self.is_discovery_started.then(|| self.node.poll_discovery_timeout())
     }
 
     /// Sends the discovery broadcasts that are due, and updates the status of the broadcast seed.
@@ -69,7 +69,7 @@ impl Runner {
     /// sends a join request.
     fn update_broadcast_seed_status(&mut self) {
         let Some(BroadcastSockets { address, .. }) = self.broadcasts else { return };
-        if !self.is_alive()
+        if !self.is_node_alive()
             || self.reachable_count() <= 1
             || !self.seeds.is_pending_with_address(address)
         {

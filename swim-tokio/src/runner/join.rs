@@ -26,12 +26,12 @@ impl Runner {
     }
 
     fn add_seed(&mut self, seed: &Seed) -> Result<KeepRetryingFlag, JoinFailure> {
-        if !self.is_alive() {
+        if !self.is_node_alive() {
             return Err(JoinFailure::NotAlive);
         }
         match seed.address() {
             Some(address) if is_broadcast_address(address, &self.channel) => {
-                self.add_broadcast_seed(seed, address)
+                self.add_broadcast_address(seed, address)
             }
             _ => self.seeds.add(seed, self.clock.now()),
         }
@@ -48,7 +48,7 @@ impl Runner {
     /// Starts the join attempts and host name lookups that are due.
     pub(super) fn join_if_due(&mut self) {
         let (now, live) = (self.clock.now(), self.reachable_count());
-        if self.is_alive() {
+        if self.is_node_alive() {
             for lookup in self.seeds.handle_timeout(live, now) {
                 if self.lookups.start(lookup) {
                     self.shared.counters.lock().lookups += 1;

@@ -170,7 +170,7 @@ impl KvPersistence {
         let mut replica = shared.view.lock_replica()?;
         self.revision = Some(replica.kv().revision());
         self.written_at = Some(shared.clock.now());
-        self.saving = Some(replica.requested_write());
+        self.saving = Some(replica.last_ack_request());
         let bytes = replica.modify(|it| it.save_kv(shared.clock.now()));
         let snapshot = KvSnapshot { origin: self.origin.clone(), bytes };
         Some(KvSaveJob { backup: self.backup.clone(), path: self.path.clone(), snapshot })
@@ -238,7 +238,7 @@ impl KvPersistence {
         replica.modify(|it| it.withhold_bootstrap(false));
         let markers = snapshot.origin.successor_marker_keys();
         let is_continued = markers.iter().any(|marker| replica.kv().get(marker).is_some());
-        let is_empty = is_cluster_new && replica.kv().versions("").next().is_none();
+        let is_empty = is_cluster_new && replica.kv().latest_versions("").next().is_none();
         let belongs_here = snapshot.origin.label == self.origin.label && (is_continued || is_empty);
         if belongs_here && replica.restore_kv(&snapshot.bytes, now).is_ok() {
             if !is_continued {
@@ -281,7 +281,7 @@ impl KvPersistence {
 
 impl KvSaveJob {
     /// Writes the backup, if any, and then the snapshot. Blocks the thread.
-    pub(super) fn run(self) -> io::Result<()> {
+    pub(super) fn write_blocking(self) -> io::Result<()> {
         if let Some((path, bytes)) = self.backup {
             replace_file(&path, &bytes)?;
         }

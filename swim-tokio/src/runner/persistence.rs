@@ -209,7 +209,12 @@ impl DataDirWriter {
             self.next_write_at = now;
         }
         let Some(save_at) = self.save_kv_at else { return };
-        if self.shared.view.lock_replica().is_none_or(|replica| replica.is_latest_write_durable()) {
+        if self
+            .shared
+            .view
+            .lock_replica()
+            .is_none_or(|replica| replica.is_latest_write_replicated())
+        {
             self.save_kv_at = None;
         } else if save_at <= now && self.running.is_empty() {
             self.save_kv_at = None;
@@ -217,7 +222,7 @@ impl DataDirWriter {
                 // Do a full write, because the data directory may not exist yet.
                 self.start_write(node);
             } else if let Some(save) = self.kv_file.next_save_job(&self.shared) {
-                self.running.spawn(blocking::run_on_thread(move || save.run()));
+                self.running.spawn(blocking::run_on_thread(move || save.write_blocking()));
             }
         }
     }
@@ -269,7 +274,7 @@ impl DataDirWriter {
             // full disk.
             let written = private_file::replace(&path, state.encode());
             #[cfg(feature = "state")]
-            kv.map_or(Ok(()), KvSaveJob::run)?;
+            kv.map_or(Ok(()), KvSaveJob::write_blocking)?;
             written
         }));
         count

@@ -57,7 +57,7 @@ impl PhiMonitors {
     }
 
     pub(super) fn handle_packet(&self, received: &AcceptedPacket<'_>, now: Instant) {
-        let Some(ack) = received.ack() else { return };
+        let Some(ack) = received.ack_id() else { return };
         for sender in &self.0 {
             sender.send_if_modified(|monitor| monitor.handle_ack(ack, now));
         }

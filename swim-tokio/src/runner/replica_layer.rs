@@ -82,7 +82,7 @@ impl Runner {
         let mut replica = self.shared.view.lock_replica().ok_or(KvError::Disabled)?;
         let write = replica.modify(|it| it.request_ack(node, now));
         if let Some(data_writer) = &mut self.data_writer {
-            let has_live_peer = replica.has_live_peer(node);
+            let has_live_peer = replica.has_live_kv_peer(node);
             data_writer.schedule_kv_save(if has_live_peer {
                 now.saturating_add(PEER_ACK_TIMEOUT)
             } else {

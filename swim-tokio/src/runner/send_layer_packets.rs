@@ -16,7 +16,7 @@ const MAX_PACKETS_PER_BATCH: usize = 64;
 
 /// Whether layer packets are left over for the next iteration of the event loop.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum LayerSendBacklog {
+pub(super) enum LayerSendStatus {
     Empty,
     /// The last batch was full, so more packets may be pending.
     Pending,
@@ -24,7 +24,7 @@ pub(super) enum LayerSendBacklog {
     Blocked,
 }
 
-impl LayerSendBacklog {
+impl LayerSendStatus {
     /// Waits until the next batch can be sent, yielding to other tasks first. Cancel safe.
     pub(super) async fn wait_until_sendable(self, channel: &SocketOrTransport) {
         match self {
@@ -43,21 +43,21 @@ impl Runner {
         self.backlog = self.send_layer_batch();
     }
 
-    fn send_layer_batch(&mut self) -> LayerSendBacklog {
+    fn send_layer_batch(&mut self) -> LayerSendStatus {
         let now = self.clock.now();
         for _ in 0..MAX_PACKETS_PER_BATCH {
             // The node's packets have already been flushed, so this packet belongs to a layer.
             let Some(transmit) = self.node.poll_transmit(now, &mut self.send_buffer) else {
-                return LayerSendBacklog::Empty;
+                return LayerSendStatus::Empty;
             };
             let is_sent = self.send_packet(&transmit);
             let mut counters = self.shared.counters.lock();
             counters.layer_packets_sent += 1;
             counters.layer_bytes_sent += transmit.len as u64;
             if !is_sent {
-                return LayerSendBacklog::Blocked;
+                return LayerSendStatus::Blocked;
             }
         }
-        LayerSendBacklog::Pending
+        LayerSendStatus::Pending
     }
 }

@@ -7,7 +7,7 @@ use std::{future, io};
 
 use swim_protocol::storage::Storage;
 use swim_protocol::{AcceptedPacket, Address, Instant, Layer, Node, WritePacket};
-use swim_views::{Bootstrap, BootstrapError, DiskStatus, Views};
+use swim_views::{BootstrapError, BootstrapMode, DiskStatus, Views};
 use tokio::sync::oneshot::{self, error::TryRecvError};
 use tokio::time;
 
@@ -65,8 +65,8 @@ impl ViewsDriver {
         let now = clock.now();
         let layer = Views::new(node, settings, saved.as_deref(), seed, now)?;
         #[cfg(feature = "tracing")]
-        if saved.is_some() && layer.restored() != swim_views::RestoreOutcome::Intact {
-            let restored = layer.restored();
+        if saved.is_some() && layer.restore_outcome() != swim_views::RestoreOutcome::Intact {
+            let restored = layer.restore_outcome();
             tracing::warn!(?restored, "ignoring the saved votes; this member is a new voter");
         }
         Ok(Some(Self {
@@ -199,7 +199,10 @@ impl Runner {
         }
     }
 
-    pub(super) fn bootstrap_views(&mut self, purpose: Bootstrap) -> Result<u64, BootstrapError> {
+    pub(super) fn bootstrap_views(
+        &mut self,
+        purpose: BootstrapMode,
+    ) -> Result<u64, BootstrapError> {
         let views = self.shared.views.as_ref().ok_or(BootstrapError::NotAVoter)?;
         let unix_time = self.clock.unix_time();
         let has_missing_seeds = self.has_missing_seeds();

@@ -68,7 +68,7 @@ impl SeedAddressFilter {
         let is_wildcard_port = local.ip().is_unspecified() && local.port() == address.port();
         address == local
             || address == *self.advertised.lock()
-            || (is_wildcard_port && is_host_address(self.routes.add_scope_id(address)))
+            || (is_wildcard_port && is_local_ip(self.routes.add_scope_id(address)))
     }
 }
 
@@ -83,7 +83,7 @@ fn retain_or_fail(
 }
 
 /// Returns `true` if this host has the IP address, which is tested by binding a socket to it.
-fn is_host_address(mut address: SocketAddr) -> bool {
+fn is_local_ip(mut address: SocketAddr) -> bool {
     // This address is reserved for documentation. If even it can be bound, the bind test is
     // meaningless.
     const NON_LOCAL_IP: IpAddr = IpAddr::V4(Ipv4Addr::new(198, 51, 100, 1));

@@ -88,8 +88,8 @@ pub enum JoinFailure {
     Closed,
 }
 
-/// A `join` call that is waiting for its seeds. If it is dropped before [`finish`](Self::finish) is
-/// called, the member stops contacting those seeds.
+/// A `join` call that is waiting for its seeds. If it is dropped before
+/// [`into_results`](Self::into_results) is called, the member stops contacting those seeds.
 #[derive(Debug)]
 pub(crate) struct PendingJoin(pub Vec<(Seed, Result<KeepRetryingFlag, JoinFailure>)>);
 
@@ -103,7 +103,7 @@ impl PendingJoin {
 
     /// Returns the results so far. The member keeps retrying the seeds that have not admitted it
     /// yet.
-    pub(crate) fn finish(self, seeds: &[SeedStatus]) -> JoinResults {
+    pub(crate) fn into_results(self, seeds: &[SeedStatus]) -> JoinResults {
         let result = |seed: &Seed, persist_flag: KeepRetryingFlag| {
             persist_flag.store(true, Ordering::Relaxed);
             let status = find_seed_status(seeds, seed).ok_or(JoinFailure::NoResponse)?;
@@ -193,7 +193,7 @@ mod tests {
             (seed(2), Ok(NodeId::new(9))),
             (seed(3), Err(rejected)),
         ];
-        assert_eq!(call.finish(&seeds.status()), expected);
+        assert_eq!(call.into_results(&seeds.status()), expected);
     }
 
     #[test]
@@ -203,7 +203,7 @@ mod tests {
         let failure = JoinFailure::UnknownKey(KeyId(7));
         seeds.record_join_failure(address(1), &failure);
         let expected = [(seed(1), Err(failure)), (seed(2), Err(JoinFailure::NoResponse))];
-        assert_eq!(call.finish(&seeds.status()), expected);
+        assert_eq!(call.into_results(&seeds.status()), expected);
         assert_eq!(remaining_seeds(&mut seeds), [seed(1), seed(2)], "both are contacted again");
     }
 
@@ -214,7 +214,7 @@ mod tests {
         let call = join(&mut seeds, std::slice::from_ref(&mapped));
         seeds.handle_join_accepted(address(1), NodeId::new(9));
         assert!(call.is_complete(&seeds.status()));
-        assert_eq!(call.finish(&seeds.status()), [(mapped, Ok(NodeId::new(9)))]);
+        assert_eq!(call.into_results(&seeds.status()), [(mapped, Ok(NodeId::new(9)))]);
     }
 
     #[test]
@@ -226,7 +226,7 @@ mod tests {
             (seed(99), Err(JoinFailure::LocalAddress)),
             ("no where".into(), Err(JoinFailure::Malformed(SeedError::Host))),
         ];
-        assert_eq!(call.finish(&seeds.status()), expected);
+        assert_eq!(call.into_results(&seeds.status()), expected);
         assert_eq!(remaining_seeds(&mut seeds), []);
         assert!(join(&mut seeds, &[]).is_complete(&[]));
     }
@@ -238,7 +238,7 @@ mod tests {
         found(&mut seeds, "db:1", Err(ResolveError::TimedOut));
         assert!(!call.is_complete(&seeds.status()), "it may be found in time");
         let timed_out = JoinFailure::Unresolved(ResolveError::TimedOut);
-        assert_eq!(call.finish(&seeds.status()), [("db:1".into(), Err(timed_out))]);
+        assert_eq!(call.into_results(&seeds.status()), [("db:1".into(), Err(timed_out))]);
         assert_eq!(remaining_seeds(&mut seeds), ["db:1".into()]);
     }
 
@@ -249,7 +249,7 @@ mod tests {
         found(&mut seeds, "db:99", Ok(vec![address(99)]));
         assert!(call.is_complete(&seeds.status()));
         let expected = [("db:99".into(), Err(JoinFailure::LocalAddress))];
-        assert_eq!(call.finish(&seeds.status()), expected);
+        assert_eq!(call.into_results(&seeds.status()), expected);
         assert_eq!(remaining_seeds(&mut seeds), ["db:99".into()], "and is looked up again");
     }
 
@@ -262,7 +262,7 @@ mod tests {
         found(&mut seeds, "db:1", Ok(vec![address(2), address(1)]));
         assert!(!call.is_complete(&seeds.status()));
         seeds.handle_join_accepted(address(1), NodeId::new(9));
-        assert_eq!(call.finish(&seeds.status()), [("db:1".into(), Ok(NodeId::new(9)))]);
+        assert_eq!(call.into_results(&seeds.status()), [("db:1".into(), Ok(NodeId::new(9)))]);
     }
 
     #[test]
@@ -271,7 +271,7 @@ mod tests {
         let dropped = join(&mut seeds, &[seed(1), seed(2), seed(3), seed(4)]);
         seeds.handle_join_accepted(address(4), NodeId::new(9));
         let _other = join(&mut seeds, &[seed(2)]);
-        join(&mut seeds, &[seed(3)]).finish(&[]);
+        join(&mut seeds, &[seed(3)]).into_results(&[]);
         assert_eq!(remaining_seeds(&mut seeds), [seed(1), seed(2), seed(3), seed(4)]);
         drop(dropped);
         assert_eq!(remaining_seeds(&mut seeds), [seed(2), seed(3), seed(4)]);
@@ -280,7 +280,7 @@ mod tests {
     #[test]
     fn a_seed_that_did_not_respond_in_time_is_retried() {
         let mut seeds = seeds();
-        join(&mut seeds, &[seed(1)]).finish(&[]);
+        join(&mut seeds, &[seed(1)]).into_results(&[]);
         drop(join(&mut seeds, &[seed(1)]));
         assert_eq!(remaining_seeds(&mut seeds), [seed(1)]);
     }

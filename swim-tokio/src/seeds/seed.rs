@@ -92,7 +92,7 @@ impl Seed {
     ///
     /// Returns an error if the string is not a valid seed address, or if the host name cannot be
     /// resolved.
-    pub async fn addresses(&self) -> io::Result<Vec<SocketAddr>> {
+    pub async fn resolve(&self) -> io::Result<Vec<SocketAddr>> {
         match self.parse_target() {
             Ok(ParsedSeed::Address(address)) => Ok(vec![address]),
             Ok(ParsedSeed::Name { host, port }) => {

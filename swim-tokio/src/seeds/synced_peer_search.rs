@@ -124,7 +124,7 @@ impl SeedList {
 
     /// Updates the addresses of a seed that has already admitted this member, from a lookup that
     /// the search started.
-    pub(super) fn refresh_admitted_addresses(
+    pub(super) fn update_joined_seed_addresses(
         &mut self,
         seed: &Seed,
         found: &Result<Vec<SocketAddr>, JoinFailure>,

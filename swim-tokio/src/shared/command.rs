@@ -14,7 +14,7 @@ use super::{Closed, MonitorError};
 #[cfg(feature = "state")]
 use super::{EntryError, KvError};
 #[cfg(feature = "messages")]
-use {super::Query, super::SendError, swim_messages::Kind};
+use {super::Query, super::SendError, swim_messages::PayloadKind};
 
 /// The capacity of the command channel. Handles wait while the channel is full.
 pub(crate) const MAX_COMMANDS: usize = 64;
@@ -66,11 +66,11 @@ pub(crate) enum Command {
     RecordDecisions(Reply<()>),
 
     #[cfg(feature = "messages")]
-    Broadcast(Kind, Vec<u8>, Reply<Result<(), SendError>>),
+    Broadcast(PayloadKind, Vec<u8>, Reply<Result<(), SendError>>),
     #[cfg(feature = "messages")]
     Send {
         to: NodeId,
-        kind: Kind,
+        kind: PayloadKind,
         message: Vec<u8>,
         /// Overrides [`MessageOptions::timeout`](crate::MessageOptions::timeout) for this message.
         timeout: Option<Duration>,
@@ -113,7 +113,7 @@ pub(crate) enum Command {
     #[cfg(feature = "state")]
     Bootstrap(Reply<Result<(), KvError>>),
     #[cfg(feature = "views")]
-    BootstrapViews(swim_views::Bootstrap, Reply<Result<u64, swim_views::BootstrapError>>),
+    BootstrapViews(swim_views::BootstrapMode, Reply<Result<u64, swim_views::BootstrapError>>),
 }
 
 /// Sends a command to the runner and waits for its result.

@@ -124,22 +124,25 @@ impl SharedMemberTable {
         self.read_members().get(&id).map(|member| member.status)
     }
 
-    pub(crate) fn health(&self, member: &MemberInfo) -> MemberHealth {
+    pub(crate) fn member_health(&self, member: &MemberInfo) -> MemberHealth {
         let keep_suspects = self.keeps_suspects.load(Ordering::Acquire);
         MemberHealth::new(member.status, member.asleep, member.unstable, keep_suspects)
     }
 
-    /// Like [`health`](Self::health), but looks the member up by ID without cloning its row.
+    /// Like [`member_health`](Self::member_health), but looks the member up by ID without cloning
+    /// its row.
     #[cfg(feature = "state")]
     pub(crate) fn health_by_id(&self, id: NodeId) -> MemberHealth {
-        self.read_members().get(&id).map_or(MemberHealth::Unavailable, |member| self.health(member))
+        self.read_members()
+            .get(&id)
+            .map_or(MemberHealth::Unavailable, |member| self.member_health(member))
     }
 
     /// Removes the items that belong to unhealthy members from `list`.
     pub(crate) fn retain_healthy<T>(&self, list: &mut Vec<T>, member: fn(&T) -> &MemberInfo) {
-        let health = |item: &T| (member(item).id, self.health(member(item)));
+        let health = |item: &T| (member(item).id, self.member_health(member(item)));
         let filter = HealthFilter::new(list.iter().map(health));
-        list.retain(|item| filter.includes(member(item).id, self.health(member(item))));
+        list.retain(|item| filter.includes(member(item).id, self.member_health(member(item))));
     }
 
     /// Sets whether suspected members stay in lists of healthy members.
@@ -174,7 +177,8 @@ impl SharedMemberTable {
         let was_live = previous.as_ref().is_some_and(|previous| previous.status.is_live());
         #[cfg(feature = "state")]
         if let Some(replica) = replica {
-            let previous_health = previous.map_or(MemberHealth::Unavailable, |it| self.health(&it));
+            let previous_health =
+                previous.map_or(MemberHealth::Unavailable, |it| self.member_health(&it));
             if was_live != is_live || previous_health != self.health_by_id(id) {
                 replica.notify_watches((id, None));
             }

@@ -64,21 +64,21 @@ impl Query {
     /// Returns the live members that have not responded. A response is ignored if 16 MiB of unread
     /// responses are already queued.
     pub fn missing(&self) -> Vec<MemberInfo> {
-        self.look_up_members(&self.member_ids(|query| &query.missing))
+        self.look_up_members(&self.select_member_ids(|query| &query.missing))
     }
 
     /// Returns the members that died, left or restarted before responding.
-    pub fn departed_members(&self) -> Vec<MemberInfo> {
-        self.look_up_members(&self.member_ids(|query| &query.gone))
+    pub fn departed_recipients(&self) -> Vec<MemberInfo> {
+        self.look_up_members(&self.select_member_ids(|query| &query.gone))
     }
 
     /// Returns the members that match the filter but cannot respond, because they have messaging
     /// disabled.
-    pub fn unsupported(&self) -> Vec<MemberInfo> {
+    pub fn members_without_messaging(&self) -> Vec<MemberInfo> {
         self.look_up_members(&self.unsupported)
     }
 
-    fn member_ids(&self, list: fn(&OpenQuery) -> &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
+    fn select_member_ids(&self, list: fn(&OpenQuery) -> &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
         self.shared.queries.lock().get(self.seq).map(list).cloned().unwrap_or_default()
     }
 

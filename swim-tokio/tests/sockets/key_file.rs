@@ -66,12 +66,12 @@ fn a_pipe_is_read_and_one_without_a_writer_does_not_block() {
 
     let (reader, mut writer) = std::io::pipe().unwrap();
     let path = PathBuf::from(format!("/dev/fd/{}", reader.as_raw_fd()));
-    let (id, line) = (swim_tokio::KeyRing::from_text(KEY).unwrap().primary(), KEY);
+    let (id, line) = (swim_tokio::KeyRing::from_text(KEY).unwrap().primary_id(), KEY);
     let writing = std::thread::spawn(move || {
         std::thread::sleep(std::time::Duration::from_millis(100));
         writer.write_all(line.as_bytes()).unwrap();
     });
-    assert_eq!(key_file::read(&path).unwrap().primary(), id);
+    assert_eq!(key_file::read(&path).unwrap().primary_id(), id);
     writing.join().unwrap();
     assert!(matches!(
         key_file::read(&path),

@@ -253,7 +253,7 @@ async fn a_query_completes_when_the_last_member_has_responded_or_died() {
     mortal.swim.shutdown().await;
     assert_eq!(responses(&mut query).await, []);
     assert_eq!(
-        (ids(&query.missing()), ids(&query.departed_members())),
+        (ids(&query.missing()), ids(&query.departed_recipients())),
         (vec![], vec![mortal.id()])
     );
 }
@@ -274,10 +274,13 @@ async fn a_query_names_the_members_that_have_not_responded() {
     let _unread = mute.messages();
     respond_with_name(&Peer { swim: other.clone(), task: tokio::spawn(async {}) }, "other");
     let mut query = asker.swim.query("role=cache", "who", "?").await.expect("capacity");
-    assert_eq!(ids(&query.unsupported()), [off.id()]);
+    assert_eq!(ids(&query.members_without_messaging()), [off.id()]);
     assert_eq!(responses(&mut query).await, [(other.id(), b"other".to_vec())]);
     assert_eq!(query.missing()[0].name(), Some("mute"));
-    assert_eq!((ids(&query.missing()), ids(&query.departed_members())), (vec![mute.id()], vec![]));
+    assert_eq!(
+        (ids(&query.missing()), ids(&query.departed_recipients())),
+        (vec![mute.id()], vec![])
+    );
     let mut unmatched = asker.swim.query("role=db", "who", "?").await.expect("capacity");
     assert_eq!(
         responses(&mut unmatched).await,

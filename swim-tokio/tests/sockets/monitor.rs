@@ -86,7 +86,7 @@ async fn invalid_arguments_and_too_many_monitors_are_rejected() {
     for threshold in [f64::NAN, f64::INFINITY, -1.0, 0.0, 100.1] {
         assert_eq!(monitor.above(threshold).await, Err(CallError::Rejected(InvalidThreshold)));
         assert_eq!(monitor.below(threshold).await, Err(CallError::Rejected(InvalidThreshold)));
-        assert_eq!(monitor.timeout(threshold), Err(InvalidThreshold));
+        assert_eq!(monitor.timeout_for_threshold(threshold), Err(InvalidThreshold));
     }
 }
 

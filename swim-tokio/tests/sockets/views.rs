@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use swim_tokio::testing::TestNetwork;
 use swim_tokio::views::{
-    Bootstrap, BootstrapError, BootstrapFailure, Candidate, DiskStatus, Lease, RestoreOutcome,
+    BootstrapError, BootstrapFailure, BootstrapMode, Candidate, DiskStatus, Lease, RestoreOutcome,
     StartError, ViewsDisabled, Voting,
 };
 use swim_tokio::{BindError, Builder, Closed, Key, KeyRing, NodeId, Swim};
@@ -40,7 +40,7 @@ impl Cluster {
         let start = async |name| self.voter(name).start().await.unwrap();
         let members = [start("a").await, start("b").await, start("c").await];
         let views = members[0].views().unwrap();
-        views.bootstrap(Bootstrap::First).await.unwrap();
+        views.bootstrap(BootstrapMode::First).await.unwrap();
         let mut watch = views.watch();
         while soon(watch.changed()).await.unwrap().voters().count() < 3 {}
         members
@@ -93,10 +93,10 @@ async fn a_bootstrap_waits_for_all_seeds() {
     let views = start("a").await.views().unwrap();
     start("b").await;
     let refusal = BootstrapFailure::Rejected(BootstrapError::PeersUnknown);
-    assert_eq!(views.bootstrap(Bootstrap::First).await, Err(refusal));
+    assert_eq!(views.bootstrap(BootstrapMode::First).await, Err(refusal));
     start("c").await;
     sleep(Duration::from_secs(60)).await;
-    views.bootstrap(Bootstrap::First).await.unwrap();
+    views.bootstrap(BootstrapMode::First).await.unwrap();
 }
 
 #[tokio::test(start_paused = true)]
@@ -131,7 +131,7 @@ async fn a_lease_expires_while_the_runner_is_stalled_and_is_not_revived() {
     let views = swim.views().unwrap();
     let candidate = views.campaign("job").unwrap();
     let elect = async {
-        views.bootstrap(Bootstrap::First).await.unwrap();
+        views.bootstrap(BootstrapMode::First).await.unwrap();
         (soon(candidate.lead()).await.unwrap(), candidate.try_own("key").unwrap())
     };
     let (watched, unwatched) = tokio::select! {
@@ -249,20 +249,20 @@ async fn only_the_keys_that_move_to_a_new_candidate_lose_their_leases() {
 async fn a_voter_keeps_its_view_across_a_restart_and_rejects_a_second_bootstrap() {
     let cluster = Cluster::new("restart");
     let swim = cluster.voter("a").start().await.unwrap();
-    let number = swim.views().unwrap().bootstrap(Bootstrap::First).await.unwrap();
+    let number = swim.views().unwrap().bootstrap(BootstrapMode::First).await.unwrap();
     swim.shutdown().await;
 
     let views = cluster.voter("a").start().await.unwrap().views().unwrap();
-    assert_eq!((views.restored(), views.is_voter()), (RestoreOutcome::Intact, true));
+    assert_eq!((views.restore_outcome(), views.is_voter()), (RestoreOutcome::Intact, true));
     let refusal = BootstrapFailure::Rejected(BootstrapError::ViewExists { number });
-    assert_eq!(views.bootstrap(Bootstrap::First).await, Err(refusal));
+    assert_eq!(views.bootstrap(BootstrapMode::First).await, Err(refusal));
 }
 
 #[tokio::test(start_paused = true)]
 async fn no_view_is_chosen_while_the_only_voter_cannot_save() {
     let cluster = Cluster::new("disk");
     let views = cluster.voter("a").start().await.unwrap().views().unwrap();
-    let number = views.bootstrap(Bootstrap::First).await.unwrap();
+    let number = views.bootstrap(BootstrapMode::First).await.unwrap();
     let obstacle = cluster.file("a", "views.new");
     fs::create_dir(&obstacle).unwrap();
     let candidate = views.campaign("job").unwrap();

@@ -38,7 +38,7 @@ pub enum KeyChange<'a> {
 ///
 /// Returns [`KeyFileError`] if the line does not contain a valid key.
 pub fn key_id_of_line(line: &str) -> Result<KeyId, KeyFileError> {
-    parse_key_line(strip_comment(line), 1)
+    parse_key_id(strip_comment(line), 1)
 }
 
 /// Generates a random key. Returns the key's ID and the line to write to a key file. The line ends
@@ -187,7 +187,7 @@ impl<'a> ParsedKeyFileLine<'a> {
     fn parse(text: &'a str, number: usize) -> Result<Self, KeyFileError> {
         let key = match strip_comment(text) {
             "" => None,
-            encoded => Some(parse_key_line(encoded, number)?),
+            encoded => Some(parse_key_id(encoded, number)?),
         };
         Ok(Self { text, key })
     }
@@ -199,9 +199,9 @@ fn strip_comment(line: &str) -> &str {
 
 /// Returns the ID of the single key in `text`, a key file line without its comment. `line` is the
 /// line number for error messages.
-fn parse_key_line(text: &str, line: usize) -> Result<KeyId, KeyFileError> {
+fn parse_key_id(text: &str, line: usize) -> Result<KeyId, KeyFileError> {
     match KeyRing::from_text(text) {
-        Ok(ring) if !text.contains('\n') => Ok(ring.primary()),
+        Ok(ring) if !text.contains('\n') => Ok(ring.primary_id()),
         Err(KeyTextError::WrongLen { len, .. }) => Err(KeyTextError::WrongLen { line, len }.into()),
         Err(KeyTextError::NoKey) => Err(KeyTextError::WrongLen { line, len: 0 }.into()),
         _ => Err(KeyTextError::Malformed { line }.into()),

@@ -55,7 +55,7 @@ pub enum KeyRequest {
 
 /// A member that is dead or has left.
 #[derive(Serialize, Deserialize)]
-pub struct AbsentMember {
+pub struct DepartedMember {
     /// The member's ID.
     pub id: NodeId,
     /// The member's name, as printed by `swim members`.
@@ -218,7 +218,7 @@ impl KeyStore {
         changed.map_err(|error| error.to_string())?;
         let previous = self.key_ids();
         *lock_ignoring_poison(&self.0.ring) = Some(ring);
-        lock_ignoring_poison(&self.0.installed).record_change(&previous, &self.key_ids());
+        lock_ignoring_poison(&self.0.installed).record_key_change(&previous, &self.key_ids());
         Ok(previous)
     }
 
@@ -254,11 +254,11 @@ impl KeyStore {
 
     /// Returns the members that are dead or have left. Members mirrored by a gateway are excluded,
     /// because the gateway holds their keys.
-    pub fn absent_members(&self) -> Vec<AbsentMember> {
+    pub fn absent_members(&self) -> Vec<DepartedMember> {
         let (swim, removed) = (&self.0.swim, lock_ignoring_poison(&self.0.removed));
         let absent = swim.members().into_iter().filter(|member| !member.status.is_live());
         let absent = absent.filter(|member| !is_mirrored(swim, member));
-        let absent = absent.map(|member| AbsentMember {
+        let absent = absent.map(|member| DepartedMember {
             id: member.id,
             name: member.display_name().to_string(),
             has_left: member.status == Status::Left,

@@ -18,7 +18,7 @@ use std::error::Error;
 
 pub use bind_address_parser::parse_bind_address;
 pub use key_rotation_lock::KEYS_RESERVED_ERROR;
-pub use key_store::{AbsentMember, KeyRequest, KeyRotationStep, KeyStore, parse_key_id};
+pub use key_store::{DepartedMember, KeyRequest, KeyRotationStep, KeyStore, parse_key_id};
 pub use missed_key_recovery::fetch_missed_keys_on_rejoin;
 pub use responder::{KEYS_QUERY, KeyResponse, RTT_QUERY, Responder, UNKNOWN_QUERY_RESPONSE};
 

@@ -39,7 +39,7 @@ enum KeyUsageState {
 
 impl KeyInstallHistory {
     /// Records a change of the active keys. Must be called after every change.
-    pub fn record_change(&mut self, before: &[KeyId], now: &[KeyId]) {
+    pub fn record_key_change(&mut self, before: &[KeyId], now: &[KeyId]) {
         for id in now.iter().filter(|id| !before.contains(id)) {
             self.0.entry(*id).or_insert(KeyUsageState::Unused);
         }
@@ -125,13 +125,13 @@ mod tests {
     fn only_a_key_that_was_never_used_or_removed_is_new() {
         let [old, new, other] = [1, 2, 3].map(KeyId);
         let mut keys = KeyInstallHistory::default();
-        keys.record_change(&[old], &[old, new, other]);
+        keys.record_key_change(&[old], &[old, new, other]);
         assert_eq!([old, new, other].map(|id| keys.was_never_primary(id)), [false, true, true]);
-        keys.record_change(&[old, new, other], &[old, new]);
+        keys.record_key_change(&[old, new, other], &[old, new]);
         assert!(!keys.was_never_primary(other) && keys.was_ever_installed(other), "it was removed");
-        keys.record_change(&[old, new], &[new, old]);
+        keys.record_key_change(&[old, new], &[new, old]);
         assert_eq!([old, new].map(|id| keys.was_never_primary(id)), [false, false]);
-        keys.record_change(&[new], &[new, old]);
+        keys.record_key_change(&[new], &[new, old]);
         assert!(!keys.was_never_primary(old), "it has been used");
     }
 }

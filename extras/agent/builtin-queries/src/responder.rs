@@ -6,7 +6,7 @@ use humantime::format_duration;
 use serde::{Deserialize, Serialize};
 use swim_tokio::{DisplayName, NodeId, Swim};
 
-use super::key_store::{AbsentMember, KeyRequest, KeyStore};
+use super::key_store::{DepartedMember, KeyRequest, KeyStore};
 
 /// The name of the query that carries a [`KeyRequest`]. Its payload can contain a key, so the query
 /// is never printed or passed to a handler.
@@ -38,7 +38,7 @@ pub struct KeyResponse {
     pub error: Option<String>,
     /// The dead or departed members that the responder knows. A requester that started after these
     /// members died or left may not know about them.
-    pub absent: Vec<AbsentMember>,
+    pub absent: Vec<DepartedMember>,
 }
 
 impl Responder {

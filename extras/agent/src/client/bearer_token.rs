@@ -68,7 +68,7 @@ impl Token {
     ///
     /// Fails in the same cases as [`read`](Self::read).
     pub fn read_as_owner_or_root(path: &Path) -> Result<Self, CliError> {
-        Self::from_file(path, key_file::read_agent_secret(path))
+        Self::from_file(path, key_file::read_secret_for_agent(path))
     }
 
     fn from_file(

@@ -82,8 +82,10 @@ impl Client {
         path: &str,
         input: &impl Serialize,
     ) -> Result<T, CliError> {
-        self.read_json(self.send_and_check_status(json_post_builder(path), json_body(input)).await?)
-            .await
+        self.read_json(
+            self.send_and_check_status(json_post_builder(path), to_json_body(input)).await?,
+        )
+        .await
     }
 
     /// Sends a GET request and returns the response body as raw bytes.
@@ -125,7 +127,7 @@ impl Client {
         input: &impl Serialize,
     ) -> Result<EventStream, CliError> {
         let response =
-            self.send_and_check_status(json_post_builder(path), json_body(input)).await?;
+            self.send_and_check_status(json_post_builder(path), to_json_body(input)).await?;
         Ok(EventStream { client: self, body: response.into_body(), buffer: Vec::new() })
     }
 
@@ -226,6 +228,6 @@ fn json_post_builder(path: &str) -> Builder {
 }
 
 /// Serializes a request body as JSON. Serialization cannot fail for any of the request types.
-fn json_body(input: &impl Serialize) -> Body {
+fn to_json_body(input: &impl Serialize) -> Body {
     Body::from(serde_json::to_vec(input).unwrap_or_default())
 }

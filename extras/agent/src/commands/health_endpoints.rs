@@ -19,7 +19,7 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_millis(800);
 pub async fn handle_healthz(
     State(Agent { swim, feed, .. }): State<Agent>,
 ) -> Result<&'static str, ApiError> {
-    if let Some(reason) = feed.readiness.key_rejection() {
+    if let Some(reason) = feed.readiness.key_rejection_message() {
         return Err(unavailable_error(&reason));
     }
     match timeout(RESPONSE_TIMEOUT, swim.diagnostics().stats()).await {

@@ -154,7 +154,7 @@ pub async fn handle_info(
         live_members: swim.live_count(),
         known_members: swim.members().len(),
         isolated: feed.readiness.is_isolated(&swim),
-        key_rejected: feed.readiness.key_rejection(),
+        key_rejected: feed.readiness.key_rejection_message(),
         isolation: feed.readiness.check(&swim).err().or_else(|| describe_local_send_error(&swim)),
         health_score: swim.diagnostics().health_score(),
         keys: keys.key_id_strings(),

@@ -1,6 +1,6 @@
 //! `swim keys`: lists and rotates the encryption keys of all members.
 
-mod key_report;
+mod key_responses;
 
 use std::collections::BTreeSet;
 use std::io::{self, Read};
@@ -23,7 +23,7 @@ use crate::daemon::{
 };
 use crate::print::{NameResolver, member_name, quote_if_needed};
 use crate::stderr;
-use key_report::ClusterKeyReport;
+use key_responses::ClusterKeyReport;
 
 /// The maximum number of bytes to read from standard input.
 const MAX_INPUT_LEN: u64 = 64 << 10;
@@ -120,7 +120,7 @@ fn read_or_generate_key(file: Option<&Path>) -> Result<String, CliError> {
         Some("-") => io::read_to_string(io::stdin().take(MAX_INPUT_LEN))
             .map(Zeroizing::new)
             .map_err(|error| error.to_string()),
-        _ => key_file::read_agent_secret(file).map_err(|error| error.to_string()),
+        _ => key_file::read_secret_for_agent(file).map_err(|error| error.to_string()),
     };
     let text = text.map_err(|error| CliError::Runtime(format!("{}: {error}", file.display())))?;
     let mut lines = text.lines().filter(|line| !line.trim_start().starts_with('#'));

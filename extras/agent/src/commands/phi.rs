@@ -92,7 +92,10 @@ pub async fn handle_phi(
 async fn stream_samples(mut monitor: Monitor, lines: &SseSender) -> Option<()> {
     let mut phi = monitor.phi();
     loop {
-        let level = PhiSample { phi, phi_8_after_ms: duration_to_ms(monitor.timeout(8.0).ok()?) };
+        let level = PhiSample {
+            phi,
+            phi_8_after_ms: duration_to_ms(monitor.timeout_for_threshold(8.0).ok()?),
+        };
         lines.send(&level).await.ok()?;
         let sent_at = Instant::now();
         while phi.floor() == level.phi.floor() && sent_at.elapsed() < REPEAT_INTERVAL {

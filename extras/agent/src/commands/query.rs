@@ -206,7 +206,7 @@ async fn forward_responses(
         }
     }
     let names = |members: Vec<MemberInfo>| members.iter().map(member_name).collect();
-    let mut unsupported = query.unsupported();
+    let mut unsupported = query.members_without_messaging();
     // List the members behind a gateway only if the query got no response at all. If there was a
     // response, the gateway has responded on their behalf.
     if responses > 0 || !unknown.is_empty() {
@@ -215,7 +215,7 @@ async fn forward_responses(
     let outcome = QuerySummary {
         responses,
         missing: names(query.missing()),
-        gone: names(query.departed_members()),
+        gone: names(query.departed_recipients()),
         unsupported: names(unsupported),
         unknown,
     };

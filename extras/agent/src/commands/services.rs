@@ -18,7 +18,7 @@ use super::{AgentTarget, print};
 use crate::cli_error::CliError;
 use crate::control::extractors::{ApiError, JsonBody};
 use crate::daemon::{
-    Agent, HealthTransitions, INITIAL_SYNC_TIMEOUT, ServiceDefinition, ServiceSelector,
+    Agent, HealthTransitionTimes, INITIAL_SYNC_TIMEOUT, ServiceDefinition, ServiceSelector,
 };
 use crate::print::{escape_unprintable, member_name};
 
@@ -195,7 +195,7 @@ struct HealthCheckReport {
 }
 
 impl ServiceInstanceStatus {
-    fn new(instance: &Instance, times: &HealthTransitions) -> Self {
+    fn new(instance: &Instance, times: &HealthTransitionTimes) -> Self {
         Self {
             service: instance.service.to_string(),
             member: member_name(&instance.member),
@@ -205,7 +205,7 @@ impl ServiceInstanceStatus {
             meta: instance.meta.clone(),
             checks: instance.checks.iter().cloned().map(HealthCheckReport::from).collect(),
             failing: instance.failing.clone(),
-            since_unix_ms: times.last_transition(instance.member.id, &instance.key),
+            since_unix_ms: times.last_transition_unix_ms(instance.member.id, &instance.key),
         }
     }
 }
@@ -279,7 +279,7 @@ pub async fn handle_change_services(
 
 fn list_instance_statuses(
     catalog: &Catalog,
-    times: &HealthTransitions,
+    times: &HealthTransitionTimes,
     is_listed: impl Fn(&Instance) -> bool,
 ) -> Vec<ServiceInstanceStatus> {
     let instances = catalog.services().with_failing().list();

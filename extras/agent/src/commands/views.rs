@@ -6,7 +6,7 @@ use axum::http::StatusCode;
 use serde::{Deserialize, Serialize};
 use swim_tokio::NodeId;
 use swim_tokio::views::{
-    Bootstrap, BootstrapError, BootstrapFailure, DiskStatus, View, Views, VoterStatus,
+    BootstrapError, BootstrapFailure, BootstrapMode, DiskStatus, View, Views, VoterStatus,
 };
 
 use super::AgentTarget;
@@ -55,7 +55,7 @@ pub struct ViewReport {
     /// The names of the view's members, oldest first.
     pub members: Vec<String>,
     pub voters: Vec<VoterReport>,
-    pub roles: Vec<RoleReport>,
+    pub roles: Vec<RoleLeaderReport>,
     /// The state of the disk that stores votes: `healthy`, `failed`, `hung`, or `unused` on a
     /// non-voter.
     pub disk: String,
@@ -70,7 +70,7 @@ pub struct VoterReport {
 }
 
 #[derive(Serialize, Deserialize)]
-pub struct RoleReport {
+pub struct RoleLeaderReport {
     pub name: String,
     pub leader: String,
     /// The candidates for the role, in the order in which they would lead.
@@ -125,7 +125,7 @@ pub async fn handle_bootstrap(
     State(agent): State<Agent>,
     JsonBody(BootstrapRequest { force }): JsonBody<BootstrapRequest>,
 ) -> Result<Json<BootstrapResponse>, ApiError> {
-    let purpose = if force { Bootstrap::Force } else { Bootstrap::First };
+    let purpose = if force { BootstrapMode::Force } else { BootstrapMode::First };
     match require_views_enabled(&agent)?.bootstrap(purpose).await {
         Ok(number) => Ok(Json(BootstrapResponse { number })),
         Err(BootstrapFailure::Rejected(BootstrapError::ViewExists { number })) => {
@@ -158,7 +158,7 @@ pub fn build_view_report(agent: &Agent, views: &Views, probed: &[VoterStatus]) -
     let role = |role: &str| {
         let leader = name(view?.leader(role)?);
         let candidates = view?.candidates(role).map(name).collect();
-        Some(RoleReport { name: role.to_owned(), leader, candidates })
+        Some(RoleLeaderReport { name: role.to_owned(), leader, candidates })
     };
     let disk = match views.disk_status() {
         DiskStatus::Healthy => "healthy",
@@ -191,7 +191,7 @@ fn format_report(report: &ViewReport) -> String {
     if let [only] = &report.voters[..] {
         rows.push(("warning", format!("{} is the only voter; it must not fail", only.name)));
     }
-    for RoleReport { name, leader, candidates } in &report.roles {
+    for RoleLeaderReport { name, leader, candidates } in &report.roles {
         let candidates = candidates.join(", ");
         rows.push(("role", format!("{name}: leader {leader}, candidates {candidates}")));
     }

@@ -76,7 +76,7 @@ impl MergedCommandLine {
     ///
     /// Returns an error that names the source if a setting from the environment or the config file
     /// is invalid.
-    pub fn read(command: Command) -> Result<Self, CliError> {
+    pub fn from_process_args(command: Command) -> Result<Self, CliError> {
         Self::parse(command)?
             .map_err(|error| explain_clap_error(&error).unwrap_or_else(|| error.exit()))
     }
@@ -85,7 +85,7 @@ impl MergedCommandLine {
     ///
     /// # Errors
     ///
-    /// Fails in the same cases as [`read`](Self::read).
+    /// Fails in the same cases as [`from_process_args`](Self::from_process_args).
     pub fn reload(&self) -> Result<Self, CliError> {
         Self::parse(self.command.clone())?
             .map_err(|error| CliError::Usage(summarize_clap_error(&error)))

@@ -14,7 +14,7 @@ use axum::http::{Method, StatusCode};
 use super::request::{ConsulError, QueryParameters};
 use crate::client::bearer_token::ReloadableToken;
 use crate::control::is_cross_site;
-use crate::daemon::sockets::AcceptedConnection;
+use crate::daemon::sockets::ConnectionIdentity;
 use crate::daemon::sockets::is_trusted_client;
 
 /// The HTTP header in which Consul clients send their token.
@@ -44,7 +44,7 @@ pub async fn authorize(
             ));
         }
     }
-    let Some(&connection @ AcceptedConnection { client, server, .. }) = head.extensions.get()
+    let Some(&connection @ ConnectionIdentity { client, server, .. }) = head.extensions.get()
     else {
         return Err(permission_denied("the address of the client is unknown"));
     };
@@ -87,7 +87,7 @@ mod tests {
 
     /// The client's socket does not belong to any local process.
     async fn is_allowed(method: &str, client: &str, query: &str, header: (&str, &str)) -> bool {
-        let connection = AcceptedConnection {
+        let connection = ConnectionIdentity {
             client: client.parse().unwrap(),
             server: "10.0.0.1:1".parse().unwrap(),
             #[cfg(target_os = "linux")]

@@ -22,7 +22,7 @@ const CONSUL_VERSION: &str = "1.8.0";
 
 /// A read endpoint that does not support blocking queries.
 #[derive(Clone, Copy)]
-pub enum ReadEndpoint {
+pub enum NonBlockingEndpoint {
     Datacenters,
     Leader,
     Peers,
@@ -56,7 +56,7 @@ pub enum WriteEndpoint {
 /// Returns an error if the agent has no such service, or has not yet received the member list.
 pub async fn handle_read(
     api: &ApiState,
-    endpoint: ReadEndpoint,
+    endpoint: NonBlockingEndpoint,
     name: &str,
     parameters: &QueryParameters,
 ) -> Result<Response, ConsulError> {
@@ -64,13 +64,13 @@ pub async fn handle_read(
     let local = swim.member(swim.id()).ok_or_else(ApiError::shutting_down)?;
     let node = Node::new(swim, &local, CreateModifyIndexes::new(0));
     let json = match endpoint {
-        ReadEndpoint::Datacenters => to_json(&json!([api.datacenter])),
+        NonBlockingEndpoint::Datacenters => to_json(&json!([api.datacenter])),
         // Clients ask for the leader to find out whether the catalog is available. Each agent
         // reports itself as the leader once it is ready.
-        ReadEndpoint::Leader if api.wait_for_catalog().await.is_err() => to_json(&json!("")),
-        ReadEndpoint::Leader => to_json(&json!(swim.advertised_addr())),
-        ReadEndpoint::Peers => to_json(&json!([swim.advertised_addr()])),
-        ReadEndpoint::Agent => to_json(&json!({
+        NonBlockingEndpoint::Leader if api.wait_for_catalog().await.is_err() => to_json(&json!("")),
+        NonBlockingEndpoint::Leader => to_json(&json!(swim.advertised_addr())),
+        NonBlockingEndpoint::Peers => to_json(&json!([swim.advertised_addr()])),
+        NonBlockingEndpoint::Agent => to_json(&json!({
             "Config": {
                 "Datacenter": api.datacenter,
                 "NodeName": node.name,
@@ -83,26 +83,26 @@ pub async fn handle_read(
             "Stats": { "build": { "version": CONSUL_VERSION, "revision": "swim" } },
             "Meta": node.meta,
         })),
-        ReadEndpoint::Members => {
+        NonBlockingEndpoint::Members => {
             api.wait_for_catalog().await?;
             to_json(&Value::from_iter(swim.members().iter().map(|it| member_json(api, it))))
         }
-        ReadEndpoint::Services => {
+        NonBlockingEndpoint::Services => {
             let services = local_services(api).await;
             to_json(&BTreeMap::from_iter(services.iter().map(|it| (&it.id, it.to_json()))))
         }
-        ReadEndpoint::Service => {
+        NonBlockingEndpoint::Service => {
             let found = local_services(api).await.into_iter().find(|service| service.id == name);
             let reason = format!("unknown service ID: {name}");
             to_json(&found.ok_or_else(|| ConsulError::not_found(reason))?.to_json())
         }
-        ReadEndpoint::Checks => {
+        NonBlockingEndpoint::Checks => {
             let services = local_services(api).await;
             let checks = services.iter().flat_map(|service| service.checks(&node));
             to_json(&BTreeMap::from_iter(checks.map(|check| (check.check_id, check))))
         }
-        ReadEndpoint::HealthByName | ReadEndpoint::HealthById => {
-            let is_by_id = matches!(endpoint, ReadEndpoint::HealthById);
+        NonBlockingEndpoint::HealthByName | NonBlockingEndpoint::HealthById => {
+            let is_by_id = matches!(endpoint, NonBlockingEndpoint::HealthById);
             return service_health_response(
                 local_services(api).await,
                 &node,

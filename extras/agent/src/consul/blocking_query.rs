@@ -125,7 +125,7 @@ impl ApiState {
         } else {
             self.wait_for_catalog().await?;
         }
-        self.read_queue.wait_for_turn().await;
+        self.read_queue.throttle_expensive_request().await;
         let mut source = lock(source);
         // Refresh first, so that a client always reads its own writes.
         source.refresh();

@@ -133,7 +133,7 @@ impl TopicIndexes {
     /// Returns the index for the next change. It is higher than all earlier indexes, even if the
     /// system clock was set back.
     pub fn next_index(&self) -> u64 {
-        make_consul_index(now_unix_ms().max(index_timestamp(self.last_index) + 1), 0)
+        make_consul_index(now_unix_ms().max(timestamp_of_index(self.last_index) + 1), 0)
     }
 
     /// Records a change to `topic`. The timestamp in `index` must be later than the timestamps of
@@ -194,11 +194,12 @@ impl ResponseVersion {
     /// differs from this one. The result is higher than `client_index` unless that value is
     /// implausibly large, so a client never sees its index decrease.
     pub fn next_index_for_client(&self, client_index: u64) -> u64 {
-        if self.index > client_index || index_timestamp(client_index) >= index_timestamp(MAX_INDEX)
+        if self.index > client_index
+            || timestamp_of_index(client_index) >= timestamp_of_index(MAX_INDEX)
         {
             return self.index;
         }
-        make_consul_index(index_timestamp(client_index) + 1, self.index)
+        make_consul_index(timestamp_of_index(client_index) + 1, self.index)
     }
 }
 
@@ -207,7 +208,7 @@ pub fn make_consul_index(unix_ms: u64, digest: u64) -> u64 {
     (unix_ms << TAG_BITS) | (digest & TAG_MASK)
 }
 
-pub fn index_timestamp(index: u64) -> u64 {
+pub fn timestamp_of_index(index: u64) -> u64 {
     index >> TAG_BITS
 }
 

@@ -15,8 +15,8 @@ use swim_tokio::{KvError, KvStore, KvWatch, Swim, Value};
 
 use super::ApiState;
 use super::change_index::{
-    BlockingQuerySource, ResponseVersion, TopicIndexes, WatchTopic, digest, index_timestamp,
-    make_consul_index,
+    BlockingQuerySource, ResponseVersion, TopicIndexes, WatchTopic, digest, make_consul_index,
+    timestamp_of_index,
 };
 use super::json_types::{json_response, to_json, with_index_headers};
 use super::request::{ConsulError, QueryParameters};
@@ -41,11 +41,11 @@ const ABSENT_DIGEST: u64 = 0;
 pub struct KvMirror {
     values: KvStore,
     watch: KvWatch,
-    pairs: BTreeMap<Arc<str>, KvPair>,
+    pairs: BTreeMap<Arc<str>, IndexedValue>,
     indexes: TopicIndexes,
 }
 
-struct KvPair {
+struct IndexedValue {
     value: Arc<[u8]>,
     /// The key's Consul index. It is derived from the value and its timestamp, so it is the same on
     /// all agents and after a restart. Writing the same bytes again does not change the index.
@@ -117,14 +117,14 @@ impl KvMirror {
     fn pairs_with_prefix<'s>(
         &'s self,
         prefix: &'s str,
-    ) -> impl Iterator<Item = (&'s str, &'s KvPair)> {
+    ) -> impl Iterator<Item = (&'s str, &'s IndexedValue)> {
         let later = self.pairs.range::<str, _>((Bound::Included(prefix), Bound::Unbounded));
         later.map(|(key, pair)| (&**key, pair)).take_while(move |(key, _)| key.starts_with(prefix))
     }
 
     /// Returns the version of a single key. As in Consul, the index of a key is its `ModifyIndex`.
     fn key_version(&self, key: &str, topic_index: u64) -> ResponseVersion {
-        if let Some(KvPair { index, .. }) = self.pairs.get(key) {
+        if let Some(IndexedValue { index, .. }) = self.pairs.get(key) {
             return ResponseVersion { index: *index, digest: *index, topic_index };
         }
         let removed_at =
@@ -145,7 +145,7 @@ impl BlockingQuerySource for KvMirror {
         if changes.is_empty() {
             return;
         }
-        let last_time = index_timestamp(self.indexes.last_index());
+        let last_time = timestamp_of_index(self.indexes.last_index());
         let next = self.indexes.next_index();
         for Value { key, value, time, .. } in changes.added.into_iter().chain(changes.changed) {
             let previous = self.pairs.get(&key);
@@ -154,7 +154,8 @@ impl BlockingQuerySource for KvMirror {
             }
             // Two writers can write in the same millisecond, so force the timestamp to increase.
             let time = time.max(
-                previous.map_or(INITIAL_TIMESTAMP_MS, |previous| index_timestamp(previous.index))
+                previous
+                    .map_or(INITIAL_TIMESTAMP_MS, |previous| timestamp_of_index(previous.index))
                     + 1,
             );
             let index = make_consul_index(time, digest([&*value]));
@@ -163,7 +164,7 @@ impl BlockingQuerySource for KvMirror {
             // both keys still increases.
             self.indexes
                 .record_change(WatchTopic::Name(&key), if time > last_time { index } else { next });
-            self.pairs.insert(key, KvPair { value, index });
+            self.pairs.insert(key, IndexedValue { value, index });
         }
         for Value { key, .. } in changes.removed {
             self.pairs.remove(&key);
@@ -337,7 +338,7 @@ pub async fn handle_delete(
 }
 
 impl<'a> KvPairJson<'a> {
-    fn new(key: &'a str, KvPair { value, index }: &KvPair) -> Self {
+    fn new(key: &'a str, IndexedValue { value, index }: &IndexedValue) -> Self {
         let index = *index;
         let value = (!value.is_empty()).then(|| Base64::encode_string(value));
         Self { lock_index: 0, key, flags: 0, value, create_index: index, modify_index: index }

@@ -199,7 +199,7 @@ fn check_from_fields(mut fields: UnconsumedJsonFields) -> Result<Check, String> 
 
 fn parse_http_options(fields: &mut UnconsumedJsonFields) -> Result<HttpOptions, String> {
     let mut options = HttpOptions { body: fields.take_string("body")?, ..HttpOptions::default() };
-    options.set_method(&fields.take_string("method")?);
+    options.set_http_method(&fields.take_string("method")?);
     options.no_redirects = match fields.take("disableredirects") {
         Value::Null => false,
         value => value.as_bool().ok_or_else(|| type_error("DisableRedirects", "true or false"))?,

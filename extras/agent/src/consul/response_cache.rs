@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use axum::body::Bytes;
 
-use super::change_index::{ResponseVersion, digest, index_timestamp, make_consul_index};
+use super::change_index::{ResponseVersion, digest, make_consul_index, timestamp_of_index};
 use super::request::ConsulError;
 
 /// When the cached bodies exceed this many bytes, all bodies are evicted. Their versions are kept.
@@ -51,7 +51,7 @@ impl ResponseCache {
         self.evict_if_full();
         let body = render()?;
         let digest = digest_ignoring_indexes(&body);
-        let mut index = make_consul_index(index_timestamp(topic_index), digest);
+        let mut index = make_consul_index(timestamp_of_index(topic_index), digest);
         if let Some((previous, previous_body)) = self.entries.get(&query) {
             self.bodies_len -= previous_body.as_ref().map_or(0, Bytes::len);
             if previous.digest == digest {

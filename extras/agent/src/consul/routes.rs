@@ -9,7 +9,7 @@ use axum::response::Response;
 use percent_encoding::percent_decode_str;
 use swim_services::CheckStatus::{Critical, Passing, Warning};
 
-use super::agent_api::{self, ReadEndpoint, WriteEndpoint};
+use super::agent_api::{self, NonBlockingEndpoint, WriteEndpoint};
 use super::catalog_api::{self, CatalogEndpoint};
 use super::request::{ConsulError, QueryParameters};
 use super::{ApiState, access_control, kv_api, response_memory_limit};
@@ -19,7 +19,7 @@ use crate::control::extractors::{ApiError, RawBody};
 #[derive(Clone, Copy)]
 enum Route {
     Catalog(CatalogEndpoint),
-    Read(ReadEndpoint),
+    Read(NonBlockingEndpoint),
     Write(WriteEndpoint),
 }
 
@@ -32,7 +32,7 @@ const HEALTH_PARAMETERS: &[&str] = &["near", "node-meta", "tag", "passing"];
 /// Each supported path under `/v1/`, with the query parameters that it accepts. A path that ends
 /// with `/` is followed by a name or ID.
 const ROUTES: &[(&str, Route, &[&str])] = &[
-    ("catalog/datacenters", Route::Read(ReadEndpoint::Datacenters), &[]),
+    ("catalog/datacenters", Route::Read(NonBlockingEndpoint::Datacenters), &[]),
     ("catalog/nodes", Route::Catalog(CatalogEndpoint::Nodes), LIST_PARAMETERS),
     ("catalog/node/", Route::Catalog(CatalogEndpoint::Node), &[]),
     ("catalog/node-services/", Route::Catalog(CatalogEndpoint::NodeServices), &[]),
@@ -42,15 +42,15 @@ const ROUTES: &[(&str, Route, &[&str])] = &[
     ("health/checks/", Route::Catalog(CatalogEndpoint::ServiceChecks), LIST_PARAMETERS),
     ("health/node/", Route::Catalog(CatalogEndpoint::NodeChecks), &[]),
     ("health/state/", Route::Catalog(CatalogEndpoint::ChecksWithStatus), LIST_PARAMETERS),
-    ("status/leader", Route::Read(ReadEndpoint::Leader), &[]),
-    ("status/peers", Route::Read(ReadEndpoint::Peers), &[]),
-    ("agent/self", Route::Read(ReadEndpoint::Agent), &[]),
-    ("agent/members", Route::Read(ReadEndpoint::Members), &[]),
-    ("agent/services", Route::Read(ReadEndpoint::Services), &[]),
-    ("agent/service/", Route::Read(ReadEndpoint::Service), &[]),
-    ("agent/checks", Route::Read(ReadEndpoint::Checks), &[]),
-    ("agent/health/service/name/", Route::Read(ReadEndpoint::HealthByName), &["format"]),
-    ("agent/health/service/id/", Route::Read(ReadEndpoint::HealthById), &["format"]),
+    ("status/leader", Route::Read(NonBlockingEndpoint::Leader), &[]),
+    ("status/peers", Route::Read(NonBlockingEndpoint::Peers), &[]),
+    ("agent/self", Route::Read(NonBlockingEndpoint::Agent), &[]),
+    ("agent/members", Route::Read(NonBlockingEndpoint::Members), &[]),
+    ("agent/services", Route::Read(NonBlockingEndpoint::Services), &[]),
+    ("agent/service/", Route::Read(NonBlockingEndpoint::Service), &[]),
+    ("agent/checks", Route::Read(NonBlockingEndpoint::Checks), &[]),
+    ("agent/health/service/name/", Route::Read(NonBlockingEndpoint::HealthByName), &["format"]),
+    ("agent/health/service/id/", Route::Read(NonBlockingEndpoint::HealthById), &["format"]),
     ("agent/service/register", Route::Write(WriteEndpoint::Register), &["replace-existing-checks"]),
     ("agent/service/deregister/", Route::Write(WriteEndpoint::Deregister), &[]),
     ("agent/service/maintenance/", Route::Write(WriteEndpoint::Maintenance), &["enable", "reason"]),
@@ -128,7 +128,7 @@ pub async fn handle_request(
         Route::Catalog(list) => catalog_api::handle_request(api, list, name, &parameters).await,
         Route::Read(endpoint) => {
             let _permit = api.try_acquire_read_permit()?;
-            api.read_queue.wait_for_turn().await;
+            api.read_queue.throttle_expensive_request().await;
             let response = agent_api::handle_read(api, endpoint, name, &parameters).await?;
             response_memory_limit::check_memory_limit(response.body().size_hint().lower())?;
             Ok(response)

@@ -27,7 +27,7 @@ use tokio_io_timeout::TimeoutWriter;
 
 use super::extractors::ApiError;
 use crate::client::endpoint::Connection;
-use crate::daemon::sockets::AcceptedConnection;
+use crate::daemon::sockets::ConnectionIdentity;
 
 /// The maximum number of concurrent quick requests, which only read local state. Additional
 /// requests wait, typically for milliseconds.
@@ -64,7 +64,7 @@ pub enum Listener {
 }
 
 impl Listener {
-    async fn accept(&self) -> io::Result<(Connection, Option<AcceptedConnection>)> {
+    async fn accept(&self) -> io::Result<(Connection, Option<ConnectionIdentity>)> {
         Ok(match self {
             #[cfg(unix)]
             Self::Unix(listener) => (Box::new(listener.accept().await?.0), None),
@@ -72,7 +72,7 @@ impl Listener {
                 let (stream, client) = listener.accept().await?;
                 // Disable Nagle's algorithm, because events are small and must not be delayed.
                 stream.set_nodelay(true)?;
-                let ends = AcceptedConnection {
+                let ends = ConnectionIdentity {
                     client,
                     server: stream.local_addr()?,
                     #[cfg(target_os = "linux")]
@@ -137,7 +137,7 @@ impl ConnectionLimits {
 impl ExpensiveRequestQueue {
     /// Waits until it is the caller's turn to run an expensive request. The turn ends at the
     /// caller's next `await`. Cancel safe.
-    pub async fn wait_for_turn(&self) {
+    pub async fn throttle_expensive_request(&self) {
         let _queue = self.0.lock().await;
         // The runtime polls its sockets and timers before it resumes a task that has yielded.
         yield_now().await;
@@ -224,7 +224,7 @@ impl ConnectedClients {
 #[derive(Clone)]
 struct ClientConnection {
     router: TowerToHyperService<Router>,
-    ends: Option<AcceptedConnection>,
+    ends: Option<ConnectionIdentity>,
     limits: ConnectionLimits,
     permit: Arc<Mutex<OwnedSemaphorePermit>>,
     is_idle: Arc<AtomicBool>,
@@ -279,7 +279,7 @@ impl ClientConnection {
             Some((quick, queue)) => {
                 // The semaphore is never closed.
                 let permit = quick.acquire().await.ok();
-                queue.wait_for_turn().await;
+                queue.throttle_expensive_request().await;
                 permit
             }
             None => None,
@@ -348,7 +348,7 @@ mod tests {
         for _ in 0..1_000 {
             let (queue, served) = (Arc::clone(&queue), Arc::clone(&served));
             tokio::spawn(async move {
-                queue.wait_for_turn().await;
+                queue.throttle_expensive_request().await;
                 served.add_permits(1);
             });
         }

@@ -53,7 +53,7 @@ impl AdvertiseAddress {
             let advice = "check the name, or use an IP address";
             CliError::Runtime(format!("--advertise {host}: {reason}; {advice}"))
         };
-        let found = host.addresses().await;
+        let found = host.resolve().await;
         let found = found.map_err(|error| failure(&format!("cannot resolve: {error}")))?;
         let usable = found.into_iter().filter(|address| bind.is_ipv6() || address.is_ipv4());
         let best = usable.min_by_key(|address| (address.ip().is_loopback(), address.is_ipv6()));

@@ -9,7 +9,7 @@ mod event_printer;
 mod fd_budget;
 mod feed;
 mod handlers;
-mod health_transitions;
+mod health_transition_times;
 mod leader_campaigns;
 mod persistent_map;
 mod phi_monitors;
@@ -39,7 +39,7 @@ pub use fd_budget::ListenerConnectionLimits;
 pub use feed::member_history::{HistoryEntry, HistoryEvent};
 pub use feed::{EventFeed, INITIAL_SYNC_TIMEOUT};
 pub use handlers::{HandlerArgs, Handlers, MAX_ENV_VAR_LEN, kill_all_commands};
-pub use health_transitions::HealthTransitions;
+pub use health_transition_times::HealthTransitionTimes;
 pub use leader_campaigns::{CampaignState, Campaigns};
 pub use persistent_map::{ChangeError, ChangeSet};
 pub use phi_monitors::{MonitorArgs, PhiMonitors};
@@ -54,7 +54,7 @@ pub use sources::EventSources;
 pub use suspend_detector::SuspendDetector;
 pub use swim_builtin_queries::mirrored_members::is_mirrored;
 pub use swim_builtin_queries::{
-    AbsentMember, KEYS_QUERY, KEYS_RESERVED_ERROR, KeyRequest, KeyResponse, KeyRotationStep,
+    DepartedMember, KEYS_QUERY, KEYS_RESERVED_ERROR, KeyRequest, KeyResponse, KeyRotationStep,
     KeyStore, RTT_QUERY, Responder, UNKNOWN_QUERY_RESPONSE, fetch_missed_keys_on_rejoin, key_store,
     mirrored_members, parse_bind_address, parse_key_id,
 };
@@ -70,7 +70,7 @@ pub struct Agent {
     pub tags: SavedTags,
     pub state: SavedStateEntries,
     pub services: LocalServices,
-    pub health_transitions: HealthTransitions,
+    pub health_transitions: HealthTransitionTimes,
     pub stats: stats::StatsRecorder,
     pub handlers: Handlers,
     pub monitors: PhiMonitors,

@@ -69,7 +69,7 @@ impl ViewsArgs {
 /// quorum.
 pub async fn log_view_status(views: Views) {
     const NEW_VOTER: &str = "this agent starts as a new voter";
-    match views.restored() {
+    match views.restore_outcome() {
         RestoreOutcome::Intact => tracing::info!("the saved votes are intact"),
         RestoreOutcome::Missing => tracing::info!("there are no saved votes"),
         RestoreOutcome::Foreign => {

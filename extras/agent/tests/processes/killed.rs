@@ -113,7 +113,9 @@ fn suspect(agent: SocketAddr, first: u32, duration: Duration) {
         let header = Header { label, sender, incarnation: Incarnation::new(0), period: 0 };
         let mut writer = PacketWriter::new(&mut buffer, &header).unwrap();
         let state = MemberState::new(Incarnation::new(incarnation), Status::Suspect);
-        assert!(writer.write_update(&Update::<SocketAddr>::state(NodeId::from_name(NAME), state)));
+        assert!(
+            writer.write_update(&Update::<SocketAddr>::from_state(NodeId::from_name(NAME), state))
+        );
         let len = writer.finish();
         socket.send_to(&buffer[..len], agent).unwrap();
         if started.elapsed() > duration {

@@ -351,7 +351,7 @@ async fn resolve_seeds_periodically(seeds: Vec<Seed>, found: mpsc::Sender<Socket
     loop {
         let mut delay = LOOKUP_INTERVAL;
         for seed in &seeds {
-            match seed.addresses().await {
+            match seed.resolve().await {
                 Ok(addresses) => {
                     for address in addresses {
                         if found.send(address).await.is_err() {

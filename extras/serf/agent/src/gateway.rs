@@ -2,8 +2,8 @@
 //! members of each into the other.
 
 mod mirrored_member_limit;
-mod query_handler;
 mod skipped_members;
+mod swim_query_responder;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem::take;
@@ -24,8 +24,8 @@ use crate::event_printer::event_name_and_fields;
 use crate::signals::{self, SighupListener};
 use crate::value_parsers::parse_bind_address;
 use mirrored_member_limit::MirroredMemberLimit;
-use query_handler::QueryHandler;
 use skipped_members::SkippedMemberWarnings;
+use swim_query_responder::QueryHandler;
 
 /// How often the mirrored members are reconciled with the member lists of both clusters.
 const RECONCILE_INTERVAL: Duration = Duration::from_millis(200);

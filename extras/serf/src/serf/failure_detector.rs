@@ -9,8 +9,8 @@ use std::time::Duration;
 use swim_protocol::Instant;
 
 use super::address_verification::VERIFICATION_INTERVAL;
-use super::crash_watchdog::CrashEvidence;
 use super::member_table::MemberRow;
+use super::peer_crash_detector::CrashEvidence;
 use super::{Serf, encode_memberlist_message};
 use crate::wire::memberlist::{Accusation, MIN_NACK_VERSION, Message, Ping};
 use crate::wire::stream::NodeState;

@@ -68,7 +68,7 @@ impl Serf {
 
     /// Returns the reason, if any, why this member must not join the cluster that `table`
     /// describes.
-    pub(super) fn find_join_error(&self, table: PushPull<'_>) -> Option<JoinError> {
+    pub(super) fn find_join_conflict(&self, table: PushPull<'_>) -> Option<JoinError> {
         if let Some(address) = self.find_name_conflict(table) {
             return Some(JoinError::NameTaken(address));
         }

@@ -5,8 +5,8 @@ use std::net::SocketAddr;
 
 use swim_protocol::Instant;
 
-use super::crash_watchdog::CrashEvidence;
 use super::event::{JoinError, TcpRequestError};
+use super::peer_crash_detector::CrashEvidence;
 use super::{Serf, encode_memberlist_message};
 use crate::wire::envelope::DecodeError;
 use crate::wire::memberlist::{MIN_TCP_PING_VERSION, Message};
@@ -23,7 +23,7 @@ pub struct ConnectionId(u64);
 ///
 /// Connect and write `request`. Then read from the connection, and call [`Serf::handle_response`]
 /// with all bytes received so far. If there is no response within ten seconds, call
-/// [`Serf::handle_connect_error`].
+/// [`Serf::handle_connection_error`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConnectRequest {
     /// The ID of the connection.
@@ -103,7 +103,12 @@ impl Serf {
     }
 
     /// Reports that an outbound connection failed before a complete response arrived.
-    pub fn handle_connect_error(&mut self, id: ConnectionId, error: TcpRequestError, now: Instant) {
+    pub fn handle_connection_error(
+        &mut self,
+        id: ConnectionId,
+        error: TcpRequestError,
+        now: Instant,
+    ) {
         self.handle_connection_result(id, Err(JoinError::Connect(error)), now);
     }
 
@@ -172,7 +177,7 @@ impl Serf {
         });
         match (purpose, response) {
             (ConnectionPurpose::JoinPrecheck, Ok(StreamMessage::PushPull(table))) => {
-                match self.find_join_error(table) {
+                match self.find_join_conflict(table) {
                     Some(reason) => self.report_join_failure(to, reason),
                     None if self.leave.is_some() => {}
                     None => self.start_push_pull(to, true),

@@ -109,7 +109,7 @@ impl<M: Memory> LogStore<M> {
 
     /// Evicts the oldest received messages until a quarter of the store is free.
     pub(super) fn evict_old_messages(&mut self, now: Timestamp) {
-        let target_len = (self.memory.max_store() / 4).saturating_mul(3);
+        let target_len = (self.memory.max_remote_log_bytes() / 4).saturating_mul(3);
         let mut age = MAX_AGE.as_millis();
         loop {
             self.remote_bytes = self.count_remote_bytes();

@@ -166,7 +166,7 @@ impl<M: Memory> Messages<M> {
     ) -> Option<NodeId> {
         let (attempts, log) = (announcement.attempts, announcement.log);
         if let LogKind::Direct(reader) = log.kind {
-            let is_waiting = self.unconfirmed.as_slice().iter().any(|send| send.belongs_to(log));
+            let is_waiting = self.unconfirmed.as_slice().iter().any(|send| send.is_in_log(log));
             return Some(reader).filter(|_| is_waiting);
         }
         let next = self.ring_successor(members).filter(|_| attempts < MAX_ATTEMPTS);

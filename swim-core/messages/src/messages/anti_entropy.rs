@@ -106,7 +106,7 @@ impl<M: Memory> Messages<M> {
         &Digest { cookie, proof, bucket, ref sums }: &Digest,
     ) {
         let from = received.sender;
-        self.handle_response_header(from, ResponseHeader { cookie, ..ResponseHeader::default() });
+        self.record_cookie_and_rtt(from, ResponseHeader { cookie, ..ResponseHeader::default() });
         let is_verified = members.check_cookie(from, proof.0, self.now);
         let group = self.digest_limiters.get_mut(from.sort_key() as u32 as usize % LIMITER_GROUPS);
         if !group.is_some_and(|limiter| limiter.try_acquire(self.now)) {
@@ -158,7 +158,7 @@ impl<M: Memory> Messages<M> {
             is_equal = false;
             let have = QueuedFrame {
                 to: from,
-                content: UnencodedFrame::have(log.id, PullRequestId::default()),
+                content: UnencodedFrame::new_have(log.id, PullRequestId::default()),
             };
             self.stats.outbox_full.inc_if(!self.outbox.push(have));
         }

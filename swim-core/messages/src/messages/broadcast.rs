@@ -8,7 +8,7 @@ use swim_protocol::storage::List;
 use crate::event::SendError;
 use crate::log_buffer::Buffer;
 use crate::log_id::{LogId, LogKind};
-use crate::log_record::{Kind, MAX_HEADER_LEN};
+use crate::log_record::{MAX_HEADER_LEN, PayloadKind};
 use crate::storage_backends::Memory;
 use crate::timestamp::Timestamp;
 
@@ -26,7 +26,7 @@ impl<M: Memory> Messages<M> {
     /// Returns [`SendError::TooLong`] if the message is larger than the send buffer, and
     /// [`SendError::Full`] if too many messages were sent in a short time.
     pub fn broadcast(&mut self, message: &[u8], now: Instant) -> Result<(), SendError> {
-        self.broadcast_as(Kind::Message, message, now)
+        self.broadcast_as(PayloadKind::Message, message, now)
     }
 
     /// Broadcasts a message with the given payload type to all members.
@@ -36,7 +36,7 @@ impl<M: Memory> Messages<M> {
     /// Returns the same errors as [`broadcast`](Self::broadcast).
     pub fn broadcast_as(
         &mut self,
-        kind: Kind,
+        kind: PayloadKind,
         message: &[u8],
         now: Instant,
     ) -> Result<(), SendError> {
@@ -63,7 +63,7 @@ impl<M: Memory> Messages<M> {
     pub(super) fn append_to_local_log(
         &mut self,
         kind: LogKind,
-        message: (Kind, &[u8]),
+        message: (PayloadKind, &[u8]),
         now: Instant,
     ) -> Result<Range<u64>, SendError> {
         self.now = now;
@@ -77,7 +77,7 @@ impl<M: Memory> Messages<M> {
         let start = if kind.is_direct() { self.direct_end } else { 0 };
         let sends = self.unconfirmed.as_slice();
         let is_evictable =
-            |id: LogId| id.kind.is_direct() && !sends.iter().any(|send| send.belongs_to(id));
+            |id: LogId| id.kind.is_direct() && !sends.iter().any(|send| send.is_in_log(id));
         let log = self
             .logs
             .get_or_create_local_log(id, start, is_evictable)

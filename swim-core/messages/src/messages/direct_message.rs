@@ -8,7 +8,7 @@ use swim_protocol::{Instant, Members, NodeId};
 use crate::event::{Event, Receipt, SendError};
 use crate::layer_kind::CAPABILITY;
 use crate::log_id::{LogId, LogKind};
-use crate::log_record::Kind;
+use crate::log_record::PayloadKind;
 use crate::storage_backends::Memory;
 
 use super::Messages;
@@ -26,7 +26,7 @@ pub(super) struct UnconfirmedMessage {
 
 impl UnconfirmedMessage {
     /// Returns `true` if the message belongs to the given local log.
-    pub(super) fn belongs_to(&self, log: LogId) -> bool {
+    pub(super) fn is_in_log(&self, log: LogId) -> bool {
         log.kind == LogKind::Direct(self.receipt.to)
     }
 }
@@ -49,7 +49,7 @@ impl<M: Memory> Messages<M> {
         &mut self,
         members: &dyn Members,
         to: NodeId,
-        message: (Kind, &[u8]),
+        message: (PayloadKind, &[u8]),
         timeout: Duration,
         now: Instant,
     ) -> Result<Receipt, SendError> {
@@ -81,10 +81,14 @@ impl<M: Memory> Messages<M> {
             let free = max.saturating_sub(all);
             free > 0 && (used == 0 || used < free)
         };
-        let waiting = self.unconfirmed.as_slice().iter().filter(|send| send.belongs_to(log));
+        let waiting = self.unconfirmed.as_slice().iter().filter(|send| send.is_in_log(log));
         let bytes = self.logs.buffered_len(log).saturating_add(len);
         is_fair(waiting.count(), self.unconfirmed.len(), self.unconfirmed.max_len())
-            && is_fair(bytes, self.logs.total_local_bytes(), self.logs.memory.max_store())
+            && is_fair(
+                bytes,
+                self.logs.total_local_bytes(),
+                self.logs.memory.max_remote_log_bytes(),
+            )
     }
 
     /// Returns `true` if the message has been neither [delivered](Event::Delivered) nor [timed
@@ -104,13 +108,13 @@ impl<M: Memory> Messages<M> {
             (self.local_log_id(LogKind::Direct(receipt.to)), end.saturating_sub(start));
         if sends
             .iter()
-            .any(|send| send.belongs_to(log) && send.start >= start && send.is_transmitted)
+            .any(|send| send.is_in_log(log) && send.start >= start && send.is_transmitted)
         {
             return false;
         }
         self.unconfirmed.remove_first_matching(|send| send.receipt == receipt);
         let sends = self.unconfirmed.as_mut_slice().iter_mut();
-        for later in sends.filter(|send| send.belongs_to(log) && send.start > start) {
+        for later in sends.filter(|send| send.is_in_log(log) && send.start > start) {
             later.start = later.start.saturating_sub(len);
             later.end = later.end.saturating_sub(len);
         }
@@ -119,7 +123,7 @@ impl<M: Memory> Messages<M> {
         }
         let end = self.logs.end_position(log);
         if let Some(announcement) = self.announcement_mut(log) {
-            announcement.truncate(end);
+            announcement.lower_announced_end(end);
         }
         true
     }
@@ -127,13 +131,13 @@ impl<M: Memory> Messages<M> {
     /// Records that the bytes of a direct log up to `end` have been written to a packet.
     pub(super) fn mark_transmitted(&mut self, log: LogId, end: u64) {
         let sends = self.unconfirmed.as_mut_slice().iter_mut();
-        let sends = sends.filter(|send| send.belongs_to(log) && send.start < end);
+        let sends = sends.filter(|send| send.is_in_log(log) && send.start < end);
         sends.for_each(|send| send.is_transmitted = true);
     }
 
     /// Reports the direct messages up to position `next` as delivered, and discards them.
     pub(super) fn report_direct_messages_delivered(&mut self, log: LogId, next: u64) {
-        let is_confirmed = |send: &UnconfirmedMessage| send.belongs_to(log) && send.end <= next;
+        let is_confirmed = |send: &UnconfirmedMessage| send.is_in_log(log) && send.end <= next;
         while let Some(position) = self.unconfirmed.as_slice().iter().position(is_confirmed)
             && let Some(send) = self.unconfirmed.remove(position)
         {
@@ -151,7 +155,7 @@ impl<M: Memory> Messages<M> {
             if !self.cancel(expired.receipt) {
                 self.unconfirmed.remove_first_matching(|send| send.receipt == expired.receipt);
                 let log = self.local_log_id(LogKind::Direct(expired.receipt.to));
-                let others = self.unconfirmed.as_slice().iter().filter(|send| send.belongs_to(log));
+                let others = self.unconfirmed.as_slice().iter().filter(|send| send.is_in_log(log));
                 let first = others.map(|send| send.start).min();
                 self.logs.discard_up_to(log, first.unwrap_or(expired.end));
             }

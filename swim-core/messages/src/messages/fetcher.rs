@@ -3,7 +3,7 @@
 use swim_protocol::storage::Counter;
 use swim_protocol::{Members, NodeId};
 
-use crate::advertisement_comparison::{LogReadStage, PeerAdvertisement};
+use crate::advertisement_comparison::{LogReadMode, PeerAdvertisement};
 use crate::fetch_policy::{
     FetchAction, FetchPolicyInput, FetchTarget, FetchTrigger, MAX_IMMEDIATE_RETRIES, next_action,
 };
@@ -56,7 +56,7 @@ impl<M: Memory> Messages<M> {
             return self.end_fetch(id);
         };
         let Some(fetch) = self.fetches.get_mut(id) else { return };
-        if log.stage == LogReadStage::Reading {
+        if log.stage == LogReadMode::Reading {
             // Unless a log is being read, none of its bytes are stored, and its end position only
             // reflects what peers have advertised.
             fetch.retain_sources(|source| source.next > log.next_position());
@@ -168,7 +168,7 @@ impl<M: Memory> Messages<M> {
     /// Stops fetching a log, and discards the bytes that were received out of order.
     pub(super) fn end_fetch(&mut self, id: LogId) {
         let _ = self.fetches.remove(id);
-        self.logs.update_remote_log(id, |log| log.truncate(log.next_position()));
+        self.logs.update_remote_log(id, |log| log.truncate_after(log.next_position()));
     }
 
     /// Stores received log data, and requests the next range if more is missing.
@@ -314,7 +314,7 @@ impl<M: Memory> Messages<M> {
 
     /// Stores the peer's cookie for the next request, and measures the peer's response time.
     /// Knowing the response time avoids retransmitting requests whose responses are only delayed.
-    pub(super) fn handle_response_header(&mut self, from: NodeId, reply: ResponseHeader) {
+    pub(super) fn record_cookie_and_rtt(&mut self, from: NodeId, reply: ResponseHeader) {
         let response_time = reply.request_id.elapsed(self.now, self.request_id_secret);
         self.senders.update_cookie_and_rtt(from, reply.cookie, response_time);
     }
@@ -327,7 +327,7 @@ impl<M: Memory> Messages<M> {
         from: NodeId,
         reply: ResponseHeader,
     ) {
-        self.handle_response_header(from, reply);
+        self.record_cookie_and_rtt(from, reply);
         let Some(fetch) = self.fetches.find_by_request(from, reply.request_id) else { return };
         // Two nodes that disagree about the cookie must not exchange packets in a tight loop.
         if fetch.attempts < MAX_IMMEDIATE_RETRIES {

@@ -5,7 +5,7 @@ use swim_protocol::storage::Counter;
 use swim_protocol::{AcceptedPacket, Frame, Instant, Members, NodeId};
 
 use crate::advertisement_comparison::{
-    AdvertisementAction, LocalCopySummary, LogReadStage, PeerAdvertisement, compare_advertisement,
+    AdvertisementAction, LocalCopySummary, LogReadMode, PeerAdvertisement, compare_advertisement,
 };
 use crate::event::Event;
 use crate::fetch_table::FetchSource;
@@ -40,7 +40,7 @@ impl<M: Memory> Messages<M> {
         if from == self.id || self.frames_for_layer(received).next().is_none() {
             return;
         }
-        if Duration::from_std(members.stall_delay(now)) > MAX_BACKLOG {
+        if Duration::from_std(members.stall_queueing_delay(now)) > MAX_BACKLOG {
             return self.stats.packets_stalled.inc();
         }
         // Reject replayed packets, because a replayed request would trigger its large response
@@ -109,7 +109,7 @@ impl<M: Memory> Messages<M> {
     /// Handles a `Have` frame, in which the sender advertises its range of a log.
     fn handle_have(&mut self, members: &dyn Members, (from, id): (NodeId, LogId), have: &Have) {
         let (extent, now) = (have.extent, Timestamp::new(self.now));
-        self.handle_response_header(from, have.reply);
+        self.record_cookie_and_rtt(from, have.reply);
         if id.owner == self.id {
             // A node never fetches its own log, but the sender's copy may contain forged bytes.
             return self.send_true_log_end(from, id, extent.next);
@@ -178,10 +178,10 @@ impl<M: Memory> Messages<M> {
                 });
             match compare_advertisement(local, remote) {
                 AdvertisementAction::TrackEnd => {
-                    self.start_tracking_log(id, LogReadStage::Advertised, have)
+                    self.start_tracking_log(id, LogReadMode::Advertised, have)
                 }
                 AdvertisementAction::StartReading => {
-                    self.start_tracking_log(id, LogReadStage::Reading, have)
+                    self.start_tracking_log(id, LogReadMode::Reading, have)
                 }
                 // During a verification, the owner sends its log data before its `Have` frame, so
                 // the data has already been compared with the local copy.
@@ -248,13 +248,13 @@ impl<M: Memory> Messages<M> {
 
     /// Starts reading a log at the advertised position, or only records its end, depending on
     /// `stage`.
-    fn start_tracking_log(&mut self, id: LogId, stage: LogReadStage, have: &Have) {
+    fn start_tracking_log(&mut self, id: LogId, stage: LogReadMode, have: &Have) {
         let (extent, max_age) = (have.extent, self.logs.max_delivery_age(self.now));
-        let is_lost = stage == LogReadStage::Reading && have.flags.contains(FrameFlags::LOST);
+        let is_lost = stage == LogReadMode::Reading && have.flags.contains(FrameFlags::LOST);
         let earlier = if is_lost { Duration::ZERO } else { max_age };
         let is_new = self.logs.end_position(id) == 0;
         self.logs.update_remote_log(id, |log| match stage {
-            LogReadStage::Reading => {
+            LogReadMode::Reading => {
                 log.start_reading_at(extent.first, Some(extent.now.earlier_by(earlier)))
             }
             _ => log.set_advertised_end(extent.next),
@@ -272,7 +272,7 @@ impl<M: Memory> Messages<M> {
 
     /// Handles a `Data` frame, which carries bytes of a log.
     fn handle_data(&mut self, members: &dyn Members, (from, id): (NodeId, LogId), data: &Data<'_>) {
-        self.handle_response_header(from, data.reply);
+        self.record_cookie_and_rtt(from, data.reply);
         if id.owner == self.id || !self.admit_log(members, id) {
             return;
         }
@@ -286,7 +286,7 @@ impl<M: Memory> Messages<M> {
         let splits_record =
             data.flags.contains(FrameFlags::BEGIN) && log.has_partial_record_at(data.position);
         // This state log does not fit in local memory, so its data is ignored.
-        if stage == LogReadStage::Oversized {
+        if stage == LogReadMode::Oversized {
             return;
         }
         self.logs.update_remote_log(id, |log| {
@@ -294,7 +294,7 @@ impl<M: Memory> Messages<M> {
         });
         // An announcement from the owner always ends on a record boundary.
         let is_announcement = from == id.owner && data.reply.request_id == PullRequestId::default();
-        if stage == LogReadStage::Advertised && !self.try_start_log_from_data(id, data) {
+        if stage == LogReadMode::Advertised && !self.try_start_log_from_data(id, data) {
             self.start_fetch(members, id, FetchSource { member: from, next: end });
         } else if is_announcement
             && (end < min_owner_end || splits_record || self.needs_verification(id))

@@ -5,13 +5,13 @@
 
 use swim_protocol::{Members, NodeId};
 
-use crate::advertisement_comparison::LogReadStage;
+use crate::advertisement_comparison::LogReadMode;
 use crate::event::Event;
 use crate::fetch_table::FetchSource;
 use crate::frame::{Data, LogExtent, PullRequestId};
 use crate::log_buffer::Buffer;
 use crate::log_id::LogId;
-use crate::log_record::Kind;
+use crate::log_record::PayloadKind;
 use crate::outbox::UnencodedFrame;
 use crate::storage_backends::Memory;
 use crate::timestamp::Timestamp;
@@ -130,7 +130,7 @@ impl<M: Memory> Messages<M> {
     /// Skips ahead to `position` in a log, because the bytes before it are lost.
     pub(super) fn skip_lost_bytes(&mut self, id: LogId, position: u64) {
         let Some(log) = self.logs.get(id) else { return };
-        let was_read = log.stage == LogReadStage::Reading;
+        let was_read = log.stage == LogReadMode::Reading;
         if was_read && log.next_position() >= position {
             return;
         }
@@ -145,7 +145,7 @@ impl<M: Memory> Messages<M> {
     /// Cleans up and reports a possible loss after a corrupt local copy was reset to `position`.
     fn on_log_reset(&mut self, id: LogId, position: u64) {
         if let Some(announcement) = self.announcement_mut(id) {
-            announcement.truncate(position);
+            announcement.lower_announced_end(position);
         }
         self.end_fetch(id);
         self.queue_event(Event::Missed { from: id.owner, bytes: None });
@@ -158,7 +158,7 @@ impl<M: Memory> Messages<M> {
         if is_wrong && !id.kind.is_direct() && self.verification_limiter.try_acquire(self.now) {
             // The local log does not exist yet if this node has never sent a message.
             let _ = self.logs.get_or_create_local_log(id, 0, |_| false);
-            self.queue_frame(member, UnencodedFrame::have(id, PullRequestId::default()));
+            self.queue_frame(member, UnencodedFrame::new_have(id, PullRequestId::default()));
             self.append_filler_record(id);
         }
     }
@@ -173,7 +173,7 @@ impl<M: Memory> Messages<M> {
         let has_capacity =
             self.state_capacity_left() > self.logs.memory.new_local_buffer().max_len() / 2;
         if is_idle && has_capacity {
-            let _ = self.append_to_local_log(id.kind, (Kind::Filler, &[]), self.now);
+            let _ = self.append_to_local_log(id.kind, (PayloadKind::Filler, &[]), self.now);
         }
     }
 }

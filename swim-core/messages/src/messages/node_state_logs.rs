@@ -10,7 +10,7 @@ use crate::frame::{Complete, DigestBucket, FrameFlags, ResponseHeader};
 use crate::layer_kind::LayerKind;
 use crate::log_buffer::Buffer;
 use crate::log_id::{LogId, LogKind, mix_bits};
-use crate::log_record::Kind;
+use crate::log_record::PayloadKind;
 use crate::outbox::UnencodedFrame;
 use crate::replicated_log::Log;
 use crate::storage_backends::Memory;
@@ -62,7 +62,7 @@ pub(super) struct InitialSyncProgress<M: Memory> {
     pub is_done: bool,
     /// Whether this node bootstrapped the cluster before it knew any other member.
     is_first_member: bool,
-    peers: PeerSyncStatus,
+    peers: AggregateSyncStatus,
     /// When a synchronized peer last responded.
     synchronized_peer_at: Option<Instant>,
     idle_comparisons: u8,
@@ -82,7 +82,7 @@ pub(super) struct InitialSyncProgress<M: Memory> {
 
 /// What is known about whether the other live members with per-node state are synchronized.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum PeerSyncStatus {
+enum AggregateSyncStatus {
     None,
     /// At least one peer may be synchronized.
     Unknown,
@@ -94,7 +94,7 @@ impl<M: Memory> InitialSyncProgress<M> {
         Self {
             is_done,
             is_first_member: false,
-            peers: PeerSyncStatus::None,
+            peers: AggregateSyncStatus::None,
             synchronized_peer_at: None,
             idle_comparisons: 0,
             is_unpublished: false,
@@ -118,12 +118,12 @@ impl<M: Memory> InitialSyncProgress<M> {
         }
         self.peers = match members.next_after(local_id, LayerKind::State.capability()) {
             Some(first) if self.all_peers_confirmed_unsynced(members, first, now) => {
-                PeerSyncStatus::Unsynchronized
+                AggregateSyncStatus::Unsynchronized
             }
-            Some(_) => PeerSyncStatus::Unknown,
+            Some(_) => AggregateSyncStatus::Unknown,
             None => {
                 self.started_at = now;
-                PeerSyncStatus::None
+                AggregateSyncStatus::None
             }
         };
     }
@@ -207,7 +207,7 @@ impl<M: Memory> Messages<M> {
     /// Returns [`SendError::TooLong`] if the record is larger than the local buffer, and
     /// [`SendError::Full`] if the buffer has too little space left for it.
     pub fn publish(&mut self, record: &[u8], now: Instant) -> Result<u64, SendError> {
-        Ok(self.append_to_local_log(LogKind::State, (Kind::Entries, record), now)?.end)
+        Ok(self.append_to_local_log(LogKind::State, (PayloadKind::Entries, record), now)?.end)
     }
 
     /// Compacts this node's state log by discarding everything before `first`, and returns the new
@@ -222,7 +222,8 @@ impl<M: Memory> Messages<M> {
     pub fn compact_state(&mut self, first: u64, now: Instant) -> Result<u64, SendError> {
         let mut buffer = [0; MAX_POSITION_LEN];
         let position = postcard::to_slice(&first, &mut buffer).map_or(&[][..], |written| written);
-        let end = self.append_to_local_log(LogKind::State, (Kind::Start, position), now)?.end;
+        let end =
+            self.append_to_local_log(LogKind::State, (PayloadKind::Start, position), now)?.end;
         self.logs.discard_up_to(self.local_log_id(LogKind::State), first);
         Ok(end)
     }
@@ -274,9 +275,9 @@ impl<M: Memory> Messages<M> {
             return false;
         }
         match self.initial_sync.peers {
-            PeerSyncStatus::None => true,
-            PeerSyncStatus::Unknown => false,
-            PeerSyncStatus::Unsynchronized => {
+            AggregateSyncStatus::None => true,
+            AggregateSyncStatus::Unknown => false,
+            AggregateSyncStatus::Unsynchronized => {
                 now.duration_since(self.initial_sync.peers_stable_since) >= MIN_STABLE_PEERS_TIME
             }
         }
@@ -287,7 +288,8 @@ impl<M: Memory> Messages<M> {
     pub fn bootstrap(&mut self) {
         if !self.initial_sync.is_done {
             self.initial_sync.is_done = true;
-            self.initial_sync.is_first_member = self.initial_sync.peers == PeerSyncStatus::None;
+            self.initial_sync.is_first_member =
+                self.initial_sync.peers == AggregateSyncStatus::None;
         }
     }
 
@@ -332,7 +334,7 @@ impl<M: Memory> Messages<M> {
         from: NodeId,
         Complete { cookie, bucket }: Complete,
     ) {
-        self.handle_response_header(from, ResponseHeader { cookie, ..ResponseHeader::default() });
+        self.record_cookie_and_rtt(from, ResponseHeader { cookie, ..ResponseHeader::default() });
         let sync = &mut self.initial_sync;
         sync.synchronized_peer_at = Some(self.now);
         // Keep waiting while fetches are in progress, because another peer may have announced bytes
@@ -407,7 +409,8 @@ impl<M: Memory> Messages<M> {
     /// Discards a state that is too large for this node, and reports the loss once.
     pub(super) fn drop_oversized_state(&mut self, id: LogId, len: u64) {
         self.end_fetch(id);
-        self.initial_sync.lacks_capacity |= self.logs.memory.max_store() < SMALL_STORE_LEN;
+        self.initial_sync.lacks_capacity |=
+            self.logs.memory.max_remote_log_bytes() < SMALL_STORE_LEN;
         if self.logs.update_remote_log(id, Log::discard_as_oversized) == Some(true) {
             self.queue_event(Event::Missed { from: id.owner, bytes: Some(len) });
         }

@@ -68,7 +68,7 @@ impl<M: Memory> Messages<M> {
         members: &dyn Members,
         next: Option<RingPosition>,
     ) -> Option<NodeId> {
-        let (start, within) = (RingPosition::random(self.random.next()), self.random.next());
+        let (start, within) = (RingPosition::from_random(self.random.next()), self.random.next());
         let next_host =
             |position: RingPosition| self.next_in_ring(members, position.end_of_host(), true);
         let mut first = next_host(start)?;

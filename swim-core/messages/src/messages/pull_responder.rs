@@ -75,7 +75,7 @@ impl<M: Memory> Messages<M> {
         // Some requested bytes are unavailable. Sending a `Have` lets the reader try another peer
         // immediately.
         if is_incomplete {
-            self.queue_frame(from, UnencodedFrame::have(log, request_id));
+            self.queue_frame(from, UnencodedFrame::new_have(log, request_id));
         }
     }
 
@@ -107,7 +107,7 @@ impl<M: Memory> Messages<M> {
         if !is_exact && id.owner != self.id {
             // The owner or another peer may have earlier records that this node has discarded or
             // never received.
-            return self.queue_frame(from, UnencodedFrame::have(id, request_id));
+            return self.queue_frame(from, UnencodedFrame::new_have(id, request_id));
         }
         let flags = FrameFlags::BEGIN.with(FrameFlags::LOST, !is_exact);
         self.queue_frame(from, UnencodedFrame::Have { log: id, first, flags, request_id });

@@ -4,7 +4,7 @@ use serde::Serialize;
 use swim_protocol::storage::{Counter, List};
 use swim_protocol::{Instant, NodeId, PacketWriter};
 
-use crate::advertisement_comparison::LogReadStage;
+use crate::advertisement_comparison::LogReadMode;
 use crate::fetch_table::{ByteRange, LogFetch, PendingPull};
 use crate::frame::{
     self, Complete, Confirm, Cookie, Data, Digest, DigestBucket, FrameFlags, Have, LogExtent,
@@ -190,7 +190,7 @@ impl<M: Memory> Messages<M> {
         let Some(request) = fetch.request else { return true };
         let Some(held) = self.logs.get(log) else { return true };
         let (from, gaps) = match held.stage {
-            LogReadStage::Reading => encode_pull_ranges(held, fetch, request, to),
+            LogReadMode::Reading => encode_pull_ranges(held, fetch, request, to),
             // This is an initial pull, so the responder chooses the start position.
             _ => (held.next_position(), MissingRanges::new()),
         };

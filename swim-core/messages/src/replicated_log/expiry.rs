@@ -4,7 +4,7 @@
 use swim_protocol::micros::Duration;
 
 use super::Log;
-use crate::advertisement_comparison::LogReadStage;
+use crate::advertisement_comparison::LogReadMode;
 use crate::frame::LogExtent;
 use crate::log_buffer::Buffer;
 use crate::log_record::RecordInfo;
@@ -52,7 +52,7 @@ impl<B: Buffer + ?Sized> Log<B> {
         now: Timestamp,
         (is_owner, end): (bool, u64),
     ) {
-        let is_exact = is_owner || self.stage != LogReadStage::Reading || end > self.next_position;
+        let is_exact = is_owner || self.stage != LogReadMode::Reading || end > self.next_position;
         let measured = theirs.offset_from(now);
         let known = self.timing.clock_offset.filter(|_| !is_exact);
         self.timing.clock_offset =
@@ -107,7 +107,7 @@ impl<B: Buffer + ?Sized> Log<B> {
         let is_first = self.timing.preceding_write.is_none_or(|earlier| earlier.age(now) >= age);
         (
             position,
-            self.stage == LogReadStage::Reading && (position > self.first_position || is_first),
+            self.stage == LogReadMode::Reading && (position > self.first_position || is_first),
         )
     }
 

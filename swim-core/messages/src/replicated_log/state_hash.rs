@@ -6,7 +6,7 @@ use core::hash::Hasher;
 use siphasher::sip::SipHasher24;
 
 use super::Log;
-use crate::advertisement_comparison::LogReadStage;
+use crate::advertisement_comparison::LogReadMode;
 use crate::log_buffer::Buffer;
 
 /// The running hash of a state log.
@@ -14,7 +14,8 @@ use crate::log_buffer::Buffer;
 pub(super) struct StateHash {
     /// The hash of all complete records, or 0 if there are none.
     pub(super) hash: u64,
-    /// The end position of the most recent compaction record ([`Kind::Start`](crate::Kind::Start)).
+    /// The end position of the most recent compaction record
+    /// ([`PayloadKind::Start`](crate::PayloadKind::Start)).
     pub(super) compacted_at: u64,
 }
 
@@ -62,9 +63,9 @@ impl<B: Buffer + ?Sized> Log<B> {
     /// Discards a state log that does not fit in local memory, and marks it as oversized. Returns
     /// `false` if the log was marked already.
     pub(crate) fn discard_as_oversized(&mut self) -> bool {
-        let was_known = self.stage == LogReadStage::Oversized;
+        let was_known = self.stage == LogReadMode::Oversized;
         self.skip_to(0);
-        self.stage = LogReadStage::Oversized;
+        self.stage = LogReadMode::Oversized;
         !was_known
     }
 }

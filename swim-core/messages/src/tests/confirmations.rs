@@ -28,7 +28,7 @@ fn a_late_message_to_a_member_with_a_full_table_is_delivered_if_it_is_confirmed(
     }
     let now = cluster.now;
     let (node, messages) = cluster.members.get_mut(&1).unwrap();
-    let order = (Kind::Message, b"order".as_slice());
+    let order = (PayloadKind::Message, b"order".as_slice());
     messages.send_to(node, id(2), order, Duration::from_secs(10), now).unwrap();
     // All packets of member 1 are lost while others write.
     let away = cluster.members.remove(&1).unwrap();
@@ -44,7 +44,7 @@ fn a_late_message_to_a_member_with_a_full_table_is_delivered_if_it_is_confirmed(
 /// Sends messages to a member until they are rejected, and returns their receipts.
 fn fill(cluster: &mut TestCluster, from: u16, to: u16, message: &[u8]) -> Vec<Receipt> {
     let (node, messages) = cluster.members.get_mut(&from).unwrap();
-    let (message, timeout) = ((Kind::Query, message), Duration::from_secs(10));
+    let (message, timeout) = ((PayloadKind::Query, message), Duration::from_secs(10));
     let send = || messages.send_to(node, id(to), message, timeout, cluster.now).ok();
     std::iter::from_fn(send).collect()
 }
@@ -92,7 +92,8 @@ fn messages_around_canceled_ones_arrive_in_order() {
         for number in 0..60u32 {
             let message = number.to_le_bytes().repeat(1 + random.next() as usize % 60);
             let (node, messages) = cluster.members.get_mut(&1).unwrap();
-            let (content, timeout) = ((Kind::Message, &message[..]), Duration::from_secs(60));
+            let (content, timeout) =
+                ((PayloadKind::Message, &message[..]), Duration::from_secs(60));
             let receipt = messages.send_to(node, id(2), content, timeout, cluster.now).unwrap();
             wanted.push((receipt, message));
             match random.next() % 8 {

@@ -112,7 +112,8 @@ fn responses_to_fake_members_stop_soon() {
     for at in 1..=5 {
         for member in FIRST..FIRST + 40 {
             let (node, messages) = cluster.members.get_mut(&at).unwrap();
-            let (response, timeout) = ((Kind::Response, &b"here"[..]), Duration::from_secs(10));
+            let (response, timeout) =
+                ((PayloadKind::Response, &b"here"[..]), Duration::from_secs(10));
             messages.send_to(node, NodeId::new(member), response, timeout, cluster.now).unwrap();
         }
         cluster.settle(at);

@@ -9,7 +9,7 @@
 use std::collections::{HashSet, VecDeque};
 
 use crate::advertisement_comparison::{
-    AdvertisementAction, LocalCopySummary, LogReadStage, PeerAdvertisement, compare_advertisement,
+    AdvertisementAction, LocalCopySummary, LogReadMode, PeerAdvertisement, compare_advertisement,
 };
 
 /// The length of a record. Odd positions are inside a record.
@@ -122,7 +122,7 @@ impl World {
             let is_partial = self.next < self.reach;
             advertisement.has_conflict =
                 self.kind == Kind::State && is_equal && (self.is_wrong || is_partial);
-            let stage = if self.is_read { LogReadStage::Reading } else { LogReadStage::Advertised };
+            let stage = if self.is_read { LogReadMode::Reading } else { LogReadMode::Advertised };
             let min_owner_end =
                 requested_end.filter(|_| advertisement.is_response).unwrap_or(self.reach);
             let local = LocalCopySummary {

@@ -10,7 +10,7 @@ const MEMBERS: u16 = 16;
 const BEFORE: &[u8] = b"before";
 
 /// Returns `count` records with the given payload.
-fn records(kind: Kind, now: Instant, (count, content): (usize, &[u8])) -> Vec<u8> {
+fn records(kind: PayloadKind, now: Instant, (count, content): (usize, &[u8])) -> Vec<u8> {
     let mut buffer = [0; MAX_HEADER_LEN];
     let header = RecordHeader::new(kind, Timestamp::new(now), content.len()).write(&mut buffer);
     [header, content].concat().repeat(count)
@@ -18,7 +18,7 @@ fn records(kind: Kind, now: Instant, (count, content): (usize, &[u8])) -> Vec<u8
 
 /// Tells member 2, in the name of `sender`, that a log of member 1 continues with forged records.
 fn forge(cluster: &mut TestCluster, sender: u16, target: (LogKind, u64), forged: (usize, &[u8])) {
-    let kind = if target.0 == LogKind::State { Kind::Entries } else { Kind::Message };
+    let kind = if target.0 == LogKind::State { PayloadKind::Entries } else { PayloadKind::Message };
     let bytes = records(kind, cluster.now, forged);
     forge_bytes(cluster, sender, target, &bytes);
 }

@@ -204,15 +204,15 @@ impl BroadcastCluster {
         let busiest = self.payload_bytes_sent.iter().max().copied().unwrap_or_default();
         let all = (delivered.missing == 0).then(|| delivered.last.saturating_duration_since(end));
         vec![
-            Measurement::time(
+            Measurement::from_duration(
                 "all have a message, median",
                 delivery_time_quantile(&delivered, 0.5),
             ),
-            Measurement::time(
+            Measurement::from_duration(
                 "all have a message, slowest",
                 delivery_time_quantile(&delivered, 1.0),
             ),
-            Measurement::time("all have everything after the event", all),
+            Measurement::from_duration("all have everything after the event", all),
             Measurement::proportion("deliveries missing", delivered.missing, messages * others),
             Measurement::mean("bytes per member and message", bytes / (messages * members) as f64),
             Measurement::mean("copies received", 1.0 - missing + duplicates),

@@ -47,7 +47,7 @@ impl Experiment for BatchingExperiment {
     }
 
     fn run(&self, trial: &Trial) -> Result<Vec<Measurement>, Failure> {
-        let mut testbed = Testbed::converged(trial, trial.scenario(Link::lan()))?;
+        let mut testbed = Testbed::new_converged(trial, trial.scenario(Link::lan()))?;
         let crashed_at = testbed.now();
         for victim in testbed.pick_faulty_nodes(self.crashed) {
             testbed.cluster.crash_host(victim);
@@ -66,7 +66,7 @@ impl Experiment for BatchingExperiment {
         Ok(testbed.finish_with_common_measurements(vec![
             Measurement::mean("changes of a plain watch", mean_count(plain)),
             Measurement::mean("changes of a batching watch", mean_count(batching)),
-            Measurement::time("last batch", last),
+            Measurement::from_duration("last batch", last),
         ]))
     }
 }

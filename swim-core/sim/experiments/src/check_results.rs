@@ -7,7 +7,7 @@ use std::path::PathBuf;
 
 use crate::format_results::round_to_six_decimals;
 use crate::metric_aggregation::Metric;
-use crate::parallel_runner::{ExperimentResult, measure};
+use crate::parallel_runner::{ExperimentResult, run_command_line};
 use crate::{Error, markdown_tables};
 
 const HEADER: &str = "command,figure,value";
@@ -68,7 +68,8 @@ impl ResultCache {
     /// cached.
     pub fn get_or_measure(&mut self, command: &str, key: &str) -> Result<&Metric, String> {
         if !self.0.contains_key(command) {
-            let columns = measure(command).map_err(|error| format!("`{command}`: {error}"))?;
+            let columns =
+                run_command_line(command).map_err(|error| format!("`{command}`: {error}"))?;
             let Ok([column]) = <[ExperimentResult; 1]>::try_from(columns) else {
                 return Err(format!("`{command}` must have only one value for each option"));
             };

@@ -46,7 +46,7 @@ impl Experiment for CrashExperiment {
         let burst = (self.burst > 0).then_some(BurstLoss::with_mean_loss(self.burst));
         let mut scenario = trial.scenario(Link { burst, ..Link::lan() });
         scenario.wan = self.regions.then(Wan::default);
-        let mut testbed = Testbed::converged(trial, scenario)?;
+        let mut testbed = Testbed::new_converged(trial, scenario)?;
         let victims = testbed.pick_faulty_nodes(self.crashed);
         for &victim in &victims {
             match self.processes {
@@ -59,7 +59,7 @@ impl Experiment for CrashExperiment {
         tracker.run_for(&mut testbed, TRAFFIC_WINDOW)?;
         testbed.stop_measuring_traffic();
         tracker.run_until_detected(&mut testbed, DETECTION_TIMEOUT)?;
-        let measurements = Measurement::detection_times(&tracker.detection_times(&testbed));
+        let measurements = Measurement::from_detection_times(&tracker.detection_times(&testbed));
         Ok(testbed.finish_with_common_measurements(measurements.to_vec()))
     }
 }

@@ -101,7 +101,7 @@ impl Experiment for FlappingExperiment {
     fn run(&self, trial: &Trial) -> Result<Vec<Measurement>, Failure> {
         let wan = self.regions.then(Wan::default);
         let mut testbed =
-            Testbed::converged(trial, Scenario { wan, ..trial.scenario(Link::lan()) })?;
+            Testbed::new_converged(trial, Scenario { wan, ..trial.scenario(Link::lan()) })?;
         let faulty = testbed.pick_faulty_nodes(self.faulty);
         let mut lists = FlapTracker::new(&testbed, &faulty);
         let mut measurements = self.run_fault_phase(&mut testbed, &faulty, &mut lists)?;
@@ -112,7 +112,7 @@ impl Experiment for FlappingExperiment {
                 let time = lists
                     .run_until_listed_as_healthy(&mut testbed)?
                     .map(|time| time + self.fault_inactive_time_at_end());
-                measurements.push(Measurement::time("back in all lists", time));
+                measurements.push(Measurement::from_duration("back in all lists", time));
                 return Ok(testbed.finish_with_common_measurements(measurements));
             }
             ActionAfterFault::CrashHealthy => testbed.pick_faulty_nodes(1),
@@ -126,7 +126,7 @@ impl Experiment for FlappingExperiment {
         }
         let mut tracker = DetectionTracker::new(&testbed, victims);
         tracker.run_until_detected(&mut testbed, MAX_WAIT)?;
-        measurements.extend(Measurement::detection_times(&tracker.detection_times(&testbed)));
+        measurements.extend(Measurement::from_detection_times(&tracker.detection_times(&testbed)));
         Ok(testbed.finish_with_common_measurements(measurements))
     }
 }

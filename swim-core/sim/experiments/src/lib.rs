@@ -2,14 +2,14 @@
 //!
 //! An experiment defines a scenario and what to measure in it. The scenario runs once per random
 //! seed, in parallel on all CPUs, and the measurements are aggregated into [`Metric`]s with
-//! confidence intervals. [`measure`] runs an experiment from a command line. Each option accepts
-//! several comma-separated values, and every combination of values produces one
+//! confidence intervals. [`run_command_line`] runs an experiment from a command line. Each option
+//! accepts several comma-separated values, and every combination of values produces one
 //! [`ExperimentResult`].
 //!
 //! ```
-//! use swim_experiments::measure;
+//! use swim_experiments::run_command_line;
 //!
-//! let columns = measure("crash --nodes 8,16 --seeds 3")?;
+//! let columns = run_command_line("crash --nodes 8,16 --seeds 3")?;
 //! assert_eq!(columns.len(), 2);
 //! let first_detection = columns[0].metric_value("first_detection_p50_s");
 //! assert!(first_detection < columns[0].metric_value("full_dissemination_max_s"));
@@ -67,7 +67,7 @@ use common_options::{CommonOptions, ExperimentDefaults};
 
 pub use confidence_intervals::Estimate;
 pub use metric_aggregation::{MeasuredValue, Measurement, Metric, Unit};
-pub use parallel_runner::{ExperimentResult, measure};
+pub use parallel_runner::{ExperimentResult, run_command_line};
 
 /// A scenario and the measurements to take in it. The fields of an implementing type are the
 /// options of its subcommand.

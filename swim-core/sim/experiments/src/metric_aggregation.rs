@@ -41,13 +41,13 @@ impl Measurement {
     }
 
     /// Creates a measurement of how long one event took to occur.
-    pub fn time(name: &'static str, time: Option<Duration>) -> Self {
+    pub fn from_duration(name: &'static str, time: Option<Duration>) -> Self {
         Self { name, value: MeasuredValue::Times(vec![time]) }
     }
 
     /// Creates the "first detection" and "full dissemination" measurements, given both times for
     /// each failed member.
-    pub fn detection_times(times: &[[Option<Duration>; 2]]) -> [Self; 2] {
+    pub fn from_detection_times(times: &[[Option<Duration>; 2]]) -> [Self; 2] {
         let [first, all] = [0, 1].map(|which| times.iter().map(|times| times[which]).collect());
         [
             Self { name: "first detection", value: MeasuredValue::Times(first) },

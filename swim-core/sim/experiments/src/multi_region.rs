@@ -91,7 +91,7 @@ fn measure_initial_joins(testbed: &mut Testbed, nodes: usize) -> Result<Vec<Meas
     let last = testbed.now();
     let converged_at = run_until_converged(testbed, start, POLL_INTERVAL, CONVERGENCE_TIMEOUT)?;
     Ok(vec![
-        Measurement::time(
+        Measurement::from_duration(
             "all views correct after the joins",
             converged_at.map(|at| at.saturating_duration_since(last)),
         ),
@@ -139,9 +139,9 @@ impl MultiRegionExperiment {
         testbed.run_until(healed.saturating_add(self.phase))?;
         Ok(vec![
             during,
-            Measurement::time("last report of a lost member", known),
+            Measurement::from_duration("last report of a lost member", known),
             meter.measure_rate(testbed, "bytes/s between regions, it is back"),
-            Measurement::time(
+            Measurement::from_duration(
                 "all views correct after its return",
                 converged_at.map(|at| at.saturating_duration_since(healed)),
             ),

@@ -57,7 +57,7 @@ pub(crate) struct PlannedExperiment {
 ///
 /// Returns [`Error::Usage`] if `line` is not a valid experiment, and [`Error::Failed`] if a
 /// simulator invariant was violated or the trace could not be written.
-pub fn measure(line: &str) -> Result<Vec<ExperimentResult>, Error> {
+pub fn run_command_line(line: &str) -> Result<Vec<ExperimentResult>, Error> {
     run_planned_experiments(expand_option_combinations(
         &line.split_whitespace().map(str::to_owned).collect::<Vec<_>>(),
     )?)

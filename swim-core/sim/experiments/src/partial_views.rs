@@ -140,10 +140,10 @@ impl PartialViewsExperiment {
         };
         let survivors = overlay.len() as f64;
         Ok(vec![
-            Measurement::time("weakly connected", weak_since),
-            Measurement::time("99 % strongly connected", almost_strong_since),
-            Measurement::time("first strongly connected", first_strong),
-            Measurement::time("views 95 % correct", clean_since),
+            Measurement::from_duration("weakly connected", weak_since),
+            Measurement::from_duration("99 % strongly connected", almost_strong_since),
+            Measurement::from_duration("first strongly connected", first_strong),
+            Measurement::from_duration("views 95 % correct", clean_since),
             Measurement::proportion(
                 "strongly connected in second half",
                 late_strong_samples,

@@ -76,7 +76,7 @@ impl Experiment for PhiAccrualExperiment {
             jitter: self.jitter,
             ..Link::lan()
         };
-        let mut testbed = Testbed::converged(trial, trial.scenario(link))?;
+        let mut testbed = Testbed::new_converged(trial, trial.scenario(link))?;
         testbed.mark_faulty(SUBJECT);
         if self.stalls {
             testbed.mark_faulty(OBSERVER);
@@ -95,7 +95,7 @@ impl Experiment for PhiAccrualExperiment {
         let hours = observed.as_secs_f64() / 3_600.0;
         let threshold = usize::from(self.threshold);
         let measurements = vec![
-            Measurement::time(
+            Measurement::from_duration(
                 "detection",
                 log.threshold_reached_at(threshold)
                     .map(|at| at.saturating_duration_since(crash_at)),

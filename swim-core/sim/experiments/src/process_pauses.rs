@@ -52,12 +52,12 @@ pub struct PauseExperiment {
 impl Experiment for PauseExperiment {
     /// With `--every`, one additional member crashes.
     fn faulty_node_count(&self) -> usize {
-        self.paused() + usize::from(self.every.is_some())
+        self.paused_node_count() + usize::from(self.every.is_some())
     }
 
     fn run(&self, trial: &Trial) -> Result<Vec<Measurement>, Failure> {
-        let mut testbed = Testbed::converged(trial, trial.scenario(Link::lan()))?;
-        let paused = testbed.pick_faulty_nodes(self.paused());
+        let mut testbed = Testbed::new_converged(trial, trial.scenario(Link::lan()))?;
+        let paused = testbed.pick_faulty_nodes(self.paused_node_count());
         if let Some(every) = self.every {
             return self.run_repeated_pauses(testbed, &paused, every);
         }
@@ -87,7 +87,7 @@ impl Experiment for PauseExperiment {
 }
 
 impl PauseExperiment {
-    fn paused(&self) -> usize {
+    fn paused_node_count(&self) -> usize {
         let many = self.every.is_some() || self.late;
         self.paused.unwrap_or(if many { 8 } else { 1 })
     }
@@ -119,7 +119,7 @@ impl PauseExperiment {
             declared_dead as u64,
             pauses.len() as u64,
         )];
-        measurements.extend(Measurement::detection_times(&tracker.detection_times(&testbed)));
+        measurements.extend(Measurement::from_detection_times(&tracker.detection_times(&testbed)));
         Ok(testbed.finish_with_common_measurements(measurements))
     }
 

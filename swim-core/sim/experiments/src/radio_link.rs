@@ -73,7 +73,7 @@ impl Experiment for RadioExperiment {
             testbed.run_until(start.saturating_add(self.duration * (round + 1) / self.crashes))?;
         }
         testbed.stop_measuring_traffic();
-        let mut measurements = Measurement::detection_times(&detections).to_vec();
+        let mut measurements = Measurement::from_detection_times(&detections).to_vec();
         measurements.push(Measurement {
             name: "return known by all",
             value: MeasuredValue::Times(rejoin_times),

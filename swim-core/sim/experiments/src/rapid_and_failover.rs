@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use swim_protocol::{EncryptionMode, Event, KEY_LEN, Key, KeyRing, Lifecycle};
 use swim_sim::{Cluster, Failure, LeaseTarget, Link, NodeEvent, Scenario, ViewScenario};
-use swim_views::Bootstrap;
+use swim_views::BootstrapMode;
 
 use crate::common_options::{ExperimentDefaults, parse_duration};
 use crate::metric_aggregation::Measurement;
@@ -131,7 +131,7 @@ impl Experiment for RapidPaperExperiment {
             ),
         ];
         if !faulty.is_empty() {
-            measurements.push(Measurement::time("removed from all views", removed_after));
+            measurements.push(Measurement::from_duration("removed from all views", removed_after));
         }
         Ok(testbed.finish_with_common_measurements(measurements))
     }
@@ -222,8 +222,10 @@ impl Experiment for FailoverExperiment {
             };
             cluster.expect_within(5 * SECOND, "the leave completes", has_left)?;
         }
-        Ok(testbed
-            .finish_with_common_measurements(vec![Measurement::time("without a leader", gap)]))
+        Ok(testbed.finish_with_common_measurements(vec![Measurement::from_duration(
+            "without a leader",
+            gap,
+        )]))
     }
 }
 
@@ -243,7 +245,7 @@ fn cluster_with_stable_view(trial: &Trial) -> Result<Testbed, Failure> {
     let cluster = &mut testbed.cluster;
     cluster.fill_tables();
     cluster.run_for(2 * SECOND)?;
-    let is_created = matches!(cluster.bootstrap_views(0, Bootstrap::First), Some(Ok(_)));
+    let is_created = matches!(cluster.bootstrap_views(0, BootstrapMode::First), Some(Ok(_)));
     cluster.expect("the bootstrap succeeds", is_created)?;
     cluster.expect_within(MAX_WAIT, "all members join the view", |cluster| {
         cluster.all_agree_on_view(&all)

@@ -25,7 +25,7 @@ impl Experiment for PacketLossExperiment {
     }
 
     fn run(&self, trial: &Trial) -> Result<Vec<Measurement>, Failure> {
-        let mut testbed = Testbed::converged(trial, trial.scenario(Link::lan()))?;
+        let mut testbed = Testbed::new_converged(trial, trial.scenario(Link::lan()))?;
         testbed.run_for(self.duration)?;
         Ok(testbed.finish_with_common_measurements(Vec::new()))
     }
@@ -59,7 +59,7 @@ impl Experiment for IdleExperiment {
     }
 
     fn run(&self, trial: &Trial) -> Result<Vec<Measurement>, Failure> {
-        let mut testbed = Testbed::converged(trial, trial.scenario(Link::lan()))?;
+        let mut testbed = Testbed::new_converged(trial, trial.scenario(Link::lan()))?;
         if self.changes > 0.0 {
             self.run_with_metadata_changes(&mut testbed, SPREAD_TIME)?;
         }

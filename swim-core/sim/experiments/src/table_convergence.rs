@@ -166,7 +166,7 @@ impl Experiment for ConvergenceExperiment {
         };
         let converged_at = run_until_converged(&mut testbed, began, POLL_INTERVAL, self.limit)?;
         let mut measurements = vec![
-            Measurement::time(
+            Measurement::from_duration(
                 "all views correct",
                 converged_at.map(|at| at.saturating_duration_since(ended)),
             ),
@@ -178,9 +178,9 @@ impl Experiment for ConvergenceExperiment {
         ];
         let affected = testbed.cluster.len() - testbed.healthy_nodes().count();
         if affected > 0 {
-            let is_affected = |node| !testbed.is_healthy(node);
-            let declared_dead =
-                testbed.count_declared_dead(|observer| testbed.is_healthy(observer), is_affected);
+            let is_affected = |node| !testbed.is_non_faulty(node);
+            let declared_dead = testbed
+                .count_declared_dead(|observer| testbed.is_non_faulty(observer), is_affected);
             let declared_dead = Measurement::proportion(
                 "affected members declared dead",
                 declared_dead,
@@ -219,7 +219,7 @@ fn run_mass_restart(
     for node in 0..trial.nodes {
         let end = disrupted.began.saturating_add(testbed.rng.duration_below(within));
         actions.push((end, false, node));
-        if testbed.is_healthy(node) {
+        if testbed.is_non_faulty(node) {
             actions.push((end.saturating_add(RESTART_TIME), true, node));
         }
     }
@@ -245,7 +245,7 @@ fn restart_from_snapshots(
     within: Duration,
     gone: usize,
 ) -> Result<DisruptedCluster, Failure> {
-    let mut testbed = Testbed::converged(trial, trial.scenario(Link::lan()))?;
+    let mut testbed = Testbed::new_converged(trial, trial.scenario(Link::lan()))?;
     testbed.pick_faulty_nodes(gone);
     (0..trial.nodes).for_each(|node| testbed.cluster.save_snapshot(node));
     (0..trial.nodes).for_each(|node| testbed.cluster.crash_host(node));
@@ -270,7 +270,7 @@ fn partition_and_heal(
     duration: Duration,
     known_seeds: usize,
 ) -> Result<DisruptedCluster, Failure> {
-    let mut testbed = Testbed::converged(trial, trial.scenario(Link::lan()))?;
+    let mut testbed = Testbed::new_converged(trial, trial.scenario(Link::lan()))?;
     for _ in 0..known_seeds {
         let seed = testbed.rng.below(trial.nodes);
         for node in (0..trial.nodes).filter(|&node| node != seed) {
@@ -314,7 +314,7 @@ fn drop_member_table_rows(
     rows: usize,
     forgetful: usize,
 ) -> Result<DisruptedCluster, Failure> {
-    let mut testbed = Testbed::converged(trial, trial.scenario(Link::lan()))?;
+    let mut testbed = Testbed::new_converged(trial, trial.scenario(Link::lan()))?;
     for node in testbed.pick_faulty_nodes(forgetful) {
         let mut others: Vec<_> = (0..trial.nodes).filter(|&other| other != node).collect();
         for _ in 0..rows.min(others.len()) {

@@ -65,7 +65,7 @@ struct TrafficWindow {
 
 impl Testbed {
     /// Creates a testbed with a converged cluster that has finished its warm-up.
-    pub fn converged(trial: &Trial, scenario: Scenario) -> Result<Self, Failure> {
+    pub fn new_converged(trial: &Trial, scenario: Scenario) -> Result<Self, Failure> {
         let mut testbed = Self::empty(trial, scenario);
         (0..trial.nodes).for_each(|_| _ = testbed.add_node());
         testbed.warm_up(trial)?;
@@ -145,7 +145,7 @@ impl Testbed {
     pub fn step_and_take_events(&mut self, duration: Duration) -> Result<Vec<NodeEvent>, Failure> {
         self.cluster.run_for(duration)?;
         let events = self.cluster.take_events();
-        self.record_events(&events);
+        self.tally_events(&events);
         Ok(events)
     }
 
@@ -212,7 +212,7 @@ impl Testbed {
         (0..self.is_faulty.len()).filter(|&node| !self.is_faulty[node])
     }
 
-    pub fn is_healthy(&self, node: usize) -> bool {
+    pub fn is_non_faulty(&self, node: usize) -> bool {
         !self.is_faulty[node]
     }
 
@@ -266,7 +266,7 @@ impl Testbed {
         measurements
     }
 
-    fn record_events(&mut self, events: &[NodeEvent]) {
+    fn tally_events(&mut self, events: &[NodeEvent]) {
         for &NodeEvent { at, node: observer, ref event } in events {
             let subject = event.member().and_then(|id| self.ids.get(&id).copied());
             match (event, subject) {

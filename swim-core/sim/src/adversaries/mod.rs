@@ -25,7 +25,7 @@ use super::scenario::{SimAddress, address};
 
 pub use insider::{IncarnationSkew, Insider, InsiderAttack};
 pub use missing_member_tracker::MissingMemberTracker;
-pub use outsider::{Outsider, OutsiderAttack, SourceAddressSpoofing};
+pub use outsider::{Outsider, OutsiderAttack, SourceAddressChoice};
 pub use reflection::{ForgedMemberStatus, ReflectionAttack, TargetAddressSpread};
 
 use outsider::CapturedPacket;
@@ -97,13 +97,13 @@ impl Adversaries {
         Self { all: Vec::new(), stopped: 0, captured: Vec::new(), reflected_bytes: 0, rng }
     }
 
-    fn active(&self) -> impl Iterator<Item = &Adversary> {
+    fn iter_active(&self) -> impl Iterator<Item = &Adversary> {
         self.all.iter().skip(self.stopped)
     }
 
     /// Returns the active attack of `node`, if it is an insider.
     fn insider_attack_of(&self, node: usize) -> Option<Insider> {
-        self.active().find_map(|adversary| match *adversary {
+        self.iter_active().find_map(|adversary| match *adversary {
             Adversary::Insider(member, insider) if member == node => Some(insider),
             Adversary::Insider(..) | Adversary::Outsider(_) => None,
         })
@@ -111,7 +111,7 @@ impl Adversaries {
 
     /// Returns whether any active outsider captures packets.
     fn is_capturing(&self) -> bool {
-        let mut outsiders = self.active().filter_map(Adversary::as_outsider);
+        let mut outsiders = self.iter_active().filter_map(Adversary::as_outsider);
         outsiders.any(|outsider| outsider.attack.needs_captured_packets())
     }
 }
@@ -124,7 +124,7 @@ impl Cluster {
     /// Unless all nodes require encryption, the oracle from now on tolerates unknown IDs,
     /// impossible incarnations and false deaths.
     pub fn add_outsider(&mut self, outsider: Outsider) -> SimAddress {
-        if !self.requires_encryption() {
+        if !self.all_require_encryption() {
             self.oracle.allow_forged_updates();
         }
         let address = address(FIRST_OUTSIDER_ADDRESS + self.adversaries.all.len() as u32);
@@ -195,7 +195,7 @@ impl Cluster {
     }
 
     /// Returns whether all running nodes require encryption.
-    fn requires_encryption(&self) -> bool {
+    fn all_require_encryption(&self) -> bool {
         let mut nodes = self.processes.iter().filter_map(|process| process.node.as_ref());
         nodes.all(|node| node.encryption_mode() == Some(EncryptionMode::Require))
     }

@@ -24,7 +24,7 @@ pub struct Outsider {
     /// The kind of attack.
     pub attack: OutsiderAttack,
     /// Which source address the attacker's packets have.
-    pub source: SourceAddressSpoofing,
+    pub source: SourceAddressChoice,
     /// The total number of packets per second, across all members.
     pub packets_per_second: u32,
     /// The attacker's real address, which is assigned by [`Cluster::add_outsider`].
@@ -51,7 +51,7 @@ pub enum OutsiderAttack {
     /// Sends forged packets that announce members at the addresses of a third party.
     Reflection(ReflectionAttack),
     /// Sends packets to the first member, in which fake members announce themselves at the
-    /// addresses of a third party. With [`SourceAddressSpoofing::Original`], the packets are also
+    /// addresses of a third party. With [`SourceAddressChoice::Original`], the packets are also
     /// spoofed to come from those addresses.
     SelfAnnouncements {
         /// How the addresses of the fake members are distributed.
@@ -75,7 +75,7 @@ impl OutsiderAttack {
 
 /// The source address that an outsider puts on its packets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum SourceAddressSpoofing {
+pub enum SourceAddressChoice {
     /// The outsider's real address.
     Own,
     /// The address of a random member.
@@ -88,7 +88,7 @@ impl Outsider {
     /// Creates an outsider that sends `packets_per_second` packets per second.
     pub const fn new(
         attack: OutsiderAttack,
-        source: SourceAddressSpoofing,
+        source: SourceAddressChoice,
         packets_per_second: u32,
     ) -> Self {
         Self { attack, source, packets_per_second, address: None }
@@ -139,11 +139,11 @@ impl Cluster {
         let rng = &mut self.adversaries.rng;
         let real_address = outsider.address.unwrap_or(from);
         let source = match outsider.source {
-            SourceAddressSpoofing::Own => real_address,
-            SourceAddressSpoofing::RandomMember => {
+            SourceAddressChoice::Own => real_address,
+            SourceAddressChoice::RandomMember => {
                 pick_random_member(rng, &contacts).map_or(real_address, |contact| contact.address)
             }
-            SourceAddressSpoofing::Original => from,
+            SourceAddressChoice::Original => from,
         };
         let latency = self.network.link.sample_latency(rng);
         self.outsider_load.packets_out += 1;

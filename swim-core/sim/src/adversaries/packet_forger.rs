@@ -181,7 +181,7 @@ impl<'a> PacketForger<'a> {
         for _ in 0..=self.rng.below(MAX_ACCUSERS) {
             accusers.insert(Accuser::from(self.random_known_member().id));
         }
-        Update::state(subject, MemberState { incarnation, status, accusers })
+        Update::from_state(subject, MemberState { incarnation, status, accusers })
     }
 
     /// Returns a digest that does not match any node's member table.
@@ -229,7 +229,7 @@ impl<'a> PacketForger<'a> {
                 let info = NodeInfo::new(incarnation, generation, address);
                 Update::alive(subject.id, info)
             }
-            1 => Update::state(subject.id, MemberState::new(incarnation, Status::Left)),
+            1 => Update::from_state(subject.id, MemberState::new(incarnation, Status::Left)),
             _ => self.forge_accusation(subject.id, incarnation),
         }
     }

@@ -83,16 +83,16 @@ impl PacketForger<'_> {
             let alive = Update::alive(id, NodeInfo { capabilities: ALL_LAYERS, ..info });
             match reflection.claim {
                 ForgedMemberStatus::Alive => updates.push(alive),
-                ForgedMemberStatus::Asleep => updates.push(alive.asleep(SLEEP)),
+                ForgedMemberStatus::Asleep => updates.push(alive.with_remaining_sleep(SLEEP)),
                 ForgedMemberStatus::Suspect => {
                     let state = MemberState::new(incarnation, Status::Suspect);
-                    updates.extend([alive, Update::state(id, state)]);
+                    updates.extend([alive, Update::from_state(id, state)]);
                 }
                 // The alive update that follows does not revive the dead member. It only attaches
                 // the third party's address to the tombstone.
                 ForgedMemberStatus::Dead => {
                     let state = MemberState::new(incarnation, Status::Dead);
-                    updates.extend([Update::state(id, state), alive]);
+                    updates.extend([Update::from_state(id, state), alive]);
                 }
                 ForgedMemberStatus::Moved => {
                     let Some(member) = real.get(usize::from(index)) else { break };

@@ -11,7 +11,7 @@ use swim_protocol::{
 };
 use swim_test_node::TestNode;
 use swim_views::{
-    Bootstrap, CAPABILITY, Candidacy, FRAME_KIND, MAX_SEATS, RestoreOutcome, View, Views,
+    BootstrapMode, CAPABILITY, Candidacy, FRAME_KIND, MAX_SEATS, RestoreOutcome, View, Views,
     ViewsConfig,
 };
 
@@ -40,12 +40,16 @@ pub fn fuzz_consistent_views(bytes: &[u8]) {
     let mut cluster = ViewsCluster::new();
     let len = input.read_below(48);
     let restored = new_views_layer(&cluster.nodes[0], Some(input.take(len)), 0, cluster.now);
-    assert!(restored.view().is_none() || restored.restored() == RestoreOutcome::Intact);
+    assert!(restored.view().is_none() || restored.restore_outcome() == RestoreOutcome::Intact);
 
     cluster.advance_time(8);
     let unix_time = Duration::from_secs(1_800_000_000);
-    let created =
-        cluster.layers[0].bootstrap(&cluster.nodes[0], Bootstrap::Force, unix_time, cluster.now);
+    let created = cluster.layers[0].bootstrap(
+        &cluster.nodes[0],
+        BootstrapMode::Force,
+        unix_time,
+        cluster.now,
+    );
     created.expect("a member with a disk can bootstrap");
     for _ in 0..MAX_STEPS {
         if input.is_empty() {
@@ -124,7 +128,7 @@ impl ViewsCluster {
         self.candidacies[index] = None;
         let expected =
             if file.is_some() { RestoreOutcome::Intact } else { RestoreOutcome::Missing };
-        assert_eq!(self.layers[index].restored(), expected);
+        assert_eq!(self.layers[index].restore_outcome(), expected);
     }
 
     fn toggle_candidacy(&mut self, index: usize, role: &str) {

@@ -4,7 +4,7 @@ use core::time::Duration;
 
 use swim_protocol::internals::{DecryptedPacket, DecryptionError, PacketCrypto};
 use swim_protocol::wire::{
-    ENCRYPTION_OVERHEAD, EncryptionEnvelope, Header, KeyId, OuterHeader, PacketWriter,
+    ENCRYPTION_OVERHEAD, EncryptionHeader, Header, KeyId, OuterHeader, PacketWriter,
 };
 use swim_protocol::{
     EncryptionMode, Incarnation, Instant, KeyError, KeyRing, Label, MAX_KEYS, NodeId, NonceParams,
@@ -13,7 +13,7 @@ use swim_protocol::{
 
 use super::FuzzInput;
 use super::key_fixtures::{KEY_COUNT, test_key};
-use crate::cluster_key_cipher::encrypted as encrypted_by;
+use crate::cluster_key_cipher::encrypt_to_vec as encrypted_by;
 
 /// Maximum number of steps in one run. The rest of the input is ignored.
 const MAX_STEPS: usize = 64;
@@ -54,7 +54,7 @@ struct EncryptedChannel {
     /// The ciphertext, plaintext and arrival time of the last packet that was decrypted.
     last: Option<(Vec<u8>, Vec<u8>, Instant)>,
     /// The plaintext that was encrypted under each nonce.
-    envelopes: Vec<(EncryptionEnvelope, Vec<u8>)>,
+    envelopes: Vec<(EncryptionHeader, Vec<u8>)>,
 }
 
 impl EncryptedChannel {

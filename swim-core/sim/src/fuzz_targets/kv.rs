@@ -7,7 +7,7 @@ use swim_messages::{HeapMemory, LayerKind, Messages, MessagesConfig};
 use swim_protocol::storage::Growable;
 use swim_protocol::{Config, Identity, Instant, Layered, MIN_LAYER_KIND, Node, NodeId};
 use swim_state::{
-    Entry, KvStore, Replica, ReplicaConfig, ReplicaEvent, Version, WriteId, encode_record,
+    EntryUpdate, KvStore, Replica, ReplicaConfig, ReplicaEvent, Version, WriteId, encode_record,
 };
 use swim_test_node::TestNode;
 
@@ -62,7 +62,7 @@ pub fn fuzz_kv_store(bytes: &[u8]) {
         }
     }
     cluster.advance_time(SETTLING_MILLIS);
-    cluster.write(0, Entry { key: "last", value: Some(b"") });
+    cluster.write(0, EntryUpdate { key: "last", value: Some(b"") });
     cluster.advance_time(1_000);
     assert!(cluster.writes.is_empty(), "writes are not acknowledged");
     let [one, other] = cluster.replicas.each_ref().map(Replica::kv);
@@ -70,7 +70,10 @@ pub fn fuzz_kv_store(bytes: &[u8]) {
     let mut restored = new_replica(&cluster.nodes[0], cluster.now);
     let saved = cluster.replicas[0].save_kv(cluster.now);
     restored.restore_kv(&saved, cluster.now).expect("saved values can be restored");
-    assert!(restored.kv().versions("").eq(one.versions("")), "the restored values differ");
+    assert!(
+        restored.kv().latest_versions("").eq(one.latest_versions("")),
+        "the restored values differ"
+    );
     assert_eq!(restored.kv().stats().len, one.stats().len);
 }
 
@@ -127,10 +130,10 @@ impl KvCluster {
         let writer = input.read_below(ATTACKER);
         let key = input.choose(&KEYS);
         let value = input.read_bool().then(|| input.choose(&[&b"x"[..], b"y", b""]));
-        self.write(writer, Entry { key, value });
+        self.write(writer, EntryUpdate { key, value });
     }
 
-    fn write(&mut self, writer: usize, entry: Entry<'static>) {
+    fn write(&mut self, writer: usize, entry: EntryUpdate<'static>) {
         let replica = &mut self.replicas[writer];
         let result = replica.update_kv(&self.nodes[writer], &[entry], self.now);
         assert_eq!(result.is_ok(), !entry.key.is_empty(), "{result:?}");
@@ -185,7 +188,8 @@ impl KvCluster {
         }
         let len = input.choose(&[0, 1, 16, 17, 18]);
         encoded.extend(input.take(len));
-        let entry = Entry { key: &key, value: Some(&encoded[..]).filter(|it| !it.is_empty()) };
+        let entry =
+            EntryUpdate { key: &key, value: Some(&encoded[..]).filter(|it| !it.is_empty()) };
         let mut buffer = [0; 64];
         let record = encode_record([entry], &mut buffer).expect("the entry fits");
         self.attacker.publish(record, self.now).expect("the log is not full");
@@ -226,8 +230,9 @@ impl KvCluster {
     /// key.
     fn check_acked_writes_stored(&mut self) {
         let replicas = &self.replicas;
-        let is_acknowledged =
-            |write: &mut UnackedWrite| replicas[write.writer].state().acknowledged() >= write.id;
+        let is_acknowledged = |write: &mut UnackedWrite| {
+            replicas[write.writer].state().last_acked_write() >= write.id
+        };
         for UnackedWrite { writer, key, version, .. } in self.writes.extract_if(.., is_acknowledged)
         {
             let stored = replicas[1 - writer].kv().get(key);
@@ -262,6 +267,6 @@ fn new_replica(node: &TestNode, now: Instant) -> Replica {
 /// Returns the values in `kv`, excluding tombstones. Members may legitimately differ in their
 /// tombstones, because a member need not accept one that is older than 30 days.
 fn live_values(kv: &KvStore) -> Vec<(&str, &Version)> {
-    let versions = kv.versions("").filter(|(_, version)| version.value.is_some());
+    let versions = kv.latest_versions("").filter(|(_, version)| version.value.is_some());
     versions.map(|(key, version)| (&**key, version)).collect()
 }

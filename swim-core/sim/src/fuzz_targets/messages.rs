@@ -4,7 +4,8 @@ use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use swim_messages::{
-    CAPABILITY, Event, FixedMemory, HeapMemory, Kind, Memory, Messages, MessagesConfig, Receipt,
+    CAPABILITY, Event, FixedMemory, HeapMemory, Memory, Messages, MessagesConfig, PayloadKind,
+    Receipt,
 };
 use swim_protocol::storage::Growable;
 use swim_protocol::{Config, Identity, Instant, Layered, Node, NodeId};
@@ -196,7 +197,9 @@ impl<M: Memory> MessagingCluster<M> {
         let mut message = next_number.to_le_bytes().to_vec();
         message.resize(4 + len, 7);
         let timeout = Duration::from_secs(3);
-        if let Ok(receipt) = messages.send_to(node, id, (Kind::Response, &message), timeout, now) {
+        if let Ok(receipt) =
+            messages.send_to(node, id, (PayloadKind::Response, &message), timeout, now)
+        {
             sent_to.insert(receipt, (to, *next_number));
             *next_number += 1;
         }
@@ -309,7 +312,7 @@ impl<M: Memory> Member<M> {
     fn drain_and_check_events(&mut self, is_hostile: bool) {
         while let Some(event) = self.messages.poll_event() {
             match event {
-                Event::Message { from, kind: Kind::Message, bytes, .. } => {
+                Event::Message { from, kind: PayloadKind::Message, bytes, .. } => {
                     let broadcasts = self.broadcasts.entry(from).or_default();
                     broadcasts.bytes += RECORD_HEADER_LEN + bytes.len() as u64;
                     let Some(number) = bytes.first_chunk() else { continue };
@@ -325,7 +328,7 @@ impl<M: Memory> Member<M> {
                     broadcasts.missed += bytes.unwrap_or(0);
                     broadcasts.is_unknown |= bytes.is_none();
                 }
-                Event::Message { from, kind: Kind::Response, bytes, .. } => {
+                Event::Message { from, kind: PayloadKind::Response, bytes, .. } => {
                     let Some(number) = bytes.first_chunk() else { continue };
                     let is_new = self.received.insert((from, u32::from_le_bytes(*number)));
                     assert!(is_new || is_hostile, "duplicate direct message from {from:?}");

@@ -61,7 +61,7 @@ pub const TARGETS: &[FuzzTarget] = &[
     FuzzTarget { name: "cluster", run: fuzz_cluster },
     FuzzTarget { name: "encrypted", run: fuzz_encryption },
     FuzzTarget { name: "messages", run: fuzz_messaging },
-    FuzzTarget { name: "recordings", run: fuzz_replay_attacks },
+    FuzzTarget { name: "replay_attacks", run: fuzz_replay_attacks },
     FuzzTarget { name: "snapshot", run: fuzz_snapshot_restore },
     FuzzTarget { name: "trace", run: fuzz_trace_replay },
     FuzzTarget { name: "kv", run: fuzz_kv_store },

@@ -58,7 +58,7 @@ impl InvariantChecker {
         assert_ne!(id, node.id(), "{event:?}");
         let reported = self.reported.entry(id).or_default();
         *reported =
-            reported.after_event(event).unwrap_or_else(|| panic!("{event:?} after {reported:?}"));
+            reported.state_after(event).unwrap_or_else(|| panic!("{event:?} after {reported:?}"));
     }
 
     /// Updates the copy of the table for a member that the node has reported as changed.

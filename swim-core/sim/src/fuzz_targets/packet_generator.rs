@@ -7,7 +7,7 @@ use swim_protocol::storage::Storage;
 use swim_protocol::wire::{
     Ack, Busy, Cookie, Digest, DigestComparison, HashList, Header, Join, JoinReject,
     KnownTargetState, Message, Nack, ObservedAddress, PacketWriter, Page, Ping, PingRequest, Pull,
-    RejectReason, SortKeyRange, SubrangeSet, Sync, SyncEntry, SyncReply, Update, Welcome,
+    RejectReason, SortKeyRange, SubrangeSet, Sync, SyncRangeEntry, SyncReply, Update, Welcome,
 };
 use swim_protocol::{
     Accuser, Accusers, GracePeriod, Incarnation, Label, MemberState, Node, NodeId, NodeInfo, Status,
@@ -89,7 +89,7 @@ impl<S: Storage> PacketGenerator<'_, S> {
             let id = NodeId::new(address.into());
             writer.write_update(&match status {
                 Status::Alive => Update::alive(id, NodeInfo::new(incarnation, 0, address)),
-                _ => Update::state(id, MemberState::new(incarnation, status)),
+                _ => Update::from_state(id, MemberState::new(incarnation, status)),
             });
         }
         let len = writer.finish();
@@ -275,7 +275,7 @@ impl<S: Storage> PacketGenerator<'_, S> {
             let accusers = (0..bytes.read_below(6))
                 .map(|_| Accusers::single(Accuser::from(self.random_id(bytes))));
             let accusers = accusers.fold(Accusers::NONE, |all, accuser| all.union(&accuser));
-            writer.write_update(&Update::<u16>::state(
+            writer.write_update(&Update::<u16>::from_state(
                 id,
                 MemberState { incarnation, status, accusers },
             ));
@@ -284,14 +284,14 @@ impl<S: Storage> PacketGenerator<'_, S> {
         let address =
             if bytes.read_u8() < 224 { id.number() as u16 } else { bytes.read_u8().into() };
         let grace_period =
-            GracePeriod::at_least(Duration::from_millis(bytes.read_u8() as u64 * 500));
+            GracePeriod::from_duration_ceil(Duration::from_millis(bytes.read_u8() as u64 * 500));
         let asleep = Duration::from_secs(bytes.read_u8().saturating_sub(200).into());
         let (generation, metadata_len) =
             (bytes.read_u8() as u16 % 4, bytes.read_below(MAX_METADATA_LEN + 1));
         let metadata = bytes.take(metadata_len);
         let info =
             NodeInfo { grace_period, metadata, ..NodeInfo::new(incarnation, generation, address) };
-        writer.write_update(&Update::alive(id, info).asleep(asleep));
+        writer.write_update(&Update::alive(id, info).with_remaining_sleep(asleep));
     }
 
     fn write_random_sync_entry(&self, bytes: &mut FuzzInput<'_>, writer: &mut PacketWriter<'_>) {
@@ -305,11 +305,11 @@ impl<S: Storage> PacketGenerator<'_, S> {
         let values = HashList::new(&values);
         match kind {
             0 if range.depth() as usize + halvings > SortKeyRange::MAX_DEPTH as usize => false,
-            0 => writer.write_sync_entry(SyncEntry::Fingerprints(range, values)),
-            1 => writer.write_sync_entry(SyncEntry::Hashes(range, values)),
-            2 => writer.write_sync_entry(SyncEntry::Wanted(range, values)),
+            0 => writer.write_sync_entry(SyncRangeEntry::Fingerprints(range, values)),
+            1 => writer.write_sync_entry(SyncRangeEntry::Hashes(range, values)),
+            2 => writer.write_sync_entry(SyncRangeEntry::Wanted(range, values)),
             _ => SubrangeSet::new(range, bits)
-                .is_some_and(|parts| writer.write_sync_entry(SyncEntry::Differing(parts))),
+                .is_some_and(|parts| writer.write_sync_entry(SyncRangeEntry::Differing(parts))),
         };
     }
 

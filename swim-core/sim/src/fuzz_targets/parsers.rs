@@ -103,8 +103,8 @@ fn check_key_file(text: &str) {
     match KeyRing::from_text(text) {
         Ok(ring) => {
             let lines = text.lines().filter_map(|line| KeyRing::from_text(line).ok());
-            let keys: Vec<_> = lines.map(|ring| ring.primary()).collect();
-            assert_eq!(keys.first(), Some(&ring.primary()));
+            let keys: Vec<_> = lines.map(|ring| ring.primary_id()).collect();
+            assert_eq!(keys.first(), Some(&ring.primary_id()));
             assert!(keys.iter().all(|&key| ring.ids().any(|id| id == key)));
             assert!(ring.ids().count() <= keys.len().min(MAX_KEYS));
         }

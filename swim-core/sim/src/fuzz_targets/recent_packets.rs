@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use swim_protocol::Transmit;
 use swim_protocol::wire::{
-    Join, Message, Packet, Ping, PingRequest, Pull, SortKeyRange, Sync, SyncEntry,
+    Join, Message, Packet, Ping, PingRequest, Pull, SortKeyRange, Sync, SyncRangeEntry,
 };
 
 use super::reply_invariants::reply_cookie;
@@ -70,15 +70,15 @@ impl RecentPackets {
         pick_recent(&self.ranges, choice).copied()
     }
 
-    fn record_sync_entry(&mut self, entry: SyncEntry<'_>) {
+    fn record_sync_entry(&mut self, entry: SyncRangeEntry<'_>) {
         match entry {
-            SyncEntry::Fingerprints(range, values)
-            | SyncEntry::Hashes(range, values)
-            | SyncEntry::Wanted(range, values) => {
+            SyncRangeEntry::Fingerprints(range, values)
+            | SyncRangeEntry::Hashes(range, values)
+            | SyncRangeEntry::Wanted(range, values) => {
                 push_recent(&mut self.ranges, range);
                 self.values = values.iter().map(u32::to_le_bytes).collect();
             }
-            SyncEntry::Differing(_) => {}
+            SyncRangeEntry::Differing(_) => {}
         }
     }
 }

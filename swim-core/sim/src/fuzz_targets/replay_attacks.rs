@@ -5,7 +5,7 @@
 use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use swim_messages::{CAPABILITY, Event, HeapMemory, Kind, Messages, MessagesConfig};
+use swim_messages::{CAPABILITY, Event, HeapMemory, Messages, MessagesConfig, PayloadKind};
 use swim_protocol::storage::Growable;
 use swim_protocol::{
     Config, EncryptionMode, Identity, Instant, Key, KeyRing, Layered, Node, NodeId, NonceParams,
@@ -165,7 +165,7 @@ impl ReplayAttackCluster {
         let (id, timeout) = (self.members[to].node.id(), Duration::from_secs(5));
         let Member { node, messages, .. } = &mut self.members[from];
         // Ignore the error, which occurs if the recipient is not known yet or is the sender itself.
-        let _ = messages.send_to(node, id, (Kind::Message, &message), timeout, now);
+        let _ = messages.send_to(node, id, (PayloadKind::Message, &message), timeout, now);
         self.deliver_until_idle(from);
     }
 

@@ -20,7 +20,7 @@ use super::phi_monitor_checker::PhiMonitorChecker;
 use super::random_config::{is_address_allowed, random_config, random_encryption_mode};
 use super::recent_packets::RecentPackets;
 use super::reply_invariants::{InboundPacket, RequestTracker};
-use crate::cluster_key_cipher::encrypted;
+use crate::cluster_key_cipher::encrypt_to_vec;
 use crate::storage;
 
 /// Maximum number of steps in one run. The rest of the input is ignored.
@@ -329,7 +329,7 @@ impl<S: Storage> NodeDriver<S> {
         let Some(encryption_mode) = self.node.encryption_mode() else { return packet };
         let as_wanted = bytes.read_u8() < 192;
         match (encryption_mode >= EncryptionMode::Send) == as_wanted {
-            true => encrypted(&mut self.insider, &packet, self.now).unwrap_or(packet),
+            true => encrypt_to_vec(&mut self.insider, &packet, self.now).unwrap_or(packet),
             false => packet,
         }
     }

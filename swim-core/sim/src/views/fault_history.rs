@@ -5,7 +5,7 @@ use core::time::Duration;
 
 use swim_protocol::internals::Rng;
 use swim_protocol::{EncryptionMode, KEY_LEN, Key, KeyRing, Lifecycle};
-use swim_views::{Bootstrap, ViewsConfig};
+use swim_views::{BootstrapMode, ViewsConfig};
 
 use super::{DiskFault, LeaseTarget, ViewScenario};
 use crate::{CheckLevel, Cluster, Failure, Link, Scenario, storage};
@@ -84,7 +84,7 @@ impl FaultHistoryRunner {
         cluster.add_nodes(choose(&mut rng, &[2, 3, 3, 3, 4, 5, 5, 6, 7, 9]));
         cluster.join_all(0);
         cluster.run_for(3 * SECOND)?;
-        let is_created = matches!(cluster.bootstrap_views(0, Bootstrap::First), Some(Ok(_)));
+        let is_created = matches!(cluster.bootstrap_views(0, BootstrapMode::First), Some(Ok(_)));
         cluster.expect("the first bootstrap succeeds", is_created)?;
         cluster.run_for(SECOND)?;
         (0..cluster.len()).for_each(|node| cluster.campaign(node));
@@ -192,7 +192,7 @@ impl FaultHistoryRunner {
         cluster.expect("only lost disks make a cluster stuck", has_lost_voter_majority(cluster))?;
         // A restarted member must save its new ID before it can bootstrap.
         cluster.run_for(SECOND)?;
-        let is_created = matches!(cluster.bootstrap_views(0, Bootstrap::Force), Some(Ok(_)));
+        let is_created = matches!(cluster.bootstrap_views(0, BootstrapMode::Force), Some(Ok(_)));
         let is_recovered =
             is_created && cluster.run_until(MAX_RECOVERY_TIME, is_healthy)?.is_some();
         cluster.expect("a forced bootstrap recovers the cluster", is_recovered)?;

@@ -6,7 +6,7 @@ mod oracle;
 use core::time::Duration;
 
 use swim_protocol::{Instant, Node};
-use swim_views::{Bootstrap, BootstrapError, Candidacy, Views, ViewsConfig};
+use swim_views::{BootstrapError, BootstrapMode, Candidacy, Views, ViewsConfig};
 
 use super::cluster::Cluster;
 use super::event_queue::ScheduledEvent;
@@ -82,7 +82,7 @@ impl Cluster {
     pub fn bootstrap_views(
         &mut self,
         node: usize,
-        purpose: Bootstrap,
+        purpose: BootstrapMode,
     ) -> Option<Result<u64, BootstrapError>> {
         let unix_time = START_UNIX_TIME + self.now.saturating_duration_since(Instant::ZERO);
         self.with_views(node, |views, node, now| views.bootstrap(node, purpose, unix_time, now))
@@ -125,7 +125,7 @@ impl Cluster {
     }
 
     /// Returns whether a node is running and has a quorum.
-    pub fn has_quorum(&self, node: usize) -> bool {
+    pub fn node_has_quorum(&self, node: usize) -> bool {
         let now = self.processes[node].clock.to_local_time(self.now);
         self.views(node).is_some_and(|views| views.has_quorum(now))
     }

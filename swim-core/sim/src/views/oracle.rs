@@ -59,14 +59,14 @@ impl LeaseTarget {
         role: Option<Candidacy>,
         now: Instant,
     ) -> Option<Lease> {
-        let candidacy = self.required_candidacy(role)?;
+        let candidacy = self.candidacy_for_lease(role)?;
         match self.key {
             None => views.leadership(candidacy, now),
             Some(key) => views.ownership(candidacy, &[key], now),
         }
     }
 
-    fn required_candidacy(self, role: Option<Candidacy>) -> Option<Candidacy> {
+    fn candidacy_for_lease(self, role: Option<Candidacy>) -> Option<Candidacy> {
         if self.is_for_role { role } else { Some(Candidacy::MEMBER) }
     }
 }
@@ -98,7 +98,7 @@ impl Cluster {
         }
 
         for target in LeaseTarget::all().filter(|target| has_keys || target.key.is_none()) {
-            let Some(candidacy) = target.required_candidacy(host.candidacy) else { continue };
+            let Some(candidacy) = target.candidacy_for_lease(host.candidacy) else { continue };
             let identity = (index, host.start_count, candidacy);
             let lease_at = |at| target.held_lease(views, host.candidacy, clock.to_local_time(at));
             let lease = lease_at(self.now);

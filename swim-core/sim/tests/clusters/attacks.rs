@@ -8,7 +8,7 @@ use swim_protocol::{Config, EncryptionMode, Event, KEY_LEN, Key, KeyRing, Lifecy
 use swim_sim::{
     CheckLevel, Cluster, Failure, IncarnationSkew, Insider, InsiderAttack, Link,
     MissingMemberTracker, NodeEvent, Outsider, OutsiderAttack, Scenario, SimStorage,
-    SourceAddressSpoofing, storage, test_rng_seeds,
+    SourceAddressChoice, storage, test_rng_seeds,
 };
 
 type Outcome = Result<(), Failure>;
@@ -23,11 +23,8 @@ const MAX_REFUTATION_TIME: Duration = Duration::from_secs(2);
 const FAULTY: usize = 0;
 /// With and without encryption.
 const KEYS: [Option<Keys>; 2] = [Some(encrypted), None];
-const SOURCES: [SourceAddressSpoofing; 3] = [
-    SourceAddressSpoofing::Own,
-    SourceAddressSpoofing::RandomMember,
-    SourceAddressSpoofing::Original,
-];
+const SOURCES: [SourceAddressChoice; 3] =
+    [SourceAddressChoice::Own, SourceAddressChoice::RandomMember, SourceAddressChoice::Original];
 
 const fn seconds(count: u64) -> Duration {
     Duration::from_secs(count)
@@ -188,7 +185,7 @@ fn an_encrypted_cluster_detects_crashes_under_attack() -> Outcome {
             let scenario = Scenario { keys: Some(encrypted), ..scenario(name, seed) };
             let baseline = run_with_churn(settled(scenario, 8)?)?;
             let mut attacked = settled(scenario, 8)?;
-            attacked.add_outsider(Outsider::new(attack, SourceAddressSpoofing::Original, 500));
+            attacked.add_outsider(Outsider::new(attack, SourceAddressChoice::Original, 500));
             let attacked = run_with_churn(attacked)?;
             attacked
                 .expect("all statuses are as in a calm run", same_statuses(&baseline, &attacked))?;
@@ -205,7 +202,7 @@ fn old_packets_are_rejected_as_stale() -> Outcome {
         let scenario = scenario("old_packets_are_rejected_as_stale", seed);
         let mut cluster = settled(Scenario { keys: Some(encrypted), ..scenario }, 6)?;
         let replay = OutsiderAttack::Replay { after: seconds(130) };
-        cluster.add_outsider(Outsider::new(replay, SourceAddressSpoofing::Original, 100));
+        cluster.add_outsider(Outsider::new(replay, SourceAddressChoice::Original, 100));
         cluster.run_for(seconds(200))?;
         cluster.stop_adversaries();
         cluster.run_for(SECOND)?;
@@ -495,7 +492,7 @@ fn fake_members_hide_no_crash() -> Outcome {
             None => {
                 _ = cluster.add_outsider(Outsider::new(
                     OutsiderAttack::FakeMembers,
-                    SourceAddressSpoofing::Original,
+                    SourceAddressChoice::Original,
                     20,
                 ))
             }
@@ -526,7 +523,7 @@ fn chosen_probe_periods_hide_no_crash() -> Outcome {
         match keys {
             None => {
                 let attack = OutsiderAttack::SuppressProbes { victim: VICTIM };
-                cluster.add_outsider(Outsider::new(attack, SourceAddressSpoofing::Original, 500));
+                cluster.add_outsider(Outsider::new(attack, SourceAddressChoice::Original, 500));
             }
             Some(_) => {
                 let fault = InsiderAttack::SuppressProbes { victim: VICTIM };

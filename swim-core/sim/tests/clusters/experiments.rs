@@ -4,7 +4,7 @@ use std::ffi::OsString;
 use std::fs;
 use std::path::PathBuf;
 
-use swim_experiments::{Error, ExperimentResult, measure, run_command};
+use swim_experiments::{Error, ExperimentResult, run_command, run_command_line};
 
 /// A short-running command line for every experiment.
 const SHORT: [&str; 23] = [
@@ -34,7 +34,7 @@ const SHORT: [&str; 23] = [
 ];
 
 fn run_experiment(line: &str) -> Vec<ExperimentResult> {
-    measure(line).unwrap_or_else(|error| panic!("{line}: {error}"))
+    run_command_line(line).unwrap_or_else(|error| panic!("{line}: {error}"))
 }
 
 fn run(line: &str) -> Result<String, Error> {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use swim_protocol::{Config, Event, Status};
 use swim_sim::{CheckLevel, Cluster, Failure, Link, Scenario, SimAddress, storage, test_rng_seeds};
-use swim_state::{Entry, Limits};
+use swim_state::{EntryUpdate, Limits};
 
 type Outcome = Result<(), Failure>;
 
@@ -29,7 +29,7 @@ fn start(scenario: Scenario, members: usize) -> Result<Cluster, Failure> {
     cluster.add_nodes(members);
     cluster.join_all(1);
     for node in 0..members {
-        cluster.update_state(node, &[Entry { key: "grpc", value: Some(b"5000") }]).unwrap();
+        cluster.update_state(node, &[EntryUpdate { key: "grpc", value: Some(b"5000") }]).unwrap();
     }
     cluster.run_for(Duration::from_secs(30))?;
     cluster.take_events();
@@ -171,7 +171,7 @@ fn a_new_member_gets_the_values_that_only_withheld_members_replicated() -> Outco
     let name = "a_new_member_gets_the_values_that_only_withheld_members_replicated";
     let mut cluster = start(scenario(name, 0), 5)?;
     let keys = Vec::from_iter((0..20).map(|number| number.to_string()));
-    let values = Vec::from_iter(keys.iter().map(|key| Entry { key, value: Some(b"on") }));
+    let values = Vec::from_iter(keys.iter().map(|key| EntryUpdate { key, value: Some(b"on") }));
     cluster.update_kv(1, &values).unwrap();
     cluster.run_for(RECOVERY_TIME)?;
     (1..5).for_each(|node| cluster.crash_host(node));

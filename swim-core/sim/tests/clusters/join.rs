@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use swim_experiments::{ExperimentResult, measure};
+use swim_experiments::{ExperimentResult, run_command_line};
 use swim_protocol::{Config, Node};
 use swim_sim::{CheckLevel, Cluster, Failure, Scenario, storage, test_rng_seeds};
 
@@ -14,7 +14,7 @@ const fn seconds(count: u64) -> Duration {
 }
 
 fn run_experiment(line: &str) -> Vec<ExperimentResult> {
-    measure(line).expect("an experiment")
+    run_command_line(line).expect("an experiment")
 }
 
 /// Returns the longest time until all member tables were correct.

@@ -2,17 +2,17 @@
 
 use std::time::Duration;
 
-use swim_messages::{HeapMemory, Kind, MessagesConfig};
+use swim_messages::{HeapMemory, MessagesConfig, PayloadKind};
 use swim_protocol::Lifecycle;
 use swim_sim::{Cluster, Failure, Link, MessageEventKind, Scenario, storage, test_rng_seeds};
-use swim_state::{Entry, KvUpdateError, Limits};
+use swim_state::{EntryUpdate, KvUpdateError, Limits};
 
 type Outcome = Result<(), Failure>;
 
 const MEMBERS: usize = 6;
 const SECOND: Duration = Duration::from_secs(1);
 const SETTLE_TIME: Duration = Duration::from_secs(30);
-const FLAG: Entry<'static> = Entry { key: "flag", value: Some(b"on") };
+const FLAG: EntryUpdate<'static> = EntryUpdate { key: "flag", value: Some(b"on") };
 
 fn new_cluster(name: &'static str, seed: u64) -> Cluster {
     Cluster::new(Scenario {
@@ -66,7 +66,7 @@ fn writes_just_before_a_leave_arrive_despite_loss() -> Outcome {
                 (1..MEMBERS).all(|node| has_message(&mut cluster, node))
             }
             _ => {
-                let (to, message) = (cluster.id(3), (Kind::Message, &[7; 5_000][..]));
+                let (to, message) = (cluster.id(3), (PayloadKind::Message, &[7; 5_000][..]));
                 let sent = cluster.with_messaging_layer(0, |messages, node, now| {
                     messages.send_to(node, to, message, SETTLE_TIME, now)
                 });

@@ -8,7 +8,7 @@ use swim_sim::{
     Cluster, DiskFault, Failure, LeaseTarget, Link, Scenario, ViewScenario, run_view_history,
     storage, test_rng_seeds,
 };
-use swim_views::{Bootstrap, BootstrapError};
+use swim_views::{BootstrapError, BootstrapMode};
 
 type Outcome = Result<(), Failure>;
 
@@ -52,7 +52,7 @@ fn joined(name: &'static str, seed: u64, count: usize, views: ViewScenario) -> C
 fn bootstrapped(name: &'static str, seed: u64, count: usize) -> Result<Cluster, Failure> {
     let mut cluster = joined(name, seed, count, ViewScenario::default());
     cluster.run_for(3 * SECOND)?;
-    cluster.bootstrap_views(0, Bootstrap::First).unwrap().unwrap();
+    cluster.bootstrap_views(0, BootstrapMode::First).unwrap().unwrap();
     expect_shared_view_and_leader(&mut cluster)?;
     Ok(cluster)
 }
@@ -170,12 +170,12 @@ fn a_lost_majority_stops_all_leases_until_a_forced_bootstrap() -> Outcome {
     cluster.run_for(10 * SECOND)?;
     restart(&mut cluster, 1);
     cluster.run_for(20 * SECOND)?;
-    assert!(!cluster.has_quorum(0) && !cluster.holds_lease(0, LeaseTarget::LEADER));
+    assert!(!cluster.node_has_quorum(0) && !cluster.holds_lease(0, LeaseTarget::LEADER));
     for node in 0..2 {
-        let refused = cluster.bootstrap_views(node, Bootstrap::First).unwrap();
+        let refused = cluster.bootstrap_views(node, BootstrapMode::First).unwrap();
         assert!(matches!(refused, Err(BootstrapError::ViewExists { .. })));
     }
-    cluster.bootstrap_views(0, Bootstrap::Force).unwrap().unwrap();
+    cluster.bootstrap_views(0, BootstrapMode::Force).unwrap().unwrap();
     expect_shared_view_and_leader(&mut cluster)
 }
 
@@ -187,7 +187,7 @@ fn a_member_that_has_not_reached_its_seeds_refuses_to_bootstrap() -> Outcome {
     cluster.network.partition(&[&[2]]);
     restart(&mut cluster, 2);
     cluster.run_for(10 * SECOND)?;
-    let refused = cluster.bootstrap_views(2, Bootstrap::First);
+    let refused = cluster.bootstrap_views(2, BootstrapMode::First);
     assert_eq!(refused, Some(Err(BootstrapError::PeersUnknown)));
     Ok(())
 }
@@ -200,7 +200,7 @@ fn simultaneous_bootstraps_merge_before_any_lease_is_held() -> Outcome {
         let mut cluster = joined(name, seed, 5, ViewScenario::default());
         cluster.run_for(3 * SECOND)?;
         for node in 0..3 {
-            cluster.bootstrap_views(node, Bootstrap::First).unwrap().unwrap();
+            cluster.bootstrap_views(node, BootstrapMode::First).unwrap().unwrap();
             cluster.run_for(Duration::from_micros(50))?;
         }
         expect_shared_view_and_leader(&mut cluster)?;
@@ -214,7 +214,7 @@ fn slow_disks_do_not_make_voters_duel_forever() -> Outcome {
         let views = ViewScenario { max_save_time: 4 * SECOND, ..ViewScenario::default() };
         let mut cluster = joined("slow_disks_do_not_make_voters_duel_forever", seed, 5, views);
         cluster.run_for(10 * SECOND)?;
-        cluster.bootstrap_views(0, Bootstrap::First).unwrap().unwrap();
+        cluster.bootstrap_views(0, BootstrapMode::First).unwrap().unwrap();
         cluster.run_for(60 * SECOND)?;
         cluster.kill_process(0);
         cluster.expect_within(180 * SECOND, "a new leader", |cluster| {
@@ -229,9 +229,9 @@ fn only_chosen_members_vote() -> Outcome {
     let views = ViewScenario { voting_nodes: 3, ..ViewScenario::default() };
     let mut cluster = joined("only_chosen_members_vote", 0, 7, views);
     cluster.run_for(3 * SECOND)?;
-    let refused = cluster.bootstrap_views(6, Bootstrap::First);
+    let refused = cluster.bootstrap_views(6, BootstrapMode::First);
     assert_eq!(refused, Some(Err(BootstrapError::NotAVoter)));
-    cluster.bootstrap_views(2, Bootstrap::First).unwrap().unwrap();
+    cluster.bootstrap_views(2, BootstrapMode::First).unwrap().unwrap();
     expect_shared_view_and_leader(&mut cluster)?;
     assert_eq!(voters(&cluster), [0, 1, 2]);
     Ok(())

@@ -3,7 +3,7 @@
 
 use core::time::Duration;
 
-use swim_messages::{HeapMemory, Kind, Members, MessagesConfig, Queries, SendError};
+use swim_messages::{HeapMemory, Members, MessagesConfig, PayloadKind, Queries, SendError};
 use swim_protocol::{Config, NodeId};
 use swim_sim::{
     CheckLevel, Cluster, DeliveryReport, DeliveryTracker, Link, MessageEventKind, Scenario, storage,
@@ -267,7 +267,7 @@ fn a_direct_message_is_confirmed_once_or_times_out() {
     let (receiver, dead) = (cluster.id(1), cluster.id(2));
     let send = |cluster: &mut Cluster, to: NodeId, len: usize| {
         cluster.with_messaging_layer(0, |messages, node, now| {
-            messages.send_to(node, to, (Kind::Message, &vec![1; len]), secs(2), now)
+            messages.send_to(node, to, (PayloadKind::Message, &vec![1; len]), secs(2), now)
         })
     };
     for len in (0..100).map(|turn| if turn == 50 { 100_000 } else { 100 + turn }) {
@@ -361,7 +361,7 @@ fn a_query_collects_all_responses_and_reports_dead_and_silent_members() {
                 mail.from == querier && matches!(mail.kind, MessageEventKind::Message(..))
             };
             if cluster.take_message_events(node).iter().any(is_query) {
-                let response = (Kind::Response, &b"I am"[..]);
+                let response = (PayloadKind::Response, &b"I am"[..]);
                 let sent = cluster.with_messaging_layer(node, |messages, members, now| {
                     messages.send_to(members, querier, response, secs(5), now)
                 });
@@ -396,7 +396,7 @@ fn a_message_too_large_for_its_receiver_times_out_and_later_ones_arrive() {
     let receiver = cluster.id(1);
     let mut send = |len: usize| {
         let sent = cluster.with_messaging_layer(0, |messages, members, now| {
-            messages.send_to(members, receiver, (Kind::Message, &vec![1; len]), secs(3), now)
+            messages.send_to(members, receiver, (PayloadKind::Message, &vec![1; len]), secs(3), now)
         });
         assert!(sent.is_ok());
         cluster.run_for(secs(4)).unwrap();
@@ -412,7 +412,7 @@ fn a_direct_message_fails_once_its_receiver_is_declared_dead() {
     let dead = cluster.id(1);
     cluster.crash_host(1);
     let sent = cluster.with_messaging_layer(0, |messages, members, now| {
-        messages.send_to(members, dead, (Kind::Message, b"hello"), secs(600), now)
+        messages.send_to(members, dead, (PayloadKind::Message, b"hello"), secs(600), now)
     });
     assert!(sent.is_ok());
     cluster.run_for(secs(15)).unwrap();

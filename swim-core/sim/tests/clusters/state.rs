@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 
 use swim_protocol::internals::Rng;
 use swim_sim::{BandwidthLimit, CheckLevel, Cluster, Link, Scenario, storage, test_rng_seeds};
-use swim_state::{Entry, Limits, State};
+use swim_state::{EntryUpdate, Limits, State};
 
 type Sim = Cluster;
 type Entries = BTreeMap<String, Vec<u8>>;
@@ -37,7 +37,8 @@ struct Model(BTreeMap<usize, Entries>);
 
 impl Model {
     fn set(&mut self, cluster: &mut Sim, node: usize, entries: &[(String, Option<Vec<u8>>)]) {
-        let changes = entries.iter().map(|(key, value)| Entry { key, value: value.as_deref() });
+        let changes =
+            entries.iter().map(|(key, value)| EntryUpdate { key, value: value.as_deref() });
         cluster.update_state(node, &changes.collect::<Vec<_>>()).unwrap();
         let expected = self.0.entry(node).or_default();
         for (key, value) in entries.iter().cloned() {

@@ -180,7 +180,7 @@ fn decisions(bytes: &[u8], keys: &[Key]) -> Vec<TimedDecision> {
             ) => Some(id),
             _ => None,
         };
-        let (at, node) = (replay.entry_time(&entry), entry.node());
+        let (at, node) = (replay.entry_time(&entry), entry.node_number());
         while let Some(decision) = replay.poll_decision(node) {
             decisions.push((at, node, decision));
         }

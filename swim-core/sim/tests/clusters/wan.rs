@@ -4,7 +4,7 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use swim_experiments::{ExperimentResult, measure};
+use swim_experiments::{ExperimentResult, run_command_line};
 use swim_protocol::Config;
 use swim_sim::{
     BurstLoss, CheckLevel, Cluster, Failure, Link, Scenario, Wan, storage, test_rng_seeds,
@@ -23,7 +23,7 @@ fn run_experiment(line: &str, default: Range<u64>) -> Vec<ExperimentResult> {
     let seeds = test_rng_seeds(default);
     let runs = seeds.end - seeds.start;
     let line = format!("{line} --seeds {runs} --first-seed {}", seeds.start);
-    measure(&line).expect("an experiment")
+    run_command_line(&line).expect("an experiment")
 }
 
 fn metric(column: &ExperimentResult, name: &str) -> f64 {

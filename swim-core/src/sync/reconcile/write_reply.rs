@@ -6,7 +6,7 @@ use crate::member::Status;
 use crate::members::MemberTable;
 use crate::storage::{List, Storage};
 use crate::wire::{
-    HashHalf, HashList, MAX_ENTRY_VALUES, PacketWriter, SortKeyRange, SubrangeSet, SyncEntry,
+    HashHalf, HashList, MAX_ENTRY_VALUES, PacketWriter, SortKeyRange, SubrangeSet, SyncRangeEntry,
 };
 
 use super::{MAX_ROWS_VISITED, ReplyBuilder, ReplyItem, TYPICAL_ROW_LEN};
@@ -51,7 +51,7 @@ impl<S: Storage> ReplyBuilder<S> {
             return None;
         }
         self.scan_budget = MAX_ROWS_VISITED;
-        let half = HashHalf::from_seq(seq);
+        let half = HashHalf::for_seq(seq);
         // Write one row first, while the packet is still empty, so that long rows get through. If
         // there are also rows to request, do this only in every second packet, so that a row that
         // is lost every time cannot block the requests.
@@ -120,7 +120,8 @@ impl<S: Storage> ReplyBuilder<S> {
             }
             let fitting = max_hashes_per_entry(writer.remaining()).min(wanted.len());
             let values = HashList::new(wanted.get(..fitting).unwrap_or_default());
-            wrote_any |= fitting > 0 && writer.write_sync_entry(SyncEntry::Wanted(range, values));
+            wrote_any |=
+                fitting > 0 && writer.write_sync_entry(SyncRangeEntry::Wanted(range, values));
             if fitting < wanted.len() {
                 self.mark_range_incomplete(group);
             }
@@ -198,7 +199,7 @@ impl<S: Storage> ReplyBuilder<S> {
         }
         for parts in self.deferred_ranges(position, true) {
             // Ranges that do not fit are rediscovered by the next digest comparison.
-            let _ = writer.write_sync_entry(SyncEntry::Differing(parts));
+            let _ = writer.write_sync_entry(SyncRangeEntry::Differing(parts));
         }
     }
 
@@ -223,9 +224,9 @@ impl<S: Storage> ReplyBuilder<S> {
             && let Some(rows) = self.live_row_hashes(table, range)
         {
             // Cannot fail: `limit` is at most the capacity.
-            let hashes = rows.iter().map(|(_, hash)| half.extract(*hash).to_le_bytes());
+            let hashes = rows.iter().map(|(_, hash)| half.select_bits(*hash).to_le_bytes());
             hashes.take(limit).for_each(|hash| _ = values.push(hash));
-            return writer.write_sync_entry(SyncEntry::Hashes(range, HashList::new(&values)));
+            return writer.write_sync_entry(SyncRangeEntry::Hashes(range, HashList::new(&values)));
         }
         let parts = count.checked_div(limit / 2).unwrap_or(count).clamp(2, limit);
         let max_halvings = SortKeyRange::MAX_DEPTH.saturating_sub(range.depth());
@@ -233,12 +234,12 @@ impl<S: Storage> ReplyBuilder<S> {
         for index in 0..1usize.checked_shl(halvings).unwrap_or(1) {
             let Some(part) = range.subrange(index, halvings) else { continue };
             let value = match table.range_digest(part, &mut self.scan_budget) {
-                Some(range_digest) => half.extract(range_digest.hash_sum),
+                Some(range_digest) => half.select_bits(range_digest.hash_sum),
                 None => UNKNOWN_DIGEST,
             };
             let _ = values.push(value.to_le_bytes());
         }
-        writer.write_sync_entry(SyncEntry::Fingerprints(range, HashList::new(&values)))
+        writer.write_sync_entry(SyncRangeEntry::Fingerprints(range, HashList::new(&values)))
     }
 
     /// Returns the ranges that this packet only lists as differing: the incomplete ranges, and the

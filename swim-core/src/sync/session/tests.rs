@@ -48,7 +48,7 @@ fn start(sync: &mut Small, seq: u32, kind: SyncKind, now: Instant) -> Option<Syn
 }
 
 /// Runs a session that transfers `rows`.
-fn session(sync: &mut Small, rows: usize, now: Instant) -> SyncOutcome {
+fn session(sync: &mut Small, rows: usize, now: Instant) -> CombinedSyncOutcome {
     assert!(start(sync, 1, RECONCILE, now).is_some());
     sync.record_transferred_rows(rows, 0);
     sync.finish_session(1, BACKOFF, &mut Rng::new(1), now)
@@ -139,9 +139,15 @@ fn a_recently_diverged_node_reconciles_after_two_differences() {
 fn a_node_is_diverged_after_its_start_and_after_many_new_rows() {
     assert!(!Small::new(at(0), BACKOFF.min_delay, &ServerLimits).is_converged);
     let mut sync = converged();
-    assert_eq!(session(&mut sync, MIN_ROWS_TO_DIVERGE - 1, at(0)), SyncOutcome::RowsTransferred);
+    assert_eq!(
+        session(&mut sync, MIN_ROWS_TO_DIVERGE - 1, at(0)),
+        CombinedSyncOutcome::RowsTransferred
+    );
     assert!(sync.is_converged, "too few rows");
-    assert_eq!(session(&mut sync, MIN_ROWS_TO_DIVERGE, at(60_000)), SyncOutcome::RowsTransferred);
+    assert_eq!(
+        session(&mut sync, MIN_ROWS_TO_DIVERGE, at(60_000)),
+        CombinedSyncOutcome::RowsTransferred
+    );
     assert!(!sync.is_converged);
 }
 
@@ -180,7 +186,10 @@ fn no_session_starts_during_another_or_its_delay() {
     assert!(start(&mut sync, 1, RECONCILE, at(0)).is_some());
     assert!(!sync.may_start_session(at(50)));
     sync.schedule_session(at(50));
-    assert_eq!(sync.finish_session(1, BACKOFF, &mut Rng::new(1), at(50)), SyncOutcome::Empty);
+    assert_eq!(
+        sync.finish_session(1, BACKOFF, &mut Rng::new(1), at(50)),
+        CombinedSyncOutcome::Empty
+    );
     assert!(!sync.may_start_session(at(51)));
     assert!(sync.may_start_session(at(50 + 60)));
     assert!(
@@ -207,7 +216,7 @@ fn delays_double_after_empty_sessions_and_are_reset_by_many_rows() {
     let mut sync = converged();
     let (mut now, mut delay) = (at(0), BACKOFF.min_delay);
     for _ in 0..20 {
-        assert_eq!(session(&mut sync, 0, now), SyncOutcome::Empty);
+        assert_eq!(session(&mut sync, 0, now), CombinedSyncOutcome::Empty);
         delay = delay.saturating_mul(2).min(MAX_DELAY);
         assert!(is_delay(&sync, now, delay), "{delay:?}");
         assert_eq!(sync.deadline(), Instant::MAX, "the next one needs a digest");
@@ -243,7 +252,7 @@ fn a_session_fails_after_six_attempts() {
     }
     let lost_at = at(100 * u64::from(MAX_ATTEMPTS));
     assert_eq!(sync.poll_action(BACKOFF, &mut rng, lost_at), Some(SyncAction::TimedOut));
-    assert_eq!(sync.find(1), None);
+    assert_eq!(sync.find_by_seq(1), None);
 }
 
 #[test]
@@ -306,9 +315,15 @@ fn the_number_of_sessions_is_limited_and_their_results_are_combined() {
     let mut rng = Rng::new(1);
     for seq in 1..MAX_SESSIONS as u32 {
         sync.record_transferred_rows(MIN_ROWS_TO_DIVERGE / 2, 0);
-        assert_eq!(sync.finish_session(seq, BACKOFF, &mut rng, at(10)), SyncOutcome::StillRunning);
+        assert_eq!(
+            sync.finish_session(seq, BACKOFF, &mut rng, at(10)),
+            CombinedSyncOutcome::StillRunning
+        );
     }
-    assert_eq!(sync.finish_session(0, BACKOFF, &mut rng, at(10)), SyncOutcome::RowsTransferred);
+    assert_eq!(
+        sync.finish_session(0, BACKOFF, &mut rng, at(10)),
+        CombinedSyncOutcome::RowsTransferred
+    );
     assert!(sync.deadline() < Instant::MAX, "their rows are added up");
 }
 
@@ -319,7 +334,7 @@ fn rows_sent_to_a_peer_count_as_transferred_but_do_not_mark_this_node_as_diverge
     sync.record_transferred_rows(0, 99);
     assert_eq!(
         sync.finish_session(1, BACKOFF, &mut Rng::new(1), at(0)),
-        SyncOutcome::RowsTransferred
+        CombinedSyncOutcome::RowsTransferred
     );
     assert_eq!(sync.deadline(), Instant::MAX);
     assert!(!differ(&mut sync, at(1_000)));
@@ -333,7 +348,8 @@ fn pages_only_advance() {
     assert_eq!(sync.record_page(1, 50), PageOutcome::More);
     assert_eq!(sync.record_page(1, 50), PageOutcome::Stale, "once more");
     assert_eq!(sync.record_page(1, 20), PageOutcome::Stale);
-    let Some(SyncSession { kind: SyncKind::Pull { from, last, pages }, .. }) = sync.find(1) else {
+    let Some(SyncSession { kind: SyncKind::Pull { from, last, pages }, .. }) = sync.find_by_seq(1)
+    else {
         panic!("a pull");
     };
     assert_eq!((from, last, pages), (50, 99, 1));
@@ -387,7 +403,10 @@ fn a_failed_session_is_not_reported_as_empty() {
     let mut sync = converged();
     start(&mut sync, 1, RECONCILE, at(0));
     sync.record_failure();
-    assert_ne!(sync.finish_session(1, BACKOFF, &mut Rng::new(1), at(0)), SyncOutcome::Empty);
+    assert_ne!(
+        sync.finish_session(1, BACKOFF, &mut Rng::new(1), at(0)),
+        CombinedSyncOutcome::Empty
+    );
 }
 
 #[test]
@@ -421,6 +440,10 @@ fn clear_discards_the_results_of_sessions() {
     start(&mut sync, 1, PULL, at(0));
     sync.record_transferred_rows(MIN_ROWS_TO_DIVERGE, 0);
     sync.cancel_all();
-    assert_eq!((sync.deadline(), sync.find(1)), (Instant::MAX, None));
-    assert_eq!(session(&mut sync, 0, at(0)), SyncOutcome::Empty, "not what was brought before");
+    assert_eq!((sync.deadline(), sync.find_by_seq(1)), (Instant::MAX, None));
+    assert_eq!(
+        session(&mut sync, 0, at(0)),
+        CombinedSyncOutcome::Empty,
+        "not what was brought before"
+    );
 }

@@ -80,9 +80,9 @@ impl LatestValueTable {
         let mut usage = self.usage;
         for (key, version) in versions {
             if let Some(previous) = self.get(key) {
-                usage.adjust_for_version(key, previous.borrowed(), usize::saturating_sub);
+                usage.adjust_totals(key, previous.borrowed(), usize::saturating_sub);
             }
-            usage.adjust_for_version(key, version, usize::saturating_add);
+            usage.adjust_totals(key, version, usize::saturating_add);
         }
         usage
     }
@@ -91,10 +91,10 @@ impl LatestValueTable {
     /// checked the capacity.
     pub(super) fn set(&mut self, key: &str, version: Option<Version>) {
         if let Some(previous) = self.versions.remove(key) {
-            self.usage.adjust_for_version(key, previous.borrowed(), usize::saturating_sub);
+            self.usage.adjust_totals(key, previous.borrowed(), usize::saturating_sub);
         }
         if let Some(version) = version {
-            self.usage.adjust_for_version(key, version.borrowed(), usize::saturating_add);
+            self.usage.adjust_totals(key, version.borrowed(), usize::saturating_add);
             self.versions.insert(key.into(), version);
         }
         self.bump_revision();
@@ -131,7 +131,7 @@ impl TableUsage {
         self.values_len > MAX_KEPT_VALUES_LEN || self.tombstones_len > MAX_KEPT_TOMBSTONES_LEN
     }
 
-    fn adjust_for_version(
+    fn adjust_totals(
         &mut self,
         key: &str,
         version: VersionRef<'_>,

@@ -19,7 +19,7 @@ use swim_messages::{LayerKind, Members};
 use swim_protocol::{Instant, NodeId, RateLimiter};
 
 use crate::per_node_state::{Change, State};
-use crate::record_codec::{Entry, REPLICA_PREFIX};
+use crate::record_codec::{EntryUpdate, REPLICA_PREFIX};
 use crate::write_acks::WriteId;
 
 use latest_values::{CandidateVersions, LatestValueTable};
@@ -216,19 +216,19 @@ impl KvStore {
     pub fn update(
         &mut self,
         state: &mut State,
-        changes: &[Entry<'_>],
+        changes: &[EntryUpdate<'_>],
         unix_time: Duration,
         now: Instant,
     ) -> Result<(), KvUpdateError> {
         let time = self.next_timestamp(changes, saturating_millis(unix_time))?;
         let mut versions = CandidateVersions::new();
-        for Entry { key, value } in changes {
+        for EntryUpdate { key, value } in changes {
             if !(1..=MAX_KV_KEY_LEN).contains(&key.len()) {
                 return Err(KvUpdateError::KeyLength { len: key.len() });
             }
             versions.insert(*key, VersionRef { time, writer: state.id(), value: *value });
         }
-        self.enforce_tombstone_limit(&mut versions, saturating_millis(unix_time))?;
+        self.check_tombstone_limit(&mut versions, saturating_millis(unix_time))?;
         self.check_capacity(&versions)?;
         let replica_entries: Vec<_> = versions.iter().map(|(key, it)| (*key, Some(*it))).collect();
         publish_replica_entries(state, &replica_entries, now).map_err(|_| KvUpdateError::Busy)?;
@@ -242,8 +242,8 @@ impl KvStore {
     /// Publishes the local node's writes immediately instead of batching them, and asks other
     /// members to acknowledge them, retrying for up to 10 s.
     ///
-    /// Once [`State::acknowledged`] reaches the returned ID, another member that runs the KV store
-    /// has all writes made so far, or newer versions of them.
+    /// Once [`State::last_acked_write`] reaches the returned ID, another member that runs the KV
+    /// store has all writes made so far, or newer versions of them.
     pub fn request_ack(
         &mut self,
         state: &mut State,
@@ -273,7 +273,7 @@ impl KvStore {
 
     /// Returns the latest version of each key that starts with `prefix`, in key order, including
     /// tombstones.
-    pub fn versions<'v>(
+    pub fn latest_versions<'v>(
         &'v self,
         prefix: &'v str,
     ) -> impl Iterator<Item = (&'v Arc<str>, &'v Version)> {
@@ -339,7 +339,7 @@ impl KvStore {
             None => {}
         }
         if self.table.get(key).is_some() {
-            self.replicator.schedule_check(key, now);
+            self.replicator.schedule_key_check(key, now);
             state.set_has_unreplicated_values(true);
         }
         self.schedule_rebuild_if_needed(state, now);
@@ -384,7 +384,7 @@ impl KvStore {
         for member in core::mem::take(&mut self.changed_members) {
             for (key, _) in state.replica_entries(member) {
                 if self.table.get(key).is_some() {
-                    self.replicator.schedule_check(key, now);
+                    self.replicator.schedule_key_check(key, now);
                 } else {
                     // A member that comes back with the same replica entries produces no change
                     // events. Force a rebuild, because if the local node has purged the tombstones
@@ -419,8 +419,8 @@ impl KvStore {
         }
         // Stop waiting after `STALE_KEEP_DELAY`, or two nodes with stale values would wait for each
         // other.
-        let awaits_decision =
-            self.stale_values.is_some() && !self.has_known_peer_for(STALE_KEEP_DELAY, now);
+        let awaits_decision = self.stale_values.is_some()
+            && !self.has_elapsed_since_first_contact(STALE_KEEP_DELAY, now);
         state.set_has_unreplicated_values(
             self.replicator.has_unreplicated_values() || awaits_decision,
         );
@@ -489,7 +489,11 @@ impl KvStore {
     /// Returns the timestamp for a write: the current clock time, raised if necessary to be later
     /// than every version that the write replaces. This lets a node overwrite a value written by a
     /// member whose clock is ahead.
-    fn next_timestamp(&self, changes: &[Entry<'_>], clock: u64) -> Result<u64, KvUpdateError> {
+    fn next_timestamp(
+        &self,
+        changes: &[EntryUpdate<'_>],
+        clock: u64,
+    ) -> Result<u64, KvUpdateError> {
         let replaced = changes.iter().filter_map(|change| self.get(change.key));
         let time = replaced.map(|version| version.time.saturating_add(1)).fold(clock, u64::max);
         if clock > MAX_CLOCK || time > max_accepted_timestamp(clock) {
@@ -510,7 +514,7 @@ impl KvStore {
 
     /// Enforces the limit on tombstones. If the write would exceed the limit, rejects new keys and
     /// discards deletions of keys that are not in the table.
-    fn enforce_tombstone_limit(
+    fn check_tombstone_limit(
         &self,
         versions: &mut CandidateVersions<'_>,
         clock: u64,
@@ -613,14 +617,14 @@ impl KvStore {
             return;
         }
         if !self.may_replicate
-            && (state.is_synchronized() || self.has_known_peer_for(STARTUP_DELAY, now))
+            && (state.is_synchronized() || self.has_elapsed_since_first_contact(STARTUP_DELAY, now))
         {
             self.may_replicate = true;
             for (key, _) in self.table.iter("") {
                 self.replicator.restart_takeover_rounds(key, now);
             }
         }
-        if state.is_synchronized() && self.has_known_peer_for(STALE_KEEP_DELAY, now) {
+        if state.is_synchronized() && self.has_elapsed_since_first_contact(STALE_KEEP_DELAY, now) {
             self.keep_or_drop_stale_values(now);
         }
         if self.stale_values.take_if(|stale| stale.keys.is_empty()).is_some() {
@@ -636,7 +640,8 @@ impl KvStore {
         let Some(stale) = &self.stale_values else { return };
         // Drop values only while a peer is live. A peer that exited before publishing its values
         // may have been the only other member that had them.
-        let may_drop = self.has_live_peer && self.has_known_peer_for(STALE_DROP_DELAY, now);
+        let may_drop =
+            self.has_live_peer && self.has_elapsed_since_first_contact(STALE_DROP_DELAY, now);
         let mut decided = Vec::new();
         for key in &stale.keys {
             let Some(version) = self.table.get(key) else { continue };
@@ -653,7 +658,7 @@ impl KvStore {
         }
     }
 
-    fn has_known_peer_for(&self, time: Duration, now: Instant) -> bool {
+    fn has_elapsed_since_first_contact(&self, time: Duration, now: Instant) -> bool {
         self.first_contact_at.is_some_and(|at| now.saturating_duration_since(at) >= time)
     }
 
@@ -676,7 +681,7 @@ impl KvStore {
             // Keep the tombstone while a peer replicates an older version, because a peer that is
             // out of memory may never have seen the deletion.
             if is_expired_tombstone(key, version, clock, tombstones_len)
-                && !self.replicator.has_older_replica(key, version, state, members)
+                && !self.replicator.has_peer_with_older_version(key, version, state, members)
             {
                 tombstones_len = tombstones_len.saturating_sub(version.len(key));
                 purged.push(Arc::clone(key));

@@ -18,7 +18,7 @@ use super::latest_values::LatestValueTable;
 use super::versioned_value::{Version, VersionRef, replica_entry_key};
 use crate::local_entries::UpdateError;
 use crate::per_node_state::State;
-use crate::record_codec::Entry;
+use crate::record_codec::EntryUpdate;
 
 /// The number of live members that replicate each value. With a single replica, a member that
 /// restarted without its entries could finish synchronizing while the values that it used to
@@ -45,15 +45,15 @@ pub(super) struct Replicator {
     replica_entries: BTreeSet<(Arc<str>, NodeId)>,
     /// The keys that may have too few or too many replicas. Only keys that have been in the local
     /// table since their last check are included.
-    pending: BTreeMap<Arc<str>, PendingReplicaCheck>,
-    /// The keys in `pending`, ordered by their [`due`](PendingReplicaCheck::due) time.
+    pending: BTreeMap<Arc<str>, PendingTakeoverCheck>,
+    /// The keys in `pending`, ordered by their [`due`](PendingTakeoverCheck::due) time.
     queue: BTreeSet<(Instant, Arc<str>)>,
     /// The keys that may have no replica at all.
     unreplicated: BTreeSet<Arc<str>>,
 }
 
 #[derive(Clone, Copy, Debug)]
-struct PendingReplicaCheck {
+struct PendingTakeoverCheck {
     /// When the first takeover round started.
     since: Instant,
     /// When to check the key next.
@@ -115,11 +115,11 @@ impl Replicator {
     /// constantly.
     pub(super) fn restart_takeover_rounds(&mut self, key: &str, now: Instant) {
         self.unschedule(key);
-        self.schedule_check(key, now);
+        self.schedule_key_check(key, now);
     }
 
     /// Schedules `key` to be checked by the next call to [`check_due_keys`](Self::check_due_keys).
-    pub(super) fn schedule_check(&mut self, key: &str, now: Instant) {
+    pub(super) fn schedule_key_check(&mut self, key: &str, now: Instant) {
         // Skip keys that are already due, because a member with thousands of replica entries can
         // restart faster than they are checked.
         if self.pending.get(key).is_some_and(|pending| pending.due <= now)
@@ -130,7 +130,7 @@ impl Replicator {
         let since = self.unschedule(key).map_or(now, |pending| pending.since);
         let key: Arc<str> = key.into();
         self.unreplicated.insert(Arc::clone(&key));
-        self.schedule(key, PendingReplicaCheck { since, due: now });
+        self.schedule_check(key, PendingTakeoverCheck { since, due: now });
     }
 
     pub(super) fn deadline(&self) -> Option<Instant> {
@@ -157,7 +157,7 @@ impl Replicator {
     }
 
     /// Returns whether another live member replicates an older version of the value.
-    pub(super) fn has_older_replica(
+    pub(super) fn has_peer_with_older_version(
         &self,
         key: &str,
         version: VersionRef<'_>,
@@ -182,7 +182,7 @@ impl Replicator {
         for _ in 0..MAX_CHECKS_PER_CALL {
             let Some((key, since)) = self.pop_due_key(now) else { break };
             let name = replica_entry_key(&key);
-            let local_entry = state.replica_entry(state.id(), &name);
+            let local_entry = state.kv_replication_entry(state.id(), &name);
             let is_stale = context.stale_keys.is_some_and(|keys| keys.contains(&key));
             let Some(version) = context.table.get(&key).filter(|_| !is_stale) else {
                 self.unreplicated.remove(&key);
@@ -206,7 +206,7 @@ impl Replicator {
             }
             let settled_at = since.saturating_add(SETTLE_TIME);
             if now < settled_at {
-                self.schedule(key, PendingReplicaCheck { since, due: settled_at });
+                self.schedule_check(key, PendingTakeoverCheck { since, due: settled_at });
                 continue;
             }
             let candidates =
@@ -227,7 +227,7 @@ impl Replicator {
                 withdrawn.push((Arc::clone(&key), None));
             }
             if let Some(due) = decision.next_check_at {
-                self.schedule(key, PendingReplicaCheck { since, due });
+                self.schedule_check(key, PendingTakeoverCheck { since, due });
             }
         }
         // Withdraw entries first, because that frees space. Removing an entry never exceeds the
@@ -239,9 +239,9 @@ impl Replicator {
                 // Outdated replica entries are using the space and will be withdrawn at their next
                 // check, so retry later.
                 self.unschedule(&key);
-                self.schedule(
+                self.schedule_check(
                     key,
-                    PendingReplicaCheck { since: now, due: now.saturating_add(TAKEOVER_ROUND) },
+                    PendingTakeoverCheck { since: now, due: now.saturating_add(TAKEOVER_ROUND) },
                 );
             } else if self.unreplicated.remove(&key) {
                 state.note_replica_takeover();
@@ -257,12 +257,12 @@ impl Replicator {
         Some((key, pending.since))
     }
 
-    fn schedule(&mut self, key: Arc<str>, pending: PendingReplicaCheck) {
+    fn schedule_check(&mut self, key: Arc<str>, pending: PendingTakeoverCheck) {
         self.queue.insert((pending.due, Arc::clone(&key)));
         self.pending.insert(key, pending);
     }
 
-    fn unschedule(&mut self, key: &str) -> Option<PendingReplicaCheck> {
+    fn unschedule(&mut self, key: &str) -> Option<PendingTakeoverCheck> {
         let (key, pending) = self.pending.remove_entry(key)?;
         self.queue.remove(&(pending.due, key));
         Some(pending)
@@ -284,7 +284,8 @@ impl Replicator {
                 count.has_outdated_entry = true;
                 continue;
             }
-            let Some(replicated) = state.replica_entry(*member, name).and_then(VersionRef::decode)
+            let Some(replicated) =
+                state.kv_replication_entry(*member, name).and_then(VersionRef::decode)
             else {
                 continue;
             };
@@ -311,7 +312,7 @@ pub(super) fn publish_replica_entries<K: AsRef<str>>(
     for (key, version) in versions {
         encoded.push((replica_entry_key(key.as_ref()), version.map(VersionRef::encode)));
     }
-    let entries = encoded.iter().map(|(key, bytes)| Entry { key, value: bytes.as_deref() });
+    let entries = encoded.iter().map(|(key, bytes)| EntryUpdate { key, value: bytes.as_deref() });
     state.update_replica_entries(&entries.collect::<Vec<_>>(), now)
 }
 

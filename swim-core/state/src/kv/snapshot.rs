@@ -11,7 +11,7 @@ use alloc::vec::Vec;
 use super::latest_values::LatestValueTable;
 use super::versioned_value::{HORIZON_KEY, Version, VersionRef, replica_entry_key};
 use crate::entry_map::entry_len;
-use crate::record_codec::{Entry, REPLICA_PREFIX, encode_record, is_valid_key};
+use crate::record_codec::{EntryUpdate, REPLICA_PREFIX, encode_record, is_valid_key};
 
 /// The error returned when a KV snapshot cannot be decoded. None of its values were restored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -54,7 +54,7 @@ impl<'s> Snapshot<'s> {
         let (saved_at, mut rest) = bytes.split_first_chunk()?;
         let mut versions = Vec::new();
         while !rest.is_empty() {
-            let (entry, following) = postcard::take_from_bytes::<Entry<'_>>(rest).ok()?;
+            let (entry, following) = postcard::take_from_bytes::<EntryUpdate<'_>>(rest).ok()?;
             if !is_valid_key(entry.key) {
                 return None;
             }
@@ -76,7 +76,7 @@ impl<'s> Snapshot<'s> {
             }
             let encoded = version.encode();
             buffer.resize(entry_len(&name, &encoded), 0);
-            let entry = Entry { key: &name, value: Some(&encoded) };
+            let entry = EntryUpdate { key: &name, value: Some(&encoded) };
             bytes.extend_from_slice(encode_record([entry], &mut buffer).unwrap_or_default());
         }
         bytes

@@ -17,7 +17,7 @@ impl Net {
     fn wait_for_ack(&mut self, at: u16, write: WriteId) -> Option<u64> {
         (1..=2_000).find(|_| {
             self.pass(1);
-            self.members[&at].1.acknowledged() >= write
+            self.members[&at].1.last_acked_write() >= write
         })
     }
 

@@ -7,7 +7,7 @@ use swim_messages::{FixedMemory, LayerKind, Messages, MessagesConfig};
 use swim_protocol::{Config, Instant};
 
 use super::net::{Net, ROWS, id};
-use crate::{Entry, Limits, StatePublisher};
+use crate::{EntryUpdate, Limits, StatePublisher};
 
 type Changes<'a> = Vec<(&'a str, Option<&'a [u8]>)>;
 
@@ -280,7 +280,7 @@ fn an_embedded_node_is_not_stuck_after_a_state_that_is_too_long() {
     let mut messages = Messages::new(settings, FixedMemory::<4, 200, 200>, (id(1), 1), 4, now);
     let mut published = StatePublisher::default();
     let mut replace = |len| {
-        let entry = Entry { key: "k", value: Some(&[1; 90][..len]) };
+        let entry = EntryUpdate { key: "k", value: Some(&[1; 90][..len]) };
         published.replace(&mut messages, [entry], &mut [0; 200], now)
     };
     let _ = (replace(90), replace(90));

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::net::{Net, ROWS, id};
-use crate::{Entry, KvUpdateError, Limits, MAX_KV_STORE_LEN, UpdateError, Version};
+use crate::{EntryUpdate, KvUpdateError, Limits, MAX_KV_STORE_LEN, UpdateError, Version};
 
 pub type Versions = BTreeMap<Arc<str>, Version>;
 
@@ -17,7 +17,8 @@ impl Net {
         at: u16,
         changes: &[(&str, Option<&[u8]>)],
     ) -> Result<(), KvUpdateError> {
-        let changes: Vec<_> = changes.iter().map(|&(key, value)| Entry { key, value }).collect();
+        let changes: Vec<_> =
+            changes.iter().map(|&(key, value)| EntryUpdate { key, value }).collect();
         let unix_time = self.unix_time(at);
         let state = &mut self.members.get_mut(&at).unwrap().1;
         self.kv_stores.get_mut(&at).unwrap().update(state, &changes, unix_time, self.now)?;
@@ -39,8 +40,9 @@ impl Net {
 
     pub fn versions(&self, at: u16) -> Versions {
         let mut versions = Versions::new();
-        versions
-            .extend(self.kv_stores[&at].versions("").map(|(key, it)| (key.clone(), it.clone())));
+        versions.extend(
+            self.kv_stores[&at].latest_versions("").map(|(key, it)| (key.clone(), it.clone())),
+        );
         versions
     }
 
@@ -55,8 +57,8 @@ impl Net {
     pub fn replicas(&self, key: &str) -> Vec<u16> {
         let name = format!("={key}");
         let members = self.members.iter();
-        let replicas =
-            members.filter(|(at, (_, state))| state.replica_entry(id(**at), &name).is_some());
+        let replicas = members
+            .filter(|(at, (_, state))| state.kv_replication_entry(id(**at), &name).is_some());
         replicas.map(|(at, _)| *at).collect()
     }
 
@@ -256,7 +258,7 @@ fn values_and_entries_have_separate_capacity() {
     assert_eq!(net.get(2, 1, "=plan"), None);
     let state = &mut net.members.get_mut(&1).unwrap().1;
     assert_eq!(state.entries(id(2), "=").count(), 0);
-    let entry = Entry { key: "=flag", value: Some(b"on") };
+    let entry = EntryUpdate { key: "=flag", value: Some(b"on") };
     assert_eq!(state.update(&[entry], net.now), Err(UpdateError::ReservedKey));
 }
 
@@ -393,7 +395,7 @@ fn a_new_member_does_not_take_a_deleted_value_from_an_early_record() {
     // Act as if two other members had replicated the tombstone until it was purged.
     net.kv_stores.remove(&1);
     let state = &mut net.members.get_mut(&1).unwrap().1;
-    state.update_replica_entries(&[Entry { key: "=gone", value: None }], net.now).unwrap();
+    state.update_replica_entries(&[EntryUpdate { key: "=gone", value: None }], net.now).unwrap();
     net.pass(1_000);
     net.restart(2, Limits::default(), &[]);
     net.pass(10_000);

@@ -6,7 +6,7 @@ use swim_protocol::internals::Rng;
 use super::kv::HOUR;
 use super::net::{Net, ROWS, UNIX_TIME, id};
 use crate::remote_entries::{RemoteEntries, RemoteLogRecord};
-use crate::{Entry, KvUpdateError, Limits, MAX_KV_STORE_LEN, encode_record};
+use crate::{EntryUpdate, KvUpdateError, Limits, MAX_KV_STORE_LEN, encode_record};
 
 /// The key and the value of a replica entry.
 type ReplicaEntry = (String, Vec<u8>);
@@ -31,7 +31,8 @@ impl Net {
     }
 
     fn lie(&mut self, at: u16, replica_entries: &[ReplicaEntry]) {
-        let entries = replica_entries.iter().map(|(key, bytes)| Entry { key, value: Some(bytes) });
+        let entries =
+            replica_entries.iter().map(|(key, bytes)| EntryUpdate { key, value: Some(bytes) });
         let state = &mut self.members.get_mut(&at).unwrap().1;
         state.update_replica_entries(&entries.collect::<Vec<_>>(), self.now).unwrap();
     }
@@ -212,7 +213,7 @@ fn a_member_with_too_many_replica_entries_is_rejected() {
     for number in 0..16 {
         let key = &*format!("={number}");
         assert_eq!(copy.rejected_len(), None);
-        let bytes = encode_record([Entry { key, value: Some(&value) }], &mut buffer).unwrap();
+        let bytes = encode_record([EntryUpdate { key, value: Some(&value) }], &mut buffer).unwrap();
         let (start, end) = (number, number + 1);
         let record =
             RemoteLogRecord { generation: 1, first: 0, start, end, is_latest: true, bytes };

@@ -9,7 +9,7 @@ use swim_protocol::storage::Growable;
 use swim_protocol::{Config, Identity, Instant, Node, NodeId};
 use swim_test_node::TestNode;
 
-use crate::{Entry, Limits, State, encode_record};
+use crate::{EntryUpdate, Limits, State, encode_record};
 
 type Evil = (TestNode, Messages<HeapMemory>);
 type Honest = (TestNode, State);
@@ -86,7 +86,7 @@ fn advancing_the_log_start_costs_no_more_than_the_bytes_received() {
     let mut buffer = [0; 20_000];
     for group in 0..80 {
         let keys: Vec<_> = (0..1_000).map(|key| format!("{:05x}", group * 1_000 + key)).collect();
-        let entries = keys.iter().map(|key| Entry { key, value: Some(b"") });
+        let entries = keys.iter().map(|key| EntryUpdate { key, value: Some(b"") });
         evil.1.publish(encode_record(entries, &mut buffer).unwrap(), now).unwrap();
     }
     let loading = pass(&mut evil, &mut honest, &mut now, 5_000);

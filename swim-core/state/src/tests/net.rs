@@ -9,7 +9,7 @@ use swim_protocol::storage::Growable;
 use swim_protocol::{Config, Identity, Instant, Node, NodeId};
 use swim_test_node::TestNode;
 
-use crate::{Change, Entry, KV_CAPABILITY, KvStore, Limits, SeedCount, State};
+use crate::{Change, EntryUpdate, KV_CAPABILITY, KvStore, Limits, SeedCount, State};
 
 pub type Member = (TestNode, State);
 type Flight = (u16, u16, Vec<u8>);
@@ -214,7 +214,8 @@ impl Net {
     }
 
     pub fn update(&mut self, at: u16, entries: &[(&str, Option<&[u8]>)]) {
-        let changes: Vec<_> = entries.iter().map(|&(key, value)| Entry { key, value }).collect();
+        let changes: Vec<_> =
+            entries.iter().map(|&(key, value)| EntryUpdate { key, value }).collect();
         let now = self.now;
         self.members.get_mut(&at).unwrap().1.update(&changes, now).unwrap();
         self.poll(at);

@@ -2,11 +2,11 @@
 //! wrong.
 
 use crate::remote_entries::{RemoteEntries, RemoteLogRecord};
-use crate::{Entry, encode_record};
+use crate::{EntryUpdate, encode_record};
 
 /// Applies a record that sets `key`.
 fn apply(copy: &mut RemoteEntries, (start, end): (u64, u64), key: &str) {
-    let (entry, mut buffer) = (Entry { key, value: Some(b"1") }, [0; 20]);
+    let (entry, mut buffer) = (EntryUpdate { key, value: Some(b"1") }, [0; 20]);
     let bytes = encode_record([entry], &mut buffer).unwrap();
     let record = RemoteLogRecord { generation: 1, first: 0, start, end, is_latest: true, bytes };
     copy.apply(&record, usize::MAX, |_| {});

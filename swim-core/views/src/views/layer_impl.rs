@@ -42,7 +42,7 @@ impl Layer for Views {
     fn handle_timeout<A: Address, S: Storage>(&mut self, node: &Node<A, S>, now: Instant) {
         self.advance_clock(now);
         if let Some(ring) = node.keys() {
-            self.set_primary_key(ring.primary());
+            self.record_key_rotation(ring.primary_id());
         }
         self.sync_with_node_lifecycle(
             node.lifecycle() == Lifecycle::Alive && !node.is_leave_pending(),

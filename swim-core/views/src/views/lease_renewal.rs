@@ -86,7 +86,7 @@ impl Views {
         if self.view.voters().eq([self.id]) {
             self.renewal.loss_score = 0;
         }
-        let intent = self.current_intent();
+        let intent = self.membership_intent();
         let is_forced = core::mem::take(&mut self.renewal.is_forced) || self.is_leaving();
         let is_grant_fresh = self.is_grant_fresh(self.renewal.granted_at);
         if is_grant_fresh && !is_forced {
@@ -109,10 +109,10 @@ impl Views {
             || self.view().is_none()
             || (self.is_voter() && !self.is_eligible_for_leases());
         if is_in_doubt || self.next_random().is_multiple_of(RENEWALS_PER_LOOKUP) {
-            let member = self.random_member(table).filter(|id| !targets.contains(id));
+            let member = self.random_live_member(table).filter(|id| !targets.contains(id));
             targets.extend(member);
         }
-        let generation = table.generation(self.id).unwrap_or_default();
+        let generation = table.generation_of(self.id).unwrap_or_default();
         let renew = FrameBody::Renew {
             timestamp: self.renewal_timestamp(),
             run: self.run,
@@ -137,13 +137,13 @@ impl Views {
         voters.truncate(self.view.quorum_size());
     }
 
-    fn random_member(&mut self, table: &dyn MemberLookup) -> Option<NodeId> {
+    fn random_live_member(&mut self, table: &dyn MemberLookup) -> Option<NodeId> {
         // Take a random number of steps, to even out the bias from unequal gaps between IDs.
         let start = NodeId::new(self.next_random());
         (0..=self.next_random() % 8).try_fold(start, |id, _| table.next_live_member_after(id))
     }
 
-    fn current_intent(&mut self) -> MembershipIntent {
+    fn membership_intent(&mut self) -> MembershipIntent {
         if let Some(is_released) = self.leave_releases_leases() {
             return MembershipIntent::Leave { is_released };
         }

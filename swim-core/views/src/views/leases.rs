@@ -130,14 +130,14 @@ impl Views {
     /// Returns the leader's lease if this member currently leads the role that it applied for with
     /// the given candidacy, or `None` otherwise.
     pub fn leadership(&self, candidacy: Candidacy, now: Instant) -> Option<Lease> {
-        let leader = self.view.leader_seat(self.role_of(candidacy)?)?;
+        let leader = self.view.leader_seat(self.lease_name_of(candidacy)?)?;
         self.lease_if_held(candidacy, leader, now, |predecessor| predecessor.was_older)
     }
 
     /// Returns the lease on `key` within the candidacy's role, or `None` if the candidacy does not
     /// currently hold it. Runs in time linear in the size of the view.
     pub fn ownership(&self, candidacy: Candidacy, key: &[u8], now: Instant) -> Option<Lease> {
-        let owner = self.view.key_owner_seat(self.role_of(candidacy)?, key)?;
+        let owner = self.view.key_owner_seat(self.lease_name_of(candidacy)?, key)?;
         let hash = fnv1a(key);
         let local_score = rendezvous_score(self.id, hash);
         self.lease_if_held(candidacy, owner, now, |predecessor| {
@@ -145,7 +145,7 @@ impl Views {
         })
     }
 
-    fn role_of(&self, Candidacy(ticket): Candidacy) -> Option<&str> {
+    fn lease_name_of(&self, Candidacy(ticket): Candidacy) -> Option<&str> {
         if ticket == 0 {
             Some(ALL_MEMBERS)
         } else {
@@ -230,7 +230,8 @@ impl Views {
         let LeaseTracker { wanted, ready_at, last_ticket, .. } = &self.leases;
         let can_vote = self.settings.may_vote && self.disk.can_become_voter(self.now);
         let disk = can_vote.then_some(self.disk_id);
-        let seat = self.view.seats.iter().find(|seat| self.is_local_seat(seat) && seat.is_member());
+        let seat =
+            self.view.seats.iter().find(|seat| self.is_local_seat(seat) && seat.is_member_seat());
         let seated_candidacies = ready_at.keys().filter(|&&ticket| ticket != 0);
         if seat.is_some_and(|seat| seat.disk == disk) && seated_candidacies.eq(wanted.keys()) {
             return None;

@@ -82,7 +82,7 @@ impl Default for ViewsConfig {
 
 /// Whether a [bootstrap](Views::bootstrap) creates the first view or replaces an existing one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Bootstrap {
+pub enum BootstrapMode {
     /// Creates the first view of a cluster. Fails if a view is already known.
     First,
     /// Replaces the view after a majority of its voters has been permanently lost.
@@ -160,7 +160,7 @@ impl Views {
     /// # Errors
     ///
     /// Returns a [`StartError`] if the node or the configuration is unsuitable. Invalid `saved`
-    /// bytes are not an error; see [`restored`](Self::restored).
+    /// bytes are not an error; see [`restore_outcome`](Self::restore_outcome).
     pub fn new<A: Address, S: Storage>(
         node: &Node<A, S>,
         settings: ViewsConfig,
@@ -185,7 +185,7 @@ impl Views {
         let owner = SavedStateIdentity {
             id: node.id(),
             label: config.label,
-            primary_key: ring.primary(),
+            primary_key: ring.primary_id(),
             keys: ring.ids().collect(),
         };
         Ok(Self::from_saved_state(&owner, settings, saved, seed, now))
@@ -208,7 +208,7 @@ impl Views {
     pub fn bootstrap<A: Address, S: Storage>(
         &mut self,
         node: &Node<A, S>,
-        purpose: Bootstrap,
+        purpose: BootstrapMode,
         unix_time: Duration,
         now: Instant,
     ) -> Result<u64, BootstrapError> {
@@ -228,7 +228,7 @@ impl Views {
         &mut self,
         node: &Node<A, S>,
         has_missing_seeds: bool,
-        purpose: Bootstrap,
+        purpose: BootstrapMode,
         unix_time: Duration,
         now: Instant,
     ) -> Result<u64, BootstrapError> {
@@ -251,7 +251,7 @@ impl Views {
     }
 
     /// Returns the result of restoring the saved state that was passed to [`new`](Self::new).
-    pub fn restored(&self) -> RestoreOutcome {
+    pub fn restore_outcome(&self) -> RestoreOutcome {
         self.restored
     }
 
@@ -283,7 +283,7 @@ impl Views {
         is_durable: bool,
         now: Instant,
     ) {
-        self.end_save(node, is_durable, now);
+        self.finish_save(node, is_durable, now);
     }
 
     /// Returns whether the local node is able to save its votes.
@@ -356,7 +356,7 @@ impl Views {
     fn check_bootstrap_allowed(
         &self,
         table: &dyn MemberLookup,
-        purpose: Bootstrap,
+        purpose: BootstrapMode,
         has_missing_seeds: bool,
     ) -> Result<(), BootstrapError> {
         if !self.settings.may_vote {
@@ -365,7 +365,7 @@ impl Views {
         if self.is_leaving() {
             return Err(BootstrapError::Leaving);
         }
-        if purpose == Bootstrap::First {
+        if purpose == BootstrapMode::First {
             let number = self.highest_known_view_number();
             if number > 0 {
                 return Err(BootstrapError::ViewExists { number });
@@ -430,7 +430,7 @@ impl Views {
         }
         match body {
             FrameBody::Renew { timestamp, run, generation, intent } => {
-                if table.generation(from) == Some(generation) {
+                if table.generation_of(from) == Some(generation) {
                     self.record_member_intent(table, from, run, intent);
                 }
                 self.handle_renew(from, timestamp, is_current);
@@ -469,7 +469,7 @@ impl Views {
         self.drain_loopback(table);
     }
 
-    fn end_save(&mut self, table: &dyn MemberLookup, is_durable: bool, now: Instant) {
+    fn finish_save(&mut self, table: &dyn MemberLookup, is_durable: bool, now: Instant) {
         self.advance_clock(now);
         self.disk.end_save(is_durable, self.now);
         self.stats.saves_failed += u64::from(!is_durable);
@@ -553,7 +553,7 @@ impl Views {
 
     /// Records a key rotation. The voter state must be saved again with the new key, or after a
     /// restart it would appear to belong to another cluster.
-    fn set_primary_key(&mut self, key: KeyId) {
+    fn record_key_rotation(&mut self, key: KeyId) {
         if self.primary_key != key && self.uses_disk() {
             self.disk.mark_dirty();
         }

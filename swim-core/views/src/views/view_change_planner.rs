@@ -33,7 +33,7 @@ const UPDATE_LEN: usize = 8;
 pub(super) struct ViewChangePlanner {
     /// What each member wants in the next view (to be a member or to be removed), from its latest
     /// lease renewal to this voter.
-    intents: BTreeMap<NodeId, ReceivedIntent>,
+    intents: BTreeMap<NodeId, ReceivedMembershipIntent>,
     pending: Option<DebouncedChange>,
     backoff_until: Instant,
     /// The number of Paxos ballots that this voter has promised in the current view. The backoff
@@ -42,7 +42,7 @@ pub(super) struct ViewChangePlanner {
 }
 
 #[derive(Clone, Debug)]
-struct ReceivedIntent {
+struct ReceivedMembershipIntent {
     run: u32,
     intent: MembershipIntent,
     at: Instant,
@@ -83,7 +83,7 @@ impl Views {
         } else if intents.len() >= MAX_INTENTS && !intents.contains_key(&from) {
             self.stats.frames_dropped += 1;
         } else {
-            intents.insert(from, ReceivedIntent { run, intent, at: self.now });
+            intents.insert(from, ReceivedMembershipIntent { run, intent, at: self.now });
         }
     }
 
@@ -160,17 +160,17 @@ impl Views {
                 continue;
             }
             if let Some(is_released) = self.should_remove(table, seat, quorum_held_for)
-                && plan.try_reserve_bytes(REMOVAL_LEN)
+                && plan.try_reserve_change_bytes(REMOVAL_LEN)
             {
                 plan.change.removed.push(SeatRemoval { position, is_released });
-                removed_members.extend(seat.is_member().then_some(seat.id));
+                removed_members.extend(seat.is_member_seat().then_some(seat.id));
                 continue;
             }
             let mut seat = seat.clone();
-            if let Some(MembershipIntent::Request(request)) = self.intent_of(&seat)
-                && seat.is_member()
+            if let Some(MembershipIntent::Request(request)) = self.requested_intent(&seat)
+                && seat.is_member_seat()
                 && request.disk != seat.disk
-                && plan.try_reserve_bytes(UPDATE_LEN)
+                && plan.try_reserve_change_bytes(UPDATE_LEN)
             {
                 plan.change.updated.push((position, request.disk));
                 seat.disk = request.disk;
@@ -193,9 +193,11 @@ impl Views {
         let lease = self.view.lease_duration();
         let has_failed = quorum_held_for >= lease && !table.is_live(seat.id);
         let has_restarted = self.planner.intents.get(&seat.id).is_some_and(|it| it.run != seat.run);
-        match self.intent_of(seat) {
+        match self.requested_intent(seat) {
             Some(&MembershipIntent::Leave { is_released }) => Some(is_released),
-            Some(MembershipIntent::Request(request)) if has_resigned(request, seat) => Some(true),
+            Some(MembershipIntent::Request(request)) if is_candidacy_withdrawn(request, seat) => {
+                Some(true)
+            }
             Some(MembershipIntent::Withdraw) if quorum_held_for >= lease * 2 => Some(false),
             _ => (has_failed || has_restarted).then_some(false),
         }
@@ -207,8 +209,9 @@ impl Views {
         seats: &mut Vec<Seat>,
         plan: &mut ChangePlan,
     ) {
-        let is_request =
-            |received: &ReceivedIntent| matches!(received.intent, MembershipIntent::Request(_));
+        let is_request = |received: &ReceivedMembershipIntent| {
+            matches!(received.intent, MembershipIntent::Request(_))
+        };
         if !self.planner.intents.values().any(is_request) {
             return;
         }
@@ -216,19 +219,19 @@ impl Views {
         // Do not add a seat back in the same change that removes it.
         let known: BTreeSet<_> =
             self.view.seats.iter().map(|it| (it.id, it.run, it.ticket)).collect();
-        for (&id, &ReceivedIntent { run, ref intent, .. }) in &self.planner.intents {
+        for (&id, &ReceivedMembershipIntent { run, ref intent, .. }) in &self.planner.intents {
             let MembershipIntent::Request(request) = intent else { continue };
             let member = Seat { id, run, ticket: 0, role: ALL_MEMBERS.into(), disk: request.disk };
             let candidacies = request.candidacies.iter().cloned();
             let candidates =
                 candidacies.map(|(ticket, role)| Seat { id, run, ticket, role, disk: None });
             for seat in core::iter::once(member).chain(candidates) {
-                let expected_run = (!seat.is_member()).then_some(run);
+                let expected_run = (!seat.is_member_seat()).then_some(run);
                 if members.get(&id).copied() == expected_run
                     && !known.contains(&(id, run, seat.ticket))
                     && table.is_live(id)
                     && seats.len() < MAX_SEATS
-                    && plan.try_reserve_bytes(seat.max_encoded_len())
+                    && plan.try_reserve_change_bytes(seat.max_encoded_len())
                 {
                     members.insert(id, run);
                     plan.change.added.push(seat.clone());
@@ -250,7 +253,7 @@ impl Views {
         promised: &[NodeId],
     ) -> Vec<Voter> {
         let current = &self.view.voters;
-        let mut voters: Vec<_> = seats.iter().filter_map(Seat::voter).collect();
+        let mut voters: Vec<_> = seats.iter().filter_map(Seat::as_voter).collect();
         voters.sort_by_cached_key(|voter| {
             let is_alive = table.status(voter.id) == Some(Status::Alive);
             (!promised.contains(&voter.id), !is_alive, !current.contains(voter))
@@ -271,7 +274,7 @@ impl Views {
     }
 
     /// Returns what the process listed in `seat` last requested for the next view.
-    fn intent_of(&self, seat: &Seat) -> Option<&MembershipIntent> {
+    fn requested_intent(&self, seat: &Seat) -> Option<&MembershipIntent> {
         let received = self.planner.intents.get(&seat.id)?;
         (received.run == seat.run).then_some(&received.intent)
     }
@@ -304,7 +307,7 @@ impl ViewChangePlanner {
 
 impl ChangePlan {
     /// Returns whether the change has capacity for `len` more bytes, and takes them if so.
-    fn try_reserve_bytes(&mut self, len: usize) -> bool {
+    fn try_reserve_change_bytes(&mut self, len: usize) -> bool {
         match self.bytes_left.checked_sub(len) {
             Some(left) => self.bytes_left = left,
             None => self.is_full = true,
@@ -319,7 +322,7 @@ fn is_valid_request(CandidacyRequest { candidacies, .. }: &CandidacyRequest) -> 
         && candidacies.iter().all(|(ticket, role)| *ticket > 0 && is_valid_role(role))
 }
 
-fn has_resigned(request: &CandidacyRequest, seat: &Seat) -> bool {
+fn is_candidacy_withdrawn(request: &CandidacyRequest, seat: &Seat) -> bool {
     (1..=request.last_ticket).contains(&seat.ticket)
         && request.candidacies.iter().all(|&(ticket, _)| ticket != seat.ticket)
 }

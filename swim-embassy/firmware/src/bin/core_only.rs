@@ -29,7 +29,7 @@ fn main() -> ! {
     if let Ok(setup) = setup() {
         let node = NODE.init_with(|| setup.start(black_box(1), now()));
         loop {
-            call_handle_methods(node);
+            call_input_methods(node);
             call_poll_methods(node);
             call_command_methods(node);
             call_key_methods(node);
@@ -48,7 +48,7 @@ fn setup() -> Result<Setup<'static, u16, Fixed<32, 0>>, InitError> {
     Setup::new(Identity::new(opaque_id(), opaque_address()), black_box(SETTINGS), Fixed::new())
 }
 
-fn call_handle_methods(node: &mut SmallNode) {
+fn call_input_methods(node: &mut SmallNode) {
     let mut datagram = black_box([0; MAX_DATAGRAM_LEN]);
     match black_box(0) {
         0 => drop(black_box(node.handle_datagram(opaque_address(), &mut datagram, now()))),

@@ -52,11 +52,11 @@ pub async fn run(args: Args, target: &AgentTarget) -> Result<(), CliError> {
         ShutdownSignals::listen().map_err(crate::daemon::shutdown::signal_setup_error)?;
     let mut status =
         ElectionStatusPrinter { role: &args.role, is_json: target.json, last: String::new() };
-    run_until_signal(&mut signals, wait_for_agent(target)).await?;
+    run_unless_interrupted(&mut signals, wait_for_agent(target)).await?;
     // Do not retry the first attempt, so that the user sees an invalid option as an error. Later
     // failures are assumed to be agent restarts and are retried.
     let mut campaign =
-        run_until_signal(&mut signals, Campaign::start(target, &args.role)).await??;
+        run_unless_interrupted(&mut signals, Campaign::start(target, &args.role)).await??;
     loop {
         let outcome = run_command_while_leader(&args, &campaign, &mut signals, &mut status).await;
         campaign.resign().await;
@@ -65,10 +65,13 @@ pub async fn run(args: Args, target: &AgentTarget) -> Result<(), CliError> {
             CommandOutcome::Exited(code) => return Err(CliError::ChildExit(code)),
             CommandOutcome::NotStarted(reason) => return Err(CliError::Runtime(reason)),
             // A term can end immediately, so wait before campaigning again to avoid a busy loop.
-            CommandOutcome::Stopped => run_until_signal(&mut signals, sleep(RETRY_DELAY)).await?,
+            CommandOutcome::Stopped => {
+                run_unless_interrupted(&mut signals, sleep(RETRY_DELAY)).await?
+            }
         }
         campaign =
-            run_until_signal(&mut signals, Campaign::start_with_retry(target, &mut status)).await?;
+            run_unless_interrupted(&mut signals, Campaign::start_with_retry(target, &mut status))
+                .await?;
     }
 }
 
@@ -80,7 +83,7 @@ async fn run_command_while_leader(
     signals: &mut ShutdownSignals,
     status: &mut ElectionStatusPrinter<'_>,
 ) -> Result<CommandOutcome, CliError> {
-    let elected = run_until_signal(signals, campaign.wait_for_lease(status)).await?;
+    let elected = run_unless_interrupted(signals, campaign.wait_for_lease(status)).await?;
     let Some((token, deadlines)) = elected else { return Ok(CommandOutcome::Stopped) };
     status.print_if_changed("leading", &format!("leading with fencing token {token}"));
     let supervisor = SupervisorHandle::start(args, token, deadlines).map_err(supervision_error)?;
@@ -114,7 +117,7 @@ async fn wait_for_agent(target: &AgentTarget) {
     }
 }
 
-async fn run_until_signal<T>(
+async fn run_unless_interrupted<T>(
     signals: &mut ShutdownSignals,
     work: impl Future<Output = T>,
 ) -> Result<T, CliError> {

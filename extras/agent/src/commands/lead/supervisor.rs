@@ -133,8 +133,8 @@ impl SupervisorHandle {
     pub async fn wait_for_command_exit(&self) -> CommandOutcome {
         let reported = async { JsonLineReader::new(&self.socket).ok()?.next().await };
         let expired = async {
-            while time_since_boot() < self.kill_at() {
-                sleep_until_next_check(self.kill_at()).await;
+            while time_since_boot() < self.kill_deadline() {
+                sleep_until_next_check(self.kill_deadline()).await;
             }
         };
         let outcome = tokio::select! {
@@ -148,7 +148,7 @@ impl SupervisorHandle {
         outcome.unwrap_or(CommandOutcome::Stopped)
     }
 
-    fn kill_at(&self) -> Duration {
+    fn kill_deadline(&self) -> Duration {
         self.deadlines.get().kill_at.min(self.timeout_at.get())
     }
 

@@ -10,13 +10,13 @@ use super::verify::PrintableAddress;
 
 /// An index of all members known to any node in a trace.
 pub struct MemberIndex<A> {
-    members: BTreeMap<NodeId, MemberAliases<A>>,
+    members: BTreeMap<NodeId, NamesAndAddresses<A>>,
     /// The ID of each recorded node, by its number in the trace.
     nodes: BTreeMap<u32, NodeId>,
 }
 
 #[derive(Clone)]
-struct MemberAliases<A> {
+struct NamesAndAddresses<A> {
     /// All names that the member has used, with the most recent last.
     names: Vec<String>,
     addresses: Vec<A>,
@@ -62,7 +62,7 @@ impl<A: PrintableAddress> MemberIndex<A> {
         }
         let id = u64::from_str_radix(text, 16).ok().map(NodeId::new);
         let address = text.parse::<A>().ok();
-        let is_match = |(member, known): &(&NodeId, &MemberAliases<A>)| {
+        let is_match = |(member, known): &(&NodeId, &NamesAndAddresses<A>)| {
             id == Some(**member)
                 || known.names.iter().any(|name| name == text)
                 || address.is_some_and(|address| known.addresses.contains(&address))
@@ -93,7 +93,7 @@ impl<A: PrintableAddress> MemberIndex<A> {
     }
 
     fn record_name_and_address(&mut self, member: &Member<'_, A>) {
-        let unknown = MemberAliases { names: Vec::new(), addresses: Vec::new() };
+        let unknown = NamesAndAddresses { names: Vec::new(), addresses: Vec::new() };
         let known = self.members.entry(member.id).or_insert(unknown);
         if member.tags().is_some() {
             push_or_move_to_end(&mut known.names, member.display_name().to_string());

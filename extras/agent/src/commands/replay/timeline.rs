@@ -25,7 +25,7 @@ pub fn replay_timeline<A: PrintableAddress>(
     // The node number of the member itself in the trace, while that node is running.
     let mut member_node = None;
     replay_to_end(reader, options, |replay, entry, event| {
-        let (at, node) = (replay.entry_time(entry), entry.node());
+        let (at, node) = (replay.entry_time(entry), entry.node_number());
         let Some(viewer) = replay.node(node).map(Node::id) else {
             return match member_node.take_if(|member_node| *member_node == node) {
                 Some(_) => {

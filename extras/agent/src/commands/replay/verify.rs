@@ -55,9 +55,9 @@ impl<A: PrintableAddress> VerifiedTrace<A> {
         let (counts, end) = replay_to_end(reader, options, |replay, entry, event| {
             if let Some((event, id)) = event.and_then(|event| Some((event, event.member()?))) {
                 *events.entry(id).or_default().entry(event_name(&event)).or_default() += 1;
-                directory.record_member(replay, entry.node(), id);
+                directory.record_member(replay, entry.node_number(), id);
             }
-            directory.record_node(replay, entry.node());
+            directory.record_node(replay, entry.node_number());
             Ok(())
         })?;
         Ok(Self { counts, directory, events, end })
@@ -116,7 +116,7 @@ pub fn replay_to_end<A: PrintableAddress>(
 ) -> Result<(ReplayCounts, TraceEndReason), CliError> {
     let (mut replay, mut end) = (Replay::new(options), TraceEndReason::Complete);
     loop {
-        let number = reader.entries() + 1;
+        let number = reader.entries_read() + 1;
         let entry = reader.next::<A>().map_err(|error| {
             CliError::Runtime(format!("cannot read the rest of the trace: {error}"))
         })?;
@@ -150,7 +150,7 @@ fn replay_mismatch_error<A: PrintableAddress>(
     number: u64,
     error: &ReplayError<A>,
 ) -> CliError {
-    let (at, node) = (seconds_since_start(replay.entry_time(entry)), entry.node());
+    let (at, node) = (seconds_since_start(replay.entry_time(entry)), entry.node_number());
     let (input, inputs) = (replay.last_input(), replay.counts().inputs);
     CliError::Runtime(format!(
         "entry {number}, node {node} at {at:.6} s, after input {inputs} ({input}): {error}"

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use swim_tokio::{DisplayName, NodeId};
 
 use super::StatsQueryParams;
-use super::collect::{AgentStatsReport, MemberCoverage, TimeBounds};
+use super::collect::{AgentStatsReport, EventTimeBounds, MemberCoverage};
 use crate::daemon::stats::{IncidentOutcome, TrafficCounters};
 
 /// The maximum length of the list of recent deaths, and of the list of falsely accused members.
@@ -119,7 +119,7 @@ type IncidentKey = (NodeId, u16, u32);
 
 /// The time at which each agent learned of a suspicion or death, keyed by the agent's position in
 /// the list of reports.
-type ObservationTimes = BTreeMap<usize, TimeBounds>;
+type ObservationTimes = BTreeMap<usize, EventTimeBounds>;
 
 /// One suspicion or death of a member, merged from the reports of all agents.
 #[derive(Default)]
@@ -307,8 +307,8 @@ fn dissemination_uncertainty(sightings: &ObservationTimes, estimate: f64) -> f64
     if sightings.len() < 2 {
         return 0.0;
     }
-    let mut first = TimeBounds { earliest: f64::INFINITY, latest: f64::INFINITY };
-    let mut last = TimeBounds { earliest: f64::NEG_INFINITY, latest: f64::NEG_INFINITY };
+    let mut first = EventTimeBounds { earliest: f64::INFINITY, latest: f64::INFINITY };
+    let mut last = EventTimeBounds { earliest: f64::NEG_INFINITY, latest: f64::NEG_INFINITY };
     for bounds in sightings.values() {
         first.earliest = first.earliest.min(bounds.earliest);
         first.latest = first.latest.min(bounds.latest);

@@ -50,13 +50,13 @@ pub struct AgentStatsReport {
     pub response: StatsResponse,
     /// When the agent took its statistics. The uptime and ages in its response are relative to this
     /// time.
-    pub measured_at: TimeBounds,
+    pub measured_at: EventTimeBounds,
 }
 
 /// The earliest and latest possible time of an event, in milliseconds after the query was sent, on
 /// this agent's clock.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
-pub struct TimeBounds {
+pub struct EventTimeBounds {
     pub earliest: f64,
     pub latest: f64,
 }
@@ -101,14 +101,14 @@ pub async fn query_all_agents(
         id: swim.id(),
         name: agent.feed.name_or_id(swim.id()),
         response: agent.stats.build_response(&request),
-        measured_at: TimeBounds::between(sent, Instant::now(), sent),
+        measured_at: EventTimeBounds::from_bounds(sent, Instant::now(), sent),
     }];
     let mut coverage = MemberCoverage::default();
 
     let mut query = swim.query("", STATS_QUERY, encode_request(&request)).await?;
     let deadline = sent + Duration::from_millis(parameters.timeout_ms);
     while let Ok(Some(reply)) = timeout_at(deadline, query.next()).await {
-        let measured_at = TimeBounds::between(sent, Instant::now(), sent);
+        let measured_at = EventTimeBounds::from_bounds(sent, Instant::now(), sent);
         let name = member_name(&reply.from);
         // By convention, applications send an empty response to queries that they do not recognize.
         if reply.payload.is_empty() || *reply.payload == *UNKNOWN_QUERY_RESPONSE.as_bytes() {
@@ -127,8 +127,8 @@ pub async fn query_all_agents(
     }
     coverage
         .no_response
-        .extend(query.missing().iter().chain(&query.departed_members()).map(member_name));
-    coverage.unsupported.extend(query.unsupported().iter().map(member_name));
+        .extend(query.missing().iter().chain(&query.departed_recipients()).map(member_name));
+    coverage.unsupported.extend(query.members_without_messaging().iter().map(member_name));
     coverage.finalize_member_lists(&reports, &members);
 
     refine_clock_offsets(swim, &mut reports, sent).await;
@@ -166,12 +166,16 @@ async fn refine_clock_offsets(swim: &Swim, reports: &mut [AgentStatsReport], ori
 }
 
 /// Returns an agent's uptime in milliseconds, and when it was measured.
-async fn query_agent_uptime(swim: &Swim, id: NodeId, origin: Instant) -> Option<(u64, TimeBounds)> {
+async fn query_agent_uptime(
+    swim: &Swim,
+    id: NodeId,
+    origin: Instant,
+) -> Option<(u64, EventTimeBounds)> {
     let request = StatsRequest::default();
     let sent = Instant::now();
     let payload =
         swim.request_within(id, STATS_QUERY, encode_request(&request), CLOCK_READ_TIMEOUT).await;
-    let read = TimeBounds::between(sent, Instant::now(), origin);
+    let read = EventTimeBounds::from_bounds(sent, Instant::now(), origin);
     let response = StatsResponse::parse(&payload.ok()?, &request).ok()?;
     Some((response.uptime_ms, read))
 }
@@ -199,25 +203,25 @@ impl MemberCoverage {
 impl AgentStatsReport {
     /// Returns when an event happened on the local clock, given how long ago the remote agent says
     /// it happened.
-    pub fn age_to_local_time(&self, age_ms: u64) -> TimeBounds {
+    pub fn age_to_local_time(&self, age_ms: u64) -> EventTimeBounds {
         self.measured_at.subtract_remote_elapsed(age_ms as f64)
     }
 
     /// Makes the estimate of when the agent took its statistics (`measured_at`) more precise, using
     /// a later reading of its uptime.
-    pub fn narrow_measurement_time_bounds(&mut self, uptime_ms: u64, read: TimeBounds) {
+    pub fn narrow_measurement_time_bounds(&mut self, uptime_ms: u64, read: EventTimeBounds) {
         let implied =
             read.subtract_remote_elapsed(uptime_ms as f64 - self.response.uptime_ms as f64);
         let earliest = self.measured_at.earliest.max(implied.earliest);
         let latest = self.measured_at.latest.min(implied.latest);
         // The readings contradict each other if the agent has restarted in between.
         if earliest <= latest {
-            self.measured_at = TimeBounds { earliest, latest };
+            self.measured_at = EventTimeBounds { earliest, latest };
         }
     }
 }
 
-impl TimeBounds {
+impl EventTimeBounds {
     pub fn midpoint(self) -> f64 {
         self.earliest.midpoint(self.latest)
     }
@@ -227,7 +231,7 @@ impl TimeBounds {
         (self.latest - self.earliest) / 2.0
     }
 
-    fn between(earliest: Instant, latest: Instant, origin: Instant) -> Self {
+    fn from_bounds(earliest: Instant, latest: Instant, origin: Instant) -> Self {
         Self {
             earliest: (earliest - origin).as_secs_f64() * 1e3,
             latest: (latest - origin).as_secs_f64() * 1e3,

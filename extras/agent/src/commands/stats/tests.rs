@@ -3,7 +3,7 @@
 use swim_tokio::NodeId;
 
 use super::aggregate::{ClusterStats, MAX_LISTED, MemberFalsePositives, TrafficRate};
-use super::collect::{AgentStatsReport, MemberCoverage, TimeBounds};
+use super::collect::{AgentStatsReport, EventTimeBounds, MemberCoverage};
 use super::{StatsQueryParams, prometheus, text_report};
 use crate::daemon::stats::{Incident, IncidentOutcome, StatsResponse, TrafficCounters};
 
@@ -16,7 +16,7 @@ fn report(name: &str, incidents: impl IntoIterator<Item = Incident>) -> AgentSta
         incidents: incidents.into_iter().collect(),
         ..StatsResponse::default()
     };
-    let measured_at = TimeBounds::default();
+    let measured_at = EventTimeBounds::default();
     AgentStatsReport { id: NodeId::from_name(name), name: name.to_owned(), response, measured_at }
 }
 
@@ -83,7 +83,7 @@ fn dissemination_is_corrected_for_the_delay_of_the_query() {
     // a pause of 3 s.
     let mut paused =
         report("b", [Incident { incarnation: 1, ..death("x", 12_400, IncidentOutcome::Open) }]);
-    paused.measured_at = TimeBounds { earliest: 0.0, latest: 3_002.0 };
+    paused.measured_at = EventTimeBounds { earliest: 0.0, latest: 3_002.0 };
     let mut newcomer = report("c", []);
     newcomer.response.uptime_ms = 5_000;
     let mut reports = [first, paused, newcomer, report("unaware", [])];
@@ -91,10 +91,10 @@ fn dissemination_is_corrected_for_the_delay_of_the_query() {
     assert!(rough.dissemination_ms.abs_diff(600) <= rough.uncertainty_ms, "{rough:?}");
     assert!(rough.uncertainty_ms > 1_000, "{rough:?}");
 
-    let read = TimeBounds { earliest: 3_099.0, latest: 3_101.0 };
+    let read = EventTimeBounds { earliest: 3_099.0, latest: 3_101.0 };
     // The uptime of a new process says nothing about the old one.
     reports[1].narrow_measurement_time_bounds(20, read);
-    assert_eq!(reports[1].measured_at, TimeBounds { earliest: 0.0, latest: 3_002.0 });
+    assert_eq!(reports[1].measured_at, EventTimeBounds { earliest: 0.0, latest: 3_002.0 });
     reports[1].narrow_measurement_time_bounds(2 * HOUR_MS + 100, read);
     let deaths = summary(&reports).deaths;
     let death = deaths.slowest.unwrap();

@@ -25,7 +25,7 @@ use tokio::time::timeout;
 
 use super::{EventFeed, INITIAL_SYNC_TIMEOUT, SuspendDetector};
 use crate::cli_error::CliError;
-use resolver::NameResolver;
+use resolver::ZoneResolver;
 use server::{LookupFn, serve_tcp, serve_udp};
 pub use server::{QUERIES_ANSWERED, QUERIES_IGNORED};
 use udp_socket::DnsSocket;
@@ -92,7 +92,7 @@ impl BoundServer {
     pub async fn serve(self, catalog: Catalog, feed: EventFeed, max_connections: usize) {
         // Wait for the initial sync. Meanwhile, queries queue up in the socket buffers.
         let _ = timeout(INITIAL_SYNC_TIMEOUT, feed.wait_catalog_ready()).await;
-        let mut names = NameResolver::new(catalog, feed);
+        let mut names = ZoneResolver::new(catalog, feed);
         let lookup: LookupFn = Box::new(move |name| names.lookup(name));
         let zone = Arc::new(Mutex::new(Zone::new(self.domains, self.max_addresses, lookup)));
         let wakeups = Arc::new(SuspendDetector::new());

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
-use swim_services::{Catalog, Endpoint, Instance};
+use swim_services::{Catalog, Instance, RankedEndpoint};
 use swim_tokio::{NodeId, Tags};
 
 use super::zone::{LookupError, NameRecords, RankedAddress, label_to_ip};
@@ -33,14 +33,14 @@ const READ_DELAY_FACTOR: u32 = 10;
 const MAX_READ_DELAY: Duration = Duration::from_millis(200);
 
 /// Resolves names in the `service`, `node` and `addr` subzones. Names are given without the domain.
-pub struct NameResolver {
+pub struct ZoneResolver {
     catalog: Catalog,
     feed: EventFeed,
     /// Cached service lookups, keyed by service name and tag.
     cache: BTreeMap<(String, Option<String>), CachedLookup>,
     /// Until this time, cached lookups are returned without reading the instance lists again.
     next_read_at: Instant,
-    addresses: KnownAddresses,
+    addresses: ClusterIpSet,
 }
 
 /// The cached result of a service lookup. It stays valid as long as the catalog returns the same
@@ -53,15 +53,14 @@ struct CachedLookup {
 }
 
 /// The IP addresses of all members and services.
-struct KnownAddresses {
+struct ClusterIpSet {
     known: BTreeSet<IpAddr>,
     next_collection_at: Instant,
 }
 
-impl NameResolver {
+impl ZoneResolver {
     pub fn new(catalog: Catalog, feed: EventFeed) -> Self {
-        let addresses =
-            KnownAddresses { known: BTreeSet::new(), next_collection_at: Instant::now() };
+        let addresses = ClusterIpSet { known: BTreeSet::new(), next_collection_at: Instant::now() };
         Self { catalog, feed, cache: BTreeMap::new(), next_read_at: Instant::now(), addresses }
     }
 
@@ -135,12 +134,13 @@ impl NameResolver {
         tagged.first()?;
         let tags: BTreeSet<_> = tagged.iter().flat_map(|instance| &instance.tags).collect();
         let texts = tags.into_iter().map(|tag| format!("tag={tag}")).collect();
-        let addresses =
-            Endpoint::from_instances(tagged).into_iter().map(|endpoint| RankedAddress {
+        let addresses = RankedEndpoint::rank_usable_instances(tagged).into_iter().map(|endpoint| {
+            RankedAddress {
                 address: endpoint.address,
                 distance: endpoint.distance,
                 member: endpoint.member.number(),
-            });
+            }
+        });
         let records = Arc::new(NameRecords { addresses: addresses.collect(), texts });
         // Remember the addresses now, because clients resolve SRV targets immediately, including
         // those of new instances.
@@ -183,7 +183,7 @@ impl NameResolver {
     /// treat that page as internal.
     fn lookup_encoded_ip_name(&mut self, label: &str) -> Option<NameRecords> {
         let ip = label_to_ip(label)?.to_canonical();
-        let KnownAddresses { known, next_collection_at } = &self.addresses;
+        let ClusterIpSet { known, next_collection_at } = &self.addresses;
         let kept_for = if known.contains(&ip) { ADDRESS_RETENTION } else { Duration::ZERO };
         if *next_collection_at + kept_for <= Instant::now() {
             self.refresh_known_addresses();

@@ -136,7 +136,7 @@ async fn serve_tcp_connection(
         let len = u16::try_from(response.len()).map_err(io::Error::other)?;
         let message = [&len.to_be_bytes(), &response[..]].concat();
         timeout(IDLE_TIMEOUT, stream.write_all(&message)).await??;
-        responded.set();
+        responded.mark_responded();
     }
 }
 

@@ -40,7 +40,7 @@ struct TcpClient {
 pub struct RespondedFlag(Arc<AtomicBool>);
 
 impl RespondedFlag {
-    pub fn set(&self) {
+    pub fn mark_responded(&self) {
         self.0.store(true, Ordering::Relaxed);
     }
 }
@@ -142,7 +142,7 @@ mod tests {
         for _ in 0..count {
             let serve = |responded: RespondedFlag| {
                 if has_response {
-                    responded.set();
+                    responded.mark_responded();
                 }
                 pending::<()>()
             };

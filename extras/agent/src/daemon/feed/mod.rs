@@ -95,7 +95,7 @@ impl EventFeed {
 
     /// Updates the readiness state, the member history and the name cache from a membership update.
     pub fn record_update(&self, update: &Update) {
-        self.readiness.record_update(update);
+        self.readiness.record_peer_contact(update);
         if let Some((id, generation, step)) = HistoryEvent::from_update(update) {
             lock(&self.member_history).record(id, generation, step);
         }

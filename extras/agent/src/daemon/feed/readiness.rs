@@ -21,7 +21,7 @@ pub struct Readiness {
 }
 
 impl Readiness {
-    pub fn record_update(&self, update: &Update) {
+    pub fn record_peer_contact(&self, update: &Update) {
         let has_met = match update {
             Update::Event { event: Event::Joined { .. } | Event::MemberJoined(_), .. } => true,
             Update::Lagged { members, .. } => members.len() > 1,
@@ -41,14 +41,14 @@ impl Readiness {
     }
 
     /// Returns a message with the cause and the remedy if other members reject this agent's key.
-    pub fn key_rejection(&self) -> Option<String> {
+    pub fn key_rejection_message(&self) -> Option<String> {
         lock(&self.key_rejection).clone()
     }
 
     /// Returns `true` if no other member responds, because all of them have failed or none has
     /// admitted this agent.
     pub fn is_isolated(&self, swim: &Swim) -> bool {
-        if self.key_rejection().is_some() {
+        if self.key_rejection_message().is_some() {
             return true;
         }
         let has_lost = || swim.members().iter().any(|member| member.status == Status::Dead);
@@ -64,7 +64,7 @@ impl Readiness {
         if self.is_leaving.load(Ordering::Relaxed) {
             return Err("the agent is leaving the cluster".to_owned());
         }
-        if let Some(reason) = self.key_rejection() {
+        if let Some(reason) = self.key_rejection_message() {
             return Err(reason);
         }
         if self.has_met_others.load(Ordering::Relaxed) {

@@ -107,7 +107,7 @@ pub async fn run_check_command(command: &str, max_time: Duration) -> Result<(), 
     let last_line = text.lines().map(str::trim).rfind(|line| !line.is_empty());
     match (status, last_line) {
         (Ok(status), _) if status.success() => Ok(()),
-        (Ok(_), Some(line)) if is_fork_failure(line) => {
+        (Ok(_), Some(line)) if is_fork_error_line(line) => {
             Err(RunError::NotStarted(io::Error::new(io::ErrorKind::WouldBlock, line)))
         }
         (Ok(_), Some(line)) => Err(RunError::Failed(line.to_owned())),
@@ -119,7 +119,7 @@ pub async fn run_check_command(command: &str, max_time: Duration) -> Result<(), 
 
 /// Returns `true` if the line is a fork error from the shell (dash, bash or BusyBox), which shares
 /// the agent's process limit.
-fn is_fork_failure(line: &str) -> bool {
+fn is_fork_error_line(line: &str) -> bool {
     line.starts_with("/bin/sh: ")
         && [": Cannot fork", ": fork: ", ": can't fork"].iter().any(|text| line.contains(text))
 }

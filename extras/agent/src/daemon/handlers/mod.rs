@@ -231,19 +231,19 @@ impl Handlers {
 
     /// Dispatches a user event to the matching handlers.
     pub fn dispatch_user_event(&self, name: &Arc<str>, payload: &Arc<[u8]>) {
-        self.dispatch_message(&self.timestamped_message(name, payload));
+        self.dispatch_message(&self.message_with_ltime(name, payload));
     }
 
     /// Dispatches a query to the matching handlers. If no handler matches, responds with
     /// [`UNKNOWN_QUERY_RESPONSE`] so that the requester does not have to wait.
     pub fn dispatch_query(&self, query: IncomingQuery) {
-        let message = self.timestamped_message(&query.name, &query.payload);
+        let message = self.message_with_ltime(&query.name, &query.payload);
         let response = PendingQueryResponse::new(query);
         if !self.dispatch_message(&UserEventOrQuery {
             response: Some(Arc::clone(&response)),
             ..message
         }) {
-            response.record_handler_output(Some(UNKNOWN_QUERY_RESPONSE.into()));
+            response.handle_handler_exit(Some(UNKNOWN_QUERY_RESPONSE.into()));
         }
     }
 
@@ -255,7 +255,7 @@ impl Handlers {
     /// Creates a timestamped message. Serf uses a Lamport time, which scripts compare to find the
     /// newer message. This agent uses Unix time in milliseconds, incremented if necessary so that
     /// it always increases.
-    fn timestamped_message(&self, name: &Arc<str>, payload: &Arc<[u8]>) -> UserEventOrQuery {
+    fn message_with_ltime(&self, name: &Arc<str>, payload: &Arc<[u8]>) -> UserEventOrQuery {
         let time = now_unix_ms().max(self.last_timestamp.load(Ordering::Relaxed) + 1);
         self.last_timestamp.store(time, Ordering::Relaxed);
         UserEventOrQuery {

@@ -25,7 +25,7 @@ impl PendingQueryResponse {
     }
 
     /// Records that one of the handlers has finished. `output` is `None` if the handler failed.
-    pub fn record_handler_output(self: Arc<Self>, output: Option<Vec<u8>>) {
+    pub fn handle_handler_exit(self: Arc<Self>, output: Option<Vec<u8>>) {
         if let Some(output) = output {
             self.has_succeeded.store(true, Ordering::Relaxed);
             if !output.is_empty() {

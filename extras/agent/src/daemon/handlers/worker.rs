@@ -155,7 +155,7 @@ impl Worker {
             };
             if let HandlerEvent::Message(UserEventOrQuery { response: Some(response), .. }) = event
             {
-                response.record_handler_output(output);
+                response.handle_handler_exit(output);
             }
         }
     }

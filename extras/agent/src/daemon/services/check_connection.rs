@@ -6,7 +6,7 @@ use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
 use swim_tokio::blocking;
 use tokio::net::{TcpSocket, TcpStream};
 
-use super::definition::{CheckTarget, ServiceDefinition};
+use super::definition::{CheckAddress, ServiceDefinition};
 use super::run_check::{CheckError, is_resource_exhaustion};
 
 /// The host and port that a health check connects to.
@@ -21,11 +21,11 @@ pub struct CheckEndpoint {
 
 impl CheckEndpoint {
     /// Creates the endpoint for a check target. `service` is the published address of the service.
-    pub fn new(service: SocketAddr, target: &CheckTarget) -> Self {
+    pub fn new(service: SocketAddr, target: &CheckAddress) -> Self {
         let (host, port) = match target {
-            CheckTarget::Service => (service.ip().to_string(), service.port()),
-            CheckTarget::Port(port) => (service.ip().to_string(), *port),
-            CheckTarget::Host(text) => {
+            CheckAddress::Service => (service.ip().to_string(), service.port()),
+            CheckAddress::Port(port) => (service.ip().to_string(), *port),
+            CheckAddress::Host(text) => {
                 let (host, port) = text.rsplit_once(':').unwrap_or_default();
                 (strip_brackets(host).to_owned(), port.parse().unwrap_or_default())
             }
@@ -34,7 +34,7 @@ impl CheckEndpoint {
     }
 
     /// Returns the endpoint that a check of `service` connects to.
-    pub fn for_check(service: &ServiceDefinition, agent_ip: IpAddr, target: &CheckTarget) -> Self {
+    pub fn for_check(service: &ServiceDefinition, agent_ip: IpAddr, target: &CheckAddress) -> Self {
         let mut endpoint = Self::new(service.address(agent_ip), target);
         // Connect to the service's published address. A separate DNS lookup could make the check
         // test a different address than the one that clients are given.

@@ -106,9 +106,9 @@ pub struct HttpOptions {
 #[serde(rename_all = "lowercase")]
 pub enum CheckKind {
     /// Passes if the target accepts a TCP connection.
-    Connection(CheckTarget),
+    Connection(CheckAddress),
     /// Passes if an HTTP request for this path returns a 2xx status.
-    Http(CheckTarget, String),
+    Http(CheckAddress, String),
     /// Passes if this command exits with status 0. Only the agent's configuration can define a
     /// script check, so it is never saved to or loaded from the data directory.
     #[serde(skip)]
@@ -123,7 +123,7 @@ pub enum CheckKind {
 /// The address that a TCP or HTTP check connects to.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum CheckTarget {
+pub enum CheckAddress {
     /// The service's own address and port.
     Service,
     /// A different port at the service's IP address.
@@ -312,7 +312,7 @@ impl FromStr for ServiceDefinition {
         let mut builder = CheckBuilder::default();
         while !rest.is_empty() {
             if let Some(text) = rest.strip_prefix("script=") {
-                let (command, after) = split_script_command(text);
+                let (command, after) = split_at_next_check(text);
                 if command.trim().is_empty() {
                     return Err("script= needs a command".to_owned());
                 }
@@ -363,19 +363,19 @@ impl Check {
 
     /// Returns `true` if this check connects to `port`, the port of its service.
     pub fn connects_to_service_port(&self, port: u16) -> bool {
-        self.target() == Some(&CheckTarget::Service) || self.explicit_port() == Some(port)
+        self.target() == Some(&CheckAddress::Service) || self.explicit_port() == Some(port)
     }
 
     /// Returns the port that the check specifies explicitly, if any.
     fn explicit_port(&self) -> Option<u16> {
         match self.target()? {
-            CheckTarget::Port(port) => Some(*port),
-            CheckTarget::Host(host) => host.rsplit(':').next()?.parse().ok(),
-            CheckTarget::Service => None,
+            CheckAddress::Port(port) => Some(*port),
+            CheckAddress::Host(host) => host.rsplit(':').next()?.parse().ok(),
+            CheckAddress::Service => None,
         }
     }
 
-    fn target(&self) -> Option<&CheckTarget> {
+    fn target(&self) -> Option<&CheckAddress> {
         match &self.kind {
             CheckKind::Connection(target) | CheckKind::Http(target, _) => Some(target),
             CheckKind::Script(_) | CheckKind::File(_) | CheckKind::Ttl(_) => None,
@@ -398,7 +398,7 @@ impl Check {
         }
         // The host and path are copied into an HTTP request, where a line break could inject
         // another request.
-        let host = if let Some(CheckTarget::Host(host)) = self.target() { &**host } else { "" };
+        let host = if let Some(CheckAddress::Host(host)) = self.target() { &**host } else { "" };
         let path = if let CheckKind::Http(_, path) = &self.kind { &**path } else { "" };
         if host.chars().chain(path.chars()).any(|it| it.is_whitespace() || it.is_control()) {
             return Err(format!("the address of check {id:?} contains a space or a line break"));
@@ -411,7 +411,7 @@ impl Check {
 }
 
 impl HttpOptions {
-    pub fn set_method(&mut self, method: &str) {
+    pub fn set_http_method(&mut self, method: &str) {
         let method = method.to_ascii_uppercase();
         self.method = (!method.is_empty() && method != "GET").then_some(method);
     }
@@ -450,7 +450,7 @@ impl Default for Check {
             id: String::new(),
             name: String::new(),
             notes: String::new(),
-            kind: CheckKind::Connection(CheckTarget::Service),
+            kind: CheckKind::Connection(CheckAddress::Service),
             interval: DEFAULT_INTERVAL,
             timeout: DEFAULT_TIMEOUT,
             remove_after: None,
@@ -469,7 +469,7 @@ impl CheckBuilder {
             "check-name" if !value.is_empty() => self.check.name = percent_decode(value),
             "notes" if !value.is_empty() => self.check.notes = percent_decode(value),
             "http" => self.set_kind(CheckKind::parse_http(value)?)?,
-            "method" if !value.is_empty() => self.check.http.set_method(value),
+            "method" if !value.is_empty() => self.check.http.set_http_method(value),
             "header" if value.contains('=') => {
                 let (name, value) = value.split_once('=').unwrap_or_default();
                 self.check.http.headers.push((name.to_owned(), percent_decode(value)));
@@ -479,7 +479,7 @@ impl CheckBuilder {
             "tcp" => self.set_kind(CheckKind::parse_tcp(value)?)?,
             "file" if !value.is_empty() => self.set_kind(CheckKind::File(value.into()))?,
             "no-check" if token == name => {
-                self.set_kind(CheckKind::Connection(CheckTarget::Service))?;
+                self.set_kind(CheckKind::Connection(CheckAddress::Service))?;
                 self.is_unchecked = true;
             }
             _ => {
@@ -542,9 +542,9 @@ impl CheckKind {
     pub fn parse_tcp(value: &str) -> Result<Self, String> {
         let (host, port) = value.rsplit_once(':').unwrap_or_default();
         match (host, parse_port(port)) {
-            ("", Some(port)) => Ok(Self::Connection(CheckTarget::Port(port))),
+            ("", Some(port)) => Ok(Self::Connection(CheckAddress::Port(port))),
             (_, Some(_)) if !host.contains('/') => {
-                Ok(Self::Connection(CheckTarget::Host(value.into())))
+                Ok(Self::Connection(CheckAddress::Host(value.into())))
             }
             _ => Err(format!("tcp={value}: expected tcp=:PORT or tcp=HOST:PORT")),
         }
@@ -569,7 +569,7 @@ fn split_first_token(text: &str) -> (&str, &str) {
 
 /// Splits a string into a shell command and the rest, which begins at the first unquoted option
 /// that starts another check.
-fn split_script_command(text: &str) -> (&str, &str) {
+fn split_at_next_check(text: &str) -> (&str, &str) {
     let mut quote = None;
     let mut characters = text.char_indices();
     while let Some((position, character)) = characters.next() {
@@ -589,9 +589,9 @@ fn split_script_command(text: &str) -> (&str, &str) {
     (text, "")
 }
 
-fn parse_http_target(value: &str) -> Result<(CheckTarget, String), String> {
+fn parse_http_target(value: &str) -> Result<(CheckAddress, String), String> {
     if value.starts_with('/') {
-        return Ok((CheckTarget::Service, value.to_owned()));
+        return Ok((CheckAddress::Service, value.to_owned()));
     }
     let unknown = || {
         format!(
@@ -600,7 +600,7 @@ fn parse_http_target(value: &str) -> Result<(CheckTarget, String), String> {
         )
     };
     if let Some((port, path)) = value.strip_prefix(':').and_then(|rest| rest.split_once('/')) {
-        return Ok((CheckTarget::Port(parse_port(port).ok_or_else(unknown)?), format!("/{path}")));
+        return Ok((CheckAddress::Port(parse_port(port).ok_or_else(unknown)?), format!("/{path}")));
     }
     let url: Uri = value.parse().map_err(|_| unknown())?;
     let (Some("http"), Some(authority)) = (url.scheme_str(), url.authority()) else {
@@ -617,7 +617,7 @@ fn parse_http_target(value: &str) -> Result<(CheckTarget, String), String> {
         return Err(unknown());
     }
     let query = url.query().map_or_else(String::new, |query| format!("?{query}"));
-    Ok((CheckTarget::Host(format!("{host}:{port}")), format!("{}{query}", url.path())))
+    Ok((CheckAddress::Host(format!("{host}:{port}")), format!("{}{query}", url.path())))
 }
 
 fn parse_port(text: &str) -> Option<u16> {
@@ -651,7 +651,7 @@ mod tests {
 
     #[test]
     fn options_select_the_check() {
-        assert_eq!(kinds("web:8080"), [CheckKind::Connection(CheckTarget::Service)]);
+        assert_eq!(kinds("web:8080"), [CheckKind::Connection(CheckAddress::Service)]);
         assert_eq!(kinds("db no-check"), []);
         let db = parsed("db:10.0.0.7:5432 tag=primary interval=2s script=pg_isready -q tag=x");
         assert_eq!(db.entry_key(), "service/db/10.0.0.7:5432");
@@ -661,10 +661,10 @@ mod tests {
 
     #[test]
     fn a_check_can_be_at_another_port_or_host() {
-        let host = |host: &str| CheckTarget::Host(host.to_owned());
+        let host = |host: &str| CheckAddress::Host(host.to_owned());
         for (token, target, path, ports) in [
-            ("http=/health", CheckTarget::Service, "/health", &[80][..]),
-            ("http=:9090/health?full", CheckTarget::Port(9_090), "/health?full", &[80, 9_090]),
+            ("http=/health", CheckAddress::Service, "/health", &[80][..]),
+            ("http=:9090/health?full", CheckAddress::Port(9_090), "/health?full", &[80, 9_090]),
             ("http=http://localhost:9090/x", host("localhost:9090"), "/x", &[80, 9_090]),
             ("http=http://127.0.0.1", host("127.0.0.1:80"), "/", &[80, 80]),
             ("http=http://127.0.0.1?full", host("127.0.0.1:80"), "/?full", &[80, 80]),
@@ -674,7 +674,7 @@ mod tests {
             assert_eq!(check.kind, CheckKind::Http(target, path.to_owned()), "{token}");
             assert_eq!(check.watched_ports(80), ports, "{token}");
         }
-        assert_eq!(kinds("web:80 tcp=:81"), [CheckKind::Connection(CheckTarget::Port(81))]);
+        assert_eq!(kinds("web:80 tcp=:81"), [CheckKind::Connection(CheckAddress::Port(81))]);
         assert_eq!(kinds("web tcp=localhost:81"), [CheckKind::Connection(host("localhost:81"))]);
     }
 
@@ -696,7 +696,7 @@ mod tests {
         let three = "db check=a script=x -q  check=b interval=1s script=y\tcheck=c tcp=:1";
         assert_eq!(
             kinds(three),
-            [script("x -q"), script("y"), CheckKind::Connection(CheckTarget::Port(1))]
+            [script("x -q"), script("y"), CheckKind::Connection(CheckAddress::Port(1))]
         );
         for command in ["x 'check=a'", r#"x "a\" check=b""#, r"x\ tcp=1", "x --check=a"] {
             assert_eq!(kinds(&format!("db script={command}")), [script(command)]);

@@ -569,7 +569,7 @@ impl LocalServices {
             let now = Instant::now();
             let mut delay = checker.next_check_delay();
             if let Some(report) = &mut check_state.report {
-                report.update_expiry_and_output(now);
+                report.expire_and_publish_output(now);
                 delay = delay.min(report.next_update_delay(check.interval, now));
                 is_failing |= report.is_persistently_critical(now);
             }

@@ -263,7 +263,7 @@ impl Registry {
             (_, Some(saved)) => TtlReport::from_saved(saved, ttl, now, now_unix_ms()),
             (_, None) => TtlReport::new(initial_status, ttl, now),
         };
-        report.update_expiry_and_output(now);
+        report.expire_and_publish_output(now);
         Some(report)
     }
 

@@ -8,7 +8,7 @@ use std::time::{Duration, SystemTime};
 use tokio::time::{Instant, timeout};
 
 use super::check_connection::CheckEndpoint;
-use super::definition::{Check, CheckKind, CheckTarget, MAX_REASON_LEN, ServiceDefinition};
+use super::definition::{Check, CheckAddress, CheckKind, MAX_REASON_LEN, ServiceDefinition};
 use super::heartbeat_file::HeartbeatFileTracker;
 use super::http_check;
 use crate::daemon::handlers::command_runner::{self, RunError};
@@ -146,7 +146,8 @@ impl Check {
 ///
 /// Returns an error if the connection is refused, or if the agent could not run the check.
 pub async fn check_port_open(address: SocketAddr, max_time: Duration) -> Result<(), CheckError> {
-    match with_timeout(max_time, CheckEndpoint::new(address, &CheckTarget::Service).connect()).await
+    match with_timeout(max_time, CheckEndpoint::new(address, &CheckAddress::Service).connect())
+        .await
     {
         Err(error) if error.is_definitive => Err(CheckError::port_closed()),
         Err(error) if error.is_inconclusive => Err(error),

@@ -101,13 +101,13 @@ impl TtlReport {
             self.last_healthy_at = Some(now);
         }
         let is_changed = self.set_status(status, sanitize_reason(output));
-        self.update_expiry_and_output(now);
+        self.expire_and_publish_output(now);
         is_changed
     }
 
     /// Expires the report if its TTL has passed, and publishes changed output if the rate limit
     /// allows.
-    pub fn update_expiry_and_output(&mut self, now: Instant) {
+    pub fn expire_and_publish_output(&mut self, now: Instant) {
         if now >= self.expires_at {
             self.set_status(CheckStatus::Critical, EXPIRED_OUTPUT.to_owned());
         }
@@ -118,7 +118,7 @@ impl TtlReport {
         }
     }
 
-    /// Returns the time until [`Self::update_expiry_and_output`] should be called again.
+    /// Returns the time until [`Self::expire_and_publish_output`] should be called again.
     pub fn next_update_delay(&self, ttl: Duration, now: Instant) -> Duration {
         // After expiry, a new report can arrive at any time and then lasts for `ttl`.
         let remaining = if now < self.expires_at { self.expires_at - now } else { ttl };
@@ -171,10 +171,10 @@ mod tests {
         let start = Instant::now();
         let mut report = TtlReport::new(Critical, TTL, start);
         assert!(report.record(Passing, "fine", TTL, start));
-        report.update_expiry_and_output(start + SECOND * 9);
+        report.expire_and_publish_output(start + SECOND * 9);
         assert_eq!(report.status(), Passing);
         assert_eq!(report.next_update_delay(TTL, start + SECOND * 9), SECOND);
-        report.update_expiry_and_output(start + TTL);
+        report.expire_and_publish_output(start + TTL);
         assert_eq!((report.status(), report.published_output()), (Critical, EXPIRED_OUTPUT));
     }
 
@@ -188,7 +188,7 @@ mod tests {
             if second < 100 {
                 report.record(Passing, &second.to_string(), ttl, start + SECOND * second);
             }
-            report.update_expiry_and_output(start + SECOND * second);
+            report.expire_and_publish_output(start + SECOND * second);
             told.push(report.published_output().to_owned());
         }
         told.dedup();

@@ -14,7 +14,7 @@ pub type ListeningSockets = BTreeMap<u16, BTreeSet<u64>>;
 
 /// Identifies an accepted TCP connection. It is attached to each HTTP request as an extension.
 #[derive(Clone, Copy)]
-pub struct AcceptedConnection {
+pub struct ConnectionIdentity {
     pub client: SocketAddr,
     pub server: SocketAddr,
     /// The inode of the accepted socket, which distinguishes it from a later connection with the
@@ -26,7 +26,7 @@ pub struct AcceptedConnection {
 /// The owner and state of the socket at one end of a TCP connection.
 #[cfg(target_os = "linux")]
 #[derive(Debug, PartialEq, Eq)]
-pub struct SocketInfo {
+pub struct TcpSocketStatus {
     uid: u32,
     /// The socket's inode, or 0 if its process has closed the socket.
     inode: u64,
@@ -37,7 +37,7 @@ pub struct SocketInfo {
 /// Returns `true` if the client of an accepted connection is a local process running as root or as
 /// the agent's user.
 #[cfg(target_os = "linux")]
-pub async fn is_trusted_client(connection: AcceptedConnection) -> bool {
+pub async fn is_trusted_client(connection: ConnectionIdentity) -> bool {
     use std::sync::atomic::{AtomicBool, Ordering};
 
     /// Whether `sock_diag` is available. Only success is cached, because a failure can be
@@ -64,7 +64,7 @@ pub async fn is_trusted_client(connection: AcceptedConnection) -> bool {
 
 /// Always returns `false`, because this OS does not report which user owns a client's socket.
 #[cfg(not(target_os = "linux"))]
-pub async fn is_trusted_client(_connection: AcceptedConnection) -> bool {
+pub async fn is_trusted_client(_connection: ConnectionIdentity) -> bool {
     false
 }
 
@@ -72,8 +72,8 @@ pub async fn is_trusted_client(_connection: AcceptedConnection) -> bool {
 /// its local and remote addresses.
 #[cfg(target_os = "linux")]
 fn is_owned_by_root_or_agent_user(
-    connection: AcceptedConnection,
-    find: impl Fn(SocketAddr, SocketAddr) -> Option<SocketInfo>,
+    connection: ConnectionIdentity,
+    find: impl Fn(SocketAddr, SocketAddr) -> Option<TcpSocketStatus>,
 ) -> bool {
     let [client, server] =
         [connection.client, connection.server].map(|it| (it.ip().to_canonical(), it.port()).into());
@@ -103,10 +103,10 @@ mod tests {
 
     use super::*;
 
-    fn accept(listener: &TcpListener) -> (TcpStream, AcceptedConnection) {
+    fn accept(listener: &TcpListener) -> (TcpStream, ConnectionIdentity) {
         let (stream, client) = listener.accept().unwrap();
         let inode = nix::sys::stat::fstat(&stream).unwrap().st_ino as _;
-        (stream, AcceptedConnection { client, server: listener.local_addr().unwrap(), inode })
+        (stream, ConnectionIdentity { client, server: listener.local_addr().unwrap(), inode })
     }
 
     #[tokio::test]
@@ -133,7 +133,7 @@ mod tests {
                 );
             }
             // A listening socket is not a client.
-            let listening = AcceptedConnection {
+            let listening = ConnectionIdentity {
                 client: server,
                 server: (server.ip(), 1).into(),
                 ..connection

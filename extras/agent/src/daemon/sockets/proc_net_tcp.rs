@@ -7,7 +7,7 @@ use std::fs::File;
 use std::io::{self, BufRead, BufReader};
 use std::net::{IpAddr, SocketAddr};
 
-use super::{ListeningSockets, SocketInfo};
+use super::{ListeningSockets, TcpSocketStatus};
 
 /// The files that list the sockets in this network namespace. Listening sockets come first in each
 /// file.
@@ -43,7 +43,7 @@ pub fn listening_sockets() -> io::Result<ListeningSockets> {
 }
 
 /// Looks up the socket that is bound to `local` and connected to `remote`.
-pub fn find_connected_socket(local: SocketAddr, remote: SocketAddr) -> Option<SocketInfo> {
+pub fn find_connected_socket(local: SocketAddr, remote: SocketAddr) -> Option<TcpSocketStatus> {
     // Also match IPv4-mapped addresses, because Java uses IPv6 sockets to connect to IPv4
     // addresses.
     let ends = [format_proc_address(local), format_proc_address(remote)];
@@ -59,7 +59,11 @@ pub fn find_connected_socket(local: SocketAddr, remote: SocketAddr) -> Option<So
             };
             if ends == [local, remote] || mapped == [local, remote] {
                 let (uid, inode) = (user.parse().ok()?, inode.parse().ok()?);
-                return Some(SocketInfo { uid, inode, is_established: state == TCP_ESTABLISHED });
+                return Some(TcpSocketStatus {
+                    uid,
+                    inode,
+                    is_established: state == TCP_ESTABLISHED,
+                });
             }
         }
     }

@@ -6,7 +6,7 @@ use std::net::{IpAddr, SocketAddr};
 
 use socket2::{Socket, Type};
 
-use super::{ListeningSockets, SocketInfo};
+use super::{ListeningSockets, TcpSocketStatus};
 
 // These constants come from the Linux headers.
 const AF_NETLINK: i32 = 16;
@@ -71,7 +71,7 @@ impl SockDiag {
 ///
 /// Returns an error if there is no such socket or the kernel does not support `sock_diag`. The
 /// kernel reports both cases in the same way.
-pub fn find_connected_socket(local: SocketAddr, remote: SocketAddr) -> io::Result<SocketInfo> {
+pub fn find_connected_socket(local: SocketAddr, remote: SocketAddr) -> io::Result<TcpSocketStatus> {
     let mut request = encode_request(NLM_F_REQUEST, u32::MAX);
     request[16] = if local.is_ipv4() { AF_INET } else { AF_INET6 };
     // Fill in the `inet_diag_sockid`: ports, addresses, any interface, and no cookie.
@@ -97,7 +97,7 @@ pub fn find_connected_socket(local: SocketAddr, remote: SocketAddr) -> io::Resul
         (Some(uid), Some(inode)) if is_connected => {
             // The second byte is `idiag_state`.
             let is_established = body.get(1) == Some(&TCP_ESTABLISHED);
-            Ok(SocketInfo { uid, inode: inode.into(), is_established })
+            Ok(TcpSocketStatus { uid, inode: inode.into(), is_established })
         }
         _ => Err(io::ErrorKind::NotFound.into()),
     }

@@ -71,7 +71,7 @@ impl EventSources {
             update = self.events.next() => {
                 let update = update?;
                 self.agent.feed.record_update(&update);
-                self.agent.stats.record_update(&update);
+                self.agent.stats.update_incident_log(&update);
                 if let Update::Event { event: Event::Joined { seed, by }, .. } = update {
                     let joined = AgentEvent::Joined { seed, by: String::new() };
                     self.pending_names.push(joined, Some(by));

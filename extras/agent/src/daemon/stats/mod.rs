@@ -40,7 +40,7 @@ impl StatsRecorder {
     }
 
     /// Updates the incident log from a membership update.
-    pub fn record_update(&self, update: &Update) {
+    pub fn update_incident_log(&self, update: &Update) {
         lock(&self.incidents).record_update(update, self.uptime_ms());
     }
 

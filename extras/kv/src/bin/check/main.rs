@@ -42,7 +42,7 @@ async fn main() {
         }
         "kills" => measure_failover(&mut cluster, count, true).await,
         "hangs" => measure_failover(&mut cluster, count, false).await,
-        "pauses" => spurious_elections::check_leader_pauses(&cluster, count).await,
+        "pauses" => spurious_elections::check_repeated_leader_pauses(&cluster, count).await,
         "partitions" => spurious_elections::check_follower_partitions(&cluster, count).await,
         _ => {
             drop(cluster);

@@ -10,7 +10,7 @@ use super::process_cluster::{KvClient, ProcessCluster};
 /// Repeatedly pauses the current leader long enough for the followers' φ-accrual monitors to
 /// consider it hung. Only the first pause may cause an election. That election can take two terms
 /// if two candidates compete.
-pub async fn check_leader_pauses(cluster: &ProcessCluster, count: u32) {
+pub async fn check_repeated_leader_pauses(cluster: &ProcessCluster, count: u32) {
     let first_term = wait_for_stable_term(cluster).await;
     for _ in 0..count {
         let leader = cluster.wait_for_leader().await;

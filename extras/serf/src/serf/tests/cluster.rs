@@ -139,8 +139,8 @@ impl Cluster {
                         StreamAction::Close
                     );
                 }
-                Ok(_) => serf.handle_connect_error(connect.id, TcpRequestError::Closed, now),
-                Err(error) => serf.handle_connect_error(connect.id, error, now),
+                Ok(_) => serf.handle_connection_error(connect.id, TcpRequestError::Closed, now),
+                Err(error) => serf.handle_connection_error(connect.id, error, now),
             }
         }
         let process = &mut self.processes[number];

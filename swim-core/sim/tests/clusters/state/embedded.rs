@@ -5,7 +5,7 @@ use core::time::Duration;
 use swim_messages::{Event, FixedMemory, LayerKind, Messages, MessagesConfig};
 use swim_protocol::storage::{Fixed, Growable};
 use swim_protocol::{Config, Identity, Instant, Node, NodeId};
-use swim_state::{Entry, Limits, State, StatePublisher, decode_record};
+use swim_state::{EntryUpdate, Limits, State, StatePublisher, decode_record};
 use swim_test_node::TestNode;
 
 type Server = (TestNode, State);
@@ -94,7 +94,7 @@ impl NodePair {
     }
 
     fn publish(&mut self, published: &mut StatePublisher, entries: &[(&str, &[u8])]) {
-        let entries = entries.iter().map(|&(key, value)| Entry { key, value: Some(value) });
+        let entries = entries.iter().map(|&(key, value)| EntryUpdate { key, value: Some(value) });
         let messages = &mut self.device.1;
         published.replace(messages, entries, &mut [0; 80], self.now).unwrap();
     }
@@ -123,7 +123,7 @@ fn a_server_has_the_latest_entries_of_a_device() {
 #[test]
 fn a_device_reads_the_entries_that_fit_and_reports_others_once() {
     let mut pair = NodePair::new();
-    let entry = |key, value| [Entry { key, value: Some(value) }];
+    let entry = |key, value| [EntryUpdate { key, value: Some(value) }];
     pair.server.1.update(&entry("leader", b"db-1"), pair.now).unwrap();
     pair.run_for_secs(5);
     assert_eq!(pair.read, [("leader".to_owned(), Some(b"db-1".to_vec()))]);

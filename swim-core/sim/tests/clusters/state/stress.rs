@@ -64,7 +64,7 @@ fn a_member_that_writes_all_the_time_does_not_delay_the_entries_of_others() {
     let mut rng = Rng::new(2);
     let (mut slowest, mut set_at) = (Duration::ZERO, cluster.now());
     for turn in 0..2_000usize {
-        let flood = Entry { key: "flood", value: Some(&random_bytes(&mut rng, 20_000)) };
+        let flood = EntryUpdate { key: "flood", value: Some(&random_bytes(&mut rng, 20_000)) };
         cluster.update_state(0, &[flood]).unwrap();
         let writer = 1 + turn / 100;
         if turn % 100 == 0 {

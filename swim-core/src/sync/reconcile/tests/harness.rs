@@ -126,7 +126,7 @@ impl<S: Storage> Side<S> {
         }
         if record.status != Status::Alive {
             let state = MemberState::new(Incarnation::new(record.incarnation), record.status);
-            self.apply(&Update::state(record.id, state));
+            self.apply(&Update::from_state(record.id, state));
         }
         while self.table.poll_member_event().is_some() {}
     }
@@ -141,7 +141,7 @@ impl<S: Storage> Side<S> {
         let suspect = |row: &Row<'_, Ip>| row.status() == Status::Suspect;
         let suspects = self.table.iter().filter(suspect).map(|row| (row.id, row.state()));
         for (id, state) in suspects.collect::<Vec<_>>() {
-            self.apply(&Update::state(id, MemberState { status: Status::Dead, ..state }));
+            self.apply(&Update::from_state(id, MemberState { status: Status::Dead, ..state }));
         }
     }
 

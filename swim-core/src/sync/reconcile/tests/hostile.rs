@@ -7,7 +7,8 @@ use crate::rng::Rng;
 use crate::storage::{Growable, List};
 use crate::sync::reconcile::{MAX_REPLY_ITEMS, MAX_ROWS_VISITED, ReplyBuilder};
 use crate::wire::{
-    HashList, Header, MAX_ENTRY_VALUES, Packet, PacketWriter, SortKeyRange, SubrangeSet, SyncEntry,
+    HashList, Header, MAX_ENTRY_VALUES, Packet, PacketWriter, SortKeyRange, SubrangeSet,
+    SyncRangeEntry,
 };
 
 /// 2 000 members with random IDs, and 1 000 with adjacent sort keys.
@@ -46,15 +47,18 @@ fn packet(len: usize, rng: &mut Rng) -> Vec<u8> {
             _ => values,
         };
         let entry = match rng.below(4) {
-            0 => SyncEntry::Fingerprints(range, HashList::new(&values[..count.min(1 << halvings)])),
-            1 => SyncEntry::Hashes(range, HashList::new(&values)),
-            2 => SyncEntry::Wanted(range, HashList::new(&values)),
-            _ => SyncEntry::Differing(
+            0 => SyncRangeEntry::Fingerprints(
+                range,
+                HashList::new(&values[..count.min(1 << halvings)]),
+            ),
+            1 => SyncRangeEntry::Hashes(range, HashList::new(&values)),
+            2 => SyncRangeEntry::Wanted(range, HashList::new(&values)),
+            _ => SyncRangeEntry::Differing(
                 SubrangeSet::new(range, rng.next_u64() >> 31)
                     .unwrap_or(SubrangeSet::from_range(range)),
             ),
         };
-        let empty = matches!(entry, SyncEntry::Fingerprints(_, values) if values.is_empty());
+        let empty = matches!(entry, SyncRangeEntry::Fingerprints(_, values) if values.is_empty());
         if !empty && !writer.write_sync_entry(entry) {
             break;
         }

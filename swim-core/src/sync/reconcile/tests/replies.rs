@@ -5,7 +5,7 @@ use crate::rng::Rng;
 use crate::storage::Growable;
 use crate::sync::reconcile::ReplyBuilder;
 use crate::wire::{
-    HashHalf, HashList, MAX_ENTRY_VALUES, Packet, PacketWriter, SortKeyRange, SyncEntry,
+    HashHalf, HashList, MAX_ENTRY_VALUES, Packet, PacketWriter, SortKeyRange, SyncRangeEntry,
 };
 
 /// Selects the low half of the hashes.
@@ -41,7 +41,7 @@ struct Content {
 }
 
 /// The reply to a packet with these entries, in a packet of `len` bytes.
-fn reply_to(entries: &[SyncEntry<'_>], side: &Side<Growable>, len: usize) -> Content {
+fn reply_to(entries: &[SyncRangeEntry<'_>], side: &Side<Growable>, len: usize) -> Content {
     let mut request = [0; 1_400];
     let header = side.header();
     let mut writer = PacketWriter::new(&mut request, &header).unwrap();
@@ -63,9 +63,9 @@ fn reply_to(entries: &[SyncEntry<'_>], side: &Side<Growable>, len: usize) -> Con
     let mut content = Content { rows, ..Content::default() };
     for entry in packet.sync_entries() {
         match entry {
-            SyncEntry::Wanted(_, values) => content.wanted += values.len(),
-            SyncEntry::Fingerprints(..) | SyncEntry::Hashes(..) => content.described += 1,
-            SyncEntry::Differing(parts) => content.named += parts.iter().count(),
+            SyncRangeEntry::Wanted(_, values) => content.wanted += values.len(),
+            SyncRangeEntry::Fingerprints(..) | SyncRangeEntry::Hashes(..) => content.described += 1,
+            SyncRangeEntry::Differing(parts) => content.named += parts.iter().count(),
         }
     }
     content
@@ -75,7 +75,7 @@ fn reply_to(entries: &[SyncEntry<'_>], side: &Side<Growable>, len: usize) -> Con
 fn up_to_32_rows_are_sent_without_a_comparison_if_the_peer_has_none() {
     let reply = |peer, members| {
         reply_to(
-            &[SyncEntry::Fingerprints(SortKeyRange::ALL, HashList::new(peer))],
+            &[SyncRangeEntry::Fingerprints(SortKeyRange::ALL, HashList::new(peer))],
             &side_of(members),
             1_400,
         )
@@ -88,13 +88,13 @@ fn up_to_32_rows_are_sent_without_a_comparison_if_the_peer_has_none() {
 #[test]
 fn requests_take_half_of_the_space_if_there_are_rows_to_send() {
     let side = side_of(10);
-    let mine = side.table.iter().map(|row| HashHalf::from_seq(SEQ).extract(row.hash()));
+    let mine = side.table.iter().map(|row| HashHalf::for_seq(SEQ).select_bits(row.hash()));
     let mine: Vec<_> = mine.map(u32::to_le_bytes).collect();
     let reply = |known: usize| {
         let missing = (1..).map(u32::to_le_bytes);
         let hashes = mine[..known].iter().copied().chain(missing);
         let hashes: Vec<_> = hashes.take(MAX_ENTRY_VALUES).collect();
-        reply_to(&[SyncEntry::Hashes(SortKeyRange::ALL, HashList::new(&hashes))], &side, 127)
+        reply_to(&[SyncRangeEntry::Hashes(SortKeyRange::ALL, HashList::new(&hashes))], &side, 127)
     };
     assert_eq!(reply(0), Content { rows: 2, wanted: 10, described: 0, named: 1 });
     assert_eq!(reply(10), Content { wanted: 22, ..Content::default() });
@@ -109,8 +109,9 @@ fn reply_to_differing_ranges(ranges: u64, keys: usize, gives_rows: bool, len: us
     // The longest header.
     let local = Record { incarnation: u32::MAX, ..Record::new(id_of_sort_key(u64::MAX)) };
     let side = side([local].into_iter().chain(keys.map(|key| Record::new(id_of_sort_key(key)))));
-    let differing = ranges().map(|range| SyncEntry::Fingerprints(range, HashList::new(OTHER_ROWS)));
-    let all = SyncEntry::Fingerprints(SortKeyRange::ALL, HashList::new(NO_ROWS));
+    let differing =
+        ranges().map(|range| SyncRangeEntry::Fingerprints(range, HashList::new(OTHER_ROWS)));
+    let all = SyncRangeEntry::Fingerprints(SortKeyRange::ALL, HashList::new(NO_ROWS));
     let entries: Vec<_> = differing.chain(gives_rows.then_some(all)).collect();
     reply_to(&entries, &side, len)
 }

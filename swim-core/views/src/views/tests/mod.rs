@@ -24,7 +24,7 @@ impl MemberLookup for AllAlive {
         Some(Status::Alive)
     }
 
-    fn generation(&self, _: NodeId) -> Option<u16> {
+    fn generation_of(&self, _: NodeId) -> Option<u16> {
         Some(0)
     }
 
@@ -52,7 +52,7 @@ fn owner(number: usize, keys: &[u8]) -> SavedStateIdentity {
 fn members(count: usize) -> Vec<(Views, Vec<u8>)> {
     let mut members: Vec<_> = (0..count).map(|number| start(number, None, number as u64)).collect();
     let seats: Vec<_> = members.iter().map(Views::member_seat).collect();
-    let voters = seats.iter().filter_map(Seat::voter).take(3).collect();
+    let voters = seats.iter().filter_map(Seat::as_voter).take(3).collect();
     let view = View { lineage: 1, number: 1, lease_millis: 4_000, voters, seats };
     members.iter_mut().for_each(|member| member.replace_view(view.clone()));
     let with_file = |mut member: Views| {
@@ -81,7 +81,7 @@ impl Views {
         let mut file = None;
         while let Some(bytes) = self.poll_save() {
             file = Some(bytes);
-            self.end_save(&AllAlive, true, self.now);
+            self.finish_save(&AllAlive, true, self.now);
         }
         file
     }

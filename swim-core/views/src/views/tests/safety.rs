@@ -136,7 +136,7 @@ fn a_member_without_its_own_intact_file_is_a_new_voter() {
         cases.push((start(0, Some(&file[..position]), 77), RestoreOutcome::Corrupt));
     }
     for (mut member, expected) in cases {
-        assert_eq!(member.restored(), expected);
+        assert_eq!(member.restore_outcome(), expected);
         member.replace_view(voter.view.clone());
         member.save();
         member.receive(1, FrameBody::Paxos(PaxosMessage::Prepare((1, id(1)))));
@@ -157,18 +157,18 @@ fn a_vote_is_sent_only_when_it_is_on_disk() {
         FrameBody::Paxos(PaxosMessage::Accept((1, id(1)), voter.change(&[(2, false)], &[]))),
     );
     assert!(voter.sent().is_empty() && voter.poll_save().is_none());
-    voter.end_save(&AllAlive, true, voter.now);
+    voter.finish_save(&AllAlive, true, voter.now);
     assert!(matches!(voter.sent()[..], [FrameBody::Paxos(PaxosMessage::Promise(..))]));
 
     assert!(voter.poll_save().is_some());
-    voter.end_save(&AllAlive, false, voter.now);
+    voter.finish_save(&AllAlive, false, voter.now);
     assert_eq!(voter.disk_status(voter.now), DiskStatus::Failed);
     assert!(voter.sent().is_empty() && voter.poll_save().is_none());
     voter.pass(SECOND);
     assert!(voter.poll_save().is_some());
     voter.pass(6 * SECOND);
     assert_eq!(voter.disk_status(voter.now), DiskStatus::Hung);
-    voter.end_save(&AllAlive, true, voter.now);
+    voter.finish_save(&AllAlive, true, voter.now);
     assert!(matches!(voter.sent()[..], [FrameBody::Paxos(PaxosMessage::Accepted(_))]));
 }
 
@@ -199,7 +199,7 @@ fn a_voter_keeps_its_votes_through_a_key_rotation() {
     let rotating = owner(0, &[2, 1]);
     let mut voter =
         Views::from_saved_state(&rotating, ViewsConfig::default(), Some(&file), 77, START);
-    voter.set_primary_key(rotating.primary_key);
+    voter.record_key_rotation(rotating.primary_key);
     let file = voter.save();
     assert!(
         Views::from_saved_state(

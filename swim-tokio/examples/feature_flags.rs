@@ -1,8 +1,8 @@
 //! Cluster-wide feature flags, kept in the KV store. Run it in two terminals:
 //!
 //! ```sh
-//! cargo run -p swim-tokio --example flags -- web-1 127.0.0.1:7001 flags.d
-//! cargo run -p swim-tokio --example flags -- web-2 127.0.0.1:7002 flags.d 127.0.0.1:7001
+//! cargo run -p swim-tokio --example feature_flags -- web-1 127.0.0.1:7001 flags.d
+//! cargo run -p swim-tokio --example feature_flags -- web-2 127.0.0.1:7002 flags.d 127.0.0.1:7001
 //! ```
 //!
 //! Type `beta=on` to set a flag on all members, and `beta` to delete it. A flag outlives the member
@@ -18,7 +18,7 @@ use tokio::time::timeout;
 async fn main() -> Result<(), Box<dyn Error>> {
     let args: Vec<_> = env::args().skip(1).collect();
     let [name, address, directory, seeds @ ..] = &args[..] else {
-        return Err("usage: flags NAME ADDRESS DIRECTORY [SEED]...".into());
+        return Err("usage: feature_flags NAME ADDRESS DIRECTORY [SEED]...".into());
     };
     let builder = Swim::builder(name).bind(address).data_dir(directory);
     let swim = builder.join_all(seeds).start().await?;

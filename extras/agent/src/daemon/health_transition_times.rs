@@ -14,7 +14,7 @@ type EntryId = (NodeId, Arc<str>);
 
 /// The time of the last health transition of each service instance. Clones share the same state.
 #[derive(Clone, Default)]
-pub struct HealthTransitions(Arc<Mutex<BTreeMap<EntryId, ObservedHealth>>>);
+pub struct HealthTransitionTimes(Arc<Mutex<BTreeMap<EntryId, ObservedHealth>>>);
 
 /// The last observed state of an instance.
 struct ObservedHealth {
@@ -24,7 +24,7 @@ struct ObservedHealth {
     since_unix_ms: Option<u64>,
 }
 
-impl HealthTransitions {
+impl HealthTransitionTimes {
     /// Watches the catalog and records health transitions until the agent stops.
     pub async fn track(self, catalog: Catalog) {
         // Watch the catalog, because it has a memory budget and a watch on all entries does not.
@@ -68,7 +68,7 @@ impl HealthTransitions {
 
     /// Returns the Unix time in milliseconds at which an instance became healthy or unhealthy, or
     /// `None` if this agent did not observe the transition.
-    pub fn last_transition(&self, member: NodeId, key: &Arc<str>) -> Option<u64> {
+    pub fn last_transition_unix_ms(&self, member: NodeId, key: &Arc<str>) -> Option<u64> {
         lock(&self.0).get(&(member, Arc::clone(key)))?.since_unix_ms
     }
 }
@@ -84,13 +84,13 @@ mod tests {
 
     const MEMBER: NodeId = NodeId::new(1);
 
-    fn since(times: &HealthTransitions) -> Option<u64> {
-        times.last_transition(MEMBER, &"service/web/80".into())
+    fn since(times: &HealthTransitionTimes) -> Option<u64> {
+        times.last_transition_unix_ms(MEMBER, &"service/web/80".into())
     }
 
     #[test]
     fn the_time_is_that_of_the_last_health_transition() {
-        let times = HealthTransitions::default();
+        let times = HealthTransitionTimes::default();
         let change = |value: &str, now| {
             times.record([(MEMBER, &"service/web/80".into(), &value.as_bytes().into())], now);
             since(&times)

@@ -27,7 +27,7 @@ const WITHHOLDING_DELAY: Duration = Duration::from_secs(5);
 /// The synchronization status of all other live members that run the state layer, not only the
 /// seeds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum PeerSyncStatus {
+pub(crate) enum ClusterSyncStatus {
     None,
     Unsynchronized,
     /// No peer has reported that it is synchronized, but some peers have not responded.
@@ -51,7 +51,7 @@ impl BootstrapTimer {
     pub(crate) fn is_due(
         &mut self,
         seeds: SeedCount,
-        peers: PeerSyncStatus,
+        peers: ClusterSyncStatus,
         seedless_delay: Duration,
         now: Instant,
     ) -> bool {
@@ -65,14 +65,14 @@ impl BootstrapTimer {
             self.majority_since.get_or_insert(now);
         }
         let delay = match (peers, seeds.joined, seeds.missing) {
-            (PeerSyncStatus::MaybeSynchronized, ..) => return false,
-            (PeerSyncStatus::NotAllResponded, 0, 0) => {
+            (ClusterSyncStatus::MaybeSynchronized, ..) => return false,
+            (ClusterSyncStatus::NotAllResponded, 0, 0) => {
                 return now.saturating_duration_since(self.started_at) >= WITHHOLDING_DELAY;
             }
-            (PeerSyncStatus::NotAllResponded, _, 0) => WITHHOLDING_DELAY,
+            (ClusterSyncStatus::NotAllResponded, _, 0) => WITHHOLDING_DELAY,
             (_, 0, 0) => return now.saturating_duration_since(self.started_at) >= seedless_delay,
-            (PeerSyncStatus::Unsynchronized, _, 0) => Duration::ZERO,
-            (PeerSyncStatus::None, _, 0) => MEMBER_LIST_DELAY,
+            (ClusterSyncStatus::Unsynchronized, _, 0) => Duration::ZERO,
+            (ClusterSyncStatus::None, _, 0) => MEMBER_LIST_DELAY,
             _ => MAJORITY_DELAY,
         };
         self.majority_since.is_some_and(|since| now.saturating_duration_since(since) >= delay)
@@ -91,7 +91,7 @@ mod tests {
         (0..1_000).find(|at| {
             bootstrap.is_due(
                 seeds,
-                PeerSyncStatus::Unsynchronized,
+                ClusterSyncStatus::Unsynchronized,
                 BOOTSTRAP_DELAY,
                 Instant::from_secs(*at),
             )
@@ -120,7 +120,7 @@ mod tests {
         let mut bootstrap = BootstrapTimer::new(Instant::ZERO);
         assert!(!bootstrap.is_due(
             seeds,
-            PeerSyncStatus::MaybeSynchronized,
+            ClusterSyncStatus::MaybeSynchronized,
             BOOTSTRAP_DELAY,
             Instant::from_secs(1_000)
         ));

@@ -19,7 +19,7 @@ const EVENT_INTERVAL: Duration = Duration::from_secs(300);
 
 /// The members that most recently responded to a probe or request from the local node.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Witnesses {
+pub(crate) struct ReachabilityWitnesses {
     ids: [Option<NodeId>; MAX_WITNESSES],
     next: u8,
     /// Number of consecutive probes to which neither the target nor any relay responded.
@@ -29,7 +29,7 @@ pub(crate) struct Witnesses {
     quiet_until: Instant,
 }
 
-impl Witnesses {
+impl ReachabilityWitnesses {
     /// Records that the member `id` has responded with a valid sequence number. A new witness
     /// replaces the oldest entry.
     pub(crate) fn record_response(&mut self, id: NodeId) {
@@ -65,7 +65,7 @@ mod tests {
 
     #[test]
     fn the_last_members_are_kept_once_each() {
-        let mut witnesses = Witnesses::default();
+        let mut witnesses = ReachabilityWitnesses::default();
         for number in [1, 2, 2, 1, 3] {
             witnesses.record_response(NodeId::new(number));
         }
@@ -78,7 +78,7 @@ mod tests {
 
     #[test]
     fn silence_of_all_members_is_reported_once_in_five_minutes() {
-        let mut witnesses = Witnesses::default();
+        let mut witnesses = ReachabilityWitnesses::default();
         let mut silences = |count: usize, secs: u64| {
             (0..count)
                 .for_each(|_| witnesses.record_probe_without_response(Instant::from_secs(secs)));

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use swim_tokio::{MemberInfo, Query};
 
-use crate::daemon::{AbsentMember, KEYS_RESERVED_ERROR};
+use crate::daemon::{DepartedMember, KEYS_RESERVED_ERROR};
 use crate::print::{fallback_name, member_name, quote_if_needed};
 
 /// The maximum number of members named in an error message. Any further members are only counted.
@@ -56,7 +56,7 @@ impl ClusterKeyReport {
 
     /// Records the members that have died or left. Duplicates are merged, because several members
     /// can report the same absent member, and some may know only its ID.
-    pub fn record_absent_members(&mut self, mut absent: Vec<AbsentMember>) {
+    pub fn record_absent_members(&mut self, mut absent: Vec<DepartedMember>) {
         absent.sort_by_key(|it| it.name != fallback_name(it.id));
         let by_id: BTreeMap<_, _> = absent.into_iter().map(|it| (it.id, it)).collect();
         for member in by_id.into_values() {
@@ -68,7 +68,7 @@ impl ClusterKeyReport {
     /// Records a failure for a live member that did not report its keys.
     pub fn record_no_response(&mut self, member: &MemberInfo, query: &Query) {
         let is_in = |members: Vec<MemberInfo>| members.iter().any(|other| other.id == member.id);
-        let reason = if is_in(query.unsupported()) {
+        let reason = if is_in(query.members_without_messaging()) {
             "it does not support messages; change its keys manually"
         } else if is_in(query.missing()) {
             "no response; try again, or stop the member"

@@ -25,7 +25,7 @@ const ROUND_DURATION: Duration = Duration::from_millis(100);
 
 /// Chooses the socket from which a member without peers sends its join requests.
 #[derive(Debug, Default)]
-pub(crate) struct SecondaryJoinSocket {
+pub(crate) struct EphemeralJoinSocket {
     /// The secondary socket. It receives join responses until a later round of join requests opens
     /// a new socket.
     socket: Option<DatagramSocket>,
@@ -39,7 +39,7 @@ pub(crate) struct SecondaryJoinSocket {
     pub is_reading: bool,
 }
 
-impl SecondaryJoinSocket {
+impl EphemeralJoinSocket {
     /// Returns the socket for a join sent at `now`: either the secondary socket or `main`.
     pub(crate) fn select_socket<'s>(
         &'s mut self,
@@ -88,8 +88,8 @@ mod tests {
     #[tokio::test]
     async fn joins_come_from_new_ports_while_no_other_node_is_heard() {
         let main = DatagramSocket::open(([127, 0, 0, 1], 0).into()).unwrap();
-        let (mut join_socket, mut now) = (SecondaryJoinSocket::default(), Instant::ZERO);
-        let mut port = |join_socket: &mut SecondaryJoinSocket, delay| {
+        let (mut join_socket, mut now) = (EphemeralJoinSocket::default(), Instant::ZERO);
+        let mut port = |join_socket: &mut EphemeralJoinSocket, delay| {
             now = now.saturating_add(delay);
             let port = join_socket.select_socket(&main, now).local_addr.port();
             (port != main.local_addr.port()).then_some(port)

@@ -65,7 +65,7 @@ impl Node {
         self.1.poll_transmit(&mut self.0, now, buffer)
     }
 
-    pub(crate) fn poll_broadcast_timeout(&self) -> Instant {
+    pub(crate) fn poll_discovery_timeout(&self) -> Instant {
         self.1.poll_timeout(&self.0)
     }
 

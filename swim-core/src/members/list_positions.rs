@@ -7,11 +7,11 @@ pub(super) const NONE: u32 = u32::MAX;
 
 /// Maps each row or active state to its position in a separately ordered list, such as the probe
 /// list or the timer heap.
-pub(super) struct PositionIndex<S: Storage> {
+pub(super) struct ListPositions<S: Storage> {
     positions: S::List<S::RowIndex>,
 }
 
-impl<S: Storage> PositionIndex<S> {
+impl<S: Storage> ListPositions<S> {
     pub(super) fn new(storage: &S) -> Self {
         Self { positions: storage.new_list() }
     }

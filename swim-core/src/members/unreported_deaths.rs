@@ -20,7 +20,7 @@ impl<A: Address, S: Storage> MemberTable<A, S> {
         max_count: usize,
         filter: &dyn Fn(&Row<'_, A>) -> bool,
     ) -> usize {
-        let live = self.probe_list.live().iter().filter_map(|row| self.row(row.get()));
+        let live = self.probe_list.live_rows().iter().filter_map(|row| self.row(row.get()));
         live.filter(filter).take(max_count).count()
     }
 
