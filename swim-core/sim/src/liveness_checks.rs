@@ -41,7 +41,7 @@ impl Cluster {
     /// core, or if the cluster has fewer than three distinct IDs.
     pub fn heal_and_check_guarantees(&mut self) -> Result<(), Failure> {
         self.heal_and_converge()?;
-        let members = self.crash_duplicate_id_processes()?;
+        let members = self.ensure_one_member_per_id()?;
         self.expect("the cluster has three members", members.len() >= MIN_MEMBERS)?;
         let config = self.scenario.config;
         let mut checks = GuaranteeChecker { cluster: self, members, config };
@@ -59,7 +59,7 @@ impl Cluster {
 
     /// Ensures that exactly one process per ID is a member, and stops the other processes. Returns
     /// the indices of the members.
-    fn crash_duplicate_id_processes(&mut self) -> Result<Vec<usize>, Failure> {
+    fn ensure_one_member_per_id(&mut self) -> Result<Vec<usize>, Failure> {
         let mut members: Vec<usize> = Vec::new();
         let running_first: Vec<usize> = self.live_nodes().chain(0..self.len()).collect();
         for node in running_first {

@@ -32,7 +32,7 @@ const ACK_OVERHEAD_LEN: u16 = 24;
 
 /// An address that a node advertises, with details of the packet that carried the advertisement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct PeerAddressClaim<A> {
+pub(crate) struct AddressAdvertisement<A> {
     /// The ID of the node whose address is advertised.
     pub id: NodeId,
     /// The node's incarnation.
@@ -83,9 +83,9 @@ pub(crate) enum ValidationStatus {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ValidationAction<A> {
     /// Ping `target` with sequence number `seq`.
-    Ping { advertisement: PeerAddressClaim<A>, target: A, seq: u32 },
+    Ping { advertisement: AddressAdvertisement<A>, target: A, seq: u32 },
     /// No ack has arrived from the advertised address.
-    Failed(PeerAddressClaim<A>),
+    Failed(AddressAdvertisement<A>),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -99,7 +99,7 @@ enum ValidationStage {
 
 #[derive(Debug)]
 pub(crate) struct AddressValidation<A> {
-    advertisement: PeerAddressClaim<A>,
+    advertisement: AddressAdvertisement<A>,
     /// The address being pinged.
     target: A,
     /// The sequence number of the pings.
@@ -143,7 +143,7 @@ impl<A: Copy + PartialEq, B: Limits> AddressValidations<A, B> {
     /// node will advertise its address again later.
     pub(crate) fn start(
         &mut self,
-        advertisement: PeerAddressClaim<A>,
+        advertisement: AddressAdvertisement<A>,
         holder: Option<A>,
         seq: u32,
         now: Instant,
@@ -192,8 +192,11 @@ impl<A: Copy + PartialEq, B: Limits> AddressValidations<A, B> {
         now: Instant,
     ) -> Option<ValidationResult> {
         let is_match = |entry: &AddressValidation<A>| {
-            let PeerAddressClaim {
-                id: entry_id, generation: entry_generation, advertised: at, ..
+            let AddressAdvertisement {
+                id: entry_id,
+                generation: entry_generation,
+                advertised: at,
+                ..
             } = entry.advertisement;
             (entry_id, entry_generation, at) == (id, generation, advertised)
         };
@@ -210,7 +213,7 @@ impl<A: Copy + PartialEq, B: Limits> AddressValidations<A, B> {
     /// `Unreachable` result for that address.
     pub(crate) fn confirm_reachable(&mut self, id: NodeId, address: A) {
         let is_unreachable = |entry: &&mut AddressValidation<A>| {
-            let PeerAddressClaim { id: entry_id, advertised, .. } = entry.advertisement;
+            let AddressAdvertisement { id: entry_id, advertised, .. } = entry.advertisement;
             (entry_id, advertised) == (id, address)
                 && entry.result() == Some(ValidationResult::Unreachable)
         };
@@ -288,7 +291,7 @@ impl<A: Copy + PartialEq, B: Limits> AddressValidations<A, B> {
         id: NodeId,
         claimed_address: Option<A>,
         now: Instant,
-    ) -> Option<(PeerAddressClaim<A>, Option<ValidationResult>)> {
+    ) -> Option<(AddressAdvertisement<A>, Option<ValidationResult>)> {
         let awaits = |entry: &&mut AddressValidation<A>| {
             entry.seq == seq && entry.advertisement.id == id && !entry.is_complete()
         };
@@ -315,7 +318,10 @@ impl<A: Copy + PartialEq, B: Limits> AddressValidations<A, B> {
 
     /// Returns the advertisement that the pings with sequence number `seq` have validated
     /// successfully. The advertisement's join request is included only on the first call.
-    pub(crate) fn take_validated_advertisement(&mut self, seq: u32) -> Option<PeerAddressClaim<A>> {
+    pub(crate) fn take_validated_advertisement(
+        &mut self,
+        seq: u32,
+    ) -> Option<AddressAdvertisement<A>> {
         let is_valid = |entry: &&mut AddressValidation<A>| {
             entry.seq == seq && entry.result() == Some(ValidationResult::Valid)
         };
@@ -394,7 +400,7 @@ impl<A: Copy + PartialEq, B: Limits> AddressValidations<A, B> {
         let entry = self.entries.as_mut_slice().iter_mut().find(|entry| entry.has_event())?;
         let result = entry.result()?;
         entry.reported = Some((result, entry.at));
-        let PeerAddressClaim { id, advertised, observed, .. } = entry.advertisement;
+        let AddressAdvertisement { id, advertised, observed, .. } = entry.advertisement;
         Some(match result {
             ValidationResult::IdInUse => Event::MemberConflict { id, other_address: observed },
             _ => Event::MemberUnreachable { id, advertised, observed },
@@ -445,7 +451,7 @@ impl<A: Copy + PartialEq> AddressValidation<A> {
 
     /// Updates the validation when the node repeats its advertisement, so that the response matches
     /// its latest join request.
-    fn update_advertisement(&mut self, mut repeated: PeerAddressClaim<A>) {
+    fn update_advertisement(&mut self, mut repeated: AddressAdvertisement<A>) {
         let known = &mut self.advertisement;
         if repeated.advertised != known.advertised {
             return;
@@ -508,9 +514,9 @@ mod tests {
 
     const INTERVAL: Duration = Duration::from_millis(100);
 
-    fn advertisement(id: u64) -> PeerAddressClaim<u16> {
+    fn advertisement(id: u64) -> AddressAdvertisement<u16> {
         let (incarnation, join) = (Incarnation::new(0), Some(77));
-        PeerAddressClaim {
+        AddressAdvertisement {
             id: NodeId::new(id),
             incarnation,
             generation: 1,
@@ -551,7 +557,7 @@ mod tests {
         assert_eq!(pings(&mut validations, at(9_000)), (vec![60; 4], Some(at(400))));
         let unreachable = Some(ValidationResult::Unreachable);
         assert_eq!(validations.cached_result((NodeId::new(1), 1), 60, at(500)), unreachable);
-        let PeerAddressClaim { id, advertised, observed, .. } = advertisement(1);
+        let AddressAdvertisement { id, advertised, observed, .. } = advertisement(1);
         let event = Event::MemberUnreachable { id, advertised, observed };
         assert_eq!(validations.pop_event(), Some(event));
         assert!(validations.start(advertisement(1), None, 5, at(3_000)));
@@ -621,7 +627,7 @@ mod tests {
 
     #[test]
     fn the_next_process_is_validated_again() {
-        let next = PeerAddressClaim { generation: 2, ..advertisement(1) };
+        let next = AddressAdvertisement { generation: 2, ..advertisement(1) };
         for pings_before in [1, 4] {
             let mut validations = AddressValidations::<u16, _>::new(&ServerLimits);
             assert!(validations.start(advertisement(1), None, 5, at(0)));
@@ -683,7 +689,7 @@ mod tests {
         let mut validations = AddressValidations::<u16, _>::new(&ServerLimits);
         assert!(validations.start(advertisement(1), None, 5, at(0)));
         assert!(validations.start(
-            PeerAddressClaim { len: 40, ..advertisement(2) },
+            AddressAdvertisement { len: 40, ..advertisement(2) },
             None,
             6,
             at(0)

@@ -98,7 +98,7 @@ impl<A: Copy> ConflictVote<A> {
 
     /// Returns the action that is due at `now`, if any. Rounds are spaced `interval` apart. `age`
     /// is the local node's uptime in seconds.
-    pub(crate) fn step(
+    pub(crate) fn poll_action(
         &mut self,
         interval: Duration,
         age: u32,
@@ -237,19 +237,23 @@ mod tests {
         let at = Instant::from_secs;
         let mut vote = vote(0xff, 3, at(5));
         let ask = |pending_voters| Some(VoteAction::PollVoters { seq: 0xe0, pending_voters });
-        assert_eq!(vote.step(INTERVAL, 0, at(5)), ask(0b111));
+        assert_eq!(vote.poll_action(INTERVAL, 0, at(5)), ask(0b111));
         for (seq, is_for_local) in [(0xe1, true), (0xe1, false), (0xe3, true), (0xdf, true)] {
             vote.record_vote(seq, is_for_local, at(5));
         }
         assert_eq!(
-            (vote.step(INTERVAL, 0, at(5)), vote.step(INTERVAL, 0, at(6))),
+            (vote.poll_action(INTERVAL, 0, at(5)), vote.poll_action(INTERVAL, 0, at(6))),
             (None, ask(0b101))
         );
         vote.record_vote(0xe0, false, at(6));
         vote.record_vote(0xe2, true, at(6));
         assert_eq!((vote.score(at(6)), vote.deadline()), (Some(UNKNOWN_SCORE), at(6)));
-        assert_eq!(vote.step(INTERVAL, 0, at(6)), Some(VoteAction::SendScore(OPPONENT)));
-        assert_eq!((vote.step(INTERVAL, 0, at(7)), vote.deadline()), (None, Instant::MAX), "once");
+        assert_eq!(vote.poll_action(INTERVAL, 0, at(6)), Some(VoteAction::SendScore(OPPONENT)));
+        assert_eq!(
+            (vote.poll_action(INTERVAL, 0, at(7)), vote.deadline()),
+            (None, Instant::MAX),
+            "once"
+        );
         let result = Some(score(2, 0));
         assert_eq!([6, 15, 16].map(|now| vote.score(at(now))), [result, result, None]);
     }
@@ -258,12 +262,12 @@ mod tests {
     fn unresponsive_members_are_polled_again_and_then_left_out() {
         let mut vote = vote(0, 100, Instant::ZERO);
         for round in 0..u64::from(MAX_ROUNDS) {
-            let step = vote.step(INTERVAL, 0, Instant::from_secs(round));
+            let step = vote.poll_action(INTERVAL, 0, Instant::from_secs(round));
             assert!(matches!(step, Some(VoteAction::PollVoters { .. })), "{round}");
         }
         (0..4).for_each(|seq| vote.record_vote(seq, seq < 3, Instant::ZERO));
         let end = Instant::from_secs(MAX_ROUNDS.into());
-        assert_eq!(vote.step(INTERVAL, 0, end), Some(VoteAction::SendScore(OPPONENT)));
+        assert_eq!(vote.poll_action(INTERVAL, 0, end), Some(VoteAction::SendScore(OPPONENT)));
         assert_eq!(vote.score(end), Some(score(75, 0)));
     }
 }

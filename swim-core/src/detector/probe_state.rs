@@ -177,7 +177,7 @@ impl Probe {
     }
 
     /// Starts the next stage, or fails the probe if the last stage has ended.
-    pub(crate) fn step(&mut self, now: Instant) -> ProbeAction {
+    pub(crate) fn poll_action(&mut self, now: Instant) -> ProbeAction {
         if self.stage >= STAGES {
             self.step_at = None;
             return ProbeAction::Failed { target: self.target, failure: self.failure_report(now) };
@@ -218,7 +218,7 @@ impl Probe {
     }
 
     /// Returns whether the first round of indirect probes (ping-reqs) has ended without an ack.
-    pub(crate) fn has_indirect_round_failed(&self) -> bool {
+    pub(crate) fn has_first_stage_failed(&self) -> bool {
         self.stage > 1
     }
 

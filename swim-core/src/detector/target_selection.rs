@@ -25,7 +25,7 @@ impl<A: Address, B: Limits> FailureDetector<A, B> {
         table: &mut MemberTable<A, S>,
         rng: &mut Rng,
     ) -> Option<u32> {
-        let offset = self.prober.period_number.probe_target_offset(table.live_count());
+        let offset = self.prober.period_sync.probe_target_offset(table.live_count());
         let rotated =
             offset.filter(|_| !is_leaf).and_then(|offset| table.nth_live_row_after_local(offset));
         rotated

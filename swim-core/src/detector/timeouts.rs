@@ -70,7 +70,7 @@ impl<A: Address, B: Limits> FailureDetector<A, B> {
     /// Returns how long one round of indirect probes (ping-reqs) waits for its relays to respond
     /// (R3). Each relay applies its own timeout to the target, and the relay's RTT to the target is
     /// assumed to be at most the RTT via the local node.
-    pub(crate) fn indirect_round_timeout<S: Storage<Limits = B>>(
+    pub(crate) fn stage_timeout<S: Storage<Limits = B>>(
         &self,
         target: &MemberRecord<A>,
         relays: &SelectedRelays,

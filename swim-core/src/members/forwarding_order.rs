@@ -62,7 +62,7 @@ impl<A: Address> MemberRecord<A> {
         RingPosition::new(self.id, self.address)
     }
 
-    fn packed_ring_position(&self) -> u64 {
+    fn ring_key(&self) -> u64 {
         self.ring_position().0 | if self.is_address_verified() { VERIFIED_BIT } else { 0 }
     }
 }
@@ -112,8 +112,8 @@ impl<A: Address, S: Storage> MemberTable<A, S> {
         if !record.is_live() || !record.runs_any_layer() {
             return self.remove_from_ring(row);
         }
-        let (key, rows) = (record.packed_ring_position(), &self.rows);
-        let key_of = |row| rows.get(row).map_or(0, MemberRecord::packed_ring_position);
+        let (key, rows) = (record.ring_key(), &self.rows);
+        let key_of = |row| rows.get(row).map_or(0, MemberRecord::ring_key);
         // Only members on the same host can collide at one position. The member inserted first
         // keeps the position.
         if self.ring.find(key, key_of).is_none() {
@@ -127,14 +127,14 @@ impl<A: Address, S: Storage> MemberTable<A, S> {
             return;
         }
         let (key, rows) = (self.ring_key(row), &self.rows);
-        let key_of = |row| rows.get(row).map_or(0, MemberRecord::packed_ring_position);
+        let key_of = |row| rows.get(row).map_or(0, MemberRecord::ring_key);
         if self.ring.find(key, key_of) == Some(row) {
             self.ring.remove(key, key_of);
         }
     }
 
     fn ring_key(&self, row: u32) -> u64 {
-        self.rows.get(row).map_or(0, MemberRecord::packed_ring_position)
+        self.rows.get(row).map_or(0, MemberRecord::ring_key)
     }
 }
 

@@ -3,7 +3,7 @@
 
 use crate::address::{Address, as_decoded_by_peers};
 use crate::contacts::address_validation::{
-    MAX_PINGS, PeerAddressClaim, ValidationAction, ValidationResult,
+    AddressAdvertisement, MAX_PINGS, ValidationAction, ValidationResult,
 };
 use crate::member::{Incarnation, NodeId, Status};
 use crate::members::Row;
@@ -155,7 +155,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         // The packet's source may still get a reply, so it has no budget yet. Any other address can
         // use the bytes reserved for its pings, which are not sent if the ID is in use.
         let reply_budget = if observed == context.from { 0 } else { len };
-        let advertisement = PeerAddressClaim {
+        let advertisement = AddressAdvertisement {
             id,
             incarnation: info.incarnation,
             generation: info.generation,
@@ -188,7 +188,7 @@ impl<A: Address, S: Storage> Node<A, S> {
                 ValidationAction::Ping { advertisement, target, seq } => {
                     self.send_validation_ping(&advertisement, target, seq);
                 }
-                ValidationAction::Failed(PeerAddressClaim {
+                ValidationAction::Failed(AddressAdvertisement {
                     id,
                     advertised,
                     join,
@@ -219,8 +219,13 @@ impl<A: Address, S: Storage> Node<A, S> {
     /// deliberately claims that the target is suspect or has an outdated incarnation. A ping to the
     /// current holder of the ID reports the advertised incarnation. A ping to the advertising node
     /// reports the incarnation in the table, or an outdated incarnation if the table has none.
-    fn send_validation_ping(&mut self, advertisement: &PeerAddressClaim<A>, target: A, seq: u32) {
-        let PeerAddressClaim { id, incarnation, advertised, len, .. } = *advertisement;
+    fn send_validation_ping(
+        &mut self,
+        advertisement: &AddressAdvertisement<A>,
+        target: A,
+        seq: u32,
+    ) {
+        let AddressAdvertisement { id, incarnation, advertised, len, .. } = *advertisement;
         let known = self
             .table
             .find_record(id)
@@ -250,7 +255,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         let address = sender_record.and_then(|update| update.info).map(|info| info.address);
         let outcome = self.contacts.validations.handle_ack(ack.seq, sender, address, self.now);
         if let Some((advertisement, Some(ValidationResult::IdInUse))) = outcome {
-            let PeerAddressClaim { id, observed, join, .. } = advertisement;
+            let AddressAdvertisement { id, observed, join, .. } = advertisement;
             self.send_validation_failure(id, observed, join);
         }
     }

@@ -25,7 +25,7 @@ impl<A: Address, S: Storage> Node<A, S> {
             if !self.outbox.can_fit(max_packets) {
                 return;
             }
-            match self.detector.prober.step(self.now) {
+            match self.detector.prober.poll_action(self.now) {
                 None => return,
                 Some(ProbeAction::Start) => self.start_probe(),
                 Some(ProbeAction::NextStage { target, seq }) => {
@@ -44,7 +44,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         if self.supports_id_conflict_resolution() {
             self.contacts.id_conflict.record_period_start(self.now);
         }
-        self.detector.prober.period_number.advance();
+        self.detector.prober.period_sync.advance();
         self.detector.prober.schedule_next(self.config.probe_interval, self.now);
         let is_leaf = self.is_leaf();
         let row = self.detector.next_target(is_leaf, &mut self.table, &mut self.rng);
@@ -157,7 +157,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         let request = PingRequest { seq, target, address, known_state, nack_after_ms };
         let wanted = self.config.indirect_probes.into();
         let relays = self.detector.select_relays(&request, wanted, &self.table, &mut self.rng);
-        let wait = self.detector.indirect_round_timeout(&row, &relays, &self.table, &self.config);
+        let wait = self.detector.stage_timeout(&row, &relays, &self.table, &self.config);
         let (has_host, is_local_address) =
             (row.accusers().has_host_response(), address == self.address());
         self.send_message(address, ping);

@@ -18,7 +18,7 @@ use crate::storage::{EmbeddedLimits, Limits, List, MAX_SYNC_SESSIONS};
 use crate::time::{Duration, Instant};
 
 pub(crate) use persistent_mismatch::DigestDifference;
-use persistent_mismatch::DivergenceTracker;
+use persistent_mismatch::PersistentMismatchTracker;
 pub(crate) use state::{PageOutcome, SyncKind, SyncPeer, SyncSession};
 
 /// Maximum number of packets that two peers exchange in one member table reconciliation, counting
@@ -68,7 +68,7 @@ pub(crate) struct SyncScheduler<A, B: Limits> {
     diverged_at: Option<Instant>,
     mismatch_streak: u8,
     streak_started_at: Instant,
-    divergence: DivergenceTracker,
+    mismatch: PersistentMismatchTracker,
     /// Digest mismatches do not trigger a session before this time.
     not_before: Instant,
     /// When the next scheduled session starts, regardless of digests.
@@ -137,7 +137,7 @@ impl<A: Copy + PartialEq, B: Limits> SyncScheduler<A, B> {
             diverged_at: Some(now),
             mismatch_streak: 0,
             streak_started_at: now,
-            divergence: DivergenceTracker::default(),
+            mismatch: PersistentMismatchTracker::default(),
             not_before: now,
             next_at: None,
             backoff: (delay),
@@ -194,7 +194,7 @@ impl<A: Copy + PartialEq, B: Limits> SyncScheduler<A, B> {
                         && now.duration_since(self.streak_started_at) >= persistence_time
                 }
             };
-        self.divergence.record_and_check_persistent(difference, persistence_time, now) || is_streak
+        self.mismatch.record_and_check_persistent(difference, persistence_time, now) || is_streak
     }
 
     /// Returns `true` if the local table agrees with the other members' tables, as far as the node
@@ -408,7 +408,7 @@ impl<A: Copy + PartialEq, B: Limits> SyncScheduler<A, B> {
         }
         self.mismatch_streak = 0;
         // Forget the differences seen so far, because they predate this session.
-        self.divergence = DivergenceTracker::default();
+        self.mismatch = PersistentMismatchTracker::default();
         match (rows_received > 0 || rows_sent > 0, failed) {
             (true, _) => CombinedSyncOutcome::RowsTransferred,
             (false, true) => CombinedSyncOutcome::Failed,

@@ -363,7 +363,7 @@ impl State {
     /// Returns the ID of the latest local write that another member has acknowledged. The ack also
     /// covers all earlier writes. See [`KvStore::request_ack`](crate::KvStore::request_ack).
     pub const fn last_acked_write(&self) -> WriteId {
-        self.acks.last_acknowledged()
+        self.acks.last_acked_write()
     }
 
     /// Returns the number of acks and ack requests that were dropped because too many were queued.

@@ -121,7 +121,7 @@ impl AckTracker {
         first
     }
 
-    pub(crate) const fn last_acknowledged(&self) -> WriteId {
+    pub(crate) const fn last_acked_write(&self) -> WriteId {
         WriteId(self.acknowledged)
     }
 

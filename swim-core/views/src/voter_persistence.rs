@@ -161,7 +161,7 @@ impl SaveTracker {
         is_due
     }
 
-    pub(crate) fn end_save(&mut self, is_durable: bool, now: Instant) {
+    pub(crate) fn finish_save(&mut self, is_durable: bool, now: Instant) {
         let Some((version, _)) = self.running.take() else { return };
         self.failed_at = (!is_durable).then_some(now);
         if is_durable {

@@ -209,12 +209,7 @@ impl DataDirWriter {
             self.next_write_at = now;
         }
         let Some(save_at) = self.save_kv_at else { return };
-        if self
-            .shared
-            .view
-            .lock_replica()
-            .is_none_or(|replica| replica.is_latest_write_replicated())
-        {
+        if self.shared.view.lock_replica().is_none_or(|replica| replica.is_latest_write_durable()) {
             self.save_kv_at = None;
         } else if save_at <= now && self.running.is_empty() {
             self.save_kv_at = None;

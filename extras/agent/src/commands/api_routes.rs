@@ -33,7 +33,7 @@ const ROUTES: &[Route] = &[
     Route { request: "GET /v1/phi/{name}", handler: || get(phi::handle_phi) },
     Route { request: "GET /v1/events", handler: || get(monitor::handle_event_stream) },
     Route { request: "GET /v1/events/{level}", handler: || get(monitor::handle_event_stream) },
-    Route { request: "POST /v1/event", handler: || post(event::handle_post_event) },
+    Route { request: "POST /v1/event", handler: || post(event::handle_broadcast_event) },
     Route { request: "POST /v1/query", handler: || post(query::handle_query) },
     Route { request: "POST /v1/join", handler: || post(join::handle_join) },
     Route { request: "POST /v1/remove", handler: || post(remove::handle_remove) },
@@ -41,7 +41,7 @@ const ROUTES: &[Route] = &[
     Route { request: "POST /v1/tags", handler: || post(tags::handle_change_tags) },
     Route { request: "GET /v1/state?prefix=", handler: || get(state::handle_list) },
     Route { request: "GET /v1/state/{name}?prefix=", handler: || get(state::handle_list) },
-    Route { request: "POST /v1/state", handler: || post(state::set::handle_post_state) },
+    Route { request: "POST /v1/state", handler: || post(state::set::handle_update) },
     Route { request: "GET /v1/state-value/{*key}?member=", handler: || get(state::handle_get) },
     Route {
         request: "POST /v1/state-value/{*key}?until_reboot=",

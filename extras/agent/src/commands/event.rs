@@ -44,7 +44,7 @@ pub struct EventResponse {
 
 /// Handles `POST /v1/event`, without waiting for the event to be delivered. As in Serf, this
 /// agent's own handlers also receive the event.
-pub async fn handle_post_event(
+pub async fn handle_broadcast_event(
     State(Agent { swim, handlers, .. }): State<Agent>,
     JsonBody(Args { name, payload }): JsonBody<Args>,
 ) -> Result<Json<EventResponse>, ApiError> {

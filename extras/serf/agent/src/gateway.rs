@@ -25,7 +25,7 @@ use crate::signals::{self, SighupListener};
 use crate::value_parsers::parse_bind_address;
 use mirrored_member_limit::MirroredMemberLimit;
 use skipped_members::SkippedMemberWarnings;
-use swim_query_responder::QueryHandler;
+use swim_query_responder::SwimQueryResponder;
 
 /// How often the mirrored members are reconciled with the member lists of both clusters.
 const RECONCILE_INTERVAL: Duration = Duration::from_millis(200);
@@ -109,14 +109,14 @@ pub async fn run(args: GatewayArgs) -> Result<(), CliError> {
             }
             Some(message) = messages.next() => {
                 let mirrored = gateway.mirrored_in_swim.values();
-                gateway.query_handler.handle_message(message, mirrored).await;
+                gateway.query_responder.handle_message(message, mirrored).await;
             }
-            () = gateway.query_handler.keys.wait_for_key_change() => {
+            () = gateway.query_responder.keys.wait_for_key_change() => {
                 let mirrored = gateway.mirrored_in_swim.values();
-                gateway.query_handler.apply_keys_to_mirrors(mirrored).await;
+                gateway.query_responder.apply_keys_to_mirrors(mirrored).await;
             }
             () = sighups.next() => {
-                gateway.query_handler.reload_keys(gateway.mirrored_in_swim.values()).await;
+                gateway.query_responder.reload_keys(gateway.mirrored_in_swim.values()).await;
             }
             Some(()) = stop.recv() => {
                 gateway.serf.leave();
@@ -150,7 +150,7 @@ struct Gateway {
     name: String,
     serf: RunningMember,
     swim: Swim,
-    query_handler: QueryHandler,
+    query_responder: SwimQueryResponder,
     swim_prefix: String,
     serf_prefix: String,
     /// The prefixed names of the swim members that are mirrored into the Serf cluster.
@@ -186,7 +186,7 @@ impl Gateway {
         Ok(Self {
             name,
             serf,
-            query_handler: QueryHandler::new(&swim, args.swim_key_file, ring),
+            query_responder: SwimQueryResponder::new(&swim, args.swim_key_file, ring),
             swim,
             swim_prefix: args.swim_prefix,
             serf_prefix: args.serf_prefix,
@@ -300,8 +300,12 @@ impl Gateway {
         // entries.
         let builder = builder.bind(bind).join(seed).options(|options| {
             (options.messages, options.entries) = (None, None);
-            options.encryption =
-                self.query_handler.keys.ring().map(swim_tokio::Encryption::new).unwrap_or_default();
+            options.encryption = self
+                .query_responder
+                .keys
+                .ring()
+                .map(swim_tokio::Encryption::new)
+                .unwrap_or_default();
         });
         let swim = builder.start().await.map_err(|error| format_error_chain(&error))?;
         self.mirrored_in_swim.insert(name.to_owned(), swim);

@@ -10,7 +10,7 @@ use swim_protocol::Instant;
 
 use super::address_verification::VERIFICATION_INTERVAL;
 use super::member_table::MemberRow;
-use super::peer_crash_detector::CrashEvidence;
+use super::peer_crash_watchdog::CrashEvidence;
 use super::{Serf, encode_memberlist_message};
 use crate::wire::memberlist::{Accusation, MIN_NACK_VERSION, Message, Ping};
 use crate::wire::stream::NodeState;

@@ -12,7 +12,7 @@ mod leave;
 mod member_table;
 mod membership_updates;
 mod mirrored_members;
-mod peer_crash_detector;
+mod peer_crash_watchdog;
 mod push_pull;
 mod queries;
 mod seed_join;
@@ -44,7 +44,7 @@ use failure_detector::FailureDetector;
 use join_leave_intents::JoinLeaveIntents;
 use leave::LeaveState;
 use member_table::{MemberRow, MemberTable};
-use peer_crash_detector::CrashWatchdog;
+use peer_crash_watchdog::PeerCrashWatchdog;
 use queries::QueryState;
 use seed_join::SeedRetryState;
 use settings::validate_name_and_label;
@@ -96,7 +96,7 @@ pub struct Serf {
     push_pull_at: Instant,
     detector: FailureDetector,
     verifications: PendingVerifications,
-    watchdog: Option<CrashWatchdog>,
+    watchdog: Option<PeerCrashWatchdog>,
     seeds: SeedRetryState,
     streams: OutboundConnections,
     intents: JoinLeaveIntents,
@@ -144,7 +144,7 @@ impl Serf {
             push_pull_at: now.saturating_add(push_pull::PUSH_PULL_INTERVAL),
             detector: FailureDetector::new(now),
             verifications: PendingVerifications::default(),
-            watchdog: settings.is_watchdog.then(|| CrashWatchdog::new(now)),
+            watchdog: settings.is_watchdog.then(|| PeerCrashWatchdog::new(now)),
             seeds: SeedRetryState::default(),
             streams: OutboundConnections::default(),
             intents: JoinLeaveIntents::default(),
@@ -274,7 +274,7 @@ impl Serf {
                 .remote_members()
                 .filter_map(|row| row.suspicion.as_ref()?.deadline().into())
                 .min(),
-            self.watchdog.as_ref().map(CrashWatchdog::deadline),
+            self.watchdog.as_ref().map(PeerCrashWatchdog::deadline),
             self.seeds.deadline().filter(|_| is_alone),
             self.queries.deadline(),
             self.urgent.deadline().map(|at| at.max(self.gossip_at)),

@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use swim_protocol::Instant;
 
 use super::event::{JoinError, TcpRequestError};
-use super::peer_crash_detector::CrashEvidence;
+use super::peer_crash_watchdog::CrashEvidence;
 use super::{Serf, encode_memberlist_message};
 use crate::wire::envelope::DecodeError;
 use crate::wire::memberlist::{MIN_TCP_PING_VERSION, Message};

@@ -62,7 +62,7 @@ pub(super) struct InitialSyncProgress<M: Memory> {
     pub is_done: bool,
     /// Whether this node bootstrapped the cluster before it knew any other member.
     is_first_member: bool,
-    peers: AggregateSyncStatus,
+    peers: ClusterSyncStatus,
     /// When a synchronized peer last responded.
     synchronized_peer_at: Option<Instant>,
     idle_comparisons: u8,
@@ -82,7 +82,7 @@ pub(super) struct InitialSyncProgress<M: Memory> {
 
 /// What is known about whether the other live members with per-node state are synchronized.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum AggregateSyncStatus {
+enum ClusterSyncStatus {
     None,
     /// At least one peer may be synchronized.
     Unknown,
@@ -94,7 +94,7 @@ impl<M: Memory> InitialSyncProgress<M> {
         Self {
             is_done,
             is_first_member: false,
-            peers: AggregateSyncStatus::None,
+            peers: ClusterSyncStatus::None,
             synchronized_peer_at: None,
             idle_comparisons: 0,
             is_unpublished: false,
@@ -118,12 +118,12 @@ impl<M: Memory> InitialSyncProgress<M> {
         }
         self.peers = match members.next_after(local_id, LayerKind::State.capability()) {
             Some(first) if self.all_peers_confirmed_unsynced(members, first, now) => {
-                AggregateSyncStatus::Unsynchronized
+                ClusterSyncStatus::Unsynchronized
             }
-            Some(_) => AggregateSyncStatus::Unknown,
+            Some(_) => ClusterSyncStatus::Unknown,
             None => {
                 self.started_at = now;
-                AggregateSyncStatus::None
+                ClusterSyncStatus::None
             }
         };
     }
@@ -275,9 +275,9 @@ impl<M: Memory> Messages<M> {
             return false;
         }
         match self.initial_sync.peers {
-            AggregateSyncStatus::None => true,
-            AggregateSyncStatus::Unknown => false,
-            AggregateSyncStatus::Unsynchronized => {
+            ClusterSyncStatus::None => true,
+            ClusterSyncStatus::Unknown => false,
+            ClusterSyncStatus::Unsynchronized => {
                 now.duration_since(self.initial_sync.peers_stable_since) >= MIN_STABLE_PEERS_TIME
             }
         }
@@ -288,8 +288,7 @@ impl<M: Memory> Messages<M> {
     pub fn bootstrap(&mut self) {
         if !self.initial_sync.is_done {
             self.initial_sync.is_done = true;
-            self.initial_sync.is_first_member =
-                self.initial_sync.peers == AggregateSyncStatus::None;
+            self.initial_sync.is_first_member = self.initial_sync.peers == ClusterSyncStatus::None;
         }
     }
 

@@ -178,9 +178,9 @@ impl Experiment for ConvergenceExperiment {
         ];
         let affected = testbed.cluster.len() - testbed.healthy_nodes().count();
         if affected > 0 {
-            let is_affected = |node| !testbed.is_non_faulty(node);
-            let declared_dead = testbed
-                .count_declared_dead(|observer| testbed.is_non_faulty(observer), is_affected);
+            let is_affected = |node| !testbed.is_healthy(node);
+            let declared_dead =
+                testbed.count_declared_dead(|observer| testbed.is_healthy(observer), is_affected);
             let declared_dead = Measurement::proportion(
                 "affected members declared dead",
                 declared_dead,
@@ -219,7 +219,7 @@ fn run_mass_restart(
     for node in 0..trial.nodes {
         let end = disrupted.began.saturating_add(testbed.rng.duration_below(within));
         actions.push((end, false, node));
-        if testbed.is_non_faulty(node) {
+        if testbed.is_healthy(node) {
             actions.push((end.saturating_add(RESTART_TIME), true, node));
         }
     }

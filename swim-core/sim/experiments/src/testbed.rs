@@ -212,7 +212,7 @@ impl Testbed {
         (0..self.is_faulty.len()).filter(|&node| !self.is_faulty[node])
     }
 
-    pub fn is_non_faulty(&self, node: usize) -> bool {
+    pub fn is_healthy(&self, node: usize) -> bool {
         !self.is_faulty[node]
     }
 

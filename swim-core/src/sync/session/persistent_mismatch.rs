@@ -35,7 +35,7 @@ impl DigestDifference {
 
 /// Tracks one digest difference to find out whether it persists.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct DivergenceTracker(Option<TrackedDifference>);
+pub(super) struct PersistentMismatchTracker(Option<TrackedDifference>);
 
 #[derive(Clone, Copy, Debug)]
 struct TrackedDifference {
@@ -43,7 +43,7 @@ struct TrackedDifference {
     since: Instant,
 }
 
-impl DivergenceTracker {
+impl PersistentMismatchTracker {
     /// Records a difference. Returns `true` if the same difference was first seen at least
     /// `persistence_time` ago.
     pub(super) fn record_and_check_persistent(
@@ -75,7 +75,7 @@ mod tests {
     /// Records differences of the low half, each with its time in milliseconds. Returns which of
     /// them persist.
     fn persist<const N: usize>(seen: [(u64, u32); N]) -> [bool; N] {
-        let mut persistence_time = DivergenceTracker::default();
+        let mut persistence_time = PersistentMismatchTracker::default();
         seen.map(|(millis, sum)| {
             let difference = DigestDifference { half: HashHalf::Low, sum };
             persistence_time.record_and_check_persistent(
@@ -105,7 +105,7 @@ mod tests {
 
     #[test]
     fn differences_in_the_two_hash_halves_are_distinct() {
-        let mut persistence_time = DivergenceTracker::default();
+        let mut persistence_time = PersistentMismatchTracker::default();
         let mut note = |half, millis| {
             persistence_time.record_and_check_persistent(
                 DigestDifference { half, sum: 77 },

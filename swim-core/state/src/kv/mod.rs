@@ -228,7 +228,7 @@ impl KvStore {
             }
             versions.insert(*key, VersionRef { time, writer: state.id(), value: *value });
         }
-        self.check_tombstone_limit(&mut versions, saturating_millis(unix_time))?;
+        self.enforce_tombstone_limit(&mut versions, saturating_millis(unix_time))?;
         self.check_capacity(&versions)?;
         let replica_entries: Vec<_> = versions.iter().map(|(key, it)| (*key, Some(*it))).collect();
         publish_replica_entries(state, &replica_entries, now).map_err(|_| KvUpdateError::Busy)?;
@@ -514,7 +514,7 @@ impl KvStore {
 
     /// Enforces the limit on tombstones. If the write would exceed the limit, rejects new keys and
     /// discards deletions of keys that are not in the table.
-    fn check_tombstone_limit(
+    fn enforce_tombstone_limit(
         &self,
         versions: &mut CandidateVersions<'_>,
         clock: u64,

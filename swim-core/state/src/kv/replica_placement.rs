@@ -45,15 +45,15 @@ pub(super) struct Replicator {
     replica_entries: BTreeSet<(Arc<str>, NodeId)>,
     /// The keys that may have too few or too many replicas. Only keys that have been in the local
     /// table since their last check are included.
-    pending: BTreeMap<Arc<str>, PendingTakeoverCheck>,
-    /// The keys in `pending`, ordered by their [`due`](PendingTakeoverCheck::due) time.
+    pending: BTreeMap<Arc<str>, PendingReplicaCheck>,
+    /// The keys in `pending`, ordered by their [`due`](PendingReplicaCheck::due) time.
     queue: BTreeSet<(Instant, Arc<str>)>,
     /// The keys that may have no replica at all.
     unreplicated: BTreeSet<Arc<str>>,
 }
 
 #[derive(Clone, Copy, Debug)]
-struct PendingTakeoverCheck {
+struct PendingReplicaCheck {
     /// When the first takeover round started.
     since: Instant,
     /// When to check the key next.
@@ -130,7 +130,7 @@ impl Replicator {
         let since = self.unschedule(key).map_or(now, |pending| pending.since);
         let key: Arc<str> = key.into();
         self.unreplicated.insert(Arc::clone(&key));
-        self.schedule_check(key, PendingTakeoverCheck { since, due: now });
+        self.schedule_check(key, PendingReplicaCheck { since, due: now });
     }
 
     pub(super) fn deadline(&self) -> Option<Instant> {
@@ -206,7 +206,7 @@ impl Replicator {
             }
             let settled_at = since.saturating_add(SETTLE_TIME);
             if now < settled_at {
-                self.schedule_check(key, PendingTakeoverCheck { since, due: settled_at });
+                self.schedule_check(key, PendingReplicaCheck { since, due: settled_at });
                 continue;
             }
             let candidates =
@@ -227,7 +227,7 @@ impl Replicator {
                 withdrawn.push((Arc::clone(&key), None));
             }
             if let Some(due) = decision.next_check_at {
-                self.schedule_check(key, PendingTakeoverCheck { since, due });
+                self.schedule_check(key, PendingReplicaCheck { since, due });
             }
         }
         // Withdraw entries first, because that frees space. Removing an entry never exceeds the
@@ -241,7 +241,7 @@ impl Replicator {
                 self.unschedule(&key);
                 self.schedule_check(
                     key,
-                    PendingTakeoverCheck { since: now, due: now.saturating_add(TAKEOVER_ROUND) },
+                    PendingReplicaCheck { since: now, due: now.saturating_add(TAKEOVER_ROUND) },
                 );
             } else if self.unreplicated.remove(&key) {
                 state.note_replica_takeover();
@@ -257,12 +257,12 @@ impl Replicator {
         Some((key, pending.since))
     }
 
-    fn schedule_check(&mut self, key: Arc<str>, pending: PendingTakeoverCheck) {
+    fn schedule_check(&mut self, key: Arc<str>, pending: PendingReplicaCheck) {
         self.queue.insert((pending.due, Arc::clone(&key)));
         self.pending.insert(key, pending);
     }
 
-    fn unschedule(&mut self, key: &str) -> Option<PendingTakeoverCheck> {
+    fn unschedule(&mut self, key: &str) -> Option<PendingReplicaCheck> {
         let (key, pending) = self.pending.remove_entry(key)?;
         self.queue.remove(&(pending.due, key));
         Some(pending)

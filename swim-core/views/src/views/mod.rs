@@ -471,7 +471,7 @@ impl Views {
 
     fn finish_save(&mut self, table: &dyn MemberLookup, is_durable: bool, now: Instant) {
         self.advance_clock(now);
-        self.disk.end_save(is_durable, self.now);
+        self.disk.finish_save(is_durable, self.now);
         self.stats.saves_failed += u64::from(!is_durable);
         while self.held_frames.front().is_some_and(|(version, ..)| self.disk.has_saved(*version)) {
             if let Some((_, to, frame)) = self.held_frames.pop_front() {

@@ -137,7 +137,7 @@ pub async fn handle_set(
 }
 
 /// Handles `POST /v1/state`, and responds with the entries that were set.
-pub async fn handle_post_state(
+pub async fn handle_update(
     State(agent): State<Agent>,
     JsonBody(StateUpdateRequest { delete, set, until_reboot }): JsonBody<StateUpdateRequest>,
 ) -> Result<Json<Vec<StateEntryRecord>>, ApiError> {

@@ -14,12 +14,12 @@ use crate::stderr_output;
 static RESPONSE_PERMITS: Semaphore = Semaphore::const_new(256);
 
 /// Responds to queries from members of the swim cluster.
-pub struct QueryHandler {
+pub struct SwimQueryResponder {
     pub keys: KeyStore,
     responder: Responder,
 }
 
-impl QueryHandler {
+impl SwimQueryResponder {
     /// Creates the handler, and spawns a task that fetches any encryption keys that were installed
     /// while this node was away. `ring` holds the keys that were read from `file`.
     pub fn new(swim: &Swim, file: Option<PathBuf>, ring: Option<KeyRing>) -> Self {

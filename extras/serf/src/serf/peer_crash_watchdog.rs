@@ -30,7 +30,7 @@ const PING_TIMEOUT: Duration = Duration::from_millis(100);
 const EVIDENCE_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Debug)]
-pub(super) struct CrashWatchdog {
+pub(super) struct PeerCrashWatchdog {
     ping_at: Instant,
     /// The pings that await an ack, keyed by sequence number. There is at most one per member.
     pings: BTreeMap<u32, PendingPing>,
@@ -55,7 +55,7 @@ pub(super) enum CrashEvidence {
     Nack,
 }
 
-impl CrashWatchdog {
+impl PeerCrashWatchdog {
     pub(super) const fn new(now: Instant) -> Self {
         Self { ping_at: now, pings: BTreeMap::new() }
     }
