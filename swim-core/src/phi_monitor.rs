@@ -116,8 +116,8 @@ pub struct Monitor {
     generation: u16,
 }
 
-/// All the pings sent between two acks. The pings share one sequence number, so an ack is still
-/// recognized if the RTT is longer than the time between two pings.
+/// The state of the pings sent since the last ack. The pings share one sequence number, so an ack
+/// is still recognized if the RTT is longer than the time between two pings.
 #[derive(Clone, Copy, Debug)]
 struct PingsSinceLastAck {
     started_at: Instant,

@@ -15,7 +15,7 @@
 //! could vote twice in one term.
 
 mod leader_monitor;
-mod log_store;
+mod raft_log_store;
 mod raft_transport;
 mod state_machine;
 mod voter_management;
@@ -73,7 +73,8 @@ async fn main() -> Result<()> {
         ..Config::default()
     };
     let (id, config) = (swim.id().number(), Arc::new(config.validate()?));
-    let (log, machine) = (log_store::LogStore::open(&directory)?, StateMachine::new(&directory));
+    let (log, machine) =
+        (raft_log_store::LogStore::open(&directory)?, StateMachine::new(&directory));
     let raft = Raft::new(id, config, PeerClientFactory(swim.clone()), log, machine.clone()).await?;
     if initial_nodes.contains(address) && !raft.is_initialized().await? {
         let id = |address: &String| (NodeId::from_name(address).number(), EmptyNode {});

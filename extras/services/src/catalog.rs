@@ -28,7 +28,7 @@ use crate::service_index::ServiceIndex;
 #[derive(Clone)]
 pub struct Catalog {
     swim: Swim,
-    lock_index: Arc<Mutex<ServiceIndex>>,
+    index: Arc<Mutex<ServiceIndex>>,
     rng: Arc<Mutex<Rng>>,
 }
 
@@ -41,12 +41,12 @@ impl Catalog {
     /// Creates a catalog that ignores instances registered by members that `rules` do not allow.
     /// Any member may register a service that has no rule.
     pub fn with_rules(swim: &Swim, rules: Vec<ServiceAllowList>) -> Self {
-        let lock_index = Arc::new(Mutex::new(ServiceIndex::new(swim.clone(), rules)));
+        let index = Arc::new(Mutex::new(ServiceIndex::new(swim.clone(), rules)));
         // Seed the random number generator from the node's identity, so that different clients
         // shuffle addresses differently but seeded tests are reproducible.
         let generation = swim.member(swim.id()).map_or(0, |member| member.generation);
         let rng = Rng::with_seed(swim.id().number() ^ u64::from(generation));
-        Self { swim: swim.clone(), lock_index, rng: Arc::new(Mutex::new(rng)) }
+        Self { swim: swim.clone(), index, rng: Arc::new(Mutex::new(rng)) }
     }
 
     /// Returns the handle of the node that this catalog reads from.
@@ -107,7 +107,7 @@ impl Catalog {
     }
 
     fn lock_index(&self) -> MutexGuard<'_, ServiceIndex> {
-        self.lock_index.lock().unwrap_or_else(PoisonError::into_inner)
+        self.index.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -110,7 +110,7 @@ impl ServiceWatch {
     /// network's seed.
     pub fn addresses(&self) -> Vec<SocketAddr> {
         // Start from the unfiltered instances. This watch and
-        // `RankedEndpoint::rank_usable_instances` each exclude up to a quarter of the instances for
+        // `RankedEndpoint::from_usable_instances` each exclude up to a quarter of the instances for
         // being on unstable members, and that filter must not be applied twice.
         let listed = self.list();
         let all = self.selection.catalog.instances(self.selection.name.as_deref());
@@ -118,7 +118,7 @@ impl ServiceWatch {
             listed.binary_search_by_key(&&instances[0].service, |it| &it.service).is_ok()
         });
         let mut endpoints: Vec<_> =
-            services.flat_map(RankedEndpoint::rank_usable_instances).collect();
+            services.flat_map(RankedEndpoint::from_usable_instances).collect();
         // Clients prefer the first address, so shuffle the addresses to spread the load. The agent
         // applies the same rule to DNS responses, which can be truncated.
         endpoints.sort_by_key(|endpoint| (endpoint.distance, endpoint.member));

@@ -8,8 +8,8 @@ use super::oracle::Violation;
 use super::scenario::SimAddress;
 use super::storage::SimStorage;
 
-/// Bytes reserved for the final frame in each packet of a member table transfer, so that preloaded
-/// packets are as long as real ones.
+/// Bytes reserved for the final frame in each packet of a member table transfer, so that the
+/// packets that the simulator builds to fill member tables are as long as real ones.
 const MAX_PAGE_FRAME_LEN: usize = 24;
 
 impl Cluster {

@@ -98,7 +98,7 @@ impl<L: DerivedList> WatchSource<L::Item> for DerivedWatchSource<L> {
         self.list.list(self.scope == RequiredHealth::Live)
     }
 
-    fn new_tracker(&self) -> Box<dyn ChangeTracker<L::Item>> {
+    fn new_change_tracker(&self) -> Box<dyn ChangeTracker<L::Item>> {
         let (source, items) =
             (self.clone_with_required_health(self.scope), ChangeTrackingMap::new(L::is_same));
         Box::new(DerivedChangeTracker { source, last_list: [].into(), items })

@@ -144,7 +144,7 @@ impl WatchSource<Entry> for EntryWatchSource {
         )
     }
 
-    fn new_tracker(&self) -> Box<dyn ChangeTracker<Entry>> {
+    fn new_change_tracker(&self) -> Box<dyn ChangeTracker<Entry>> {
         Box::new(EntryChangeTracker::new(self.selection.clone()))
     }
 

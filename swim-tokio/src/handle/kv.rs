@@ -347,7 +347,7 @@ impl WatchSource<Value> for KvWatchSource {
             .refreshed_list(|| KvChangeTracker::new(self.selection.clone()), KvChangeTracker::items)
     }
 
-    fn new_tracker(&self) -> Box<dyn ChangeTracker<Value>> {
+    fn new_change_tracker(&self) -> Box<dyn ChangeTracker<Value>> {
         Box::new(KvChangeTracker::new(self.selection.clone()))
     }
 

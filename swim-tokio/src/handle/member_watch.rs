@@ -161,7 +161,7 @@ impl WatchSource<MemberInfo> for MemberWatchSource {
         )
     }
 
-    fn new_tracker(&self) -> Box<dyn ChangeTracker<MemberInfo>> {
+    fn new_change_tracker(&self) -> Box<dyn ChangeTracker<MemberInfo>> {
         Box::new(MemberChangeTracker::new(self.selection.clone()))
     }
 

@@ -14,8 +14,8 @@ use tokio::sync::watch;
 
 use crate::unix_time::now_unix_ms;
 
-/// The number of low bits of a Consul index that hold the content hash. With 11 bits, indexes stay
-/// below [`MAX_INDEX`] until the year 2109.
+/// The number of low bits of a Consul index that hold the content hash. This leaves 42 bits for the
+/// Unix time in milliseconds, so indexes stay below [`MAX_INDEX`] until the year 2109.
 const TAG_BITS: u32 = 11;
 const TAG_MASK: u64 = (1 << TAG_BITS) - 1;
 /// The largest integer that JavaScript represents exactly.

@@ -45,7 +45,7 @@ use tokio::task::AbortHandle;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::cli_error::CliError;
-use crate::control::{ConnectionLimits, ExpensiveRequestQueue, Listener, serve};
+use crate::control::{ConnectionLimiter, ExpensiveRequestQueue, Listener, serve};
 use crate::daemon::{Agent, INITIAL_SYNC_TIMEOUT, SuspendDetector, lock};
 use crate::runtime::single_threaded_runtime;
 pub use blocking_query_limit::QUERIES_DISPLACED;
@@ -98,7 +98,7 @@ pub struct BoundServer {
 /// A running Consul API server.
 pub struct Server {
     api: Arc<ApiState>,
-    clients: ConnectionLimits,
+    clients: ConnectionLimiter,
     tasks: [AbortHandle; 2],
 }
 
@@ -162,7 +162,7 @@ impl BoundServer {
             tokio::spawn(publish_consul_service(agent.swim.clone(), address));
         }
         let limits = ConnectionBudget::new(max_connections);
-        let clients = ConnectionLimits::for_blocking_queries(limits.others, limits.writes);
+        let clients = ConnectionLimiter::for_blocking_queries(limits.others, limits.writes);
         let api = Arc::new(ApiState {
             catalog: Mutex::new(Catalog::new(&agent.catalog)),
             store: Mutex::new(KvMirror::new(&agent.swim)),

@@ -86,7 +86,7 @@ impl Listener {
 
 /// The limits on concurrent connections.
 #[derive(Clone)]
-pub struct ConnectionLimits {
+pub struct ConnectionLimiter {
     /// Slots for connections without a long-running request. When all are in use, a new connection
     /// evicts the oldest idle one, which has either sent no request or is not reading its response.
     /// Idle clients therefore cannot lock out other clients.
@@ -106,7 +106,7 @@ pub struct ConnectionLimits {
 #[derive(Default)]
 pub struct ExpensiveRequestQueue(tokio::sync::Mutex<()>);
 
-impl ConnectionLimits {
+impl ConnectionLimiter {
     /// Creates the limits for a control listener. A third of `max_connections` is set aside for
     /// long-running requests.
     pub fn new(max_connections: usize) -> Self {
@@ -145,7 +145,7 @@ impl ExpensiveRequestQueue {
 }
 
 /// Accepts and serves connections until the task is aborted.
-pub async fn serve(listener: Listener, router: Router, limits: ConnectionLimits) {
+pub async fn serve(listener: Listener, router: Router, limits: ConnectionLimiter) {
     let (mut clients, mut reported_at) = (ConnectedClients::default(), None::<Instant>);
     loop {
         match listener.accept().await {
@@ -225,7 +225,7 @@ impl ConnectedClients {
 struct ClientConnection {
     router: TowerToHyperService<Router>,
     ends: Option<ConnectionIdentity>,
-    limits: ConnectionLimits,
+    limits: ConnectionLimiter,
     permit: Arc<Mutex<OwnedSemaphorePermit>>,
     is_idle: Arc<AtomicBool>,
 }
@@ -334,7 +334,7 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let mut client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
         let router = Router::new().route("/", post(change));
-        tokio::spawn(serve(Listener::Tcp(listener), router, ConnectionLimits::new(3)));
+        tokio::spawn(serve(Listener::Tcp(listener), router, ConnectionLimiter::new(3)));
         client.write_all(b"POST / HTTP/1.1\r\nhost: swim\r\n\r\n").await.unwrap();
         begun.notified().await;
         drop(client);

@@ -32,7 +32,7 @@ use crate::client::bearer_token::{ReloadableToken, Token};
 use crate::client::endpoint::Endpoint;
 use authorization::AccessPolicy;
 pub use authorization::is_cross_site;
-pub use http_server::{ConnectionLimits, ExpensiveRequestQueue, Listener, serve};
+pub use http_server::{ConnectionLimiter, ExpensiveRequestQueue, Listener, serve};
 use socket_file::SocketFile;
 
 /// How long the agent waits for its clients to disconnect during shutdown.
@@ -40,7 +40,7 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Options for the control interface.
 #[derive(clap::Args)]
-pub struct ControlArgs {
+pub struct ControlServerArgs {
     /// Path of the Unix socket for commands such as `swim members`. Only the user that runs the
     /// agent can connect. [default: swim/NAME.sock in $XDG_RUNTIME_DIR, in /run, or in a private
     /// temporary directory]
@@ -74,12 +74,12 @@ pub struct ControlServer(Vec<ListenerTask>);
 /// The server task and connection limits of one listener.
 struct ListenerTask {
     server: JoinHandle<()>,
-    clients: ConnectionLimits,
+    clients: ConnectionLimiter,
     /// The socket file, or `None` for the `--http` listener.
     socket: Option<SocketFile>,
 }
 
-impl ControlArgs {
+impl ControlServerArgs {
     /// Validates the options. `consul` is the address of the Consul-compatible API, which uses the
     /// same token.
     ///
@@ -131,7 +131,7 @@ impl ControlServer {
     /// `--http` address is unusable. If `--control` is not set and no default directory is usable,
     /// the agent continues without a socket.
     pub async fn start(
-        args: &ControlArgs,
+        args: &ControlServerArgs,
         name: &str,
         token: Option<ReloadableToken>,
         max_connections: usize,
@@ -190,7 +190,7 @@ impl ListenerTask {
     ) -> Self {
         let router =
             routes.clone().layer(middleware::from_fn_with_state(access, authorization::authorize));
-        let clients = ConnectionLimits::new(max_connections);
+        let clients = ConnectionLimiter::new(max_connections);
         let server = tokio::spawn(serve(listener, router, clients.clone()));
         Self { server, clients, socket }
     }

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use swim_protocol::Instant;
 
+use super::alive_suspect_dead::is_valid_initial_incarnation;
 use super::member_table::MemberRow;
-use super::membership_updates::is_valid_initial_incarnation;
 use super::{Serf, encode_tags};
 use crate::wire::memberlist::Node;
 use crate::wire::stream::NodeState;

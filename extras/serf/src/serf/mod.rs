@@ -1,6 +1,7 @@
 //! The [`Serf`] state machine, which combines failure detection, gossip, user events and queries.
 
 mod address_verification;
+mod alive_suspect_dead;
 mod broadcast_queue;
 mod consul_compat;
 mod dedup;
@@ -10,7 +11,6 @@ mod internal_queries;
 mod join_leave_intents;
 mod leave;
 mod member_table;
-mod membership_updates;
 mod mirrored_members;
 mod peer_crash_watchdog;
 mod push_pull;

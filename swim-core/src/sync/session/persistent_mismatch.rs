@@ -21,7 +21,8 @@ pub(crate) struct DigestDifference {
 }
 
 impl DigestDifference {
-    /// Computes the difference between two digests that use the same hash half.
+    /// Computes the difference between two digests. Both must use the same 32-bit half of the
+    /// 64-bit hash.
     pub(crate) const fn between(local: Digest, remote: Digest, half: HashHalf) -> Self {
         Self { half, sum: remote.fingerprint.wrapping_sub(local.fingerprint) }
     }

@@ -38,10 +38,10 @@ const TOMBSTONE_TTL: Duration = Duration::from_secs(30 * 24 * 3_600);
 const MIN_TOMBSTONE_TTL: Duration = Duration::from_secs(3_600);
 /// The capacity for tombstones that are older than [`MIN_TOMBSTONE_TTL`], in bytes.
 const MAX_OLD_TOMBSTONES_LEN: usize = 1 << 20;
-/// A writer accepts new keys only while values and tombstones together fit in this many bytes.
-/// Values count toward the limit because deletions are never rejected, so any value can become a
-/// tombstone. The limit leaves space for the old tombstones, a full store, and the tombstones from
-/// replacing every key ten times.
+/// A writer accepts new keys only while values and tombstones together fit in this many bytes. A
+/// deletion is never rejected, so every value reserves space for the tombstone that may replace it.
+/// The limit leaves space for the old tombstones, a full store, and the tombstones from replacing
+/// every key ten times.
 const MAX_VERSIONS_LEN: usize = MAX_OLD_TOMBSTONES_LEN + 11 * MAX_KV_STORE_LEN;
 /// The interval between sweeps that purge expired tombstones.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(600);

@@ -77,7 +77,8 @@ pub struct DeathDissemination {
     pub dissemination_ms: u64,
     /// The largest possible error of `dissemination_ms`.
     pub uncertainty_ms: u64,
-    /// The time until half of the agents that reported the death had learned of it.
+    /// The time from the first agent learning of the death until half of the reporting agents had
+    /// learned of it.
     pub median_ms: u64,
     pub first_agent: String,
     pub last_agent: String,

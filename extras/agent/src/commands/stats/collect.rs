@@ -204,14 +204,13 @@ impl AgentStatsReport {
     /// Returns when an event happened on the local clock, given how long ago the remote agent says
     /// it happened.
     pub fn age_to_local_time(&self, age_ms: u64) -> EventTimeBounds {
-        self.measured_at.subtract_remote_elapsed(age_ms as f64)
+        self.measured_at.shift_back_with_drift(age_ms as f64)
     }
 
     /// Makes the estimate of when the agent took its statistics (`measured_at`) more precise, using
     /// a later reading of its uptime.
     pub fn narrow_measurement_time_bounds(&mut self, uptime_ms: u64, read: EventTimeBounds) {
-        let implied =
-            read.subtract_remote_elapsed(uptime_ms as f64 - self.response.uptime_ms as f64);
+        let implied = read.shift_back_with_drift(uptime_ms as f64 - self.response.uptime_ms as f64);
         let earliest = self.measured_at.earliest.max(implied.earliest);
         let latest = self.measured_at.latest.min(implied.latest);
         // The readings contradict each other if the agent has restarted in between.
@@ -240,7 +239,7 @@ impl EventTimeBounds {
 
     /// Moves the bounds back by `elapsed_ms`, a duration measured on another agent's clock. Widens
     /// the bounds to allow for clock drift and rounding.
-    fn subtract_remote_elapsed(self, elapsed_ms: f64) -> Self {
+    fn shift_back_with_drift(self, elapsed_ms: f64) -> Self {
         let error = elapsed_ms.abs() * MAX_DRIFT + ROUNDING_ERROR_MS;
         Self {
             earliest: self.earliest - elapsed_ms - error,

@@ -48,8 +48,8 @@ pub struct DnsArgs {
 
     /// Maximum number of addresses in a response, for applications that only use the first address.
     /// C libraries sort the addresses, so all such applications on a machine would pick the same
-    /// instance. With 1, responses rotate through the nearest instances. SRV records are not
-    /// limited. [default: all]
+    /// instance. With a limit of 1, successive responses rotate through the nearest instances. SRV
+    /// records are not limited. [default: all]
     #[arg(long, value_name = "COUNT", requires = "dns")]
     dns_max_addresses: Option<NonZeroUsize>,
 }

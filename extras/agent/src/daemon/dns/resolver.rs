@@ -134,7 +134,7 @@ impl ZoneResolver {
         tagged.first()?;
         let tags: BTreeSet<_> = tagged.iter().flat_map(|instance| &instance.tags).collect();
         let texts = tags.into_iter().map(|tag| format!("tag={tag}")).collect();
-        let addresses = RankedEndpoint::rank_usable_instances(tagged).into_iter().map(|endpoint| {
+        let addresses = RankedEndpoint::from_usable_instances(tagged).into_iter().map(|endpoint| {
             RankedAddress {
                 address: endpoint.address,
                 distance: endpoint.distance,
