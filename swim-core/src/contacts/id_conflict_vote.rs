@@ -262,8 +262,8 @@ mod tests {
     fn unresponsive_members_are_polled_again_and_then_left_out() {
         let mut vote = vote(0, 100, Instant::ZERO);
         for round in 0..u64::from(MAX_ROUNDS) {
-            let step = vote.poll_action(INTERVAL, 0, Instant::from_secs(round));
-            assert!(matches!(step, Some(VoteAction::PollVoters { .. })), "{round}");
+            let action = vote.poll_action(INTERVAL, 0, Instant::from_secs(round));
+            assert!(matches!(action, Some(VoteAction::PollVoters { .. })), "{round}");
         }
         (0..4).for_each(|seq| vote.record_vote(seq, seq < 3, Instant::ZERO));
         let end = Instant::from_secs(MAX_ROUNDS.into());

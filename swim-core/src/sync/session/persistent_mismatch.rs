@@ -76,10 +76,10 @@ mod tests {
     /// Records differences of the low half, each with its time in milliseconds. Returns which of
     /// them persist.
     fn persist<const N: usize>(seen: [(u64, u32); N]) -> [bool; N] {
-        let mut persistence_time = PersistentMismatchTracker::default();
+        let mut tracker = PersistentMismatchTracker::default();
         seen.map(|(millis, sum)| {
             let difference = DigestDifference { half: HashHalf::Low, sum };
-            persistence_time.record_and_check_persistent(
+            tracker.record_and_check_persistent(
                 difference,
                 PERSISTENCE_TIME,
                 Instant::from_millis(millis),
@@ -106,9 +106,9 @@ mod tests {
 
     #[test]
     fn differences_in_the_two_hash_halves_are_distinct() {
-        let mut persistence_time = PersistentMismatchTracker::default();
+        let mut tracker = PersistentMismatchTracker::default();
         let mut note = |half, millis| {
-            persistence_time.record_and_check_persistent(
+            tracker.record_and_check_persistent(
                 DigestDifference { half, sum: 77 },
                 PERSISTENCE_TIME,
                 Instant::from_millis(millis),
