@@ -6,7 +6,7 @@ use core::future;
 use core::mem::MaybeUninit;
 
 use swim_messages::{CAPABILITY, FixedMemory, Memory, Messages, MessagesConfig};
-use swim_protocol::storage::{self, Limits, List, MinimalLimits, Storage};
+use swim_protocol::storage::{self, Limits, List, Storage};
 use swim_protocol::{AcceptedPacket, Address, Instant, Layer, WritePacket};
 
 use crate::clock;
@@ -15,9 +15,8 @@ use crate::shared_state::Node;
 /// The feature set of a node, selected by the last type parameter of
 /// [`Resources`](crate::Resources).
 ///
-/// - [`NoMessages`] (the default): the full membership protocol.
-/// - [`FixedMemory`]: the full membership protocol, plus application messages.
-/// - [`MinimalLimits`]: the smallest configuration, for chips with 128 KB of flash.
+/// - [`NoMessages`] (the default): the membership protocol.
+/// - [`FixedMemory`]: the membership protocol, plus application messages.
 pub trait Profile: Sealed {}
 
 impl<P: Sealed> Profile for P {}
@@ -30,11 +29,8 @@ pub struct NoMessages;
 pub trait Sealed: Copy + 'static {
     /// The capability bits that the node advertises.
     const CAPABILITY: u8;
-    /// Whether the profile supports φ-accrual monitors, to which the runner then forwards ping
-    /// acks.
-    const HAS_MONITORS: bool = true;
     /// The node's capacity limits and optional features.
-    type Limits: Limits + Copy + Default;
+    type Limits: Limits<Counter = u32> + Copy + Default;
     /// The messaging state that is stored in [`Resources`](crate::Resources).
     type State: 'static;
     /// The handle through which the runner and `Swim` access the messaging state.
@@ -61,21 +57,6 @@ pub trait MessagingHandle: Layer + Copy {
 impl Sealed for NoMessages {
     const CAPABILITY: u8 = 0;
     type Limits = EmbassyLimits<false>;
-    type State = ();
-    type MessagingHandle<'d> = ();
-
-    fn init_messaging<const MEMBERS: usize, const METADATA: usize>(
-        _slot: &mut MaybeUninit<()>,
-        _settings: MessagesConfig,
-        _node: &RefCell<Node<MEMBERS, METADATA, Self>>,
-    ) {
-    }
-}
-
-impl Sealed for MinimalLimits {
-    const CAPABILITY: u8 = 0;
-    const HAS_MONITORS: bool = false;
-    type Limits = Self;
     type State = ();
     type MessagingHandle<'d> = ();
 
@@ -121,8 +102,6 @@ pub struct EmbassyLimits<const LAYERS: bool>;
 impl<const LAYERS: bool> Limits for EmbassyLimits<LAYERS> {
     type List<T, const EMBEDDED: usize, const SERVER: usize> =
         <storage::EmbeddedLimits as Limits>::List<T, EMBEDDED, SERVER>;
-    type OptionalList<T, const EMBEDDED: usize, const SERVER: usize> =
-        Self::List<T, EMBEDDED, SERVER>;
     type Differences<T, L: List<T>> = <storage::EmbeddedLimits as Limits>::Differences<T, L>;
     type Counter = u32;
 
@@ -130,12 +109,6 @@ impl<const LAYERS: bool> Limits for EmbassyLimits<LAYERS> {
         &self,
     ) -> Self::List<T, EMBEDDED, SERVER> {
         storage::EmbeddedLimits.new_short_list::<T, EMBEDDED, SERVER>()
-    }
-
-    fn new_optional_list<T, const EMBEDDED: usize, const SERVER: usize>(
-        &self,
-    ) -> Self::List<T, EMBEDDED, SERVER> {
-        self.new_short_list::<T, EMBEDDED, SERVER>()
     }
 
     fn new_differences_list<T, L: List<T>>(

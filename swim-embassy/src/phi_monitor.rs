@@ -10,7 +10,6 @@ use core::time::Duration;
 use embassy_futures::select::select;
 use embassy_sync::blocking_mutex::raw::NoopRawMutex;
 use embassy_sync::signal::Signal;
-use swim_protocol::storage::Limits;
 use swim_protocol::{AckId, NodeId, Phi};
 
 use crate::clock;
@@ -23,9 +22,6 @@ impl<'d, const MEMBERS: usize, const METADATA: usize, M: Profile> Swim<'d, MEMBE
     /// Creates a φ-accrual failure detector for one member, such as a controller. `interval` is the
     /// delay between an ack and the next ping, and must be between 20 ms and 60 s. On a quiet
     /// network, φ reaches 8 about three intervals after the member fails.
-    ///
-    /// A node with the [`MinimalLimits`](crate::MinimalLimits) profile can be monitored, but cannot
-    /// create monitors.
     ///
     /// ```no_run
     /// use core::time::Duration;
@@ -51,10 +47,7 @@ impl<'d, const MEMBERS: usize, const METADATA: usize, M: Profile> Swim<'d, MEMBE
         self,
         id: NodeId,
         interval: Duration,
-    ) -> Result<Monitor<'d, MEMBERS, METADATA, M>, MonitorError>
-    where
-        M::Limits: Limits<Counter = u32>,
-    {
+    ) -> Result<Monitor<'d, MEMBERS, METADATA, M>, MonitorError> {
         let state = swim_protocol::Monitor::new(id, interval, clock::now())?;
         if id == self.id() {
             return Err(MonitorError::LocalId);

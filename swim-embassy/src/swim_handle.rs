@@ -7,7 +7,6 @@ use core::time::Duration;
 use embassy_futures::select::select;
 use embassy_net::Stack;
 use heapless::Vec;
-use swim_protocol::storage::Limits;
 use swim_protocol::{
     Discovery, DisplayName, Endpoint, HealthFilter, Incarnation, Instant, InvalidAddress, Layered,
     Lifecycle, Member, MemberHealth, MetadataTooLong, NodeId, SleepError, Stats, Status, Tags,
@@ -279,12 +278,8 @@ impl<'d, const MEMBERS: usize, const METADATA: usize, M: Profile> Swim<'d, MEMBE
         })
     }
 
-    /// Returns the protocol's counters. Not available with the
-    /// [`MinimalLimits`](crate::MinimalLimits) profile.
-    pub fn stats(self) -> Stats<u32>
-    where
-        M::Limits: Limits<Counter = u32>,
-    {
+    /// Returns the protocol's counters.
+    pub fn stats(self) -> Stats<u32> {
         self.shared.with_node(|node| *node.stats())
     }
 

@@ -115,8 +115,7 @@ pub(crate) struct AddressValidation<A> {
 
 /// Address validations in progress and their recent results, with one entry per node ID.
 pub(crate) struct AddressValidations<A, B: Limits> {
-    entries:
-        B::OptionalList<AddressValidation<A>, { EmbeddedLimits::MAX_VALIDATIONS }, MAX_VALIDATIONS>,
+    entries: B::List<AddressValidation<A>, { EmbeddedLimits::MAX_VALIDATIONS }, MAX_VALIDATIONS>,
     /// The local address that a peer has reported as unreachable, and the source address that the
     /// peer observed.
     local_unreachable: Option<(A, A)>,
@@ -125,16 +124,7 @@ pub(crate) struct AddressValidations<A, B: Limits> {
 
 impl<A: Copy + PartialEq, B: Limits> AddressValidations<A, B> {
     pub(crate) fn new(limits: &B) -> Self {
-        Self {
-            entries: limits.new_optional_list(),
-            local_unreachable: None,
-            is_local_reported: true,
-        }
-    }
-
-    /// Returns whether address validation is enabled, which requires a non-zero capacity.
-    pub(crate) fn is_enabled(&self) -> bool {
-        self.entries.max_len() > 0
+        Self { entries: limits.new_short_list(), local_unreachable: None, is_local_reported: true }
     }
 
     /// Starts validating an advertisement, unless a validation for the same process is already in

@@ -56,7 +56,7 @@ impl AckTimeout {
 /// member table.
 pub(crate) struct RttEstimator<B: Limits> {
     /// Ordered by the time of the last ack, with the most recent subnet at the end.
-    subnets: B::OptionalList<SubnetRtt, { EmbeddedLimits::MAX_SUBNETS }, MAX_SUBNETS>,
+    subnets: B::List<SubnetRtt, { EmbeddedLimits::MAX_SUBNETS }, MAX_SUBNETS>,
     /// The median RTT across all known subnets. Cached because it may be needed for every packet.
     median: Option<Rtt>,
     /// How much longer the most recent acks took than the typical RTT to their senders.
@@ -72,11 +72,7 @@ pub(crate) struct SubnetRtt {
 
 impl<B: Limits> RttEstimator<B> {
     pub(crate) fn new(limits: &B) -> Self {
-        Self {
-            subnets: limits.new_optional_list(),
-            median: None,
-            local_delays: DelaySamples::EMPTY,
-        }
+        Self { subnets: limits.new_short_list(), median: None, local_delays: DelaySamples::EMPTY }
     }
 
     /// Returns the typical RTT to a member, or `None` if neither the member nor any member of its
@@ -105,7 +101,7 @@ impl<B: Limits> RttEstimator<B> {
             found => found,
         };
         replaced.and_then(|index| self.subnets.remove(index));
-        // The push only fails if the list has zero capacity.
+        // Cannot fail: a full list has just lost an entry.
         let _ = self.subnets.push(SubnetRtt { id, rtt });
         self.median = median(self.subnets.as_slice().iter().map(|subnet| subnet.rtt));
     }

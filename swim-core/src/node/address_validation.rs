@@ -80,15 +80,9 @@ impl<A: Address, S: Storage> Node<A, S> {
         let is_from_there = is_first_hand
             && (context.from == info.address
                 || as_decoded_by_peers(context.from) == Some(info.address));
-        let can_validate = self.contacts.validations.is_enabled();
-        // If validation is unavailable, a process may change its address, but a different process
-        // must wait until the current holder of the ID is dead.
-        if is_from_there && (holder.is_none() || (!can_validate && same_generation.is_some())) {
+        if is_from_there && holder.is_none() {
             self.contacts.validations.forget(update.id, context.from);
             return self.admit_unverified_update(update, found, context);
-        }
-        if !can_validate {
-            return UpdateAdmission::Rejected;
         }
         let run = (update.id, info.generation);
         if let Some(result) = self.contacts.validations.cached_result(run, info.address, self.now) {
@@ -121,9 +115,7 @@ impl<A: Address, S: Storage> Node<A, S> {
                 && known.address != info.address
                 && info.cmp_precedence(&known).is_gt()
         });
-        // Without validation, trust the members that forwarded the record.
-        let can_ask = self.contacts.validations.is_enabled();
-        can_ask && would_replace_live_member && !self.detector.prober.is_probing_indirectly(live.id)
+        would_replace_live_member && !self.detector.prober.is_probing_indirectly(live.id)
     }
 
     /// Returns the address that a node advertises, whether or not it has been validated. Returns
@@ -327,7 +319,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         let ObservedAddress { seq, address } = observed;
         let is_reply = self.contacts.seeds.is_request_pending(seq)
             || self.detector.prober.find_by_seq(seq).is_some();
-        if !self.has_minimal_limits() && is_reply && address != self.address() {
+        if is_reply && address != self.address() {
             self.contacts.validations.record_local_unreachable(self.address(), address);
         }
     }

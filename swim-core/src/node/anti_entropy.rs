@@ -37,11 +37,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         // A node whose table has already converged does not trust the peer's member count, so it
         // reconciles instead of pulling the whole table.
         let pulls = self.sync.sessions.may_pull_full_table() && !self.sync.sessions.is_converged;
-        // A node with minimal limits does not split the pull into slices.
-        match !self.has_minimal_limits()
-            && pulls
-            && is_table_much_smaller(self.reported_live_count(), members)
-        {
+        match pulls && is_table_much_smaller(self.reported_live_count(), members) {
             true => self.start_table_pull(peer, members),
             false => self.reconcile_with(peer),
         }

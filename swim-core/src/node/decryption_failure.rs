@@ -46,10 +46,7 @@ impl<A: Address, S: Storage> Node<A, S> {
             }
             DecryptionError::Cleartext(header) => {
                 self.stats.rejected_cleartext.inc();
-                if !self.has_minimal_limits()
-                    && (packet.is_cleartext_join
-                        || self.table.find_row_index(header.sender).is_some())
-                {
+                if packet.is_cleartext_join || self.table.find_row_index(header.sender).is_some() {
                     self.crypto.mismatch.cleartext_rejected.record(packet.from, self.now);
                 }
                 let sender = self.classify_sender(&header, packet.from);
@@ -65,9 +62,7 @@ impl<A: Address, S: Storage> Node<A, S> {
             DecryptionError::UnknownKey(key, header) => {
                 self.stats.rejected_unknown_key.inc();
                 let sender = self.classify_sender(&header, packet.from);
-                if !self.has_minimal_limits() {
-                    self.crypto.mismatch.record_unknown_key(key, packet.from, sender, self.now);
-                }
+                self.crypto.mismatch.record_unknown_key(key, packet.from, sender, self.now);
                 self.send_key_hint(sender, self.crypto.packets.primary_key_id(), &packet);
                 PacketError::UnknownKey(key)
             }

@@ -34,8 +34,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         let is_conflicting = self.is_from_conflicting_node(context);
         // Do not reply, because the ping sent to the conflicting node has already used up the bytes
         // that this packet may trigger.
-        if self.supports_id_conflict_resolution()
-            && outcome.has_id_conflict
+        if outcome.has_id_conflict
             && !is_conflicting
             && self.source_trust(context) < SourceTrust::Verified
         {
@@ -243,7 +242,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         outcome: UpdateOutcome,
     ) {
         let target = context.packet.header.sender;
-        if context.is_encrypted() && !self.has_minimal_limits() && context.packet.is_key_hint() {
+        if context.is_encrypted() && context.packet.is_key_hint() {
             self.handle_key_hint(context);
         }
         if self.local.lifecycle != Lifecycle::Alive {

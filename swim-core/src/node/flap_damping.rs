@@ -43,9 +43,6 @@ impl<A: Address, S: Storage> Node<A, S> {
     /// Counts an acked probe as evidence that this node is stable, or as evidence of instability if
     /// the probe was slow or needed a retry.
     pub(super) fn record_acked_probe(&mut self, acked: MatchedProbeAck) {
-        if self.has_minimal_limits() {
-            return;
-        }
         let limit = self.config.probe_timeout;
         let is_slow = matches!(acked.ack_source, AckSource::Target(Some(took)) if took > limit);
         if !is_slow && !acked.has_first_stage_failed {
@@ -60,24 +57,19 @@ impl<A: Address, S: Storage> Node<A, S> {
     /// Records a good probe, and announces that this node is stable again if enough probes have
     /// succeeded.
     pub(super) fn record_good_probe(&mut self) {
-        if !self.has_minimal_limits()
-            && self.detector.stability.record_good_probe()
-            && self.local.lifecycle == Lifecycle::Alive
-        {
+        if self.detector.stability.record_good_probe() && self.local.lifecycle == Lifecycle::Alive {
             self.raise_incarnation(self.incarnation());
         }
     }
 
     pub(super) fn record_bad_local_probe(&mut self) {
-        if !self.has_minimal_limits() {
-            self.detector.stability.record_bad_local_probe();
-        }
+        self.detector.stability.record_bad_local_probe();
     }
 
     /// Records a refutation. Call this before writing the refutation, so that it carries the
     /// updated unstable flag.
     pub(super) fn record_refutation(&mut self, claimed: Status) {
-        if !self.has_minimal_limits() && matches!(claimed, Status::Suspect | Status::Dead) {
+        if matches!(claimed, Status::Suspect | Status::Dead) {
             self.detector.stability.record_refutation();
         }
     }

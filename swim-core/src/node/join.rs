@@ -86,8 +86,7 @@ impl<A: Address, S: Storage> Node<A, S> {
             return false;
         }
         self.stats.join_rejects_received.inc();
-        if self.supports_id_conflict_resolution()
-            && reason == RejectReason::IdInUse
+        if reason == RejectReason::IdInUse
             && let Some(info) = context.find_update(self.id()).and_then(|update| update.info)
         {
             self.ping_reported_duplicate((info.generation, info.address), context.max_len);

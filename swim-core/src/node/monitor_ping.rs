@@ -88,7 +88,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     ///
     /// A pending refutation is still included, but does not count as a transmission.
     pub(super) fn omit_gossip_for_monitor(&self, ping: &Ping, ack: &mut OutgoingPacket<A>) {
-        if self.has_minimal_limits() || ping.known_state.is_some() || ping.digest.is_some() {
+        if ping.known_state.is_some() || ping.digest.is_some() {
             return;
         }
         ack.contents = PacketContentKind::NoGossip;
@@ -100,7 +100,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     /// Returns whether an ack responds to a [`ping`](Self::ping). The false positive rate is 1 in
     /// 65,536.
     pub(super) fn is_ack_for_monitor(&self, sender: NodeId, seq: u32) -> bool {
-        !self.has_minimal_limits() && seq == self.monitor_ping_seq(sender, seq as u16)
+        seq == self.monitor_ping_seq(sender, seq as u16)
     }
 
     /// Builds a sequence number from a secret nonce and a keyed hash of that nonce. An attacker can

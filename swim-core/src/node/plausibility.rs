@@ -92,7 +92,7 @@ impl<A: Address, S: Storage> Node<A, S> {
             && self.exceeds_incarnation_skew(&info, update)
         {
             self.stats.rejected_skew.inc();
-            if context.carries_table_rows() && !self.has_minimal_limits() {
+            if context.carries_table_rows() {
                 self.ping_member_at_both_addresses(update, context);
             }
             return false;

@@ -41,9 +41,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     /// Starts the next protocol period and pings its probe target.
     fn start_probe(&mut self) {
         self.jump_incarnation_if_due();
-        if self.supports_id_conflict_resolution() {
-            self.contacts.id_conflict.record_period_start(self.now);
-        }
+        self.contacts.id_conflict.record_period_start(self.now);
         self.detector.prober.period_sync.advance();
         self.detector.prober.schedule_next(self.config.probe_interval, self.now);
         let is_leaf = self.is_leaf();
@@ -222,9 +220,7 @@ impl<A: Address, S: Storage> Node<A, S> {
             suspects: !withheld,
         });
         if withheld {
-            if !self.has_minimal_limits() {
-                self.detector.witnesses.record_probe_without_response(self.now);
-            }
+            self.detector.witnesses.record_probe_without_response(self.now);
             return self.stats.suspicions_withheld.inc();
         }
         // R5: relays that could not reach the target count as accusers too.

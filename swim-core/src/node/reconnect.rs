@@ -9,7 +9,7 @@ use crate::contacts::snapshot::SnapshotRecord;
 use crate::member::{NodeId, Status};
 use crate::members::RowChange;
 use crate::node::outbox::OutgoingPacket;
-use crate::storage::{Counter, EmbeddedLimits, List, Storage};
+use crate::storage::{Counter, List, Storage};
 use crate::time::{Duration, Instant};
 use crate::wire::{KnownTargetState, Message, Ping};
 
@@ -153,9 +153,6 @@ impl<A: Address, S: Storage> Node<A, S> {
     /// Updates the lost peer list: adds a member that has died, and removes a member that is alive
     /// again or has left.
     pub(super) fn update_lost_peers(&mut self, change: &RowChange) {
-        if self.contacts.lost_peers.max_len() == 0 {
-            return;
-        }
         let Some(row) = self.table.record(change.row) else { return };
         if change.after != Status::Dead {
             return self.contacts.lost_peers.remove(row.id, row.address());
@@ -177,8 +174,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     /// this node has lost all other members.
     pub(super) fn start_reconnect_burst(&mut self) {
         let soon = self.rng.duration_below(self.config.min_join_retry);
-        // A node without lost peers still has tombstones and seeds to try.
-        let attempts = self.contacts.lost_peers.max_len().max(EmbeddedLimits::MAX_LOST_PEERS);
+        let attempts = self.contacts.lost_peers.max_len();
         self.contacts.reconnect.start_burst(attempts, self.now.saturating_add(soon));
     }
 

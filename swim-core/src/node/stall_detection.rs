@@ -27,17 +27,12 @@ impl<A: Address, S: Storage> Node<A, S> {
         }
         let period = (core::mem::replace(&mut self.now, now), now);
         self.stats.stalls.inc();
-        if self.supports_id_conflict_resolution()
-            && lateness > self.config.probe_interval.saturating_mul(LONG_STALL_PROBE_INTERVALS)
-        {
+        if lateness > self.config.probe_interval.saturating_mul(LONG_STALL_PROBE_INTERVALS) {
             self.contacts.id_conflict.record_long_stall(now);
         }
         self.log_decision(|_| Decision::Stalled { lateness: lateness.into() });
         self.stats.probes_discarded.inc_by(self.detector.cancel_all_probes(now));
         self.detector.health.worsen();
-        if self.has_minimal_limits() {
-            return self.detector.stall.record_planned_pause(now);
-        }
         // Request a grace period (a minimum suspicion timeout) 25% longer than the stall. Short
         // stalls need none, because the regular suspicion timeout already covers them.
         let wanted = lateness.saturating_add(lateness.div_by(4)).min(self.config.max_grace_period);
@@ -55,9 +50,6 @@ impl<A: Address, S: Storage> Node<A, S> {
     /// Records that other members report this node as `claimed` (R12). Returns whether the node now
     /// needs a different grace period, which it announces with its next incarnation.
     pub(super) fn record_accusation_against_self(&mut self, claimed: &MemberState) -> bool {
-        if self.has_minimal_limits() {
-            return false;
-        }
         let accusation = match claimed.status {
             // A suspicion reported in a ping lists no accusers, so it does not show whether the
             // host responded.

@@ -48,8 +48,6 @@ pub trait Limits {
     /// A short list with a capacity of `EMBEDDED` items on microcontrollers, and `SERVER` items on
     /// servers.
     type List<T, const EMBEDDED: usize, const SERVER: usize>: List<T>;
-    /// Like [`List`](Self::List), but with zero capacity under [`MinimalLimits`].
-    type OptionalList<T, const EMBEDDED: usize, const SERVER: usize>: List<T>;
     /// The list of differences that a reconciliation has found between two member tables: either
     /// `L`, or a list with zero capacity. With zero capacity, the node pulls its peers' tables in
     /// full, and responds to a reconciliation with only some of its members.
@@ -61,11 +59,6 @@ pub trait Limits {
     fn new_short_list<T, const EMBEDDED: usize, const SERVER: usize>(
         &self,
     ) -> Self::List<T, EMBEDDED, SERVER>;
-
-    /// Creates an empty short list, which has zero capacity under [`MinimalLimits`].
-    fn new_optional_list<T, const EMBEDDED: usize, const SERVER: usize>(
-        &self,
-    ) -> Self::OptionalList<T, EMBEDDED, SERVER>;
 
     /// Creates an empty list of differences. The `list` closure must create an empty list with the
     /// capacity of the member table.
@@ -84,11 +77,6 @@ pub trait Limits {
     /// If it cannot, the node never declares a member dead because of such an error.
     fn supports_icmp(&self) -> bool {
         true
-    }
-
-    /// Returns whether the node omits the features listed under [`MinimalLimits`].
-    fn is_minimal(&self) -> bool {
-        false
     }
 }
 
@@ -124,57 +112,12 @@ impl EmbeddedLimits {
     pub const MAX_SUBNETS: usize = 4;
 }
 
-/// The smallest configuration: [`EmbeddedLimits`] without the features that only some members of a
-/// cluster need to have.
-///
-/// A minimal node still probes, relays, gossips, refutes, admits other nodes and serves its member
-/// table like any other embedded node, and has the same limit on traffic amplification. It omits
-/// the following:
-///
-/// - **ID conflict detection.** The node does not notice that another node has its ID. The cluster
-///   keeps the first of the two, but the second never stops sending and causes extra traffic. A
-///   member that restarts at a different address is admitted only after its previous process has
-///   been declared dead.
-/// - **Address validation.** The node admits a peer only if the peer's packets come from the
-///   address that it advertises, so a peer behind a NAT needs a different seed.
-/// - **Events about wrong IDs, addresses, keys and clocks**, as well as
-///   [`AllProbesFailing`](crate::Event::AllProbesFailing).
-/// - **Lost peers.** The node pings a dead member only while its tombstone is in the member table.
-///   After a longer partition, the node relies on its seeds and on other members to reconnect.
-///   [`add_lost_peer`](crate::Node::add_lost_peer) returns `false`.
-/// - **Requesting a [grace period](crate::Node::grace_period)** after a stall. The node still
-///   grants the grace periods that other members request.
-/// - **Repair of forged incarnations.** The node ignores a record with an implausibly high
-///   incarnation, but does not ping the member to make it refute the record.
-/// - **RTT estimates for subnets.** The initial ack timeout applies to a member until that member
-///   has responded.
-/// - **Omitting gossip from acks to a [monitor](crate::Monitor).** These acks carry gossip like any
-///   others, so the node's updates spread through the monitoring member and take longer.
-/// - **Layers, ICMP errors and counters.** All [`Stats`](crate::Stats) are zero.
-///
-/// ```
-/// use swim_protocol::Node;
-/// use swim_protocol::storage::{Fixed, MinimalLimits, WithLimits};
-///
-/// type Sensor = Node<u16, WithLimits<Fixed<16, 0>, MinimalLimits>>;
-/// assert!(size_of::<Sensor>() < size_of::<Node<u16, Fixed<16, 0>>>());
-/// ```
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct MinimalLimits;
-
 impl Limits for ServerLimits {
     type List<T, const EMBEDDED: usize, const SERVER: usize> = Vec<T, SERVER, u8>;
-    type OptionalList<T, const EMBEDDED: usize, const SERVER: usize> = Vec<T, SERVER, u8>;
     type Differences<T, L: List<T>> = L;
     type Counter = u64;
 
     fn new_short_list<T, const EMBEDDED: usize, const SERVER: usize>(&self) -> Vec<T, SERVER, u8> {
-        Vec::new()
-    }
-
-    fn new_optional_list<T, const EMBEDDED: usize, const SERVER: usize>(
-        &self,
-    ) -> Vec<T, SERVER, u8> {
         Vec::new()
     }
 
@@ -185,7 +128,6 @@ impl Limits for ServerLimits {
 
 impl Limits for EmbeddedLimits {
     type List<T, const EMBEDDED: usize, const SERVER: usize> = Vec<T, EMBEDDED, u8>;
-    type OptionalList<T, const EMBEDDED: usize, const SERVER: usize> = Vec<T, EMBEDDED, u8>;
     type Differences<T, L: List<T>> = Vec<T, 0, u8>;
     type Counter = u32;
 
@@ -195,47 +137,8 @@ impl Limits for EmbeddedLimits {
         Vec::new()
     }
 
-    fn new_optional_list<T, const EMBEDDED: usize, const SERVER: usize>(
-        &self,
-    ) -> Vec<T, EMBEDDED, u8> {
-        Vec::new()
-    }
-
     fn new_differences_list<T, L: List<T>>(&self, _list: impl FnOnce() -> L) -> Vec<T, 0, u8> {
         Vec::new()
-    }
-}
-
-impl Limits for MinimalLimits {
-    type List<T, const EMBEDDED: usize, const SERVER: usize> = Vec<T, EMBEDDED, u8>;
-    type OptionalList<T, const EMBEDDED: usize, const SERVER: usize> = Vec<T, 0, u8>;
-    type Differences<T, L: List<T>> = Vec<T, 0, u8>;
-    type Counter = NoCounter;
-
-    fn new_short_list<T, const EMBEDDED: usize, const SERVER: usize>(
-        &self,
-    ) -> Vec<T, EMBEDDED, u8> {
-        Vec::new()
-    }
-
-    fn new_optional_list<T, const EMBEDDED: usize, const SERVER: usize>(&self) -> Vec<T, 0, u8> {
-        Vec::new()
-    }
-
-    fn new_differences_list<T, L: List<T>>(&self, _list: impl FnOnce() -> L) -> Vec<T, 0, u8> {
-        Vec::new()
-    }
-
-    fn supports_layers(&self) -> bool {
-        false
-    }
-
-    fn supports_icmp(&self) -> bool {
-        false
-    }
-
-    fn is_minimal(&self) -> bool {
-        true
     }
 }
 
@@ -264,19 +167,5 @@ impl Counter for u64 {
 impl Counter for u32 {
     fn inc_by(&mut self, amount: usize) {
         *self = self.wrapping_add(amount as Self);
-    }
-}
-
-/// A counter that takes no memory and is always zero.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct NoCounter;
-
-impl Counter for NoCounter {
-    fn inc_by(&mut self, _amount: usize) {}
-}
-
-impl From<NoCounter> for u64 {
-    fn from(_: NoCounter) -> Self {
-        0
     }
 }

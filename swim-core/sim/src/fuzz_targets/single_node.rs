@@ -67,7 +67,6 @@ pub fn fuzz_node_with_stats(bytes: &[u8]) -> Stats {
         1 => storage::server(200, 8),
         2 => storage::embedded(1, 0),
         _ => {
-            run(storage::minimal(8, 16), bytes);
             let growable = run(storage::embedded(8, 16), bytes);
             assert_eq!(run(Fixed::<8, 16>::new(), bytes), growable);
             return growable.0;
