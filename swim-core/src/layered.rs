@@ -137,7 +137,6 @@ impl<N: BaseNode, L: Layer> Layered<N, L> {
         let node = self.node.node();
         let requested_at = node.pending_leave().map_or(now, |leave| leave.requested_at);
         if node.lifecycle() == Lifecycle::Alive
-            && node.has_layers()
             && let Some(check_at) = self.layers.flush(node, requested_at, now)
         {
             return self.node.node_mut().postpone_leave(requested_at, check_at);

@@ -5,7 +5,7 @@ use std::{env, fs};
 
 fn main() {
     let out = env::var("OUT_DIR").expect("cargo sets it");
-    let is_small = cfg!(all(feature = "minimal", not(feature = "messages")));
+    let is_small = cfg!(all(feature = "small-chip", not(feature = "messages")));
     let map = if is_small { "memory-small.x" } else { "memory-large.x" };
     fs::copy(map, Path::new(&out).join("memory.x")).expect("a directory to write to");
     println!("cargo::rerun-if-changed={map}");

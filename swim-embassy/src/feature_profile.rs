@@ -1,5 +1,5 @@
-//! Profiles, which select a node's optional features at compile time. Features that are left out
-//! use no flash or RAM.
+//! Profiles, which select at compile time whether a node has the messaging layer. Without it,
+//! messaging uses no flash or RAM.
 
 use core::cell::{Cell, RefCell};
 use core::future;
@@ -29,8 +29,6 @@ pub struct NoMessages;
 pub trait Sealed: Copy + 'static {
     /// The capability bits that the node advertises.
     const CAPABILITY: u8;
-    /// The node's capacity limits and optional features.
-    type Limits: Limits<Counter = u32> + Copy + Default;
     /// The messaging state that is stored in [`Resources`](crate::Resources).
     type State: 'static;
     /// The handle through which the runner and `Swim` access the messaging state.
@@ -39,7 +37,7 @@ pub trait Sealed: Copy + 'static {
     fn init_messaging<'d, const MEMBERS: usize, const METADATA: usize>(
         slot: &'d mut MaybeUninit<Self::State>,
         settings: MessagesConfig,
-        node: &RefCell<Node<MEMBERS, METADATA, Self>>,
+        node: &RefCell<Node<MEMBERS, METADATA>>,
     ) -> Self::MessagingHandle<'d>;
 }
 
@@ -56,14 +54,13 @@ pub trait MessagingHandle: Layer + Copy {
 
 impl Sealed for NoMessages {
     const CAPABILITY: u8 = 0;
-    type Limits = EmbassyLimits<false>;
     type State = ();
     type MessagingHandle<'d> = ();
 
     fn init_messaging<const MEMBERS: usize, const METADATA: usize>(
         _slot: &mut MaybeUninit<()>,
         _settings: MessagesConfig,
-        _node: &RefCell<Node<MEMBERS, METADATA, Self>>,
+        _node: &RefCell<Node<MEMBERS, METADATA>>,
     ) {
     }
 }
@@ -76,14 +73,13 @@ impl<const LOGS: usize, const LEN: usize, const LOCAL: usize> Sealed
     for FixedMemory<LOGS, LEN, LOCAL>
 {
     const CAPABILITY: u8 = CAPABILITY;
-    type Limits = EmbassyLimits<true>;
     type State = MessagingState<FixedMemory<LOGS, LEN, LOCAL, false>>;
     type MessagingHandle<'d> = &'d Self::State;
 
     fn init_messaging<'d, const MEMBERS: usize, const METADATA: usize>(
         slot: &'d mut MaybeUninit<Self::State>,
         settings: MessagesConfig,
-        node: &RefCell<Node<MEMBERS, METADATA, Self>>,
+        node: &RefCell<Node<MEMBERS, METADATA>>,
     ) -> &'d Self::State {
         let node = node.borrow();
         let (run, secret) = ((node.id(), node.local().generation), node.layer_secret());
@@ -95,11 +91,11 @@ impl<const LOGS: usize, const LEN: usize, const LOCAL: usize> Sealed
 }
 
 /// The limits of [`storage::EmbeddedLimits`], without ICMP support because embassy-net does not
-/// report ICMP errors. `LAYERS` enables support for layers, which only messaging needs.
+/// report ICMP errors.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct EmbassyLimits<const LAYERS: bool>;
+pub struct EmbassyLimits;
 
-impl<const LAYERS: bool> Limits for EmbassyLimits<LAYERS> {
+impl Limits for EmbassyLimits {
     type List<T, const EMBEDDED: usize, const SERVER: usize> =
         <storage::EmbeddedLimits as Limits>::List<T, EMBEDDED, SERVER>;
     type Differences<T, L: List<T>> = <storage::EmbeddedLimits as Limits>::Differences<T, L>;
@@ -116,10 +112,6 @@ impl<const LAYERS: bool> Limits for EmbassyLimits<LAYERS> {
         list: impl FnOnce() -> L,
     ) -> Self::Differences<T, L> {
         storage::EmbeddedLimits.new_differences_list(list)
-    }
-
-    fn supports_layers(&self) -> bool {
-        LAYERS
     }
 
     fn supports_icmp(&self) -> bool {

@@ -14,7 +14,7 @@ use swim_protocol::{AckId, NodeId, Phi};
 
 use crate::clock;
 use crate::error::MonitorError;
-use crate::feature_profile::{NoMessages, Profile};
+use crate::feature_profile::Profile;
 use crate::shared_state::{MAX_MONITORS, SharedNodeState};
 use crate::swim_handle::Swim;
 
@@ -47,7 +47,7 @@ impl<'d, const MEMBERS: usize, const METADATA: usize, M: Profile> Swim<'d, MEMBE
         self,
         id: NodeId,
         interval: Duration,
-    ) -> Result<Monitor<'d, MEMBERS, METADATA, M>, MonitorError> {
+    ) -> Result<Monitor<'d, MEMBERS, METADATA>, MonitorError> {
         let state = swim_protocol::Monitor::new(id, interval, clock::now())?;
         if id == self.id() {
             return Err(MonitorError::LocalId);
@@ -73,13 +73,13 @@ impl<'d, const MEMBERS: usize, const METADATA: usize, M: Profile> Swim<'d, MEMBE
 /// φ underestimates the probability that the monitored process has merely paused. See
 /// [`swim_protocol::Monitor`] for the statistical model, its source and its limitations.
 #[must_use = "a monitor pings only while it is awaited"]
-pub struct Monitor<'d, const MEMBERS: usize, const METADATA: usize, M: Profile = NoMessages> {
-    shared: SharedNodeState<'d, MEMBERS, METADATA, M>,
+pub struct Monitor<'d, const MEMBERS: usize, const METADATA: usize> {
+    shared: SharedNodeState<'d, MEMBERS, METADATA>,
     slot: &'d AwaitedAckSlot,
     state: swim_protocol::Monitor,
 }
 
-impl<const MEMBERS: usize, const METADATA: usize, M: Profile> Monitor<'_, MEMBERS, METADATA, M> {
+impl<const MEMBERS: usize, const METADATA: usize> Monitor<'_, MEMBERS, METADATA> {
     /// Waits until φ is at least `threshold`. Cancel safe.
     pub async fn above(&mut self, threshold: Phi) {
         self.process_ack_or_timeout();
@@ -133,18 +133,14 @@ impl<const MEMBERS: usize, const METADATA: usize, M: Profile> Monitor<'_, MEMBER
     }
 }
 
-impl<const MEMBERS: usize, const METADATA: usize, M: Profile> Drop
-    for Monitor<'_, MEMBERS, METADATA, M>
-{
+impl<const MEMBERS: usize, const METADATA: usize> Drop for Monitor<'_, MEMBERS, METADATA> {
     fn drop(&mut self) {
         self.slot.awaited.set(None);
         self.slot.is_in_use.set(false);
     }
 }
 
-impl<const MEMBERS: usize, const METADATA: usize, M: Profile> fmt::Debug
-    for Monitor<'_, MEMBERS, METADATA, M>
-{
+impl<const MEMBERS: usize, const METADATA: usize> fmt::Debug for Monitor<'_, MEMBERS, METADATA> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Monitor").field("state", &self.state).finish_non_exhaustive()
     }

@@ -10,12 +10,12 @@ use swim_protocol::storage::{Fixed, WithLimits};
 use swim_protocol::{Discovery, Endpoint, Event, Layered};
 
 use crate::event_subscription::EventChannel;
-use crate::feature_profile::{MessagingHandle, Sealed};
+use crate::feature_profile::{EmbassyLimits, MessagingHandle};
 use crate::phi_monitor::MonitorAckInbox;
 use crate::socket_stats::SocketStats;
 
-pub(crate) type Node<const MEMBERS: usize, const METADATA: usize, M> =
-    swim_protocol::Node<Endpoint, WithLimits<Fixed<MEMBERS, METADATA>, <M as Sealed>::Limits>>;
+pub(crate) type Node<const MEMBERS: usize, const METADATA: usize> =
+    swim_protocol::Node<Endpoint, WithLimits<Fixed<MEMBERS, METADATA>, EmbassyLimits>>;
 
 /// The number of tasks that can be woken immediately when [`leave`](crate::Swim::leave),
 /// [`sleep_until`](crate::Swim::sleep_until), [`send`](crate::Swim::send) or
@@ -30,23 +30,18 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// References to the node and to the signals for waiting tasks. Borrows cannot conflict, because
 /// none is held across an `await` or while application code runs.
-pub(crate) struct SharedNodeState<'d, const MEMBERS: usize, const METADATA: usize, M: Sealed> {
-    pub node: &'d RefCell<Node<MEMBERS, METADATA, M>>,
+pub(crate) struct SharedNodeState<'d, const MEMBERS: usize, const METADATA: usize> {
+    pub node: &'d RefCell<Node<MEMBERS, METADATA>>,
     pub signals: &'d SignalsAndCounters,
 }
 
-impl<const MEMBERS: usize, const METADATA: usize, M: Sealed> Clone
-    for SharedNodeState<'_, MEMBERS, METADATA, M>
-{
+impl<const MEMBERS: usize, const METADATA: usize> Clone for SharedNodeState<'_, MEMBERS, METADATA> {
     fn clone(&self) -> Self {
         *self
     }
 }
 
-impl<const MEMBERS: usize, const METADATA: usize, M: Sealed> Copy
-    for SharedNodeState<'_, MEMBERS, METADATA, M>
-{
-}
+impl<const MEMBERS: usize, const METADATA: usize> Copy for SharedNodeState<'_, MEMBERS, METADATA> {}
 
 /// Wakeup signals, channels and counters shared between the runner and the handles.
 pub(crate) struct SignalsAndCounters {
@@ -85,10 +80,8 @@ impl SignalsAndCounters {
     }
 }
 
-impl<const MEMBERS: usize, const METADATA: usize, M: Sealed>
-    SharedNodeState<'_, MEMBERS, METADATA, M>
-{
-    pub(crate) fn with_node<R>(&self, read: impl FnOnce(&Node<MEMBERS, METADATA, M>) -> R) -> R {
+impl<const MEMBERS: usize, const METADATA: usize> SharedNodeState<'_, MEMBERS, METADATA> {
+    pub(crate) fn with_node<R>(&self, read: impl FnOnce(&Node<MEMBERS, METADATA>) -> R) -> R {
         read(&self.node.borrow())
     }
 
@@ -97,7 +90,7 @@ impl<const MEMBERS: usize, const METADATA: usize, M: Sealed>
     pub(crate) fn with_layered_node<L: MessagingHandle, R>(
         &self,
         layers: L,
-        call: impl FnOnce(&mut Layered<&mut Node<MEMBERS, METADATA, M>, L>) -> R,
+        call: impl FnOnce(&mut Layered<&mut Node<MEMBERS, METADATA>, L>) -> R,
     ) -> R {
         call(&mut Layered::new(&mut self.node.borrow_mut(), layers))
     }
@@ -106,7 +99,7 @@ impl<const MEMBERS: usize, const METADATA: usize, M: Sealed>
     /// output.
     pub(crate) fn modify_node<R>(
         &self,
-        change: impl FnOnce(&mut Node<MEMBERS, METADATA, M>) -> R,
+        change: impl FnOnce(&mut Node<MEMBERS, METADATA>) -> R,
     ) -> R {
         let result = change(&mut self.node.borrow_mut());
         self.signals.runner_wakeup.signal(());
@@ -132,7 +125,7 @@ impl<const MEMBERS: usize, const METADATA: usize, M: Sealed>
     /// command and message.
     pub(crate) async fn wait_until(
         &self,
-        mut condition: impl FnMut(&Node<MEMBERS, METADATA, M>) -> bool,
+        mut condition: impl FnMut(&Node<MEMBERS, METADATA>) -> bool,
     ) {
         let mut changes = self.signals.changes.receiver();
         while !self.with_node(&mut condition) {

@@ -27,7 +27,7 @@ use crate::udp_socket::Socket;
 #[derive(Clone, Copy)]
 pub struct Swim<'d, const MEMBERS: usize, const METADATA: usize, M: Profile = NoMessages> {
     pub(crate) stack: Stack<'d>,
-    pub(crate) shared: SharedNodeState<'d, MEMBERS, METADATA, M>,
+    pub(crate) shared: SharedNodeState<'d, MEMBERS, METADATA>,
     pub(crate) messaging: M::MessagingHandle<'d>,
     pub(crate) socket: Socket<'d>,
 }
@@ -50,7 +50,7 @@ impl<'d, const MEMBERS: usize, const METADATA: usize, M: Profile> Swim<'d, MEMBE
 
     /// Returns an iterator over all known members, including the local node. Members that have died
     /// or left remain listed for a while.
-    pub fn members(self) -> Members<'d, MEMBERS, METADATA, M> {
+    pub fn members(self) -> Members<'d, MEMBERS, METADATA> {
         Members { shared: self.shared, last: None }
     }
 
@@ -178,9 +178,8 @@ impl<'d, const MEMBERS: usize, const METADATA: usize, M: Profile> Swim<'d, MEMBE
     /// the leave.
     pub async fn leave(self) {
         self.shared.modify_node(|node| Layered::new(node, self.messaging).leave(clock::now()));
-        let is_leaving = |node: &Node<_, _, M>| {
-            node.is_leave_pending() || node.lifecycle() == Lifecycle::Leaving
-        };
+        let is_leaving =
+            |node: &Node<_, _>| node.is_leave_pending() || node.lifecycle() == Lifecycle::Leaving;
         self.shared.wait_until(|node| !is_leaving(node)).await;
     }
 
@@ -367,14 +366,12 @@ impl<const METADATA: usize> MemberInfo<METADATA> {
 /// An iterator over snapshots of all members. A member that is added or removed during the
 /// iteration may be skipped.
 #[derive(Clone)]
-pub struct Members<'d, const MEMBERS: usize, const METADATA: usize, M: Profile = NoMessages> {
-    shared: SharedNodeState<'d, MEMBERS, METADATA, M>,
+pub struct Members<'d, const MEMBERS: usize, const METADATA: usize> {
+    shared: SharedNodeState<'d, MEMBERS, METADATA>,
     last: Option<NodeId>,
 }
 
-impl<const MEMBERS: usize, const METADATA: usize, M: Profile> Iterator
-    for Members<'_, MEMBERS, METADATA, M>
-{
+impl<const MEMBERS: usize, const METADATA: usize> Iterator for Members<'_, MEMBERS, METADATA> {
     type Item = MemberInfo<METADATA>;
 
     fn next(&mut self) -> Option<Self::Item> {
@@ -386,9 +383,7 @@ impl<const MEMBERS: usize, const METADATA: usize, M: Profile> Iterator
     }
 }
 
-impl<const MEMBERS: usize, const METADATA: usize, M: Profile> fmt::Debug
-    for Members<'_, MEMBERS, METADATA, M>
-{
+impl<const MEMBERS: usize, const METADATA: usize> fmt::Debug for Members<'_, MEMBERS, METADATA> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Members").field("last", &self.last).finish_non_exhaustive()
     }

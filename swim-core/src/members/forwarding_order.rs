@@ -8,7 +8,7 @@
 
 use crate::address::Address;
 use crate::member::{NodeId, mix};
-use crate::storage::{Limits, SortKeyIndex, Storage};
+use crate::storage::{SortKeyIndex, Storage};
 
 use super::{LOCAL, MemberRecord, MemberTable, Row};
 
@@ -105,7 +105,7 @@ impl<A: Address, S: Storage> MemberTable<A, S> {
     /// Adds a row to the ring if the member is live and runs a layer, and removes the row
     /// otherwise.
     pub(super) fn update_ring_membership(&mut self, row: u32) {
-        if !self.storage.limits().supports_layers() || row == LOCAL {
+        if row == LOCAL {
             return;
         }
         let Some(record) = self.rows.get(row) else { return };
@@ -123,9 +123,6 @@ impl<A: Address, S: Storage> MemberTable<A, S> {
 
     /// Removes a row from the ring. Call this before changing the member's address.
     pub(super) fn remove_from_ring(&mut self, row: u32) {
-        if !self.storage.limits().supports_layers() {
-            return;
-        }
         let (key, rows) = (self.ring_key(row), &self.rows);
         let key_of = |row| rows.get(row).map_or(0, MemberRecord::ring_key);
         if self.ring.find(key, key_of) == Some(row) {

@@ -6,7 +6,7 @@ use crate::address::Address;
 use crate::crypto::secret_hash::HashDomain;
 use crate::member::NodeId;
 use crate::members::RingPosition;
-use crate::storage::{Limits, Storage};
+use crate::storage::Storage;
 use crate::time::Instant;
 
 use super::Node;
@@ -180,12 +180,8 @@ impl<A: Address, S: Storage> Node<A, S> {
         self.local.pending_leave.is_some()
     }
 
-    pub(crate) fn has_layers(&self) -> bool {
-        self.table.storage.limits().supports_layers()
-    }
-
-    pub(crate) fn pending_leave(&self) -> Option<DeferredLeave> {
-        if self.has_layers() { self.local.pending_leave } else { None }
+    pub(crate) const fn pending_leave(&self) -> Option<DeferredLeave> {
+        self.local.pending_leave
     }
 
     pub(crate) const fn postpone_leave(&mut self, requested_at: Instant, check_at: Instant) {

@@ -67,12 +67,6 @@ pub trait Limits {
         list: impl FnOnce() -> L,
     ) -> Self::Differences<T, L>;
 
-    /// Returns whether the node supports [layers](crate::Layer). If it does not, it maintains no
-    /// [ring](crate::Members::next_in_ring).
-    fn supports_layers(&self) -> bool {
-        true
-    }
-
     /// Returns whether the driver can report [ICMP errors](crate::Node::handle_port_unreachable).
     /// If it cannot, the node never declares a member dead because of such an error.
     fn supports_icmp(&self) -> bool {

@@ -17,9 +17,9 @@ use crate::board::ethernet_register;
 pub const MAX_FRAME_LEN: usize = 1_514;
 /// Maximum length of a frame in the FIFO, including the checksum and rounded up to whole words.
 const FIFO_FRAME_LEN: usize = 1_520;
-/// Maximum length of a transmitted frame. The `minimal` build, for chips with 16 KB of RAM, limits
-/// IP packets to 576 bytes.
-const MTU: usize = if cfg!(feature = "minimal") { 590 } else { MAX_FRAME_LEN };
+/// Maximum length of a transmitted frame. To save RAM, the `small-chip` build limits IP packets to
+/// 576 bytes.
+const MTU: usize = if cfg!(feature = "small-chip") { 590 } else { MAX_FRAME_LEN };
 const SEND_BUFFER_LEN: usize = MTU.next_multiple_of(WORD_LEN);
 const CHECKSUM_LEN: usize = 4;
 const WORD_LEN: usize = 4;

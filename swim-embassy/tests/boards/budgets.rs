@@ -1,8 +1,8 @@
 //! Checks that the firmware images in `firmware/budgets.txt` fit their size budgets and run
 //! correctly.
 //!
-//! The images have no console, so the test reads their memory through the QEMU monitor. The minimal
-//! images are linked for 128 KB of flash and 16 KB of RAM.
+//! The images have no console, so the test reads their memory through the QEMU monitor. The
+//! encrypted image is linked for 128 KB of flash and 20 KB of RAM.
 
 use std::io::Write;
 use std::net::{Ipv4Addr, SocketAddrV4};
@@ -35,13 +35,12 @@ const DEADLINE: Duration = Duration::from_secs(90);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 #[test]
-#[ignore = "builds and runs four firmwares: .ci/run boards"]
+#[ignore = "builds and runs three firmwares: .ci/run boards"]
 fn firmwares_fit_their_budgets() {
     let directory = firmware::budget_images();
     let lines = include_str!("../../firmware/budgets.txt").lines();
-    let lines = lines.filter(|line| !line.starts_with('#') && !line.starts_with("compiler"));
     thread::scope(|scope| {
-        for line in lines.filter(|line| !line.is_empty()) {
+        for line in lines.filter(|line| !line.is_empty() && !line.starts_with('#')) {
             let [features, _, _, max_stack] = line.split_whitespace().collect::<Vec<_>>()[..]
             else {
                 panic!("{line:?} does not have four columns");
@@ -63,7 +62,7 @@ fn firmwares_fit_their_budgets() {
 /// its stack.
 fn measure_stack(image: &Path, features: &str) -> (usize, usize) {
     let has = |feature| u8::from(features.contains(feature));
-    let subnet = 200 + (has("minimal") | has("crypto") << 1 | has("messages") << 2);
+    let subnet = 200 + (has("crypto") | has("messages") << 1);
     let at = |host| SocketAddrV4::new(Ipv4Addr::new(127, 0, subnet, host), PORT);
     let addresses: Vec<_> = (0..SERVERS).map(|number| at(SEED_HOST + number)).collect();
     let directory = env::temp_dir().join(format!("swim-budgets-{}-{subnet}", process::id()));
