@@ -27,13 +27,12 @@ impl MemberHealth {
     /// Classifies a member. For a member in a node's table, use
     /// [`Node::health`](crate::Node::health).
     ///
-    /// Set `keep_suspects` while the local node [is withholding
-    /// deaths](crate::Node::is_withholding_deaths). An isolated node suspects all other members,
-    /// even though the failure is probably in its own network.
-    pub const fn new(status: Status, asleep: bool, unstable: bool, keep_suspects: bool) -> Self {
+    /// A suspect whose death is [`withheld`](crate::Member::withheld) counts as responsive, because
+    /// the failure is probably in the local network.
+    pub const fn new(status: Status, asleep: bool, unstable: bool, withheld: bool) -> Self {
         let is_responsive = match status {
             Status::Alive if !asleep => true,
-            Status::Suspect => keep_suspects,
+            Status::Suspect => withheld,
             _ => return Self::Unavailable,
         };
         match (is_responsive, unstable) {

@@ -6,7 +6,7 @@ use core::future;
 use core::mem::MaybeUninit;
 
 use swim_messages::{CAPABILITY, FixedMemory, Memory, Messages, MessagesConfig};
-use swim_protocol::storage::{self, Limits, List, Storage};
+use swim_protocol::storage::Storage;
 use swim_protocol::{AcceptedPacket, Address, Instant, Layer, WritePacket};
 
 use crate::clock;
@@ -43,9 +43,6 @@ pub trait Sealed: Copy + 'static {
 
 /// A copyable handle to the messaging layer, shared by the runner and the `Swim` handles.
 pub trait MessagingHandle: Layer + Copy {
-    /// Whether a packet or timer can unblock a waiting task even if the node emits no event.
-    const WAKES_TASKS: bool;
-
     /// Waits until other members can be expected to have received this node's latest broadcast.
     fn wait_for_broadcast_delivery(self) -> impl Future<Output = ()> {
         future::ready(())
@@ -65,9 +62,7 @@ impl Sealed for NoMessages {
     }
 }
 
-impl MessagingHandle for () {
-    const WAKES_TASKS: bool = false;
-}
+impl MessagingHandle for () {}
 
 impl<const LOGS: usize, const LEN: usize, const LOCAL: usize> Sealed
     for FixedMemory<LOGS, LEN, LOCAL>
@@ -90,35 +85,6 @@ impl<const LOGS: usize, const LEN: usize, const LOCAL: usize> Sealed
     }
 }
 
-/// The limits of [`storage::EmbeddedLimits`], without ICMP support because embassy-net does not
-/// report ICMP errors.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct EmbassyLimits;
-
-impl Limits for EmbassyLimits {
-    type List<T, const EMBEDDED: usize, const SERVER: usize> =
-        <storage::EmbeddedLimits as Limits>::List<T, EMBEDDED, SERVER>;
-    type Differences<T, L: List<T>> = <storage::EmbeddedLimits as Limits>::Differences<T, L>;
-    type Counter = u32;
-
-    fn new_short_list<T, const EMBEDDED: usize, const SERVER: usize>(
-        &self,
-    ) -> Self::List<T, EMBEDDED, SERVER> {
-        storage::EmbeddedLimits.new_short_list::<T, EMBEDDED, SERVER>()
-    }
-
-    fn new_differences_list<T, L: List<T>>(
-        &self,
-        list: impl FnOnce() -> L,
-    ) -> Self::Differences<T, L> {
-        storage::EmbeddedLimits.new_differences_list(list)
-    }
-
-    fn supports_icmp(&self) -> bool {
-        false
-    }
-}
-
 /// A node's messaging state. It is never borrowed across an `await`.
 pub struct MessagingState<M: Memory> {
     pub messages: RefCell<Messages<M>>,
@@ -129,8 +95,6 @@ pub struct MessagingState<M: Memory> {
 }
 
 impl<M: Memory> MessagingHandle for &MessagingState<M> {
-    const WAKES_TASKS: bool = true;
-
     async fn wait_for_broadcast_delivery(self) {
         let until = self.messages.borrow().linger_until();
         if until.is_some() {

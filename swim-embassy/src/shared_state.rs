@@ -6,16 +6,16 @@ use embassy_sync::blocking_mutex::raw::NoopRawMutex;
 use embassy_sync::signal::Signal;
 use embassy_sync::watch::Watch;
 use embassy_time::{Duration, Timer};
-use swim_protocol::storage::{Fixed, WithLimits};
+use swim_protocol::storage::Fixed;
 use swim_protocol::{Discovery, Endpoint, Event, Layered};
 
 use crate::event_subscription::EventChannel;
-use crate::feature_profile::{EmbassyLimits, MessagingHandle};
+use crate::feature_profile::MessagingHandle;
 use crate::phi_monitor::MonitorAckInbox;
 use crate::socket_stats::SocketStats;
 
 pub(crate) type Node<const MEMBERS: usize, const METADATA: usize> =
-    swim_protocol::Node<Endpoint, WithLimits<Fixed<MEMBERS, METADATA>, EmbassyLimits>>;
+    swim_protocol::Node<Endpoint, Fixed<MEMBERS, METADATA>>;
 
 /// The number of tasks that can be woken immediately when [`leave`](crate::Swim::leave),
 /// [`sleep_until`](crate::Swim::sleep_until), [`send`](crate::Swim::send) or
@@ -122,7 +122,7 @@ impl<const MEMBERS: usize, const METADATA: usize> SharedNodeState<'_, MEMBERS, M
     }
 
     /// Waits until `condition` holds for the node. The condition is rechecked after each event,
-    /// command and message.
+    /// command and datagram.
     pub(crate) async fn wait_until(
         &self,
         mut condition: impl FnMut(&Node<MEMBERS, METADATA>) -> bool,

@@ -60,9 +60,8 @@ impl<'d, const MEMBERS: usize, const METADATA: usize, M: Profile> Swim<'d, MEMBE
         self,
         filter: impl Fn(&MemberInfo<METADATA>) -> bool,
     ) -> impl Iterator<Item = MemberInfo<METADATA>> {
-        let keep_suspects = self.shared.with_node(|node| node.is_withholding_deaths());
-        let health = move |member: &MemberInfo<METADATA>| {
-            MemberHealth::new(member.status, member.asleep, member.unstable, keep_suspects)
+        let health = |member: &MemberInfo<METADATA>| {
+            MemberHealth::new(member.status, member.asleep, member.unstable, member.withheld)
         };
         let selected = self.members().filter(&filter);
         let healthy = HealthFilter::new(selected.map(|member| (member.id, health(&member))));
@@ -82,8 +81,8 @@ impl<'d, const MEMBERS: usize, const METADATA: usize, M: Profile> Swim<'d, MEMBE
         self.shared.with_node(|node| node.is_leaf())
     }
 
-    /// Returns `true` if this node hears from no other member, which may mean that its own network
-    /// has failed. In a cluster of three or more, an isolated node reports no deaths. See
+    /// Returns `true` if no other member responds, which may mean that this node's own network has
+    /// failed. See
     /// [`Node::is_isolated`](swim_protocol::Node::is_isolated).
     pub fn is_isolated(self) -> bool {
         self.shared.with_node(|node| node.is_isolated())
@@ -127,6 +126,13 @@ impl<'d, const MEMBERS: usize, const METADATA: usize, M: Profile> Swim<'d, MEMBE
             return Err(JoinError::UnusableAddress);
         }
         self.shared.modify_node(|node| node.join(seed, clock::now())).map_err(JoinError::Node)
+    }
+
+    /// Waits until this node has received the complete member list after a [`join`](Self::join).
+    /// This takes as long as no seed responds, so use `embassy_time::with_timeout` to limit the
+    /// wait. See [`Node::is_synchronized`](swim_protocol::Node::is_synchronized).
+    pub async fn wait_synchronized(self) {
+        self.shared.wait_until(|node| node.is_synchronized()).await;
     }
 
     fn is_broadcast_address(self, seed: Endpoint) -> bool {
@@ -321,6 +327,8 @@ pub struct MemberInfo<const METADATA: usize> {
     pub asleep: bool,
     /// Whether the member has announced that it is flapping. See [`Member::is_unstable`].
     pub unstable: bool,
+    /// Whether the member is suspect only because this node is isolated. See [`Member::withheld`].
+    pub withheld: bool,
 }
 
 impl<const METADATA: usize> MemberInfo<METADATA> {
@@ -359,6 +367,7 @@ impl<const METADATA: usize> MemberInfo<METADATA> {
             since: member.since,
             asleep: member.asleep,
             unstable: member.is_unstable(),
+            withheld: member.withheld,
         }
     }
 }

@@ -201,7 +201,8 @@ async fn heavy_loss_removes_a_quarter_of_the_addresses_of_a_service() {
     time::sleep(Duration::from_secs(180)).await;
     network.set_loss(0.0);
     settle().await;
-    assert!(servers[0].members().iter().all(|member| member.unstable));
+    let unstable = servers[0].members().iter().filter(|member| member.unstable).count();
+    assert!(unstable > 2, "only {unstable} are unstable, which is within the cap");
     let web = Catalog::new(&servers[0]).service("web");
     assert_eq!((web.len(), web.addresses().len()), (6, 6));
 }

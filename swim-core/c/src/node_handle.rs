@@ -17,7 +17,6 @@ use crate::pointer_arguments::{borrow_str, to_peer_address};
 /// The values of `enum swim_node_flag`.
 const READS_ICMP: u32 = 1;
 const DISTRUST_ICMP: u32 = 2;
-const NO_WITHHOLD_DEATHS: u32 = 4;
 
 /// The presets, in the order of `enum swim_node_preset`. Validating them at compile time saves
 /// flash.
@@ -138,6 +137,7 @@ pub struct StartSettings {
     cluster: *const c_char,
     preset: u32,
     flags: u32,
+    isolation_timeout: u64,
 }
 
 impl StartSettings {
@@ -152,7 +152,7 @@ impl StartSettings {
         }
         // SAFETY: `known` has the size of the struct, and any bytes are valid for its fields.
         let settings: Self = unsafe { ptr::read_unaligned(known.as_ptr().cast()) };
-        if settings.flags & !(READS_ICMP | DISTRUST_ICMP | NO_WITHHOLD_DEATHS) != 0 {
+        if settings.flags & !(READS_ICMP | DISTRUST_ICMP) != 0 {
             return Err(Error::InvalidArgument);
         }
         Ok(settings)
@@ -176,8 +176,9 @@ impl StartSettings {
         if self.has_flag(DISTRUST_ICMP) {
             settings = settings.with_distrust_icmp();
         }
-        if self.has_flag(NO_WITHHOLD_DEATHS) {
-            settings = settings.without_withhold_deaths();
+        if self.isolation_timeout != 0 {
+            let timeout = core::time::Duration::from_micros(self.isolation_timeout);
+            settings = settings.with_isolation_timeout(timeout);
         }
         Ok(settings)
     }

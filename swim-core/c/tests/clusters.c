@@ -167,9 +167,17 @@ static void events_have_the_numbers_of_the_header(void) {
     EXPECT(nodes[4].events[SWIM_NODE_NAME_LOST], 1);
 }
 
-static void an_isolated_node_reports_no_death_until_it_has_contact_again(void) {
-    start(4, 0, NULL);
+static void isolate_the_first_of_four(uint64_t timeout) {
+    stop();
+    while (count < 4) add((struct swim_node_settings){.isolation_timeout = timeout}, NULL);
+    EXPECT(swim_node_is_synchronized(nodes[3].node), false);
+    run(10);
+    EXPECT(swim_node_is_synchronized(nodes[3].node), true);
     for (int i = 1; i < count; i++) nodes[i].process = PAUSED;
+}
+
+static void an_isolated_node_reports_no_death_before_its_timeout(void) {
+    isolate_the_first_of_four(UINT64_MAX);
     run(1000);
     EXPECT(swim_node_is_isolated(nodes[0].node), true);
     EXPECT(nodes[0].events[SWIM_NODE_ISOLATED], 1);
@@ -181,9 +189,11 @@ static void an_isolated_node_reports_no_death_until_it_has_contact_again(void) {
     EXPECT(nodes[0].events[SWIM_NODE_ISOLATION_ENDED], 1);
     EXPECT(nodes[0].events[SWIM_NODE_MEMBER_DEAD], 1);
 
-    start(4, SWIM_NODE_NO_WITHHOLD_DEATHS, NULL);
-    for (int i = 1; i < count; i++) nodes[i].process = PAUSED;
-    run(200);
+    isolate_the_first_of_four(0);
+    run(35);
+    EXPECT(nodes[0].events[SWIM_NODE_MEMBER_DEAD], 0);
+    run(15);
+    EXPECT(swim_node_is_isolated(nodes[0].node), true);
     EXPECT(nodes[0].events[SWIM_NODE_MEMBER_DEAD], 3);
 }
 
@@ -205,7 +215,7 @@ int main(void) {
     an_error_with_an_empty_quote_kills_no_member();
     keys_and_labels_keep_other_nodes_out();
     events_have_the_numbers_of_the_header();
-    an_isolated_node_reports_no_death_until_it_has_contact_again();
+    an_isolated_node_reports_no_death_before_its_timeout();
     a_cluster_larger_than_its_tables_survives_damaged_datagrams();
     stop();
     return failed;

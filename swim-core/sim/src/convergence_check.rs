@@ -3,14 +3,18 @@
 
 use core::time::Duration;
 
-use swim_protocol::SnapshotRecord;
+use swim_protocol::{Instant, SnapshotRecord};
 
 use super::cluster::Cluster;
 use super::link::Link;
+use super::list_oracle::RECOVERY_TIME;
 use super::run_report::Failure;
 
 /// Maximum time from the last fault until all member tables are equal.
 pub const MAX_CONVERGENCE_TIME: Duration = Duration::from_secs(120);
+/// Once an address has been silent for this long, a node may send nothing to it for as long again,
+/// which delays convergence. See `docs/decisions/040-stale-flows.md`.
+const QUIET_PERIOD: Duration = Duration::from_secs(200);
 /// Maximum time for all frozen or sleeping nodes to resume, and for clocks that jumped backward to
 /// catch up.
 const MAX_RESUME_TIME: Duration = Duration::from_secs(3_600);
@@ -20,6 +24,17 @@ const MAX_PACKET_DELAY: Duration = Duration::from_secs(1);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 impl Cluster {
+    /// Runs until the nodes that are joining have formed a cluster, and every promise about their
+    /// member lists applies.
+    ///
+    /// # Errors
+    ///
+    /// Returns a [`Failure`] if that takes too long or an invariant is violated.
+    pub fn run_until_formed(&mut self) -> Result<(), Failure> {
+        self.expect_within(MAX_CONVERGENCE_TIME, "the cluster forms", Self::all_tables_agree)?;
+        self.run_for(RECOVERY_TIME)
+    }
+
     /// Clears all faults and runs until all member tables are equal. Once the faults are cleared,
     /// declaring a healthy member dead fails the run again.
     ///
@@ -37,11 +52,12 @@ impl Cluster {
             self.oracle.forbid_new_false_deaths();
         }
         let start = self.now;
-        // A sole surviving node does not have to converge, because it cannot distinguish the
-        // failure of all its peers from the failure of its own network.
-        while self.live_nodes().count() > 1 && !self.all_tables_agree() {
+        let may_be_quiet =
+            start.saturating_duration_since(Instant::ZERO) + MAX_CONVERGENCE_TIME >= QUIET_PERIOD;
+        let limit = MAX_CONVERGENCE_TIME + if may_be_quiet { QUIET_PERIOD } else { Duration::ZERO };
+        while !self.all_tables_agree() {
             self.join_disconnected_groups();
-            let is_in_time = self.now.saturating_duration_since(start) < MAX_CONVERGENCE_TIME;
+            let is_in_time = self.now.saturating_duration_since(start) < limit;
             self.expect("convergence: all member tables are equal in time", is_in_time)?;
             self.run_for(POLL_INTERVAL)?;
         }
@@ -99,13 +115,18 @@ impl Cluster {
     }
 
     /// Returns whether `node` knows the address of `other`, from its member table, a peer that it
-    /// is trying to reconnect to, its snapshot, or a pending join. A node discards the address of a
+    /// is trying to reconnect to, its snapshot, or its seeds. A node discards the address of a
     /// dead member that never replied, because the address may be spoofed.
     fn knows_address(&self, node: usize, other: usize) -> bool {
         let (id, address) = (self.id(other), self.address(other));
         let process = &self.processes[node];
         let mut snapshot = process.node.iter().flat_map(|node| node.snapshot());
-        process.seeds.contains(&address)
+        // A seed is contacted again only once the member that responded there is gone.
+        let is_retried = process.seeds.get(&address).is_some_and(|admitted_by| {
+            admitted_by
+                .is_none_or(|by| self.live_nodes().all(|it| it == other || self.id(it) != by))
+        });
+        is_retried
             || process.saved_peers.iter().any(|saved| saved == (id, address))
             || snapshot.any(|record| record == SnapshotRecord::Member { id, address })
     }

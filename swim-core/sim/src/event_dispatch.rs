@@ -4,14 +4,13 @@
 use core::time::Duration;
 
 use swim_protocol::wire::Packet;
-use swim_protocol::{Address, Event, Member};
+use swim_protocol::{Address, Event};
 
 use super::cluster::Cluster;
 use super::event_queue::{InFlightPacket, PacketId, ScheduledEvent};
 use super::network::{ReceiveQueueOutcome, SendOutcome};
 use super::oracle::{
-    ObservedRow, Violation, check_deadline_not_past, check_no_death_in_isolation, check_packet_len,
-    check_table_counts,
+    ObservedRow, Violation, check_deadline_not_past, check_packet_len, check_table_counts,
 };
 use super::process::Process;
 use super::run_report::LoggedStep;
@@ -63,7 +62,8 @@ impl Cluster {
         let process = &self.processes[node];
         // The port is closed if the process has moved to another port or never listened on this
         // one. A host that is powered off does not respond at all.
-        let is_closed = process.address != to && process.node.is_some() && !process.is_powered_off;
+        let is_closed =
+            !process.listens_on(to) && process.node.is_some() && !process.is_powered_off;
         if is_closed || process.is_killed_with_host_up() || self.network.rejects_inbound(node) {
             self.report_port_unreachable(node, id);
             return (node, Ok(()));
@@ -143,7 +143,7 @@ impl Cluster {
 
     /// Returns the node that listens on `address`.
     pub(super) fn node_listening_on(&self, address: SimAddress) -> Option<usize> {
-        self.node_owning_address(address).filter(|&node| self.processes[node].address == address)
+        self.node_owning_address(address).filter(|&node| self.processes[node].listens_on(address))
     }
 
     /// Returns the node whose host owns `address`, which may be the node's current port or an
@@ -285,7 +285,7 @@ impl Cluster {
                 self.key_holder.decrypt_or_pass_through(bytes, self.now),
             )?;
         }
-        let from = self.processes[index].address;
+        let from = self.processes[index].source_address();
         let packet_id = self.queue.add_packet(from, transmit.to, bytes);
         self.capture_packet(packet_id);
         self.route_packet(index, packet_id);
@@ -330,12 +330,15 @@ impl Cluster {
         let Some(node) = &mut self.processes[index].node else { return Ok(false) };
         let Some(event) = node.poll_event() else { return Ok(false) };
         self.recorder.record_event(self.now, index, event);
-        check_no_death_in_isolation(&event, node.is_withholding_deaths())?;
         let subject = event.member().and_then(|id| node.member(id));
-        subject.map_or(Ok(()), |member| self.oracle.check_row(index, to_observed_row(&member)))?;
-        if let Event::Joined { seed, .. } = event {
-            self.processes[index].seeds.retain(|&pending| pending != seed);
+        subject.map_or(Ok(()), |member| {
+            self.oracle.check_row(index, ObservedRow::new(node, &member))
+        })?;
+        if let Event::Joined { seed, by } = event {
+            self.processes[index].seeds.insert(seed, Some(by));
         }
+        self.processes[index].check_isolation_timeout(&event, self.now)?;
+        self.check_list_after_event(index, &event)?;
         Ok(true)
     }
 
@@ -349,7 +352,7 @@ impl Cluster {
         let Ok(packet) = Packet::<SimAddress>::parse(bytes) else { return Ok(()) };
         let updated_ids = packet.updates().map(|update| update.id);
         for member in updated_ids.chain([packet.header.sender]).filter_map(|id| node.member(id)) {
-            self.oracle.check_row(index, to_observed_row(&member))?;
+            self.oracle.check_row(index, ObservedRow::new(node, &member))?;
         }
         Ok(())
     }
@@ -390,12 +393,8 @@ impl Cluster {
             rows += 1;
             // A node that is leaving still counts itself as live.
             live_rows += usize::from(member.status.is_live() || member.id == process.id);
-            self.oracle.check_row(index, to_observed_row(&member))?;
+            self.oracle.check_row(index, ObservedRow::new(node, &member))?;
         }
         check_table_counts(rows, process.max_rows, live_rows, node.live_count())
     }
-}
-
-fn to_observed_row(member: &Member<'_, SimAddress>) -> ObservedRow {
-    ObservedRow { id: member.id, incarnation: member.incarnation, status: member.status }
 }

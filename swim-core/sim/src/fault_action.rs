@@ -5,6 +5,7 @@ use core::time::Duration;
 
 use super::cluster::Cluster;
 use super::link::Link;
+use super::list_oracle::MAX_DEATH_REPORT_TIME;
 use super::run_report::Failure;
 
 /// Maximum length of a planned sleep, in seconds.
@@ -18,12 +19,18 @@ const MAX_BACKWARD_CLOCK_JUMP: Duration = Duration::from_secs(20);
 pub enum ClusterAction {
     /// Advances the simulation by this many milliseconds.
     Wait(u16),
+    /// Advances the simulation until the tombstones of all failures so far have expired.
+    OutlastTombstones,
     /// Starts a new node that does not know any peers.
     AddNode,
     /// The first node joins the cluster, using the second as its seed.
     Join(u8, u8),
     /// A node crashes together with its host.
     Crash(u8),
+    /// All hosts crash, except for those of these two nodes, which may be the same.
+    CrashAllBut(u8, u8),
+    /// A node leaves the cluster gracefully, and its host shuts down once it has left.
+    LeaveAndExit(u8),
     /// A node's process is killed, and its host reports "port unreachable".
     Kill(u8),
     /// The first node restarts and joins through the second.
@@ -65,6 +72,8 @@ pub enum ClusterAction {
     Forget(u8, u8),
     /// Blocks packets from the first node to the second.
     Block(u8, u8),
+    /// Blocks all packets from a node, which still receives.
+    Mute(u8),
     /// Partitions the network, separating the nodes whose bit is set from all others.
     Partition(u64),
     /// Unblocks all links and heals all partitions.
@@ -101,9 +110,18 @@ impl Cluster {
         let node = |number: u8| usize::from(number) % len.max(1);
         match action {
             ClusterAction::Wait(millis) => self.run_for(Duration::from_millis(millis.into()))?,
+            ClusterAction::OutlastTombstones => {
+                self.run_for(self.scenario.config.tombstone_timeout + MAX_DEATH_REPORT_TIME)?;
+            }
             ClusterAction::AddNode => self.add_nodes(1),
             ClusterAction::Join(..) => {}
             ClusterAction::Crash(crashed) => self.crash_host(node(crashed)),
+            ClusterAction::CrashAllBut(one, other) => {
+                for crashed in (0..len).filter(|&it| it != node(one) && it != node(other)) {
+                    self.crash_host(crashed);
+                }
+            }
+            ClusterAction::LeaveAndExit(leaver) => self.leave_and_exit(node(leaver))?,
             ClusterAction::Kill(killed) => self.kill_process(node(killed)),
             ClusterAction::Restart(restarted, _) => self.restart(node(restarted)),
             ClusterAction::RestartAtAnotherAddress(restarted, _) => {
@@ -154,6 +172,9 @@ impl Cluster {
                 self.forget_member(node(viewer), node(other));
             }
             ClusterAction::Block(from, to) => self.network.block_link(node(from), node(to)),
+            ClusterAction::Mute(from) => {
+                (0..len).for_each(|to| self.network.block_link(node(from), to));
+            }
             ClusterAction::Partition(members) => self.partition_by_bitmask(members),
             ClusterAction::Heal => self.network.heal_partitions(),
             ClusterAction::DelayPacket(delays) => self.packet_delays = Some(delays),
@@ -162,6 +183,14 @@ impl Cluster {
         if let Some((joiner, seed)) = action.joiner_and_seed() {
             self.join(node(joiner), node(seed));
         }
+        Ok(())
+    }
+
+    fn leave_and_exit(&mut self, node: usize) -> Result<(), Failure> {
+        self.leave(node);
+        let timeout = self.scenario.config.leave_timeout();
+        self.run_until(timeout, |cluster| cluster.processes[node].has_left())?;
+        self.crash_host(node);
         Ok(())
     }
 
@@ -187,6 +216,8 @@ impl Cluster {
             false => process.clock.jump_forward(by),
         }
         self.oracle.allow_false_deaths();
+        self.list_oracle.record_node_fault(node, self.now);
+
         self.with_node(node, |node, now| node.handle_timeout(now));
     }
 }

@@ -41,6 +41,8 @@ impl Cluster {
     /// core, or if the cluster has fewer than three distinct IDs.
     pub fn heal_and_check_guarantees(&mut self) -> Result<(), Failure> {
         self.heal_and_converge()?;
+        // The time limits below are those of a LAN.
+        self.network.clear_link_overrides();
         let members = self.ensure_one_member_per_id()?;
         self.expect("the cluster has three members", members.len() >= MIN_MEMBERS)?;
         let config = self.scenario.config;

@@ -63,6 +63,8 @@ pub struct Network {
     /// late.
     pub late_duplicates_permille: u16,
     links: BTreeMap<(usize, usize), Link>,
+    /// The node that is far from all others, and the latency that this adds in each direction.
+    distant: Option<(usize, Duration)>,
     blocked: BTreeSet<(usize, usize)>,
     groups: Vec<usize>,
     /// Faults indexed by node. Nodes beyond the end of the vector have no faults.
@@ -86,6 +88,7 @@ impl Network {
             link,
             late_duplicates_permille: 0,
             links: BTreeMap::new(),
+            distant: None,
             blocked: BTreeSet::new(),
             groups: Vec::new(),
             node_faults: Vec::new(),
@@ -108,9 +111,16 @@ impl Network {
         self.links.insert((from, to), link);
     }
 
-    /// Removes all overrides made with [`set_link`](Self::set_link).
+    /// Adds `rtt` to the round trips between one node and all others.
+    pub fn set_distant_node(&mut self, node: usize, rtt: Duration) {
+        self.distant = Some((node, rtt / 2));
+    }
+
+    /// Removes all overrides made with [`set_link`](Self::set_link) and
+    /// [`set_distant_node`](Self::set_distant_node).
     pub fn clear_link_overrides(&mut self) {
         self.links.clear();
+        self.distant = None;
     }
 
     /// Blocks packets from node `from` to node `to`. The opposite direction stays open.
@@ -220,6 +230,26 @@ impl Network {
             && (self.blocked.is_empty() || !self.blocked.contains(&(from, to)))
     }
 
+    /// Returns whether packets from node `from` to node `to` are never lost at random, and take
+    /// less than `max_latency`. The link may still be blocked.
+    pub(super) fn is_reliable(&self, from: usize, to: usize, max_latency: Duration) -> bool {
+        let link = self.link_between(from, to);
+        link.is_lossless()
+            && link.max_latency < max_latency
+            && [from, to].iter().all(|&node| self.faults_of_node(node).loss_permille == 0)
+    }
+
+    fn link_between(&self, from: usize, to: usize) -> Link {
+        let mut link = self.links.get(&(from, to)).copied().unwrap_or(self.link);
+        if let Some((node, latency)) = self.distant
+            && (node == from || node == to)
+        {
+            link.min_latency += latency;
+            link.max_latency += latency;
+        }
+        link
+    }
+
     /// Returns whether packets to a node are rejected.
     pub(super) fn rejects_inbound(&self, node: usize) -> bool {
         self.faults_of_node(node).rejects_inbound
@@ -306,10 +336,7 @@ impl Network {
     }
 
     fn sample_send_outcome(&mut self, from: usize, to: usize, now: Instant) -> SendOutcome {
-        let link = match self.links.is_empty() {
-            true => self.link,
-            false => self.links.get(&(from, to)).copied().unwrap_or(self.link),
-        };
+        let link = self.link_between(from, to);
         if !self.is_reachable(from, to) {
             return SendOutcome::Blocked;
         }

@@ -61,7 +61,7 @@ impl Cluster {
         let seed = self.processes[seed].address;
         let accepted = self.with_node(node, |node, now| node.join(seed, now).is_ok()) == Some(true);
         if accepted {
-            self.processes[node].seeds.push(seed);
+            self.processes[node].seeds.insert(seed, None);
         }
         accepted
     }
@@ -106,9 +106,16 @@ impl Cluster {
             self.oracle.allow_false_deaths();
         }
         self.last_address_change = Some(self.now);
+        self.list_oracle.record_address_change(node, self.now);
         let address = self.allocate_address(node);
         self.processes[node].address = address;
         self.with_node(node, |node, now| node.set_address(address, now));
+    }
+
+    /// Makes a node send from a second address instead of the one that it advertises. It receives
+    /// packets at both.
+    pub fn make_multi_homed(&mut self, node: usize) {
+        self.processes[node].is_multi_homed = true;
     }
 
     /// Returns whether a node changed its address so recently that some members may not know the
@@ -157,6 +164,7 @@ impl Cluster {
     /// command. After [`Event::Asleep`](swim_protocol::Event::Asleep), the node only responds to
     /// incoming packets until it is [powered off](Self::power_off).
     pub fn sleep(&mut self, node: usize, duration: Duration) -> bool {
+        self.list_oracle.record_node_fault(node, self.now);
         self.with_node(node, |node, now| node.sleep(duration, now).is_ok()) == Some(true)
     }
 
@@ -197,6 +205,7 @@ impl Cluster {
     /// the cluster. Its process keeps running until it is crashed.
     pub fn leave(&mut self, node: usize) {
         self.allow_false_deaths_after_address_change();
+        self.list_oracle.record_node_fault(node, self.now);
         self.with_layered_node(node, |node, now| node.leave(now));
     }
 
@@ -214,6 +223,7 @@ impl Cluster {
     /// still pending.
     pub fn forget_member(&mut self, node: usize, other: usize) -> bool {
         let id = self.processes[other].id;
+        self.list_oracle.record_link_fault(node, other, self.now);
         self.oracle.clear_observed_rows(node);
         self.with_node(node, |node, _| node.forget(id)) == Some(true)
     }
@@ -247,6 +257,7 @@ impl Cluster {
 
     fn stop_process(&mut self, node: usize, host_is_up: bool) {
         self.allow_false_deaths_after_address_change();
+        self.list_oracle.record_node_fault(node, self.now);
         self.interrupt_disk_write(node);
         let process = &mut self.processes[node];
         while let Some(packet_id) = process.next_inbound() {

@@ -79,6 +79,10 @@ pub struct Scenario {
     /// Whether declaring a member dead after it has left also counts as a false death. Enable this
     /// only if enough members keep running to gossip the leave. Default: `false`.
     pub death_after_leave_is_false: bool,
+    /// Whether the oracle follows every member's healthy list during faults. This takes time
+    /// quadratic in the cluster size, and requires tables that hold all members and faults that a
+    /// [`ClusterAction`](super::ClusterAction) can express. Default: `false`.
+    pub checks_lists: bool,
 }
 
 impl Scenario {
@@ -99,6 +103,7 @@ impl Scenario {
             checks: CheckLevel::Full,
             false_deaths_forbidden: true,
             death_after_leave_is_false: false,
+            checks_lists: false,
         }
     }
 }

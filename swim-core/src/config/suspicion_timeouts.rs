@@ -45,11 +45,6 @@ impl SuspicionTimeouts {
         self.min_timeout.saturating_mul(sixteenths).div_by(16)
     }
 
-    /// Returns the longest suspicion timeout, which applies while there is only one accuser.
-    pub fn max_timeout(&self) -> Duration {
-        self.timeout(0)
-    }
-
     /// Returns the suspicion timeout for a paused process whose host still responds (R14).
     pub fn paused_process_timeout(&self) -> Duration {
         self.min_timeout.max(MIN_PAUSED_TIMEOUT)

@@ -86,10 +86,10 @@ macro_rules! define_validated_config {
 define_validated_config! {
     durations:
         pause_tolerance probe_interval probe_timeout gossip_interval reconnect_interval
-        tombstone_timeout;
+        tombstone_timeout isolation_timeout;
     others:
         label: Label, host_pings: bool, distrust_icmp: bool, gossip_nodes: u8,
-        withhold_deaths: bool, key_hints_to_unknown_nodes: bool, max_datagram_len: u16;
+        key_hints_to_unknown_nodes: bool, max_datagram_len: u16;
     tuned durations:
         min_probe_timeout max_grace_period gossip_to_dead_time min_sync_delay max_sync_delay
         sync_timeout min_join_retry max_join_retry leave_timeout sleep_margin;
@@ -126,10 +126,10 @@ impl ValidatedConfig {
         Self { host_pings: false, ..self }
     }
 
-    /// Returns this configuration with [`Config::withhold_deaths`] disabled.
+    /// Returns this configuration with a different [`Config::isolation_timeout`].
     #[must_use]
-    pub const fn without_withhold_deaths(self) -> Self {
-        Self { withhold_deaths: false, ..self }
+    pub const fn with_isolation_timeout(self, timeout: core::time::Duration) -> Self {
+        Self { isolation_timeout: Duration::from_std(timeout), ..self }
     }
 
     /// Returns this configuration with [`Config::distrust_icmp`] enabled.

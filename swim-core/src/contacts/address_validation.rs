@@ -94,6 +94,8 @@ enum ValidationStage {
     PingingHolder,
     /// Pinging the advertised address.
     PingingAdvertised,
+    /// The advertised address has acked, but without the node's record. Pinging it again.
+    FetchingRecord,
     Complete(ValidationResult),
 }
 
@@ -194,8 +196,7 @@ impl<A: Copy + PartialEq, B: Limits> AddressValidations<A, B> {
             self.find(is_match).filter(|entry| now.duration_since(entry.at) < RESULT_TTL)?;
         // The ID is free if its previous process did not respond and another member has already
         // reached the new process.
-        let is_free =
-            entry.stage == ValidationStage::PingingAdvertised && !entry.advertisement.is_first_hand;
+        let is_free = entry.is_pinging_advertised() && !entry.advertisement.is_first_hand;
         if is_free { Some(ValidationResult::Valid) } else { entry.result() }
     }
 
@@ -299,7 +300,13 @@ impl<A: Copy + PartialEq, B: Limits> AddressValidations<A, B> {
             // for the record.
             _ if claimed_address.is_none() => {
                 entry.advertisement.len = entry.advertisement.len.saturating_add(ACK_OVERHEAD_LEN);
-                entry.at = now;
+                // A distant node also acks the retransmitted pings, which must not use up the new
+                // ones.
+                if entry.stage == ValidationStage::PingingAdvertised {
+                    entry.stage = ValidationStage::FetchingRecord;
+                    entry.pings = 0;
+                    entry.at = now;
+                }
             }
             _ => entry.complete(ValidationResult::Valid, now),
         }
@@ -349,16 +356,18 @@ impl<A: Copy + PartialEq, B: Limits> AddressValidations<A, B> {
     }
 
     /// Returns an action that is due at `now`, if any. Pings to the same address are spaced
-    /// `interval` apart.
+    /// `interval` apart. The RTT to an advertised address is unknown, so the last ping to it waits
+    /// for `max_rtt`.
     pub(crate) fn poll_action(
         &mut self,
         interval: Duration,
+        max_rtt: Duration,
         now: Instant,
     ) -> Option<ValidationAction<A>> {
         let due = |entry: &&mut AddressValidation<A>| !entry.is_complete() && entry.at <= now;
         let entry = self.entries.as_mut_slice().iter_mut().find(due)?;
         let max_pings = entry.max_pings();
-        if entry.pings >= max_pings && entry.stage == ValidationStage::PingingAdvertised {
+        if entry.pings >= max_pings && entry.is_pinging_advertised() {
             let is_first_hand = entry.advertisement.is_first_hand;
             let result =
                 if is_first_hand { ValidationResult::Unreachable } else { ValidationResult::Valid };
@@ -369,7 +378,8 @@ impl<A: Copy + PartialEq, B: Limits> AddressValidations<A, B> {
             entry.start_pinging_advertised(now);
         }
         entry.pings = entry.pings.saturating_add(1);
-        entry.at = now.saturating_add(interval);
+        let is_last = entry.is_pinging_advertised() && entry.pings >= MAX_PINGS;
+        entry.at = now.saturating_add(if is_last { max_rtt } else { interval });
         let AddressValidation { advertisement, target, seq, .. } = *entry;
         Some(ValidationAction::Ping { advertisement, target, seq })
     }
@@ -447,6 +457,9 @@ impl<A: Copy + PartialEq> AddressValidation<A> {
             return;
         }
         repeated.join = repeated.join.or(known.join);
+        if self.stage == ValidationStage::FetchingRecord {
+            repeated.len = repeated.len.max(known.len);
+        }
         if repeated.observed == known.observed {
             repeated.reply_budget = repeated.reply_budget.max(known.reply_budget);
         }
@@ -459,6 +472,10 @@ impl<A: Copy + PartialEq> AddressValidation<A> {
             true => PINGS_BEFORE_REPLACEMENT,
             false => MAX_PINGS,
         }
+    }
+
+    fn is_pinging_advertised(&self) -> bool {
+        matches!(self.stage, ValidationStage::PingingAdvertised | ValidationStage::FetchingRecord)
     }
 
     fn start_pinging_advertised(&mut self, now: Instant) {
@@ -474,7 +491,7 @@ impl<A: Copy + PartialEq> AddressValidation<A> {
     fn result(&self) -> Option<ValidationResult> {
         match self.stage {
             ValidationStage::Complete(result) => Some(result),
-            ValidationStage::PingingHolder | ValidationStage::PingingAdvertised => None,
+            _ => None,
         }
     }
 
@@ -531,7 +548,7 @@ mod tests {
         let mut targets = Vec::new();
         while validations.deadline() <= end {
             let due = validations.deadline();
-            match validations.poll_action(INTERVAL, due) {
+            match validations.poll_action(INTERVAL, INTERVAL, due) {
                 Some(ValidationAction::Ping { target, seq: 5, .. }) => targets.push(target),
                 Some(ValidationAction::Failed(_)) => return (targets, Some(due)),
                 step => panic!("{step:?}"),

@@ -4,13 +4,15 @@
 //! or lost. As with Lifeguard's self-awareness, each node judges its own health. The node announces
 //! the verdict in its record, so all members agree on it. Refutations alone are not evidence of
 //! instability, because a healthy node also refutes after a partition, or when a faulty member
-//! accuses it.
+//! accuses it. Each refutation therefore counts only with new evidence of a local problem.
 
 /// Number of good probes after which past refutations are forgotten and an unstable node becomes
 /// stable again.
 pub const STABLE_AFTER_PROBES: u8 = 60;
 /// One late or unanswered probe cancels out this many probes that were acked in time.
 const BAD_PROBE_WEIGHT: u8 = 3;
+/// After this many good probes, a local problem no longer explains a suspicion.
+const MAX_LOCAL_PROBLEMS: u8 = 6;
 /// Number of refutations, without a recovery in between, that make a node unstable.
 const UNSTABLE_AFTER_REFUTATIONS: u8 = 2;
 
@@ -21,6 +23,8 @@ pub(crate) struct FlapDetector {
     probes_needed: u8,
     /// Refutations since the last recovery.
     refutations: u8,
+    /// The weight of the bad probes since the last refutation, less the good probes.
+    local_problems: u8,
 }
 
 impl FlapDetector {
@@ -31,6 +35,7 @@ impl FlapDetector {
     /// Records a probe that was acked in time. Returns whether the node has just become stable
     /// again.
     pub(crate) fn record_good_probe(&mut self) -> bool {
+        self.local_problems = self.local_problems.saturating_sub(1);
         self.probes_needed = self.probes_needed.saturating_sub(1);
         self.probes_needed == 0 && core::mem::take(self).is_unstable()
     }
@@ -39,6 +44,13 @@ impl FlapDetector {
     pub(crate) fn record_bad_local_probe(&mut self) {
         let needed = self.probes_needed.saturating_add(BAD_PROBE_WEIGHT);
         self.probes_needed = needed.min(STABLE_AFTER_PROBES);
+        self.local_problems =
+            self.local_problems.saturating_add(BAD_PROBE_WEIGHT).min(MAX_LOCAL_PROBLEMS);
+    }
+
+    /// Records that the recent bad probes were not the local node's fault after all.
+    pub(crate) fn clear_local_problems(&mut self) {
+        self.local_problems = 0;
     }
 
     /// Records that the local process stalled for long enough to be suspected, which restarts the
@@ -46,12 +58,13 @@ impl FlapDetector {
     /// suspicion, because members wait longer for an unstable node and so may not notice its
     /// stalls.
     pub(crate) fn record_long_stall(&mut self) {
+        self.local_problems = MAX_LOCAL_PROBLEMS;
         self.probes_needed = STABLE_AFTER_PROBES;
     }
 
     /// Records that the local node has refuted a suspicion or a report of its death.
     pub(crate) fn record_refutation(&mut self) {
-        if self.probes_needed > 0 {
+        if core::mem::take(&mut self.local_problems) > 0 {
             self.probes_needed = STABLE_AFTER_PROBES;
             self.refutations = self.refutations.saturating_add(1);
         }
@@ -67,6 +80,9 @@ mod tests {
         stability.record_bad_local_probe();
         stability.record_refutation();
         assert!(!stability.is_unstable(), "one refutation is not enough");
+        stability.record_refutation();
+        assert!(!stability.is_unstable(), "one bad probe explains only one refutation");
+        stability.record_bad_local_probe();
         stability.record_refutation();
         assert!(stability.is_unstable());
         stability

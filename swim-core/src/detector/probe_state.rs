@@ -79,8 +79,8 @@ pub(crate) struct MatchedProbeAck {
     pub ack_source: AckSource,
     /// Whether the ack arrived after the probe had already failed.
     pub late: bool,
-    /// Whether the first round of indirect probes (ping-reqs) ended without an ack.
-    pub has_first_stage_failed: bool,
+    /// Whether the first round of indirect probes (ping-reqs) ended without an ack or a nack.
+    pub was_first_stage_silent: bool,
 }
 
 /// A probe of one member. The probe is kept after it fails, because late acks are still useful as
@@ -217,9 +217,10 @@ impl Probe {
         self.stage > 0
     }
 
-    /// Returns whether the first round of indirect probes (ping-reqs) has ended without an ack.
-    pub(crate) fn has_first_stage_failed(&self) -> bool {
-        self.stage > 1
+    /// Returns whether the first round of indirect probes (ping-reqs) has ended, and no relay has
+    /// responded.
+    pub(crate) fn was_first_stage_silent(&self) -> bool {
+        self.stage > 1 && self.requests.iter().all(|it| it.response == RelayResponse::None)
     }
 
     pub(crate) fn has_used_relay(&self, relay: Accuser) -> bool {

@@ -56,8 +56,8 @@ impl<A: Address, B: Limits> FailureDetector<A, B> {
         {
             let _ = relays.push(witness);
         }
-        let prefers_icmp = table.storage.limits().supports_icmp()
-            && self.prober.find_by_seq(request.seq).is_some_and(Probe::is_port_unreachable);
+        let prefers_icmp =
+            self.prober.find_by_seq(request.seq).is_some_and(Probe::is_port_unreachable);
         for (require_icmp, require_other_subnet) in
             [(true, true), (true, false), (false, true), (false, false)]
         {

@@ -16,9 +16,6 @@ use crate::time::{Duration, Instant};
 /// Number of accusers after the first that reduce a suspicion timeout to its minimum (Lifeguard's
 /// K).
 const CONFIRMATIONS: usize = MAX_ACCUSERS - 1;
-/// Minimum number of probe intervals without incoming packets before the local node considers
-/// itself isolated.
-const MIN_ISOLATION_PROBES: u32 = 4;
 /// Limits how much a suspicion is shortened because the suspect was already silent during the probe
 /// (R13). The limit is `pause_tolerance` divided by this value.
 const SILENCE_CREDIT_DIVISOR: u32 = 2;
@@ -65,6 +62,24 @@ impl<A: Address, B: Limits> FailureDetector<A, B> {
     ) -> AckTimeout {
         let time = self.rtt_estimator.ack_timeout(path_rtt, config.ack_timeout_range());
         AckTimeout { timeout: self.health.scale_timeout(time.timeout), ..time }
+    }
+
+    /// Returns how long to wait for an ack from a member that may be much farther away than those
+    /// measured so far.
+    pub(crate) fn any_member_ack_timeout(&self, config: &ValidatedConfig) -> Duration {
+        let typical = self.rtt_estimator.ack_timeout(None, config.ack_timeout_range());
+        typical.timeout.max(config.probe_timeout)
+    }
+
+    /// Returns how long to wait for the ack that would contradict another member's suspicion (R16).
+    /// There is only one ping, so an estimate from the suspect's subnet is not good enough.
+    pub(crate) fn confirmation_timeout(
+        &self,
+        suspect: &MemberRecord<A>,
+        config: &ValidatedConfig,
+    ) -> Duration {
+        let timeout = self.ack_timeout(suspect, config).timeout;
+        if suspect.rtt.is_some() { timeout } else { timeout.max(config.probe_timeout) }
     }
 
     /// Returns how long one round of indirect probes (ping-reqs) waits for its relays to respond
@@ -120,11 +135,6 @@ impl<A: Address, B: Limits> FailureDetector<A, B> {
             .min(config.pause_tolerance.div_by(SILENCE_CREDIT_DIVISOR))
     }
 
-    /// Returns the longest suspicion timeout of any member.
-    fn max_suspicion_timeout(&self, config: &ValidatedConfig) -> Duration {
-        suspicion_timeouts(self.ack_timeout_for_rtt(None, config), config).max_timeout()
-    }
-
     /// Returns when to start the final verification pings to a suspect (R8).
     pub(crate) fn suspect_verification_start<S: Storage<Limits = B>>(
         &self,
@@ -168,40 +178,6 @@ impl<A: Address, B: Limits> FailureDetector<A, B> {
             true => timeout,
             false => timeout.saturating_add(config.non_accuser_timeout_extension(members)),
         }
-    }
-
-    /// Returns whether the local node has received no packet from a live member for longer than the
-    /// longest suspicion timeout (R4).
-    pub(crate) fn is_isolated(
-        &self,
-        members: usize,
-        config: &ValidatedConfig,
-        now: Instant,
-    ) -> bool {
-        let (silence, probes) = (self.time_since_last_contact(now), MIN_ISOLATION_PROBES);
-        members > 1
-            && silence > config.probe_interval.saturating_mul(probes)
-            && silence > self.max_suspicion_timeout(config)
-    }
-
-    /// Returns whether a failed probe may raise a suspicion even though no relay responded. This
-    /// exception to R4 applies once the local node has received no packets for a long time. The
-    /// required time grows with the cluster size: the more members there are, the less likely it is
-    /// that all of them have failed, and the more likely that the local node cannot receive
-    /// packets.
-    pub(crate) fn may_suspect_without_nacks(
-        &self,
-        members: usize,
-        config: &ValidatedConfig,
-        now: Instant,
-    ) -> bool {
-        let others = u32::try_from(members.saturating_sub(1)).unwrap_or(u32::MAX);
-        self.time_since_last_contact(now)
-            > self.max_suspicion_timeout(config).saturating_mul(others)
-    }
-
-    fn time_since_last_contact(&self, now: Instant) -> Duration {
-        now.duration_since(self.last_contact_at)
     }
 }
 

@@ -5,7 +5,7 @@ use crate::event::Event;
 use crate::storage::{RowIndex, Storage};
 use crate::time::Instant;
 
-use super::{LOCAL, MemberTable, Row, RowMut};
+use super::{Doubt, LOCAL, MemberTable, Row, RowMut};
 
 /// Maximum number of recent tombstones that are requeued for gossip at a time.
 const MAX_REGOSSIPED_TOMBSTONES: usize = 4;
@@ -24,6 +24,10 @@ impl<A: Address, S: Storage> MemberTable<A, S> {
             change(&mut row);
         }
         self.update_indexes(row, hash_before);
+    }
+
+    pub(crate) fn set_doubt(&mut self, row: u32, doubt: Doubt) {
+        self.modify_local_only_state(row, &|member| member.active.doubt = doubt);
     }
 
     /// Sets the deadline of a row, replacing any previous deadline.
@@ -164,7 +168,11 @@ impl<A: Address, S: Storage> MemberTable<A, S> {
 
     fn next_event(&mut self, row: u32) -> Option<Event<A>> {
         let RowMut { record, active } = self.row_mut(row)?;
-        active.reported.next_event(record.id, record.visible_status(), record.generation)
+        active.reported.next_event(
+            record.id,
+            record.visible_status_with(active.doubt),
+            record.generation,
+        )
     }
 
     /// Returns a mutable view of a row. The caller must update the queues and indexes after

@@ -162,6 +162,30 @@ impl<A: Address, S: Storage> MemberTable<A, S> {
         rows.filter_map(|row| self.row(row.get()))
     }
 
+    /// Returns the row index and ID of the first member, other than the local node, that has a sort
+    /// key of at least `key` and satisfies `filter`. This may scan the whole table.
+    pub(crate) fn next_matching_peer(
+        &self,
+        key: u64,
+        filter: &dyn Fn(&Row<'_, A>) -> bool,
+    ) -> Option<(u32, NodeId)> {
+        self.row_indices_from_sort_key(key).find_map(|index| {
+            let row = self.row(index)?;
+            (index != LOCAL && filter(&row)).then_some((index, row.id))
+        })
+    }
+
+    /// Counts the live members other than the local node that satisfy `filter`, stopping at
+    /// `max_count`.
+    pub(crate) fn count_matching_live_peers(
+        &self,
+        max_count: usize,
+        filter: &dyn Fn(&Row<'_, A>) -> bool,
+    ) -> usize {
+        let live = self.probe_list.live_rows().iter().filter_map(|row| self.row(row.get()));
+        live.filter(filter).take(max_count).count()
+    }
+
     /// Returns the row index of the live member that comes `steps` positions after the local node
     /// in sort key order, wrapping around at the end. Returns `None` if that row is the local node
     /// itself.

@@ -173,8 +173,9 @@ impl<A: Address, S: Storage> Node<A, S> {
             return;
         }
         let interval = self.detector.ack_timeout_for_rtt(None, &self.config).timeout.div_by(2);
+        let max_rtt = self.detector.any_member_ack_timeout(&self.config);
         while self.outbox.can_fit(1)
-            && let Some(step) = self.contacts.validations.poll_action(interval, self.now)
+            && let Some(step) = self.contacts.validations.poll_action(interval, max_rtt, self.now)
         {
             match step {
                 ValidationAction::Ping { advertisement, target, seq } => {
@@ -185,13 +186,18 @@ impl<A: Address, S: Storage> Node<A, S> {
                     advertised,
                     join,
                     observed,
+                    generation,
                     ..
                 }) => {
                     // If a lost peer had this address, a NAT may still route the pings to its old
                     // process. Further pings would keep that mapping alive, so the failure is
                     // cached until the quiet period ends. See `docs/decisions/040-stale-flows.md`.
-                    // A packet from the address itself rules this out: the pings were just lost.
+                    // If the packet came from that address, or from the process that was lost, the
+                    // pings were just lost too.
+                    let is_same_process = self.table.is_at_address(id, advertised)
+                        && self.table.find_record(id).is_some_and(|it| it.generation == generation);
                     if advertised != observed
+                        && !is_same_process
                         && let Some(end) =
                             self.contacts.lost_peers.start_quiet_period(advertised, self.now)
                     {

@@ -341,8 +341,12 @@ impl<A: Address, S: Storage> Node<A, S> {
     }
 
     fn close_sync_session(&mut self, seq: u32) {
+        let covers_whole_table = self.sync.sessions.covers_whole_table();
         let ended =
             self.sync.sessions.finish_session(seq, self.sync_backoff(), &mut self.rng, self.now);
+        if covers_whole_table {
+            self.record_table_synced();
+        }
         match ended {
             CombinedSyncOutcome::Empty => self.stats.syncs_empty.inc(),
             CombinedSyncOutcome::Failed => self.stats.syncs_timed_out.inc(),

@@ -39,14 +39,18 @@ impl<A: Address, S: Storage> Node<A, S> {
     pub(super) fn handle_digest_result(&mut self, ack: &Ack, context: &PacketContext<'_, A>) {
         match ack.digest_result {
             DigestComparison::NotCompared => {}
-            DigestComparison::Equal => {
-                self.sync.sessions.record_digest_match(self.config.min_sync_delay)
-            }
+            DigestComparison::Equal => self.handle_digest_match(),
             DigestComparison::Differs { digest, cookie } => {
                 self.compare_digest(digest, ack.seq, Some(context.sync_peer(cookie)));
                 self.regossip_tombstones_to_sender(context);
             }
         }
+    }
+
+    /// Handles the finding that a peer's table equals the local one.
+    pub(super) fn handle_digest_match(&mut self) {
+        self.sync.sessions.record_digest_match(self.config.min_sync_delay);
+        self.record_table_synced();
     }
 
     /// Gossips recent tombstones again to a peer whose digest differs. The peer may have missed a
@@ -59,7 +63,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         let is_requeued = self.table.regossip_recent_tombstones(|row| {
             let is_confirmed = row.status() == Status::Left || row.accusers().count() > 0;
             (is_confirmed || !can_reconcile)
-                && !row.is_death_withheld()
+                && !row.is_presumed_dead()
                 && now.duration_since(row.since) < window
         });
         if is_requeued {
@@ -75,9 +79,10 @@ impl<A: Address, S: Storage> Node<A, S> {
     pub(super) fn compare_digest(&mut self, theirs: Digest, seq: u32, peer: Option<SyncPeer<A>>) {
         let Some(ours) = self.digest(seq) else { return };
         if ours == theirs {
-            return self.sync.sessions.record_digest_match(self.config.min_sync_delay);
+            return self.handle_digest_match();
         }
         self.stats.digest_mismatches.inc();
+        self.expect_peer_table(theirs.members);
         let difference = DigestDifference::between(ours, theirs, HashHalf::for_seq(seq));
         let is_persistent = self.sync.sessions.record_digest_mismatch(
             difference,
@@ -95,6 +100,14 @@ impl<A: Address, S: Storage> Node<A, S> {
         };
         if !is_persistent && !is_urgent {
             return;
+        }
+        // A pull lists no dead members, so a node that cannot reconcile looks for them itself.
+        let may_list_dead = is_persistent && peer.is_some() && ours.members > theirs.members;
+        if may_list_dead
+            && !self.sync.reply.supports_reconciliation()
+            && self.sync.sessions.may_start_session(self.now)
+        {
+            self.start_sweep();
         }
         if let Some(peer) = peer.or_else(|| self.random_sync_peer()) {
             self.maybe_start_sync(peer, theirs.members);

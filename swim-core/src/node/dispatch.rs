@@ -1,7 +1,7 @@
 //! Dispatches each incoming message to its handler, and handles pings and acks.
 //!
 //! This file is meant to be read alongside the papers. "SWIM" is Das, Gupta, Motivala (DSN 2002),
-//! and "Lifeguard" is Dadgar, Phillips, Currey (DSN 2018). R1 to R14 are this project's own rules;
+//! and "Lifeguard" is Dadgar, Phillips, Currey (DSN 2018). R1 to R17 are this project's own rules;
 //! see [`detector`](crate::detector).
 //!
 //! Two kinds of messages are handled before dispatch. A `JoinReject` is accepted before the cluster
@@ -116,7 +116,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         }
         match ping.digest {
             Some(_) if digest_result == DigestComparison::Equal => {
-                self.sync.sessions.record_digest_match(self.config.min_sync_delay);
+                self.handle_digest_match();
             }
             Some(digest) => {
                 let is_member = trust >= SourceTrust::Member;
@@ -258,8 +258,7 @@ impl<A: Address, S: Storage> Node<A, S> {
             && context.sender_id_if_needs_correction(known, false).is_some();
         if let Some(known) = known.filter(|_| is_outdated) {
             let seq = self.random_seq();
-            let ping =
-                Ping { seq, target, known_state: self.target_state_for_ping(&known), digest: None };
+            let ping = Ping { seq, target, known_state: Some(known.into()), digest: None };
             let max_len = self.source_trust(context).max_reply_len(context);
             self.enqueue(OutgoingPacket {
                 max_len,
@@ -290,9 +289,10 @@ impl<A: Address, S: Storage> Node<A, S> {
             // R8: the suspect acked one of the verification pings that are sent before it is
             // declared dead.
             self.restart_suspicion(sender);
-        } else {
-            self.handle_non_probe_ack(ack, context);
+        } else if !self.handle_sweep_ack(seq, sender) {
+            return self.handle_non_probe_ack(ack, context);
         }
+        self.record_contact(context);
     }
 
     /// Handles an ack to a ping that was not sent for failure detection.
@@ -305,6 +305,7 @@ impl<A: Address, S: Storage> Node<A, S> {
             if self.local.lifecycle == Lifecycle::Leaving {
                 return self.send_local_record(context.from, None);
             }
+            self.record_contact(context);
             // After a partition, each side is missing the updates that the other side has seen.
             self.sync.sessions.record_rows_from_inbound_sync(
                 usize::MAX,
@@ -357,7 +358,7 @@ impl<A: Address, S: Storage> Node<A, S> {
             // Lifeguard IV-A: a successful probe improves the local health.
             self.detector.health.improve();
         }
-        self.recheck_withheld_members();
+        self.count_acked_probe();
         // An ack forwarded by a relay may come from the previous process of a restarted member.
         if acked.ack_source != AckSource::Relay
             || self.unchanged_target_record(acked.target).is_some()

@@ -13,7 +13,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     ///
     /// Suspect and sleeping members are excluded. [Unstable](Member::is_unstable) members are
     /// excluded too, but only up to a quarter of the list; see [`HealthFilter`]. The result can
-    /// change with any event about a member or about this node's isolation.
+    /// change with any event about a member .
     ///
     /// ```
     /// # use swim_protocol::{Node, storage::Storage};
@@ -36,8 +36,7 @@ impl<A: Address, S: Storage> Node<A, S> {
 
     /// Classifies the health of a member for use with a [`HealthFilter`].
     pub fn health(&self, member: &Member<'_, A>) -> MemberHealth {
-        let keep_suspects = self.is_withholding_deaths();
-        MemberHealth::new(member.status, member.asleep, member.is_unstable(), keep_suspects)
+        MemberHealth::new(member.status, member.asleep, member.is_unstable(), member.withheld)
     }
 
     /// Counts an acked probe as evidence that this node is stable, or as evidence of instability if
@@ -45,7 +44,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     pub(super) fn record_acked_probe(&mut self, acked: MatchedProbeAck) {
         let limit = self.config.probe_timeout;
         let is_slow = matches!(acked.ack_source, AckSource::Target(Some(took)) if took > limit);
-        if !is_slow && !acked.has_first_stage_failed {
+        if !is_slow && !acked.was_first_stage_silent {
             return self.record_good_probe();
         }
         // A late ack from an unstable member says nothing about this node's own health.

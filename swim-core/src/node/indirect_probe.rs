@@ -3,7 +3,7 @@
 
 use crate::address::Address;
 use crate::detector::relayed_probes::{RelayAction, RelayTiming, RelayedProbe};
-use crate::member::NodeId;
+use crate::member::{NodeId, Status};
 use crate::node::outbox::OutgoingPacket;
 use crate::storage::{Counter, List, Storage};
 use crate::time::Duration;
@@ -29,6 +29,13 @@ impl<A: Address, S: Storage> Node<A, S> {
         }
         if self.local.sleep.is_asleep() {
             return self.stats.relays_rejected.inc();
+        }
+        // The requester has missed a leave, and a nack would make it report a death.
+        if let Some(row) = self.table.find_record(target)
+            && row.status() == Status::Left
+            && known_state.is_some_and(|it| it.incarnation.serial_cmp(row.incarnation).is_le())
+        {
+            return self.reply_with_record(target, context);
         }
         let corrected = self.correct_outdated_requester(&request, context);
         if self.table.find_row(target).is_some_and(|row| row.is_asleep()) {
@@ -230,6 +237,7 @@ impl<A: Address, S: Storage> Node<A, S> {
             probe.host_responded = true;
         }
         self.stats.nacks_received.inc();
+        self.record_contact(context);
         self.detector.witnesses.record_response(sender);
         self.declare_dead_if_unreachable(target);
     }

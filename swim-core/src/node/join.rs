@@ -35,7 +35,10 @@ impl<A: Address, S: Storage> Node<A, S> {
             return self.reject_join(join, context, RejectReason::TableFull);
         }
         self.stats.welcomes_sent.inc();
-        let members = self.reported_live_count();
+        if context.row.is_none() {
+            self.expect_one_more_member();
+        }
+        let members = self.cluster_size_for_welcome(known.is_some_and(|it| it.status.is_live()));
         let cookie = self.crypto.secret.address_cookie(context.from, self.now);
         let welcome = Welcome { seq: join.seq, members, cookie };
         let subject = context.sender_id_if_needs_correction(known, is_superseded);
@@ -68,6 +71,8 @@ impl<A: Address, S: Storage> Node<A, S> {
         {
             return;
         }
+        self.record_contact(context);
+        self.expect_seed_table(members, context.row.is_none());
         if self.sync.sessions.may_start_session(self.now) {
             self.maybe_start_sync(context.sync_peer(cookie), members);
         } else {

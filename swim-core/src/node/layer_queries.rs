@@ -62,6 +62,9 @@ pub trait Members {
     /// Returns whether the table holds every member of the cluster.
     fn is_complete(&self) -> bool;
 
+    /// Returns whether the node has received the member list. See [`Node::is_synchronized`].
+    fn is_synchronized(&self) -> bool;
+
     /// Returns whether a member has proven that it receives packets at its current address, by
     /// acking a ping from this node or echoing a [cookie](Self::check_cookie) that was sent there.
     /// An unverified member may be fake, because any node can announce one.
@@ -116,6 +119,10 @@ impl<A: Address, S: Storage> Members for Node<A, S> {
 
     fn is_complete(&self) -> bool {
         !self.is_leaf()
+    }
+
+    fn is_synchronized(&self) -> bool {
+        Self::is_synchronized(self)
     }
 
     fn is_verified(&self, id: NodeId) -> bool {

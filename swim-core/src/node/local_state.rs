@@ -5,6 +5,7 @@ use core::time::Duration;
 use crate::member::{Incarnation, NodeId};
 use crate::time::Instant;
 
+use super::initial_sync::InitialSync;
 use super::isolation::IsolationTracker;
 use super::partial_view::PartialViewState;
 use super::sleep_state::SleepState;
@@ -87,6 +88,7 @@ pub(super) struct LocalNodeState {
     pub sleep: SleepState,
     pub leaf: PartialViewState,
     pub isolation: IsolationTracker,
+    pub initial_sync: InitialSync,
 }
 
 impl LocalNodeState {
@@ -101,7 +103,8 @@ impl LocalNodeState {
             has_leave_event: false,
             sleep: SleepState::default(),
             leaf: PartialViewState::new(replace_at),
-            isolation: IsolationTracker::new(),
+            isolation: IsolationTracker::default(),
+            initial_sync: InitialSync::NotStarted,
         }
     }
 }

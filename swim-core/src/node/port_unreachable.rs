@@ -36,7 +36,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         self.advance_clock(now);
         // Do not use an untrusted error even as a hint. A forged error would end probe stages early
         // and exclude relays whose responses are needed to raise a suspicion (R4).
-        if self.config.distrust_icmp || !self.supports_icmp_errors() {
+        if self.config.distrust_icmp {
             return self.stats.port_unreachable_unverified.inc();
         }
         // If packets are encrypted, an attacker can forge this error but not an ack, so wait for
@@ -174,9 +174,6 @@ impl<A: Address, S: Storage> Node<A, S> {
     /// encrypted, this node therefore waits for the ack timeout first. Without encryption, waiting
     /// gains nothing, because acks could be forged as well.
     pub(super) fn declare_dead_if_unreachable(&mut self, target: RecordVersion) -> bool {
-        if !self.supports_icmp_errors() {
-            return false;
-        }
         let local = Accuser::from(self.id());
         let Some(probe) = self.detector.prober.find_active_mut(target) else { return false };
         let Some(accusers) = probe.port_unreachable_accusers(local) else { return false };
@@ -215,10 +212,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         // An attacker can send an invalid datagram from a spoofed address without seeing any
         // traffic, so it counts as evidence only if this node accepts cleartext. In that case the
         // attacker gains nothing, because it could also report the member's death directly.
-        if !self.supports_icmp_errors()
-            || self.crypto.packets.requires_encryption()
-            || self.config.distrust_icmp
-        {
+        if self.crypto.packets.requires_encryption() || self.config.distrust_icmp {
             return;
         }
         // Only these errors indicate another program. The member itself can cause the others, for
@@ -247,9 +241,6 @@ impl<A: Address, S: Storage> Node<A, S> {
         sender: NodeId,
         from: A,
     ) -> bool {
-        if !self.supports_icmp_errors() {
-            return false;
-        }
         let Some(probe) = self.detector.prober.find_by_seq_mut(seq) else { return false };
         if probe.target.id == sender || !self.table.is_at_address(probe.target.id, from) {
             return false;

@@ -7,13 +7,13 @@ use crate::detector::probe_state::{
 };
 use crate::detector::timeouts::extra_wait_if_unstable;
 use crate::member::{Accuser, NodeId, RecordVersion, Status};
-use crate::members::MemberRecord;
+use crate::members::{Doubt, MemberRecord};
 use crate::merge::{Accusers, MemberState};
 use crate::node::decision::Decision;
 use crate::node::outbox::{OutgoingPacket, PacketContentKind};
 use crate::storage::{Counter, List, Storage};
 use crate::time::Duration;
-use crate::wire::{KnownTargetState, Message, Ping, PingRequest, Update};
+use crate::wire::{Message, Ping, PingRequest, Update};
 
 use super::Node;
 
@@ -54,7 +54,7 @@ impl<A: Address, S: Storage> Node<A, S> {
             return self.record_good_probe();
         };
         let timeout = self.detector.ack_timeout(&row, &self.config).timeout;
-        let (target, known_state) = (record_id.id, self.target_state_for_ping(&row.state()));
+        let (target, known_state) = (record_id.id, Some(row.state().into()));
         let probe_seq = self.random_seq();
         if !self.detector.prober.add(Probe::new((record_id, probe_seq), timeout, self.now)) {
             return self.stats.probes_skipped.inc();
@@ -74,7 +74,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         let (Some(address), Some(record_id)) = (row.address(), row.record_version()) else {
             return false;
         };
-        let known_state = self.target_state_for_ping(&row.state());
+        let known_state = Some(row.state().into());
         let probe_seq = self.derive_ping_seq(target, self.now);
         let probe = Probe::new((record_id, probe_seq), timeout, self.now);
         if !self.detector.prober.add_unscheduled(probe) {
@@ -93,9 +93,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     /// an unstable member only if its host responds, so that a host crash is detected as quickly as
     /// for any other member.
     fn ping_host_if_target_unstable(&mut self, address: A, target: NodeId, seq: u32) {
-        if self.supports_icmp_errors()
-            && self.table.find_record(target).is_some_and(MemberRecord::is_unstable)
-        {
+        if self.table.find_record(target).is_some_and(MemberRecord::is_unstable) {
             self.ping_closed_port(address, target, seq);
         }
     }
@@ -121,14 +119,6 @@ impl<A: Address, S: Storage> Node<A, S> {
         true
     }
 
-    /// Returns the state that a ping reports to its target so that the target can refute it
-    /// (Lifeguard section IV-C). An isolated node does not report suspicions or deaths.
-    pub(super) fn target_state_for_ping(&self, state: &MemberState) -> Option<KnownTargetState> {
-        let MemberState { incarnation, status, .. } = *state;
-        let reported = status == Status::Alive || !self.are_all_members_silent();
-        reported.then_some(KnownTargetState { incarnation, status })
-    }
-
     /// Starts the next stage of a probe after an ack timeout. Asks relays to ping the target (SWIM
     /// section 3.1), pings the target again (R3), and pings a closed port on its host (R14).
     fn start_indirect_probe_stage(&mut self, target: RecordVersion, seq: u32) {
@@ -138,15 +128,13 @@ impl<A: Address, S: Storage> Node<A, S> {
         let target = target.id;
         let Some(row) = self.table.find_row(target) else { return };
         let Some(address) = row.address() else { return };
-        let known_state = self.target_state_for_ping(&row.state());
+        let known_state = Some(row.state().into());
         let ping = Message::Ping(Ping { seq, target, known_state, digest: None });
-        if self.supports_icmp_errors()
-            && self.detector.prober.postpone_probe_stage(
-                seq,
-                extra_wait_if_unstable(&row, &self.config),
-                self.now,
-            )
-        {
+        if self.detector.prober.postpone_probe_stage(
+            seq,
+            extra_wait_if_unstable(&row, &self.config),
+            self.now,
+        ) {
             // Ping again, because otherwise one lost packet would leave the target nothing to ack
             // during the extended wait.
             return self.send_message(address, ping);
@@ -165,7 +153,7 @@ impl<A: Address, S: Storage> Node<A, S> {
             probe.is_address_reused = true;
         } else if has_host {
             probe.host_responded = true;
-        } else if probe.needs_closed_port_ping() && self.supports_icmp_errors() {
+        } else if probe.needs_closed_port_ping() {
             self.ping_closed_port(address, target, seq);
         }
         if !relays.is_empty() && is_first_stage_seq(seq) {
@@ -197,7 +185,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     }
 
     /// Handles a probe that got no ack by suspecting its target. If no relay responded either, this
-    /// node's own network may be at fault, so the target is not necessarily suspected (R4).
+    /// node's own network may be at fault, so the target is not suspected (R4).
     fn handle_probe_failure(&mut self, target: RecordVersion, failure: ProbeFailure) {
         if self.restart_probe_if_outdated(target) {
             return;
@@ -208,9 +196,10 @@ impl<A: Address, S: Storage> Node<A, S> {
             self.detector.health.worsen();
             self.record_bad_local_probe();
         }
-        let members = self.table.live_count();
-        let withheld = relays_silent
-            && !self.detector.may_suspect_without_nacks(members, &self.config, self.now);
+        if self.table.find_record(target.id).is_some_and(|row| row.status() == Status::Alive) {
+            self.count_failed_probe();
+        }
+        let withheld = relays_silent || self.is_isolated();
         self.log_decision(|node| Decision::ProbeFailed {
             member: target.id,
             relays: failure.relays_requested,
@@ -228,46 +217,50 @@ impl<A: Address, S: Storage> Node<A, S> {
         if failure.host_responded {
             accusers.insert(Accuser::HOST_RESPONDED);
         }
-        self.mark_suspect(
-            target,
-            accusers,
-            self.detector.suspicion_timeout_reduction(&failure, &self.config),
-        );
+        let credit = self.detector.suspicion_timeout_reduction(&failure, &self.config);
+        if let Some(address) = self.mark_suspect(target, accusers, credit) {
+            // R7: notify the suspect directly.
+            let subject = Some(target.id);
+            self.enqueue(OutgoingPacket { subject, ..OutgoingPacket::gossip(address, target.id) });
+        }
     }
 
-    /// Marks the target of a probe as suspect and notifies it directly (R7). The suspicion is
-    /// treated as if it had started `credit` earlier (R13). Does nothing if the target's record has
-    /// changed since the probe began, or if this node knows its address only from an earlier
-    /// incarnation.
-    fn mark_suspect(&mut self, target: RecordVersion, accusers: Accusers, credit: Duration) {
-        let row = self
-            .unchanged_target_record(target)
-            .filter(|row| row.incarnation == target.incarnation);
-        let Some(row) = row else { return };
-        let RecordVersion { id: target, incarnation, .. } = target;
+    /// Marks a member that did not ack as suspect, and returns its address. The suspicion is
+    /// treated as if it had started `credit` earlier (R13). Returns `None` and does nothing if the
+    /// member's record has changed since the first ping, or if this node knows its address only
+    /// from an earlier incarnation.
+    pub(super) fn mark_suspect(
+        &mut self,
+        target: RecordVersion,
+        accusers: Accusers,
+        credit: Duration,
+    ) -> Option<A> {
+        let row = self.unchanged_target_record(target)?;
+        if row.incarnation != target.incarnation {
+            return None;
+        }
+        let address = row.address();
         let alive_since = (row.status() == Status::Alive).then_some(row.since);
-        if alive_since.is_some() {
-            self.stats.suspicions_raised.inc();
-        }
-        let state = MemberState { incarnation, status: Status::Suspect, accusers };
-        let should_gossip = !self.are_all_members_silent();
-        self.merge_update(&Update::from_state(target, state), self.address(), should_gossip);
-        if let Some(row) = self.find_suspect(target) {
-            let silent_since = self.now.saturating_sub(credit);
-            self.table.modify_local_only_state(row, &|suspect| {
-                suspect.active.verification.record_local_accusation();
-                if let Some(alive_since) = alive_since {
-                    suspect.record.since = silent_since.max(alive_since);
-                }
-            });
-            self.update_suspicion_deadline(row);
-        }
-        let address = self.table.find_record(target).and_then(|row| row.address());
-        if let Some(to) = address.filter(|_| should_gossip) {
-            self.enqueue(OutgoingPacket {
-                subject: Some(target),
-                ..OutgoingPacket::gossip(to, target)
-            });
-        }
+        self.stats.suspicions_raised.inc_if(alive_since.is_some());
+        let state =
+            MemberState { incarnation: target.incarnation, status: Status::Suspect, accusers };
+        self.merge_update(&Update::from_state(target.id, state), self.address(), true);
+        let row = self.find_suspect(target.id)?;
+        let silent_since = self.now.saturating_sub(credit);
+        self.table.modify_local_only_state(row, &|suspect| {
+            suspect.active.doubt = Doubt::None;
+            suspect.active.verification.record_local_accusation();
+            if let Some(alive_since) = alive_since {
+                suspect.record.since = silent_since.max(alive_since);
+            }
+        });
+        self.update_suspicion_deadline(row);
+        address
+    }
+
+    /// Cancels all probes and any sweep, because this node was not running to receive their acks.
+    pub(super) fn cancel_all_probes(&mut self) {
+        self.stats.probes_discarded.inc_by(self.detector.cancel_all_probes(self.now));
+        self.stop_sweep();
     }
 }

@@ -121,6 +121,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         let is_first = self.contacts.lost_peers.is_empty();
         let added = self.contacts.lost_peers.add_saved_peer(id, address, now);
         if added && is_first {
+            self.expect_peer_table(self.reported_live_count().saturating_add(1));
             self.start_reconnect_burst();
         }
         added
@@ -184,8 +185,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         let possible = !self.config.reconnect_interval.is_zero()
             && (self.table.has_tombstones()
                 || !self.contacts.seeds.is_empty()
-                || !self.contacts.lost_peers.is_empty()
-                || self.are_all_members_silent());
+                || !self.contacts.lost_peers.is_empty());
         if possible { self.contacts.reconnect.next_at } else { Instant::MAX }
     }
 
@@ -201,8 +201,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         self.stats.lost_peers_expired.inc_by(expired);
         self.schedule_reconnect();
         // Pick the last acked member only half of the time, because it may have failed.
-        if self.are_all_members_silent() && self.rng.below(2) == 0 && self.ping_last_acked_member()
-        {
+        if self.is_isolated() && self.rng.below(2) == 0 && self.ping_last_acked_member() {
             return;
         }
         // Start with a random kind of target, and try the next kind if there is no node to ping.
@@ -220,7 +219,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     }
 
     fn schedule_reconnect(&mut self) {
-        let has_contact = !self.is_alone() && !self.are_all_members_silent();
+        let has_contact = !self.is_alone() && !self.is_isolated();
         if self.contacts.reconnect.take_burst_ping() || !has_contact {
             let delays = (self.config.min_join_retry, self.config.max_join_retry);
             self.contacts.reconnect.back_off(delays, &mut self.rng, self.now);
@@ -252,12 +251,12 @@ impl<A: Address, S: Storage> Node<A, S> {
     fn ping_random_dead_member(&mut self) -> bool {
         let (lost, now) = (&self.contacts.lost_peers, self.now);
         let tombstone_timeout = self.tombstone_timeout();
-        // Skip old rows whose death is withheld. Those rows never expire, and pinging them forever
-        // would keep stale NAT mappings alive. Only pings to lost peers pause to let such mappings
-        // time out.
+        // Skip old presumed deaths. They do not expire during an isolation, and pinging them
+        // forever would keep stale NAT mappings alive. Only pings to lost peers pause to let such
+        // mappings time out.
         let dead = self.table.pick_random_tombstone(&mut self.rng, |row| {
             row.status() == Status::Dead
-                && !(row.is_death_withheld() && now.duration_since(row.since) > tombstone_timeout)
+                && !(row.is_presumed_dead() && now.duration_since(row.since) > tombstone_timeout)
                 && !row.may_be_spoofed()
                 && row.address().is_some_and(|address| !lost.is_in_quiet_period(address, now))
         });

@@ -81,7 +81,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     /// Restarts probes, suspicions and syncs, as after a stall (R12). Unlike a stall, an announced
     /// sleep does not extend the grace period.
     fn resume_after_sleep(&mut self) {
-        self.stats.probes_discarded.inc_by(self.detector.cancel_all_probes(self.now));
+        self.cancel_all_probes();
         self.detector.stall.record_planned_pause(self.now);
         self.detector.prober.schedule_next(self.config.probe_interval, self.now);
         self.sync.sessions.record_rows_from_inbound_sync(
@@ -96,7 +96,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     pub(super) fn fall_asleep_if_announced(&mut self) {
         if self.local.sleep.try_fall_asleep(self.is_local_record_disseminated(), self.now) {
             self.stats.sleeps.inc();
-            self.stats.probes_discarded.inc_by(self.detector.cancel_all_probes(self.now));
+            self.cancel_all_probes();
         }
     }
 

@@ -31,7 +31,7 @@ impl<A: Address, S: Storage> Node<A, S> {
             self.contacts.id_conflict.record_long_stall(now);
         }
         self.log_decision(|_| Decision::Stalled { lateness: lateness.into() });
-        self.stats.probes_discarded.inc_by(self.detector.cancel_all_probes(now));
+        self.cancel_all_probes();
         self.detector.health.worsen();
         // Request a grace period (a minimum suspicion timeout) 25% longer than the stall. Short
         // stalls need none, because the regular suspicion timeout already covers them.

@@ -41,9 +41,6 @@ impl<A: Address, S: Storage> Node<A, S> {
         if self.local.sleep.is_asleep() {
             return;
         }
-        if self.local.lifecycle == Lifecycle::Alive {
-            self.detect_isolation();
-        }
         self.run_member_timers();
         self.run_relayed_probe_timers();
         match self.local.lifecycle {
@@ -57,6 +54,8 @@ impl<A: Address, S: Storage> Node<A, S> {
                 self.finish_leave_if_announced();
             }
             Lifecycle::Alive => {
+                self.run_sweep_timer();
+                self.run_isolation_timers();
                 self.step_probe();
                 self.gossip_if_due();
                 self.run_sync_timers();
@@ -86,6 +85,8 @@ impl<A: Address, S: Storage> Node<A, S> {
             Lifecycle::Leaving => always.min(self.local.leave_deadline).min(self.gossip_deadline()),
             Lifecycle::Alive => [
                 self.detector.prober.deadline(),
+                self.sweep_deadline(),
+                self.isolation_deadline(),
                 self.sync.sessions.deadline(),
                 self.gossip_deadline(),
                 self.reconnect_deadline(),

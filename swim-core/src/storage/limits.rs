@@ -66,12 +66,6 @@ pub trait Limits {
         &self,
         list: impl FnOnce() -> L,
     ) -> Self::Differences<T, L>;
-
-    /// Returns whether the driver can report [ICMP errors](crate::Node::handle_port_unreachable).
-    /// If it cannot, the node never declares a member dead because of such an error.
-    fn supports_icmp(&self) -> bool {
-        true
-    }
 }
 
 /// The capacity limits for a server: [`MAX_OUTBOX_LEN`], [`MAX_PROBES`], [`MAX_RELAYS`],

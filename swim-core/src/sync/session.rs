@@ -89,6 +89,7 @@ struct SyncTotals {
     rows_sent: usize,
     failed: bool,
     pulled: bool,
+    is_sliced: bool,
 }
 
 /// An action that the node must take for its sync sessions.
@@ -143,7 +144,7 @@ impl<A: Copy + PartialEq, B: Limits> SyncScheduler<A, B> {
             backoff: (delay),
             consecutive_failures: 0,
             pull_failed: false,
-            progress: SyncTotals { rows_received: 0, rows_sent: 0, failed: false, pulled: false },
+            progress: SyncTotals::default(),
         }
     }
 
@@ -201,6 +202,17 @@ impl<A: Copy + PartialEq, B: Limits> SyncScheduler<A, B> {
     /// can tell.
     pub(crate) fn is_in_sync(&self) -> bool {
         self.is_converged && self.mismatch_streak < MIN_MISMATCH_STREAK
+    }
+
+    /// Returns `true` if a session is running.
+    pub(crate) fn is_running(&self) -> bool {
+        !self.sessions.is_empty()
+    }
+
+    /// Returns `true` if the running sync covers the whole table of one peer, and has not failed.
+    /// Slices from several peers may all lack members.
+    pub(crate) fn covers_whole_table(&self) -> bool {
+        !self.progress.failed && !self.progress.is_sliced
     }
 
     /// Returns `true` if a digest mismatch may trigger a session at `now`.
@@ -274,6 +286,7 @@ impl<A: Copy + PartialEq, B: Limits> SyncScheduler<A, B> {
         let max_len = u16::MAX;
         let session = SyncSession { seq, peer, max_len, kind, deadline, attempts: 1 };
         self.progress.pulled |= matches!(kind, SyncKind::Pull { from, last, .. } if from != last);
+        self.progress.is_sliced |= self.is_running();
         self.sessions.push(session).is_ok().then_some(session)
     }
 
@@ -375,7 +388,7 @@ impl<A: Copy + PartialEq, B: Limits> SyncScheduler<A, B> {
         if !self.sessions.is_empty() {
             return CombinedSyncOutcome::StillRunning;
         }
-        let SyncTotals { rows_received, rows_sent, failed, pulled } =
+        let SyncTotals { rows_received, rows_sent, failed, pulled, .. } =
             core::mem::take(&mut self.progress);
         let doubled = self.backoff.saturating_mul(2);
         let has_diverged = rows_received >= MIN_ROWS_TO_DIVERGE;

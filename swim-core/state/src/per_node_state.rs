@@ -309,7 +309,9 @@ impl State {
         if self.is_synchronized() {
             return true;
         }
-        let peers = if !self.are_peers_unsynchronized(members, now) {
+        // A synchronized member may be in the part of the member list that has not arrived yet.
+        let awaits_members = seeds.joined > 0 && !members.is_synchronized();
+        let peers = if !self.are_peers_unsynchronized(members, now) || awaits_members {
             ClusterSyncStatus::MaybeSynchronized
         } else if members.next_after(self.id, LayerKind::State.capability()).is_some() {
             ClusterSyncStatus::Unsynchronized

@@ -22,9 +22,9 @@ fn verification(sent: &[Sent]) -> [Vec<(u64, u32)>; 2] {
 
 /// R8: these ping requests do not ask for a nack.
 #[test]
-fn an_unconfirmed_accuser_asks_another_member_with_each_ping() {
+fn a_node_asks_another_member_with_each_verification_ping() {
     let mut world = alone_with(idle(), &others(5));
-    world.gossip(A, &[accused(B, 0, &[C, D])]);
+    world.gossip(A, &[accused(B, 0, &[A, D])]);
     world.until(A, Event::MemberDead(id(B)));
     let sent = world.sent();
     let [pings, requests] = verification(&sent);
@@ -43,16 +43,6 @@ fn an_unconfirmed_accuser_asks_another_member_with_each_ping() {
         asked.len() > 1 && asked.iter().all(|member| [C, D, E, F].contains(member)),
         "{asked:?}"
     );
-}
-
-/// R8: a node that raised the suspicion has already asked relays during its probe.
-#[test]
-fn other_accusers_are_not_asked_again() {
-    let mut world = alone_with(idle(), &others(5));
-    world.gossip(A, &[accused(B, 0, &[A, C])]);
-    world.until(A, Event::MemberDead(id(B)));
-    let [pings, requests] = verification(&world.sent());
-    assert_eq!((pings.len(), requests.len()), (10, 0));
 }
 
 /// R8: other suspects may be unable to respond. If there are no other members, no request is sent.

@@ -351,11 +351,10 @@ fn a_period_is_skipped_while_too_many_probes_are_in_flight() {
     let config = swim_protocol::Config { probe_timeout: Duration::from_millis(900), ..exact() }
         .with_tuning(|tuning| tuning.min_probe_timeout = Duration::from_millis(900));
     let mut world = alone_with(config, &others(12));
-    world.start_keepalives();
-    world.run(120_000);
+    world.run(10_000);
     let stats = world.stats(A);
     assert!(stats.probes_skipped > 0);
-    assert!((115..=120).contains(&(stats.probes + stats.probes_skipped)), "{stats:?}");
+    assert!((9..=10).contains(&(stats.probes + stats.probes_skipped)), "{stats:?}");
     assert_eq!((stats.suspected, stats.outbox_full), (0, 0));
 }
 

@@ -205,6 +205,10 @@ impl<const MEMBERS: usize, const METADATA: usize> Twin<MEMBERS, METADATA> {
         both!(self, is_isolated())
     }
 
+    pub fn gossiped_status(&self, member: u16) -> Option<Status> {
+        both!(self, gossiped_status(id(member)))
+    }
+
     pub fn health_score(&self) -> u8 {
         both!(self, health_score())
     }
@@ -271,8 +275,6 @@ pub struct World<const MEMBERS: usize = 16, const METADATA: usize = 32> {
     /// Addresses whose host responds with port unreachable.
     closed_ports: BTreeSet<u16>,
     losses: Vec<LossFilter>,
-    /// The time of the next empty keepalive packet from `B`, if keepalives are enabled.
-    keepalive_at: Option<Instant>,
     in_flight: VecDeque<Sent>,
     sent: Vec<Sent>,
     events: BTreeMap<u16, Vec<Event<u16>>>,
@@ -312,7 +314,6 @@ impl<const MEMBERS: usize, const METADATA: usize> World<MEMBERS, METADATA> {
             stubs: BTreeSet::new(),
             closed_ports: BTreeSet::new(),
             losses: Vec::new(),
-            keepalive_at: None,
             in_flight: VecDeque::new(),
             sent: Vec::new(),
             events: BTreeMap::new(),
@@ -515,11 +516,6 @@ impl<const MEMBERS: usize, const METADATA: usize> World<MEMBERS, METADATA> {
         self.losses.push(Box::new(loss));
     }
 
-    /// Starts delivering an empty packet from member `B` to all nodes every second.
-    pub fn start_keepalives(&mut self) {
-        self.keepalive_at = Some(self.now);
-    }
-
     /// Delivers the packets in flight and advances virtual time by `millis`.
     pub fn run(&mut self, millis: u64) {
         let end = self.now.saturating_add(Duration::from_millis(millis));
@@ -579,13 +575,15 @@ impl<const MEMBERS: usize, const METADATA: usize> World<MEMBERS, METADATA> {
     }
 
     pub fn status(&self, node: u16, member: u16) -> Option<Status> {
-        self.nodes[&node].member(member).map(|member| member.status)
+        self.known(node, member).map(|(status, _)| status)
     }
 
-    /// Returns the status and incarnation of `member` in the table of `node`.
+    /// Returns the status and incarnation of `member` in the table of `node`. This includes a
+    /// suspicion that `node` has not reported to the application yet (R16).
     pub fn known(&self, node: u16, member: u16) -> Option<(Status, u32)> {
-        let member = self.nodes[&node].member(member)?;
-        Some((member.status, member.incarnation.number()))
+        let listed = self.nodes[&node].member(member)?;
+        let status = self.nodes[&node].gossiped_status(member).unwrap_or(listed.status);
+        Some((status, listed.incarnation.number()))
     }
 
     /// Delivers one packet or handles the next timers. Returns `false` if there is nothing to do
@@ -596,14 +594,10 @@ impl<const MEMBERS: usize, const METADATA: usize> World<MEMBERS, METADATA> {
             return true;
         }
         let timers = self.nodes.values().filter_map(|twin| twin.poll_timeout());
-        let next = timers.chain(self.keepalive_at).min();
+        let next = timers.min();
         let Some(due) = next.filter(|&due| due <= end) else { return false };
         self.now = self.now.max(due);
         let nodes: Vec<u16> = self.nodes.keys().copied().collect();
-        if self.keepalive_at.is_some_and(|at| at <= self.now) {
-            self.keepalive_at = Some(self.now.saturating_add(Duration::from_secs(1)));
-            nodes.iter().for_each(|&node| self.gossip_from(B, node, &[]));
-        }
         for node in nodes {
             self.fire_timers(node);
         }

@@ -21,6 +21,7 @@ fn a_new_live_member_is_reported_and_gossiped() {
 fn only_a_higher_incarnation_refutes_a_suspicion() {
     let mut world = alone_with(passive(), &[B, C, D]);
     world.gossip(A, &[suspect(B, 1, C)]);
+    world.until(A, Event::MemberSuspected(id(B)));
     assert_eq!(world.events(A), [Event::MemberSuspected(id(B))]);
     world.gossip(A, &[alive(B, 1)]);
     assert_eq!(world.known(A, B), Some((Status::Suspect, 1)));
@@ -157,6 +158,7 @@ fn the_same_accuser_twice_changes_nothing() {
     for _ in 0..8 {
         assert_eq!(world.poll_gossip(A).updates().len(), 1);
     }
+    world.run(0);
     let (since, due) = (world.node(A).member(B).unwrap().since, world.node(A).poll_timeout());
     world.run(10);
     world.gossip(A, &[suspect(B, 0, C)]);
@@ -241,7 +243,7 @@ fn dead_members_of_a_received_table_become_suspects() {
     assert_eq!(world.known(A, F), None, "the death of an unknown node");
     let events = world.events(A);
     let joins = events.iter().filter(|event| matches!(event, Event::MemberJoined(_))).count();
-    assert_eq!((joins, events.len()), (1, 4), "{events:?}");
+    assert_eq!((joins, events.len()), (1, 1), "suspicions wait for a ping: {events:?}");
     assert!(events.contains(&Event::MemberJoined(id(E))));
 }
 

@@ -226,7 +226,7 @@ fn a_refutation_piggybacks_on_every_ack_to_a_monitor_and_is_still_gossiped() {
 fn a_ping_to_a_suspect_is_long_enough_for_the_refutation() {
     let mut pair = Pair::new();
     let incarnation = pair.subject.incarnation().number();
-    let accusation = [suspect(B, incarnation, UNKNOWN_NODE)];
+    let accusation = [suspect(B, incarnation, A)];
     pair.forge(C, None, &accusation);
     let mut packet = forge(&header(C), None, &accusation);
     pair.subject.handle_datagram(C, &mut packet, pair.now).unwrap();

@@ -211,6 +211,7 @@ fn a_joining_node_adopts_suspicions_of_the_seed() {
     world.start(B);
     world.join(B, A);
     world.run(0);
+    world.run(world.config.probe_timeout.as_millis() as u64);
     let suspect = world.node(B).member(C).unwrap();
     assert_eq!((suspect.status, suspect.address), (Status::Suspect, Some(C)));
 }

@@ -372,14 +372,13 @@ fn without_a_nack_no_member_is_suspected_and_local_health_gets_worse() {
     assert_eq!((world.node(A).health_score(), world.events(A)), (1, vec![]));
 }
 
-/// R4: as long as some member sends packets, the node never suspects anyone, and its health score
-/// is capped at 8. The event repeats every five minutes.
+/// R4: until it is isolated, the node suspects no member, and its health score is capped at 8.
 #[test]
 fn a_node_that_receives_no_responses_suspects_no_member() {
-    let mut world = alone_with(exact(), &others(12));
-    world.start_keepalives();
+    let config = Config { pause_tolerance: Duration::from_secs(200), ..exact() };
+    let mut world = alone_with(config, &others(12));
     world.run(600_000);
-    assert_eq!(world.events(A), [Event::AllProbesFailing; 2]);
+    assert_eq!(world.events(A), [Event::AllProbesFailing; 2], "one every five minutes");
     assert_eq!((world.stats(A).suspected, world.node(A).health_score()), (0, 8));
 }
 

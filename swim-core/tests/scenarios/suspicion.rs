@@ -128,7 +128,6 @@ fn an_accuser_that_is_not_stored_still_waits_the_shorter_time() {
     world.sent();
     let died = world.until(A, Event::MemberDead(id(target)));
     assert_eq!(millis(suspected, died), MIN_TIMEOUT);
-    assert!(world.sent().iter().all(|sent| sent.request().is_none()), "it has accusers already");
 
     let mut world = alone_with(idle(), &others(12));
     assert_eq!(suspicion_duration(&mut world, &smaller), MIN_TIMEOUT + 800, "not an accuser");
@@ -269,6 +268,7 @@ fn an_ack_to_a_verification_extends_the_suspicion() {
     for acked in [0, 4, 9] {
         let mut world = six_members();
         world.gossip(A, &[accused(B, 0, &[C, D])]);
+        world.until(A, Event::MemberSuspected(id(B)));
         let ping = next_verification(&mut world, B);
         world.run(acked * PING_INTERVAL as u64 + 50);
         world.inject(A, B, ack(ping.ping().unwrap().seq), &[]).unwrap();
@@ -344,7 +344,7 @@ fn a_reported_death_of_a_live_member_is_a_suspicion() {
     let mut world = six_members();
     let start = world.now;
     world.gossip(A, &[dead(B, 0)]);
-    assert_eq!(world.events(A), [Event::MemberSuspected(id(B))]);
+    assert_eq!(world.status(A, B), Some(Status::Suspect));
     assert_eq!(world.stats(A).deaths_downgraded, 1);
     let told = world.poll_gossip(A);
     let accusation = told.about(B).expect("what is passed on");
@@ -474,15 +474,17 @@ fn a_death_is_accepted_from_two_live_members_and_not_from_unknown_nodes() {
     }
 }
 
-/// R11: a member that missed the gossip does not have to wait out a suspicion either.
+/// The ICMP errors may be old, and may have come from a firewall between two sides of a partition.
 #[test]
-fn a_death_in_a_received_table_is_accepted_if_several_members_confirm_it() {
+fn a_death_in_a_received_table_is_verified_even_if_several_members_confirm_it() {
     let mut world = six_members();
     world.run(NEW_MEMBER_WINDOW);
     let rows = [reported_dead(B, 0, &[C, D]), reported_dead(E, 0, &[C]), dead(F, 0)];
     world.inject(A, C, last_page(9), &rows).unwrap();
     let statuses = [B, E, F].map(|member| world.status(A, member).unwrap());
-    assert_eq!(statuses, [Status::Dead, Status::Suspect, Status::Suspect]);
+    assert_eq!(statuses, [Status::Suspect; 3]);
+    assert_eq!(world.poll_gossip(A).updates(), []);
+    world.until(A, Event::MemberDead(id(B)));
 }
 
 /// R11: the members that report the death trust ICMP errors, but this node does not.
@@ -571,4 +573,27 @@ fn a_node_that_left_verifies_no_suspicion() {
     world.run(60_000);
     assert_eq!(world.stats(A).verification_pings, pings);
     assert!(world.sent().is_empty());
+}
+
+/// R16
+#[test]
+fn the_suspicion_of_another_member_is_reported_when_one_ping_has_timed_out() {
+    let mut world = six_members();
+    let start = world.now;
+    world.gossip(A, &[suspect(B, 0, C)]);
+    assert_eq!(world.poll_gossip(A).updates(), [suspect(B, 0, C)], "gossip does not wait");
+    assert_eq!(millis(start, world.until(A, Event::MemberSuspected(id(B)))), 200);
+    assert_eq!(world.stats(A).confirmation_pings, 1);
+}
+
+/// R16
+#[test]
+fn a_suspect_that_acks_without_refuting_is_never_reported() {
+    let mut world = alone_with(exact(), &others(3));
+    others(3).into_iter().for_each(|member| world.add_stub(member));
+    for _ in 0..30 {
+        world.gossip(A, &[suspect(B, 0, C), dead(B, 0)]);
+        world.run(1_000);
+    }
+    assert_eq!(world.events(A), []);
 }

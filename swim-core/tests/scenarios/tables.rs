@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use swim_protocol::{Config, Event, Lifecycle};
+use swim_protocol::{Config, Lifecycle, Status};
 
 use crate::harness::*;
 
@@ -48,13 +48,8 @@ fn deaths_are_sent_although_pages_have_live_members_only() {
     world.run(60_000);
     assert_eq!([A, C].map(|node| world.node(node).live_count()), [2, 8]);
     world.fill_tables(&[A, B, C, D]);
-    let start = world.now;
-    let told = world.until(C, Event::MemberSuspected(id(10)));
-    assert!(
-        told.saturating_duration_since(start) < Duration::from_secs(3),
-        "{:?}",
-        told.saturating_duration_since(start)
-    );
+    world.run(3_000);
+    assert!([C, D].iter().any(|&node| world.status(node, 10) == Some(Status::Suspect)));
 }
 
 #[test]

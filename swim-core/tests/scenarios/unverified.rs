@@ -127,7 +127,8 @@ fn an_unknown_node_cannot_revive_a_dead_member_that_never_acked() {
 
 #[test]
 fn an_unverified_member_admitted_while_catching_up_does_not_become_a_lost_peer() {
-    let mut world = cluster(Config { withhold_deaths: false, ..Config::lan() }, &[A, B]);
+    let mut world =
+        cluster(Config { isolation_timeout: std::time::Duration::ZERO, ..Config::lan() }, &[A, B]);
     world.kill(B);
     forge_gossip(&mut world, UNKNOWN_NODE, &[alive(C, 0)]);
     assert_eq!(world.known(A, C), Some((Status::Alive, 0)));

@@ -64,7 +64,7 @@ impl Swim {
     /// Classifies a member's health, for use in a derived list. To select the same members as a
     /// built-in [`Watch`], pass the health of every member in your list to a [`HealthFilter`].
     pub fn member_health(&self, member: &MemberInfo) -> MemberHealth {
-        self.shared.view.member_health(member)
+        member.health()
     }
 
     /// Returns `true` if a [`Watch`] of all members would include this member. For a subset of the

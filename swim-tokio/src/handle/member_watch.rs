@@ -144,7 +144,7 @@ impl MemberWatchFilter {
     /// unavailable.
     fn effective_health(&self, member: &MemberInfo) -> MemberHealth {
         let health = match self.scope {
-            RequiredHealth::Healthy => self.view.member_health(member),
+            RequiredHealth::Healthy => member.health(),
             RequiredHealth::Live if member.status.is_live() => MemberHealth::Healthy,
             RequiredHealth::Live => MemberHealth::Unavailable,
         };
@@ -287,7 +287,7 @@ mod tests {
         let mut healthy = MemberWatch::with_filter(Arc::clone(&view), Arc::new(|_| true));
         let live = healthy.clone().with_suspected();
         let member = MemberInfo::named("cache", &[]).unwrap();
-        for (status, asleep, is_isolated, expected) in [
+        for (status, asleep, withheld, expected) in [
             (Status::Alive, false, false, (1, 1)),
             (Status::Suspect, false, false, (0, 1)),
             (Status::Suspect, false, true, (1, 1)),
@@ -296,11 +296,11 @@ mod tests {
             (Status::Alive, true, false, (0, 1)),
             (Status::Dead, false, false, (0, 0)),
         ] {
-            if view.member(member.id).is_none_or(|it| it.status != status) || asleep {
-                view.set_member(member.id, Some(MemberInfo { status, asleep, ..member.clone() }));
-            }
-            view.set_keep_suspects(is_isolated);
-            assert_eq!((healthy.len(), live.len()), expected, "{status} {asleep} {is_isolated}");
+            view.set_member(
+                member.id,
+                Some(MemberInfo { status, asleep, withheld, ..member.clone() }),
+            );
+            assert_eq!((healthy.len(), live.len()), expected, "{status} {asleep} {withheld}");
             assert_eq!(healthy.take_changes().added.len(), expected.0);
         }
     }

@@ -25,7 +25,6 @@ pub(crate) fn copy_member_to_shared_table(
 pub(crate) fn copy_local_node_to_shared_table(node: &Node, view: &SharedMemberTable) {
     view.health_score.store(node.health_score(), Ordering::Relaxed);
     view.is_isolated.store(node.is_isolated(), Ordering::Relaxed);
-    view.set_keep_suspects(node.is_withholding_deaths());
     copy_member_if_changed(node.id(), node, view);
     if let Some(id) = node.last_acked_member() {
         copy_rtt_to_shared_table(id, node, view);

@@ -39,6 +39,12 @@ impl Runner {
                 self.seeds.retry_seeds_of_departed_member(id, self.reachable_count(), now);
             }
         }
+        // This comes last, so that a task that it wakes finds all members in the table.
+        self.update_expects_seeds();
+        let is_synchronized = self.node.is_synchronized();
+        if *self.is_synchronized.borrow() != is_synchronized {
+            self.is_synchronized.send_replace(is_synchronized);
+        }
     }
 
     /// Sends the packet in `send_buffer`. Returns `false` if the socket's send buffer is full.

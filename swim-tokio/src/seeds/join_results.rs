@@ -22,6 +22,11 @@ pub enum JoinFailure {
     /// The seed has not responded for at least 1.5 s.
     #[error("no response yet")]
     NoResponse,
+    /// The seed has admitted this member, but the member list was not complete within
+    /// [`Options::join_timeout`](crate::Options::join_timeout). The member stays in the cluster and
+    /// keeps fetching the list; see [`Swim::wait_synchronized`](crate::Swim::wait_synchronized).
+    #[error("admitted, but the member list has not arrived yet; check for packet loss")]
+    SyncTimedOut,
     /// This host cannot send to the seed, for example because it has no route or its local firewall
     /// blocks the packets.
     #[error("this machine cannot send to it: {0}")]

@@ -36,9 +36,6 @@ pub(crate) struct SharedMemberTable {
     live_count: AtomicUsize,
     pub health_score: AtomicU8,
     pub is_isolated: AtomicBool,
-    /// Whether suspected members count as healthy. See
-    /// [`is_withholding_deaths`](swim_protocol::Node::is_withholding_deaths).
-    keeps_suspects: AtomicBool,
 }
 
 impl SharedMemberTable {
@@ -54,7 +51,6 @@ impl SharedMemberTable {
             live_count: AtomicUsize::default(),
             health_score: AtomicU8::default(),
             is_isolated: AtomicBool::default(),
-            keeps_suspects: AtomicBool::default(),
         }
     }
 
@@ -124,43 +120,17 @@ impl SharedMemberTable {
         self.read_members().get(&id).map(|member| member.status)
     }
 
-    pub(crate) fn member_health(&self, member: &MemberInfo) -> MemberHealth {
-        let keep_suspects = self.keeps_suspects.load(Ordering::Acquire);
-        MemberHealth::new(member.status, member.asleep, member.unstable, keep_suspects)
-    }
-
-    /// Like [`member_health`](Self::member_health), but looks the member up by ID without cloning
-    /// its row.
+    /// Returns a member's health without cloning its `MemberInfo`.
     #[cfg(feature = "state")]
     pub(crate) fn health_by_id(&self, id: NodeId) -> MemberHealth {
-        self.read_members()
-            .get(&id)
-            .map_or(MemberHealth::Unavailable, |member| self.member_health(member))
+        self.read_members().get(&id).map_or(MemberHealth::Unavailable, MemberInfo::health)
     }
 
     /// Removes the items that belong to unhealthy members from `list`.
     pub(crate) fn retain_healthy<T>(&self, list: &mut Vec<T>, member: fn(&T) -> &MemberInfo) {
-        let health = |item: &T| (member(item).id, self.member_health(member(item)));
+        let health = |item: &T| (member(item).id, member(item).health());
         let filter = HealthFilter::new(list.iter().map(health));
-        list.retain(|item| filter.includes(member(item).id, self.member_health(member(item))));
-    }
-
-    /// Sets whether suspected members stay in lists of healthy members.
-    pub(crate) fn set_keep_suspects(&self, keeps: bool) {
-        if self.keeps_suspects.swap(keeps, Ordering::AcqRel) == keeps {
-            return;
-        }
-        let rows = self.read_members();
-        let suspects = rows.values().filter(|member| member.status == Status::Suspect);
-        let suspects: Vec<_> = suspects.map(|member| member.id).collect();
-        drop(rows);
-        for id in suspects {
-            #[cfg(feature = "state")]
-            if let Some(replica) = self.lock_replica() {
-                replica.notify_watches((id, None));
-            }
-            self.notify_watches(id);
-        }
+        list.retain(|item| filter.includes(member(item).id, member(item).health()));
     }
 
     /// Updates a member in the table, or removes it if `member` is `None`.
@@ -177,8 +147,7 @@ impl SharedMemberTable {
         let was_live = previous.as_ref().is_some_and(|previous| previous.status.is_live());
         #[cfg(feature = "state")]
         if let Some(replica) = replica {
-            let previous_health =
-                previous.map_or(MemberHealth::Unavailable, |it| self.member_health(&it));
+            let previous_health = previous.map_or(MemberHealth::Unavailable, |it| it.health());
             if was_live != is_live || previous_health != self.health_by_id(id) {
                 replica.notify_watches((id, None));
             }

@@ -97,6 +97,7 @@ async fn an_isolated_member_finds_a_cluster_at_new_addresses_through_the_name_of
         move |_, _| std::future::ready(Ok(vec![*seed.lock().unwrap()]))
     });
     let survivor = network.builder("survivor").options(|options| options.resolver = resolver);
+    let survivor = survivor.options(|options| options.config.isolation_timeout = Duration::MAX);
     let survivor = survivor.join("cluster.example.org").start().await.unwrap();
     sleep(30).await;
     for swim in old {

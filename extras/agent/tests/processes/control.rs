@@ -290,9 +290,10 @@ fn slow_requests_do_not_delay_fast_ones() {
                    content-length: 9\r\n\r\n";
     let mut lasting: Vec<_> = (0..128).map(|_| machine.connect("a")).collect();
     lasting.iter_mut().for_each(|client| client.write_all(request.as_bytes()).unwrap());
+    // This comes first, so that the next request cannot overtake the 128.
+    assert_eq!(machine.output(&["members", "--json"]).lines().count(), 1);
     let refused = machine.request("a", request);
     assert!(refused.starts_with("HTTP/1.1 429 "), "{refused}");
-    assert_eq!(machine.output(&["members", "--json"]).lines().count(), 1);
     assert!(lasting.iter_mut().all(is_waiting), "the answer came before a timeout");
     drop(lasting);
     let deadline = Instant::now() + TIMEOUT;

@@ -99,7 +99,9 @@ impl<M: Memory> Messages<M> {
                 self.handle_confirm(members, (from, self.resolve_log_id(log, from)?), end);
             }
             frame::RETRY => self.resend_with_new_cookie(members, from, frame.read().ok()?),
-            frame::COMPLETE if M::STATE => self.handle_sync_complete(from, frame.read().ok()?),
+            frame::COMPLETE if M::STATE => {
+                self.handle_sync_complete(members, from, frame.read().ok()?)
+            }
             // Ignore unknown frame kinds, which a later release may add.
             _ => {}
         }

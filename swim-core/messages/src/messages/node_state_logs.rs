@@ -330,6 +330,7 @@ impl<M: Memory> Messages<M> {
     /// of the peer's state in the bucket.
     pub(super) fn handle_sync_complete(
         &mut self,
+        members: &dyn Members,
         from: NodeId,
         Complete { cookie, bucket }: Complete,
     ) {
@@ -339,6 +340,10 @@ impl<M: Memory> Messages<M> {
         // Keep waiting while fetches are in progress, because another peer may have announced bytes
         // that the sender does not have either.
         if !self.fetches.is_empty() {
+            return;
+        }
+        // Members without state are in no digest, so the member list can still be incomplete.
+        if !members.is_synchronized() {
             return;
         }
         sync.idle_comparisons = sync.idle_comparisons.saturating_add(1);

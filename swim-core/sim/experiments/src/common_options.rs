@@ -46,6 +46,10 @@ pub struct CommonOptions {
     #[arg(long, global = true, value_name = "TIME", value_parser = parse_duration)]
     gossip_interval: Option<Duration>,
 
+    /// How long an isolated node keeps its member list. [default: from the profile]
+    #[arg(long, global = true, value_name = "TIME", value_parser = parse_duration)]
+    isolation_timeout: Option<Duration>,
+
     /// Print one JSON object per combination of option values instead of a table.
     #[arg(long, global = true)]
     pub json: bool,
@@ -107,6 +111,7 @@ impl CommonOptions {
             pause_tolerance: self.pause_tolerance.unwrap_or(profile.pause_tolerance),
             probe_interval: self.probe_interval.unwrap_or(profile.probe_interval),
             gossip_interval: self.gossip_interval.unwrap_or(profile.gossip_interval),
+            isolation_timeout: self.isolation_timeout.unwrap_or(profile.isolation_timeout),
             ..profile
         };
         config.validate().map(|_| config).map_err(|error| error.to_string())

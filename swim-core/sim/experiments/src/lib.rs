@@ -40,6 +40,7 @@ mod format_results;
 mod markdown_tables;
 mod metric_aggregation;
 mod multi_region;
+mod outage;
 mod overlay_graph;
 mod parallel_runner;
 mod partial_views;
@@ -132,6 +133,7 @@ violated, or `check` found a difference, 2 invalid usage.";
 #[derive(clap::Subcommand)]
 enum Command {
     Crash(WithCommonOptions<crash_detection::CrashExperiment>),
+    Outage(WithCommonOptions<outage::OutageExperiment>),
     Pauses(WithCommonOptions<process_pauses::PauseExperiment>),
     Flaps(WithCommonOptions<flapping_experiment::FlappingExperiment>),
     Batches(WithCommonOptions<change_debouncing::BatchingExperiment>),
@@ -167,6 +169,7 @@ impl Command {
         }
         Some(match self {
             Self::Crash(command) => split_experiment_and_options(command),
+            Self::Outage(command) => split_experiment_and_options(command),
             Self::Pauses(command) => split_experiment_and_options(command),
             Self::Flaps(command) => split_experiment_and_options(command),
             Self::Batches(command) => split_experiment_and_options(command),

@@ -15,6 +15,11 @@ const MAX_ACTIONS: usize = 48;
 /// would take minutes to recover.
 const MAX_READ_DELAY_MILLIS: u16 = 400;
 
+// The bits of the settings byte that `build_scenario` does not use.
+const DISTANT_NODE: u8 = 1 << 5;
+const MULTI_HOMED_NODE: u8 = 1 << 6;
+const FAULTS_DURING_JOINS: u8 = 1 << 7;
+
 /// Runs the fault schedule encoded in `bytes` on three to six nodes while the oracle checks
 /// invariants. Afterward, the cluster must [behave like a new
 /// one](Cluster::heal_and_check_guarantees).
@@ -37,7 +42,7 @@ pub fn fuzz_cluster_with_stats(bytes: &[u8]) -> Vec<Stats> {
         0 => storage::server(16, 16),
         _ => storage::embedded(8, 8),
     };
-    run_schedule(build_scenario(settings, seed, storage), count, &actions).unwrap_or_else(
+    run_schedule(build_scenario(settings, seed, storage), count, settings, &actions).unwrap_or_else(
         |failure| {
             panic!("{failure}\n{count} nodes, settings {settings:#04x}, seed {seed}: {actions:?}")
         },
@@ -47,11 +52,21 @@ pub fn fuzz_cluster_with_stats(bytes: &[u8]) -> Vec<Stats> {
 fn run_schedule(
     scenario: Scenario,
     count: usize,
+    settings: u8,
     actions: &[ClusterAction],
 ) -> Result<Vec<Stats>, Failure> {
     let mut cluster = Cluster::new(scenario);
     cluster.add_nodes(count);
+    if settings & DISTANT_NODE != 0 {
+        cluster.network.set_distant_node(1, scenario.config.probe_timeout * 9 / 10);
+    }
+    if settings & MULTI_HOMED_NODE != 0 {
+        cluster.make_multi_homed(1);
+    }
     cluster.join_all(0);
+    if settings & FAULTS_DURING_JOINS == 0 {
+        cluster.run_until_formed()?;
+    }
     actions.iter().try_for_each(|action| cluster.apply_action(*action))?;
     cluster.heal_and_check_guarantees()?;
     Ok(cluster.all_process_stats())
@@ -59,8 +74,7 @@ fn run_schedule(
 
 fn build_scenario(settings: u8, seed: u64, storage: SimStorage) -> Scenario {
     let is_set = |bit: u8| settings >> bit & 1 == 1;
-    // The `lan_fast` preset assumes short RTTs. With long RTTs, a member that has changed its
-    // address would be declared dead before the new address is validated.
+    // The suspicions of `lan_fast` are too short for RTTs above its `probe_timeout`.
     let (config, max_delay_millis) =
         if is_set(2) { (Config::lan_fast(), 50) } else { (Config::local(), 300) };
     let link = match is_set(1) {
@@ -70,7 +84,7 @@ fn build_scenario(settings: u8, seed: u64, storage: SimStorage) -> Scenario {
     let max_drift_ppm = if is_set(3) { 500 } else { 0 };
     let keys = is_set(4).then_some(encryption_keys as fn(usize) -> _);
     let scenario = Scenario::new("fuzz target cluster", seed, storage);
-    Scenario { link, config, max_drift_ppm, keys, ..scenario }
+    Scenario { link, config, max_drift_ppm, keys, checks_lists: true, ..scenario }
 }
 
 fn encryption_keys(_node: usize) -> (KeyRing, EncryptionMode) {
@@ -88,7 +102,9 @@ fn decode_actions(bytes: &mut FuzzInput<'_>) -> Vec<ClusterAction> {
 /// Decodes the next action. The most frequent action is to wait.
 fn decode_action(bytes: &mut FuzzInput<'_>) -> ClusterAction {
     let (kind, node) = (bytes.read_u8(), bytes.read_u8());
-    match kind % 40 {
+    // The last four actions are drastic or slow, so each has only one byte value.
+    let kind = if kind < 252 { kind % 40 } else { kind };
+    match kind {
         0 => ClusterAction::Crash(node),
         1 => ClusterAction::Kill(node),
         2 | 3 => ClusterAction::Restart(node, bytes.read_u8()),
@@ -113,7 +129,11 @@ fn decode_action(bytes: &mut FuzzInput<'_>) -> ClusterAction {
         27 => ClusterAction::ReuseAddress(node, bytes.read_u8(), bytes.read_u8()),
         28 => ClusterAction::AddDuplicateId(node, bytes.read_u8()),
         29 => ClusterAction::Join(node, bytes.read_u8()),
+        252 => ClusterAction::CrashAllBut(node, bytes.read_u8()),
+        253 => ClusterAction::LeaveAndExit(node),
+        254 => ClusterAction::Mute(node),
+        255 => ClusterAction::OutlastTombstones,
         // Wait between 10 ms and 10 s, on a quadratic scale.
-        30.. => ClusterAction::Wait(10 * (1 + u16::from(node) * u16::from(node) / 65)),
+        _ => ClusterAction::Wait(10 * (1 + u16::from(node) * u16::from(node) / 65)),
     }
 }

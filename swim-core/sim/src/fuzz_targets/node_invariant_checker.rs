@@ -114,7 +114,8 @@ impl InvariantChecker {
             self.rows.clear();
         }
         for member in node.members() {
-            let known = LastObservedRow { incarnation: member.incarnation, status: member.status };
+            let status = node.gossiped_status(member.id);
+            let known = LastObservedRow { incarnation: member.incarnation, status };
             if let Some(before) = self.rows.insert(member.id, known)
                 && !has_incarnation_wrapped(before, known)
             {

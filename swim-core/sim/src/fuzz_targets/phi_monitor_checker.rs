@@ -10,21 +10,26 @@ use super::reply_invariants::RequestTracker;
 
 /// The most recently started φ-accrual monitor, if any, wrapped with invariant checks.
 #[derive(Debug, Default)]
-pub(super) struct PhiMonitorChecker(Option<Monitor>);
+pub(super) struct PhiMonitorChecker {
+    monitor: Option<Monitor>,
+    /// The member's generation when the timer last fired.
+    generation: Option<u16>,
+}
 
 impl PhiMonitorChecker {
     /// Replaces the monitor, and returns whether the new one could be created. The possible
     /// intervals include values that are too short and too long.
     pub fn start(&mut self, id: NodeId, interval_exponent: u8, now: Instant) -> bool {
         let interval = Duration::from_millis(16 << (interval_exponent % 13));
-        self.0 = Monitor::new(id, interval, now).ok();
-        self.0.is_some()
+        self.monitor = Monitor::new(id, interval, now).ok();
+        self.generation = None;
+        self.monitor.is_some()
     }
 
     /// Fires the monitor's timer. Checks that the timer never lowers φ, and raises φ only for a
-    /// member that is not live.
+    /// member that is not live or has restarted.
     pub fn handle_timeout<S: Storage>(&mut self, node: &mut Node<u16, S>, now: Instant) {
-        let Some(monitor) = &mut self.0 else { return };
+        let Some(monitor) = &mut self.monitor else { return };
         let before = monitor.phi(now);
         if !monitor.handle_timeout(node, now) {
             return;
@@ -34,7 +39,12 @@ impl PhiMonitorChecker {
             member.id != node.id() && member.status.is_live() && !member.withheld && !member.asleep
         });
         let after = monitor.phi(now);
-        if is_live || node.lifecycle() != Lifecycle::Alive {
+        let generation = node.member(monitor.id()).map(|it| it.generation).or(self.generation);
+        if core::mem::replace(&mut self.generation, generation) != generation {
+            // The monitor forgets the pauses of the previous process, so the same silence counts
+            // for more.
+            assert!(after >= before, "{monitor:?}");
+        } else if is_live || node.lifecycle() != Lifecycle::Alive {
             assert_eq!(after, before, "{monitor:?}");
         } else {
             assert!(after == Phi::MAX || after == before, "{monitor:?}");
@@ -50,7 +60,7 @@ impl PhiMonitorChecker {
         requests: &RequestTracker,
         now: Instant,
     ) {
-        let Some(monitor) = &mut self.0 else { return };
+        let Some(monitor) = &mut self.monitor else { return };
         let before = monitor.phi(now);
         if !monitor.handle_packet(received, now) {
             return assert_eq!(monitor.phi(now), before, "{packet:?} has changed φ");
@@ -70,7 +80,7 @@ impl PhiMonitorChecker {
         address: u16,
         now: Instant,
     ) {
-        let Some(monitor) = &mut self.0 else { return };
+        let Some(monitor) = &mut self.monitor else { return };
         let before = monitor.phi(now);
         monitor.handle_port_unreachable(node, address, now);
         assert_eq!(monitor.phi(now), before);

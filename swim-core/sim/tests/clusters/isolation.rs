@@ -20,7 +20,15 @@ const RECOVERY_TIME: Duration = Duration::from_secs(60);
 const QUIET_TIME: Duration = Duration::from_secs(200);
 
 fn scenario(name: &'static str, seed: u64) -> Scenario {
-    Scenario { state: Some(Limits::default()), ..Scenario::new(name, seed, storage::server(16, 0)) }
+    Scenario {
+        config: without_timeout(Config::lan()),
+        state: Some(Limits::default()),
+        ..Scenario::new(name, seed, storage::server(16, 0))
+    }
+}
+
+fn without_timeout(config: Config) -> Config {
+    Config { isolation_timeout: Duration::MAX, ..config }
 }
 
 /// Creates a converged cluster in which each member has one state entry.
@@ -88,6 +96,7 @@ fn a_return_from_isolation_causes_no_death_and_no_suspicion_of_others() -> Outco
         (Config::lan(), 40, storage::embedded(24, 0)),
     ];
     for (config, members, storage) in cases {
+        let config = without_timeout(config);
         let scenario = Scenario::new(name, 0, storage::server(64, 0));
         let mut cluster = Cluster::new(Scenario { config, checks: CheckLevel::Light, ..scenario });
         let id = cluster.random_id();
@@ -125,15 +134,53 @@ fn a_write_of_a_lone_survivor_needs_an_ack_until_an_operator_bootstraps_it() -> 
 }
 
 #[test]
-fn deaths_are_reported_in_a_cluster_of_two_and_if_withholding_is_off() -> Outcome {
-    let name = "deaths_are_reported_in_a_cluster_of_two_and_if_withholding_is_off";
-    for (members, withhold_deaths) in [(2, true), (4, false)] {
-        let config = Config { withhold_deaths, ..Config::lan() };
-        let mut cluster = start(Scenario { config, ..scenario(name, 0) }, members)?;
-        (1..members).for_each(|node| cluster.crash_host(node));
-        cluster.run_for(Duration::from_secs(300))?;
-        cluster.expect("all are dead", deaths(&cluster, 0) == members - 1)?;
-        cluster.expect("no member is left to miss", !cluster.node(0).unwrap().is_isolated())?;
+fn a_death_is_reported_in_a_cluster_of_two() -> Outcome {
+    let mut cluster = start(scenario("a_death_is_reported_in_a_cluster_of_two", 0), 2)?;
+    cluster.crash_host(1);
+    cluster.run_for(Duration::from_secs(300))?;
+    cluster.expect("it is dead", deaths(&cluster, 0) == 1)?;
+    cluster.expect("no member is left to miss", !cluster.node(0).unwrap().is_isolated())
+}
+
+#[test]
+fn after_the_isolation_timeout_all_but_sleepers_are_dead_and_the_node_stays_isolated() -> Outcome {
+    let name = "after_the_isolation_timeout_all_but_sleepers_are_dead_and_the_node_stays_isolated";
+    let config = Config::lan();
+    let mut cluster = start(Scenario { config, ..scenario(name, 0) }, 6)?;
+    cluster.sleep(5, Duration::from_secs(400));
+    cluster.run_for(Duration::from_secs(5))?;
+    (1..6).for_each(|node| cluster.crash_host(node));
+    cluster.run_for(Duration::from_secs(300))?;
+    let isolated_at = cluster.events().iter().find(|it| it.event == Event::Isolated).unwrap().at;
+    let reports = cluster.events().iter().filter(|it| matches!(it.event, Event::MemberDead(_)));
+    let delays = Vec::from_iter(reports.map(|it| it.at.saturating_duration_since(isolated_at)));
+    assert_eq!(delays, [config.isolation_timeout; 4]);
+
+    cluster.run_for(OUTAGE)?;
+    cluster.expect("the overdue sleeper is dead too", deaths(&cluster, 0) == 5)?;
+    assert!(!cluster.with_replica(0, |replica, node, _| replica.is_only_replica(node)));
+    for member in 1..6 {
+        cluster.expect("it is isolated", cluster.node(0).unwrap().is_isolated())?;
+        let id = cluster.id(member);
+        assert_eq!(cluster.with_node(0, |node, now| node.remove(id, now)), Some(Ok(())));
+    }
+    cluster.expect("the operator has ended it", !cluster.node(0).unwrap().is_isolated())
+}
+
+#[test]
+fn a_return_after_the_isolation_timeout_spreads_no_death() -> Outcome {
+    let name = "a_return_after_the_isolation_timeout_spreads_no_death";
+    for storage in [storage::server(64, 0), storage::embedded(64, 0)] {
+        let mut cluster = Cluster::new(Scenario::new(name, 0, storage));
+        cluster.add_nodes(40);
+        cluster.fill_tables();
+        cluster.network.partition(&[&[0]]);
+        cluster.run_for(RECOVERY_TIME)?;
+        cluster.expect("all others are dead", deaths(&cluster, 0) == 39)?;
+        let suspected = cluster.sum_stat(|stats| stats.suspected);
+        cluster.heal_and_converge()?;
+        assert_eq!(cluster.sum_stat(|stats| stats.suspected), suspected);
+        cluster.expect("few members refute", cluster.sum_stat(|stats| stats.refutations) <= 5)?;
     }
     Ok(())
 }
@@ -167,21 +214,26 @@ fn a_full_table_replaces_withheld_members_with_those_of_a_new_cluster() -> Outco
 }
 
 #[test]
-fn a_new_member_gets_the_values_that_only_withheld_members_replicated() -> Outcome {
-    let name = "a_new_member_gets_the_values_that_only_withheld_members_replicated";
-    let mut cluster = start(scenario(name, 0), 5)?;
-    let keys = Vec::from_iter((0..20).map(|number| number.to_string()));
-    let values = Vec::from_iter(keys.iter().map(|key| EntryUpdate { key, value: Some(b"on") }));
-    cluster.update_kv(1, &values).unwrap();
-    cluster.run_for(RECOVERY_TIME)?;
-    (1..5).for_each(|node| cluster.crash_host(node));
-    cluster.run_for(OUTAGE)?;
-    cluster.add_nodes(1);
-    cluster.join(5, 0);
-    let time = cluster
-        .run_until(RECOVERY_TIME, |cluster| cluster.replica(5).unwrap().is_synchronized())?;
-    let count = cluster.replica(5).unwrap().kv().stats().values;
-    cluster.expect("it has all values when it is synchronized", time.is_some() && count == 20)
+fn a_new_member_gets_the_values_that_only_lost_members_replicated() -> Outcome {
+    let name = "a_new_member_gets_the_values_that_only_lost_members_replicated";
+    for isolation_timeout in [Duration::ZERO, Duration::MAX] {
+        let config = Config { isolation_timeout, ..Config::lan() };
+        let mut cluster = start(Scenario { config, ..scenario(name, 0) }, 5)?;
+        let keys = Vec::from_iter((0..20).map(|number| number.to_string()));
+        let values = Vec::from_iter(keys.iter().map(|key| EntryUpdate { key, value: Some(b"on") }));
+        cluster.update_kv(1, &values).unwrap();
+        cluster.run_for(RECOVERY_TIME)?;
+        (1..5).for_each(|node| cluster.crash_host(node));
+        cluster.run_for(OUTAGE)?;
+        cluster.add_nodes(1);
+        cluster.join(5, 0);
+        let time = cluster
+            .run_until(RECOVERY_TIME, |cluster| cluster.replica(5).unwrap().is_synchronized())?;
+        let count = cluster.replica(5).unwrap().kv().stats().values;
+        cluster
+            .expect("it has all values when it is synchronized", time.is_some() && count == 20)?;
+    }
+    Ok(())
 }
 
 #[test]
@@ -189,7 +241,7 @@ fn among_sleeping_members_the_first_silent_one_is_reported_and_later_ones_are_wi
 {
     let name =
         "among_sleeping_members_the_first_silent_one_is_reported_and_later_ones_are_withheld";
-    let mut cluster = Cluster::new(Scenario::new(name, 0, storage::server(16, 0)));
+    let mut cluster = Cluster::new(Scenario { state: None, ..scenario(name, 0) });
     cluster.add_nodes(4);
     cluster.join_all(0);
     cluster.run_for(Duration::from_secs(30))?;

@@ -3,9 +3,7 @@
 use std::time::Duration;
 
 use swim_protocol::NodeId;
-use swim_sim::{
-    Cluster, ClusterAction, Failure, Scenario, SimStorage, storage, test_rng_seeds,
-};
+use swim_sim::{Cluster, ClusterAction, Failure, Scenario, SimStorage, storage, test_rng_seeds};
 
 type Outcome<T = ()> = Result<T, Failure>;
 
@@ -30,8 +28,6 @@ fn a_partition_heals() -> Outcome {
     }
     Ok(())
 }
-
-
 
 /// The survivor has no relay left through which it could probe the old process.
 #[test]

@@ -34,8 +34,8 @@ fn forget_each_other(cluster: &mut Cluster, minority: Range<usize>) -> Outcome {
     let many = cluster.len() - few.len();
     cluster.network.partition(&[&few]);
     let reaped = cluster.run_until(seconds(3_600), |cluster| {
-        // An isolated node keeps the others as withheld rows.
-        let count = |node: &Node<_, _>| node.members().count() - node.withheld_count();
+        // An isolated node keeps the rows of the members that it presumes dead.
+        let count = |node: &Node<_, _>| if node.is_isolated() { 1 } else { node.members().count() };
         let rows = |node: usize| cluster.node(node).map_or(0, count);
         (0..cluster.len()).all(|node| rows(node) == if node < few.len() { few.len() } else { many })
     })?;

@@ -284,16 +284,16 @@ const fn max_hashes_per_entry(remaining: usize) -> usize {
 }
 
 /// Writes the updates for one row and returns whether they fit. Returns `None` if the row cannot be
-/// sent at all, because its metadata is incomplete or longer than a packet, or its death is
-/// withheld.
+/// sent at all, because its metadata is incomplete or longer than a packet, or its death is only
+/// presumed.
 fn write_row<A: Address, S: Storage>(
     table: &MemberTable<A, S>,
     row_index: u32,
     writer: &mut PacketWriter<'_>,
 ) -> Option<bool> {
-    // Sending a withheld death would make the peer suspect the member, even though the cause may
+    // Sending a presumed death would make the peer suspect the member, even though the cause may
     // only be that the local node was isolated.
-    let row = table.row(row_index).filter(|row| !row.is_death_withheld())?;
+    let row = table.row(row_index).filter(|row| !row.is_presumed_dead())?;
     if row.status() == Status::Alive {
         let min_len = row.as_alive_update()?.info?.metadata.len().saturating_add(MAX_PREFIX_LEN);
         if min_len > writer.capacity() {

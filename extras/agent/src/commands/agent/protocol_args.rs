@@ -63,11 +63,11 @@ pub struct ProtocolArgs {
     #[arg(long)]
     distrust_icmp: bool,
 
-    /// Report deaths even while this agent cannot hear from any other member. By default, an
-    /// isolated agent in a cluster of three or more keeps the other members as suspects, because
-    /// the fault may be in its own network.
-    #[arg(long)]
-    no_withhold_deaths: bool,
+    /// How long to keep listing the other members and their services once none of them responds, in
+    /// a cluster of three or more. After this time, which may be 0s, they are reported as dead. By
+    /// default there is no limit, because the fault may be in this agent's own network.
+    #[arg(long, value_name = "TIME", value_parser = humantime::parse_duration)]
+    isolation_timeout: Option<Duration>,
 }
 
 impl ProtocolArgs {
@@ -84,7 +84,7 @@ impl ProtocolArgs {
             reconnect_interval: self.reconnect_interval.unwrap_or(preset.reconnect_interval),
             host_pings: preset.host_pings && !self.no_host_pings,
             distrust_icmp: self.distrust_icmp,
-            withhold_deaths: !self.no_withhold_deaths,
+            isolation_timeout: self.isolation_timeout.unwrap_or(Duration::MAX),
             max_datagram_len: self.packet_size.unwrap_or(preset.max_datagram_len),
             ..preset
         }
@@ -158,8 +158,9 @@ mod tests {
     }
 
     #[test]
-    fn the_default_is_a_lan() {
-        assert_eq!(config(&[]), Config::lan());
+    fn the_default_is_a_lan_without_a_limit_on_isolation() {
+        assert_eq!(config(&[]), Config { isolation_timeout: Duration::MAX, ..Config::lan() });
+        assert_eq!(config(&["--isolation-timeout", "30s"]), Config::lan());
     }
 
     #[test]
@@ -219,7 +220,7 @@ mod tests {
 
     #[test]
     fn icmp_errors_can_be_distrusted() {
-        assert_eq!(config(&["--distrust-icmp"]), Config { distrust_icmp: true, ..Config::lan() });
+        assert_eq!(config(&["--distrust-icmp"]), Config { distrust_icmp: true, ..config(&[]) });
     }
 
     #[test]

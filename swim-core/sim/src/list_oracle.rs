@@ -1,0 +1,345 @@
+//! Checks what each application sees *while* faults happen: its healthy list, its events, and
+//! whether it is isolated. `docs/invariants.md` states the promises.
+//!
+//! A fault exempts only the nodes and links that it touches, until [`RECOVERY_TIME`] after its end.
+//! The time limits suit all presets except `radio`.
+
+use core::time::Duration;
+
+use swim_protocol::{Event, Instant, Status};
+
+use super::cluster::Cluster;
+use super::oracle::Violation;
+use super::scenario::SimAddress;
+
+/// How often the time limits are checked. Accuracy is also checked after every event.
+pub(super) const LIST_CHECK_INTERVAL: Duration = Duration::from_millis(500);
+/// How long a probe or a sweep that a fault has disrupted can still lead to a suspicion.
+pub(super) const RECOVERY_TIME: Duration = Duration::from_secs(8);
+/// Maximum time until a node suspects a crashed member, or notices its own isolation.
+const MAX_DETECTION_TIME: Duration = Duration::from_secs(25);
+/// Maximum time until a node reports a crashed member as dead, with the default isolation timeout.
+pub(super) const MAX_DEATH_REPORT_TIME: Duration = Duration::from_secs(55);
+/// The final part of a suspicion, in which a node asks other members about the suspect.
+const VERIFICATION_TIME: Duration = Duration::from_millis(1_500);
+
+/// The recent faults of every node and link.
+#[derive(Debug, Default)]
+pub(super) struct ListOracle {
+    nodes: Vec<NodeHistory>,
+    /// Indexed by observer, and then by subject.
+    pairs: Vec<Vec<PairHistory>>,
+}
+
+#[derive(Clone, Debug, Default)]
+struct NodeHistory {
+    faulty_until: Instant,
+    moved_at: Option<Instant>,
+    /// When a fault last began or ended on a link of this node, or at the other end of one.
+    peers_changed_at: Instant,
+    /// How many peers the node cannot reach.
+    lost_peers: usize,
+    /// How many faults have left the node without half of its peers, and when the last one ended.
+    outages: u32,
+    outage_until: Instant,
+}
+
+#[derive(Clone, Debug, Default)]
+struct PairHistory {
+    /// The end of the last fault of either node, or of the link between them.
+    faulty_until: Instant,
+    /// Whether a request from the observer can get a response from the subject.
+    can_respond: bool,
+    promise: Promise,
+    /// Since when the observer has listed the subject as live and awake, although it is down.
+    stale_since: Option<Instant>,
+}
+
+/// How an observer must keep listing a subject.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+enum Promise {
+    #[default]
+    None,
+    Live,
+    Healthy,
+}
+
+impl ListOracle {
+    pub fn record_node_fault(&mut self, node: usize, until: Instant) {
+        let Some(history) = self.nodes.get_mut(node) else { return };
+        history.faulty_until = until;
+        for other in 0..self.nodes.len() {
+            self.record_link_fault(node, other, until);
+        }
+    }
+
+    pub fn record_link_fault(&mut self, one: usize, other: usize, until: Instant) {
+        self.limit_promises(one, other, Promise::None, until);
+    }
+
+    /// A member may be suspected until its new address is known, but it must not be declared dead.
+    /// Two members that move at the same time cannot tell each other.
+    pub fn record_address_change(&mut self, node: usize, now: Instant) {
+        for other in 0..self.nodes.len() {
+            let moved_at = self.nodes[other].moved_at;
+            let has_moved = moved_at.is_some_and(|at| now < at.saturating_add(RECOVERY_TIME));
+            let promise = if has_moved { Promise::None } else { Promise::Live };
+            self.limit_promises(node, other, promise, now);
+        }
+        if let Some(history) = self.nodes.get_mut(node) {
+            history.moved_at = Some(now);
+        }
+    }
+
+    fn limit_promises(&mut self, one: usize, other: usize, limit: Promise, until: Instant) {
+        for (observer, subject) in [(one, other), (other, one)] {
+            if let Some(pair) = self.pairs.get_mut(observer).and_then(|it| it.get_mut(subject)) {
+                pair.faulty_until = until;
+                pair.promise = pair.promise.min(limit);
+            }
+        }
+    }
+
+    fn count_outages(&mut self, until: Instant) {
+        for (node, pairs) in self.nodes.iter_mut().zip(&self.pairs) {
+            let lost = pairs.iter().filter(|pair| pair.faulty_until == until).count();
+            // This includes the pair of the node with itself.
+            let unrecovered = pairs.iter().filter(|pair| pair.promise == Promise::None).count();
+            if unrecovered * 2 > pairs.len() {
+                node.outages += u32::from(lost > node.lost_peers);
+                node.outage_until = until;
+            }
+            node.lost_peers = lost;
+        }
+    }
+
+    fn add_new_nodes(&mut self, len: usize, now: Instant) {
+        for node in self.nodes.len()..len {
+            self.nodes.push(NodeHistory::default());
+            self.pairs.push(Vec::new());
+            self.pairs.iter_mut().for_each(|pairs| pairs.resize(node + 1, PairHistory::default()));
+            self.record_node_fault(node, now);
+        }
+    }
+}
+
+impl Cluster {
+    /// Records the faults that are in effect now, and may last until `until`.
+    pub(super) fn record_faults_until(&mut self, until: Instant) {
+        self.list_oracle.add_new_nodes(self.len(), self.now);
+        let max_latency = self.scenario.config.probe_timeout / 2;
+        for node in 0..self.len() {
+            if self.has_node_fault(node) {
+                self.list_oracle.record_node_fault(node, until);
+            }
+            for other in (0..self.len()).filter(|&other| other != node) {
+                let is_reliable = self.network.is_reliable(node, other, max_latency);
+                let can_respond = self.network.is_reachable(node, other)
+                    && self.network.is_reachable(other, node)
+                    && self.processes[other].is_responsive()
+                    && self.is_running_member(other);
+                let oracle = &mut self.list_oracle;
+                if !can_respond || !is_reliable {
+                    oracle.record_link_fault(node, other, until);
+                }
+                let pair = &mut oracle.pairs[node][other];
+                if pair.can_respond != can_respond || (can_respond && !is_reliable) {
+                    pair.can_respond = can_respond;
+                    oracle.nodes[node].peers_changed_at = until;
+                }
+            }
+        }
+        self.list_oracle.count_outages(until);
+    }
+
+    pub(super) fn check_all_lists(&mut self) {
+        for observer in 0..self.len() {
+            self.update_pairs(observer);
+            let outcome = self
+                .check_bystanders(observer)
+                .and_then(|()| self.check_crashes_are_reported(observer))
+                .and_then(|()| self.check_isolation_is_noticed(observer));
+            self.record_first_violation(observer, outcome);
+        }
+    }
+
+    pub(super) fn check_list_after_event(
+        &self,
+        observer: usize,
+        event: &Event<SimAddress>,
+    ) -> Result<(), Violation> {
+        let len = self.list_oracle.nodes.len();
+        if observer >= len {
+            return Ok(());
+        }
+        if let Event::MemberDead(id) = *event
+            && let Some(subject) = (0..len).find(|&it| self.id(it) == id)
+            && self.could_learn_of_leave(observer, subject)
+        {
+            return Err(Violation::WrongList { subject, expected: "a leave is not a death" });
+        }
+        self.check_bystanders(observer)
+    }
+
+    fn has_node_fault(&self, node: usize) -> bool {
+        let process = &self.processes[node];
+        !process.is_running_member()
+            || process.is_frozen()
+            || process.read_delay_range.is_some()
+            || process.clock.is_catching_up(self.now)
+            || self.sleeps_until(node).is_some()
+            || self.processes_with_id_of(node) > 1
+    }
+
+    /// Returns whether a node has just become unstable because it keeps losing most of its peers.
+    /// Flap damping then removes it from all lists on purpose.
+    fn is_flapping(&self, node: usize) -> bool {
+        let history = &self.list_oracle.nodes[node];
+        history.outages >= 2
+            && self.time_since(history.outage_until) < RECOVERY_TIME
+            && self.node(node).is_some_and(|node| node.local().is_unstable())
+    }
+
+    fn processes_with_id_of(&self, node: usize) -> usize {
+        self.processes.iter().filter(|it| it.id == self.id(node) && it.node.is_some()).count()
+    }
+
+    /// Promises that a member stays healthy once it has recovered from the last fault and the
+    /// observer has its current record. Also notes which listed members are down.
+    fn update_pairs(&mut self, observer: usize) {
+        for subject in (0..self.len()).filter(|&subject| subject != observer) {
+            let pair = &self.list_oracle.pairs[observer][subject];
+            if pair.promise == Promise::Healthy && !self.is_flapping(subject) {
+                continue;
+            }
+            let listed = self.node(observer).and_then(|node| node.member(self.id(subject)));
+            let actual = self.node(subject).map(|node| node.local());
+            let has_recovered = self.time_since(pair.faulty_until) >= RECOVERY_TIME
+                && listed.zip(actual).is_some_and(|(listed, actual)| {
+                    listed.status == Status::Alive
+                        && listed.incarnation == actual.incarnation
+                        && listed.generation == actual.generation
+                });
+            let is_unstable = actual.is_some_and(|it| it.is_unstable());
+            let is_stale = listed.is_some_and(|it| it.status.is_live() && !it.asleep)
+                && self.processes_with_id_of(subject) == 0;
+            // A peer that has missed the crash can undo a death that the observer only presumed.
+            let is_revived = listed.is_some_and(|it| it.status == Status::Alive)
+                && self.status_age(observer, subject) <= LIST_CHECK_INTERVAL;
+
+            let pair = &mut self.list_oracle.pairs[observer][subject];
+            pair.stale_since =
+                if is_stale && !is_revived { pair.stale_since.or(Some(self.now)) } else { None };
+            if has_recovered {
+                pair.promise = Promise::Healthy;
+            }
+            if is_unstable {
+                pair.promise = pair.promise.min(Promise::Live);
+            }
+        }
+    }
+
+    fn check_bystanders(&self, observer: usize) -> Result<(), Violation> {
+        let Some(node) = self.node(observer) else { return Ok(()) };
+        let healthy: Vec<_> = node.healthy_members(|_| true).map(|member| member.id).collect();
+        for (subject, pair) in self.list_oracle.pairs[observer].iter().enumerate() {
+            let status = self.status_seen_by(observer, subject);
+            let expected = match pair.promise {
+                // A restarted member has yet to refute the leave of its previous process.
+                _ if status == Some(Status::Left) => continue,
+                Promise::Healthy
+                    if !healthy.contains(&self.id(subject)) && !self.is_flapping(subject) =>
+                {
+                    "a bystander stays in the healthy list"
+                }
+                Promise::Healthy
+                    if node.is_isolated() && self.status_age(observer, subject) > RECOVERY_TIME =>
+                {
+                    "a node with a peer is not isolated"
+                }
+                Promise::Live if !status.is_some_and(Status::is_live) => {
+                    "a reachable member is not dead"
+                }
+                _ => continue,
+            };
+            return Err(Violation::WrongList { subject, expected });
+        }
+        Ok(())
+    }
+
+    fn check_crashes_are_reported(&self, observer: usize) -> Result<(), Violation> {
+        for (subject, pair) in self.list_oracle.pairs[observer].iter().enumerate() {
+            let Some(stale_since) = pair.stale_since else { continue };
+            let limit = match self.status_seen_by(observer, subject) {
+                Some(Status::Alive) => MAX_DETECTION_TIME,
+                _ => MAX_DEATH_REPORT_TIME,
+            };
+            if self.time_since(stale_since).min(self.time_without_changes(observer)) > limit {
+                return Err(Violation::WrongList {
+                    subject,
+                    expected: "a crash is reported in time",
+                });
+            }
+        }
+        Ok(())
+    }
+
+    fn check_isolation_is_noticed(&self, observer: usize) -> Result<(), Violation> {
+        let Some(node) = self.node(observer) else { return Ok(()) };
+        let has_peer = self.list_oracle.pairs[observer].iter().any(|pair| pair.can_respond);
+        if has_peer || self.time_without_changes(observer) <= MAX_DETECTION_TIME {
+            return Ok(());
+        }
+        let clock = self.processes[observer].clock;
+        let unreachable = node.members().skip(1).filter(|it| {
+            let age = self.time_since(clock.to_sim_time(it.since));
+            it.status == Status::Alive && !it.asleep && age > MAX_DETECTION_TIME
+        });
+        if unreachable.count() >= 2 && !node.is_isolated() {
+            return Err(Violation::ExpectationFailed("a node without responses is isolated"));
+        }
+        Ok(())
+    }
+
+    /// Returns whether the members that the observer can ask knew of the subject's leave, and were
+    /// reachable, during the last part of the observer's suspicion.
+    fn could_learn_of_leave(&self, observer: usize, subject: usize) -> bool {
+        let Some(node) = self.node(observer) else { return false };
+        let Some(dead) = node.member(self.id(subject)) else { return false };
+        let mut relays = 0;
+        let mut informed = 0;
+        for (relay, pair) in self.list_oracle.pairs[observer].iter().enumerate() {
+            let Some(listed) = node.member(self.id(relay)) else { continue };
+            if relay == observer || listed.status != Status::Alive {
+                continue;
+            }
+            relays += 1;
+            let Some(known) = self.node(relay).and_then(|it| it.member(dead.id)) else { continue };
+            let is_informed = known.status == Status::Left
+                && known.incarnation == dead.incarnation
+                && listed.address == Some(self.address(relay))
+                && self.status_age(relay, subject) >= VERIFICATION_TIME
+                && self.time_since(pair.faulty_until) >= VERIFICATION_TIME;
+            informed += usize::from(is_informed);
+        }
+        // Relays are chosen at random, so the observer may miss a minority.
+        informed * 2 > relays
+    }
+
+    /// Returns for how long a node has run without a fault, and with the same reachable peers.
+    fn time_without_changes(&self, node: usize) -> Duration {
+        let history = &self.list_oracle.nodes[node];
+        self.time_since(history.faulty_until.max(history.peers_changed_at))
+    }
+
+    /// Returns for how long the observer has listed the subject with its current status.
+    fn status_age(&self, observer: usize, subject: usize) -> Duration {
+        let listed = self.node(observer).and_then(|node| node.member(self.id(subject)));
+        let clock = self.processes[observer].clock;
+        listed.map_or(Duration::ZERO, |it| self.time_since(clock.to_sim_time(it.since)))
+    }
+
+    fn time_since(&self, at: Instant) -> Duration {
+        self.now.saturating_duration_since(at)
+    }
+}
