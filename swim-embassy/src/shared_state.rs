@@ -17,9 +17,8 @@ use crate::socket_stats::SocketStats;
 pub(crate) type Node<const MEMBERS: usize, const METADATA: usize> =
     swim_protocol::Node<Endpoint, Fixed<MEMBERS, METADATA>>;
 
-/// The number of tasks that can be woken immediately when [`leave`](crate::Swim::leave),
-/// [`sleep_until`](crate::Swim::sleep_until), [`send`](crate::Swim::send) or
-/// [`receive`](crate::Swim::receive) completes. Additional tasks fall back to polling.
+/// The number of tasks that can be woken immediately when an async method of [`Swim`](crate::Swim),
+/// such as [`leave`](crate::Swim::leave), completes. Additional tasks fall back to polling.
 pub const MAX_WAITERS: usize = 4;
 
 /// The maximum number of [monitors](crate::Swim::monitor) that can exist at the same time.

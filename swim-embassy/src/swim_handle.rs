@@ -129,8 +129,9 @@ impl<'d, const MEMBERS: usize, const METADATA: usize, M: Profile> Swim<'d, MEMBE
     }
 
     /// Waits until this node has received the complete member list after a [`join`](Self::join).
-    /// This takes as long as no seed responds, so use `embassy_time::with_timeout` to limit the
-    /// wait. See [`Node::is_synchronized`](swim_protocol::Node::is_synchronized).
+    /// The wait lasts for as long as no seed responds, so limit it with
+    /// `embassy_time::with_timeout`. See
+    /// [`Node::is_synchronized`](swim_protocol::Node::is_synchronized).
     pub async fn wait_synchronized(self) {
         self.shared.wait_until(|node| node.is_synchronized()).await;
     }
@@ -327,7 +328,8 @@ pub struct MemberInfo<const METADATA: usize> {
     pub asleep: bool,
     /// Whether the member has announced that it is flapping. See [`Member::is_unstable`].
     pub unstable: bool,
-    /// Whether the member is suspect only because this node is isolated. See [`Member::withheld`].
+    /// Whether the member is suspect only because this node is or was isolated. See
+    /// [`Member::withheld`].
     pub withheld: bool,
 }
 

@@ -200,9 +200,9 @@ pub enum AgentEvent {
     Notice { text: String },
     /// All direct and indirect probes go unanswered, so the agent cannot detect failures.
     AllProbesFailing,
-    /// The agent receives no packets from any other member, so it holds off reporting them as dead.
+    /// No other member responds. The agent keeps its list for `--isolation-timeout`.
     Isolated,
-    /// The agent is no longer isolated: it has regained contact, or has no other members left.
+    /// The agent is no longer isolated: a member has responded, or all lost members were removed.
     IsolationEnded,
     /// The member table is full. Some members are not listed.
     TableFull,

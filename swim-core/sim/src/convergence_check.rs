@@ -3,7 +3,7 @@
 
 use core::time::Duration;
 
-use swim_protocol::{Instant, SnapshotRecord};
+use swim_protocol::SnapshotRecord;
 
 use super::cluster::Cluster;
 use super::link::Link;
@@ -52,8 +52,7 @@ impl Cluster {
             self.oracle.forbid_new_false_deaths();
         }
         let start = self.now;
-        let may_be_quiet =
-            start.saturating_duration_since(Instant::ZERO) + MAX_CONVERGENCE_TIME >= QUIET_PERIOD;
+        let may_be_quiet = self.longest_separation() + MAX_CONVERGENCE_TIME >= QUIET_PERIOD;
         let limit = MAX_CONVERGENCE_TIME + if may_be_quiet { QUIET_PERIOD } else { Duration::ZERO };
         while !self.all_tables_agree() {
             self.join_disconnected_groups();

@@ -337,6 +337,10 @@ impl Cluster {
         if let Event::Joined { seed, by } = event {
             self.processes[index].seeds.insert(seed, Some(by));
         }
+        if event == Event::Isolated {
+            // The death of a suspect is presumed without an event about that member.
+            self.check_member_table(index)?;
+        }
         self.processes[index].check_isolation_timeout(&event, self.now)?;
         self.check_list_after_event(index, &event)?;
         Ok(true)

@@ -5,8 +5,9 @@
 //! The time limits suit all presets except `radio`.
 
 use core::time::Duration;
+use std::collections::BTreeSet;
 
-use swim_protocol::{Event, Instant, Status};
+use swim_protocol::{Event, Instant, NodeId, Status};
 
 use super::cluster::Cluster;
 use super::oracle::Violation;
@@ -29,6 +30,8 @@ pub(super) struct ListOracle {
     nodes: Vec<NodeHistory>,
     /// Indexed by observer, and then by subject.
     pairs: Vec<Vec<PairHistory>>,
+    /// The members that have left at some time.
+    leavers: BTreeSet<NodeId>,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -51,6 +54,8 @@ struct PairHistory {
     /// Whether a request from the observer can get a response from the subject.
     can_respond: bool,
     promise: Promise,
+    /// When a promise last applied.
+    promised_at: Instant,
     /// Since when the observer has listed the subject as live and awake, although it is down.
     stale_since: Option<Instant>,
 }
@@ -75,6 +80,11 @@ impl ListOracle {
 
     pub fn record_link_fault(&mut self, one: usize, other: usize, until: Instant) {
         self.limit_promises(one, other, Promise::None, until);
+    }
+
+    pub fn record_leave(&mut self, node: usize, id: NodeId, now: Instant) {
+        self.leavers.insert(id);
+        self.record_node_fault(node, now);
     }
 
     /// A member may be suspected until its new address is known, but it must not be declared dead.
@@ -143,6 +153,9 @@ impl Cluster {
                     oracle.record_link_fault(node, other, until);
                 }
                 let pair = &mut oracle.pairs[node][other];
+                if pair.promise != Promise::None {
+                    pair.promised_at = self.now;
+                }
                 if pair.can_respond != can_respond || (can_respond && !is_reliable) {
                     pair.can_respond = can_respond;
                     oracle.nodes[node].peers_changed_at = until;
@@ -179,6 +192,22 @@ impl Cluster {
             return Err(Violation::WrongList { subject, expected: "a leave is not a death" });
         }
         self.check_bystanders(observer)
+    }
+
+    /// Returns the longest time for which a running member has been out of touch with another.
+    pub(super) fn longest_separation(&self) -> Duration {
+        let mut longest = Duration::ZERO;
+        for (observer, pairs) in self.list_oracle.pairs.iter().enumerate() {
+            for (subject, pair) in pairs.iter().enumerate() {
+                if observer != subject
+                    && self.is_running_member(observer)
+                    && self.is_running_member(subject)
+                {
+                    longest = longest.max(self.time_since(pair.promised_at));
+                }
+            }
+        }
+        longest
     }
 
     fn has_node_fault(&self, node: usize) -> bool {
@@ -244,9 +273,12 @@ impl Cluster {
         let healthy: Vec<_> = node.healthy_members(|_| true).map(|member| member.id).collect();
         for (subject, pair) in self.list_oracle.pairs[observer].iter().enumerate() {
             let status = self.status_seen_by(observer, subject);
+            // A restarted member may have yet to refute the leave of its previous process.
+            if status == Some(Status::Left) && self.list_oracle.leavers.contains(&self.id(subject))
+            {
+                continue;
+            }
             let expected = match pair.promise {
-                // A restarted member has yet to refute the leave of its previous process.
-                _ if status == Some(Status::Left) => continue,
                 Promise::Healthy
                     if !healthy.contains(&self.id(subject)) && !self.is_flapping(subject) =>
                 {

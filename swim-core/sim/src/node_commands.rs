@@ -205,7 +205,7 @@ impl Cluster {
     /// the cluster. Its process keeps running until it is crashed.
     pub fn leave(&mut self, node: usize) {
         self.allow_false_deaths_after_address_change();
-        self.list_oracle.record_node_fault(node, self.now);
+        self.list_oracle.record_leave(node, self.id(node), self.now);
         self.with_layered_node(node, |node, now| node.leave(now));
     }
 

@@ -11,8 +11,8 @@
 pub const STABLE_AFTER_PROBES: u8 = 60;
 /// One late or unanswered probe cancels out this many probes that were acked in time.
 const BAD_PROBE_WEIGHT: u8 = 3;
-/// After this many good probes, a local problem no longer explains a suspicion.
-const MAX_LOCAL_PROBLEMS: u8 = 6;
+/// Limits the evidence of a local problem, so that six good probes clear the node of blame.
+const MAX_LOCAL_PROBLEM_SCORE: u8 = 3 * BAD_PROBE_WEIGHT;
 /// Number of refutations, without a recovery in between, that make a node unstable.
 const UNSTABLE_AFTER_REFUTATIONS: u8 = 2;
 
@@ -24,7 +24,7 @@ pub(crate) struct FlapDetector {
     /// Refutations since the last recovery.
     refutations: u8,
     /// The weight of the bad probes since the last refutation, less the good probes.
-    local_problems: u8,
+    local_problem_score: u8,
 }
 
 impl FlapDetector {
@@ -35,7 +35,7 @@ impl FlapDetector {
     /// Records a probe that was acked in time. Returns whether the node has just become stable
     /// again.
     pub(crate) fn record_good_probe(&mut self) -> bool {
-        self.local_problems = self.local_problems.saturating_sub(1);
+        self.local_problem_score = self.local_problem_score.saturating_sub(1);
         self.probes_needed = self.probes_needed.saturating_sub(1);
         self.probes_needed == 0 && core::mem::take(self).is_unstable()
     }
@@ -44,13 +44,13 @@ impl FlapDetector {
     pub(crate) fn record_bad_local_probe(&mut self) {
         let needed = self.probes_needed.saturating_add(BAD_PROBE_WEIGHT);
         self.probes_needed = needed.min(STABLE_AFTER_PROBES);
-        self.local_problems =
-            self.local_problems.saturating_add(BAD_PROBE_WEIGHT).min(MAX_LOCAL_PROBLEMS);
+        self.local_problem_score =
+            self.local_problem_score.saturating_add(BAD_PROBE_WEIGHT).min(MAX_LOCAL_PROBLEM_SCORE);
     }
 
     /// Records that the recent bad probes were not the local node's fault after all.
     pub(crate) fn clear_local_problems(&mut self) {
-        self.local_problems = 0;
+        self.local_problem_score = 0;
     }
 
     /// Records that the local process stalled for long enough to be suspected, which restarts the
@@ -58,13 +58,14 @@ impl FlapDetector {
     /// suspicion, because members wait longer for an unstable node and so may not notice its
     /// stalls.
     pub(crate) fn record_long_stall(&mut self) {
-        self.local_problems = MAX_LOCAL_PROBLEMS;
+        self.local_problem_score = MAX_LOCAL_PROBLEM_SCORE;
         self.probes_needed = STABLE_AFTER_PROBES;
     }
 
     /// Records that the local node has refuted a suspicion or a report of its death.
     pub(crate) fn record_refutation(&mut self) {
-        if core::mem::take(&mut self.local_problems) > 0 {
+        // One bad probe is not enough, because a healing partition can cause both.
+        if core::mem::take(&mut self.local_problem_score) > BAD_PROBE_WEIGHT {
             self.probes_needed = STABLE_AFTER_PROBES;
             self.refutations = self.refutations.saturating_add(1);
         }
@@ -78,10 +79,12 @@ mod tests {
     fn unstable() -> FlapDetector {
         let mut stability = FlapDetector::default();
         stability.record_bad_local_probe();
+        stability.record_bad_local_probe();
         stability.record_refutation();
         assert!(!stability.is_unstable(), "one refutation is not enough");
         stability.record_refutation();
-        assert!(!stability.is_unstable(), "one bad probe explains only one refutation");
+        assert!(!stability.is_unstable(), "the same probes explain only one refutation");
+        stability.record_bad_local_probe();
         stability.record_bad_local_probe();
         stability.record_refutation();
         assert!(stability.is_unstable());

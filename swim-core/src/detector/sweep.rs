@@ -32,13 +32,13 @@ pub(crate) struct Sweep {
     witness: Option<NodeId>,
     /// Whether the witness has acked in the current round.
     has_witness_acked: bool,
+    /// Whether any member has responded to any request since the sweep started.
+    has_contact: bool,
 }
 
-/// What a sweep has found at the end of a round.
+/// What a sweep has found.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum SweepOutcome {
-    /// Another round follows.
-    Pending,
     /// The witness acked in every round, so the members that did not ack are unreachable.
     Witnessed,
     /// No member has responded since the sweep started.
@@ -56,6 +56,7 @@ impl Sweep {
             deadline: now,
             witness: None,
             has_witness_acked: false,
+            has_contact: false,
         }
     }
 
@@ -89,18 +90,22 @@ impl Sweep {
         self.has_witness_acked |= self.witness == Some(sender);
     }
 
-    /// Ends the current round. If another round follows, its first batch is due immediately.
-    pub(crate) fn finish_round(&mut self, last_contact_at: Instant) -> SweepOutcome {
+    pub(crate) const fn record_contact(&mut self) {
+        self.has_contact = true;
+    }
+
+    /// Ends the current round. Returns `None` if another round follows, which is due immediately.
+    pub(crate) fn finish_round(&mut self) -> Option<SweepOutcome> {
         let outcome = if core::mem::take(&mut self.has_witness_acked) {
             SweepOutcome::Witnessed
-        } else if last_contact_at < self.started_at {
+        } else if !self.has_contact {
             SweepOutcome::Silent
         } else {
-            return SweepOutcome::Inconclusive;
+            return Some(SweepOutcome::Inconclusive);
         };
         self.rounds_finished = self.rounds_finished.saturating_add(1);
         self.cursor = Some(0);
-        if self.rounds_finished < ROUNDS { SweepOutcome::Pending } else { outcome }
+        (self.rounds_finished >= ROUNDS).then_some(outcome)
     }
 }
 
@@ -111,18 +116,16 @@ mod tests {
     /// Returns the outcome of a sweep in whose rounds the given members ack.
     fn outcome(rounds: [&[u64]; ROUNDS as usize]) -> SweepOutcome {
         let mut sweep = Sweep::new(Instant::from_secs(1));
-        let mut last_contact_at = Instant::ZERO;
         for senders in rounds {
             for &sender in senders {
                 sweep.record_ack(NodeId::new(sender));
-                last_contact_at = Instant::from_secs(2);
+                sweep.record_contact();
             }
-            let outcome = sweep.finish_round(last_contact_at);
-            if outcome != SweepOutcome::Pending {
+            if let Some(outcome) = sweep.finish_round() {
                 return outcome;
             }
         }
-        SweepOutcome::Pending
+        panic!("the sweep does not end")
     }
 
     #[test]

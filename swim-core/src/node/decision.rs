@@ -26,7 +26,7 @@ pub enum Decision<A> {
         /// Whether the member's host responded, which indicates that only the process is paused.
         host_responded: bool,
         /// Whether this node now suspects the member. This is `false` if no relay responded,
-        /// because this node itself may then be partitioned.
+        /// because this node itself may then be partitioned, and while it is isolated.
         suspects: bool,
     },
     /// A packet from another member changed the status of a member in this node's table.

@@ -82,7 +82,9 @@ impl<A: Address, S: Storage> Node<A, S> {
             return self.handle_digest_match();
         }
         self.stats.digest_mismatches.inc();
-        self.expect_peer_table(theirs.members);
+        if theirs.members > ours.members && !self.is_alone() {
+            self.expect_peer_table();
+        }
         let difference = DigestDifference::between(ours, theirs, HashHalf::for_seq(seq));
         let is_persistent = self.sync.sessions.record_digest_mismatch(
             difference,

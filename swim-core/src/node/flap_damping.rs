@@ -13,7 +13,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     ///
     /// Suspect and sleeping members are excluded. [Unstable](Member::is_unstable) members are
     /// excluded too, but only up to a quarter of the list; see [`HealthFilter`]. The result can
-    /// change with any event about a member .
+    /// change with any event about a member or about this node's isolation.
     ///
     /// ```
     /// # use swim_protocol::{Node, storage::Storage};
@@ -49,7 +49,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         }
         // A late ack from an unstable member says nothing about this node's own health.
         if self.table.find_record(acked.target.id).is_some_and(|target| !target.is_unstable()) {
-            self.record_bad_local_probe();
+            self.detector.stability.record_bad_local_probe();
         }
     }
 
@@ -59,10 +59,6 @@ impl<A: Address, S: Storage> Node<A, S> {
         if self.detector.stability.record_good_probe() && self.local.lifecycle == Lifecycle::Alive {
             self.raise_incarnation(self.incarnation());
         }
-    }
-
-    pub(super) fn record_bad_local_probe(&mut self) {
-        self.detector.stability.record_bad_local_probe();
     }
 
     /// Records a refutation. Call this before writing the refutation, so that it carries the

@@ -2,17 +2,18 @@
 
 use crate::address::Address;
 use crate::storage::Storage;
+use crate::wire::{TableCoverage, Welcome};
 
 use super::Node;
 
 /// The progress of the first table sync.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum InitialSync {
-    /// No peer has said how large the cluster is.
+    /// Nothing shows yet that there are other members to fetch.
     NotStarted,
-    /// A peer has reported a cluster of `members` live members.
+    /// `members` is the cluster size, once a seed with a complete table has reported it.
     Pending {
-        members: u32,
+        members: Option<u32>,
     },
     Complete,
 }
@@ -26,8 +27,11 @@ impl<A: Address, S: Storage> Node<A, S> {
     /// its seed has a [partial view](Self::is_leaf), the seed's response is enough. A node without
     /// seeds or saved peers has nothing to wait for.
     ///
-    /// Check the result after each datagram. It becomes `false` again only if a seed turns out to
-    /// know members that this node does not, and says nothing about
+    /// Nodes that reach only each other cannot tell a new cluster from an unreachable one. They
+    /// count as synchronized once their tables have agreed for a second or two.
+    ///
+    /// Check the result after each datagram. It becomes `false` again only if a seed, or the first
+    /// peer to make contact, knows members that this node does not. It says nothing about
     /// [isolation](Self::is_isolated).
     pub fn is_synchronized(&self) -> bool {
         match self.local.initial_sync {
@@ -37,66 +41,67 @@ impl<A: Address, S: Storage> Node<A, S> {
         }
     }
 
-    /// Records that a new member joins through this node. It is not among the members that this
-    /// node still expects, and must not be counted in place of one.
-    pub(super) fn expect_one_more_member(&mut self) {
-        if let InitialSync::Pending { members } = &mut self.local.initial_sync {
-            *members = members.saturating_add(1);
-        }
-    }
-
-    /// Returns the cluster size to report in a welcome, or 0 if this node has a partial view. A
-    /// seed that is still syncing passes on what it was told, so that its joiners wait too.
-    pub(super) fn cluster_size_for_welcome(&self, is_joiner_listed: bool) -> u32 {
-        if self.is_leaf() {
-            return 0;
-        }
-        let listed = self.reported_live_count().saturating_add((!is_joiner_listed).into());
-        listed.max(self.expected_members())
-    }
-
-    /// Starts waiting for the table of a seed whose welcome has reported `members`.
-    pub(super) fn expect_seed_table(&mut self, members: u32, is_seed_new: bool) {
-        let is_partial =
-            members == 0 || members as usize > self.table.storage.max_members() || self.is_leaf();
-        let lacks_members = is_seed_new || members > self.reported_live_count();
-        self.local.initial_sync = match self.local.initial_sync {
-            // The table of another seed is on its way.
-            InitialSync::Pending { .. } if members == 0 => return,
-            InitialSync::Complete if !lacks_members => return,
-            _ if is_partial => InitialSync::Complete,
-            _ => InitialSync::Pending { members: members.max(self.expected_members()) },
+    /// Returns what a welcome from this node says about its table.
+    pub(super) fn table_coverage(&self) -> TableCoverage {
+        let is_joining = match self.local.initial_sync {
+            InitialSync::NotStarted => self.contacts.seeds.is_awaiting_response(),
+            InitialSync::Pending { .. } => true,
+            InitialSync::Complete => false,
         };
+        if self.is_leaf() {
+            TableCoverage::Partial
+        } else if is_joining || self.is_isolated() || self.withheld_count() > 0 {
+            TableCoverage::Syncing
+        } else {
+            TableCoverage::Complete
+        }
     }
 
-    /// Starts waiting for a table of `members` on a node that returns to its cluster without a
-    /// join, through saved peers or as a restarted seed.
-    pub(super) fn expect_peer_table(&mut self, members: u32) {
-        if self.local.initial_sync == InitialSync::NotStarted
-            && members > self.reported_live_count()
-        {
-            self.local.initial_sync = InitialSync::Pending { members };
+    /// Starts waiting for the table of a seed that has admitted this node.
+    pub(super) fn expect_seed_table(&mut self, welcome: Welcome, is_seed_new: bool) {
+        let lacks_members = is_seed_new || welcome.members > self.reported_live_count();
+        let expected = match self.local.initial_sync {
+            InitialSync::Complete if !lacks_members => return,
+            InitialSync::Pending { members } => members,
+            InitialSync::NotStarted | InitialSync::Complete => None,
+        };
+        if self.is_leaf() || welcome.members as usize > self.table.storage.max_members() {
+            return self.skip_initial_sync();
         }
+        let members = match welcome.table {
+            TableCoverage::Complete => expected.max(Some(welcome.members)),
+            TableCoverage::Partial if expected.is_none() => return self.skip_initial_sync(),
+            TableCoverage::Partial | TableCoverage::Syncing => expected,
+        };
+        self.local.initial_sync = InitialSync::Pending { members };
+    }
+
+    /// Starts waiting for more members on a node that returns to its cluster without a join,
+    /// through saved peers or as a restarted seed.
+    pub(super) fn expect_peer_table(&mut self) {
+        if self.local.initial_sync == InitialSync::NotStarted {
+            self.local.initial_sync = InitialSync::Pending { members: None };
+        }
+    }
+
+    /// Stops waiting, because a partial view never becomes complete.
+    pub(super) fn skip_initial_sync(&mut self) {
+        self.local.initial_sync = InitialSync::Complete;
     }
 
     /// Records that the local table has every member that one peer lists.
     pub(super) fn record_table_synced(&mut self) {
-        // The peer may be new itself, so compare with the size that a seed has reported. If no seed
-        // responds, or members have left since, wait until several syncs have found nothing more.
-        let seeds = &self.contacts.seeds;
-        let awaits_welcome =
-            seeds.is_awaiting_response() && seeds.admitting_member_ids().all(|it| it.is_none());
-        let has_expected = !awaits_welcome && self.reported_live_count() >= self.expected_members();
-        let is_syncing = self.sync.sessions.is_running() || seeds.has_deferred_sync();
-        if !is_syncing && (has_expected || self.sync.sessions.is_converged) {
-            self.local.initial_sync = InitialSync::Complete;
+        if self.sync.sessions.is_running() || self.contacts.seeds.has_deferred_sync() {
+            return;
         }
-    }
-
-    const fn expected_members(&self) -> u32 {
-        match self.local.initial_sync {
-            InitialSync::Pending { members } => members,
-            InitialSync::NotStarted | InitialSync::Complete => 0,
+        // The peer may be new itself, so compare with the size that a seed has reported. If there
+        // is none, or members have left since, wait until several syncs have found nothing more.
+        let has_expected_size = matches!(
+            self.local.initial_sync,
+            InitialSync::Pending { members: Some(members) } if self.reported_live_count() >= members
+        );
+        if has_expected_size || self.sync.sessions.is_converged {
+            self.local.initial_sync = InitialSync::Complete;
         }
     }
 }

@@ -35,12 +35,10 @@ impl<A: Address, S: Storage> Node<A, S> {
             return self.reject_join(join, context, RejectReason::TableFull);
         }
         self.stats.welcomes_sent.inc();
-        if context.row.is_none() {
-            self.expect_one_more_member();
-        }
-        let members = self.cluster_size_for_welcome(known.is_some_and(|it| it.status.is_live()));
+        let is_listed = known.is_some_and(|it| it.status.is_live());
+        let members = self.reported_live_count().saturating_add((!is_listed).into());
         let cookie = self.crypto.secret.address_cookie(context.from, self.now);
-        let welcome = Welcome { seq: join.seq, members, cookie };
+        let welcome = Welcome { seq: join.seq, members, cookie, table: self.table_coverage() };
         let subject = context.sender_id_if_needs_correction(known, is_superseded);
         self.enqueue(OutgoingPacket {
             subject,
@@ -64,7 +62,7 @@ impl<A: Address, S: Storage> Node<A, S> {
 
     /// Handles a seed's welcome by fetching the seed's member table.
     pub(super) fn handle_welcome(&mut self, welcome: Welcome, context: &PacketContext<'_, A>) {
-        let Welcome { seq, members, cookie } = welcome;
+        let Welcome { seq, members, cookie, .. } = welcome;
         let by = context.packet.header.sender;
         if self.local.lifecycle != Lifecycle::Alive
             || !self.contacts.seeds.handle_response(seq, JoinResponse::Admitted { by }, self.now)
@@ -72,7 +70,7 @@ impl<A: Address, S: Storage> Node<A, S> {
             return;
         }
         self.record_contact(context);
-        self.expect_seed_table(members, context.row.is_none());
+        self.expect_seed_table(welcome, context.row.is_none());
         if self.sync.sessions.may_start_session(self.now) {
             self.maybe_start_sync(context.sync_peer(cookie), members);
         } else {

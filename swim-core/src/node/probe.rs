@@ -50,8 +50,11 @@ impl<A: Address, S: Storage> Node<A, S> {
         let target = row.and_then(|row| Some((row, row.record_version()?, row.address()?)));
         let Some((row, record_id, address)) = target else {
             // A node that is alone has no one to probe. Count a good probe anyway, so that its
-            // unstable flag can clear.
-            return self.record_good_probe();
+            // unstable flag can clear, unless the cause is an isolation.
+            if !self.is_isolated() {
+                self.record_good_probe();
+            }
+            return;
         };
         let timeout = self.detector.ack_timeout(&row, &self.config).timeout;
         let (target, known_state) = (record_id.id, Some(row.state().into()));
@@ -194,21 +197,24 @@ impl<A: Address, S: Storage> Node<A, S> {
         let relays_silent = failure.relays_requested > 0 && failure.nacks == 0;
         if relays_silent {
             self.detector.health.worsen();
-            self.record_bad_local_probe();
+            // Relays are also silent if they are overloaded or behind a partition.
+            if self.now.duration_since(self.detector.last_contact_at) >= failure.silence {
+                self.detector.stability.record_bad_local_probe();
+            }
         }
         if self.table.find_record(target.id).is_some_and(|row| row.status() == Status::Alive) {
             self.count_failed_probe();
         }
-        let withheld = relays_silent || self.is_isolated();
+        let may_suspect = !relays_silent && !self.is_isolated();
         self.log_decision(|node| Decision::ProbeFailed {
             member: target.id,
             relays: failure.relays_requested,
             nacks: failure.nacks,
             nacked_by: node.accuser_ids(&failure.nackers),
             host_responded: failure.host_responded,
-            suspects: !withheld,
+            suspects: may_suspect,
         });
-        if withheld {
+        if !may_suspect {
             self.detector.witnesses.record_probe_without_response(self.now);
             return self.stats.suspicions_withheld.inc();
         }
@@ -258,9 +264,8 @@ impl<A: Address, S: Storage> Node<A, S> {
         address
     }
 
-    /// Cancels all probes and any sweep, because this node was not running to receive their acks.
+    /// Cancels all probes, because this node was not running to receive their acks.
     pub(super) fn cancel_all_probes(&mut self) {
-        self.stats.probes_discarded.inc_by(self.detector.cancel_all_probes(self.now));
-        self.stop_sweep();
+        self.stats.probes_discarded.inc_by(self.detector.cancel_all_probes());
     }
 }

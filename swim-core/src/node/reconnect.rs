@@ -121,7 +121,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         let is_first = self.contacts.lost_peers.is_empty();
         let added = self.contacts.lost_peers.add_saved_peer(id, address, now);
         if added && is_first {
-            self.expect_peer_table(self.reported_live_count().saturating_add(1));
+            self.expect_peer_table();
             self.start_reconnect_burst();
         }
         added

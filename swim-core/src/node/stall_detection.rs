@@ -32,6 +32,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         }
         self.log_decision(|_| Decision::Stalled { lateness: lateness.into() });
         self.cancel_all_probes();
+        self.detector.skip_pause(lateness);
         self.detector.health.worsen();
         // Request a grace period (a minimum suspicion timeout) 25% longer than the stall. Short
         // stalls need none, because the regular suspicion timeout already covers them.

@@ -6,10 +6,9 @@ use crate::detector::sweep::{Sweep, SweepOutcome};
 use crate::member::{Accuser, NodeId, Status};
 use crate::members::{Doubt, Row};
 use crate::merge::Accusers;
-use crate::node::outbox::{OutgoingPacket, PacketContentKind};
 use crate::storage::{Counter, List, Storage};
 use crate::time::{Duration, Instant};
-use crate::wire::{KnownTargetState, Message, Ping, PingRequest};
+use crate::wire::{KnownTargetState, PingRequest};
 
 use super::Node;
 
@@ -76,11 +75,10 @@ impl<A: Address, S: Storage> Node<A, S> {
         if sweep.deadline() > self.now {
             return;
         }
-        if sweep.cursor().is_none() {
-            let outcome = sweep.finish_round(self.detector.last_contact_at);
-            if outcome != SweepOutcome::Pending {
-                return self.finish_sweep(outcome, sweep.started_at());
-            }
+        if sweep.cursor().is_none()
+            && let Some(outcome) = sweep.finish_round()
+        {
+            return self.finish_sweep(outcome, sweep.started_at());
         }
         // A driver whose link is down may not drain the outbox. The pings are then dropped, because
         // the node learns of its isolation only when the sweep ends.
@@ -98,7 +96,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         }
         let Some(index) = self.table.find_row_index(sender) else { return true };
         self.revive_if_presumed_dead(index);
-        // A node that has left still acks, but is no witness.
+        // A node that has left still acks, but cannot be a witness.
         if let Some(row) = self.table.row(index)
             && row.is_live()
         {
@@ -129,7 +127,12 @@ impl<A: Address, S: Storage> Node<A, S> {
 
     fn is_sweep_target(&self, row: &Row<'_, A>) -> bool {
         // During an isolation, the much slower reconnect pings look for the members presumed dead.
-        is_awaiting_sweep_ack(row) || (row.is_presumed_dead() && !self.is_isolated())
+        if row.is_presumed_dead() && !self.is_isolated() {
+            // An address that has never responded may belong to the victim of a reflection attack,
+            // so it is pinged only while the application still lists the member.
+            return row.is_death_withheld() || !row.may_be_spoofed();
+        }
+        is_awaiting_sweep_ack(row)
     }
 
     fn max_sweep_batch_len(&self) -> usize {
@@ -174,15 +177,12 @@ impl<A: Address, S: Storage> Node<A, S> {
         let known_state = Some(KnownTargetState { incarnation: row.incarnation, status });
         let is_withheld = row.is_death_withheld();
         let seq = self.derive_ping_seq(target, sweep.started_at());
-        let ping = Message::Ping(Ping { seq, target, known_state, digest: None });
-        // Most targets are down, and would use up the transmissions of piggybacked gossip.
-        let contents = PacketContentKind::NoGossip;
-        self.enqueue(OutgoingPacket { contents, ..OutgoingPacket::new(address, Some(ping)) });
+        let request = PingRequest { seq, target, address, known_state, nack_after_ms: 0 };
+        self.ping_without_gossip(&request);
 
         // The member may have left, moved or fallen asleep while this node was isolated. If so, the
         // witness replies with its record.
         if is_withheld && let Some(witness) = sweep.witness() {
-            let request = PingRequest { seq, target, address, known_state, nack_after_ms: 0 };
             self.send_ping_request(witness, request);
             return 2;
         }
@@ -197,13 +197,13 @@ impl<A: Address, S: Storage> Node<A, S> {
                 self.reveal_deaths_after_isolation(started_at);
             }
             SweepOutcome::Silent if self.has_lost_contact() => {
-                if self.is_silence_isolation() {
+                if self.are_enough_members_silent() {
                     self.isolate();
                 } else {
                     self.suspect_silent_members();
                 }
             }
-            SweepOutcome::Silent | SweepOutcome::Inconclusive | SweepOutcome::Pending => {}
+            SweepOutcome::Silent | SweepOutcome::Inconclusive => {}
         }
         self.stop_sweep();
     }

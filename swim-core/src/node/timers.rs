@@ -129,7 +129,7 @@ impl<A: Address, S: Storage> Node<A, S> {
             let Some(row) = self.table.record(index) else { continue };
             match row.status() {
                 Status::Alive => self.resume_probing_sleeper(index),
-                Status::Suspect => self.ping_suspect_or_declare_dead(index),
+                Status::Suspect => self.handle_suspect_timer(index),
                 Status::Dead | Status::Left => self.handle_tombstone_timer(index),
             }
         }

@@ -36,7 +36,8 @@ pub(crate) use header::Preamble;
 pub use header::{Header, ReceiverBinding, ReceiverBindingScope, VERSION};
 pub use message::{
     Ack, Busy, Cookie, DigestComparison, Join, JoinReject, KnownTargetState, Message, Nack,
-    ObservedAddress, Page, Ping, PingRequest, Pull, RejectReason, Sync, SyncReply, Welcome,
+    ObservedAddress, Page, Ping, PingRequest, Pull, RejectReason, Sync, SyncReply, TableCoverage,
+    Welcome,
 };
 pub(crate) use packet::{KEY_HINT_FRAME_LEN, split_frames};
 pub use packet::{Packet, PacketWriter, reencode};

@@ -107,7 +107,7 @@ struct WriteReplicationTracker {
     /// them after a few minutes.
     dead_replicas: BTreeSet<NodeId>,
     /// The number of members that the node treats as dead without reporting their death, as of the
-    /// last input. These deaths produce no event, so they are detected by a change in this count.
+    /// last input. These deaths are detected by a change in this count.
     withheld_count: usize,
     unconfirmed_at_leave: usize,
 }
@@ -350,7 +350,7 @@ impl Layer for Replica {
     }
 
     fn handle_event<A: Address, S: Storage>(&mut self, node: &Node<A, S>, event: &Event<A>) {
-        // Withheld deaths produce no event, so check all members when isolation ends. If only dead
+        // Withheld deaths are not reported, so check all members when isolation ends. If only dead
         // members replicate a value, a live member must take the value over before another member
         // synchronizes.
         let is_isolation_ending = match event {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use swim_protocol::wire::{
     Busy, Cookie, Digest, Header, Join, JoinReject, KnownTargetState, Message, Ping, Pull, Sync,
-    SyncReply, Update, Welcome,
+    SyncReply, TableCoverage, Update, Welcome,
 };
 use swim_protocol::{Config, Event, JoinError, PacketError, RejectReason, Status};
 
@@ -167,7 +167,7 @@ fn every_message(seq: u32, target: u16) -> Vec<Option<Message<u16>>> {
         elsewhere,
         nack(seq),
         Some(Message::Join(Join { seq })),
-        Some(Message::Welcome(Welcome { seq, members, cookie })),
+        Some(Message::Welcome(Welcome { seq, members, cookie, table: TableCoverage::Complete })),
         Some(Message::JoinReject(JoinReject { seq, reason: RejectReason::Leaving })),
         Some(Message::Pull(whole)),
         Some(Message::Pull(Pull { cookie: 0, ..whole })),

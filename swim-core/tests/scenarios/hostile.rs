@@ -3,7 +3,7 @@
 use proptest::prelude::*;
 use swim_protocol::wire::{
     Busy, Cookie, Digest, Header, Join, Message, Nack, ObservedAddress, Page, Ping, Pull, Sync,
-    SyncReply, VERSION, Welcome,
+    SyncReply, TableCoverage, VERSION, Welcome,
 };
 use swim_protocol::{Config, Event, Identity, Instant, KeyId, Member, PacketError, Stats};
 
@@ -193,7 +193,8 @@ fn a_packet_with_one_invalid_frame_is_rejected_completely() {
 fn unsolicited_responses_have_no_effect() {
     let mut world = alone_with(passive(), &[B]);
     let before = state(&world);
-    let welcome = Message::Welcome(Welcome { seq: 1, members: 9, cookie: 0 });
+    let welcome =
+        Message::Welcome(Welcome { seq: 1, members: 9, cookie: 0, table: TableCoverage::Complete });
     let refuse =
         swim_protocol::wire::JoinReject { seq: 1, reason: swim_protocol::RejectReason::IdInUse };
     let page = Message::Page(Page { seq: 1, next: 5 });
@@ -250,7 +251,12 @@ fn message() -> impl Strategy<Value = Option<Message<u16>>> {
                 2 => Some(Message::Nack(Nack { seq, port_unreachable: random % 2 == 0 })),
                 3 => request(seq, member, random),
                 4 => Some(Message::Join(Join { seq })),
-                5 => Some(Message::Welcome(Welcome { seq, members: random, cookie: seq })),
+                5 => Some(Message::Welcome(Welcome {
+                    seq,
+                    members: random,
+                    cookie: seq,
+                    table: TableCoverage::Complete,
+                })),
                 6 => {
                     let (last, max_len) = (u64::MAX, random as u16);
                     Some(Message::Pull(Pull { seq, cookie: random, from, last, max_len }))

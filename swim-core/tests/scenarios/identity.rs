@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use swim_protocol::wire::{
-    Header, Join, JoinReject, Message, Page, Pull, RejectReason, Update, Welcome,
+    Header, Join, JoinReject, Message, Page, Pull, RejectReason, TableCoverage, Update, Welcome,
 };
 use swim_protocol::{
     Config, Event, Identity, Label, Lifecycle, MAX_INCARNATION_SKEW, NodeInfo, PacketError, Status,
@@ -293,7 +293,7 @@ fn the_loser_of_an_id_conflict_drops_its_pending_work() {
     let joined = world.next(|sent| sent.to == B);
     world.intercept();
     let Some(Message::Join(join)) = joined.message() else { panic!("a join") };
-    let welcome = Welcome { seq: join.seq, members: 9, cookie: 0 };
+    let welcome = Welcome { seq: join.seq, members: 9, cookie: 0, table: TableCoverage::Complete };
     world.inject(50, B, Some(Message::Welcome(welcome)), &[]).unwrap();
     let pull = world.intercept().pop().unwrap().pull().unwrap();
     world.inject(50, B, request(7, C, 400), &[]).unwrap();

@@ -9,7 +9,7 @@ use proptest::sample::Index;
 use swim_protocol::wire::{
     Ack, Busy, Cookie, Digest, DigestComparison, Header, Join, JoinReject, KnownTargetState,
     MAX_ENTRY_VALUES, Message, Nack, ObservedAddress, Packet, PacketWriter, Page, ParseError, Ping,
-    PingRequest, Pull, RejectReason, Sync, SyncReply, Welcome,
+    PingRequest, Pull, RejectReason, Sync, SyncReply, TableCoverage, Welcome,
 };
 use swim_protocol::{Address, Incarnation, Label, MemberState, NodeId, Status};
 
@@ -69,6 +69,14 @@ fn reject_reason() -> impl Strategy<Value = RejectReason> {
     ])
 }
 
+fn table_coverage() -> impl Strategy<Value = TableCoverage> {
+    prop_oneof![
+        Just(TableCoverage::Complete),
+        Just(TableCoverage::Partial),
+        Just(TableCoverage::Syncing)
+    ]
+}
+
 fn digest() -> impl Strategy<Value = Digest> {
     (prop_oneof![1..300u32, 1..=u32::MAX], any::<u32>())
         .prop_map(|(members, fingerprint)| Digest { members, fingerprint })
@@ -124,9 +132,11 @@ fn join_message<A: Address>() -> impl Strategy<Value = Message<A>> {
     let number = any::<u32>;
     prop_oneof![
         number().prop_map(|seq| Message::Join(Join { seq })),
-        (number(), any::<u32>(), any::<u32>()).prop_map(|(seq, members, cookie)| {
-            Message::Welcome(Welcome { seq, members, cookie })
-        }),
+        (number(), any::<u32>(), any::<u32>(), table_coverage()).prop_map(
+            |(seq, members, cookie, table)| {
+                Message::Welcome(Welcome { seq, members, cookie, table })
+            }
+        ),
         (number(), reject_reason())
             .prop_map(|(seq, reason)| Message::JoinReject(JoinReject { seq, reason })),
     ]

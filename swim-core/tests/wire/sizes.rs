@@ -7,7 +7,7 @@ use swim_protocol::storage::Growable;
 use swim_protocol::wire::{
     Ack, Busy, Cookie, Digest, DigestComparison, Join, JoinReject, KnownTargetState,
     MAX_ENTRY_VALUES, Message, Nack, ObservedAddress, Page, Ping, PingRequest, Pull, RejectReason,
-    Sync, SyncReply, Welcome,
+    Sync, SyncReply, TableCoverage, Welcome,
 };
 use swim_protocol::{
     Config, Identity, Incarnation, Instant, MAX_ACCUSERS, MIN_DATAGRAM_LEN, Node, NodeId, Status,
@@ -112,7 +112,15 @@ fn anti_entropy_sizes() -> BTreeMap<&'static str, usize> {
     let v4 = SocketAddr::from(([192, 0, 2, 7], 50_000));
     BTreeMap::from([
         ("Join", message_len(Message::Join(Join { seq }))),
-        ("Welcome", message_len(Message::Welcome(Welcome { seq, members, cookie }))),
+        (
+            "Welcome",
+            message_len(Message::Welcome(Welcome {
+                seq,
+                members,
+                cookie,
+                table: TableCoverage::Complete,
+            })),
+        ),
         (
             "JoinReject",
             message_len(Message::JoinReject(JoinReject { seq, reason: RejectReason::Leaving })),
@@ -200,7 +208,8 @@ fn longest(datagram_len: u16) -> Vec<Draft<SocketAddr>> {
             .with_updates(vec![row()]),
         says(Message::PingRequest(request)),
         says(Message::Join(Join { seq })).with_updates(vec![row()]),
-        says(Message::Welcome(Welcome { seq, members, cookie })).with_updates(vec![row()]),
+        says(Message::Welcome(Welcome { seq, members, cookie, table: TableCoverage::Complete }))
+            .with_updates(vec![row()]),
         says(Message::Pull(pull)),
         says(Message::Page(Page { seq, next: u64::MAX })).with_updates(vec![row()]),
         says(longest_sync(datagram_len)).with_updates(vec![row()]),

@@ -6,7 +6,7 @@ use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV4, SocketAddrV6};
 use swim_protocol::wire::{
     Ack, Busy, Cookie, Digest, DigestComparison, HashHalf, Header, Join, JoinReject,
     KnownTargetState, Message, Nack, ObservedAddress, Packet, Page, ParseError, Ping, PingRequest,
-    Pull, RejectReason, Sync, SyncReply, Welcome,
+    Pull, RejectReason, Sync, SyncReply, TableCoverage, Welcome,
 };
 use swim_protocol::{Address, Incarnation, NodeId, Status};
 
@@ -95,7 +95,7 @@ fn probe_drafts() -> Vec<Named<SocketAddr>> {
 fn join_drafts() -> Vec<Named<SocketAddr>> {
     let seq = SEQ;
     let refuses = |reason| draft_with(Message::JoinReject(JoinReject { seq, reason }));
-    let welcome = Welcome { seq, members: 1_000, cookie: COOKIE };
+    let welcome = Welcome { seq, members: 1_000, cookie: COOKIE, table: TableCoverage::Complete };
     vec![
         ("join", draft_with(Message::Join(Join { seq })).with_updates(vec![local()]).padded(256)),
         ("welcome", draft_with(Message::Welcome(welcome))),

@@ -155,7 +155,7 @@ impl Entries {
                 .then(|| (member, Arc::clone(value)))
         };
         let mut members = self.0.members().into_iter().filter_map(with_value).collect();
-        view.retain_healthy(&mut members, |(member, _)| member);
+        MemberInfo::retain_healthy(&mut members, |(member, _)| member);
         members
     }
 

@@ -330,7 +330,7 @@ mod tests {
             let mut expected = view.members();
             expected.retain(|member| is_selected(member) && member.status.is_live());
             let alive = expected.iter().filter(|member| member.status == Status::Alive).count();
-            view.retain_healthy(&mut expected, |member| member);
+            MemberInfo::retain_healthy(&mut expected, |member| member);
             assert_eq!(numbers(&watch.list()), numbers(&expected), "round {round}");
             exclusions += alive - expected.len();
         }

@@ -44,7 +44,7 @@ impl Swim {
     ) -> Result<Vec<MemberInfo>, Closed> {
         let mut members = self.members();
         members.retain(|member| member.id != self.id() && filter(member));
-        self.shared.view.retain_healthy(&mut members, |member| member);
+        MemberInfo::retain_healthy(&mut members, |member| member);
         let ids: Vec<_> = members.iter().map(|member| member.id).collect();
         let mut distances = Vec::with_capacity(ids.len());
         for page in ids.chunks(PAGE_LEN) {

@@ -33,7 +33,7 @@ impl Runner {
         }
         while let Some(id) = self.node.poll_change() {
             member_table_writer::copy_member_if_changed(id, &self.node, &self.shared.view);
-            // A death that is withheld while this member is isolated produces no event, but the
+            // A death that is withheld while this member is isolated is not reported, but the
             // seed host names must still be resolved again.
             if self.node.member(id).is_some_and(|member| member.withheld) {
                 self.seeds.retry_seeds_of_departed_member(id, self.reachable_count(), now);

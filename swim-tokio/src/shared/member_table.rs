@@ -5,7 +5,7 @@ use std::ops::Bound;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
-use swim_protocol::{HealthFilter, MemberHealth, NodeId, Status};
+use swim_protocol::{MemberHealth, NodeId, Status};
 
 use super::{BroadcastChannel, ChangeNotifier, Clock, MemberInfo};
 #[cfg(feature = "state")]
@@ -124,13 +124,6 @@ impl SharedMemberTable {
     #[cfg(feature = "state")]
     pub(crate) fn health_by_id(&self, id: NodeId) -> MemberHealth {
         self.read_members().get(&id).map_or(MemberHealth::Unavailable, MemberInfo::health)
-    }
-
-    /// Removes the items that belong to unhealthy members from `list`.
-    pub(crate) fn retain_healthy<T>(&self, list: &mut Vec<T>, member: fn(&T) -> &MemberInfo) {
-        let health = |item: &T| (member(item).id, member(item).health());
-        let filter = HealthFilter::new(list.iter().map(health));
-        list.retain(|item| filter.includes(member(item).id, member(item).health()));
     }
 
     /// Updates a member in the table, or removes it if `member` is `None`.

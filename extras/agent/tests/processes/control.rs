@@ -148,7 +148,7 @@ fn agents_join_and_leave_on_command() {
     assert!(machine.output(&["join", &seed, "--agent", "b"]).contains("joined, admitted by "));
     machine.wait_for_members("a", 2);
     let own = ["join", &seed, "--agent", "a"];
-    assert!(machine.failure(&own, 1).contains("no seed admitted the agent"));
+    assert!(machine.failure(&own, 1).contains("the join did not complete"));
 
     assert_eq!(machine.output(&["leave", "--agent", "b"]), "the agent has left the cluster\n");
     assert_eq!(wait(&mut machine.agents[1]).code(), Some(0));

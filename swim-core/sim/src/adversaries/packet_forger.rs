@@ -7,7 +7,7 @@ use swim_protocol::internals::Rng;
 use swim_protocol::wire::{
     Ack, Busy, Cookie, Digest, DigestComparison, ENCRYPTION_OVERHEAD, Header, Join, JoinReject,
     KnownTargetState, Message, Nack, ObservedAddress, PacketWriter, Page, Ping, PingRequest, Pull,
-    RejectReason, Sync, SyncReply, Update, Welcome,
+    RejectReason, Sync, SyncReply, TableCoverage, Update, Welcome,
 };
 use swim_protocol::{
     Accuser, Accusers, Config, Incarnation, Label, MAX_ACCUSERS, MAX_INCARNATION_SKEW, MemberState,
@@ -260,7 +260,12 @@ impl<'a> PacketForger<'a> {
             }),
             3 => Message::Nack(Nack { seq, port_unreachable: true }),
             4 => Message::Join(Join { seq }),
-            5 => Message::Welcome(Welcome { seq, members: 1 << 16, cookie }),
+            5 => Message::Welcome(Welcome {
+                seq,
+                members: 1 << 16,
+                cookie,
+                table: TableCoverage::Complete,
+            }),
             6 => Message::JoinReject(JoinReject { seq, reason: RejectReason::IdInUse }),
             7 => Message::Pull(Pull { seq, cookie, from: 0, last: u64::MAX, max_len }),
             8 => Message::Page(Page { seq, next: 0 }),

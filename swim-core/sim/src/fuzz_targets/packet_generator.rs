@@ -7,7 +7,8 @@ use swim_protocol::storage::Storage;
 use swim_protocol::wire::{
     Ack, Busy, Cookie, Digest, DigestComparison, HashList, Header, Join, JoinReject,
     KnownTargetState, Message, Nack, ObservedAddress, PacketWriter, Page, Ping, PingRequest, Pull,
-    RejectReason, SortKeyRange, SubrangeSet, Sync, SyncRangeEntry, SyncReply, Update, Welcome,
+    RejectReason, SortKeyRange, SubrangeSet, Sync, SyncRangeEntry, SyncReply, TableCoverage,
+    Update, Welcome,
 };
 use swim_protocol::{
     Accuser, Accusers, GracePeriod, Incarnation, Label, MemberState, Node, NodeId, NodeInfo, Status,
@@ -240,7 +241,14 @@ impl<S: Storage> PacketGenerator<'_, S> {
     }
 
     fn random_welcome(&self, bytes: &mut FuzzInput<'_>, seq: u32) -> Welcome {
-        Welcome { seq, members: random_member_count(bytes), cookie: bytes.read_u8().into() }
+        let members = random_member_count(bytes);
+        let cookie = bytes.read_u8();
+        let table = match cookie % 4 {
+            1 => TableCoverage::Partial,
+            2 => TableCoverage::Syncing,
+            _ => TableCoverage::Complete,
+        };
+        Welcome { seq, members, cookie: cookie.into(), table }
     }
 
     fn random_pull(&self, bytes: &mut FuzzInput<'_>, seq: u32) -> Pull {

@@ -36,6 +36,11 @@ pub fn random_config(bytes: &mut FuzzInput<'_>) -> Config {
     Config {
         pause_tolerance,
         distrust_icmp: is_set(1) && is_set(2),
+        isolation_timeout: pick(
+            1,
+            pick(2, preset.isolation_timeout, Duration::MAX),
+            Duration::ZERO,
+        ),
         key_hints_to_unknown_nodes: true,
         reconnect_interval: pick(3, preset.reconnect_interval, Duration::ZERO),
         gossip_interval: pick(4, preset.gossip_interval, Duration::ZERO),

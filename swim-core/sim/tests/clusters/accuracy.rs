@@ -12,7 +12,7 @@ const MEMBERS: usize = 5;
 /// The member that must never be reported as dead.
 const SUBJECT: usize = 2;
 
-/// Runs `faults` on a converged cluster for each seed, and counts those that report `SUBJECT` as dead.
+/// Runs `faults` on one cluster per seed, and counts those that report `SUBJECT` as dead.
 fn count_false_deaths(
     config: Config,
     storage: SimStorage,

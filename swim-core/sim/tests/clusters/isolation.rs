@@ -143,6 +143,50 @@ fn a_death_is_reported_in_a_cluster_of_two() -> Outcome {
 }
 
 #[test]
+fn a_peer_that_comes_and_goes_does_not_keep_crashed_members_listed() -> Outcome {
+    let name = "a_peer_that_comes_and_goes_does_not_keep_crashed_members_listed";
+    let mut cluster = start(Scenario { config: Config::lan(), ..scenario(name, 0) }, 10)?;
+    (2..10).for_each(|node| cluster.crash_host(node));
+    for _ in 0..2 {
+        cluster.network.partition(&[&[1]]);
+        cluster.run_for(Duration::from_secs(20))?;
+        cluster.network.heal_partitions();
+        cluster.run_for(Duration::from_secs(12))?;
+    }
+    cluster.expect("only the crashed members are reported", deaths(&cluster, 0) == 8)
+}
+
+#[test]
+fn a_node_that_often_sleeps_or_stalls_notices_its_isolation() -> Outcome {
+    let name = "a_node_that_often_sleeps_or_stalls_notices_its_isolation";
+    for sleeps in [true, false] {
+        let mut cluster = start(scenario(name, 0), 5)?;
+        (1..5).for_each(|node| cluster.crash_host(node));
+        for _ in 0..5 {
+            if sleeps {
+                cluster.sleep(0, Duration::from_secs(20));
+            } else {
+                cluster.freeze(0, Duration::from_secs(20));
+            }
+            cluster.run_for(Duration::from_secs(24))?;
+        }
+        cluster.expect("it is isolated", cluster.node(0).unwrap().is_isolated())?;
+    }
+    Ok(())
+}
+
+#[test]
+fn a_node_whose_peers_are_all_suspects_becomes_isolated() -> Outcome {
+    let name = "a_node_whose_peers_are_all_suspects_becomes_isolated";
+    let mut cluster = start(scenario(name, 0), 3)?;
+    cluster.freeze(1, RECOVERY_TIME);
+    cluster.run_until(RECOVERY_TIME, |it| it.status_seen_by(0, 1) == Some(Status::Suspect))?;
+    cluster.freeze(2, RECOVERY_TIME);
+    cluster.run_for(RECOVERY_TIME / 2)?;
+    cluster.expect("it is isolated", cluster.node(0).unwrap().is_isolated())
+}
+
+#[test]
 fn after_the_isolation_timeout_all_but_sleepers_are_dead_and_the_node_stays_isolated() -> Outcome {
     let name = "after_the_isolation_timeout_all_but_sleepers_are_dead_and_the_node_stays_isolated";
     let config = Config::lan();
