@@ -11,5 +11,7 @@ fn main() {
     println!("cargo::rerun-if-changed={map}");
     println!("cargo::rustc-link-search={out}");
     println!("cargo::rustc-link-arg=--nmagic");
+    // Identical code folding keeps one copy of functions that compile to the same instructions.
+    println!("cargo::rustc-link-arg=--icf=all");
     println!("cargo::rustc-link-arg=-Tlink.x");
 }

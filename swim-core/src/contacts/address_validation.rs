@@ -387,7 +387,7 @@ impl<A: Copy + PartialEq, B: Limits> AddressValidations<A, B> {
     /// Returns when the next action is due, or [`Instant::MAX`] if no validation is in progress.
     pub(crate) fn deadline(&self) -> Instant {
         let pending = self.entries.as_slice().iter().filter(|entry| !entry.is_complete());
-        pending.map(|entry| entry.at).min().unwrap_or(Instant::MAX)
+        pending.map(|entry| entry.at).fold(Instant::MAX, Instant::min)
     }
 
     /// Returns the next event about an unreachable advertised address or an ID that is already in
@@ -439,7 +439,8 @@ impl<A: Copy + PartialEq, B: Limits> AddressValidations<A, B> {
     fn oldest_completed_index(&self) -> Option<usize> {
         let entries = self.entries.as_slice().iter().enumerate();
         let completed = entries.filter(|(_, entry)| entry.is_complete());
-        completed.min_by_key(|(_, entry)| entry.at).map(|(index, _)| index)
+        // `min_by` needs less flash than `min_by_key`.
+        completed.min_by(|(_, a), (_, b)| a.at.cmp(&b.at)).map(|(index, _)| index)
     }
 }
 

@@ -192,7 +192,7 @@ impl<A: Copy + PartialEq, B: Limits> RelayedProbes<A, B> {
 
     /// Returns when the next action is due, or [`Instant::MAX`] if no request is in flight.
     pub(crate) fn deadline(&self) -> Instant {
-        self.in_flight.as_slice().iter().map(RelayEntry::next_at).min().unwrap_or(Instant::MAX)
+        self.in_flight.as_slice().iter().map(RelayEntry::next_at).fold(Instant::MAX, Instant::min)
     }
 }
 
