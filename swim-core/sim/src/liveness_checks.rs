@@ -143,8 +143,8 @@ impl GuaranteeChecker<'_> {
         self.cluster.expect("bounded message load: an idle member only probes", is_bounded)?;
         let is_regular = probes.abs_diff(periods) <= members;
         self.cluster.expect("each member completes one probe in each period", is_regular)?;
-        let is_idle = after.repairs == before.repairs
-            && events_except_clock_warnings(self.cluster).next().is_none();
+        let is_idle =
+            after.repairs == before.repairs && cluster_events(self.cluster).next().is_none();
         self.cluster.expect("an idle cluster repairs nothing and has no events", is_idle)
     }
 
@@ -162,8 +162,8 @@ impl GuaranteeChecker<'_> {
         )?;
         self.cluster.run_for(limit)?;
         let updated = Event::MemberUpdated(self.cluster.id(owner));
-        let is_reported = events_except_clock_warnings(self.cluster).all(|it| it.event == updated)
-            && events_except_clock_warnings(self.cluster).count() == self.members.len() - 1;
+        let is_reported = cluster_events(self.cluster).all(|it| it.event == updated)
+            && cluster_events(self.cluster).count() == self.members.len() - 1;
         self.cluster.expect("each other member reports the update once", is_reported)?;
         let members = self.members.len() as u64;
         let transmits = (self.stat_totals().updates_sent - before.updates_sent) / members;
@@ -184,7 +184,7 @@ impl GuaranteeChecker<'_> {
         self.cluster.network.heal_partitions();
         let after = self.stat_totals();
         let is_hidden = after.probes_failed == before.probes_failed
-            && events_except_clock_warnings(self.cluster).next().is_none();
+            && cluster_events(self.cluster).next().is_none();
         self.cluster.expect("accuracy: a broken link fails no probe", is_hidden)?;
         self.settle_and_forbid_deaths()
     }
@@ -263,9 +263,8 @@ impl GuaranteeChecker<'_> {
         // periods (SWIM, section 4.3). The limit also allows time for that probe to fail.
         let limit = self.duration_of_probe_intervals(2 * self.members.len() as u32)
             + 2 * self.config.pause_tolerance;
-        self.cluster.expect_within(limit, expectation, |cluster| {
-            events_except_clock_warnings(cluster).next().is_some()
-        })
+        self.cluster
+            .expect_within(limit, expectation, |cluster| cluster_events(cluster).next().is_some())
     }
 
     /// Restarts a member at incarnation 0, and checks that it refutes its own death and rejoins.
@@ -407,10 +406,14 @@ struct StatTotals {
     repairs: u64,
 }
 
-/// Returns the events since the last check, except for clock warnings. Clock warnings are ignored
-/// because a clock that jumped earlier can drift past the warning threshold at any time.
-fn events_except_clock_warnings(cluster: &Cluster) -> impl Iterator<Item = &NodeEvent> {
-    cluster.events().iter().filter(|it| !matches!(it.event, Event::ClockBehind { .. }))
+/// Returns the events since the last check, except for two that can follow an earlier fault at any
+/// time: a clock that jumped can drift past the warning threshold, and a seed that was down
+/// responds only to the next retry.
+fn cluster_events(cluster: &Cluster) -> impl Iterator<Item = &NodeEvent> {
+    cluster
+        .events()
+        .iter()
+        .filter(|it| !matches!(it.event, Event::ClockBehind { .. } | Event::Joined { .. }))
 }
 
 /// Returns whether every member lists every other member as alive, with the same data that the

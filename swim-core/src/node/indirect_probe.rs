@@ -46,6 +46,16 @@ impl<A: Address, S: Storage> Node<A, S> {
             }
             return;
         }
+        // Every member verifies a suspect through relays (R8). If this node has never reached the
+        // suspect either, more pings would only add to a possible reflection attack.
+        if request.nack_after_ms == 0
+            && self
+                .table
+                .find_record(target)
+                .is_some_and(|row| row.status() != Status::Alive && row.may_be_spoofed())
+        {
+            return;
+        }
         let address = corrected.unwrap_or(request.address);
         if !self.contacts.allowed.allows(&address) {
             self.stats.ignored_forbidden.inc();

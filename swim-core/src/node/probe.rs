@@ -202,9 +202,7 @@ impl<A: Address, S: Storage> Node<A, S> {
                 self.detector.stability.record_bad_local_probe();
             }
         }
-        if self.table.find_record(target.id).is_some_and(|row| row.status() == Status::Alive) {
-            self.count_failed_probe();
-        }
+        self.count_failed_probe(target.id);
         let may_suspect = !relays_silent && !self.is_isolated();
         self.log_decision(|node| Decision::ProbeFailed {
             member: target.id,

@@ -23,9 +23,14 @@ const BATCHES_PER_PROBE_INTERVAL: u32 = 32;
 const WITNESS_PINGS: usize = 2;
 
 impl<A: Address, S: Storage> Node<A, S> {
-    /// Counts a failed probe of a member that was listed as alive, and starts a sweep if most
-    /// probes fail.
-    pub(super) fn count_failed_probe(&mut self) {
+    /// Counts a failed probe, and starts a sweep if most probes fail.
+    pub(super) fn count_failed_probe(&mut self, target: NodeId) {
+        // Suspects are expected to fail. But if they are the majority, few probes reach the others.
+        let is_alive =
+            self.table.find_record(target).is_some_and(|row| row.status() == Status::Alive);
+        if !is_alive && !self.are_most_members_suspects() {
+            return;
+        }
         self.detector.excess_failures = self.detector.excess_failures.saturating_add(1);
         if self.detector.excess_failures >= MIN_EXCESS_FAILURES {
             self.start_sweep();
@@ -125,14 +130,15 @@ impl<A: Address, S: Storage> Node<A, S> {
         }
     }
 
+    fn are_most_members_suspects(&self) -> bool {
+        let live = self.table.live_count();
+        self.table.count_matching_live_peers(live, &|row| row.status() == Status::Suspect)
+            > live / 2
+    }
+
     fn is_sweep_target(&self, row: &Row<'_, A>) -> bool {
         // During an isolation, the much slower reconnect pings look for the members presumed dead.
-        if row.is_presumed_dead() && !self.is_isolated() {
-            // An address that has never responded may belong to the victim of a reflection attack,
-            // so it is pinged only while the application still lists the member.
-            return row.is_death_withheld() || !row.may_be_spoofed();
-        }
-        is_awaiting_sweep_ack(row)
+        is_awaiting_sweep_ack(row) || (row.is_pinged_after_isolation() && !self.is_isolated())
     }
 
     fn max_sweep_batch_len(&self) -> usize {

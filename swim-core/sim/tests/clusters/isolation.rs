@@ -157,6 +157,38 @@ fn a_peer_that_comes_and_goes_does_not_keep_crashed_members_listed() -> Outcome 
 }
 
 #[test]
+fn the_stale_table_of_a_sleeper_does_not_revive_crashed_members() -> Outcome {
+    let name = "the_stale_table_of_a_sleeper_does_not_revive_crashed_members";
+    for seed in 0..6 {
+        let mut cluster = start(Scenario { config: Config::lan(), ..scenario(name, seed) }, 10)?;
+        (2..10).for_each(|node| cluster.crash_host(node));
+        for _ in 0..8 {
+            cluster.sleep(1, Duration::from_secs(25));
+            cluster.run_for(Duration::from_secs(26))?;
+        }
+        let listed = cluster.node(0).unwrap().healthy_members(|_| true).count();
+        cluster.expect("no crashed member is listed", listed <= 2)?;
+        cluster.expect("each crash is reported once", deaths(&cluster, 0) == 8)?;
+    }
+    Ok(())
+}
+
+#[test]
+fn a_member_behind_a_broken_link_returns_after_an_isolation() -> Outcome {
+    let name = "a_member_behind_a_broken_link_returns_after_an_isolation";
+    for seed in 0..4 {
+        let mut cluster = start(Scenario { config: Config::lan(), ..scenario(name, seed) }, 6)?;
+        cluster.network.partition(&[&[0]]);
+        cluster.run_for(Duration::from_secs(50))?;
+        cluster.network.heal_partitions();
+        cluster.network.block_link(0, 1);
+        cluster.network.block_link(1, 0);
+        cluster.expect_within(Duration::from_secs(60), "it returns", Cluster::all_tables_agree)?;
+    }
+    Ok(())
+}
+
+#[test]
 fn a_node_that_often_sleeps_or_stalls_notices_its_isolation() -> Outcome {
     let name = "a_node_that_often_sleeps_or_stalls_notices_its_isolation";
     for sleeps in [true, false] {
