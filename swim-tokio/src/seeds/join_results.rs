@@ -14,7 +14,7 @@ use super::{KeepRetryingFlag, ResolveError, Seed, SeedError, SeedStatus};
 /// The join result for each seed, in the order in which the seeds were passed.
 pub type JoinResults = Vec<(Seed, Result<NodeId, JoinFailure>)>;
 
-/// The reason why a seed has not admitted this member. Unless a variant says otherwise, the seed is
+/// Why joining through a seed has not completed. Unless a variant says otherwise, the seed is
 /// retried with exponential backoff.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]

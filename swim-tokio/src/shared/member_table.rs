@@ -5,7 +5,7 @@ use std::ops::Bound;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
-use swim_protocol::{MemberHealth, NodeId, Status};
+use swim_protocol::NodeId;
 
 use super::{BroadcastChannel, ChangeNotifier, Clock, MemberInfo};
 #[cfg(feature = "state")]
@@ -13,6 +13,7 @@ use {
     super::{ChangedEntry, Replica},
     crate::lock::NonPoisoningMutex,
     std::sync::MutexGuard,
+    swim_protocol::{MemberHealth, Status},
     tokio::sync::broadcast,
 };
 
