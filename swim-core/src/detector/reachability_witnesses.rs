@@ -49,7 +49,14 @@ impl ReachabilityWitnesses {
     /// Records a probe that ended without a response from the target or any relay.
     pub(crate) fn record_probe_without_response(&mut self, now: Instant) {
         self.silent_probes = self.silent_probes.saturating_add(1);
-        if self.silent_probes >= MAX_SILENT_PROBES && now >= self.quiet_until {
+        if self.silent_probes >= MAX_SILENT_PROBES {
+            self.report_all_probes_failing(now);
+        }
+    }
+
+    /// Queues an `AllProbesFailing` event, unless there was one recently.
+    pub(crate) fn report_all_probes_failing(&mut self, now: Instant) {
+        if now >= self.quiet_until {
             (self.has_pending_event, self.quiet_until) = (true, now.saturating_add(EVENT_INTERVAL));
         }
     }
