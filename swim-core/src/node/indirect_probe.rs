@@ -30,15 +30,18 @@ impl<A: Address, S: Storage> Node<A, S> {
         if self.local.sleep.is_asleep() {
             return self.stats.relays_rejected.inc();
         }
+        let row = self.table.find_row(target);
+        let is_asleep = row.is_some_and(|row| row.is_asleep());
+        let may_be_fake = row.is_some_and(|it| it.status() != Status::Alive && it.may_be_spoofed());
         // The requester has missed a leave, and a nack would make it report a death.
-        if let Some(row) = self.table.find_record(target)
+        if let Some(row) = row
             && row.status() == Status::Left
             && known_state.is_some_and(|it| it.incarnation.serial_cmp(row.incarnation).is_le())
         {
             return self.reply_with_record(target, context);
         }
         let corrected = self.correct_outdated_requester(&request, context);
-        if self.table.find_row(target).is_some_and(|row| row.is_asleep()) {
+        if is_asleep {
             // Do not ping a sleeping target. The target would not ack, and the resulting nack would
             // count as an accusation.
             if corrected.is_none() {
@@ -48,13 +51,8 @@ impl<A: Address, S: Storage> Node<A, S> {
         }
         // Every member verifies a suspect through relays (R8). If this node has never reached the
         // suspect either, more pings would only add to a possible reflection attack.
-        if request.nack_after_ms == 0
-            && self
-                .table
-                .find_record(target)
-                .is_some_and(|row| row.status() != Status::Alive && row.may_be_spoofed())
-        {
-            return;
+        if request.nack_after_ms == 0 && may_be_fake {
+            return self.stats.relays_rejected.inc();
         }
         let address = corrected.unwrap_or(request.address);
         if !self.contacts.allowed.allows(&address) {

@@ -8,7 +8,6 @@ use crate::members::{Doubt, Row};
 use crate::merge::Accusers;
 use crate::storage::{Counter, List, Storage};
 use crate::time::{Duration, Instant};
-use crate::wire::{KnownTargetState, PingRequest};
 
 use super::Node;
 
@@ -177,13 +176,14 @@ impl<A: Address, S: Storage> Node<A, S> {
     /// Pings one member, and returns the number of packets sent.
     fn send_sweep_ping(&mut self, target: NodeId, sweep: &Sweep) -> usize {
         let Some(row) = self.table.find_row(target) else { return 0 };
-        let Some(address) = row.address() else { return 0 };
+        let Some(mut request) = self.build_derived_ping(&row, sweep.started_at()) else { return 0 };
         // Reporting a presumed death would make every member of the cluster gossip a refutation.
-        let status = if row.can_be_revived() { Status::Alive } else { row.status() };
-        let known_state = Some(KnownTargetState { incarnation: row.incarnation, status });
+        if row.can_be_revived()
+            && let Some(state) = &mut request.known_state
+        {
+            state.status = Status::Alive;
+        }
         let is_withheld = row.is_death_withheld();
-        let seq = self.derive_ping_seq(target, sweep.started_at());
-        let request = PingRequest { seq, target, address, known_state, nack_after_ms: 0 };
         self.ping_without_gossip(&request);
 
         // The member may have left, moved or fallen asleep while this node was isolated. If so, the

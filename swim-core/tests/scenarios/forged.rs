@@ -1,7 +1,7 @@
 //! The effects of forged packets: traffic amplification and forged records.
 
 use swim_protocol::Config;
-use swim_protocol::wire::Message;
+use swim_protocol::wire::{Message, TableCoverage, Welcome};
 
 use crate::harness::*;
 
@@ -231,4 +231,35 @@ fn a_member_with_forged_records_of_all_others_finds_them_again() {
 
 fn address_of(world: &World, node: u16, member: u16) -> Option<u16> {
     world.node(node).member(member)?.address
+}
+
+#[test]
+fn a_relay_does_not_help_to_verify_a_suspect_that_may_be_fake() {
+    let mut world = alone_with(passive(), &[B]);
+    let forged = forge(&world.header(B), None, &[alive(C, 0)]);
+    world.inject_bytes(A, B, &forged).unwrap();
+    world.gossip_from(B, A, &[suspect(C, 0, B)]);
+    world.inject(A, B, request(1, C, 0), &[]).unwrap();
+    assert_eq!((world.stats(A).relays, world.stats(A).relays_rejected), (0, 1));
+    world.inject(A, B, request(2, C, 100), &[]).unwrap();
+    assert_eq!(world.stats(A).relays, 1, "a probe is still relayed");
+}
+
+#[test]
+fn a_seed_that_lies_about_its_table_cannot_keep_a_node_unsynchronized() {
+    for table in [TableCoverage::Complete, TableCoverage::Syncing, TableCoverage::Partial] {
+        for members in [0, 12, u32::MAX] {
+            let mut world = cluster(Config::lan(), &[A, B]);
+            world.start(C);
+            world.lose(|sent| matches!(sent.message(), Some(Message::Welcome(_))));
+            world.join(C, A);
+            let sent = world.next(|sent| matches!(sent.message(), Some(Message::Join(_))));
+            let Some(Message::Join(join)) = sent.message() else { panic!("a join request") };
+            let welcome = Welcome { seq: join.seq, members, cookie: 0, table };
+            world.inject(C, A, Some(Message::Welcome(welcome)), &[]).unwrap();
+            world.run(10_000);
+            assert!(world.node(C).is_synchronized(), "{welcome:?}");
+            assert_eq!(world.node(C).live_count(), 3, "{welcome:?}");
+        }
+    }
 }

@@ -201,6 +201,10 @@ impl<const MEMBERS: usize, const METADATA: usize> Twin<MEMBERS, METADATA> {
         both!(self, is_alone())
     }
 
+    pub fn is_synchronized(&self) -> bool {
+        both!(self, is_synchronized())
+    }
+
     pub fn is_isolated(&self) -> bool {
         both!(self, is_isolated())
     }
