@@ -4,7 +4,7 @@ use crate::member::{NodeId, Status};
 
 /// Caps how many flapping members are left out of a list of healthy members: this many members must
 /// remain for each one that is excluded.
-const REMAINING_PER_EXCLUDED: usize = 3;
+const REMAINING_PER_EXCLUDED: usize = 2;
 
 /// The health of a member, as input to a [`HealthFilter`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -59,8 +59,8 @@ impl MemberHealth {
 ///
 /// Unstable members are excluded, so that a flapping member drops out of the list once instead of
 /// on every suspicion. Because heavy packet loss makes all members unstable, exclusions are capped:
-/// **three members must remain for each one that is excluded**. The filter therefore removes at
-/// most a quarter of a list for instability, and never the last member. The lowest IDs are excluded
+/// **two members must remain for each one that is excluded**. The filter therefore removes at
+/// most a third of a list for instability, and never the last member. The lowest IDs are excluded
 /// first, so all nodes with the same member table compute the same list.
 ///
 /// [`Node::healthy_members`](crate::Node::healthy_members) applies this filter to the member table.
@@ -156,12 +156,12 @@ mod tests {
     }
 
     #[test]
-    fn at_most_a_quarter_of_any_list_is_removed_and_only_unstable_members() {
+    fn at_most_a_third_of_any_list_is_removed_and_only_unstable_members() {
         for healths in all_lists() {
             let listed = listed(healths);
             let responsive = healths.iter().filter(|health| health.is_responsive()).count();
             let removed = responsive - listed.iter().filter(|&&is_listed| is_listed).count();
-            assert!(removed <= responsive / 4, "{healths:?}");
+            assert!(removed <= responsive / 3, "{healths:?}");
             for (health, is_listed) in healths.into_iter().zip(listed) {
                 assert!(health == Unstable || is_listed == (health == Healthy), "{healths:?}");
             }

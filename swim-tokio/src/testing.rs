@@ -60,6 +60,9 @@ struct NetworkState {
     rng: Rng,
     created_at: Instant,
     addresses: BTreeMap<String, SocketAddr>,
+    /// The DNS names other than those of the hosts.
+    records: BTreeMap<String, Records>,
+    max_records: usize,
     /// The inbox of the most recently started member at each address.
     inboxes: BTreeMap<SocketAddr, Inbox>,
     /// The partitioned host sets. No packet passes between a host inside a set and a host outside
@@ -69,6 +72,14 @@ struct NetworkState {
     blocked: BTreeSet<(SocketAddr, SocketAddr)>,
     loss: f64,
     delay: RangeInclusive<Duration>,
+}
+
+/// The addresses of a DNS name.
+#[derive(Debug, Default)]
+struct Records {
+    common: Vec<SocketAddr>,
+    /// The hosts that get other records than the rest.
+    overrides: BTreeMap<SocketAddr, Vec<SocketAddr>>,
 }
 
 impl TestNetwork {
@@ -82,6 +93,8 @@ impl TestNetwork {
             rng: Rng::with_seed(seed),
             created_at: Instant::now(),
             addresses: BTreeMap::new(),
+            records: BTreeMap::new(),
+            max_records: usize::MAX,
             inboxes: BTreeMap::new(),
             partitions: Vec::new(),
             blocked: BTreeSet::new(),
@@ -108,8 +121,7 @@ impl TestNetwork {
         });
         let network = self.clone();
         let resolver = Resolver::new(move |host, _| {
-            let address = network.0.lock().addresses.get(&host.to_ascii_lowercase()).copied();
-            async move { Ok(vec![address.ok_or(io::ErrorKind::NotFound)?]) }
+            std::future::ready(network.0.lock().resolve(address, &host.to_ascii_lowercase()))
         });
         Swim::builder(name)
             .bind(address)
@@ -123,6 +135,35 @@ impl TestNetwork {
         let addresses = &mut self.0.lock().addresses;
         let ip = Ipv4Addr::from_bits(FIRST_IP.to_bits() + addresses.len() as u32);
         *addresses.entry(name.to_ascii_lowercase()).or_insert((ip, DEFAULT_PORT).into())
+    }
+
+    /// Makes the DNS name `name` resolve to the given hosts, like a headless service. Hosts that
+    /// are not running act as stale records. With no hosts, lookups of the name fail.
+    pub fn set_records(&self, name: &str, hosts: impl IntoIterator<Item = impl AsRef<str>>) {
+        let common = hosts.into_iter().map(|host| self.address(host.as_ref())).collect();
+        self.0
+            .lock()
+            .records
+            .insert(name.to_ascii_lowercase(), Records { common, ..Records::default() });
+    }
+
+    /// Gives the host `client` other records for `name`, like an outdated cache. The next call to
+    /// [`set_records`](Self::set_records) undoes this.
+    pub fn set_records_for(
+        &self,
+        client: &str,
+        name: &str,
+        hosts: impl IntoIterator<Item = impl AsRef<str>>,
+    ) {
+        let client = self.address(client);
+        let addresses = hosts.into_iter().map(|host| self.address(host.as_ref())).collect();
+        let records = &mut self.0.lock().records;
+        records.entry(name.to_ascii_lowercase()).or_default().overrides.insert(client, addresses);
+    }
+
+    /// Limits each DNS response to a random sample of `max` records.
+    pub fn limit_records(&self, max: usize) {
+        self.0.lock().max_records = max;
     }
 
     /// Partitions the given hosts from all other hosts, in both directions. The given hosts can
@@ -195,6 +236,16 @@ impl TestNetwork {
 }
 
 impl NetworkState {
+    fn resolve(&mut self, client: SocketAddr, name: &str) -> io::Result<Vec<SocketAddr>> {
+        let mut found = match self.records.get(name) {
+            Some(records) => records.overrides.get(&client).unwrap_or(&records.common).clone(),
+            None => self.addresses.get(name).copied().into_iter().collect(),
+        };
+        self.rng.shuffle(&mut found);
+        found.truncate(self.max_records);
+        if found.is_empty() { Err(io::ErrorKind::NotFound.into()) } else { Ok(found) }
+    }
+
     /// Returns the delay for one packet, or `None` if the packet is dropped.
     fn sample_delay_or_drop(&mut self, from: SocketAddr, to: SocketAddr) -> Option<Duration> {
         let mut partitions = self.partitions.iter();

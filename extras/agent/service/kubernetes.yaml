@@ -78,7 +78,7 @@ spec:
             - name: secret
               mountPath: /etc/swim
               readOnly: true
-            # Keeps the saved member list across container restarts.
+            # Keeps the KV store and the member list, even if all pods are deleted.
             - name: state
               mountPath: /var/lib/swim
             # For the control socket.
@@ -89,7 +89,13 @@ spec:
           secret:
             secretName: swim
             defaultMode: 0440
-        - name: state
-          emptyDir: {}
         - name: temporary
           emptyDir: {}
+  volumeClaimTemplates:
+    - metadata:
+        name: state
+      spec:
+        accessModes: [ReadWriteOnce]
+        resources:
+          requests:
+            storage: 1Gi

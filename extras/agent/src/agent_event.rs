@@ -121,6 +121,10 @@ pub enum AgentEvent {
     AddressChanged { address: SocketAddr, previous: SocketAddr },
     /// The state file in the data directory was ignored at startup, or cannot be written.
     DataError { reason: String },
+    /// The agent has become ready, so `/readyz` succeeds.
+    Ready,
+    /// The agent is no longer ready, or is still not ready a few seconds after its start.
+    NotReady { reason: String },
     /// Trace recording has stopped. The agent keeps running.
     TraceStopped { reason: String },
     /// The keys in use. Reported at startup and after each change to the key file.

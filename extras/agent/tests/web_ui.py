@@ -120,7 +120,7 @@ CHECKED = {
     'db-1': ['--service', 'db:5432 no-check tag=primary'],
     'db-2': ['--service', f'db:{REPLICA_PORT} tag=replica'],
     'cache-1': ['--service', 'cache:11211 no-check'],
-    'batch-1': [],
+    'batch-1': ['--service', 'cache:11211 no-check'],
 }
 PICTURED = {
     'web-1': ['--service', 'web:8080 no-check', '--tag', 'zone=a'],
@@ -168,6 +168,7 @@ def check_problems(browser, url, agents, replica):
     agents[-1].kill()
     problems = lambda: browser.text('#problems')
     wait_for('a dead member', lambda: 'batch-1 has been dead' in problems())
+    wait_for('a lost instance', lambda: 'cache1 of 2 healthy' in browser.text('#services'))
     wait_for('a failing service', lambda: 'db on db-2 is unhealthy' in problems())
     wait_for('an event', lambda: 'member dead' in browser.text('#events'))
     browser.press('#map a[href="#/member/batch-1"]', ENTER)
@@ -278,7 +279,7 @@ class Proxy(http.server.BaseHTTPRequestHandler):
 def check_large_cluster(browser, swim, pictures):
     """The agent has no token, so it sends no events and the UI shows only the faked lists."""
     command = [swim, 'agent', '--json', '--name', 'own', '--bind', '127.0.0.1:0',
-               '--http', '127.0.0.1:0']
+               '--http', '127.0.0.1:0', '--join', '127.0.0.1:9']
     start(command, stdout=subprocess.PIPE, text=True).stdout.readline()
     ui_command = [swim, 'ui', '--agent', 'own']
     url = subprocess.run(ui_command, capture_output=True, text=True, check=True).stdout.strip()
@@ -290,7 +291,11 @@ def check_large_cluster(browser, swim, pictures):
     browser.log()
     browser.open(url)
     wait_for('200 members', lambda: '199 of 200' in browser.text('h1'))
-    assert 'orders is unhealthy on ' in browser.text('#problems')
+    wait_for('the reason', lambda: 'not ready: no seed has admitted' in browser.text('#problems'))
+    subprocess.run([swim, 'bootstrap', '--agent', 'own'], check=True, stdout=subprocess.DEVNULL)
+    wait_for('the services', lambda: 'orders is unhealthy on ' in browser.text('#problems'))
+    wait_for('a ready agent', lambda: 'not ready' not in browser.text('#problems'))
+    assert browser.run('document.querySelector("#events-section").hidden')
     for view in ['', '#/service/orders', '#/member/node-001', '#/search/zone%3Db%20service-1']:
         browser.open(url + view)
         wait_for('members', lambda: '199 of 200' in browser.text('h1'))
@@ -356,9 +361,9 @@ def make_pictures(swim, path):
     for browser, file in zip(browsers, [path, path.with_stem(f'{path.stem}-dark')]):
         wait_for('an event', lambda: 'member dead' in browser.text('#events'))
         wait_for('a dead member', lambda: 'batch-1 has been dead' in browser.text('#problems'))
-        # Crop the screenshot above the member list.
-        end = browser.run('document.querySelector("#members-title").getBoundingClientRect().top')
-        browser.resize(1100, 836 + int(end) - 20 - browser.run('innerHeight'))
+        # Crop the screenshot below the map.
+        end = browser.run('document.querySelector("main").getBoundingClientRect().bottom')
+        browser.resize(1100, 836 + int(end) - browser.run('innerHeight'))
         browser.picture(file)
         subprocess.run(['pngquant', '--force', '--ext=.png', '--strip', '64', file], check=True)
 

@@ -110,7 +110,7 @@ impl ServiceWatch {
     /// network's seed.
     pub fn addresses(&self) -> Vec<SocketAddr> {
         // Start from the unfiltered instances. This watch and
-        // `RankedEndpoint::from_usable_instances` each exclude up to a quarter of the instances for
+        // `RankedEndpoint::from_usable_instances` each exclude up to a third of the instances for
         // being on unstable members, and that filter must not be applied twice.
         let listed = self.list();
         let all = self.selection.catalog.instances(self.selection.name.as_deref());

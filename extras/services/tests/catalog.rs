@@ -179,12 +179,16 @@ async fn a_flapping_member_leaves_all_lists_that_are_long_enough_until_it_has_re
     assert!(flapping.unstable && !client.is_healthy(&flapping));
     assert_eq!(client.nearest(9, |_| true).await.unwrap().len(), 3);
 
-    // The service is short of capacity now.
     servers[0].leave().await.unwrap();
     settle().await;
-    assert_eq!(lengths(), [3, 3, 3, 1]);
+    assert_eq!(lengths(), [3, 2, 2, 1]);
+
+    // The service is short of capacity now.
+    servers[1].leave().await.unwrap();
+    settle().await;
+    assert_eq!(lengths(), [2, 2, 2, 1]);
     time::sleep(Duration::from_secs(60)).await;
-    assert_eq!(lengths(), [4, 3, 3, 1]);
+    assert_eq!(lengths(), [3, 2, 2, 1]);
 }
 
 #[tokio::test(start_paused = true)]

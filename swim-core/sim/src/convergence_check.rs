@@ -120,12 +120,7 @@ impl Cluster {
         let (id, address) = (self.id(other), self.address(other));
         let process = &self.processes[node];
         let mut snapshot = process.node.iter().flat_map(|node| node.snapshot());
-        // A seed is contacted again only once the member that responded there is gone.
-        let is_retried = process.seeds.get(&address).is_some_and(|admitted_by| {
-            admitted_by
-                .is_none_or(|by| self.live_nodes().all(|it| it == other || self.id(it) != by))
-        });
-        is_retried
+        process.seeds.contains(&address)
             || process.saved_peers.iter().any(|saved| saved == (id, address))
             || snapshot.any(|record| record == SnapshotRecord::Member { id, address })
     }

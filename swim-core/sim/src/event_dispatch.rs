@@ -15,6 +15,7 @@ use super::oracle::{
 use super::process::Process;
 use super::run_report::LoggedStep;
 use super::scenario::{CheckLevel, SimAddress, address_number};
+use super::seed_names::VIRTUAL_ADDRESS;
 
 /// Maximum number of packets and events that one input may produce. Exceeding it is reported as
 /// endless output.
@@ -188,6 +189,7 @@ impl Cluster {
         process.check_for_timer_loop(self.now)?;
         self.recorder.counts.inputs += 1;
         self.recorder.log_step(self.now, index, LoggedStep::TimedOut);
+        self.resolve_names(index);
         self.drain_output(index)
     }
 
@@ -285,8 +287,16 @@ impl Cluster {
                 self.key_holder.decrypt_or_pass_through(bytes, self.now),
             )?;
         }
-        let from = self.processes[index].source_address();
-        let packet_id = self.queue.add_packet(from, transmit.to, bytes);
+        let from = self.processes[index].source_address(transmit.from_new_port);
+        let to = match transmit.to {
+            VIRTUAL_ADDRESS => self.pick_backend(from, transmit.from_new_port),
+            to => Some(to),
+        };
+        let packet_id = self.queue.add_packet(
+            from,
+            to.unwrap_or(VIRTUAL_ADDRESS),
+            &self.buffer[..transmit.len],
+        );
         self.capture_packet(packet_id);
         self.route_packet(index, packet_id);
         Ok(true)
@@ -334,9 +344,6 @@ impl Cluster {
         subject.map_or(Ok(()), |member| {
             self.oracle.check_row(index, ObservedRow::new(node, &member))
         })?;
-        if let Event::Joined { seed, by } = event {
-            self.processes[index].seeds.insert(seed, Some(by));
-        }
         if event == Event::Isolated {
             // The death of a suspect is presumed without an event about that member.
             self.check_member_table(index)?;

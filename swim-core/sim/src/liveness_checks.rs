@@ -5,6 +5,7 @@
 //! `docs/invariants.md`.
 
 use core::time::Duration;
+use std::collections::BTreeSet;
 
 use swim_protocol::{
     Config, Event, Lifecycle, MAX_TRANSMITS, Node, STABLE_AFTER_PROBES, Stats, Status,
@@ -408,12 +409,14 @@ struct StatTotals {
 
 /// Returns the events since the last check, except for two that can follow an earlier fault at any
 /// time: a clock that jumped can drift past the warning threshold, and a seed that was down
-/// responds only to the next retry.
+/// responds only to the next retry. The latter happens once for each seed of a node.
 fn cluster_events(cluster: &Cluster) -> impl Iterator<Item = &NodeEvent> {
-    cluster
-        .events()
-        .iter()
-        .filter(|it| !matches!(it.event, Event::ClockBehind { .. } | Event::Joined { .. }))
+    let mut admissions = BTreeSet::new();
+    cluster.events().iter().filter(move |it| match it.event {
+        Event::ClockBehind { .. } => false,
+        Event::Joined { seed, .. } => !admissions.insert((it.node, seed)),
+        _ => true,
+    })
 }
 
 /// Returns whether every member lists every other member as alive, with the same data that the

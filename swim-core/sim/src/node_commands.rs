@@ -61,7 +61,7 @@ impl Cluster {
         let seed = self.processes[seed].address;
         let accepted = self.with_node(node, |node, now| node.join(seed, now).is_ok()) == Some(true);
         if accepted {
-            self.processes[node].seeds.insert(seed, None);
+            self.processes[node].seeds.insert(seed);
         }
         accepted
     }

@@ -21,8 +21,13 @@ impl Cluster {
     /// peer.
     pub fn fill_tables(&mut self) {
         let members: Vec<_> = self.live_nodes().collect();
+        self.fill_tables_of(&members);
+    }
+
+    /// Like [`fill_tables`](Self::fill_tables), but for a group whose members know only each other.
+    pub fn fill_tables_of(&mut self, members: &[usize]) {
         let Some(&writer) = members.first() else { return };
-        let pages = self.encode_member_pages(writer, &members);
+        let pages = self.encode_member_pages(writer, members);
         for (first_page, &node) in members.iter().enumerate() {
             let outcome = self.preload_table(node, &pages, first_page);
             self.record_first_violation(node, outcome);

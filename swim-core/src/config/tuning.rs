@@ -23,6 +23,7 @@ use super::Config;
 /// | `max_pages_per_second` | 250 | 250 | 250 | 250 | 4 |
 /// | `min_join_retry` | 400ms | 400ms | 400ms | 200ms | 5s |
 /// | `max_join_retry` | 10s | 10s | 10s | 2s | 120s |
+/// | `lost_seed_retry` | 400ms | 400ms | 400ms | 400ms | 300s |
 /// | `leave_timeout` | 5s | 5s | 10s | 2s | 30s |
 /// | `sleep_margin` | 2s | 2s | 5s | 2s | 20s |
 /// | `max_new_members_per_second` | 1000 | 1000 | 1000 | 1000 | 50 |
@@ -72,8 +73,11 @@ pub struct TuningValues {
     /// Later attempts back off exponentially. Range: 1 ms to `max_join_retry`.
     pub min_join_retry: Duration,
     /// The maximum delay between join attempts, up to 1 day. After five minutes without a response,
-    /// one delay is extended by 200 s so that a stale NAT mapping can expire.
+    /// an address gets no request for 200 s so that a stale NAT mapping can expire.
     pub max_join_retry: Duration,
+    /// The delay between join attempts after a seed has died or left. Range: 1 ms to 1 day. A seed
+    /// that restarts without seeds of its own must be found before it bootstraps an empty KV store.
+    pub lost_seed_retry: Duration,
     /// The maximum time until a leaving node reports `LeftCluster`, or a node that is going to
     /// sleep reports `Asleep`. Range: 1 ms to 1 h.
     pub leave_timeout: Duration,

@@ -25,7 +25,7 @@ impl AdaptiveTimeoutBounds {
 
 /// The reconnect interval is at least this duration times the number of live members, so the whole
 /// cluster sends at most 20 reconnect pings per second.
-const RECONNECT_INTERVAL_PER_MEMBER: Duration = Duration::from_millis(50);
+pub(crate) const RECONNECT_INTERVAL_PER_MEMBER: Duration = Duration::from_millis(50);
 
 /// The number of times that an update is gossiped, as a multiple of the logarithm of the cluster
 /// size (λ in SWIM).
@@ -92,7 +92,7 @@ define_validated_config! {
         key_hints_to_unknown_nodes: bool, max_datagram_len: u16;
     tuned durations:
         min_probe_timeout max_grace_period gossip_to_dead_time min_sync_delay max_sync_delay
-        sync_timeout min_join_retry max_join_retry leave_timeout sleep_margin;
+        sync_timeout min_join_retry max_join_retry lost_seed_retry leave_timeout sleep_margin;
     tuned others:
         indirect_probes: u8, anti_entropy: bool, max_pages_per_second: u16,
         max_new_members_per_second: u16;

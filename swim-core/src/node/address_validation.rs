@@ -323,7 +323,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     /// Handles a peer's report that it cannot reach the address that this node advertises.
     pub(super) fn handle_unreachable_report(&mut self, observed: ObservedAddress<A>) {
         let ObservedAddress { seq, address } = observed;
-        let is_reply = self.contacts.seeds.is_request_pending(seq)
+        let is_reply = self.contacts.seeds.pending_request(seq).is_some()
             || self.detector.prober.find_by_seq(seq).is_some();
         if is_reply && address != self.address() {
             self.contacts.validations.record_local_unreachable(self.address(), address);

@@ -77,10 +77,9 @@ pub struct Discovery<A> {
     request_at: Instant,
     /// The nonce of this node's last discovery request. It is cleared when an offer echoes it.
     pending_nonce: Option<u32>,
-    /// The address from the last offer, and the sequence number of the join requests sent to it.
-    /// Discovery offers can be forged, so the address is used as a seed only until the next
-    /// discovery request.
-    seed: Option<(A, u32)>,
+    /// The address from the last offer. Offers can be forged, so it is used as a seed only until
+    /// the next discovery request.
+    seed: Option<A>,
     /// When to send the pending offer, or [`Instant::MAX`] if there is none. Further requests are
     /// ignored while an offer is pending.
     offer_at: Instant,
@@ -196,19 +195,23 @@ impl<A: Address> Discovery<A> {
 
     /// Adds an offered address as a seed, unless that would interfere with the application's seeds.
     fn join_offered_seed<S: Storage>(&mut self, node: &mut Node<A, S>, address: A, now: Instant) {
-        let seeds = &node.contacts.seeds;
-        if seeds.is_full() || seeds.request_seq(address).is_some() || address == node.address() {
+        let seeds = &mut node.contacts.seeds;
+        if seeds.is_full() || seeds.find_by_address(address).is_some() || address == node.address()
+        {
             return;
         }
-        if node.join(address, now).is_ok() {
-            self.seed = node.contacts.seeds.request_seq(address).map(|seq| (address, seq));
+        if node.join(address, now).is_ok()
+            && let Some(seed) = node.contacts.seeds.find_by_address(address)
+        {
+            seed.is_discovered = true;
+            self.seed = Some(address);
         }
     }
 
     /// Removes the offered seed, unless the application has since joined the same address.
     fn cancel_join<S: Storage>(&mut self, node: &mut Node<A, S>) {
-        if let Some((seed, seq)) = self.seed.take()
-            && node.contacts.seeds.request_seq(seed) == Some(seq)
+        if let Some(seed) = self.seed.take()
+            && node.contacts.seeds.find_by_address(seed).is_some_and(|it| it.is_discovered)
         {
             let _ = node.cancel_join(seed);
         }

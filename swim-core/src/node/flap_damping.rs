@@ -12,7 +12,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     /// Returns the healthy members among those that match `filter`, possibly including this node.
     ///
     /// Suspect and sleeping members are excluded. [Unstable](Member::is_unstable) members are
-    /// excluded too, but only up to a quarter of the list; see [`HealthFilter`]. The result can
+    /// excluded too, but only up to a third of the list; see [`HealthFilter`]. The result can
     /// change with any event about a member or about this node's isolation.
     ///
     /// ```

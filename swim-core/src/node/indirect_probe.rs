@@ -52,7 +52,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         // Every member verifies a suspect through relays (R8). If this node has never reached the
         // suspect either, more pings would only add to a possible reflection attack.
         if request.nack_after_ms == 0 && may_be_fake {
-            return self.stats.relays_rejected.inc();
+            return self.stats.relays_unverified.inc();
         }
         let address = corrected.unwrap_or(request.address);
         if !self.contacts.allowed.allows(&address) {

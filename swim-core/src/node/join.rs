@@ -1,16 +1,34 @@
 //! Both sides of the join handshake. A node can join through any member (SWIM section 3.2).
 
 use crate::address::Address;
-use crate::contacts::seeds::JoinResponse;
+use crate::contacts::seeds::{JoinResponse, SeedContext, Seeds};
 use crate::node::decision::Decision;
 use crate::node::outbox::OutgoingPacket;
-use crate::storage::{Counter, Storage};
+use crate::storage::{Counter, List, Storage};
+use crate::time::Instant;
 use crate::wire::{Join, JoinReject, Message, RejectReason, Welcome};
 
 use super::receive::PacketContext;
 use super::{Lifecycle, Node};
 
 impl<A: Address, S: Storage> Node<A, S> {
+    pub(super) fn run_seed_timers(&mut self) {
+        while self.outbox.can_fit(1) {
+            let (seeds, mut context) = self.seeds_with_context();
+            if !seeds.run_next_timer(&mut context) {
+                return;
+            }
+            self.send_join_requests();
+        }
+    }
+
+    pub(super) fn send_join_requests(&mut self) {
+        while let Some((seed, seq)) = self.contacts.seeds.pop_request(self.now) {
+            self.stats.joins_sent.inc();
+            self.send_local_record(seed, Some(Message::Join(Join { seq })));
+        }
+    }
+
     /// Handles a join request by sending a welcome or a rejection.
     ///
     /// The joining node's record has already been applied, unless the table was full. A node with a
@@ -65,7 +83,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         let Welcome { seq, members, cookie, .. } = welcome;
         let by = context.packet.header.sender;
         if self.local.lifecycle != Lifecycle::Alive
-            || !self.contacts.seeds.handle_response(seq, JoinResponse::Admitted { by }, self.now)
+            || !self.handle_join_response(seq, JoinResponse::Admitted { by }, context)
         {
             return;
         }
@@ -85,7 +103,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         JoinReject { seq, reason }: JoinReject,
         context: &PacketContext<'_, A>,
     ) -> bool {
-        if !self.contacts.seeds.handle_response(seq, JoinResponse::Rejected(reason), self.now) {
+        if !self.handle_join_response(seq, JoinResponse::Rejected(reason), context) {
             return false;
         }
         self.stats.join_rejects_received.inc();
@@ -95,5 +113,43 @@ impl<A: Address, S: Storage> Node<A, S> {
             self.ping_reported_duplicate((info.generation, info.address), context.max_len);
         }
         true
+    }
+
+    /// Passes a response to the seed that it belongs to. Returns whether to act on it.
+    pub(super) fn handle_join_response(
+        &mut self,
+        seq: u32,
+        response: JoinResponse,
+        context: &PacketContext<'_, A>,
+    ) -> bool {
+        // With a partial view, most members of the same cluster are unknown too.
+        let is_from_same_cluster =
+            self.is_leaf() || (context.row.is_some() && self.live_sender(context).is_some());
+        self.contacts.seeds.handle_response(
+            seq,
+            response,
+            is_from_same_cluster,
+            self.next_join_at(),
+        )
+    }
+
+    /// Returns when to contact a seed whose state changes now.
+    pub(super) fn next_join_at(&self) -> Instant {
+        self.now.saturating_add(self.config.min_join_retry)
+    }
+
+    pub(super) fn seeds_with_context(
+        &mut self,
+    ) -> (&mut Seeds<A, S::Limits>, SeedContext<'_, A, S>) {
+        let context = SeedContext {
+            // After a few deaths, a leaf assumes for a while that it knows the whole cluster.
+            has_partial_view: self.local.leaf.has_overflowed(),
+            config: &self.config,
+            table: &self.table,
+            lost_peers: &self.contacts.lost_peers,
+            rng: &mut self.rng,
+            now: self.now,
+        };
+        (&mut self.contacts.seeds, context)
     }
 }

@@ -28,17 +28,6 @@ pub struct Peer {
     pub capabilities: u8,
 }
 
-/// How many of a node's seeds are members of its cluster. See [`Node::seed_count`].
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct SeedCount {
-    /// Seeds that are live members of this node's cluster.
-    pub joined: usize,
-    /// Seeds that have not responded, or have rejected this node.
-    pub missing: usize,
-    /// Whether this node is in its own seed list, and so counts toward a majority of the seeds.
-    pub includes_self: bool,
-}
-
 /// The view of the member table that is available to layers. Every [`Node`] implements this trait.
 ///
 /// The *ring* is an ordering of the members that is the same on every node. Members on the same
@@ -162,23 +151,6 @@ impl<A: Address, S: Storage> Node<A, S> {
     /// nothing about the node's own secret.
     pub fn layer_secret(&self) -> u64 {
         self.crypto.secret.keyed_hash(HashDomain::LayerSecret, 0, &[])
-    }
-
-    /// Counts the seeds that were passed to [`join`](Self::join). Several addresses of one member
-    /// count once, and [expected](Self::expect_seeds) seeds count as one missing seed.
-    pub fn seed_count(&self) -> SeedCount {
-        let seeds = &self.contacts.seeds;
-        let missing = seeds.are_expected.into();
-        let mut count = SeedCount { joined: 0, missing, includes_self: seeds.includes_self };
-        for (position, member) in seeds.admitting_member_ids().enumerate() {
-            if !member.and_then(|id| self.peer(id)).is_some_and(|peer| peer.is_live) {
-                count.missing = count.missing.saturating_add(1);
-            } else if !seeds.admitting_member_ids().take(position).any(|earlier| earlier == member)
-            {
-                count.joined = count.joined.saturating_add(1);
-            }
-        }
-        count
     }
 
     /// Returns whether [`Layered::leave`](crate::Layered::leave) has been called and is still

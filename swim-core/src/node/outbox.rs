@@ -12,17 +12,17 @@ pub struct Transmit<A> {
     pub to: A,
     /// Length of the packet in bytes.
     pub len: usize,
-    /// Whether the packet is a join request. Unlike all other packets, a join request may be sent
-    /// from a different source address, because the seed responds to the address that this node
-    /// advertises.
-    pub is_join: bool,
+    /// Whether to send the packet from a source port that has not sent to this destination before,
+    /// and to pass the response on that port to the node. This is set for some join requests, so
+    /// that a load balancer picks another member. Ignore it unless a seed is a virtual address.
+    pub from_new_port: bool,
 }
 
 impl<A> Transmit<A> {
-    /// Creates a `Transmit` of `len` bytes that is not a join request. This is for other protocols
+    /// Creates a `Transmit` of `len` bytes from the usual source port. This is for other protocols
     /// that share the node's event loop.
     pub const fn new(to: A, len: usize) -> Self {
-        Self { to, len, is_join: false }
+        Self { to, len, from_new_port: false }
     }
 }
 

@@ -20,9 +20,6 @@ use super::{Lifecycle, Node};
 #[cfg(feature = "alloc")]
 pub const MAX_SAVED_PEERS_PER_CALL: usize = 64;
 
-/// The number of kinds of reconnect targets: lost peers, tombstones and seeds.
-const RECONNECT_TARGET_KINDS: usize = 3;
-
 impl<A: Address, S: Storage> Node<A, S> {
     /// Returns whether this node knows no other live member, not counting
     /// [withheld](crate::Member::withheld) members.
@@ -183,9 +180,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     /// reconnect to.
     pub(super) fn reconnect_deadline(&self) -> Instant {
         let possible = !self.config.reconnect_interval.is_zero()
-            && (self.table.has_tombstones()
-                || !self.contacts.seeds.is_empty()
-                || !self.contacts.lost_peers.is_empty());
+            && (self.table.has_tombstones() || !self.contacts.lost_peers.is_empty());
         if possible { self.contacts.reconnect.next_at } else { Instant::MAX }
     }
 
@@ -204,17 +199,10 @@ impl<A: Address, S: Storage> Node<A, S> {
         if self.is_isolated() && self.rng.below(2) == 0 && self.ping_last_acked_member() {
             return;
         }
-        // Start with a random kind of target, and try the next kind if there is no node to ping.
-        let first = self.rng.below(RECONNECT_TARGET_KINDS);
-        for kind in (first..RECONNECT_TARGET_KINDS).chain(0..first) {
-            let tried = match kind {
-                0 => self.ping_lost_peer(),
-                1 => self.ping_random_dead_member(),
-                _ => self.rejoin_through_seed(),
-            };
-            if tried {
-                return;
-            }
+        // Lost peers and tombstones get equal shares, unless one kind has no node to ping.
+        let has_pinged = self.rng.below(2) == 0 && self.ping_random_dead_member();
+        if !has_pinged && !self.ping_lost_peer() {
+            self.ping_random_dead_member();
         }
     }
 
@@ -265,14 +253,6 @@ impl<A: Address, S: Storage> Node<A, S> {
         let (id, state) = (row.id, row.state());
         self.send_reconnect_ping((id, address), Some(state.into()), u16::MAX);
         true
-    }
-
-    /// Sends a new join request to a seed if the member that previously responded at the seed's
-    /// address is gone.
-    fn rejoin_through_seed(&mut self) -> bool {
-        let table = &self.table;
-        let is_gone = |id| table.find_record(id).is_none_or(|row| !row.status().is_live());
-        self.contacts.seeds.schedule_rejoin_request(is_gone, self.now)
     }
 
     /// Pings a lost peer, reporting its locally known state so that the peer refutes that state in

@@ -5,9 +5,8 @@ use crate::config::MAX_GOSSIP_NODES;
 use crate::member::Status;
 use crate::members::LOCAL;
 use crate::node::outbox::OutgoingPacket;
-use crate::storage::{Counter, List, Storage};
+use crate::storage::{List, Storage};
 use crate::time::{Duration, Instant};
-use crate::wire::{Join, Message};
 
 use super::{Lifecycle, Node};
 
@@ -47,7 +46,7 @@ impl<A: Address, S: Storage> Node<A, S> {
             Lifecycle::Left => {}
             Lifecycle::IdLost => {
                 self.run_id_conflict_timers();
-                self.send_due_join_requests();
+                self.run_seed_timers();
             }
             Lifecycle::Leaving => {
                 self.gossip_if_due();
@@ -60,7 +59,7 @@ impl<A: Address, S: Storage> Node<A, S> {
                 self.gossip_if_due();
                 self.run_sync_timers();
                 self.reconnect_if_due();
-                self.send_due_join_requests();
+                self.run_seed_timers();
                 self.run_validation_timers();
                 self.run_id_conflict_timers();
             }
@@ -168,21 +167,6 @@ impl<A: Address, S: Storage> Node<A, S> {
             let member = self.table.record(row);
             if let Some((to, id)) = member.and_then(|row| Some((row.address()?, row.id))) {
                 self.enqueue(OutgoingPacket::gossip(to, id));
-            }
-        }
-    }
-
-    fn send_due_join_requests(&mut self) {
-        let backoff = self.join_backoff();
-        while self.outbox.can_fit(1)
-            && let Some((seed, seq)) =
-                self.contacts.seeds.pop_due_request(backoff, &mut self.rng, self.now)
-        {
-            // During a quiet period, which lets stale NAT mappings expire, the join request is
-            // skipped. The request still counts as sent so that its timer advances.
-            if !self.contacts.lost_peers.is_in_quiet_period(seed, self.now) {
-                self.stats.joins_sent.inc();
-                self.send_local_record(seed, Some(Message::Join(Join { seq })));
             }
         }
     }

@@ -6,15 +6,16 @@
 //! therefore has to conclude, using the rule in this module, that there is no synchronized member
 //! to wait for.
 
+use alloc::collections::BTreeSet;
 use core::time::Duration;
 
-use swim_protocol::{Instant, SeedCount};
+use swim_protocol::{Instant, Members, NodeId, SeedCount};
 
 /// How long a node without seeds waits to be contacted before it bootstraps a cluster. The node may
 /// itself be the seed of a running cluster, whose members retry a lost seed every 2 s.
 pub const BOOTSTRAP_DELAY: Duration = Duration::from_secs(3);
-/// How long a node that has reached a majority of the seeds waits for the remaining seeds before it
-/// bootstraps. The remaining seeds may be synchronized but temporarily suspended.
+/// How long a node that has reached a majority of its seeds, or of its saved members, waits for the
+/// rest before it bootstraps. They may be synchronized but temporarily suspended.
 const MAJORITY_DELAY: Duration = Duration::from_secs(20);
 /// How long a node waits for the member list if it knows no other member that runs the state layer.
 /// The list arrives after the seed's response.
@@ -41,11 +42,20 @@ pub(crate) struct BootstrapTimer {
     started_at: Instant,
     /// The time since which a majority of the seeds has been reachable without interruption.
     majority_since: Option<Instant>,
+    /// The other members of the node's previous run.
+    pub saved_members: BTreeSet<NodeId>,
+    /// Like `majority_since`, but for the saved members and the node itself.
+    saved_majority_since: Option<Instant>,
 }
 
 impl BootstrapTimer {
     pub(crate) const fn new(now: Instant) -> Self {
-        Self { started_at: now, majority_since: None }
+        Self {
+            started_at: now,
+            majority_since: None,
+            saved_members: BTreeSet::new(),
+            saved_majority_since: None,
+        }
     }
 
     pub(crate) fn is_due(
@@ -76,6 +86,19 @@ impl BootstrapTimer {
             _ => MAJORITY_DELAY,
         };
         self.majority_since.is_some_and(|since| now.saturating_duration_since(since) >= delay)
+    }
+
+    /// Returns whether most members of the previous run have been back for [`MAJORITY_DELAY`].
+    pub(crate) fn has_saved_majority(&mut self, members: &dyn Members, now: Instant) -> bool {
+        let is_back = |id: &&NodeId| members.peer(**id).is_some_and(|peer| peer.is_live);
+        let back = self.saved_members.iter().filter(is_back).count();
+        // The node itself breaks a tie.
+        if back == 0 || back < self.saved_members.len().saturating_sub(back) {
+            self.saved_majority_since = None;
+            return false;
+        }
+        now.saturating_duration_since(*self.saved_majority_since.get_or_insert(now))
+            >= MAJORITY_DELAY
     }
 }
 

@@ -297,6 +297,7 @@ impl State {
     ///
     /// - All seeds are among those members.
     /// - A majority of the seeds has been among those members for 20 s.
+    /// - So has a majority of the [saved members](Self::set_saved_members), counting this node.
     /// - The node has no seeds other than itself, and has been running for `seedless_delay`, which
     ///   is usually [`BOOTSTRAP_DELAY`](crate::BOOTSTRAP_DELAY).
     pub fn try_bootstrap(
@@ -318,10 +319,20 @@ impl State {
         } else {
             ClusterSyncStatus::None
         };
-        if self.bootstrap.is_due(seeds, peers, seedless_delay, now) && !self.is_bootstrap_withheld {
+        let has_recovered = self.bootstrap.has_saved_majority(members, now)
+            && peers == ClusterSyncStatus::Unsynchronized
+            && members.is_synchronized();
+        let is_due = self.bootstrap.is_due(seeds, peers, seedless_delay, now) || has_recovered;
+        if is_due && !self.is_bootstrap_withheld {
             self.bootstrap();
         }
         self.is_synchronized()
+    }
+
+    /// Sets the members that the node knew in its previous run, so that the cluster recovers from
+    /// an outage even if its seeds are gone. Call this only if that run's values are restored too.
+    pub fn set_saved_members(&mut self, members: impl IntoIterator<Item = NodeId>) {
+        self.bootstrap.saved_members = members.into_iter().filter(|id| *id != self.id).collect();
     }
 
     /// Returns whether all live peers are unsynchronized and all their entries have been received.

@@ -46,8 +46,8 @@ pub struct ReplicaConfig {
     /// Default: [`BOOTSTRAP_DELAY`].
     pub bootstrap_delay: Duration,
     /// Whether the replica decides on its own when to bootstrap, based on the [node's
-    /// seeds](Node::seed_count). A driver that has more information, such as seed names that are
-    /// not resolved yet, disables this and calls [`Replica::try_bootstrap`]. Default: `true`.
+    /// seeds](Node::seed_count). A driver that has more information, such as saved peers that may
+    /// still respond, disables this and calls [`Replica::try_bootstrap`]. Default: `true`.
     pub auto_bootstrap: bool,
 }
 
@@ -328,6 +328,11 @@ impl Replica {
     /// Prevents or allows a bootstrap of the cluster. See [`State::withhold_bootstrap`].
     pub fn withhold_bootstrap(&mut self, is_withheld: bool) {
         self.state.withhold_bootstrap(is_withheld);
+    }
+
+    /// Sets the members of the node's previous run. See [`State::set_saved_members`].
+    pub fn set_saved_members(&mut self, members: impl IntoIterator<Item = NodeId>) {
+        self.state.set_saved_members(members);
     }
 
     /// Returns whether the cluster appears to have no synchronized member. See

@@ -240,7 +240,7 @@ fn a_relay_does_not_help_to_verify_a_suspect_that_may_be_fake() {
     world.inject_bytes(A, B, &forged).unwrap();
     world.gossip_from(B, A, &[suspect(C, 0, B)]);
     world.inject(A, B, request(1, C, 0), &[]).unwrap();
-    assert_eq!((world.stats(A).relays, world.stats(A).relays_rejected), (0, 1));
+    assert_eq!((world.stats(A).relays, world.stats(A).relays_unverified), (0, 1));
     world.inject(A, B, request(2, C, 100), &[]).unwrap();
     assert_eq!(world.stats(A).relays, 1, "a probe is still relayed");
 }

@@ -142,6 +142,7 @@ mod probing;
 mod random_cases;
 mod reconnecting;
 mod restarts;
+mod seeds;
 mod short_addresses;
 mod short_ids;
 mod sleep;

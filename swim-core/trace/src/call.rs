@@ -92,4 +92,6 @@ calls! {
     SetEncryptionMode = set_encryption_mode(mode: EncryptionMode) -> Result<bool, MetadataTooLong>;
     TrustUnverifiedAddresses = trust_unverified_addresses(is_trusted: bool);
     Ping = ping(id: NodeId, round: Instant) at now -> Result<AckId, PingError>;
+    JoinName = join_name<'a>(name: &'a str) at now -> Result<(), JoinError>;
+    CancelJoinName = cancel_join_name<'a>(name: &'a str) -> bool;
 }

@@ -111,6 +111,8 @@ pub(super) enum Input<'a, A> {
     Broadcast(#[serde(with = "bytes")] &'a [u8]),
     /// Discovery was polled for its next broadcast.
     PollBroadcast,
+    /// The addresses of a seed name, or `None` if the lookup failed.
+    Lookup { name: &'a str, addresses: Option<Vec<ResolvedAddress<A>>> },
 }
 
 impl<A: Address> Input<'_, A> {
@@ -125,6 +127,7 @@ impl<A: Address> Input<'_, A> {
             Self::KeysChanged(_) => "keys_mut",
             Self::Broadcast(_) => "handle_broadcast",
             Self::PollBroadcast => "poll_broadcast",
+            Self::Lookup { .. } => "handle_lookup",
         }
     }
 }
@@ -137,6 +140,11 @@ pub(super) struct SavedPeer<A> {
     #[serde(with = "scoped_address")]
     pub address: A,
 }
+
+/// One address of a seed name.
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(bound = "A: Address")]
+pub(super) struct ResolvedAddress<A>(#[serde(with = "scoped_address")] pub A);
 
 /// A summary of a packet that a node sent.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]

@@ -249,6 +249,8 @@ pub enum DataError {
     WriteFailed {
         /// The path of the state file.
         path: PathBuf,
+        /// The kind of the I/O error.
+        kind: io::ErrorKind,
         /// The message of the I/O error.
         reason: String,
     },

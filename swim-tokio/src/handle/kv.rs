@@ -13,6 +13,7 @@ use super::Swim;
 use super::change_tracking::{ChangeTrackingMap, Changes};
 use super::watch::{ChangeTracker, RequiredHealth, SharedListCache, Watch, WatchSource};
 use crate::disk::kv_snapshot::KvSnapshot;
+use crate::disk::state_file::DataError;
 use crate::shared::{Command, EntryError, KvError, SharedMemberTable};
 
 /// How long a write waits for this member to receive the cluster's existing KV data. It is longer
@@ -139,8 +140,8 @@ impl KvStore {
     ///
     /// # Errors
     ///
-    /// Returns [`KvError::NotAcknowledged`] if the write is not durable after 2 s. The write has
-    /// then taken effect on this member only.
+    /// Returns [`KvError::NotAcknowledged`] or [`KvError::NotSaved`] if the write is not durable
+    /// after 2 s. The write has then taken effect on this member only.
     ///
     /// All other errors leave the store unchanged:
     ///
@@ -196,7 +197,10 @@ impl KvStore {
         let mut durable = replica.ok_or(KvError::Disabled)?;
         match timeout(ACK_TIMEOUT, durable.wait_for(|durable| *durable >= write)).await {
             Ok(Ok(_)) => Ok(()),
-            _ => Err(KvError::NotAcknowledged),
+            _ => match *self.0.shared.data_error.lock() {
+                Some(DataError::WriteFailed { kind, .. }) => Err(KvError::NotSaved(kind)),
+                _ => Err(KvError::NotAcknowledged),
+            },
         }
     }
 

@@ -69,7 +69,11 @@ impl ReachabilityCache {
             return;
         }
         let mut observed = self.observed_source.lock();
-        observed.insert(advertised, from);
+        // A join request may come from a temporary port, which must not replace the usual one.
+        let is_usual = |source: &SocketAddr| source.port() == advertised.port();
+        if is_usual(&from) || !observed.get(&advertised).is_some_and(is_usual) {
+            observed.insert(advertised, from);
+        }
         if observed.len() > MAX_OBSERVED_SOURCES {
             observed.pop_first();
         }

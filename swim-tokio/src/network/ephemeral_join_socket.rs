@@ -6,63 +6,48 @@
 //! The chosen member may be gone, or may be the sender itself. Packets from a new port get a new
 //! routing decision. See `docs/decisions/040-stale-flows.md`.
 
+use std::collections::BTreeSet;
 use std::io;
-use std::time::Duration;
-
-use swim_protocol::Instant;
+use std::net::SocketAddr;
 
 use super::{DatagramInfo, DatagramSocket};
 
-/// Joins start using the secondary socket when no packet has arrived from another node for this
-/// long.
-const SILENCE_THRESHOLD: Duration = Duration::from_secs(2);
-/// How long all joins use the secondary socket after this member has received one of its own
-/// packets. At other times, joins alternate between the two sockets, because a firewall may accept
-/// only the main port.
-const HAIRPIN_HOLD_TIME: Duration = Duration::from_secs(60);
-/// The length of a round of join requests. All requests in a round use the same socket.
-const ROUND_DURATION: Duration = Duration::from_millis(100);
+/// The socket is replaced once it has sent to this many addresses.
+const MAX_DESTINATIONS: usize = 256;
 
-/// Chooses the socket from which a member without peers sends its join requests.
+/// The socket for packets that the node wants sent from a new port.
 #[derive(Debug, Default)]
 pub(crate) struct EphemeralJoinSocket {
-    /// The secondary socket. It receives join responses until a later round of join requests opens
-    /// a new socket.
     socket: Option<DatagramSocket>,
-    round_started_at: Option<Instant>,
-    is_used: bool,
-    /// When the last packet from another node arrived.
-    pub last_received_at: Instant,
-    /// When one of this member's packets last looped back to it.
-    pub last_hairpin_at: Option<Instant>,
+    /// The addresses that `socket` has sent to.
+    destinations: BTreeSet<SocketAddr>,
     /// Whether the datagram currently being handled arrived on the secondary socket.
     pub is_reading: bool,
 }
 
 impl EphemeralJoinSocket {
-    /// Returns the socket for a join sent at `now`: either the secondary socket or `main`.
-    pub(crate) fn select_socket<'s>(
+    /// Returns a socket that has not sent to `to` yet, or `main` if no port is available. The last
+    /// socket is kept if possible, because responses from other seeds may be on their way.
+    pub(crate) fn open_flow<'s>(
         &'s mut self,
         main: &'s DatagramSocket,
-        now: Instant,
+        to: SocketAddr,
     ) -> &'s DatagramSocket {
-        if self
-            .round_started_at
-            .is_none_or(|begin| now.saturating_duration_since(begin) >= ROUND_DURATION)
+        if self.socket.is_none()
+            || self.has_sent_to(to)
+            || self.destinations.len() >= MAX_DESTINATIONS
         {
-            self.round_started_at = Some(now);
-            let is_hairpinned = self.last_hairpin_at.is_some_and(|last_hairpin_at| {
-                now.saturating_duration_since(last_hairpin_at) < HAIRPIN_HOLD_TIME
-            });
-            let is_silent =
-                now.saturating_duration_since(self.last_received_at) >= SILENCE_THRESHOLD;
-            self.is_used = is_hairpinned || (is_silent && !self.is_used);
-            if self.is_used {
-                // If no ephemeral port is available, fall back to the main socket.
-                self.socket = main.open_secondary().ok();
-            }
+            self.socket = main.open_secondary().ok();
+            self.destinations.clear();
         }
-        self.socket.as_ref().filter(|_| self.is_used).unwrap_or(main)
+        self.destinations.insert(to);
+        self.socket.as_ref().unwrap_or(main)
+    }
+
+    /// Returns whether a datagram from `address` may be a response. Others must be dropped, because
+    /// a firewall that protects the main port may leave this one open.
+    pub(crate) fn has_sent_to(&self, address: SocketAddr) -> bool {
+        self.destinations.contains(&address)
     }
 
     /// Waits until the secondary socket is readable. Returns `None` if it is not open. Cancel safe.
@@ -74,11 +59,6 @@ impl EphemeralJoinSocket {
     pub(crate) fn try_recv(&self, buffer: &mut [u8]) -> Option<DatagramInfo> {
         self.socket.as_ref()?.try_recv(buffer).ok()
     }
-
-    /// Closes the secondary socket, which is no longer needed once this member has peers.
-    pub(crate) fn close(&mut self) {
-        self.socket = None;
-    }
 }
 
 #[cfg(test)]
@@ -86,24 +66,14 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn joins_come_from_new_ports_while_no_other_node_is_heard() {
-        let main = DatagramSocket::open(([127, 0, 0, 1], 0).into()).unwrap();
-        let (mut join_socket, mut now) = (EphemeralJoinSocket::default(), Instant::ZERO);
-        let mut port = |join_socket: &mut EphemeralJoinSocket, delay| {
-            now = now.saturating_add(delay);
-            let port = join_socket.select_socket(&main, now).local_addr.port();
-            (port != main.local_addr.port()).then_some(port)
-        };
-        let delay = Duration::from_millis(900);
-        assert_eq!([(); 2].map(|()| port(&mut join_socket, delay)), [None; 2]);
-        let silent = [(); 4].map(|()| port(&mut join_socket, delay).is_some());
-        assert_eq!(silent, [true, false, true, false]);
-        join_socket.last_hairpin_at = Some(Instant::from_secs(6));
-        let ports = [(); 4].map(|()| port(&mut join_socket, delay));
-        assert!(ports.iter().all(Option::is_some), "{ports:?}");
-        assert_eq!(port(&mut join_socket, Duration::ZERO), ports[3], "joins of one moment");
-        assert!(port(&mut join_socket, delay) != ports[3]);
-        join_socket.last_received_at = Instant::from_secs(100);
-        assert_eq!(port(&mut join_socket, Duration::from_secs(90)), None);
+    async fn each_request_to_an_address_comes_from_another_port() {
+        let [any, one, other] = [0, 1, 2].map(|port| SocketAddr::from(([127, 0, 0, 1], port)));
+        let main = DatagramSocket::open(any).unwrap();
+        let mut socket = EphemeralJoinSocket::default();
+        let sources = [one, other, one].map(|to| socket.open_flow(&main, to).local_addr);
+        assert!(!sources.contains(&main.local_addr));
+        assert_eq!(sources[0], sources[1]);
+        assert_ne!(sources[0], sources[2]);
+        assert!(socket.has_sent_to(one) && !socket.has_sent_to(other));
     }
 }

@@ -58,7 +58,7 @@ impl Runner {
         if self.advertised.should_adopt_observed(observed) {
             return self.set_advertised_address(observed);
         }
-        self.seeds.set_local_join_failure(JoinFailure::AddressUnreachable { advertised, observed });
+        self.seeds.local_error = Some(JoinFailure::AddressUnreachable { advertised, observed });
     }
 
     pub(super) fn set_advertised_address(&mut self, address: SocketAddr) {

@@ -3,10 +3,11 @@
 
 use std::net::SocketAddr;
 
-use swim_protocol::Instant;
+use swim_protocol::{Instant, JoinStatus};
 
 use crate::network::{BroadcastSockets, DiscoveryError};
 use crate::seeds::{JoinFailure, KeepRetryingFlag, Seed};
+use crate::shared::Node;
 
 use super::Runner;
 
@@ -23,26 +24,21 @@ impl Runner {
             Some(open) if open.address == address => {}
             Some(open) => return Err(DiscoveryError::AlreadyRunning(open.address).into()),
         }
-        self.is_discovery_started = true;
+        self.discovery_started_at = Some(self.clock.now());
         // Discovery offers contain the advertised address, so it must be reachable from the
         // broadcast network.
         self.update_address_for_peer(address, self.node.is_alone());
-        self.seeds.add_broadcast(seed, address, self.clock.now())
-    }
-
-    pub(super) fn is_broadcast_seed(&self, address: SocketAddr) -> bool {
-        self.broadcasts.as_ref().is_some_and(|open| open.address == address)
+        Ok(self.seeds.add(seed, vec![address]))
     }
 
     pub(super) fn discovery_deadline(&self) -> Option<Instant> {
-        self.is_discovery_started.then(|| self.node.poll_discovery_timeout())
+        self.discovery_started_at.map(|_| self.node.poll_discovery_timeout())
     }
 
-    /// Sends the discovery broadcasts that are due, and updates the status of the broadcast seed.
+    /// Sends the discovery broadcasts that are due.
     pub(super) fn drive_discovery(&mut self) {
         let Some(deadline) = self.discovery_deadline() else { return };
         self.close_unused_broadcast_sockets();
-        self.update_broadcast_seed_status();
         let now = self.clock.now();
         if deadline > now {
             return;
@@ -59,26 +55,20 @@ impl Runner {
     /// Closes the broadcast sockets if the broadcast seed was removed, which happens when its
     /// `join` call is cancelled.
     fn close_unused_broadcast_sockets(&mut self) {
-        if !self.seeds.has_broadcast_seed() {
-            self.broadcasts = None;
-        }
+        self.broadcasts.take_if(|open| !self.seeds.iter().any(|it| it.addresses == [open.address]));
     }
+}
 
-    /// Marks the broadcast seed as joined as soon as any peer is live. This method does not wait
-    /// for a join to be accepted, because when two nodes discover each other, only one of them
-    /// sends a join request.
-    fn update_broadcast_seed_status(&mut self) {
-        let Some(BroadcastSockets { address, .. }) = self.broadcasts else { return };
-        if !self.is_node_alive()
-            || self.reachable_count() <= 1
-            || !self.seeds.is_pending_with_address(address)
-        {
-            return;
-        }
-        // Skip the first member, which is the local node.
-        let peer = self.node.members().skip(1).find(|it| it.status.is_live() && !it.withheld);
-        if let Some(peer) = peer {
-            self.seeds.handle_join_accepted(address, peer.id);
-        }
+/// Returns the status of the broadcast seed. Any live peer counts as an admission, because when two
+/// nodes discover each other, only one of them sends a join request.
+pub(super) fn discovery_status(node: &Node, started_at: Instant, now: Instant) -> JoinStatus {
+    // Skip the first member, which is the local node.
+    let peer = node.members().skip(1).find(|it| it.status.is_live() && !it.withheld);
+    // Members delay their offers by up to half a probe interval.
+    let is_overdue = now >= started_at.saturating_add(node.config().probe_interval);
+    match peer {
+        Some(peer) => JoinStatus::Admitted(peer.id),
+        None if is_overdue => JoinStatus::NoResponse,
+        None => JoinStatus::Pending,
     }
 }

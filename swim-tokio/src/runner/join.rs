@@ -1,19 +1,26 @@
-//! Joins the cluster through seeds: resolves their host names and tells the protocol node which
-//! addresses to contact.
+//! Passes seeds to the node, resolves them when it asks, and publishes their status.
 
+use std::net::SocketAddr;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use swim_protocol::Instant;
 
 use crate::network::is_broadcast_address;
 use crate::seeds::{
-    DnsLookupResult, JoinAction, JoinFailure, KeepRetryingFlag, PendingJoin, Seed, SeedStatus,
+    DnsLookupRequest, DnsLookupResult, JoinFailure, KeepRetryingFlag, ParsedSeed, PendingJoin,
+    Seed, SeedStatus,
 };
 use crate::shared::Update;
 
 use super::Runner;
+use super::broadcast_discovery::discovery_status;
+
+/// The time after startup within which the application is expected to supply its seeds.
+const STARTUP_GRACE_PERIOD: Duration = Duration::from_secs(1);
 
 impl Runner {
-    /// Adds `seeds` to the seed list. They are contacted starting with the next call to
-    /// [`apply_seed_changes`](Self::apply_seed_changes).
+    /// Adds `seeds`, which the node contacts when its timers fire next.
     pub(crate) fn add_seeds(&mut self, seeds: Vec<Seed>, is_persistent: bool) -> PendingJoin {
         let add = |seed: Seed| {
             let persist_flag = self.add_seed(&seed);
@@ -29,70 +36,104 @@ impl Runner {
         if !self.is_node_alive() {
             return Err(JoinFailure::NotAlive);
         }
-        match seed.address() {
+        seed.parse_target().map_err(JoinFailure::Malformed)?;
+        let addresses = match seed.address() {
             Some(address) if is_broadcast_address(address, &self.channel) => {
-                self.add_broadcast_address(seed, address)
+                return self.add_broadcast_address(seed, address);
             }
-            _ => self.seeds.add(seed, self.clock.now()),
-        }
-    }
-
-    /// Handles the result of a host name lookup.
-    pub(super) fn handle_dns_result(&mut self, found: DnsLookupResult) {
-        if found.addresses.is_err() {
-            self.shared.counters.lock().lookups_failed += 1;
-        }
-        self.seeds.handle_lookup_result(found, self.reachable_count(), self.clock.now());
-    }
-
-    /// Starts the join attempts and host name lookups that are due.
-    pub(super) fn join_if_due(&mut self) {
-        let (now, live) = (self.clock.now(), self.reachable_count());
-        if self.is_node_alive() {
-            for lookup in self.seeds.handle_timeout(live, now) {
-                if self.lookups.start(lookup) {
-                    self.shared.counters.lock().lookups += 1;
-                }
-            }
-        }
-        self.apply_seed_changes();
-    }
-
-    /// Tells the node whether this member has seeds or expects to get some. Call this before
-    /// reading packets.
-    pub(super) fn update_expects_seeds(&mut self) {
-        if let Some(are_expected) = self.seeds.poll_expects_seeds_change(self.clock.now()) {
-            self.node.expect_seeds(are_expected);
-        }
-    }
-
-    /// Applies pending seed changes to the node, and publishes the new seed status to the handles.
-    pub(super) fn apply_seed_changes(&mut self) {
-        let Some(actions) = self.seeds.take_join_actions() else { return };
+            Some(address) => self.check_seed_address(address)?,
+            None => Vec::new(),
+        };
         let now = self.clock.now();
-        for action in actions {
-            match action {
-                // Discovery sends its own requests to a broadcast address.
-                JoinAction::Join(seed) if self.is_broadcast_seed(seed) => {}
-                JoinAction::Join(seed) => {
-                    // The join request contains the advertised address, which depends on the route
-                    // to the seed.
-                    self.update_address_for_peer(seed, self.node.is_alone());
-                    if let Err(error) = self.node.join(seed, now) {
-                        self.seeds.handle_local_join_error(seed, error);
-                    }
+        self.node.join_name(seed.as_str(), now).map_err(|_| JoinFailure::TooManySeeds)?;
+        Ok(self.seeds.add(seed, addresses))
+    }
+
+    /// Rejects an IP address that this member can never contact.
+    fn check_seed_address(&mut self, address: SocketAddr) -> Result<Vec<SocketAddr>, JoinFailure> {
+        if self.shared.local.is_self(address) {
+            // This fails too, but makes the node count itself as a seed.
+            let advertised = self.node.address();
+            let _ = self.node.join(advertised, self.clock.now());
+        }
+        self.shared.local.filter_contactable(vec![address])
+    }
+
+    /// Starts the lookups that the node asks for.
+    pub(super) fn start_lookups(&mut self) {
+        while let Some(name) = self.node.poll_lookup() {
+            let seed = Seed::from(name);
+            match seed.parse_target() {
+                Ok(ParsedSeed::Address(address)) => {
+                    self.handle_dns_result(DnsLookupResult { seed, addresses: Ok(vec![address]) });
                 }
-                // `cancel_join` returns `false` if the node has already forgotten the seed, which
-                // is harmless.
-                JoinAction::Cancel(seed) => _ = self.node.cancel_join(seed),
+                Ok(ParsedSeed::Name { host, port }) => {
+                    let is_started = self.lookups.start(DnsLookupRequest { seed, host, port });
+                    self.shared.counters.lock().lookups += u64::from(is_started);
+                }
+                Err(error) => debug_assert!(false, "a malformed seed was added: {error}"),
             }
         }
-        let seeds = self.seeds.status();
+    }
+
+    /// Passes the addresses of a seed that this member can contact to the node.
+    pub(super) fn handle_dns_result(
+        &mut self,
+        DnsLookupResult { seed, addresses }: DnsLookupResult,
+    ) {
+        self.shared.counters.lock().lookups_failed += u64::from(addresses.is_err());
+        let local = &self.shared.local;
+        let includes_self = addresses.iter().flatten().any(|address| local.is_self(*address));
+        let found =
+            addresses.map_err(JoinFailure::Unresolved).and_then(|it| local.filter_contactable(it));
+        let mut addresses = self.seeds.record_lookup(&seed, found);
+        if let Some(addresses) = &mut addresses {
+            // A join request has the advertised address, which depends on the route to the seed.
+            for &address in addresses.iter() {
+                self.update_address_for_peer(address, self.node.is_alone());
+            }
+            addresses.extend(includes_self.then(|| self.node.address()));
+        }
+        self.node.handle_lookup(seed.as_str(), addresses.as_deref(), self.clock.now());
+        self.flush_node_output();
+    }
+
+    pub(super) fn remove_cancelled_seeds(&mut self) {
+        while let Some(seed) = self.seeds.pop_cancelled() {
+            // The node does not know a broadcast address.
+            let _ = self.node.cancel_join_name(seed.as_str());
+        }
+    }
+
+    /// Tells the node whether it may get seeds later, from discovery or from an application that
+    /// has just started. Call this before reading packets.
+    pub(super) fn update_expects_seeds(&mut self) {
+        let is_starting = || self.clock.now() < Instant::ZERO.saturating_add(STARTUP_GRACE_PERIOD);
+        let expects_seeds = self.broadcasts.is_some() || (self.seeds.is_empty() && is_starting());
+        if self.expects_seeds != expects_seeds {
+            self.expects_seeds = expects_seeds;
+            self.node.expect_seeds(expects_seeds);
+        }
+    }
+
+    /// Publishes the status of the seeds to the handles, if it has changed.
+    pub(super) fn publish_seed_status(&mut self) {
+        let is_changed = self.seeds.refresh(|status| match &self.broadcasts {
+            Some(open) if status.addresses == [open.address] => Some(discovery_status(
+                &self.node.node,
+                self.discovery_started_at?,
+                self.clock.now(),
+            )),
+            _ => self.node.join_status(status.seed.as_str()),
+        });
+        if !is_changed {
+            return;
+        }
+        let seeds: Vec<_> = self.seeds.iter().cloned().collect();
         let previous = self.seed_status.send_replace(seeds.clone());
         for seed in newly_unresponsive_seeds(&previous, seeds) {
             self.publish_update(Update::SeedUnresponsive { seed });
         }
-        self.flush_node_output();
     }
 }
 

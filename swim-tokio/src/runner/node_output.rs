@@ -33,11 +33,6 @@ impl Runner {
         }
         while let Some(id) = self.node.poll_change() {
             member_table_writer::copy_member_if_changed(id, &self.node, &self.shared.view);
-            // A death that is withheld while this member is isolated is not reported, but the
-            // seed host names must still be resolved again.
-            if self.node.member(id).is_some_and(|member| member.withheld) {
-                self.seeds.retry_seeds_of_departed_member(id, self.reachable_count(), now);
-            }
         }
         // This comes last, so that a task that it wakes finds all members in the table.
         self.update_expects_seeds();
@@ -55,9 +50,9 @@ impl Runner {
         }
         let packet = self.send_buffer.get(..transmit.len).unwrap_or_default();
         let counters = &self.shared.counters;
-        match self.channel.udp_socket().filter(|_| transmit.is_join && self.node.is_alone()) {
+        match self.channel.udp_socket().filter(|_| transmit.from_new_port) {
             Some(main) => {
-                let socket = self.join_socket.select_socket(main, self.clock.now());
+                let socket = self.join_socket.open_flow(main, transmit.to);
                 socket.try_send(packet, transmit.to, counters)
             }
             None => self.channel.try_send(packet, transmit.to, counters),
@@ -92,23 +87,16 @@ impl Runner {
             data_writer.handle_event(&event, &self.node, self.clock.now());
         }
         match event {
-            Event::Joined { seed, by } => self.seeds.handle_join_accepted(seed, by),
-            Event::JoinRejected { seed, reason } => self.seeds.handle_join_rejected(seed, reason),
+            // A seed has reached this member, so the advertised address is reachable.
+            Event::Joined { .. } => self.seeds.local_error = None,
             Event::UnknownKey { key_id, from } => {
-                self.seeds.record_join_failure(from, &JoinFailure::UnknownKey(key_id));
+                self.seeds.record_key_error(from, &JoinFailure::UnknownKey(key_id));
             }
             Event::PacketsRejected { key_id, from } => {
-                self.seeds.record_join_failure(from, &JoinFailure::PacketsRejected(key_id));
+                self.seeds.record_key_error(from, &JoinFailure::PacketsRejected(key_id));
             }
             Event::AddressUnreachable { advertised, observed } => {
                 self.handle_observed_address(advertised, observed);
-            }
-            Event::MemberDead(id) | Event::MemberLeft(id) => {
-                self.seeds.retry_seeds_of_departed_member(
-                    id,
-                    self.reachable_count(),
-                    self.clock.now(),
-                );
             }
             Event::Conflict { other_address, won } => {
                 let id_lost_to = (!won).then_some(other_address);

@@ -69,8 +69,7 @@ pub(crate) struct DataDirWriter {
     pub former_members: SavedPeerReconnector,
     #[cfg(feature = "state")]
     kv_file: KvPersistence,
-    /// When to save the KV store ahead of the regular interval, because a caller is waiting for a
-    /// durable write.
+    /// When to save the KV store ahead of the regular interval, because of a local write.
     save_kv_at: Option<Instant>,
     /// The state of the local node as of the last write.
     local: SavedLocalState,
@@ -122,6 +121,12 @@ impl DataDirWriter {
                 return Err(BindError::DataDir { directory, source });
             }
         };
+        #[cfg(feature = "state")]
+        if ignored.is_none()
+            && let Some(mut replica) = shared.view.lock_replica()
+        {
+            replica.modify(|it| it.set_saved_members(members.iter().map(|member| member.id)));
+        }
         let mut writer = Self {
             path,
             interval: options.data_interval,
@@ -188,11 +193,10 @@ impl DataDirWriter {
         }
     }
 
-    /// Schedules a save of the KV store at `at`. The save is skipped if a peer has acknowledged all
-    /// writes by then.
+    /// Schedules a save of the KV store at `at` or earlier.
     #[cfg(feature = "state")]
     pub(crate) fn schedule_kv_save(&mut self, at: Instant) {
-        self.save_kv_at.get_or_insert(at);
+        self.save_kv_at = Some(self.save_kv_at.map_or(at, |scheduled| scheduled.min(at)));
     }
 
     /// Handles the discovery that the cluster is new, meaning that no member has synchronized
@@ -208,11 +212,7 @@ impl DataDirWriter {
         if self.kv_file.update_cluster_identity(node) {
             self.next_write_at = now;
         }
-        let Some(save_at) = self.save_kv_at else { return };
-        if self.shared.view.lock_replica().is_none_or(|replica| replica.is_latest_write_durable()) {
-            self.save_kv_at = None;
-        } else if save_at <= now && self.running.is_empty() {
-            self.save_kv_at = None;
+        if self.running.is_empty() && self.save_kv_at.take_if(|at| *at <= now).is_some() {
             if !self.has_written {
                 // Do a full write, because the data directory may not exist yet.
                 self.start_write(node);
@@ -238,7 +238,9 @@ impl DataDirWriter {
                 self.finish_running_write().await;
             }
         };
-        let _ = time::timeout(CLOSE_TIMEOUT, write_last).await;
+        if time::timeout(CLOSE_TIMEOUT, write_last).await.is_err() {
+            self.handle_write_result(Err(io::ErrorKind::TimedOut.into()));
+        }
     }
 
     /// Returns `true` if the local node or the KV store has unsaved changes. No event reports such
@@ -307,7 +309,8 @@ impl DataDirWriter {
                 self.next_write_at = self.shared.clock.now().saturating_add(delay);
                 self.shared.counters.lock().data_errors += 1;
                 let (path, reason) = (self.path.clone(), error.to_string());
-                *self.shared.data_error.lock() = Some(DataError::WriteFailed { path, reason });
+                *self.shared.data_error.lock() =
+                    Some(DataError::WriteFailed { path, kind: error.kind(), reason });
             }
         }
     }

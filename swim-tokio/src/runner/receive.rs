@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 
-use swim_protocol::{Discovery, Instant, PacketError};
+use swim_protocol::{Discovery, Instant};
 use tokio::task;
 
 use crate::network::{DatagramInfo, PortUnreachable};
@@ -58,14 +58,14 @@ impl Runner {
 
     /// Reads the join responses that have arrived on the secondary join socket.
     fn read_join_responses(&mut self) {
-        if !self.node.is_alone() {
-            // Only a member without peers sends joins from the secondary socket.
-            return self.join_socket.close();
-        }
         self.join_socket.is_reading = true;
         for _ in 0..BATCH_LEN {
             let Some(datagram) = self.join_socket.try_recv(&mut self.recv_buffer) else { break };
-            self.handle_datagram(datagram);
+            if self.join_socket.has_sent_to(datagram.from) {
+                self.handle_datagram(datagram);
+            } else {
+                self.shared.counters.lock().datagrams_denied += 1;
+            }
         }
         self.join_socket.is_reading = false;
     }
@@ -106,15 +106,6 @@ impl Runner {
         // previous leader's lease to expire.
         let now = self.clock.now();
         let accepted = self.node.handle_datagram(from, datagram, now);
-        match accepted {
-            // A load-balanced service address has routed a join back to this member. The packet
-            // does not show that another node exists, and later joins need a new source port.
-            Err(PacketError::SentBySelf) if was_alone => {
-                self.join_socket.last_hairpin_at = Some(now);
-                self.seeds.record_looped_back_packet();
-            }
-            _ => self.join_socket.last_received_at = now,
-        }
         if let Ok(received) = &accepted {
             self.monitors.handle_packet(received, now);
         }

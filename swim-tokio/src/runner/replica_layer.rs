@@ -1,7 +1,6 @@
 //! Drives the replication of per-node state and the KV store, including bootstrapping a new cluster
 //! and making writes durable.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,8 +12,9 @@ use crate::shared::{KvError, SharedMemberTable};
 
 use super::Runner;
 
-/// How long a durable write waits for a peer's acknowledgment before it is saved to disk instead.
-const PEER_ACK_TIMEOUT: Duration = Duration::from_millis(100);
+/// How long a local write waits for further writes to share its save. This leaves a margin to the
+/// documented 100 ms.
+const SAVE_DELAY: Duration = Duration::from_millis(90);
 
 /// Exposes the shared replica as a [`Layer`] of the node. Each call locks the replica.
 pub(super) struct ReplicaLayer(pub Arc<SharedMemberTable>);
@@ -29,19 +29,15 @@ impl Runner {
     }
 
     /// Bootstraps the replicated state of a new cluster when due, based on which seeds have joined
-    /// and which are still missing. The runner has to count the seeds, because the node knows only
-    /// resolved addresses.
+    /// and which are still missing. The runner decides this, because it knows the data directory.
     pub(super) fn bootstrap_if_due(&mut self) {
         let now = self.clock.now();
         let shared = Arc::clone(&self.shared);
         let Some(mut replica) = shared.view.lock_replica() else { return };
-        if replica.state().is_synchronized() {
-            return self.seeds.cancel_search_joins();
-        }
         if !replica.is_bootstrap_check_due(now) {
             return;
         }
-        let seeds = self.contact_and_count_seeds(now);
+        let seeds = self.seeds_for_bootstrap(now);
         let has_foreign_file = replica.has_foreign_snapshot;
         replica.modify(|it| it.try_bootstrap(&self.node, seeds.filter(|_| !has_foreign_file), now));
         if let Some(seeds) = seeds.filter(|_| has_foreign_file)
@@ -71,7 +67,12 @@ impl Runner {
         replica.update_kv(&self.node, changes, self.clock.now()).map_err(|error| match error {
             KvUpdateError::Leaving => KvError::Leaving,
             error => KvError::Update(error),
-        })
+        })?;
+        // A peer's acknowledgment does not replace the save, because both may lose power at once.
+        if let Some(data_writer) = &mut self.data_writer {
+            data_writer.schedule_kv_save(self.clock.now().saturating_add(SAVE_DELAY));
+        }
+        Ok(())
     }
 
     /// Starts making all previous writes durable, either through a peer's acknowledgment or by
@@ -82,22 +83,18 @@ impl Runner {
         let mut replica = self.shared.view.lock_replica().ok_or(KvError::Disabled)?;
         let write = replica.modify(|it| it.request_ack(node, now));
         if let Some(data_writer) = &mut self.data_writer {
-            let has_live_peer = replica.has_live_kv_peer(node);
-            data_writer.schedule_kv_save(if has_live_peer {
-                now.saturating_add(PEER_ACK_TIMEOUT)
-            } else {
-                now
-            });
+            if !replica.has_live_kv_peer(node) {
+                data_writer.schedule_kv_save(now);
+            }
         } else if replica.is_only_replica(node) {
             replica.mark_durable(write);
         }
         Ok(write)
     }
 
-    /// Contacts all seed addresses that are not members yet, and counts the joined and missing
-    /// seeds. Returns `None` while this member is alone but may still find a cluster, through a
-    /// later `join` call or a peer saved by its previous run.
-    fn contact_and_count_seeds(&mut self, now: Instant) -> Option<SeedCount> {
+    /// Counts the seeds. Returns `None` while this member is alone but may still find a cluster,
+    /// through a later `join` call or a peer saved by its previous run.
+    fn seeds_for_bootstrap(&self, now: Instant) -> Option<SeedCount> {
         let awaits_former = self
             .data_writer
             .as_ref()
@@ -105,12 +102,8 @@ impl Runner {
         if self.node.is_alone() && (!self.is_synchronization_awaited || awaits_former) {
             return None;
         }
-        let live = self.node.members().filter(|it| it.status.is_live() && !it.withheld);
-        let members: BTreeSet<_> = live.filter_map(|member| member.address).collect();
-        for lookup in self.seeds.contact_missing_addresses(&members, now) {
-            self.lookups.start(lookup);
-        }
-        Some(self.seeds.count_joined_and_missing_seeds(&members))
+        // The seeds that the node expects just after startup must not delay a seedless bootstrap.
+        Some(if self.seeds.is_empty() { SeedCount::default() } else { self.node.seed_count() })
     }
 
     fn handle_new_cluster(&mut self) {

@@ -244,11 +244,11 @@ impl Runner {
     }
 
     /// Returns `true` if any seed is not a live member. Such a seed might belong to a cluster that
-    /// already has a membership view. The node cannot check this itself, because it does not know
-    /// host names.
+    /// already has a membership view. A name needs only one live member, because its other records
+    /// may be stale.
     fn has_missing_seeds(&self) -> bool {
         let live = || self.node.members().filter(|it| it.status.is_live() && !it.withheld);
-        self.seeds.status().iter().any(|seed| {
+        self.seeds.iter().any(|seed| {
             let is_live = live().any(|member| {
                 seed.admitted_by == Some(member.id)
                     || member.address.is_some_and(|address| seed.addresses.contains(&address))

@@ -56,6 +56,21 @@ impl SeedAddressFilter {
         self.matches_local_address(self.routes.strip_scope_id(normalize_address(address)))
     }
 
+    /// Returns an error if the last packet to each of these addresses could not be sent.
+    pub(super) fn error_if_all_sends_failed(
+        &self,
+        addresses: &[SocketAddr],
+    ) -> Option<JoinFailure> {
+        let mut error = None;
+        for &address in addresses {
+            error = Some(self.routes.last_send_error(address)?);
+        }
+        error.map(|error| match self.local_addr.ip().is_loopback() {
+            true => JoinFailure::BoundToLoopback(self.local_addr),
+            false => JoinFailure::SendFailed(error),
+        })
+    }
+
     /// Returns `true` if the socket supports the IP version of `address`. A socket bound to `[::]`
     /// supports both versions.
     fn can_send_to(&self, address: SocketAddr) -> bool {
@@ -112,6 +127,24 @@ mod tests {
         assert_eq!(local("0.0.0.0:7").filter_contactable(vec![v6]), other_family);
         assert_eq!(local("[fd00::2]:7").filter_contactable(vec![v4, v6]), Ok(vec![v6]));
         assert_eq!(local("[::]:7").filter_contactable(vec![v4, v6, v4]), Ok(vec![v4, v6]));
+    }
+
+    #[test]
+    fn a_send_error_is_reported_only_if_it_affects_all_addresses() {
+        let [own, one, other] = [1, 2, 3].map(|host| SocketAddr::from(([10, 0, 0, host], 7)));
+        let mut local = SeedAddressFilter {
+            local_addr: own,
+            advertised: NonPoisoningMutex::new(own),
+            allow: IpAllowList::default(),
+            routes: Arc::default(),
+        };
+        let error = std::io::ErrorKind::NetworkUnreachable;
+        local.routes.record_send_result(one, Err(error));
+        assert_eq!(local.error_if_all_sends_failed(&[one, other]), None);
+        assert_eq!(local.error_if_all_sends_failed(&[one]), Some(JoinFailure::SendFailed(error)));
+        local.local_addr.set_ip(Ipv4Addr::LOCALHOST.into());
+        let on_loopback = JoinFailure::BoundToLoopback(local.local_addr);
+        assert_eq!(local.error_if_all_sends_failed(&[one]), Some(on_loopback));
     }
 
     #[test]

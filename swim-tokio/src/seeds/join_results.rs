@@ -2,14 +2,15 @@
 
 use std::io;
 use std::net::SocketAddr;
-use std::sync::atomic::Ordering;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
-use swim_protocol::{JoinError, KeyId, NodeId, RejectReason};
+use swim_protocol::{KeyId, NodeId, RejectReason};
 use thiserror::Error;
 
 use crate::network::DiscoveryError;
 
-use super::{KeepRetryingFlag, ResolveError, Seed, SeedError, SeedStatus};
+use super::{ResolveError, Seed, SeedError, SeedStatus};
 
 /// The join result for each seed, in the order in which the seeds were passed.
 pub type JoinResults = Vec<(Seed, Result<NodeId, JoinFailure>)>;
@@ -85,13 +86,15 @@ pub enum JoinFailure {
     /// [`Swim::rejoin`](crate::Swim::rejoin) first.
     #[error("this member has left its cluster, or lost its ID")]
     NotAlive,
-    /// The local node rejected the seed's address, so the seed was not contacted.
-    #[error(transparent)]
-    NotContacted(JoinError),
     /// The member has shut down, so no seed is contacted.
     #[error("this member has stopped")]
     Closed,
 }
+
+/// A shared flag that says whether a seed is still contacted when no `join` call is waiting for it.
+/// Each waiting `join` call holds a clone. If the flag is unset, the seed is removed when the last
+/// of those calls ends.
+pub(crate) type KeepRetryingFlag = Arc<AtomicBool>;
 
 /// A `join` call that is waiting for its seeds. If it is dropped before
 /// [`into_results`](Self::into_results) is called, the member stops contacting those seeds.
@@ -126,167 +129,4 @@ impl PendingJoin {
 
 fn find_seed_status<'s>(seeds: &'s [SeedStatus], seed: &Seed) -> Option<&'s SeedStatus> {
     seeds.iter().find(|status| status.seed == *seed)
-}
-
-#[cfg(test)]
-mod tests {
-    use std::time::Duration;
-
-    use swim_protocol::Instant;
-
-    use super::*;
-    use crate::network::IpAllowList;
-    use crate::seeds::{DnsLookupResult, JoinBackoff, SeedAddressFilter, SeedList};
-
-    fn address(port: u16) -> SocketAddr {
-        SocketAddr::from(([127, 0, 0, 1], port))
-    }
-
-    fn seed(port: u16) -> Seed {
-        address(port).into()
-    }
-
-    /// The seeds of the member at port 99.
-    fn seeds() -> SeedList {
-        let allow = IpAllowList::default();
-        let routes = std::sync::Arc::default();
-        let local = SeedAddressFilter {
-            local_addr: address(99),
-            advertised: crate::lock::NonPoisoningMutex::new(address(99)),
-            allow,
-            routes,
-        };
-        let second = Duration::from_secs(1);
-        SeedList::new(
-            std::sync::Arc::new(local),
-            JoinBackoff { min: second, max: second, response_timeout: second },
-            1,
-        )
-    }
-
-    fn join(seeds: &mut SeedList, names: &[Seed]) -> PendingJoin {
-        let add = |seed: &Seed| (seed.clone(), seeds.add(seed, Instant::ZERO));
-        let call = PendingJoin(names.iter().map(add).collect());
-        seeds.handle_timeout(1, Instant::ZERO);
-        call
-    }
-
-    fn found(seeds: &mut SeedList, name: &str, addresses: Result<Vec<SocketAddr>, ResolveError>) {
-        seeds.handle_lookup_result(
-            DnsLookupResult { seed: name.into(), addresses },
-            1,
-            Instant::ZERO,
-        );
-    }
-
-    /// Returns the seeds that are still being contacted.
-    fn remaining_seeds(seeds: &mut SeedList) -> Vec<Seed> {
-        seeds.take_join_actions();
-        seeds.status().into_iter().map(|status| status.seed).collect()
-    }
-
-    #[test]
-    fn every_seed_has_its_own_result() {
-        let mut seeds = seeds();
-        let call = join(&mut seeds, &[seed(1), seed(2), seed(3)]);
-        seeds.handle_join_accepted(address(2), NodeId::new(9));
-        seeds.handle_join_rejected(address(3), RejectReason::OtherCluster);
-        assert!(!call.is_complete(&seeds.status()), "one seed has not answered yet");
-        let rejected = JoinFailure::Rejected(RejectReason::OtherCluster);
-        let expected = [
-            (seed(1), Err(JoinFailure::NoResponse)),
-            (seed(2), Ok(NodeId::new(9))),
-            (seed(3), Err(rejected)),
-        ];
-        assert_eq!(call.into_results(&seeds.status()), expected);
-    }
-
-    #[test]
-    fn a_seed_that_responds_with_another_key_is_not_unresponsive() {
-        let mut seeds = seeds();
-        let call = join(&mut seeds, &[seed(1), seed(2)]);
-        let failure = JoinFailure::UnknownKey(KeyId(7));
-        seeds.record_join_failure(address(1), &failure);
-        let expected = [(seed(1), Err(failure)), (seed(2), Err(JoinFailure::NoResponse))];
-        assert_eq!(call.into_results(&seeds.status()), expected);
-        assert_eq!(remaining_seeds(&mut seeds), [seed(1), seed(2)], "both are contacted again");
-    }
-
-    #[test]
-    fn a_seed_is_reported_as_the_caller_wrote_it() {
-        let mut seeds = seeds();
-        let mapped = Seed::from("[::ffff:127.0.0.1]:1");
-        let call = join(&mut seeds, std::slice::from_ref(&mapped));
-        seeds.handle_join_accepted(address(1), NodeId::new(9));
-        assert!(call.is_complete(&seeds.status()));
-        assert_eq!(call.into_results(&seeds.status()), [(mapped, Ok(NodeId::new(9)))]);
-    }
-
-    #[test]
-    fn seeds_that_cannot_be_contacted_have_a_result_at_once() {
-        let mut seeds = seeds();
-        let call = join(&mut seeds, &[seed(99), "no where".into()]);
-        assert!(call.is_complete(&seeds.status()));
-        let expected = [
-            (seed(99), Err(JoinFailure::LocalAddress)),
-            ("no where".into(), Err(JoinFailure::Malformed(SeedError::Host))),
-        ];
-        assert_eq!(call.into_results(&seeds.status()), expected);
-        assert_eq!(remaining_seeds(&mut seeds), []);
-        assert!(join(&mut seeds, &[]).is_complete(&[]));
-    }
-
-    #[test]
-    fn a_name_that_is_not_found_is_looked_up_again_and_its_error_reported() {
-        let mut seeds = seeds();
-        let call = join(&mut seeds, &["db:1".into()]);
-        found(&mut seeds, "db:1", Err(ResolveError::TimedOut));
-        assert!(!call.is_complete(&seeds.status()), "it may be found in time");
-        let timed_out = JoinFailure::Unresolved(ResolveError::TimedOut);
-        assert_eq!(call.into_results(&seeds.status()), [("db:1".into(), Err(timed_out))]);
-        assert_eq!(remaining_seeds(&mut seeds), ["db:1".into()]);
-    }
-
-    #[test]
-    fn the_first_member_of_a_cluster_does_not_wait() {
-        let mut seeds = seeds();
-        let call = join(&mut seeds, &["db:99".into()]);
-        found(&mut seeds, "db:99", Ok(vec![address(99)]));
-        assert!(call.is_complete(&seeds.status()));
-        let expected = [("db:99".into(), Err(JoinFailure::LocalAddress))];
-        assert_eq!(call.into_results(&seeds.status()), expected);
-        assert_eq!(remaining_seeds(&mut seeds), ["db:99".into()], "and is looked up again");
-    }
-
-    #[test]
-    fn a_name_of_the_node_that_admitted_this_member_joins_it_again() {
-        let mut seeds = seeds();
-        let _first = join(&mut seeds, &[seed(1)]);
-        seeds.handle_join_accepted(address(1), NodeId::new(9));
-        let call = join(&mut seeds, &["db:1".into()]);
-        found(&mut seeds, "db:1", Ok(vec![address(2), address(1)]));
-        assert!(!call.is_complete(&seeds.status()));
-        seeds.handle_join_accepted(address(1), NodeId::new(9));
-        assert_eq!(call.into_results(&seeds.status()), [("db:1".into(), Ok(NodeId::new(9)))]);
-    }
-
-    #[test]
-    fn a_dropped_call_forgets_the_seeds_that_no_other_call_needs() {
-        let mut seeds = seeds();
-        let dropped = join(&mut seeds, &[seed(1), seed(2), seed(3), seed(4)]);
-        seeds.handle_join_accepted(address(4), NodeId::new(9));
-        let _other = join(&mut seeds, &[seed(2)]);
-        join(&mut seeds, &[seed(3)]).into_results(&[]);
-        assert_eq!(remaining_seeds(&mut seeds), [seed(1), seed(2), seed(3), seed(4)]);
-        drop(dropped);
-        assert_eq!(remaining_seeds(&mut seeds), [seed(2), seed(3), seed(4)]);
-    }
-
-    #[test]
-    fn a_seed_that_did_not_respond_in_time_is_retried() {
-        let mut seeds = seeds();
-        join(&mut seeds, &[seed(1)]).into_results(&[]);
-        drop(join(&mut seeds, &[seed(1)]));
-        assert_eq!(remaining_seeds(&mut seeds), [seed(1)]);
-    }
 }

@@ -96,7 +96,7 @@ impl From<Closed> for EntryError {
 }
 
 /// The error returned by operations on the KV store. The store is unchanged, except after
-/// [`NotAcknowledged`](Self::NotAcknowledged).
+/// [`NotAcknowledged`](Self::NotAcknowledged) and [`NotSaved`](Self::NotSaved).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 #[cfg(feature = "state")]
@@ -126,6 +126,13 @@ pub enum KvError {
          it, and it was not saved to disk; it is lost if this node stops now"
     )]
     NotAcknowledged,
+    /// Like [`NotAcknowledged`](Self::NotAcknowledged), but this member has a data directory, and
+    /// writing to it fails with the given error.
+    #[error(
+        "the write was applied on this node only: no other member has acknowledged it, and the \
+         data directory cannot be written ({0}); it is lost if this node stops now"
+    )]
+    NotSaved(std::io::ErrorKind),
     /// This member has stopped.
     #[error("this member has stopped")]
     Closed,

@@ -221,7 +221,25 @@ async fn a_write_of_a_member_that_is_alone_is_on_disk_or_fails() {
     let file = fs::read(directory.join(format!("{}.values", a.id()))).unwrap();
     assert_eq!(Value::decode_snapshot(&file).unwrap(), a.swim.kv().list(""));
     remove_while_in_use(&directory).await;
-    assert_eq!(a.swim.kv().set("flag", "off").await, Err(KvError::NotAcknowledged));
+    assert_eq!(
+        a.swim.kv().set("flag", "off").await,
+        Err(KvError::NotSaved(std::io::ErrorKind::NotFound))
+    );
+}
+
+#[tokio::test]
+async fn a_write_that_a_peer_has_acknowledged_is_saved_before_the_regular_interval() {
+    let directory = directory("acknowledged");
+    let (a, b) = (saving("a", &directory).await, Peer::named("b").await);
+    b.join(&a).await;
+    let path = directory.join(format!("{}.values", a.id()));
+    for key in ["first", "second"] {
+        a.swim.kv().set(key, "on").await.unwrap();
+        let saved = || Value::decode_snapshot(&fs::read(&path).ok()?).ok();
+        eventually("it is saved", || saved() == Some(a.swim.kv().list(""))).await;
+    }
+    stop(a).await;
+    fs::remove_dir_all(directory).unwrap();
 }
 
 #[tokio::test]

@@ -13,9 +13,10 @@ use crate::daemon::Agent;
 ///
 /// An agent becomes ready once it has synced the KV store from an agent that is already ready. A
 /// new cluster bootstraps automatically as soon as all seeds are running, or after a majority of
-/// them has been running for 20 s. Run this command on one agent if too many seeds are permanently
-/// gone, or if the only seed is a broadcast address. It also lets the last surviving agent
-/// acknowledge writes when it has no --data-dir.
+/// them has been running for 20 s. After an outage, a majority of the members in --data-dir is
+/// enough too. Run this command on one agent if too many are permanently gone, or if the only seed
+/// is a broadcast address. It also lets the last surviving agent acknowledge writes when it has no
+/// --data-dir.
 ///
 /// If other agents are in fact running, the two stores merge when the agents meet, and writes made
 /// on this side in the meantime overwrite theirs.

@@ -36,13 +36,8 @@ pub async fn handle_healthz(
 pub async fn handle_readyz(
     State(Agent { swim, feed, .. }): State<Agent>,
 ) -> Result<&'static str, ApiError> {
-    let complete = timeout(RESPONSE_TIMEOUT, feed.wait_synchronized()).await;
-    if complete.is_err() {
-        let reason = feed.unsynchronized_reason();
-        return Err(unavailable_error(&format!(
-            "the state of other members is not synced: {reason}"
-        )));
-    }
+    // An agent that is about to become ready should not have to wait for the next probe.
+    let _ = timeout(RESPONSE_TIMEOUT, feed.wait_synchronized()).await;
     feed.readiness.check(&swim).map_err(|reason| unavailable_error(&reason))?;
     Ok("ok\n")
 }

@@ -40,7 +40,12 @@ pub async fn run(target: &AgentTarget) -> Result<(), CliError> {
 
 fn format_info(info: &AgentInfo) -> String {
     let member = &info.member;
-    let health = info.connectivity_problem().unwrap_or_else(|| "good".to_owned());
+    let ready = info.not_ready.as_ref().map_or("yes".to_owned(), |reason| format!("no: {reason}"));
+    let health = match info.connectivity_problem() {
+        Some(problem) => problem,
+        None if info.not_ready.is_some() => "not ready".to_owned(),
+        None => "good".to_owned(),
+    };
     let keys = if info.keys.is_empty() { "none".to_owned() } else { info.keys.join(" ") };
     let lines = [
         ("name", quote_if_needed(&member.name).into_owned()),
@@ -53,6 +58,7 @@ fn format_info(info: &AgentInfo) -> String {
         ),
         ("tags", format_tags(&member.tags, " ")),
         ("members", format!("{} alive, {} known", info.live_members, info.known_members)),
+        ("ready", ready),
         ("health", health),
         ("keys", keys),
         ("uptime", format_duration(Duration::from_secs(info.uptime_ms / 1_000)).to_string()),
@@ -96,6 +102,12 @@ pub struct AgentInfo {
     pub live_members: usize,
     /// The number of known members, including those that have died or left.
     pub known_members: usize,
+    /// Whether `/readyz` succeeds.
+    #[serde(default)]
+    pub ready: bool,
+    /// The reason why it does not.
+    #[serde(default)]
+    pub not_ready: Option<String>,
     /// Whether the agent gets no response from any other member.
     pub isolated: bool,
     /// An explanation and a remedy, present only if other members reject this agent's keys.
@@ -144,6 +156,7 @@ pub async fn handle_info(
 ) -> Result<Json<AgentInfo>, ApiError> {
     let local = swim.member(swim.id()).ok_or_else(ApiError::shutting_down)?;
     let counters = collect_counters(&swim, &stats).await?;
+    let not_ready = feed.readiness.check(&swim).err();
     Ok(Json(AgentInfo {
         member: MemberRecord { address: Some(swim.advertised_addr()), ..to_member_record(&local) },
         bind_address: swim.local_addr(),
@@ -153,9 +166,14 @@ pub async fn handle_info(
         uptime_ms: now_unix_ms().saturating_sub(feed.started_unix_ms()),
         live_members: swim.live_count(),
         known_members: swim.members().len(),
+        ready: not_ready.is_none(),
+        not_ready,
         isolated: feed.readiness.is_isolated(&swim),
         key_rejected: feed.readiness.key_rejection_message(),
-        isolation: feed.readiness.check(&swim).err().or_else(|| describe_local_send_error(&swim)),
+        isolation: feed
+            .readiness
+            .isolation_cause(&swim)
+            .or_else(|| describe_local_send_error(&swim)),
         health_score: swim.diagnostics().health_score(),
         keys: keys.key_id_strings(),
         counters: counters.into_iter().map(|it| (it.name, it.value)).collect(),

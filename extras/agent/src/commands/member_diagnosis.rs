@@ -145,7 +145,7 @@ impl Diagnosis {
             Self::Unstable => (
                 "The member is alive, but unstable (flapping): it was suspected repeatedly while \
                  its own probes were late or lost. It is excluded from DNS and from lists of \
-                 healthy instances, unless that would remove more than a quarter of a list.",
+                 healthy instances, unless that would remove more than a third of a list.",
                 format!(
                     "Check {host} for overload, pauses and packet loss. The member is included \
                      again after 60 successful probes (one minute by default)."

@@ -13,6 +13,7 @@ use comfy_table::presets::NOTHING;
 use humantime::format_rfc3339_seconds;
 use regex_lite::Regex;
 use serde::{Deserialize, Serialize};
+use swim_services::ServiceEntry;
 use swim_tokio::{MemberInfo, Status, Swim};
 
 use super::info::warn_if_isolated;
@@ -196,6 +197,9 @@ pub struct MemberListEntry {
     pub since_unix_ms: u64,
     /// The typical RTT to a live member in microseconds, if it has been measured.
     pub rtt_us: Option<u64>,
+    /// For a dead member, the service name of each instance that it had.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub lost_services: Vec<String>,
 }
 
 /// Handles `GET /v1/members`. The agent itself is listed first.
@@ -203,6 +207,15 @@ pub async fn handle_list_members(
     State(agent): State<Agent>,
 ) -> Result<Json<Vec<MemberListEntry>>, ApiError> {
     list_member_entries(&agent).await.map(Json)
+}
+
+fn lost_services(agent: &Agent, member: &MemberInfo) -> Vec<String> {
+    if member.status != Status::Dead {
+        return Vec::new();
+    }
+    let entries = agent.swim.entries().list(member.id, ServiceEntry::PREFIX);
+    let names = entries.iter().filter_map(|(key, _)| ServiceEntry::service_name_from_key(key));
+    names.take(ServiceEntry::MAX_INSTANCES).map(str::to_owned).collect()
 }
 
 /// Looks up a member by name.
@@ -242,6 +255,7 @@ pub async fn list_member_entries(agent: &Agent) -> Result<Vec<MemberListEntry>, 
             status: member.status,
             since_unix_ms: to_unix_ms(member.since),
             rtt_us: rtt.and_then(|time| time.as_micros().try_into().ok()),
+            lost_services: lost_services(agent, &member),
         });
     }
     Ok(states)

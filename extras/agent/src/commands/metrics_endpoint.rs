@@ -128,6 +128,8 @@ fn add_agent_metrics(metrics: &mut String, Agent { swim, feed, .. }: &Agent) {
         help,
         [("", swim.diagnostics().health_score())],
     );
+    let ready = u8::from(feed.readiness.check(swim).is_ok());
+    add_metric(metrics, "gauge", "swim_ready", "1 if /readyz succeeds.", [("", ready)]);
     let isolated = u8::from(feed.readiness.is_isolated(swim));
     add_metric(
         metrics,

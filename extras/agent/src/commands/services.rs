@@ -195,7 +195,7 @@ struct HealthCheckReport {
 }
 
 impl ServiceInstanceStatus {
-    fn new(instance: &Instance, times: &HealthTransitionTimes) -> Self {
+    fn new(instance: &Instance, failing: Option<&str>, times: &HealthTransitionTimes) -> Self {
         Self {
             service: instance.service.to_string(),
             member: member_name(&instance.member),
@@ -204,8 +204,11 @@ impl ServiceInstanceStatus {
             id: instance.id.clone(),
             meta: instance.meta.clone(),
             checks: instance.checks.iter().cloned().map(HealthCheckReport::from).collect(),
-            failing: instance.failing.clone(),
-            since_unix_ms: times.last_transition_unix_ms(instance.member.id, &instance.key),
+            failing: failing.map(str::to_owned),
+            // Only the transitions of the health checks are tracked.
+            since_unix_ms: times
+                .last_transition_unix_ms(instance.member.id, &instance.key)
+                .filter(|_| failing == instance.failing.as_deref()),
         }
     }
 }
@@ -283,17 +286,38 @@ fn list_instance_statuses(
     is_listed: impl Fn(&Instance) -> bool,
 ) -> Vec<ServiceInstanceStatus> {
     let instances = catalog.services().with_failing().list();
-    let listed = instances.iter().filter(|instance| is_listed(instance));
-    let mut states: Vec<_> = listed.map(|it| ServiceInstanceStatus::new(it, times)).collect();
+    let listed = with_failure_reasons(&instances).filter(|(instance, _)| is_listed(instance));
+    let mut states: Vec<_> =
+        listed.map(|(it, failing)| ServiceInstanceStatus::new(it, failing, times)).collect();
     states.sort_by(|one, other| (&one.service, &one.member).cmp(&(&other.service, &other.member)));
     states
+}
+
+/// Pairs each instance with the reason why DNS leaves it out of its service, if it does.
+fn with_failure_reasons(instances: &[Instance]) -> impl Iterator<Item = (&Instance, Option<&str>)> {
+    let mut services = BTreeMap::<_, Vec<_>>::new();
+    for instance in instances {
+        services.entry(instance.service.to_ascii_lowercase()).or_default().push(instance);
+    }
+    services.into_values().flat_map(|instances| {
+        let is_usable = Instance::usable_filter(&instances);
+        instances.into_iter().map(move |it| {
+            let reason = match it.failing.as_deref() {
+                None if is_usable(it) => None,
+                None if it.health().is_unstable() => Some("its member is unstable"),
+                None => Some("its member is unresponsive"),
+                failing => failing,
+            };
+            (it, reason)
+        })
+    })
 }
 
 /// Explains the health of a service for `swim why`. Returns `None` if no live member has registered
 /// it.
 pub fn explain_service_health(catalog: &Catalog, name: &str) -> Option<DiagnosisReport> {
     let instances = catalog.service(name).with_failing().list();
-    let failing = instances.iter().filter_map(|it| Some((it, it.failing.as_deref()?)));
+    let failing = with_failure_reasons(&instances).filter_map(|(it, reason)| Some((it, reason?)));
     let reasons: Vec<_> = failing
         .map(|(it, reason)| {
             // Escape these strings, because other members control them and could forge lines of
@@ -313,11 +337,9 @@ pub fn explain_service_health(catalog: &Catalog, name: &str) -> Option<Diagnosis
         ),
         false => (
             Diagnosis::ServiceUnhealthy,
-            format!(
-                "These instances are unhealthy, as reported by their members:\n{}",
-                reasons.join("\n")
-            ),
-            "Check the service's log on those members. `swim service resume` ends maintenance."
+            format!("These instances are unhealthy:\n{}", reasons.join("\n")),
+            "Check the service's log on those members, or run `swim why MEMBER`. \
+             `swim service resume` ends maintenance."
                 .to_owned(),
         ),
     };

@@ -125,8 +125,8 @@ pub async fn handle_why(
         other => other,
     };
     let (explanation, mut advice) = diagnosis.explain(member, &entries);
-    match (diagnosis, feed.readiness.check(&reasons.0)) {
-        (Diagnosis::Isolated, Err(reason)) => advice = format!("Cause: {reason}."),
+    match (diagnosis, feed.readiness.isolation_cause(&reasons.0)) {
+        (Diagnosis::Isolated, Some(reason)) => advice = format!("Cause: {reason}."),
         (Diagnosis::Replaced, _) => {
             let name = successor.map(member_name).unwrap_or_default();
             advice = format!(

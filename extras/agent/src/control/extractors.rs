@@ -114,6 +114,10 @@ impl From<KvError> for ApiError {
                 StatusCode::TOO_MANY_REQUESTS
             }
             KvError::Update(_) => StatusCode::CONFLICT,
+            KvError::NotSaved(std::io::ErrorKind::StorageFull) => {
+                let advice = "The disk is full; free some space and try again";
+                return Self::new(StatusCode::SERVICE_UNAVAILABLE, format!("{error}. {advice}"));
+            }
             KvError::NotAcknowledged => {
                 let advice = "Try again, or run `swim bootstrap` if the other agents are gone";
                 return Self::new(StatusCode::SERVICE_UNAVAILABLE, format!("{error}. {advice}"));

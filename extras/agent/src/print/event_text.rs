@@ -304,6 +304,8 @@ fn format_local_agent_event(event: &AgentEvent) -> String {
         AgentEvent::ReloadError { reason } => {
             format!("! reload failed; keeping the previous setting: {reason}")
         }
+        AgentEvent::Ready => "* ready".to_owned(),
+        AgentEvent::NotReady { reason } => format!("! not ready: {reason}"),
         AgentEvent::DataError { reason } => format!("! data directory: {reason}"),
         AgentEvent::TraceStopped { reason } => {
             format!("! trace recording stopped (the agent keeps running): {reason}")

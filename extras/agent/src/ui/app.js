@@ -24,6 +24,8 @@ let values = []
 let consistentView = null
 /** Why the last refresh failed, or an empty string. */
 let failure = ''
+/** Why the agent is not ready, or an empty string. */
+let notReady = ''
 let view = { kind: 'all', name: '' }
 
 function tagsOf(member) {
@@ -112,6 +114,9 @@ function drawProblems() {
 /** Returns a line for each unhealthy service and each dead member, most severe first. */
 function problems() {
   const lines = failure ? [['bad', failure]] : []
+  if (notReady) {
+    lines.unshift(['bad', `This agent is not ready: ${notReady}`])
+  }
   if (consistentView && !consistentView.quorum) {
     const missing = consistentView.number === null ? 'view' : 'quorum'
     lines.push(['bad', `This agent has no ${missing}, so it cannot lead: see \`swim views\``])
@@ -157,9 +162,7 @@ function problems() {
 function drawDetail() {
   const isSearch = view.kind === 'search'
   byId('detail').hidden = view.kind === 'all'
-  for (const section of document.querySelectorAll('.overview')) {
-    section.hidden = isSearch
-  }
+  byId('page').classList.toggle('searching', isSearch)
   if (view.kind === 'all') {
     return
   }
@@ -209,11 +212,13 @@ function factsOf(member) {
 }
 
 function drawServices() {
+  const lost = Map.groupBy(members.flatMap(it => it.lost_services ?? []), name => name)
   const items = groupByService(services).map(({ name, all, failing }) => {
-    let state = createElement('span', { class: 'good' }, `${all.length}`)
-    if (failing.length > 0) {
-      const healthy = all.length - failing.length
-      state = createElement('span', { class: 'bad' }, `${healthy} of ${all.length} healthy`)
+    const healthy = all.length - failing.length
+    const total = all.length + (lost.get(name)?.length ?? 0)
+    let state = createElement('span', { class: 'good' }, `${total}`)
+    if (healthy < total) {
+      state = createElement('span', { class: 'bad' }, `${healthy} of ${total} healthy`)
     }
     return createElement('li', {}, link('service', name), state)
   })
@@ -364,13 +369,19 @@ async function get(path) {
     throw new Error('This agent requires a token. `swim ui` prints a URL that includes it.')
   }
   if (!response.ok) {
-    throw new Error((await response.json()).error)
+    throw new Error((await response.json()).error, { cause: response.status })
   }
   return response
 }
 
 async function getJson(path) {
   return (await get(path)).json()
+}
+
+/** Returns why the agent is not ready, or an empty string. This needs no token. */
+async function getNotReadyReason() {
+  const response = await fetch('readyz')
+  return response.status === 503 ? (await response.json()).error : ''
 }
 
 let refreshing = null
@@ -384,7 +395,8 @@ function refresh() {
 async function load() {
   // Requests can fail independently: a starting agent lists members before it knows their services.
   const requests = ['v1/members', 'v1/services', 'v1/views', 'v1/kv'].map(getJson)
-  const results = await Promise.allSettled(requests)
+  const results = await Promise.allSettled([...requests, getNotReadyReason()])
+  notReady = results.pop().value ?? ''
   // An agent without a token does not serve the KV store here, which is not an error.
   values = results.pop().value ?? values
   members = results[0].value ?? members
@@ -407,6 +419,7 @@ async function load() {
 async function streamEvents() {
   const response = await get('v1/events')
   const lines = response.body.pipeThrough(new TextDecoderStream()).getReader()
+  byId('events-section').hidden = false
   byId('events').replaceChildren()
   let rest = ''
   for (;;) {
@@ -452,6 +465,8 @@ async function streamForever() {
     try {
       await streamEvents()
     } catch (error) {
+      // An agent without a token does not serve events here.
+      byId('events-section').hidden = error.cause === 403
       byId('events').replaceChildren(createElement('li', { class: 'muted' }, error.message))
     }
     await wait(REFRESH_MS)

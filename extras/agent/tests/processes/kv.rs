@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use serde_json::{Value, json};
 
 use crate::launch::{TIMEOUT, json_lines, lines_of, text};
-use crate::machine::Machine;
+use crate::machine::{Machine, next};
 
 impl Machine {
     /// Returns the first response from an agent that has synced the KV store, as `a=1 b=2`.
@@ -199,11 +199,27 @@ fn an_export_and_a_saved_file_restore_deleted_values() {
 fn an_agent_without_its_seeds_has_no_values_until_it_is_bootstrapped() {
     let mut machine = Machine::new("bootstrap");
     let silent = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
-    machine.start("a", &["--join", &silent.local_addr().unwrap().to_string()]);
+    let (_, lines) =
+        machine.start_and_read("a", &["--join", &silent.local_addr().unwrap().to_string()]);
+    let reports_ready = || {
+        let get = |path| machine.request("a", &format!("GET {path} HTTP/1.0\r\n\r\n"));
+        [
+            get("/readyz").contains("200 OK"),
+            get("/metrics").contains("\nswim_ready 1\n"),
+            machine
+                .output(&["info"])
+                .lines()
+                .any(|line| line.split_whitespace().eq(["ready", "yes"])),
+        ]
+    };
+    assert_eq!(reports_ready(), [false; 3]);
+    assert!(next(&lines, "not_ready")["reason"].as_str().unwrap().contains("`swim bootstrap`"));
     for command in [&["kv", "get", "db"][..], &["kv", "set", "db=default"]] {
         let error = machine.failure(command, 1);
         assert!(error.contains("run `swim bootstrap`"), "{error}");
     }
     assert_eq!(machine.output(&["bootstrap"]), "bootstrapped; live members: 1, values: 0\n");
+    assert_eq!(reports_ready(), [true; 3]);
+    next(&lines, "ready");
     machine.output(&["kv", "set", "db=default"]);
 }

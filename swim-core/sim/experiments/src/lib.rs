@@ -48,6 +48,7 @@ mod phi_accrual;
 mod process_pauses;
 mod radio_link;
 mod rapid_and_failover;
+mod seed_name;
 mod steady_state;
 mod table_convergence;
 mod testbed;
@@ -134,6 +135,7 @@ violated, or `check` found a difference, 2 invalid usage.";
 enum Command {
     Crash(WithCommonOptions<crash_detection::CrashExperiment>),
     Outage(WithCommonOptions<outage::OutageExperiment>),
+    SeedName(WithCommonOptions<seed_name::SeedNameExperiment>),
     Pauses(WithCommonOptions<process_pauses::PauseExperiment>),
     Flaps(WithCommonOptions<flapping_experiment::FlappingExperiment>),
     Batches(WithCommonOptions<change_debouncing::BatchingExperiment>),
@@ -169,6 +171,7 @@ impl Command {
         }
         Some(match self {
             Self::Crash(command) => split_experiment_and_options(command),
+            Self::SeedName(command) => split_experiment_and_options(command),
             Self::Outage(command) => split_experiment_and_options(command),
             Self::Pauses(command) => split_experiment_and_options(command),
             Self::Flaps(command) => split_experiment_and_options(command),

@@ -420,6 +420,7 @@ impl<S: Storage> NodeDriver<S> {
         let id = NodeId::new(1 + u64::from(number) % self.id_count as u64);
         // The node may reject the command. The invariants must hold either way.
         let _ = match kind {
+            1 if number >= 192 => self.change_seed_name(number, bytes),
             0 | 1 => self.node.join(number.into(), now).is_ok(),
             2 => self.node.cancel_join(number.into()),
             3 => self.leave_or_rejoin(number, now),
@@ -454,6 +455,22 @@ impl<S: Storage> NodeDriver<S> {
             }
             _ => self.node.set_salt(number.into()),
         };
+    }
+
+    /// Adds, cancels or resolves one of two names. A lookup may be late or unrequested.
+    fn change_seed_name(&mut self, number: u8, bytes: &mut FuzzInput<'_>) -> bool {
+        let name = if number & 1 == 0 { "a" } else { "b" };
+        match number >> 1 & 0x1f {
+            0..8 => return self.node.join_name(name, self.now).is_ok(),
+            8 => return self.node.cancel_join_name(name),
+            9 => self.node.handle_lookup(name, None, self.now),
+            kind => {
+                let records = bytes.take(usize::from(kind - 10));
+                let records: Vec<_> = records.iter().copied().map(u16::from).collect();
+                self.node.handle_lookup(name, Some(&records), self.now);
+            }
+        }
+        self.node.poll_lookup().is_some()
     }
 
     fn change_keys(&mut self, kind: usize, number: u8) -> bool {

@@ -175,11 +175,10 @@ impl Cluster {
         })
     }
 
-    /// Returns whether `node` lists `other` as a live member at its current address, or is still
-    /// contacting `other` as a seed.
+    /// Returns whether `node` lists `other` as a live member at its current address, or has
+    /// `other` as a seed.
     fn knows_as_member_or_seed(&self, node: usize, other: usize) -> bool {
-        self.lists_as_live(node, other)
-            || self.processes[node].seeds.get(&self.address(other)) == Some(&None)
+        self.lists_as_live(node, other) || self.processes[node].seeds.contains(&self.address(other))
     }
 
     /// Returns whether `node` will soon reconnect to `other`. For a prompt reconnect, `node` must

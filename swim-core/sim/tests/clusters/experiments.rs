@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use swim_experiments::{Error, ExperimentResult, run_command, run_command_line};
 
 /// A short-running command line for every experiment.
-const SHORT: [&str; 23] = [
+const SHORT: [&str; 24] = [
     "crash --loss 0,20 --regions --burst 5",
     "crash --crashed 2 --processes",
     "pauses --pause 1s,12s",
@@ -15,6 +15,7 @@ const SHORT: [&str; 23] = [
     "pauses --late --paused 2 --duration 20s",
     "loss --duration 20s",
     "phi --pauses --jitter 5ms --duration 20s",
+    "seed-name --virtual-address",
     "views joins",
     "views restarts --within 1s --gone 0,1 --port-unreachable",
     "views outage --within 1s --gone 1",

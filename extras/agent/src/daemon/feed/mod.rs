@@ -17,13 +17,12 @@ use crate::agent_event::{AgentEvent, TimestampedEvent, json_len};
 use crate::print::{fallback_name, member_name, to_agent_events};
 use crate::unix_time::{duration_to_ms, now_unix_ms};
 pub use initial_state_sync::INITIAL_SYNC_TIMEOUT;
-use initial_state_sync::InitialSyncTracker;
+use member_history::{HistoryEntry, HistoryEvent, MemberHistory};
+use readiness::Readiness;
 
 /// The minimum time that a KV request waits for the store to become ready, in case the agent is
 /// just catching up.
 const MIN_KV_READY_WAIT: std::time::Duration = std::time::Duration::from_millis(200);
-use member_history::{HistoryEntry, HistoryEvent, MemberHistory};
-use readiness::Readiness;
 
 /// The maximum number of events queued for a slow client, which may total up to 16 MiB. When the
 /// queue is full, a new event evicts the oldest. Events are shared between clients, so many stalled
@@ -40,7 +39,6 @@ pub struct EventFeed {
     subscribers: Arc<Mutex<Vec<Sender<Arc<TimestampedEvent>>>>>,
     names: Arc<Mutex<NameCache>>,
     pub readiness: Arc<Readiness>,
-    initial_sync: Arc<InitialSyncTracker>,
     member_history: Arc<Mutex<MemberHistory>>,
 }
 
@@ -55,8 +53,8 @@ struct NameCache {
 
 impl EventFeed {
     pub fn new(swim: Swim, started: Instant) -> Self {
-        let (subscribers, names, readiness, initial_sync, member_history) = Default::default();
-        Self { swim, started, subscribers, names, readiness, initial_sync, member_history }
+        let (subscribers, names, readiness, member_history) = Default::default();
+        Self { swim, started, subscribers, names, readiness, member_history }
     }
 
     /// Wraps an event in a report with the current time.
@@ -154,6 +152,11 @@ impl EventFeed {
         now_unix_ms().saturating_sub(duration_to_ms(self.started.elapsed()))
     }
 
+    /// Returns `true` while it is normal for the agent not to be ready yet.
+    pub fn is_starting(&self) -> bool {
+        self.started.elapsed() < INITIAL_SYNC_TIMEOUT
+    }
+
     /// Flattens state changes into tuples of member name, key and value. Removed entries come first
     /// and have no value.
     pub fn flatten_state_changes(
@@ -169,24 +172,24 @@ impl EventFeed {
     /// [`wait_synchronized`](Self::wait_synchronized) or [`Self::wait_catalog_ready`].
     /// Call this once the agent has its seeds.
     pub async fn track_initial_sync(self) {
-        self.initial_sync.track(&self.swim).await;
+        self.readiness.initial_sync.track(&self.swim).await;
     }
 
     /// Waits until the agent has all state that the other members had when it joined. Cancel safe.
     pub async fn wait_synchronized(&self) {
-        self.initial_sync.synchronized.wait().await;
+        self.readiness.initial_sync.synchronized.wait().await;
     }
 
     /// Waits until the service catalog can be served: either the agent is
     /// [synchronized](Self::wait_synchronized), or there appear to be no other members. Cancel
     /// safe.
     pub async fn wait_catalog_ready(&self) {
-        self.initial_sync.catalog_ready.wait().await;
+        self.readiness.initial_sync.catalog_ready.wait().await;
     }
 
     /// Returns `true` if [`Self::wait_catalog_ready`] would return immediately.
     pub fn is_catalog_ready(&self) -> bool {
-        self.initial_sync.catalog_ready.initialized()
+        self.readiness.initial_sync.catalog_ready.initialized()
     }
 
     /// Waits until the KV store can be read and written: either the agent is synchronized, or it
@@ -201,7 +204,7 @@ impl EventFeed {
 
     /// Returns `true` if [`wait_kv_ready`](Self::wait_kv_ready) would return immediately.
     pub fn is_kv_ready(&self) -> bool {
-        self.initial_sync.synchronized.initialized()
+        self.readiness.initial_sync.synchronized.initialized()
             || (self.is_catalog_ready() && self.swim.kv().has_saved_values())
     }
 
@@ -216,28 +219,14 @@ impl EventFeed {
         let max_wait =
             INITIAL_SYNC_TIMEOUT.saturating_sub(self.started.elapsed()).max(MIN_KV_READY_WAIT);
         let ready = tokio::time::timeout(max_wait, self.wait_kv_ready()).await;
-        ready.map_err(|_| {
-            format!("the agent does not have the KV data yet: {}", self.unsynchronized_reason())
-        })
-    }
-
-    /// Returns a message that explains why the agent is not synchronized, and what to do about it.
-    pub fn unsynchronized_reason(&self) -> String {
-        if !self.swim.entries().awaits_bootstrap() {
-            return "it is still synchronizing with other members; try again".to_owned();
-        }
-        let reason = self.readiness.check(&self.swim).err();
-        let reason = reason.unwrap_or_else(|| "it has found no synchronized member".to_owned());
-        format!(
-            "{reason}; waiting for the seeds. A new cluster becomes ready once they are running. \
-             If they will not start, or the only seed is a broadcast address, run `swim bootstrap`"
-        )
+        let checked = ready.or_else(|_| self.readiness.check(&self.swim));
+        checked.map_err(|reason| format!("the agent does not have the KV data yet: {reason}"))
     }
 
     /// Returns the error message for a request that needs data from all members before it has
     /// arrived. `missing` names the data, such as "services".
     pub fn not_ready_message(&self, swim: &Swim, missing: &str) -> String {
-        let reason = self.readiness.check(swim).err();
+        let reason = self.readiness.isolation_cause(swim);
         let reason = reason.unwrap_or_else(|| "synchronization is in progress".to_owned());
         format!(
             "the agent has just started and has not received the {missing} of other members: \

@@ -1,18 +1,20 @@
-//! Tracks whether the agent is a usable cluster member, for the readiness probe.
+//! Tracks whether the agent is a usable cluster member, and if not, why.
 
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use swim_tokio::{Event, JoinFailure, SeedStatus, Status, Swim, Update};
 
+use super::initial_state_sync::InitialSyncTracker;
 use crate::agent_event::AgentEvent;
 use crate::daemon::lock;
 
 /// The state from which the agent's readiness is derived.
 #[derive(Default)]
 pub struct Readiness {
-    /// Whether the agent has ever been in a cluster with other members. If so, it stays ready even
-    /// after all of them are gone.
+    pub(super) initial_sync: InitialSyncTracker,
+    /// Whether the agent has ever been in a cluster with other members. If not, the errors of its
+    /// seeds explain why.
     has_met_others: AtomicBool,
     is_leaving: AtomicBool,
     /// A message that explains why other members reject this agent's encryption key and how to fix
@@ -52,14 +54,16 @@ impl Readiness {
             return true;
         }
         let has_lost = || swim.members().iter().any(|member| member.status == Status::Dead);
-        swim.is_isolated() || (swim.live_count() <= 1 && (has_lost() || self.check(swim).is_err()))
+        swim.is_isolated()
+            || (swim.live_count() <= 1 && (has_lost() || self.isolation_cause(swim).is_some()))
     }
 
-    /// Checks whether the agent is ready.
+    /// Checks whether the agent is ready: synchronized, not leaving, and with an accepted key.
+    /// Everything that reports readiness uses this function.
     ///
     /// # Errors
     ///
-    /// Returns a human-readable reason if the agent is not ready.
+    /// Returns the reason and the remedy if the agent is not ready.
     pub fn check(&self, swim: &Swim) -> Result<(), String> {
         if self.is_leaving.load(Ordering::Relaxed) {
             return Err("the agent is leaving the cluster".to_owned());
@@ -67,11 +71,27 @@ impl Readiness {
         if let Some(reason) = self.key_rejection_message() {
             return Err(reason);
         }
-        if self.has_met_others.load(Ordering::Relaxed) {
+        if self.initial_sync.synchronized.initialized() {
             return Ok(());
         }
-        // The first pod of a Kubernetes service finds only itself as a seed. It must count as
-        // ready, because the other pods start only after that.
+        if !swim.entries().awaits_bootstrap() {
+            return Err("the agent is still synchronizing with other members".to_owned());
+        }
+        let reason = self
+            .isolation_cause(swim)
+            .unwrap_or_else(|| "no live member is synchronized".to_owned());
+        Err(format!("{reason}. Start the other seeds, or run `swim bootstrap` if none will start"))
+    }
+
+    /// Explains why the agent has no contact with other members, if its keys or seeds show why.
+    pub fn isolation_cause(&self, swim: &Swim) -> Option<String> {
+        if let Some(reason) = self.key_rejection_message() {
+            return Some(reason);
+        }
+        if self.has_met_others.load(Ordering::Relaxed) {
+            return None;
+        }
+        // The first pod of a Kubernetes service finds only itself as a seed, which is no problem.
         let is_other = |error: &Option<JoinFailure>| *error != Some(JoinFailure::LocalAddress);
         let seeds = swim.seeds().into_iter().filter(|seed| is_other(&seed.last_error));
         let describe = |seed: SeedStatus| match seed.last_error {
@@ -79,10 +99,8 @@ impl Readiness {
             None => seed.seed.to_string(),
         };
         let seeds: Vec<_> = seeds.map(describe).collect();
-        match seeds.is_empty() {
-            true => Ok(()),
-            false => Err(format!("no seed has admitted the agent yet: {}", seeds.join(", "))),
-        }
+        (!seeds.is_empty())
+            .then(|| format!("no seed has admitted the agent yet: {}", seeds.join(", ")))
     }
 }
 
@@ -91,12 +109,12 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn the_first_member_is_ready_until_it_leaves() {
+    async fn an_agent_is_ready_from_its_synchronization_until_it_leaves() {
         let swim = Swim::builder("a").bind("127.0.0.1:0").start().await.unwrap();
         let readiness = Readiness::default();
-        assert_eq!(readiness.check(&swim), Ok(()));
-        // The first pod's seed is its own service.
-        drop(swim.join([swim.local_addr().to_string()]).await);
+        assert!(readiness.check(&swim).is_err());
+        swim.bootstrap().await.unwrap();
+        readiness.initial_sync.track(&swim).await;
         assert_eq!(readiness.check(&swim), Ok(()));
         readiness.record_agent_event(&AgentEvent::Leaving);
         assert_eq!(readiness.check(&swim), Err("the agent is leaving the cluster".to_owned()));

@@ -60,7 +60,8 @@ impl EventSources {
             pending_names: EventsAwaitingNames::new(agent.feed.clone()),
             key_rejection: KeyRejectionDetector::new(agent),
             decisions: DecisionLogger::new(agent).await?,
-            poller: StatusPoller::start_joining(agent.swim.clone(), seeds).await,
+            poller: StatusPoller::start_joining(agent.swim.clone(), agent.feed.clone(), seeds)
+                .await,
         })
     }
 

@@ -11,11 +11,15 @@ use tokio::time::Interval;
 
 use super::new_poll_interval;
 use crate::agent_event::AgentEvent;
+use crate::daemon::feed::EventFeed;
 use crate::daemon::handlers::reap_orphans;
 
 /// Detects changes by comparing the node's status with the last reported status.
 pub struct StatusPoller {
     swim: Swim,
+    feed: EventFeed,
+    /// The readiness that was last reported, if any.
+    was_ready: Option<bool>,
     poll_timer: Interval,
     pending: VecDeque<AgentEvent>,
     advertised: SocketAddr,
@@ -28,7 +32,7 @@ pub struct StatusPoller {
 
 impl StatusPoller {
     /// Starts joining through all seeds in the background, retrying indefinitely.
-    pub async fn start_joining(swim: Swim, seeds: Vec<Seed>) -> Self {
+    pub async fn start_joining(swim: Swim, feed: EventFeed, seeds: Vec<Seed>) -> Self {
         let advertised = swim.advertised_addr();
         for seed in &seeds {
             tracing::info!("joining {seed}");
@@ -40,6 +44,8 @@ impl StatusPoller {
         let (data_error, reaped, has_trace_stopped) = (None, 0, false);
         Self {
             swim,
+            feed,
+            was_ready: None,
             poll_timer: polls,
             pending,
             advertised,
@@ -72,8 +78,7 @@ impl StatusPoller {
         }
         let error = self.swim.diagnostics().data_error();
         if error != self.data_error {
-            let reason = error.as_ref().map(ToString::to_string);
-            self.pending.extend(reason.map(|reason| AgentEvent::DataError { reason }));
+            self.pending.extend(error.as_ref().map(data_error_event));
             self.data_error = error;
         }
         let members = stats.reaped - replace(&mut self.reaped, stats.reaped);
@@ -88,6 +93,7 @@ impl StatusPoller {
             self.pending.push_back(AgentEvent::TraceStopped { reason });
         }
         self.detect_seed_failures();
+        self.detect_readiness_change();
     }
 
     fn detect_seed_failures(&mut self) {
@@ -102,6 +108,20 @@ impl StatusPoller {
             }
         }
     }
+
+    fn detect_readiness_change(&mut self) {
+        let readiness = self.feed.readiness.check(&self.swim);
+        if self.was_ready == Some(readiness.is_ok())
+            || (readiness.is_err() && self.feed.is_starting())
+        {
+            return;
+        }
+        self.was_ready = Some(readiness.is_ok());
+        self.pending.push_back(match readiness {
+            Ok(()) => AgentEvent::Ready,
+            Err(reason) => AgentEvent::NotReady { reason },
+        });
+    }
 }
 
 /// Describes why tracing stopped, or returns `None` if it stopped because the agent shut down.
@@ -111,6 +131,16 @@ fn trace_stop_message(stopped: StopReason) -> Option<String> {
         StopReason::Full => Some("the file has reached --trace-max-size".to_owned()),
         StopReason::WriteFailed(kind) => Some(format!("cannot write the file: {kind}")),
         _ => Some("an entry is too long for the format".to_owned()),
+    }
+}
+
+fn data_error_event(error: &DataError) -> AgentEvent {
+    match error {
+        // This follows any deletion during a reboot, so it must not suggest undoing the deletion.
+        DataError::KvSnapshotSuperseded { deleted, .. } => AgentEvent::Notice {
+            text: format!("the cluster has deleted {deleted} of the values in the data directory"),
+        },
+        error => AgentEvent::DataError { reason: error.to_string() },
     }
 }
 

@@ -1,0 +1,362 @@
+//! The seed policy: which seed is contacted when, and when its name is resolved. See
+//! `docs/decisions/054-seed-policy.md`.
+//!
+//! A seed is an address or a name. Its [`schedule`] decides when to make an *attempt*, which sends
+//! one join request each to some of its [addresses](address).
+
+mod address;
+#[cfg(feature = "alloc")]
+pub(crate) mod name;
+mod schedule;
+
+#[cfg(feature = "alloc")]
+use alloc::{boxed::Box, vec::Vec};
+use core::slice;
+
+use crate::address::Address;
+use crate::config::ValidatedConfig;
+use crate::event::Event;
+use crate::member::NodeId;
+use crate::members::MemberTable;
+use crate::rng::Rng;
+use crate::storage::{EmbeddedLimits, Limits, List, MAX_SEEDS, Storage};
+use crate::time::Instant;
+
+use super::lost_peers::LostPeers;
+
+pub(crate) use address::{JoinResponse, RequestKind, SeedAddress};
+use schedule::{Schedule, SeedState};
+
+/// A node's seeds.
+pub(crate) struct Seeds<A, B: Limits> {
+    addresses: B::List<Seed<A>, { EmbeddedLimits::MAX_SEEDS }, MAX_SEEDS>,
+    #[cfg(feature = "alloc")]
+    names: Vec<Seed<A>>,
+    /// Whether the application will add seeds later, or discovers them.
+    pub are_expected: bool,
+    /// Whether the application has listed the local node's address as a seed.
+    pub includes_self: bool,
+}
+
+/// One seed, and the progress of joining through it.
+pub(crate) struct Seed<A> {
+    target: Target<A>,
+    schedule: Schedule,
+    /// The address whose response has not been reported to the application yet.
+    unreported: Option<A>,
+    /// An address that has admitted the local node, and whose table has not been synced yet.
+    deferred_sync: Option<A>,
+    /// Whether the seed came from an offer, which any host on the link can send.
+    pub is_discovered: bool,
+}
+
+enum Target<A> {
+    Address(SeedAddress<A>),
+    #[cfg(feature = "alloc")]
+    Name(Box<name::SeedName<A>>),
+}
+
+/// The parts of a node that the seed policy depends on.
+pub(crate) struct SeedContext<'n, A: Address, S: Storage> {
+    pub config: &'n ValidatedConfig,
+    pub table: &'n MemberTable<A, S>,
+    pub lost_peers: &'n LostPeers<A, S::Limits>,
+    pub has_partial_view: bool,
+    pub rng: &'n mut Rng,
+    pub now: Instant,
+}
+
+impl<A: Address, B: Limits> Seeds<A, B> {
+    pub(crate) fn new(limits: &B) -> Self {
+        Self {
+            addresses: limits.new_short_list(),
+            #[cfg(feature = "alloc")]
+            names: Vec::new(),
+            are_expected: false,
+            includes_self: false,
+        }
+    }
+
+    /// Returns whether the node has seeds, or the application will add some.
+    pub(crate) fn are_expected(&self) -> bool {
+        self.are_expected || self.iter().next().is_some()
+    }
+
+    /// Adds `address`, or starts over if it is a seed already. In a full list, it replaces a seed
+    /// that has admitted the local node. Returns `false` if there is none.
+    pub(crate) fn add_address(&mut self, address: A, seq: u32, now: Instant) -> bool {
+        if !self.remove_address(address) && self.addresses.is_full() {
+            self.addresses.remove_first_matching(Seed::is_evictable);
+        }
+        self.addresses.push(Seed::new(Target::Address(SeedAddress::new(address, seq)), now)).is_ok()
+    }
+
+    /// Returns `false` if `address` was not a seed.
+    pub(crate) fn remove_address(&mut self, address: A) -> bool {
+        self.addresses.remove_first_matching(|seed| seed.find_address(address).is_some()).is_some()
+    }
+
+    /// Returns the seed that was added as `address`.
+    pub(crate) fn find_by_address(&mut self, address: A) -> Option<&mut Seed<A>> {
+        self.addresses.as_mut_slice().iter_mut().find(|seed| seed.find_address(address).is_some())
+    }
+
+    pub(crate) fn is_full(&self) -> bool {
+        self.addresses.is_full()
+    }
+
+    /// Returns when the next timer of a seed expires, or [`Instant::MAX`] if none is running.
+    pub(crate) fn deadline(&self) -> Instant {
+        self.iter().map(|seed| seed.schedule.deadline()).fold(Instant::MAX, Instant::min)
+    }
+
+    /// Handles one expired timer. Returns `false` if there was none.
+    pub(crate) fn run_next_timer<S: Storage>(
+        &mut self,
+        context: &mut SeedContext<'_, A, S>,
+    ) -> bool {
+        let due = self.iter_mut().find(|seed| seed.schedule.deadline() <= context.now);
+        due.map(|seed| seed.handle_timeout(context)).is_some()
+    }
+
+    /// Returns the address and sequence number of the next join request to send.
+    pub(crate) fn pop_request(&mut self, now: Instant) -> Option<(A, u32)> {
+        self.iter_mut().find_map(|seed| {
+            let kind = seed.schedule.request_kind();
+            let due = seed.addresses_mut().iter_mut().find(|it| it.is_due)?;
+            due.record_request(kind, now);
+            Some((due.address, due.seq))
+        })
+    }
+
+    /// Returns the address whose request with this sequence number may still get a response.
+    pub(crate) fn pending_request(&self, seq: u32) -> Option<&SeedAddress<A>> {
+        self.find_pending(&|it| it.seq == seq)
+    }
+
+    /// Returns whether a join request to `address` may still get a response.
+    pub(crate) fn has_pending_request_to(&self, address: A) -> bool {
+        self.find_pending(&|it| it.address == address).is_some()
+    }
+
+    /// Returns whether a seed that has not admitted the local node has yet to respond.
+    pub(crate) fn is_awaiting_response(&self) -> bool {
+        self.find_pending(&SeedAddress::is_awaiting_response).is_some()
+    }
+
+    /// Handles the response to a join request. `is_from_same_cluster` says whether its sender was
+    /// a member already. Returns whether the node has to act on the response.
+    pub(crate) fn handle_response(
+        &mut self,
+        seq: u32,
+        response: JoinResponse,
+        is_from_same_cluster: bool,
+        revisit_at: Instant,
+    ) -> bool {
+        self.iter_mut()
+            .any(|seed| seed.handle_response(seq, response, is_from_same_cluster, revisit_at))
+    }
+
+    /// Resumes joining through the seeds that led to a member that has died or left.
+    pub(crate) fn handle_departure(&mut self, id: NodeId, at: Instant) {
+        for seed in self.iter_mut() {
+            if seed.schedule.state().member() == Some(id) {
+                seed.restart(SeedState::Lost(id), at);
+            }
+        }
+    }
+
+    /// Resumes joining through all seeds, because the local node has lost its last peer.
+    pub(crate) fn retry_all(&mut self, at: Instant) {
+        for seed in self.iter_mut() {
+            seed.restart(
+                seed.schedule.state().member().map_or(SeedState::New, SeedState::Lost),
+                at,
+            );
+        }
+    }
+
+    /// Joins through all seeds as at startup, whatever the member table says about them.
+    pub(crate) fn start_over(&mut self, at: Instant) {
+        self.iter_mut().for_each(|seed| seed.restart(SeedState::New, at));
+    }
+
+    /// Stops contacting the seeds that have responded, until they are retried or started over.
+    pub(crate) fn stop_retrying_responsive_seeds(&mut self) {
+        for seed in self.iter_mut() {
+            if seed.schedule.state() != SeedState::New
+                || seed.addresses().iter().any(|it| it.response().is_some())
+            {
+                seed.schedule.stop();
+            }
+        }
+    }
+
+    /// Defers the table sync with the address whose requests have sequence number `seq`. The sync
+    /// must not be dropped, because the seed may be the only known member of another cluster.
+    pub(crate) fn defer_sync(&mut self, seq: u32) {
+        for seed in self.iter_mut() {
+            if let Some(found) = seed.addresses().iter().find(|it| it.seq == seq) {
+                seed.deferred_sync = Some(found.address);
+            }
+        }
+    }
+
+    pub(crate) fn has_deferred_sync(&self) -> bool {
+        self.iter().any(|seed| seed.deferred_sync.is_some())
+    }
+
+    pub(crate) fn pop_deferred_sync(&mut self) -> Option<A> {
+        self.iter_mut().find_map(|seed| seed.deferred_sync.take())
+    }
+
+    pub(crate) fn has_event(&self) -> bool {
+        self.iter().any(|seed| seed.unreported.is_some())
+    }
+
+    pub(crate) fn pop_event(&mut self) -> Option<Event<A>> {
+        self.iter_mut().find_map(Seed::pop_event)
+    }
+
+    fn find_pending(&self, matches: &dyn Fn(&SeedAddress<A>) -> bool) -> Option<&SeedAddress<A>> {
+        self.iter().find_map(|seed| {
+            seed.addresses().iter().find(|it| it.request().is_some() && matches(it))
+        })
+    }
+
+    fn iter(&self) -> impl Iterator<Item = &Seed<A>> {
+        let seeds = self.addresses.as_slice().iter();
+        #[cfg(feature = "alloc")]
+        let seeds = seeds.chain(&self.names);
+        seeds
+    }
+
+    fn iter_mut(&mut self) -> impl Iterator<Item = &mut Seed<A>> {
+        let seeds = self.addresses.as_mut_slice().iter_mut();
+        #[cfg(feature = "alloc")]
+        let seeds = seeds.chain(&mut self.names);
+        seeds
+    }
+}
+
+impl<A: Address> Seed<A> {
+    const fn new(target: Target<A>, now: Instant) -> Self {
+        let schedule = Schedule::new(SeedState::New, now);
+        Self { target, schedule, unreported: None, deferred_sync: None, is_discovered: false }
+    }
+
+    fn handle_timeout<S: Storage>(&mut self, context: &mut SeedContext<'_, A, S>) {
+        if !self.schedule.advance(context) {
+            return;
+        }
+        #[cfg(feature = "alloc")]
+        if let Target::Name(name) = &mut self.target
+            && name.defer_attempt_for_lookup(self.schedule.state(), context)
+        {
+            return;
+        }
+        self.start_attempt(context);
+    }
+
+    /// Selects the addresses that get a join request.
+    fn start_attempt<S: Storage>(&mut self, context: &SeedContext<'_, A, S>) {
+        let is_revisit = self.schedule.request_kind() == RequestKind::Revisit;
+        let addresses = self.addresses_mut();
+        for it in addresses.iter_mut() {
+            // Pings to a lost peer use the same flow, so joins must pause at the same time.
+            let is_quiet = if context.lost_peers.has_address(it.address) {
+                context.lost_peers.is_in_quiet_period(it.address, context.now)
+            } else {
+                it.is_in_quiet_period(context.now)
+            };
+            it.is_due = !is_quiet;
+        }
+        if is_revisit {
+            for member in context.table.iter().filter(|row| row.is_live()) {
+                let found =
+                    addresses.binary_search_by_key(&member.address(), |it| Some(it.address));
+                if let Some(found) = found.ok().and_then(|index| addresses.get_mut(index)) {
+                    found.skip();
+                }
+            }
+        }
+        #[cfg(feature = "alloc")]
+        if let Target::Name(name) = &mut self.target {
+            name.limit_due_addresses(context.table.live_count());
+        }
+    }
+
+    fn handle_response(
+        &mut self,
+        seq: u32,
+        response: JoinResponse,
+        is_from_same_cluster: bool,
+        revisit_at: Instant,
+    ) -> bool {
+        let Some(sender) = self.addresses_mut().iter_mut().find(|it| it.seq == seq) else {
+            return false;
+        };
+        let Some(kind) = sender.request() else { return false };
+        // A seed that rejects the node also rejects every retry, so report only changes.
+        let is_changed = sender.record_response(response);
+        let address = sender.address;
+        let is_admission = matches!(response, JoinResponse::Admitted { .. });
+        let is_relevant = match kind {
+            // Another address of the name may have been faster.
+            RequestKind::Join => self.schedule.request_kind() == RequestKind::Join,
+            RequestKind::Revisit => !(is_admission && is_from_same_cluster),
+        };
+        if let JoinResponse::Admitted { by } = response
+            && (is_relevant || kind == RequestKind::Revisit)
+        {
+            self.schedule.record_admission(by, revisit_at);
+        }
+        if is_relevant && is_changed {
+            self.unreported = Some(address);
+        }
+        is_relevant
+    }
+
+    fn restart(&mut self, state: SeedState, at: Instant) {
+        self.schedule = Schedule::new(state, at.min(self.schedule.deadline()));
+        self.addresses_mut().iter_mut().for_each(SeedAddress::restart);
+        #[cfg(feature = "alloc")]
+        if let Target::Name(name) = &mut self.target {
+            name.expire_lookup();
+        }
+    }
+
+    fn pop_event(&mut self) -> Option<Event<A>> {
+        let seed = self.unreported.take()?;
+        match self.find_address(seed)?.response()? {
+            JoinResponse::Admitted { by } => Some(Event::Joined { seed, by }),
+            JoinResponse::Rejected(reason) => Some(Event::JoinRejected { seed, reason }),
+            JoinResponse::Hairpin => None,
+        }
+    }
+
+    fn is_evictable(&self) -> bool {
+        self.schedule.state() != SeedState::New
+    }
+
+    fn find_address(&self, address: A) -> Option<&SeedAddress<A>> {
+        self.addresses().iter().find(|it| it.address == address)
+    }
+
+    /// Returns the addresses in ascending order.
+    fn addresses(&self) -> &[SeedAddress<A>] {
+        match &self.target {
+            Target::Address(address) => slice::from_ref(address),
+            #[cfg(feature = "alloc")]
+            Target::Name(name) => &name.addresses,
+        }
+    }
+
+    fn addresses_mut(&mut self) -> &mut [SeedAddress<A>] {
+        match &mut self.target {
+            Target::Address(address) => slice::from_mut(address),
+            #[cfg(feature = "alloc")]
+            Target::Name(name) => &mut name.addresses,
+        }
+    }
+}

@@ -1,0 +1,289 @@
+//! Seeds that are names, which the driver resolves on request.
+
+use alloc::boxed::Box;
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::string::String;
+use alloc::vec::Vec;
+use core::mem;
+
+use crate::address::Address;
+use crate::member::NodeId;
+use crate::members::MemberTable;
+use crate::rng::Rng;
+use crate::storage::{Limits, Storage};
+use crate::time::Instant;
+use crate::wire::RejectReason;
+
+use super::schedule::{CLUSTER_RETRY_INTERVAL, SeedState};
+use super::{JoinResponse, Seed, SeedAddress, SeedContext, Seeds, Target};
+
+/// The maximum number of names that a node has as seeds. See
+/// [`Node::join_name`](crate::Node::join_name).
+pub const MAX_SEED_NAMES: usize = 64;
+
+/// If a name has more addresses, each lookup keeps a different random sample.
+const MAX_ADDRESSES_PER_NAME: usize = 256;
+
+/// How many addresses of a name a node without peers contacts at once. The members of a cluster
+/// share this number, down to one each.
+const MAX_REQUESTS_PER_ATTEMPT: usize = 8;
+
+/// For how many of the fastest retries the result of a lookup is used. This limits a whole cluster
+/// to seven lookups per second for a seed that it has lost.
+const RETRIES_PER_LOOKUP: u32 = 3;
+
+/// How far joining through a name has come. See [`Node::join_status`](crate::Node::join_status).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum JoinStatus {
+    /// This member has admitted the node, and has not died or left since.
+    Admitted(NodeId),
+    /// The name has no address yet, or its addresses have not had time to respond.
+    Pending,
+    /// No address has responded for 1.5 s.
+    NoResponse,
+    /// A load balancer has routed a request back to this node.
+    Hairpin,
+    /// An address has rejected the node.
+    Rejected {
+        /// The reason that it gave.
+        reason: RejectReason,
+        /// Whether another address has yet to respond, and may still admit the node.
+        is_awaiting_others: bool,
+    },
+}
+
+/// How many of a node's seeds are members of its cluster. See
+/// [`Node::seed_count`](crate::Node::seed_count).
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct SeedCount {
+    /// Seeds that are live members of this node's cluster.
+    pub joined: usize,
+    /// Seeds that have not responded, or have rejected this node.
+    pub missing: usize,
+    /// Whether this node is in its own seed list, and so counts toward a majority of the seeds.
+    pub includes_self: bool,
+}
+
+/// A name, and the result of its last successful lookup.
+pub(super) struct SeedName<A> {
+    name: String,
+    /// In ascending order, and without the local address.
+    pub addresses: Vec<SeedAddress<A>>,
+    includes_self: bool,
+    /// The index of the address that is next in the round-robin order.
+    cursor: usize,
+    last_lookup_at: Option<Instant>,
+    /// Whether the driver has yet to be asked for a lookup.
+    is_lookup_due: bool,
+    /// Whether an attempt is waiting for the result of a lookup.
+    is_attempt_deferred: bool,
+}
+
+impl<A: Address, B: Limits> Seeds<A, B> {
+    /// Like [`add_address`](Self::add_address), but for a name.
+    pub(crate) fn add_name(&mut self, name: &str, rng: &mut Rng, now: Instant) -> bool {
+        if !self.remove_name(name) && self.names.len() >= MAX_SEED_NAMES {
+            let Some(index) = self.names.iter().position(Seed::is_evictable) else { return false };
+            self.names.remove(index);
+        }
+        let name = SeedName {
+            name: name.into(),
+            addresses: Vec::new(),
+            includes_self: false,
+            cursor: rng.next_u32() as usize,
+            last_lookup_at: None,
+            is_lookup_due: false,
+            is_attempt_deferred: false,
+        };
+        self.names.push(Seed::new(Target::Name(Box::new(name)), now));
+        true
+    }
+
+    /// Returns `false` if `name` was not a seed.
+    pub(crate) fn remove_name(&mut self, name: &str) -> bool {
+        self.names.extract_if(.., |seed| seed.has_name(name)).count() > 0
+    }
+
+    pub(crate) fn find_by_name(&self, name: &str) -> Option<&Seed<A>> {
+        self.names.iter().find(|seed| seed.has_name(name))
+    }
+
+    /// Returns the next name for the driver to resolve.
+    pub(crate) fn pop_lookup(&mut self) -> Option<String> {
+        self.names.iter_mut().find_map(|seed| match &mut seed.target {
+            Target::Name(name) => mem::take(&mut name.is_lookup_due).then(|| name.name.clone()),
+            Target::Address(_) => None,
+        })
+    }
+
+    /// Stores the addresses that a lookup has found, unless it failed. If `may_send` is set, starts
+    /// the attempt that was waiting for them.
+    pub(crate) fn handle_lookup<S: Storage>(
+        &mut self,
+        name: &str,
+        found: Option<Vec<SeedAddress<A>>>,
+        may_send: bool,
+        context: &mut SeedContext<'_, A, S>,
+    ) {
+        let Some(seed) = self.names.iter_mut().find(|seed| seed.has_name(name)) else { return };
+        let Target::Name(name) = &mut seed.target else { return };
+        if let Some(found) = found {
+            name.replace_addresses(found, context.table.local_address());
+        }
+        if mem::take(&mut name.is_attempt_deferred) && may_send {
+            seed.start_attempt(context);
+        }
+    }
+
+    /// See [`Node::seed_count`](crate::Node::seed_count).
+    pub(crate) fn count<S: Storage>(&self, table: &MemberTable<A, S>) -> SeedCount {
+        let members = self.live_members_by_address(table);
+        let mut count = SeedCount { includes_self: self.includes_self, ..SeedCount::default() };
+        let mut missing = BTreeSet::new();
+        for seed in self.configured() {
+            let includes_self = matches!(&seed.target, Target::Name(name) if name.includes_self);
+            count.includes_self |= includes_self;
+            let addresses = || seed.addresses().iter().map(|it| it.address);
+            // Count only one family, because a name can list each member with IPv4 and with IPv6.
+            let joined = addresses().find(|it| members.contains_key(it));
+            let family = joined.or_else(|| addresses().next()).map(|it| it.family());
+            missing.extend(
+                addresses().filter(|it| Some(it.family()) == family && !members.contains_key(it)),
+            );
+            let is_unresolved = family.is_none() && !includes_self;
+            count.missing = count.missing.saturating_add(is_unresolved.into());
+        }
+        count.joined = members.values().collect::<BTreeSet<_>>().len();
+        let awaits_seed = self.are_expected && count.joined == 0 && !count.includes_self;
+        count.missing =
+            count.missing.saturating_add(missing.len()).saturating_add(awaits_seed.into());
+        count
+    }
+
+    /// Returns the seed addresses that a live peer advertises, or at which one has responded.
+    fn live_members_by_address<S: Storage>(
+        &self,
+        table: &MemberTable<A, S>,
+    ) -> BTreeMap<A, NodeId> {
+        let mut addresses = BTreeSet::new();
+        let mut members = BTreeMap::new();
+        for it in self.configured().flat_map(Seed::addresses) {
+            addresses.insert(it.address);
+            if let Some(JoinResponse::Admitted { by }) = it.response()
+                && table.is_live(by)
+            {
+                members.insert(it.address, by);
+            }
+        }
+        let peers = table.iter().skip(1).filter(|row| row.is_live());
+        members.extend(peers.filter_map(|row| Some((*addresses.get(&row.address()?)?, row.id))));
+        members
+    }
+
+    fn configured(&self) -> impl Iterator<Item = &Seed<A>> {
+        self.iter().filter(|seed| !seed.is_discovered)
+    }
+}
+
+impl<A: Address> Seed<A> {
+    pub(crate) fn status(&self, now: Instant) -> JoinStatus {
+        if let SeedState::Admitted(by) = self.schedule.state() {
+            return JoinStatus::Admitted(by);
+        }
+        let addresses = || self.addresses().iter();
+        let is_awaiting_others = addresses().any(SeedAddress::is_awaiting_response);
+        let failure = addresses().find_map(|it| match it.response()? {
+            JoinResponse::Rejected(reason) => {
+                Some(JoinStatus::Rejected { reason, is_awaiting_others })
+            }
+            JoinResponse::Hairpin => Some(JoinStatus::Hairpin),
+            JoinResponse::Admitted { .. } => None,
+        });
+        match failure {
+            Some(failure) => failure,
+            None if addresses().any(|it| it.is_unresponsive(now)) => JoinStatus::NoResponse,
+            None => JoinStatus::Pending,
+        }
+    }
+
+    fn has_name(&self, name: &str) -> bool {
+        matches!(&self.target, Target::Name(own) if own.name == name)
+    }
+}
+
+impl<A: Address> SeedName<A> {
+    /// Requests a lookup unless the last one is recent. Returns whether the attempt waits for it.
+    pub(super) fn defer_attempt_for_lookup<S: Storage>(
+        &mut self,
+        state: SeedState,
+        context: &SeedContext<'_, A, S>,
+    ) -> bool {
+        if self.is_lookup_recent(state, context) {
+            return false;
+        }
+        self.last_lookup_at = Some(context.now);
+        self.is_lookup_due = true;
+        // Only one attempt waits, so that a resolver that hangs does not stop the retries.
+        !mem::replace(&mut self.is_attempt_deferred, true)
+    }
+
+    /// Makes the next attempt resolve the name again.
+    pub(super) const fn expire_lookup(&mut self) {
+        self.last_lookup_at = None;
+    }
+
+    /// Reduces the addresses that are due to this member's share, in round-robin order.
+    pub(super) fn limit_due_addresses(&mut self, members: usize) {
+        let mut left = MAX_REQUESTS_PER_ATTEMPT.checked_div(members).unwrap_or(0).max(1);
+        let first = self.cursor.checked_rem(self.addresses.len()).unwrap_or(0);
+        for index in (first..self.addresses.len()).chain(0..first) {
+            let Some(address) = self.addresses.get_mut(index).filter(|it| it.is_due) else {
+                continue;
+            };
+            if left == 0 {
+                address.is_due = false;
+            } else {
+                left = left.saturating_sub(1);
+                self.cursor = index.saturating_add(1);
+            }
+        }
+    }
+
+    /// Replaces the addresses. Those that the name already had keep their state.
+    fn replace_addresses(&mut self, mut found: Vec<SeedAddress<A>>, local: A) {
+        self.includes_self = found.extract_if(.., |it| it.address == local).count() > 0;
+        // The sequence numbers are random, so this takes a random sample.
+        found.sort_by_key(|it| it.seq);
+        found.truncate(MAX_ADDRESSES_PER_NAME);
+        found.sort_by_key(|it| it.address);
+        found.dedup_by_key(|it| it.address);
+        for new in &mut found {
+            let index = self.addresses.binary_search_by_key(&new.address, |it| it.address);
+            if let Some(known) = index.ok().and_then(|index| self.addresses.get(index)) {
+                *new = *known;
+            }
+        }
+        found.shrink_to_fit();
+        self.addresses = found;
+    }
+
+    fn is_lookup_recent<S: Storage>(
+        &self,
+        state: SeedState,
+        context: &SeedContext<'_, A, S>,
+    ) -> bool {
+        let members = u32::try_from(context.table.live_count()).unwrap_or(u32::MAX);
+        let min_retry = context.config.min_join_retry;
+        let retry = match state {
+            SeedState::New if self.addresses.is_empty() => return false,
+            SeedState::New | SeedState::Lost(_) => {
+                min_retry.max(CLUSTER_RETRY_INTERVAL.saturating_mul(members))
+            }
+            // Revisits are rare, and their purpose is to find new records.
+            SeedState::Admitted(_) => min_retry,
+        };
+        let max_age = retry.saturating_mul(RETRIES_PER_LOOKUP);
+        self.last_lookup_at.is_some_and(|at| context.now.duration_since(at) < max_age)
+    }
+}

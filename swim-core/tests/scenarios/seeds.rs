@@ -1,0 +1,208 @@
+//! The seed policy of one node, with a scripted resolver and scripted seeds.
+
+use std::collections::BTreeSet;
+
+use swim_protocol::storage::Fixed;
+use swim_protocol::wire::{Header, JoinReject, Message, Packet, TableCoverage, Welcome};
+use swim_protocol::{
+    Config, Event, Identity, Instant, JoinError, JoinStatus, MAX_SEED_NAMES, Node, RejectReason,
+};
+
+use crate::harness::{alive, at, forge, id, passive};
+
+const LOCAL: u16 = 999;
+const NAME: &str = "peers";
+
+#[derive(Clone, Copy, Debug)]
+struct Request {
+    at_ms: u64,
+    to: u16,
+    seq: u32,
+    from_new_port: bool,
+}
+
+enum Resolver {
+    Finds(Vec<u16>),
+    Fails,
+    Hangs,
+}
+
+struct Driver {
+    node: Node<u16, Fixed<8, 0>>,
+    now: Instant,
+    resolver: Resolver,
+    events: Vec<Event<u16>>,
+}
+
+impl Driver {
+    fn new(records: impl IntoIterator<Item = u16>) -> Self {
+        let now = Instant::ZERO;
+        let identity = Identity::new(id(LOCAL), LOCAL);
+        let mut node = Node::new(identity, passive(), Fixed::new(), 1, now).unwrap();
+        node.join_name(NAME, now).unwrap();
+        Self {
+            node,
+            now,
+            resolver: Resolver::Finds(records.into_iter().collect()),
+            events: Vec::new(),
+        }
+    }
+
+    /// Returns the join requests of the next `seconds`.
+    fn run(&mut self, seconds: u64) -> Vec<Request> {
+        let end = self.now.saturating_add(std::time::Duration::from_secs(seconds));
+        let mut requests = Vec::new();
+        while let Some(now) = self.node.poll_timeout().filter(|at| *at <= end) {
+            self.node.handle_timeout(now);
+            while let Some(name) = self.node.poll_lookup() {
+                match &self.resolver {
+                    Resolver::Finds(records) => self.node.handle_lookup(&name, Some(records), now),
+                    Resolver::Fails => self.node.handle_lookup(&name, None, now),
+                    Resolver::Hangs => {}
+                }
+            }
+            let mut buffer = [0; 1_400];
+            while let Some(sent) = self.node.poll_transmit(now, &mut buffer) {
+                if let Some(Message::Join(join)) =
+                    Packet::<u16>::parse(&buffer[..sent.len]).unwrap().message
+                {
+                    let at_ms = now.as_micros() / 1_000;
+                    requests.push(Request {
+                        at_ms,
+                        to: sent.to,
+                        seq: join.seq,
+                        from_new_port: sent.from_new_port,
+                    });
+                }
+            }
+            self.events.extend(std::iter::from_fn(|| self.node.poll_event()));
+        }
+        self.now = end;
+        requests
+    }
+
+    fn contacted(&mut self, seconds: u64) -> Vec<u16> {
+        let addresses: BTreeSet<_> = self.run(seconds).iter().map(|it| it.to).collect();
+        addresses.into_iter().collect()
+    }
+
+    fn admit(&mut self, Request { to, seq, .. }: Request) {
+        self.receive(
+            to,
+            Message::Welcome(Welcome {
+                seq,
+                members: 2,
+                cookie: 0,
+                table: TableCoverage::Complete,
+            }),
+        );
+    }
+
+    fn receive(&mut self, from: u16, message: Message<u16>) {
+        let header =
+            Header { label: Config::lan().label, sender: id(from), incarnation: at(0), period: 0 };
+        let mut packet = forge(&header, Some(message), &[alive(from, 0)]);
+        self.node.handle_datagram(from, &mut packet, self.now).unwrap();
+    }
+}
+
+#[test]
+fn a_name_uses_the_addresses_of_its_last_successful_lookup() {
+    let mut driver = Driver::new([2, LOCAL, 1, 2]);
+    assert_eq!(driver.run(0).iter().map(|it| it.to).collect::<Vec<_>>(), [1, 2]);
+    driver.resolver = Resolver::Finds(vec![2, 3]);
+    driver.run(2);
+    assert_eq!(driver.contacted(40), [2, 3]);
+    for resolver in [Resolver::Fails, Resolver::Hangs] {
+        driver.resolver = resolver;
+        assert_eq!(driver.contacted(40), [2, 3]);
+    }
+    assert_eq!(driver.node.join_status(NAME), Some(JoinStatus::NoResponse));
+}
+
+#[test]
+fn many_addresses_are_contacted_eight_at_a_time_in_turn() {
+    let requests = Driver::new(1..=40).run(3);
+    assert_eq!(requests.iter().filter(|it| it.at_ms == 0).count(), 8);
+    assert_eq!(requests[..40].iter().map(|it| it.to).collect::<BTreeSet<_>>().len(), 40);
+}
+
+#[test]
+fn retries_back_off_and_alternate_their_port_once_a_seed_is_unresponsive() {
+    let requests = Driver::new([1]).run(120);
+    let delays = [400; 9].into_iter().chain([800, 1_600, 3_200, 6_400, 10_000, 10_000]);
+    for (index, delay) in delays.enumerate() {
+        let (before, after) = (requests[index], requests[index + 1]);
+        assert!((delay / 2..=delay * 3 / 2).contains(&(after.at_ms - before.at_ms)), "{index}");
+        assert_eq!(after.from_new_port, after.at_ms >= 1_500 && !before.from_new_port);
+    }
+}
+
+/// Without the pause, a stale NAT mapping would route the requests to an old process forever.
+#[test]
+fn a_silent_seed_receives_no_request_for_three_minutes_now_and_then() {
+    for has_peer in [false, true] {
+        let mut driver = Driver::new([1]);
+        let first = driver.run(0)[0];
+        if has_peer {
+            driver.admit(first);
+        }
+        driver.node.join(2, driver.now).unwrap();
+        let times: Vec<_> =
+            driver.run(1_100).iter().filter(|it| it.to == 2).map(|it| it.at_ms / 1_000).collect();
+        let pauses: Vec<_> = times.windows(2).filter(|it| it[1] - it[0] > 180).collect();
+        assert!(pauses.len() == 2 && pauses[0][0] >= 280, "{pauses:?}");
+    }
+}
+
+#[test]
+fn a_new_record_is_contacted_during_the_quiet_period_of_a_stale_one() {
+    let mut driver = Driver::new([1]);
+    driver.run(310);
+    driver.resolver = Resolver::Finds(vec![1, 2]);
+    assert_eq!(driver.contacted(20), [2]);
+}
+
+#[test]
+fn revisits_go_to_the_addresses_that_are_not_members() {
+    let mut driver = Driver::new([1, 2, 3, LOCAL]);
+    let requests = driver.run(0);
+    driver.admit(requests[0]);
+    driver.admit(requests[1]);
+    assert_eq!(driver.contacted(1), [3]);
+    driver.events.retain(|event| matches!(event, Event::Joined { .. }));
+    assert_eq!(driver.events, [Event::Joined { seed: 1, by: id(1) }]);
+    let count = driver.node.seed_count();
+    assert_eq!((count.joined, count.missing, count.includes_self), (2, 1, true));
+}
+
+#[test]
+fn a_rejection_is_reported_once_and_is_final_when_all_addresses_have_responded() {
+    let mut driver = Driver::new([1, 2]);
+    let requests = driver.run(0);
+    let reason = RejectReason::OtherCluster;
+    for (index, is_awaiting_others) in [(0, true), (0, true), (1, false)] {
+        let Request { to, seq, .. } = requests[index];
+        driver.receive(to, Message::JoinReject(JoinReject { seq, reason }));
+        assert_eq!(driver.contacted(1), [1, 2]);
+        assert_eq!(
+            driver.node.join_status(NAME),
+            Some(JoinStatus::Rejected { reason, is_awaiting_others })
+        );
+    }
+    assert_eq!(driver.events, [1, 2].map(|seed| Event::JoinRejected { seed, reason }));
+}
+
+#[test]
+fn in_a_full_list_a_name_replaces_only_one_that_has_admitted_the_node() {
+    let mut driver = Driver::new([1]);
+    let request = driver.run(0)[0];
+    for number in 1..MAX_SEED_NAMES {
+        driver.node.join_name(&number.to_string(), driver.now).unwrap();
+    }
+    assert_eq!(driver.node.join_name("last", driver.now), Err(JoinError::TooManySeeds));
+    assert_eq!(driver.node.join_name("1", driver.now), Ok(()));
+    driver.admit(request);
+    assert_eq!(driver.node.join_name("last", driver.now), Ok(()));
+    assert_eq!(driver.node.join_status(NAME), None);
+}

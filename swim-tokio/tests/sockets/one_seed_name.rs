@@ -1,0 +1,91 @@
+//! All members have the same seed: a name with one address per member, like a headless service.
+
+use std::time::Duration;
+
+use swim_tokio::testing::TestNetwork;
+use swim_tokio::{Builder, Config, JoinFailure, Key, KeyRing, Label, Swim};
+use tokio::time::sleep;
+
+const SECOND: Duration = Duration::from_secs(1);
+const HOSTS: [&str; 4] = ["a", "b", "c", "d"];
+
+/// Starts two pairs, each of which resolves the name only to itself for a minute.
+async fn start_pairs(network: &TestNetwork, configure: fn(Builder, usize) -> Builder) -> Vec<Swim> {
+    let mut members = Vec::new();
+    for (number, pair) in HOSTS.chunks(2).enumerate() {
+        for name in pair {
+            network.set_records_for(name, "peers", pair);
+            let builder = configure(network.builder(name), number);
+            members.push(builder.join("peers").start().await.unwrap());
+        }
+    }
+    sleep(60 * SECOND).await;
+    assert!(members.iter().all(|member| member.live_count() == 2));
+    network.set_records("peers", HOSTS);
+    members
+}
+
+#[tokio::test(start_paused = true)]
+async fn groups_that_saw_different_records_at_startup_merge() {
+    for max_records in [1, 4] {
+        let network = TestNetwork::new(1);
+        network.limit_records(max_records);
+        let members = start_pairs(&network, |builder, _| builder).await;
+        sleep(60 * SECOND).await;
+        assert!(members.iter().all(|member| member.live_count() == 4));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn groups_with_different_labels_or_keys_stay_apart() {
+    let configurations: [fn(Builder, usize) -> Builder; 2] = [
+        |builder, pair| builder.config(Config { label: Label(pair as u32), ..Config::lan() }),
+        |builder, pair| builder.keys(KeyRing::new(Key::new([pair as u8 + 1; 32]))),
+    ];
+    for configure in configurations {
+        let members = start_pairs(&TestNetwork::new(1), configure).await;
+        sleep(300 * SECOND).await;
+        assert!(members.iter().all(|member| member.members().len() == 2));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_zone_whose_pods_were_replaced_during_a_partition_merges() {
+    let network = TestNetwork::new(1);
+    let start = async |name| network.builder(name).join("peers").start().await.unwrap();
+    let mut hosts = ["a", "b", "c", "d", "e", "f"];
+    network.set_records("peers", hosts);
+    let mut members = Vec::new();
+    for name in hosts {
+        members.push(start(name).await);
+    }
+    sleep(15 * SECOND).await;
+    network.partition(["d", "e", "f"]);
+    sleep(60 * SECOND).await;
+    for (index, name) in ["new-a", "new-b", "new-c"].into_iter().enumerate() {
+        members[index].leave().await.unwrap();
+        members[index].shutdown().await;
+        hosts[index] = name;
+        network.set_records("peers", hosts);
+        members[index] = start(name).await;
+        sleep(20 * SECOND).await;
+    }
+    network.heal();
+    sleep(60 * SECOND).await;
+    assert!(members.iter().all(|member| member.live_count() == 6));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_dropped_join_cancels_only_the_names_that_no_other_call_has_kept() {
+    let network = TestNetwork::new(1);
+    let member = network.builder("a").start().await.unwrap();
+    network.set_records("kept", ["b"]);
+    network.set_records("dropped", ["c"]);
+    assert_eq!(member.join(["kept"]).await[0].1, Err(JoinFailure::NoResponse));
+    tokio::time::timeout(SECOND, member.join(["kept", "dropped"])).await.unwrap_err();
+    sleep(SECOND).await;
+    let kept = network.builder("b").start().await.unwrap();
+    let dropped = network.builder("c").start().await.unwrap();
+    sleep(60 * SECOND).await;
+    assert_eq!((kept.live_count(), dropped.live_count(), member.seeds().len()), (2, 1, 1));
+}
