@@ -35,7 +35,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     /// [isolation](Self::is_isolated).
     pub fn is_synchronized(&self) -> bool {
         match self.local.initial_sync {
-            InitialSync::NotStarted => !self.contacts.seeds.are_expected(),
+            InitialSync::NotStarted => !self.contacts.seeds.has_or_expects_seeds(),
             InitialSync::Pending { .. } => false,
             InitialSync::Complete => true,
         }

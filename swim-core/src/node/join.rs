@@ -23,7 +23,9 @@ impl<A: Address, S: Storage> Node<A, S> {
     }
 
     pub(super) fn send_join_requests(&mut self) {
-        while let Some((seed, seq)) = self.contacts.seeds.pop_request(self.now) {
+        while self.outbox.can_fit(1)
+            && let Some((seed, seq)) = self.contacts.seeds.pop_request(self.now)
+        {
             self.stats.joins_sent.inc();
             self.send_local_record(seed, Some(Message::Join(Join { seq })));
         }

@@ -190,7 +190,7 @@ impl<A: Address, S: Storage> Node<A, S> {
 
     /// Returns whether this node is alone and has no seeds.
     pub(super) fn is_alone_without_seeds(&self) -> bool {
-        self.is_alone() && !self.contacts.seeds.are_expected()
+        self.is_alone() && !self.contacts.seeds.has_or_expects_seeds()
     }
 
     /// Returns whether a packet may add another unknown member to the table. Only packets from

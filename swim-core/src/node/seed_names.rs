@@ -65,14 +65,15 @@ impl<A: Address, S: Storage> Node<A, S> {
     }
 
     /// Handles the result of a lookup: all addresses of `name`, including this node's own, in any
-    /// order. Pass `None` if the lookup failed, so that the previous addresses stay in use.
+    /// order. Pass `None` if the lookup failed or found nothing, to keep the previous addresses.
     ///
     /// The node ignores addresses that are not [allowed](Self::set_address_filter), and keeps a
     /// random sample of 256 if there are more. Poll for packets afterward.
     pub fn handle_lookup(&mut self, name: &str, addresses: Option<&[A]>, now: Instant) {
         self.advance_clock(now);
         let found = addresses.map(|addresses| self.allowed_seed_addresses(addresses));
-        let may_send = self.local.lifecycle == Lifecycle::Alive && !self.local.sleep.is_asleep();
+        let may_send = matches!(self.local.lifecycle, Lifecycle::Alive | Lifecycle::IdLost)
+            && !self.local.sleep.is_asleep();
         let (seeds, mut context) = self.seeds_with_context();
         seeds.handle_lookup(name, found, may_send, &mut context);
         self.send_join_requests();
@@ -86,7 +87,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     /// Counts the seeds, in time proportional to the number of members.
     ///
     /// Each address of a name is a seed, but several addresses of one member count once. A name
-    /// without addresses counts as one missing seed. So do [expected](Self::expect_seeds) seeds,
+    /// that has not resolved counts as one missing seed. So do [expected](Self::expect_seeds) ones,
     /// unless another seed is a member. [Discovered](crate::Discovery) addresses do not count.
     pub fn seed_count(&self) -> SeedCount {
         self.contacts.seeds.count(&self.table)

@@ -89,7 +89,7 @@ impl BootstrapTimer {
     }
 
     /// Returns whether most members of the previous run have been back for [`MAJORITY_DELAY`].
-    pub(crate) fn has_saved_majority(&mut self, members: &dyn Members, now: Instant) -> bool {
+    pub(crate) fn update_saved_majority(&mut self, members: &dyn Members, now: Instant) -> bool {
         let is_back = |id: &&NodeId| members.peer(**id).is_some_and(|peer| peer.is_live);
         let back = self.saved_members.iter().filter(is_back).count();
         // The node itself breaks a tie.

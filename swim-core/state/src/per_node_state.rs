@@ -297,7 +297,8 @@ impl State {
     ///
     /// - All seeds are among those members.
     /// - A majority of the seeds has been among those members for 20 s.
-    /// - So has a majority of the [saved members](Self::set_saved_members), counting this node.
+    /// - A majority of the [saved members](Self::set_saved_members), counting this node, has been
+    ///   among those members for 20 s.
     /// - The node has no seeds other than itself, and has been running for `seedless_delay`, which
     ///   is usually [`BOOTSTRAP_DELAY`](crate::BOOTSTRAP_DELAY).
     pub fn try_bootstrap(
@@ -319,7 +320,7 @@ impl State {
         } else {
             ClusterSyncStatus::None
         };
-        let has_recovered = self.bootstrap.has_saved_majority(members, now)
+        let has_recovered = self.bootstrap.update_saved_majority(members, now)
             && peers == ClusterSyncStatus::Unsynchronized
             && members.is_synchronized();
         let is_due = self.bootstrap.is_due(seeds, peers, seedless_delay, now) || has_recovered;

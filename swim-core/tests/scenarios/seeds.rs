@@ -206,3 +206,13 @@ fn in_a_full_list_a_name_replaces_only_one_that_has_admitted_the_node() {
     assert_eq!(driver.node.join_name("last", driver.now), Ok(()));
     assert_eq!(driver.node.join_status(NAME), None);
 }
+
+#[test]
+fn a_name_whose_silent_records_keep_changing_stays_unresponsive() {
+    let mut driver = Driver::new([]);
+    for second in 1..30 {
+        driver.resolver = Resolver::Finds(vec![second]);
+        driver.run(1);
+        assert!(second < 3 || driver.node.join_status(NAME) == Some(JoinStatus::NoResponse));
+    }
+}

@@ -66,6 +66,8 @@ pub(crate) struct SavedLocalState {
     pub grace_period: Duration,
     /// The address of the local node, or `None` in files written by earlier versions.
     pub address: Option<SocketAddr>,
+    /// Whether the KV store was synchronized in this run or an earlier one.
+    pub was_synchronized: bool,
 }
 
 impl SavedState {
@@ -103,6 +105,9 @@ impl SavedState {
             // Writing to a string never fails.
             let _ = writeln!(text, "address {address}");
         }
+        if self.local.was_synchronized {
+            text.push_str("synchronized true\n");
+        }
         let mut members: Vec<_> = self.members.iter().collect();
         members.sort_by_key(|member| member.id);
         members.dedup_by_key(|member| member.id);
@@ -134,6 +139,7 @@ impl SavedState {
             incarnation: Incarnation::new(parse_value(checked, "incarnation ")?),
             grace_period: Duration::from_micros(parse_value(checked, "grace_period_us ")?),
             address: parse_value(checked, "address ").ok(),
+            was_synchronized: parse_value(checked, "synchronized ").unwrap_or(false),
         };
         let members = checked.lines().filter_map(|line| {
             let left = || line.strip_prefix("left ").map(|left| parse_member_line(left, true));
@@ -274,6 +280,7 @@ mod tests {
             incarnation: Incarnation::new(17),
             grace_period: Duration::from_micros(2_500_001),
             address: Some(([10, 0, 0, 9], 7).into()),
+            was_synchronized: true,
         };
         let members = vec![
             member(0xab, "10.0.0.1:7", SavedMemberStatus::Alive { generation: 65_535 }),
@@ -297,7 +304,12 @@ mod tests {
         ));
         assert_eq!(SavedState::decode(text.as_bytes()), Ok(state()));
         let incarnation = Incarnation::new(u32::MAX);
-        let local = SavedLocalState { incarnation, grace_period: Duration::ZERO, address: None };
+        let local = SavedLocalState {
+            incarnation,
+            grace_period: Duration::ZERO,
+            address: None,
+            was_synchronized: false,
+        };
         let extremes = SavedState { local, members: Vec::new() };
         assert_eq!(SavedState::decode(extremes.encode().as_bytes()), Ok(extremes));
     }

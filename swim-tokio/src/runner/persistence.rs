@@ -104,6 +104,7 @@ impl DataDirWriter {
     ) -> Result<Self, BindError> {
         let now = shared.clock.now();
         let is_new = contents.is_none();
+        let was_synchronized = matches!(&contents, Some(Ok(saved)) if saved.local.was_synchronized);
         let (members, previous_address, ignored) = match contents {
             Some(Ok(SavedState { local, members })) => (members, local.address, None),
             Some(Err(error)) => (Vec::new(), None, Some(error)),
@@ -121,10 +122,10 @@ impl DataDirWriter {
                 return Err(BindError::DataDir { directory, source });
             }
         };
+        // Members that never had the values, or have lost them, must wait for those that do.
+        let was_synchronized = was_synchronized && ignored.is_none();
         #[cfg(feature = "state")]
-        if ignored.is_none()
-            && let Some(mut replica) = shared.view.lock_replica()
-        {
+        if was_synchronized && let Some(mut replica) = shared.view.lock_replica() {
             replica.modify(|it| it.set_saved_members(members.iter().map(|member| member.id)));
         }
         let mut writer = Self {
@@ -134,7 +135,7 @@ impl DataDirWriter {
             #[cfg(feature = "state")]
             kv_file,
             save_kv_at: None,
-            local: capture_local_state(node),
+            local: capture_local_state(node, was_synchronized),
             is_dirty: false,
             next_write_at: now,
             retry_delay: None,
@@ -250,7 +251,15 @@ impl DataDirWriter {
         if self.kv_file.needs_save(&self.shared) {
             return true;
         }
-        capture_local_state(node) != self.local
+        self.local_state(node) != self.local
+    }
+
+    fn local_state(&self, node: &Node) -> SavedLocalState {
+        let was_synchronized = self.local.was_synchronized;
+        #[cfg(feature = "state")]
+        let was_synchronized = was_synchronized
+            || self.shared.view.lock_replica().is_some_and(|it| it.is_synchronized());
+        capture_local_state(node, was_synchronized)
     }
 
     /// Starts writing the state of `node` in the background. Returns the number of members saved.
@@ -258,7 +267,7 @@ impl DataDirWriter {
         let members: Vec<_> =
             self.former_members.members_to_save(node).take(MAX_SAVED_MEMBERS).collect();
         let count = members.len();
-        (self.local, self.is_dirty) = (capture_local_state(node), false);
+        (self.local, self.is_dirty) = (self.local_state(node), false);
         let state = SavedState { local: self.local, members };
         let (path, has_written) = (self.path.clone(), self.has_written);
         #[cfg(feature = "state")]
@@ -316,10 +325,11 @@ impl DataDirWriter {
     }
 }
 
-fn capture_local_state(node: &Node) -> SavedLocalState {
+fn capture_local_state(node: &Node, was_synchronized: bool) -> SavedLocalState {
     SavedLocalState {
         incarnation: node.incarnation(),
         grace_period: node.grace_period(),
         address: Some(node.address()),
+        was_synchronized,
     }
 }

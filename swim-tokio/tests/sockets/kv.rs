@@ -344,3 +344,33 @@ async fn saved_values_with_another_label_do_not_enter_a_new_cluster() {
     stop(a).await;
     fs::remove_dir_all(directory).unwrap();
 }
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn saved_members_recover_without_their_seed_only_if_they_were_synchronized() {
+    let silent = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
+    let mut restarted = Vec::new();
+    for was_synchronized in [false, true] {
+        let directory = directory(&format!("recovery-{was_synchronized}"));
+        for is_first_run in [true, false] {
+            let [a, b] = [saving("a", &directory).await, saving("b", &directory).await];
+            for (peer, other) in [(&a, &b), (&b, &a)] {
+                peer.swim.join_in_background([silent.local_addr().unwrap(), other.addr()]).await;
+            }
+            eventually("they meet", || a.swim.live_count() == 2).await;
+            if !is_first_run {
+                restarted.push([a, b]);
+                break;
+            }
+            if was_synchronized {
+                a.swim.bootstrap().await.unwrap();
+            }
+            stop(a).await;
+            stop(b).await;
+        }
+    }
+    tokio::time::sleep(Duration::from_secs(22)).await;
+    eventually("they recover", || restarted[1].iter().all(|it| it.swim.kv().is_synchronized()))
+        .await;
+    assert!(restarted[0].iter().all(|it| !it.swim.kv().is_synchronized()));
+}

@@ -33,8 +33,8 @@ const ENV_PREFIX: &str = "SWIM_";
 #[derive(clap::Args)]
 pub struct ConfigurationArgs {
     /// Read settings from this TOML file. Its keys are the long option names, as in
-    /// `join = ["db-1", "db-2"]`. Environment variables, such as SWIM_JOIN=db-1,db-2 for --join,
-    /// override the file. Command-line options override both.
+    /// `join = ["db-1", "db-2", "db-3"]`. Environment variables, such as SWIM_JOIN=db-1,db-2,db-3
+    /// for --join, override the file. Command-line options override both.
     #[arg(long, value_name = "FILE", display_order = 95)]
     config: Option<PathBuf>,
 

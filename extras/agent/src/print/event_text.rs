@@ -304,7 +304,7 @@ fn format_local_agent_event(event: &AgentEvent) -> String {
         AgentEvent::ReloadError { reason } => {
             format!("! reload failed; keeping the previous setting: {reason}")
         }
-        AgentEvent::Ready => "* ready".to_owned(),
+        AgentEvent::Ready => "= ready".to_owned(),
         AgentEvent::NotReady { reason } => format!("! not ready: {reason}"),
         AgentEvent::DataError { reason } => format!("! data directory: {reason}"),
         AgentEvent::TraceStopped { reason } => {

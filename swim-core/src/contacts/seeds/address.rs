@@ -7,7 +7,7 @@ use crate::time::{Duration, Instant};
 use crate::wire::RejectReason;
 
 /// How long an address may be silent before it counts as unresponsive.
-const RESPONSE_TIMEOUT: Duration = Duration::from_millis(1_500);
+pub(super) const RESPONSE_TIMEOUT: Duration = Duration::from_millis(1_500);
 
 /// How long requests go to a silent address before each [`QUIET_PERIOD`].
 const ACTIVE_PERIOD: Duration = Duration::from_secs(300);
@@ -25,7 +25,7 @@ pub(crate) struct SeedAddress<A> {
     uses_new_port: bool,
     response: Option<JoinResponse>,
     /// When the oldest unanswered request was sent, or [`Instant::MAX`] if there is none.
-    silent_since: Instant,
+    pub(super) silent_since: Instant,
 }
 
 /// The purpose of a join request. Both kinds are the same on the wire.

@@ -78,7 +78,7 @@ impl<A: Address, B: Limits> Seeds<A, B> {
     }
 
     /// Returns whether the node has seeds, or the application will add some.
-    pub(crate) fn are_expected(&self) -> bool {
+    pub(crate) fn has_or_expects_seeds(&self) -> bool {
         self.are_expected || self.iter().next().is_some()
     }
 
@@ -116,7 +116,9 @@ impl<A: Address, B: Limits> Seeds<A, B> {
         context: &mut SeedContext<'_, A, S>,
     ) -> bool {
         let due = self.iter_mut().find(|seed| seed.schedule.deadline() <= context.now);
-        due.map(|seed| seed.handle_timeout(context)).is_some()
+        let Some(seed) = due else { return false };
+        seed.handle_timeout(context);
+        true
     }
 
     /// Returns the address and sequence number of the next join request to send.
@@ -322,7 +324,7 @@ impl<A: Address> Seed<A> {
         self.addresses_mut().iter_mut().for_each(SeedAddress::restart);
         #[cfg(feature = "alloc")]
         if let Target::Name(name) = &mut self.target {
-            name.expire_lookup();
+            name.restart();
         }
     }
 

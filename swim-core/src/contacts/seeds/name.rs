@@ -14,6 +14,7 @@ use crate::storage::{Limits, Storage};
 use crate::time::Instant;
 use crate::wire::RejectReason;
 
+use super::address::RESPONSE_TIMEOUT;
 use super::schedule::{CLUSTER_RETRY_INTERVAL, SeedState};
 use super::{JoinResponse, Seed, SeedAddress, SeedContext, Seeds, Target};
 
@@ -29,7 +30,7 @@ const MAX_ADDRESSES_PER_NAME: usize = 256;
 const MAX_REQUESTS_PER_ATTEMPT: usize = 8;
 
 /// For how many of the fastest retries the result of a lookup is used. This limits a whole cluster
-/// to seven lookups per second for a seed that it has lost.
+/// to seven lookups per second for a seed that stays down.
 const RETRIES_PER_LOOKUP: u32 = 3;
 
 /// How far joining through a name has come. See [`Node::join_status`](crate::Node::join_status).
@@ -38,9 +39,9 @@ const RETRIES_PER_LOOKUP: u32 = 3;
 pub enum JoinStatus {
     /// This member has admitted the node, and has not died or left since.
     Admitted(NodeId),
-    /// The name has no address yet, or its addresses have not had time to respond.
+    /// The name has no address other than this node's, or none has had time to respond.
     Pending,
-    /// No address has responded for 1.5 s.
+    /// A request has been unanswered for 1.5 s, and no address has responded.
     NoResponse,
     /// A load balancer has routed a request back to this node.
     Hairpin,
@@ -71,6 +72,10 @@ pub(super) struct SeedName<A> {
     /// In ascending order, and without the local address.
     pub addresses: Vec<SeedAddress<A>>,
     includes_self: bool,
+    /// Whether a lookup has succeeded, even if none of its addresses could be used.
+    is_resolved: bool,
+    /// When the oldest unanswered request went to an address that the name no longer has.
+    dropped_silent_since: Instant,
     /// The index of the address that is next in the round-robin order.
     cursor: usize,
     last_lookup_at: Option<Instant>,
@@ -87,22 +92,26 @@ impl<A: Address, B: Limits> Seeds<A, B> {
             let Some(index) = self.names.iter().position(Seed::is_evictable) else { return false };
             self.names.remove(index);
         }
-        let name = SeedName {
+        let target = SeedName {
             name: name.into(),
             addresses: Vec::new(),
             includes_self: false,
+            is_resolved: false,
+            dropped_silent_since: Instant::MAX,
             cursor: rng.next_u32() as usize,
             last_lookup_at: None,
             is_lookup_due: false,
             is_attempt_deferred: false,
         };
-        self.names.push(Seed::new(Target::Name(Box::new(name)), now));
+        self.names.push(Seed::new(Target::Name(Box::new(target)), now));
         true
     }
 
     /// Returns `false` if `name` was not a seed.
     pub(crate) fn remove_name(&mut self, name: &str) -> bool {
-        self.names.extract_if(.., |seed| seed.has_name(name)).count() > 0
+        let before = self.names.len();
+        self.names.retain(|seed| !seed.has_name(name));
+        self.names.len() < before
     }
 
     pub(crate) fn find_by_name(&self, name: &str) -> Option<&Seed<A>> {
@@ -111,10 +120,14 @@ impl<A: Address, B: Limits> Seeds<A, B> {
 
     /// Returns the next name for the driver to resolve.
     pub(crate) fn pop_lookup(&mut self) -> Option<String> {
-        self.names.iter_mut().find_map(|seed| match &mut seed.target {
-            Target::Name(name) => mem::take(&mut name.is_lookup_due).then(|| name.name.clone()),
-            Target::Address(_) => None,
-        })
+        for seed in &mut self.names {
+            if let Target::Name(target) = &mut seed.target
+                && mem::take(&mut target.is_lookup_due)
+            {
+                return Some(target.name.clone());
+            }
+        }
+        None
     }
 
     /// Stores the addresses that a lookup has found, unless it failed. If `may_send` is set, starts
@@ -127,11 +140,11 @@ impl<A: Address, B: Limits> Seeds<A, B> {
         context: &mut SeedContext<'_, A, S>,
     ) {
         let Some(seed) = self.names.iter_mut().find(|seed| seed.has_name(name)) else { return };
-        let Target::Name(name) = &mut seed.target else { return };
+        let Target::Name(target) = &mut seed.target else { return };
         if let Some(found) = found {
-            name.replace_addresses(found, context.table.local_address());
+            target.replace_addresses(found, context.table.local_address());
         }
-        if mem::take(&mut name.is_attempt_deferred) && may_send {
+        if mem::take(&mut target.is_attempt_deferred) && may_send {
             seed.start_attempt(context);
         }
     }
@@ -142,17 +155,17 @@ impl<A: Address, B: Limits> Seeds<A, B> {
         let mut count = SeedCount { includes_self: self.includes_self, ..SeedCount::default() };
         let mut missing = BTreeSet::new();
         for seed in self.configured() {
-            let includes_self = matches!(&seed.target, Target::Name(name) if name.includes_self);
-            count.includes_self |= includes_self;
-            let addresses = || seed.addresses().iter().map(|it| it.address);
+            if let Target::Name(name) = &seed.target {
+                count.includes_self |= name.includes_self;
+                count.missing = count.missing.saturating_add((!name.is_resolved).into());
+            }
+            let addresses = seed.addresses().iter().map(|it| it.address);
             // Count only one family, because a name can list each member with IPv4 and with IPv6.
-            let joined = addresses().find(|it| members.contains_key(it));
-            let family = joined.or_else(|| addresses().next()).map(|it| it.family());
+            let joined = addresses.clone().find(|it| members.contains_key(it));
+            let family = joined.or(addresses.clone().next()).map(|it| it.family());
             missing.extend(
-                addresses().filter(|it| Some(it.family()) == family && !members.contains_key(it)),
+                addresses.filter(|it| Some(it.family()) == family && !members.contains_key(it)),
             );
-            let is_unresolved = family.is_none() && !includes_self;
-            count.missing = count.missing.saturating_add(is_unresolved.into());
         }
         count.joined = members.values().collect::<BTreeSet<_>>().len();
         let awaits_seed = self.are_expected && count.joined == 0 && !count.includes_self;
@@ -191,20 +204,29 @@ impl<A: Address> Seed<A> {
         if let SeedState::Admitted(by) = self.schedule.state() {
             return JoinStatus::Admitted(by);
         }
-        let addresses = || self.addresses().iter();
-        let is_awaiting_others = addresses().any(SeedAddress::is_awaiting_response);
-        let failure = addresses().find_map(|it| match it.response()? {
-            JoinResponse::Rejected(reason) => {
-                Some(JoinStatus::Rejected { reason, is_awaiting_others })
+        let mut status = match &self.target {
+            Target::Name(name)
+                if now.duration_since(name.dropped_silent_since) >= RESPONSE_TIMEOUT =>
+            {
+                JoinStatus::NoResponse
             }
-            JoinResponse::Hairpin => Some(JoinStatus::Hairpin),
-            JoinResponse::Admitted { .. } => None,
-        });
-        match failure {
-            Some(failure) => failure,
-            None if addresses().any(|it| it.is_unresponsive(now)) => JoinStatus::NoResponse,
-            None => JoinStatus::Pending,
+            _ if self.addresses().iter().any(|it| it.is_unresponsive(now)) => {
+                JoinStatus::NoResponse
+            }
+            _ => JoinStatus::Pending,
+        };
+        for response in self.addresses().iter().filter_map(SeedAddress::response) {
+            match response {
+                JoinResponse::Rejected(reason) => {
+                    let is_awaiting_others =
+                        self.addresses().iter().any(SeedAddress::is_awaiting_response);
+                    return JoinStatus::Rejected { reason, is_awaiting_others };
+                }
+                JoinResponse::Hairpin => status = JoinStatus::Hairpin,
+                JoinResponse::Admitted { .. } => {}
+            }
         }
+        status
     }
 
     fn has_name(&self, name: &str) -> bool {
@@ -228,9 +250,10 @@ impl<A: Address> SeedName<A> {
         !mem::replace(&mut self.is_attempt_deferred, true)
     }
 
-    /// Makes the next attempt resolve the name again.
-    pub(super) const fn expire_lookup(&mut self) {
+    /// Forgets earlier requests, and makes the next attempt resolve the name again.
+    pub(super) const fn restart(&mut self) {
         self.last_lookup_at = None;
+        self.dropped_silent_since = Instant::MAX;
     }
 
     /// Reduces the addresses that are due to this member's share, in round-robin order.
@@ -252,16 +275,21 @@ impl<A: Address> SeedName<A> {
 
     /// Replaces the addresses. Those that the name already had keep their state.
     fn replace_addresses(&mut self, mut found: Vec<SeedAddress<A>>, local: A) {
-        self.includes_self = found.extract_if(.., |it| it.address == local).count() > 0;
+        self.is_resolved = true;
+        self.includes_self = found.iter().any(|it| it.address == local);
+        found.retain(|it| it.address != local);
         // The sequence numbers are random, so this takes a random sample.
         found.sort_by_key(|it| it.seq);
         found.truncate(MAX_ADDRESSES_PER_NAME);
         found.sort_by_key(|it| it.address);
         found.dedup_by_key(|it| it.address);
-        for new in &mut found {
-            let index = self.addresses.binary_search_by_key(&new.address, |it| it.address);
-            if let Some(known) = index.ok().and_then(|index| self.addresses.get(index)) {
-                *new = *known;
+        for known in &self.addresses {
+            let index = found.binary_search_by_key(&known.address, |it| it.address);
+            match index.ok().and_then(|index| found.get_mut(index)) {
+                Some(kept) => *kept = *known,
+                None => {
+                    self.dropped_silent_since = self.dropped_silent_since.min(known.silent_since)
+                }
             }
         }
         found.shrink_to_fit();
@@ -276,7 +304,7 @@ impl<A: Address> SeedName<A> {
         let members = u32::try_from(context.table.live_count()).unwrap_or(u32::MAX);
         let min_retry = context.config.min_join_retry;
         let retry = match state {
-            SeedState::New if self.addresses.is_empty() => return false,
+            SeedState::New if self.addresses.is_empty() && members == 1 => return false,
             SeedState::New | SeedState::Lost(_) => {
                 min_retry.max(CLUSTER_RETRY_INTERVAL.saturating_mul(members))
             }

@@ -23,6 +23,8 @@ pub(super) const CLUSTER_RETRY_INTERVAL: Duration = RECONNECT_INTERVAL_PER_MEMBE
 /// The mean time between two revisits of a seed by a whole cluster.
 const CLUSTER_REVISIT_INTERVAL: Duration = Duration::from_millis(2_500);
 
+const NO_CLUSTER_LIMIT: Duration = Duration::ZERO;
+
 /// How far joining through a seed has come.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum SeedState {
@@ -120,14 +122,14 @@ impl Schedule {
         let early_revisit = backoff(self.timeouts, config);
         let interval = match self.state {
             // The application is waiting for the result, and may be the only one with this seed.
-            SeedState::New if self.timeouts < FAST_RETRIES => return (retry, Duration::ZERO),
+            SeedState::New if self.timeouts < FAST_RETRIES => return (retry, NO_CLUSTER_LIMIT),
             SeedState::New => retry,
             SeedState::Lost(_) if context.table.live_count() == 1 => {
                 retry.min(config.lost_seed_retry)
             }
             // With a partial view, the node cannot tell how many members share the work.
             SeedState::Lost(_) if context.has_partial_view => config.reconnect_interval,
-            SeedState::Lost(_) => config.lost_seed_retry.min(config.reconnect_interval),
+            SeedState::Lost(_) => config.lost_seed_retry,
             // The member is not in the table, so its death would go unnoticed.
             SeedState::Admitted(_) if !is_member_live => config.reconnect_interval,
             // Groups that start at the same time are the most likely to have missed each other.

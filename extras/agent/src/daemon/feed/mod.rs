@@ -180,6 +180,11 @@ impl EventFeed {
         self.readiness.initial_sync.synchronized.wait().await;
     }
 
+    /// Returns `true` if [`Self::wait_synchronized`] would return immediately.
+    pub fn is_synchronized(&self) -> bool {
+        self.readiness.initial_sync.synchronized.initialized()
+    }
+
     /// Waits until the service catalog can be served: either the agent is
     /// [synchronized](Self::wait_synchronized), or there appear to be no other members. Cancel
     /// safe.
@@ -204,8 +209,7 @@ impl EventFeed {
 
     /// Returns `true` if [`wait_kv_ready`](Self::wait_kv_ready) would return immediately.
     pub fn is_kv_ready(&self) -> bool {
-        self.readiness.initial_sync.synchronized.initialized()
-            || (self.is_catalog_ready() && self.swim.kv().has_saved_values())
+        self.is_synchronized() || (self.is_catalog_ready() && self.swim.kv().has_saved_values())
     }
 
     /// Checks that the KV store is ready, waiting briefly for [`Self::wait_kv_ready`]

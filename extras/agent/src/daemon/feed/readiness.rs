@@ -77,10 +77,17 @@ impl Readiness {
         if !swim.entries().awaits_bootstrap() {
             return Err("the agent is still synchronizing with other members".to_owned());
         }
-        let reason = self
-            .isolation_cause(swim)
-            .unwrap_or_else(|| "no live member is synchronized".to_owned());
-        Err(format!("{reason}. Start the other seeds, or run `swim bootstrap` if none will start"))
+        if let Some(reason) = self.isolation_cause(swim) {
+            return Err(format!("{reason}. Start one, or run `swim bootstrap` if none will start"));
+        }
+        if swim.live_count() == 1 && !self.has_met_others.load(Ordering::Relaxed) {
+            return Err(
+                "the agent is waiting briefly for an existing cluster to find it".to_owned()
+            );
+        }
+        Err("no live member is synchronized. A majority of the seeds, or of the saved members, \
+             bootstraps after 20 s. If there will be none, run `swim bootstrap`"
+            .to_owned())
     }
 
     /// Explains why the agent has no contact with other members, if its keys or seeds show why.

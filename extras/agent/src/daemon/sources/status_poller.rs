@@ -62,7 +62,10 @@ impl StatusPoller {
             if let Some(event) = self.pending.pop_front() {
                 return event;
             }
-            self.poll_timer.tick().await;
+            tokio::select! {
+                _ = self.poll_timer.tick() => {}
+                () = self.feed.wait_synchronized(), if !self.feed.is_synchronized() => {}
+            }
             reap_orphans();
             if let Ok(stats) = self.swim.diagnostics().stats().await {
                 self.detect_changes(&stats);
@@ -111,9 +114,8 @@ impl StatusPoller {
 
     fn detect_readiness_change(&mut self) {
         let readiness = self.feed.readiness.check(&self.swim);
-        if self.was_ready == Some(readiness.is_ok())
-            || (readiness.is_err() && self.feed.is_starting())
-        {
+        let is_starting = self.was_ready.is_none() && self.feed.is_starting();
+        if self.was_ready == Some(readiness.is_ok()) || (readiness.is_err() && is_starting) {
             return;
         }
         self.was_ready = Some(readiness.is_ok());
