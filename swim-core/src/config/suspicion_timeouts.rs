@@ -5,14 +5,12 @@
 
 use crate::time::Duration;
 
+use super::ValidatedConfig;
+
 /// The number of verification pings sent to a suspect before it is declared dead (R8). At 30%
 /// packet loss in each direction, ten pings to a live member all fail once in a thousand cases,
 /// whereas six would all fail once in sixty.
 pub(crate) const VERIFICATION_PINGS: u8 = 10;
-/// Minimum time between two verification pings.
-const MIN_VERIFICATION_SPACING: Duration = Duration::from_millis(20);
-/// Minimum suspicion timeout for a paused process whose host still responds (R14).
-const MIN_PAUSED_TIMEOUT: Duration = Duration::from_secs(10);
 /// The suspicion timeout for 0, 1, 2 and 3 confirmations, in sixteenths of the minimum timeout.
 /// This is Lifeguard's formula in integer form, with `max = 4 × min` and `K = 3`.
 const TIMEOUT_SIXTEENTHS: [u32; 4] = [64, 40, 26, 16];
@@ -46,27 +44,27 @@ impl SuspicionTimeouts {
     }
 
     /// Returns the suspicion timeout for a paused process whose host still responds (R14).
-    pub fn paused_process_timeout(&self) -> Duration {
-        self.min_timeout.max(MIN_PAUSED_TIMEOUT)
+    pub fn paused_process_timeout(&self, config: &ValidatedConfig) -> Duration {
+        self.min_timeout.max(config.paused_process_timeout)
     }
 
     /// Returns how long a member whose process is paused must remain a suspect before gossip that
     /// declares it dead is accepted. Members that are unaware of the pause declare the process dead
     /// too early, so their reports must wait.
-    pub fn min_suspicion_time_if_paused(&self) -> Duration {
-        self.paused_process_timeout().div_by(3).saturating_mul(2)
+    pub fn min_suspicion_time_if_paused(&self, config: &ValidatedConfig) -> Duration {
+        self.paused_process_timeout(config).div_by(3).saturating_mul(2)
     }
 
     /// Returns the time between two verification pings.
-    pub fn verification_ping_interval(&self) -> Duration {
-        self.sum_of_ping_intervals(1)
+    pub fn verification_ping_interval(&self, config: &ValidatedConfig) -> Duration {
+        self.sum_of_ping_intervals(1, config)
     }
 
     /// Returns the time from the first verification ping until the suspect is declared dead,
     /// including the wait for an ack to the last ping.
-    pub fn verification_duration(&self) -> Duration {
+    pub fn verification_duration(&self, config: &ValidatedConfig) -> Duration {
         let intervals = u32::from(VERIFICATION_PINGS).saturating_sub(1);
-        self.sum_of_ping_intervals(intervals).saturating_add(self.ack_timeout)
+        self.sum_of_ping_intervals(intervals, config).saturating_add(self.ack_timeout)
     }
 
     /// Returns the total length of `intervals` gaps between verification pings.
@@ -74,12 +72,12 @@ impl SuspicionTimeouts {
     /// The verification pings are spread over only half of the minimum timeout, because the other
     /// half may have elapsed before the suspicion began (R13). Consecutive pings are never more
     /// than one ack timeout apart.
-    fn sum_of_ping_intervals(&self, intervals: u32) -> Duration {
+    fn sum_of_ping_intervals(&self, intervals: u32, config: &ValidatedConfig) -> Duration {
         let twice_left = self.min_timeout.saturating_sub(self.ack_timeout.saturating_mul(2));
         let even = twice_left
             .saturating_mul(intervals)
             .div_by(u32::from(VERIFICATION_PINGS).saturating_mul(2));
-        let [min_spacing, max_spacing] = [MIN_VERIFICATION_SPACING, self.ack_timeout];
+        let [min_spacing, max_spacing] = [config.scaled.min_verification_spacing, self.ack_timeout];
         even.min(max_spacing.saturating_mul(intervals)).max(min_spacing.saturating_mul(intervals))
     }
 }
@@ -112,16 +110,22 @@ mod tests {
 
     #[test]
     fn the_verification_pings_and_the_last_ack_fit_in_the_minimum_timeout() {
+        let config = &crate::Config::lan().validate().unwrap();
         for (tolerance, ack) in [(500, 200), (1_500, 200), (2_500, 200), (1_500, 900), (30, 200)] {
             let minimum = minimum(tolerance, ack);
-            let spacing = minimum.verification_ping_interval();
-            assert!(spacing >= MIN_VERIFICATION_SPACING && spacing <= minimum.ack_timeout);
+            let spacing = minimum.verification_ping_interval(config);
+            assert!(
+                spacing >= config.scaled.min_verification_spacing && spacing <= minimum.ack_timeout
+            );
             assert_eq!(
-                minimum.verification_duration(),
+                minimum.verification_duration(config),
                 spacing.saturating_mul(9).saturating_add(minimum.ack_timeout)
             );
             if tolerance >= 500 {
-                assert!(minimum.verification_duration() <= minimum.min_timeout, "{minimum:?}");
+                assert!(
+                    minimum.verification_duration(config) <= minimum.min_timeout,
+                    "{minimum:?}"
+                );
             }
         }
     }

@@ -12,6 +12,8 @@ use super::Config;
 ///
 /// | | `lan` | `lan_fast` | `wan` | `local` | `radio` |
 /// |---|---|---|---|---|---|
+/// | `preset_probe_interval` | 1s | 500ms | 1s | 1s | 10s |
+/// | `preset_pause_tolerance` | 2.5s | 1s | 3s | 2.5s | 30s |
 /// | `min_probe_timeout` | 200ms | 200ms | 200ms | 200ms | 2s |
 /// | `max_grace_period` | 15s | 15s | 30s | 15s | 120s |
 /// | `indirect_probes` | 3 | 3 | 3 | 1 | 2 |
@@ -33,6 +35,10 @@ pub struct Tuning(pub(super) TuningValues);
 /// The individual parameters in a [`Tuning`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TuningValues {
+    /// The `probe_interval` for which the timeouts of the failure detector were chosen.
+    pub preset_probe_interval: Duration,
+    /// The `pause_tolerance` for which they were chosen.
+    pub preset_pause_tolerance: Duration,
     /// The minimum ack timeout once RTTs have been measured, unless `probe_timeout` is shorter.
     /// Range: 1 ms to 1 h. A lower value does not detect crashes sooner, and sends several times as
     /// many packets when members are slow.

@@ -3,6 +3,7 @@
 
 use crate::time::Duration;
 
+use super::scaled_times::ScaledTimes;
 use super::{Config, Label, MAX_TRANSMITS, Tuning, TuningValues};
 
 /// The initial value and the bounds of an adaptive timeout.
@@ -14,6 +15,8 @@ pub struct AdaptiveTimeoutBounds {
     pub min: Duration,
     /// The upper bound of the timeout.
     pub max: Duration,
+    /// How much longer than the RTT the timeout is at least.
+    pub min_jitter: Duration,
 }
 
 impl AdaptiveTimeoutBounds {
@@ -55,6 +58,7 @@ macro_rules! define_validated_config {
             $(pub(crate) $other: $kind,)*
             $(pub(crate) $tuned_duration: Duration,)*
             $(pub(crate) $tuned_other: $tuned_kind,)*
+            pub(crate) scaled: ScaledTimes,
         }
 
         impl ValidatedConfig {
@@ -65,6 +69,7 @@ macro_rules! define_validated_config {
                     $($other: config.$other,)*
                     $($tuned_duration: Duration::from_std(config.tuning.0.$tuned_duration),)*
                     $($tuned_other: config.tuning.0.$tuned_other,)*
+                    scaled: ScaledTimes::new(config),
                 }
             }
 
@@ -86,13 +91,14 @@ macro_rules! define_validated_config {
 define_validated_config! {
     durations:
         pause_tolerance probe_interval probe_timeout gossip_interval reconnect_interval
-        tombstone_timeout isolation_timeout;
+        tombstone_timeout isolation_timeout paused_process_timeout;
     others:
         label: Label, host_pings: bool, distrust_icmp: bool, gossip_nodes: u8,
         key_hints_to_unknown_nodes: bool, max_datagram_len: u16;
     tuned durations:
         min_probe_timeout max_grace_period gossip_to_dead_time min_sync_delay max_sync_delay
-        sync_timeout min_join_retry max_join_retry lost_seed_retry leave_timeout sleep_margin;
+        sync_timeout min_join_retry max_join_retry lost_seed_retry leave_timeout sleep_margin
+        preset_probe_interval preset_pause_tolerance;
     tuned others:
         indirect_probes: u8, anti_entropy: bool, max_pages_per_second: u16,
         max_new_members_per_second: u16;
@@ -147,14 +153,10 @@ impl ValidatedConfig {
     pub(crate) fn ack_timeout_range(&self) -> AdaptiveTimeoutBounds {
         AdaptiveTimeoutBounds {
             initial: self.probe_timeout,
-            min: self.min_ack_timeout(),
+            min: self.scaled.min_ack_timeout,
             max: self.max_ack_timeout(),
+            min_jitter: self.scaled.min_jitter,
         }
-    }
-
-    /// Returns the minimum ack timeout, which applies once RTTs have been measured.
-    pub(crate) fn min_ack_timeout(&self) -> Duration {
-        self.min_probe_timeout.min(self.probe_timeout)
     }
 
     fn max_ack_timeout(&self) -> Duration {
@@ -175,6 +177,7 @@ impl ValidatedConfig {
             initial,
             min: self.sync_timeout,
             max: self.max_ack_timeout().max(initial),
+            min_jitter: Duration::ZERO,
         }
     }
 

@@ -8,6 +8,7 @@
 
 use crate::address::Address;
 use crate::config::AdaptiveTimeoutBounds;
+use crate::config::scaled_times::MAX_JITTER;
 use crate::members::MemberRecord;
 use crate::rtt::Rtt;
 use crate::storage::{EmbeddedLimits, Limits, List, MAX_SUBNETS};
@@ -18,9 +19,7 @@ const MAX_SAMPLES: usize = 16;
 /// The ack timeout as a multiple of the median RTT. SWIM section 3.1 requires the same factor for
 /// the protocol period.
 pub const TIMEOUT_RTT_MULTIPLIER: u32 = 3;
-/// The jitter allowance: an ack may take this much longer than the path RTT, plus the path RTT
-/// divided by [`JITTER_DIVISOR`].
-const MIN_JITTER: Duration = Duration::from_millis(100);
+/// An ack may take longer than the path RTT by this fraction of it, plus the jitter allowance.
 const JITTER_DIVISOR: u32 = 8;
 
 /// How long to wait for an ack from a member.
@@ -46,8 +45,8 @@ impl AckTimeout {
         let slowness = local_delay.saturating_mul(TIMEOUT_RTT_MULTIPLIER);
         Self {
             path_rtt,
-            min_timeout: range.clamp(typical.saturating_add(MIN_JITTER)),
-            timeout: range.clamp(typical.saturating_add(slowness.max(MIN_JITTER))),
+            min_timeout: range.clamp(typical.saturating_add(range.min_jitter)),
+            timeout: range.clamp(typical.saturating_add(slowness.max(range.min_jitter))),
         }
     }
 }
@@ -116,13 +115,16 @@ impl<B: Limits> RttEstimator<B> {
         path_rtt: Option<Duration>,
         range: AdaptiveTimeoutBounds,
     ) -> AckTimeout {
+        // Fast settings must not undercut the jitter that this node has recently seen.
+        let measured = self.local_delays.max().saturating_mul(2).min(MAX_JITTER);
+        let range = AdaptiveTimeoutBounds { min_jitter: range.min_jitter.max(measured), ..range };
         if let Some(path_rtt) = path_rtt {
             return AckTimeout::from_rtt(path_rtt, self.local_delays.median(), range);
         }
         let typical =
             self.median.map(|median| median.duration().saturating_add(self.local_delays.median()));
         let timeout = typical.map_or(range.initial, |typical| {
-            range.clamp(typical.saturating_mul(TIMEOUT_RTT_MULTIPLIER))
+            range.clamp(typical.saturating_mul(TIMEOUT_RTT_MULTIPLIER).max(measured))
         });
         AckTimeout { path_rtt: Duration::ZERO, min_timeout: range.min, timeout }
     }
@@ -141,10 +143,12 @@ struct DelaySamples {
     next: u8,
     /// The cached median of the samples.
     median: u32,
+    /// The cached maximum of the samples.
+    max: u32,
 }
 
 impl DelaySamples {
-    const EMPTY: Self = Self { list: [0; MAX_SAMPLES], next: 0, median: 0 };
+    const EMPTY: Self = Self { list: [0; MAX_SAMPLES], next: 0, median: 0, max: 0 };
 
     fn add(&mut self, sample: Duration) {
         if let Some(oldest) = self.list.get_mut(usize::from(self.next)) {
@@ -153,6 +157,11 @@ impl DelaySamples {
         let next = self.next.saturating_add(1);
         self.next = if usize::from(next) < MAX_SAMPLES { next } else { 0 };
         self.median = median(self.list.iter().copied()).unwrap_or(0);
+        self.max = self.list.iter().copied().fold(0, u32::max);
+    }
+
+    fn max(&self) -> Duration {
+        Duration::from_micros(self.max.into())
     }
 
     /// Returns the median, which is zero until half of the buffer has been filled.
@@ -167,6 +176,7 @@ mod tests {
     use crate::storage::{EmbeddedLimits, ServerLimits};
 
     const RANGE: AdaptiveTimeoutBounds = AdaptiveTimeoutBounds {
+        min_jitter: MAX_JITTER,
         initial: Duration::from_millis(500),
         min: Duration::from_millis(200),
         max: Duration::from_secs(3),

@@ -9,9 +9,6 @@
 use crate::member::GracePeriod;
 use crate::time::{Duration, Instant};
 
-/// A timer that fires more than this late indicates a stall rather than a busy scheduler.
-pub(crate) const MIN_STALL: Duration = Duration::from_millis(250);
-
 /// Time after a stall within which the process is assumed to have read all the packets that queued
 /// up.
 const BACKLOG_DRAIN_TIME: Duration = Duration::from_secs(1);

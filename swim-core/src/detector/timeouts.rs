@@ -105,7 +105,7 @@ impl<A: Address, B: Limits> FailureDetector<A, B> {
     /// Returns the minimum delay in milliseconds before a relay sends a nack (Lifeguard, section
     /// IV-A). Poor local health extends the delay.
     pub(crate) fn nack_after_ms(&self, config: &ValidatedConfig) -> u32 {
-        let timeout = self.health.scale_timeout(config.min_ack_timeout());
+        let timeout = self.health.scale_timeout(config.scaled.min_ack_timeout);
         u32::try_from(timeout.as_millis()).unwrap_or(u32::MAX)
     }
 
@@ -128,7 +128,7 @@ impl<A: Address, B: Limits> FailureDetector<A, B> {
     ) -> Duration {
         let per_stage = if failure.nacks < failure.relays_requested { 2 } else { 1 };
         let timeouts = u32::from(STAGES).saturating_mul(per_stage);
-        let usual = config.min_ack_timeout().saturating_mul(timeouts);
+        let usual = config.scaled.min_ack_timeout.saturating_mul(timeouts);
         failure
             .silence
             .saturating_sub(usual)
@@ -143,7 +143,7 @@ impl<A: Address, B: Limits> FailureDetector<A, B> {
         config: &ValidatedConfig,
     ) -> Instant {
         let end = suspect.since.saturating_add(self.suspicion_timeout(suspect, table, config));
-        end.saturating_sub(self.suspicion_timeouts(&suspect, config).verification_duration())
+        end.saturating_sub(self.suspicion_timeouts(&suspect, config).verification_duration(config))
     }
 
     /// Returns the suspicion timeout, which shrinks as more accusers confirm the suspicion
@@ -168,7 +168,7 @@ impl<A: Address, B: Limits> FailureDetector<A, B> {
         let confirmations = if extended { 0 } else { others.saturating_add(impossible) };
         let minimum = self.suspicion_timeouts(&suspect, config);
         let timeout = match has_paused {
-            true => minimum.timeout(confirmations).max(minimum.paused_process_timeout()),
+            true => minimum.timeout(confirmations).max(minimum.paused_process_timeout(config)),
             false => minimum.timeout(confirmations),
         };
         let timeout = timeout.max(granted_grace_period(&suspect, config));

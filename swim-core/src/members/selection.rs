@@ -175,6 +175,14 @@ impl<A: Address, S: Storage> MemberTable<A, S> {
         })
     }
 
+    /// Returns the next alive and awake member after the local node in sort key order, wrapping
+    /// around.
+    pub(crate) fn successor(&self) -> Option<(u32, NodeId)> {
+        let filter = |row: &Row<'_, A>| row.status() == Status::Alive && !row.is_asleep();
+        self.next_matching_peer(self.rows.local.id.sort_key(), &filter)
+            .or_else(|| self.next_matching_peer(0, &filter))
+    }
+
     /// Counts the live members other than the local node that satisfy `filter`, stopping at
     /// `max_count`.
     pub(crate) fn count_matching_live_peers(

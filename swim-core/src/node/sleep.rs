@@ -49,7 +49,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         self.sync.sessions.cancel_all();
         self.raise_incarnation(self.incarnation());
         self.table.mark_asleep_until(LOCAL, until.saturating_add(self.config.sleep_margin));
-        self.send_gossip_round();
+        self.announce_local_record();
         Ok(())
     }
 
@@ -74,7 +74,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         self.table.wake_local();
         if self.local.lifecycle == Lifecycle::Alive {
             self.raise_incarnation(self.incarnation());
-            self.send_gossip_round();
+            self.announce_local_record();
         }
     }
 

@@ -1,7 +1,7 @@
 //! Detection of local process stalls, such as being suspended, swapped out or starved of CPU time.
 
 use crate::address::Address;
-use crate::detector::stall_tracker::{AccusationSeverity, MIN_STALL};
+use crate::detector::stall_tracker::AccusationSeverity;
 use crate::member::{GracePeriod, Status};
 use crate::merge::MemberState;
 use crate::storage::{Counter, Storage};
@@ -21,7 +21,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     pub(super) fn detect_stall(&mut self, now: Instant) {
         let Some(due) = self.poll_timeout() else { return };
         let lateness = now.duration_since(due);
-        let tolerated = MIN_STALL.max(self.config.min_ack_timeout());
+        let tolerated = self.config.scaled.min_stall.max(self.config.scaled.min_ack_timeout);
         if lateness <= tolerated || self.is_alone() || self.local.lifecycle != Lifecycle::Alive {
             return;
         }

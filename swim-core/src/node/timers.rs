@@ -6,6 +6,7 @@ use crate::member::Status;
 use crate::members::LOCAL;
 use crate::node::outbox::OutgoingPacket;
 use crate::storage::{List, Storage};
+use crate::sync::gossip_timer::GossipRound;
 use crate::time::{Duration, Instant};
 
 use super::{Lifecycle, Node};
@@ -104,7 +105,7 @@ impl<A: Address, S: Storage> Node<A, S> {
 
     fn gossip_deadline(&self) -> Instant {
         match self.table.gossip_queue_len() > 0 && self.gossip_interval().is_some() {
-            true => self.sync.gossip_timer.next_at,
+            true => self.sync.gossip_timer.deadline(),
             false => Instant::MAX,
         }
     }
@@ -138,19 +139,31 @@ impl<A: Address, S: Storage> Node<A, S> {
         let Some(interval) = self.gossip_interval() else { return };
         let wanted = usize::from(self.config.gossip_nodes);
         let possible = self.table.gossip_queue_len() > 0 && self.outbox.can_fit(wanted);
-        if possible && self.sync.gossip_timer.poll_tick(interval, self.now) {
-            self.send_gossip_round();
+        if possible && let Some(round) = self.sync.gossip_timer.poll_round(interval, self.now) {
+            self.send_gossip_round(round);
         }
+    }
+
+    /// Gossips that this node leaves, sleeps or returns, even if gossip rounds are disabled.
+    pub(super) fn announce_local_record(&mut self) {
+        self.sync.gossip_timer.record_eager_round();
+        self.send_gossip_round(GossipRound::Eager);
     }
 
     /// Sends gossip to random members. Recently dead members are included, because they may still
     /// be alive and able to refute their death.
-    pub(super) fn send_gossip_round(&mut self) {
+    fn send_gossip_round(&mut self, round: GossipRound) {
         let wanted = usize::from(self.config.gossip_nodes);
         let (now, window) = (self.now, self.config.gossip_to_dead_time);
         let lost = &self.contacts.lost_peers;
-        let rows =
-            self.table.pick_gossip_targets::<MAX_GOSSIP_NODES>(wanted, &mut self.rng, |row| {
+        // Random targets miss some members. The successors form a ring, which misses none.
+        let successor = if round == GossipRound::Eager { self.table.successor() } else { None };
+        let random = wanted.saturating_sub(successor.is_some().into());
+        let mut rows =
+            self.table.pick_gossip_targets::<MAX_GOSSIP_NODES>(random, &mut self.rng, |row| {
+                if successor.is_some_and(|(_, id)| id == row.id) {
+                    return false;
+                }
                 let is_recent =
                     row.status() == Status::Dead && now.duration_since(row.since) <= window;
                 // Gossip would keep a stale NAT mapping for the address alive. See `lost_peers`.
@@ -158,6 +171,10 @@ impl<A: Address, S: Storage> Node<A, S> {
                     || row.address().is_some_and(|address| lost.is_in_quiet_period(address, now));
                 row.status().is_live() || (is_recent && !is_quiet())
             });
+        if let Some((row, _)) = successor {
+            // One random target has made space for it.
+            let _ = rows.push(row);
+        }
         if rows.is_empty() && !self.has_gossip_recipients() {
             // There is no member left to gossip to. A node that joins later fetches the whole
             // table.

@@ -1,37 +1,80 @@
-//! The timer for dedicated gossip packets, which memberlist added to SWIM. The interval is computed
-//! in `node/timers.rs`.
+//! The timer for dedicated gossip packets, which memberlist added to SWIM.
+//!
+//! A tick with nothing to send is saved, and pays for an *eager* round that forwards the next new
+//! update without waiting. The regular rounds are never postponed, and the node never sends more
+//! rounds than there have been ticks. See `docs/decisions/055-eager-gossip.md`.
 
 use crate::time::{Duration, Instant};
 
-/// A periodic timer that triggers gossip rounds. A tick has no effect if there is nothing to
-/// gossip.
+/// Limits a burst of eager rounds.
+const MAX_SAVED_TICKS: u8 = 2;
+
+/// Decides when a gossip round is sent.
 #[derive(Debug)]
 pub(crate) struct GossipTimer {
-    /// The time of the next tick.
-    pub next_at: Instant,
+    next_tick_at: Instant,
+    saved_ticks: u8,
+    is_eager_round_due: bool,
+}
+
+/// The kinds of gossip round.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum GossipRound {
+    /// Goes to random members.
+    Regular,
+    /// Carries a new update, and one of its targets is the node's successor.
+    Eager,
 }
 
 impl GossipTimer {
     /// Creates a timer whose first tick is at `first_at`.
     pub(crate) const fn new(first_at: Instant) -> Self {
-        Self { next_at: first_at }
+        Self { next_tick_at: first_at, saved_ticks: 0, is_eager_round_due: false }
     }
 
-    /// Returns `true` if a tick is due, and in that case schedules the next tick.
-    pub(crate) fn poll_tick(&mut self, interval: Duration, now: Instant) -> bool {
-        let due = now >= self.next_at;
-        if due {
-            self.skip_missed_ticks(interval, now);
+    /// Returns when the next round is due, provided that there is something to gossip.
+    pub(crate) const fn deadline(&self) -> Instant {
+        if self.is_eager_round_due { Instant::ZERO } else { self.next_tick_at }
+    }
+
+    /// Makes a round due immediately, if a saved tick can pay for it.
+    pub(crate) const fn request_eager_round(&mut self) {
+        self.is_eager_round_due = self.saved_ticks > 0;
+    }
+
+    /// Returns the round that is due, if any, and records it as sent.
+    pub(crate) fn poll_round(&mut self, interval: Duration, now: Instant) -> Option<GossipRound> {
+        if self.is_eager_round_due {
+            self.record_eager_round();
+            return Some(GossipRound::Eager);
         }
-        due
+        (self.take_ticks(interval, now) > 0).then_some(GossipRound::Regular)
     }
 
-    /// Skips all ticks up to `now` while preserving the timer's phase. Call this only when a tick
-    /// is due.
-    pub(crate) fn skip_missed_ticks(&mut self, interval: Duration, now: Instant) {
-        let late = now.duration_since(self.next_at).as_micros();
+    pub(crate) const fn record_eager_round(&mut self) {
+        self.is_eager_round_due = false;
+        self.saved_ticks = self.saved_ticks.saturating_sub(1);
+    }
+
+    /// Saves the ticks up to `now`, at which there was nothing to gossip.
+    pub(crate) fn save_idle_ticks(&mut self, interval: Duration, now: Instant) {
+        self.is_eager_round_due = false;
+        if now >= self.next_tick_at {
+            let ticks = self.take_ticks(interval, now).saturating_add(self.saved_ticks.into());
+            self.saved_ticks = ticks.min(MAX_SAVED_TICKS.into()) as u8;
+        }
+    }
+
+    /// Returns the number of ticks up to `now`, and schedules the next one in the same phase.
+    fn take_ticks(&mut self, interval: Duration, now: Instant) -> u64 {
+        if now < self.next_tick_at {
+            return 0;
+        }
+        let late = now.duration_since(self.next_tick_at).as_micros();
         let phase = late.checked_rem(interval.as_micros()).unwrap_or(0);
-        self.next_at = now.saturating_add(interval.saturating_sub(Duration::from_micros(phase)));
+        self.next_tick_at =
+            now.saturating_add(interval.saturating_sub(Duration::from_micros(phase)));
+        late.checked_div(interval.as_micros()).unwrap_or(0).saturating_add(1)
     }
 }
 
@@ -40,13 +83,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn skipped_ticks_keep_the_phase() {
-        let interval = Duration::from_millis(200);
-        let mut tick = GossipTimer::new(Instant::from_millis(30));
-        assert!(!tick.poll_tick(interval, Instant::from_millis(29)));
-        assert!(tick.poll_tick(interval, Instant::from_millis(30)));
-        assert_eq!(tick.next_at, Instant::from_millis(230));
-        tick.skip_missed_ticks(interval, Instant::from_millis(10_000));
-        assert_eq!(tick.next_at, Instant::from_millis(10_030));
+    fn saved_ticks_pay_for_a_few_eager_rounds_and_keep_the_phase() {
+        let (interval, now) = (Duration::from_millis(200), Instant::from_secs(10));
+        let mut timer = GossipTimer::new(Instant::from_millis(30));
+        timer.save_idle_ticks(interval, now);
+        for _ in 0..MAX_SAVED_TICKS {
+            timer.request_eager_round();
+            assert_eq!(timer.poll_round(interval, now), Some(GossipRound::Eager));
+        }
+        timer.request_eager_round();
+        assert_eq!(timer.poll_round(interval, now), None);
+        assert_eq!(timer.deadline(), Instant::from_millis(10_030));
+        assert_eq!(timer.poll_round(interval, timer.deadline()), Some(GossipRound::Regular));
     }
 }

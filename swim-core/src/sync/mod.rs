@@ -1,6 +1,6 @@
 //! Anti-entropy: detects and repairs differences between member tables.
 
-mod gossip_timer;
+pub(crate) mod gossip_timer;
 pub(crate) mod reconcile;
 pub(crate) mod session;
 

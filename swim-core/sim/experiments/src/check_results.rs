@@ -3,13 +3,17 @@
 
 use std::collections::HashMap;
 use std::fs;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
+use crate::chart::Chart;
 use crate::format_results::round_to_six_decimals;
 use crate::metric_aggregation::Metric;
-use crate::parallel_runner::{ExperimentResult, run_command_line};
+use crate::parallel_runner::{
+    ExperimentResult, expand_option_combinations, run_command_line, run_planned_experiments,
+};
 use crate::{Error, markdown_tables};
 
+const CHART_MARKER: &str = "<!-- chart:";
 const HEADER: &str = "command,figure,value";
 
 /// Rerun the experiments behind the published results and report every metric that differs.
@@ -24,6 +28,9 @@ const HEADER: &str = "command,figure,value";
 /// `<!-- figures: NAME NAME -->`. Each row ends with one cell per named metric, followed by a cell
 /// with the command in backticks. A † after the command marks the row as slow. To add a row, leave
 /// its metric cells empty and run with --write.
+///
+/// With --all, a chart is checked if its image directly follows the comment
+/// `<!-- chart: COMMAND -->`.
 #[derive(clap::Args)]
 pub struct CheckResultsCommand {
     /// Files that contain the committed results.
@@ -100,7 +107,11 @@ impl CheckResultsCommand {
             } else {
                 remeasure_csv_metrics(&old, &mut cache)
             };
-            let RegeneratedFile { text, count, differences } = regenerated.map_err(failed)?;
+            let mut regenerated = regenerated.map_err(failed)?;
+            if self.all {
+                self.redraw_charts(file, &old, &mut regenerated)?;
+            }
+            let RegeneratedFile { text, count, differences } = regenerated;
             if self.write {
                 fs::write(file, text).map_err(|error| failed(error.to_string()))?;
             }
@@ -122,6 +133,34 @@ impl CheckResultsCommand {
             )));
         }
         Ok(report)
+    }
+
+    fn redraw_charts(
+        &self,
+        file: &Path,
+        text: &str,
+        regenerated: &mut RegeneratedFile,
+    ) -> Result<(), Error> {
+        for (line, next) in text.lines().zip(text.lines().skip(1)) {
+            let Some(command) = line.strip_prefix(CHART_MARKER) else { continue };
+            let image = next.rsplit_once("](").and_then(|(_, path)| path.strip_suffix(')'));
+            let image =
+                image.ok_or_else(|| Error::Failed(format!("expected an image below `{line}`")))?;
+            let path = file.with_file_name(image);
+            let args: Vec<_> =
+                command.trim_end_matches("-->").split_whitespace().map(str::to_owned).collect();
+            let columns = expand_option_combinations(&args)?;
+            let svg = Chart::new(&columns)?.render(&run_planned_experiments(columns)?)?;
+            regenerated.count += 1;
+            if !fs::read_to_string(&path).is_ok_and(|old| old == svg) {
+                regenerated.differences.push(format!("{}: the chart differs", path.display()));
+            }
+            if self.write {
+                fs::write(&path, svg)
+                    .map_err(|error| Error::Failed(format!("{}: {error}", path.display())))?;
+            }
+        }
+        Ok(())
     }
 }
 

@@ -37,6 +37,11 @@ pub struct CommonOptions {
     #[arg(long, global = true, value_name = "TIME", value_parser = parse_duration)]
     pause_tolerance: Option<Duration>,
 
+    /// How long a paused process remains a member while its host responds. [default: from the
+    /// profile]
+    #[arg(long, global = true, value_name = "TIME", value_parser = parse_duration)]
+    paused_process_timeout: Option<Duration>,
+
     /// Interval between a node's probes. [default: from the profile]
     #[arg(long, global = true, value_name = "TIME", value_parser = parse_duration)]
     probe_interval: Option<Duration>,
@@ -53,6 +58,15 @@ pub struct CommonOptions {
     /// Print one JSON object per combination of option values instead of a table.
     #[arg(long, global = true)]
     pub json: bool,
+
+    /// Also draw the results as an SVG chart. The first option with several values is the x axis,
+    /// and the values of any others get a line each.
+    #[arg(long, global = true, value_name = "FILE")]
+    pub plot: Option<PathBuf>,
+
+    /// A metric to draw, named as in --json. Repeatable. [default: the first metric]
+    #[arg(long, global = true, value_name = "NAME")]
+    pub metric: Vec<String>,
 
     /// Record a trace of all nodes in the first run to a new file, for `swim replay`.
     #[arg(long, global = true, value_name = "FILE")]
@@ -107,9 +121,12 @@ impl CommonOptions {
             Profile::Local => Config::local(),
             Profile::Radio => Config::radio(),
         };
+        let profile = self.probe_interval.map_or(profile, |it| profile.with_probe_interval(it));
         let config = Config {
             pause_tolerance: self.pause_tolerance.unwrap_or(profile.pause_tolerance),
-            probe_interval: self.probe_interval.unwrap_or(profile.probe_interval),
+            paused_process_timeout: self
+                .paused_process_timeout
+                .unwrap_or(profile.paused_process_timeout),
             gossip_interval: self.gossip_interval.unwrap_or(profile.gossip_interval),
             isolation_timeout: self.isolation_timeout.unwrap_or(profile.isolation_timeout),
             ..profile

@@ -31,10 +31,12 @@
 
 mod broadcast_experiment;
 mod change_debouncing;
+mod chart;
 mod check_results;
 mod common_options;
 mod confidence_intervals;
 mod crash_detection;
+mod dissemination;
 mod flapping_experiment;
 mod format_results;
 mod markdown_tables;
@@ -57,13 +59,14 @@ mod wait_for_convergence;
 
 use std::cell::Cell;
 use std::ffi::OsString;
-use std::fmt;
+use std::{fmt, fs};
 
 use clap::Parser;
 use swim_protocol::Config;
 use swim_sim::Failure;
 use swim_trace::Trace;
 
+use chart::Chart;
 use check_results::CheckResultsCommand;
 use common_options::{CommonOptions, ExperimentDefaults};
 
@@ -123,6 +126,7 @@ struct Arguments {
 const EXAMPLES: &str = "\
 Examples:
   swim-sim crash --nodes 8,128
+  swim-sim crash --nodes 8,32,128 --seeds 20 --plot crash.svg
   swim-sim pauses --pause 2s,3s,4s --pause-tolerance 1s,2.5s
   swim-sim views partition --duration 10m --nodes 50
   swim-sim crash --nodes 16 --seeds 1 --trace crash.trace    then: swim replay crash.trace
@@ -134,6 +138,7 @@ violated, or `check` found a difference, 2 invalid usage.";
 #[derive(clap::Subcommand)]
 enum Command {
     Crash(WithCommonOptions<crash_detection::CrashExperiment>),
+    Spread(WithCommonOptions<dissemination::DisseminationExperiment>),
     Outage(WithCommonOptions<outage::OutageExperiment>),
     SeedName(WithCommonOptions<seed_name::SeedNameExperiment>),
     Pauses(WithCommonOptions<process_pauses::PauseExperiment>),
@@ -171,6 +176,7 @@ impl Command {
         }
         Some(match self {
             Self::Crash(command) => split_experiment_and_options(command),
+            Self::Spread(command) => split_experiment_and_options(command),
             Self::SeedName(command) => split_experiment_and_options(command),
             Self::Outage(command) => split_experiment_and_options(command),
             Self::Pauses(command) => split_experiment_and_options(command),
@@ -226,7 +232,13 @@ pub fn run_command(args: impl IntoIterator<Item = OsString>) -> Result<String, E
         Command::Check(check) => check.run(),
         command => {
             let is_json = command.experiment_and_options().is_some_and(|(_, options)| options.json);
+            let path = command.experiment_and_options().and_then(|(_, it)| it.plot.clone());
+            let chart = path.as_ref().map(|_| Chart::new(&columns)).transpose()?;
             let columns = parallel_runner::run_planned_experiments(columns)?;
+            if let Some((path, chart)) = path.zip(chart) {
+                fs::write(&path, chart.render(&columns)?)
+                    .map_err(|error| Error::Failed(format!("{}: {error}", path.display())))?;
+            }
             Ok(if is_json {
                 format_results::format_json(&columns)
             } else {

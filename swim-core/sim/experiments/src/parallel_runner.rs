@@ -48,7 +48,8 @@ impl ExperimentResult {
 pub(crate) struct PlannedExperiment {
     pub arguments: Arguments,
     args: Vec<String>,
-    settings: Vec<(String, String)>,
+    /// The value of each option that was given several.
+    pub settings: Vec<(String, String)>,
 }
 
 /// Runs the experiment given by a command line, such as `crash --nodes 8,128 --seeds 20`.
@@ -69,7 +70,8 @@ pub(crate) fn expand_option_combinations(args: &[String]) -> Result<Vec<PlannedE
     let mut lines = vec![(Vec::new(), Vec::new())];
     for (index, arg) in args.iter().enumerate() {
         let option = index.checked_sub(1).and_then(|before| args[before].strip_prefix("--"));
-        let option = option.filter(|option| *option != "trace" && arg.contains(','));
+        let option = option
+            .filter(|option| !["trace", "plot", "metric"].contains(option) && arg.contains(','));
         let values: Vec<_> = option.map_or(vec![arg.as_str()], |_| arg.split(',').collect());
         let extended = lines.iter().flat_map(|(args, settings)| {
             values.iter().map(|&value| {
@@ -109,7 +111,7 @@ fn usage_error(error: clap::Error) -> Error {
     Error::Usage(Box::new(error))
 }
 
-fn invalid_value_error(reason: String) -> Error {
+pub(crate) fn invalid_value_error(reason: String) -> Error {
     usage_error(clap::Error::raw(ErrorKind::ValueValidation, reason + "\n"))
 }
 

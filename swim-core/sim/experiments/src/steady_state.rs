@@ -67,10 +67,13 @@ impl Experiment for IdleExperiment {
         self.run_with_metadata_changes(&mut testbed, self.duration)?;
         testbed.stop_measuring_traffic();
         let packets = testbed.packet_rate_per_node() * trial.nodes as f64;
-        Ok(testbed.finish_with_common_measurements(vec![Measurement::mean(
-            "packets per second, all nodes",
-            packets,
-        )]))
+        // For comparison: one heartbeat from every member to every other, in each probe interval.
+        let heartbeats =
+            (trial.nodes * (trial.nodes - 1)) as f64 / trial.config.probe_interval.as_secs_f64();
+        Ok(testbed.finish_with_common_measurements(vec![
+            Measurement::mean("packets per second, all nodes", packets),
+            Measurement::mean("packets per second, all-to-all heartbeats", heartbeats),
+        ]))
     }
 }
 

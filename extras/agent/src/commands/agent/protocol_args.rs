@@ -31,6 +31,16 @@ pub struct ProtocolArgs {
     #[arg(long, value_name = "TIME", value_parser = duration::parse_up_to_hour)]
     probe_interval: Option<Duration>,
 
+    /// How long a paused process remains a member while its machine responds, from 1ms to 1h.
+    /// [default: from the profile]
+    #[arg(long, value_name = "TIME", value_parser = duration::parse_up_to_hour)]
+    paused_process_timeout: Option<Duration>,
+
+    /// The time between gossip rounds, from 1ms to 1h. Lower it in proportion to --probe-interval.
+    /// [default: from the profile]
+    #[arg(long, value_name = "TIME", value_parser = duration::parse_up_to_hour)]
+    gossip_interval: Option<Duration>,
+
     /// How long to remember members that have died or left, from 1s to 30days. A shorter timeout
     /// frees memory sooner, but if it is too short, delayed gossip can revive a dead member.
     /// [default: from the profile]
@@ -80,6 +90,10 @@ impl ProtocolArgs {
         Config {
             label: Label::new(&self.label),
             pause_tolerance: self.pause_tolerance.unwrap_or(preset.pause_tolerance),
+            paused_process_timeout: self
+                .paused_process_timeout
+                .unwrap_or(preset.paused_process_timeout),
+            gossip_interval: self.gossip_interval.unwrap_or(preset.gossip_interval),
             tombstone_timeout: self.tombstone_timeout.unwrap_or(preset.tombstone_timeout),
             reconnect_interval: self.reconnect_interval.unwrap_or(preset.reconnect_interval),
             host_pings: preset.host_pings && !self.no_host_pings,
@@ -91,7 +105,7 @@ impl ProtocolArgs {
     }
 
     /// Returns the effective values of the options whose defaults come from the profile.
-    pub fn profile_defaults(&self) -> [DerivedDefault; 5] {
+    pub fn profile_defaults(&self) -> [DerivedDefault; 7] {
         let config = self.config();
         let profile = self.profile.to_possible_value();
         let profile = profile.as_ref().map_or("", |profile| profile.get_name());
@@ -99,6 +113,8 @@ impl ProtocolArgs {
         [
             ("pause-tolerance", time(config.pause_tolerance)),
             ("probe-interval", time(config.probe_interval)),
+            ("paused-process-timeout", time(config.paused_process_timeout)),
+            ("gossip-interval", time(config.gossip_interval)),
             ("tombstone-timeout", time(config.tombstone_timeout)),
             ("reconnect-interval", time(config.reconnect_interval)),
             ("packet-size", config.max_datagram_len.to_string()),
