@@ -17,6 +17,9 @@ pub const BOOTSTRAP_DELAY: Duration = Duration::from_secs(3);
 /// How long a node that has reached a majority of its seeds, or of its saved members, waits for the
 /// rest before it bootstraps. They may be synchronized but temporarily suspended.
 const MAJORITY_DELAY: Duration = Duration::from_secs(20);
+/// How long seeds that have found each other wait for a running cluster to find them. Its members
+/// retry a lost seed at least this often.
+const RESTARTED_SEED_DELAY: Duration = Duration::from_millis(600);
 /// How long a node waits for the member list if it knows no other member that runs the state layer.
 /// The list arrives after the seed's response.
 const MEMBER_LIST_DELAY: Duration = Duration::from_secs(1);
@@ -81,6 +84,9 @@ impl BootstrapTimer {
             }
             (ClusterSyncStatus::NotAllResponded, _, 0) => WITHHOLDING_DELAY,
             (_, 0, 0) => return now.saturating_duration_since(self.started_at) >= seedless_delay,
+            (ClusterSyncStatus::Unsynchronized, _, 0) if seeds.includes_self => {
+                RESTARTED_SEED_DELAY
+            }
             (ClusterSyncStatus::Unsynchronized, _, 0) => Duration::ZERO,
             (ClusterSyncStatus::None, _, 0) => MEMBER_LIST_DELAY,
             _ => MAJORITY_DELAY,
@@ -122,8 +128,9 @@ mod tests {
     }
 
     #[test]
-    fn all_seeds_bootstrap_immediately_a_majority_after_20_s_and_a_minority_never() {
-        assert_eq!(bootstraps_after(2, 0, true), Some(0));
+    fn all_seeds_bootstrap_soon_a_majority_after_20_s_and_a_minority_never() {
+        assert_eq!(bootstraps_after(2, 0, true), Some(1));
+        assert_eq!(bootstraps_after(2, 0, false), Some(0));
         assert_eq!(bootstraps_after(2, 1, false), Some(20));
         assert_eq!(bootstraps_after(1, 1, true), Some(20));
         assert_eq!(bootstraps_after(1, 1, false), None);

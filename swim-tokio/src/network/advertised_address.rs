@@ -119,7 +119,7 @@ fn default_advertised_ip(unspecified: IpAddr, allow: &IpAllowList) -> IpAddr {
 
 /// Returns the source address that this host uses for packets to `peer`, or `None` if there is no
 /// route.
-fn source_ip_for(peer: SocketAddr) -> Option<IpAddr> {
+pub(crate) fn source_ip_for(peer: SocketAddr) -> Option<IpAddr> {
     let any: IpAddr = match peer {
         SocketAddr::V4(_) => Ipv4Addr::UNSPECIFIED.into(),
         SocketAddr::V6(_) => Ipv6Addr::UNSPECIFIED.into(),

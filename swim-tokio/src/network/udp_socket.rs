@@ -59,6 +59,8 @@ pub(crate) struct DatagramSocket {
     /// Whether the socket is bound to the wildcard address, and therefore also receives broadcasts
     /// and multicasts.
     pub is_wildcard: bool,
+    /// Whether the port is temporary. A firewall may block it and still allow the main one.
+    is_secondary: bool,
     pub routes: Arc<ReachabilityCache>,
 }
 
@@ -91,6 +93,7 @@ impl DatagramSocket {
         socket2::SockRef::from(&tokio_socket).set_no_inherit(true)?;
         let routes = Arc::new(ReachabilityCache::new(local_addr));
         Ok(Self {
+            is_secondary: false,
             tokio_socket,
             std_socket,
             local_addr,
@@ -105,7 +108,7 @@ impl DatagramSocket {
         let bind = self.routes.add_scope_id(SocketAddr::new(self.local_addr.ip(), 0));
         let udp = new_udp_socket(bind)?;
         udp.bind(&bind.into())?;
-        Ok(Self { routes: Arc::clone(&self.routes), ..Self::new(udp.into())? })
+        Ok(Self { routes: Arc::clone(&self.routes), is_secondary: true, ..Self::new(udp.into())? })
     }
 
     /// Waits until a datagram or an ICMP error may be ready to read. Cancel safe.
@@ -191,7 +194,9 @@ impl DatagramSocket {
                 }
             }
         }
-        self.routes.record_send_result(to, Err(failure));
+        if !self.is_secondary {
+            self.routes.record_send_result(to, Err(failure));
+        }
         counters.lock().send_errors += 1;
         true
     }

@@ -6,6 +6,7 @@ use std::time::Duration;
 use swim_protocol::Instant;
 
 use super::Runner;
+use crate::network::source_ip_for;
 use crate::seeds::JoinFailure;
 
 /// How often to check whether the addresses of this host have changed.
@@ -18,6 +19,22 @@ impl Runner {
         let peer = self.shared.local.routes.add_scope_id(peer);
         if let Some(address) = self.advertised.update_for_peer(peer, was_alone) {
             self.set_advertised_address(address);
+        }
+    }
+
+    /// Updates the address that join requests advertise. Only the first seed with a route counts,
+    /// or seeds on different subnets would change the address with every lookup.
+    pub(super) fn update_address_for_seeds(&mut self) {
+        if self.advertised.source.is_none() {
+            return;
+        }
+        let routes = &self.shared.local.routes;
+        let first =
+            self.seeds.iter().flat_map(|seed| &seed.addresses).copied().find(|it| {
+                !it.ip().is_loopback() && source_ip_for(routes.add_scope_id(*it)).is_some()
+            });
+        if let Some(seed) = first {
+            self.update_address_for_peer(seed, self.node.is_alone());
         }
     }
 

@@ -88,10 +88,7 @@ impl Runner {
             addresses.map_err(JoinFailure::Unresolved).and_then(|it| local.filter_contactable(it));
         let mut addresses = self.seeds.record_lookup(&seed, found);
         if let Some(addresses) = &mut addresses {
-            // A join request has the advertised address, which depends on the route to the seed.
-            for &address in addresses.iter() {
-                self.update_address_for_peer(address, self.node.is_alone());
-            }
+            self.update_address_for_seeds();
             addresses.extend(includes_self.then(|| self.node.address()));
         }
         self.node.handle_lookup(seed.as_str(), addresses.as_deref(), self.clock.now());

@@ -63,8 +63,6 @@ impl Runner {
             let Some(datagram) = self.join_socket.try_recv(&mut self.recv_buffer) else { break };
             if self.join_socket.has_sent_to(datagram.from) {
                 self.handle_datagram(datagram);
-            } else {
-                self.shared.counters.lock().datagrams_denied += 1;
             }
         }
         self.join_socket.is_reading = false;

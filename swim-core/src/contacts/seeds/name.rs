@@ -89,7 +89,8 @@ impl<A: Address, B: Limits> Seeds<A, B> {
     /// Like [`add_address`](Self::add_address), but for a name.
     pub(crate) fn add_name(&mut self, name: &str, rng: &mut Rng, now: Instant) -> bool {
         if !self.remove_name(name) && self.names.len() >= MAX_SEED_NAMES {
-            let Some(index) = self.names.iter().position(Seed::is_evictable) else { return false };
+            // The oldest names are usually those of the configuration.
+            let Some(index) = self.names.iter().rposition(Seed::is_evictable) else { return false };
             self.names.remove(index);
         }
         let target = SeedName {
