@@ -6,6 +6,7 @@ has its own network namespace, attached to its cluster's bridge. In each round, 
 the same member of every cluster at the same time. The output is a Markdown table.
 
 Requires root, `ip`, `unshare`, target/release/swim, `consul`, and `serf` (the Debian package).
+`--plot FILE.svg` also draws the detection times, and requires matplotlib.
 """
 import argparse
 import itertools
@@ -22,6 +23,8 @@ import time
 BENCH = os.path.dirname(os.path.abspath(__file__))
 ROOT = os.path.dirname(os.path.dirname(BENCH))
 SERVERS = 3
+# All namespaces share one ARP cache of 1 024 entries, so larger clusters get static ones.
+MAX_MEMBERS_WITH_ARP = 8
 # In seconds.
 SETTLE, REST, LEARN, LIMIT = 30, 60, 100, 90
 
@@ -79,10 +82,15 @@ class Member:
         if kind is consul:
             self.role = 'server' if number <= SERVERS else 'client'
         ip(f'netns add {self.name}')
-        ip(f'link add {self.name} type veth peer name eth0 netns {self.name}')
+        ip(f'link add {self.name} type veth peer name eth0 address {mac(number)} netns {self.name}')
         ip(f'link set {self.name} master {bridge} up')
         for line in f'address add {self.address}/24 dev eth0', 'link set eth0 up', 'link set lo up':
             ip(f'-n {self.name} {line}')
+        if arguments.members > MAX_MEMBERS_WITH_ARP:
+            lines = [f'neigh add 10.0.0.{other} lladdr {mac(other)} dev eth0\n'
+                     for other in range(1, arguments.members + 1)]
+            command = ['ip', '-n', self.name, '-batch', '-']
+            subprocess.run(command, input=''.join(lines), text=True, check=True)
         self.start()
 
     def sockets(self):
@@ -129,40 +137,44 @@ class Member:
             return int(re.search(rf'^{kind}: *(\d+)', memory.read(), re.M)[1]) / 1024
 
 
+def mac(number):
+    return f'02:00:00:00:00:{number:02x}'
+
+
 def ip(line):
     subprocess.check_call(['ip', *line.split()])
 
 
 def wait(members, others, is_up):
-    """Waits until all `members` report `others` as up or down. Returns when the last one did."""
+    """Waits until all `members` report `others` as up or down. Returns the time of each."""
     end = time.monotonic() + LIMIT
     while True:
         reports = [member.known.get(other.address, (None, 0))
                 for member in members for other in others if member is not other]
         if all(it[0] == is_up for it in reports):
-            return max(it[1] for it in reports)
+            return [it[1] for it in reports]
         assert time.monotonic() < end, f'{members[0].name} and others, {is_up=}: {reports}'
         time.sleep(0.01)
 
 
 def inject_fault(clusters, number, fault):
-    """Injects a fault. Returns, for each cluster, the seconds until all others have detected it."""
+    """Injects a fault. Returns, for each cluster, the seconds until each other member knows."""
     begin, times = {}, {}
     for kind, members in clusters.items():
         begin[kind] = time.monotonic()
         fault(members[number])
     for kind, members in clusters.items():
         others = members[:number] + members[number + 1:]
-        times[kind] = wait(others, [members[number]], False) - begin[kind]
+        times[kind] = [at - begin[kind] for at in wait(others, [members[number]], False)]
     for members in clusters.values():
         members[number].restart()
     return times
 
 
 FAULTS = {
-    'killed process: all others know after, s': Member.kill,
-    'dead host: all others know after, s': Member.disconnect,
-    'hung process: all others know after, s': Member.hang,
+    'killed process': Member.kill,
+    'dead host': Member.disconnect,
+    'paused process': Member.hang,
 }
 
 
@@ -224,6 +236,7 @@ def compare():
     rotation = itertools.cycle([start(chitchat, number) for number in range(1, 11)])
     time.sleep(LEARN)
     loads, numbers = [], itertools.cycle(range(arguments.members))
+    totals = {}
     for name, fault in FAULTS.items():
         found = {kind: [] for kind in clusters}
         for _ in range(arguments.rounds):
@@ -235,8 +248,12 @@ def compare():
             loads.append(os.getloadavg()[0])
             for kind, value in inject_fault(clusters, next(numbers), fault).items():
                 found[kind].append(value)
-                print(f'{name}: {kind.__name__} {value:.2f}', file=sys.stderr)
-        rows[name] = [summarize(values) for values in found.values()]
+                print(f'{name}: {kind.__name__} {max(value):.2f}', file=sys.stderr)
+        totals[name] = [[max(times) for times in rounds] for rounds in found.values()]
+        rows[f'{name}: all others know after, s'] = [summarize(it) for it in totals[name]]
+        rows[f'{name}: from the first to the last, ms'] = [
+            summarize([(max(times) - min(times)) * 1000 for times in rounds])
+            for rounds in found.values()]
     print(f'{arguments.members} members, {arguments.rounds} rounds, median (range). '
           f'Load average on {os.cpu_count()} CPUs: {summarize(loads)}.\n')
     print_row('', [f'{kind.__name__} {version(kind)}' for kind in clusters])
@@ -244,6 +261,27 @@ def compare():
     print_row('settings', [SETTINGS[kind] for kind in clusters])
     for name, cells in rows.items():
         print_row(name, cells)
+    if arguments.plot:
+        plot(totals)
+
+
+def plot(totals):
+    """Draws the medians on an opaque background, which is also readable on a dark page."""
+    import matplotlib.pyplot as pyplot
+    names = ['swim', 'Consul', 'Serf', 'foca', 'chitchat']
+    figure, panels = pyplot.subplots(
+        1, len(totals), figsize=(7.5, 2), sharex=True, sharey=True, layout='constrained')
+    for panel, (fault, clusters) in zip(panels, totals.items()):
+        medians = [statistics.median(times) for times in clusters]
+        bars = panel.barh(names, medians, color=['#0072b2'] + ['#a0a8b0'] * (len(names) - 1))
+        panel.bar_label(bars, fmt='%.1f', padding=3)
+        panel.set_title(fault, fontsize=11)
+        panel.margins(x=0.2)
+        panel.spines[['top', 'right']].set_visible(False)
+    panels[0].invert_yaxis()
+    figure.supxlabel(f'time until all others report the death (s), {arguments.members} members',
+                     fontsize=10)
+    figure.savefig(arguments.plot, facecolor='white', metadata={'Date': None})
 
 
 def print_row(name, cells):
@@ -256,6 +294,7 @@ parser.add_argument('--rounds', type=int, default=10)
 parser.add_argument('--swim', default=f'{ROOT}/target/release/swim')
 parser.add_argument('--consul', default='consul')
 parser.add_argument('--serf', default='serf')
+parser.add_argument('--plot', metavar='FILE')
 arguments = parser.parse_args()
 if os.getpid() != 1:
     subprocess.check_call(['cargo', 'build', '--release', '--examples', '--features', 'chitchat',

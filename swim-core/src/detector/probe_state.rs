@@ -284,9 +284,12 @@ impl Probe {
     /// Handles an ICMP port unreachable error from the target's host. If the first stage has not
     /// started yet, it starts immediately.
     pub(crate) fn handle_port_unreachable(&mut self, now: Instant) {
-        self.unreachable_count = self.unreachable_count.saturating_add(1);
         if self.stage == 0 {
+            // Errors for other packets, or duplicates, must not add up before any relay is asked.
+            self.unreachable_count = 1;
             self.step_at = Some(now);
+        } else {
+            self.unreachable_count = self.unreachable_count.saturating_add(1);
         }
     }
 
@@ -332,9 +335,7 @@ impl Probe {
     /// declare the target dead (R11). This requires two errors at the local node (`local`), and
     /// confirmation from enough relays.
     pub(crate) fn port_unreachable_accusers(&self, local: Accuser) -> Option<Accusers> {
-        // Before the first stage there are no relays, so the check below would pass without any
-        // confirmation.
-        if self.stage == 0 || self.unreachable_count < 2 {
+        if self.unreachable_count < 2 {
             return None;
         }
         let found = self.requests.iter().filter(|it| it.response == RelayResponse::Unreachable);

@@ -89,7 +89,8 @@ fn the_rotation_survives_joins_leaves_and_crashes() {
 
     world.kill(C);
     members.retain(|&member| member != C);
-    world.run(20_000);
+    // The gossip may show a node that its period is behind. It then probes randomly for 32 periods.
+    world.run(40_000);
     assert_eq!(world.status(A, C), Some(Status::Dead));
     world.sent();
     world.run(20_000);
@@ -482,6 +483,17 @@ fn members_that_exit_together_are_dead_at_once() {
     for relay in relays {
         assert_eq!(world.status(A, relay), Some(Status::Dead), "{relay}, after a second");
     }
+}
+
+/// R11: a firewall may reject only the packets of this node.
+#[test]
+fn several_errors_for_the_first_ping_do_not_replace_the_relays() {
+    let mut world = alone_with(exact(), &[B, C, D]);
+    let ping = next_probe(&mut world);
+    world.unreachable(A, ping.to);
+    world.unreachable(A, ping.to);
+    world.run(10);
+    assert_eq!(world.status(A, ping.to), Some(Status::Alive));
 }
 
 fn nack_port_unreachable(world: &mut World, request: &Sent) {

@@ -24,6 +24,11 @@ pub struct DisseminationExperiment {
     /// When to count the members that know.
     #[arg(long, value_name = "TIME", default_value = "30ms", value_parser = parse_duration)]
     time_since_first_report: Duration,
+
+    /// Mute every second member in the order of successors, like attackers that have chosen their
+    /// IDs and forward nothing. Use with --change metadata.
+    #[arg(long)]
+    mute_successors: bool,
 }
 
 #[derive(Clone, Copy, clap::ValueEnum)]
@@ -45,13 +50,16 @@ impl Experiment for DisseminationExperiment {
 
     fn run(&self, trial: &Trial) -> Result<Vec<Measurement>, Failure> {
         let mut testbed = Testbed::new_converged(trial, trial.scenario(Link::lan()))?;
+        if self.mute_successors {
+            mute_every_second_member(&mut testbed);
+        }
         let expected = self.change.apply(&mut testbed);
-        let observers = testbed.cluster.len() - 1;
+        let observers = testbed.healthy_nodes().count();
         let end = testbed.now().saturating_add(TIMEOUT);
         let mut reported_at = BTreeMap::new();
         while reported_at.len() < observers && testbed.now() < end {
             for report in testbed.step_and_take_events(POLL_INTERVAL)? {
-                if report.event == expected {
+                if report.event == expected && testbed.is_healthy(report.node) {
                     reported_at.entry(report.node).or_insert(report.at);
                 }
             }
@@ -71,7 +79,11 @@ impl Experiment for DisseminationExperiment {
 impl Change {
     /// Makes the change, and returns the event with which the other members report it.
     fn apply(self, testbed: &mut Testbed) -> Event<SimAddress> {
-        let node = testbed.pick_faulty_nodes(1)[0];
+        let node = match self {
+            Self::Join => testbed.add_node(),
+            _ => testbed.pick_faulty_nodes(1)[0],
+        };
+        testbed.mark_faulty(node);
         let id = testbed.cluster.id(node);
         match self {
             Self::Crash => {
@@ -87,14 +99,22 @@ impl Change {
                 Event::MemberLeft(id)
             }
             Self::Join => {
-                let joiner = testbed.add_node();
-                testbed.cluster.join(joiner, node);
-                Event::MemberJoined(testbed.cluster.id(joiner))
+                testbed.cluster.join(node, 0);
+                Event::MemberJoined(id)
             }
             Self::Metadata => {
                 testbed.cluster.set_metadata(node, b"changed");
                 Event::MemberUpdated(id)
             }
         }
+    }
+}
+
+fn mute_every_second_member(testbed: &mut Testbed) {
+    let mut nodes: Vec<_> = testbed.healthy_nodes().collect();
+    nodes.sort_by_key(|&node| testbed.cluster.id(node).sort_key());
+    for node in nodes.into_iter().step_by(2) {
+        testbed.cluster.network.drop_outbound(node);
+        testbed.mark_faulty(node);
     }
 }
