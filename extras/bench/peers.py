@@ -23,7 +23,7 @@ import time
 BENCH = os.path.dirname(os.path.abspath(__file__))
 ROOT = os.path.dirname(os.path.dirname(BENCH))
 SERVERS = 3
-# All namespaces share one ARP cache of 1 024 entries, so larger clusters get static ones.
+# All namespaces share one ARP cache of 1 024 entries, so larger clusters get static entries.
 MAX_MEMBERS_WITH_ARP = 8
 # In seconds.
 SETTLE, REST, LEARN, LIMIT = 30, 60, 100, 90

@@ -9,9 +9,9 @@ use crate::time::Duration;
 use super::Config;
 
 /// The jitter allowance of all presets, and the limit for one that is derived from measurements.
-pub(crate) const MAX_JITTER: Duration = Duration::from_millis(100);
+pub(crate) const PRESET_JITTER: Duration = Duration::from_millis(100);
 
-/// Timers and the wire format resolve no less than this.
+/// The resolution of timers and of the wire format.
 const MIN_MICROS: u64 = 1_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,7 +38,7 @@ impl ScaledTimes {
                 min_ack_timeout.as_micros(),
                 probe_timeout.as_micros(),
             )),
-            min_jitter: scale(MAX_JITTER, config),
+            min_jitter: scale(PRESET_JITTER, config),
             min_verification_spacing: scale(Duration::from_millis(20), config),
             min_stall: scale(Duration::from_millis(250), config),
             death_downgrade_window: scale(Duration::from_secs(3), config),

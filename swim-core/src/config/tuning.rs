@@ -37,11 +37,11 @@ pub struct Tuning(pub(super) TuningValues);
 pub struct TuningValues {
     /// The `probe_interval` for which the timeouts of the failure detector were chosen.
     pub preset_probe_interval: Duration,
-    /// The `pause_tolerance` for which they were chosen.
+    /// The `pause_tolerance` for which the timeouts of the failure detector were chosen.
     pub preset_pause_tolerance: Duration,
     /// The minimum ack timeout once RTTs have been measured, unless `probe_timeout` is shorter.
     /// Range: 1 ms to 1 h. A lower value does not detect crashes sooner, and sends several times as
-    /// many packets when members are slow.
+    /// many packets when members are slow. Fast settings scale this value down.
     pub min_probe_timeout: Duration,
     /// The maximum grace period: a minimum suspicion timeout that a member requests after a stall,
     /// and that its peers grant. Range: 0 (disabled) to 1 h. A member requests 25% more than its

@@ -15,7 +15,7 @@ pub struct AdaptiveTimeoutBounds {
     pub min: Duration,
     /// The upper bound of the timeout.
     pub max: Duration,
-    /// How much longer than the RTT the timeout is at least.
+    /// The minimum margin above the RTT.
     pub min_jitter: Duration,
 }
 

@@ -8,7 +8,7 @@
 
 use crate::address::Address;
 use crate::config::AdaptiveTimeoutBounds;
-use crate::config::scaled_times::MAX_JITTER;
+use crate::config::scaled_times::PRESET_JITTER;
 use crate::members::MemberRecord;
 use crate::rtt::Rtt;
 use crate::storage::{EmbeddedLimits, Limits, List, MAX_SUBNETS};
@@ -109,14 +109,15 @@ impl<B: Limits> RttEstimator<B> {
     ///
     /// If the path RTT is unknown, the timeout is three times the sum of the median subnet RTT and
     /// the median local delay. An upper quantile would be a worse choice than the median, because a
-    /// distant quarter of the members would be enough to raise it to their RTT.
+    /// distant quarter of the members would be enough to raise it to their RTT. No timeout is below
+    /// the recent jitter.
     pub(crate) fn ack_timeout(
         &self,
         path_rtt: Option<Duration>,
         range: AdaptiveTimeoutBounds,
     ) -> AckTimeout {
         // Fast settings must not undercut the jitter that this node has recently seen.
-        let measured = self.local_delays.max().saturating_mul(2).min(MAX_JITTER);
+        let measured = self.local_delays.max().saturating_mul(2).min(PRESET_JITTER);
         let range = AdaptiveTimeoutBounds { min_jitter: range.min_jitter.max(measured), ..range };
         if let Some(path_rtt) = path_rtt {
             return AckTimeout::from_rtt(path_rtt, self.local_delays.median(), range);
@@ -176,7 +177,7 @@ mod tests {
     use crate::storage::{EmbeddedLimits, ServerLimits};
 
     const RANGE: AdaptiveTimeoutBounds = AdaptiveTimeoutBounds {
-        min_jitter: MAX_JITTER,
+        min_jitter: PRESET_JITTER,
         initial: Duration::from_millis(500),
         min: Duration::from_millis(200),
         max: Duration::from_secs(3),

@@ -150,7 +150,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         self.send_gossip_round(GossipRound::Eager);
     }
 
-    /// Sends gossip to random members. Recently dead members are included, because they may still
+    /// Sends one round of gossip. Recently dead members are included, because they may still
     /// be alive and able to refute their death.
     fn send_gossip_round(&mut self, round: GossipRound) {
         let wanted = usize::from(self.config.gossip_nodes);

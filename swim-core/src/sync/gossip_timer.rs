@@ -1,13 +1,17 @@
 //! The timer for dedicated gossip packets, which memberlist added to SWIM.
 //!
-//! A tick with nothing to send is saved, and pays for an *eager* round that forwards the next new
-//! update without waiting. The regular rounds are never postponed, and the node never sends more
+//! Ticks with nothing to send are saved, and pay for an *eager* round that forwards the next new
+//! update without waiting. The regular rounds are never postponed, and the timer never grants more
 //! rounds than there have been ticks. See `docs/decisions/055-eager-gossip.md`.
 
 use crate::time::{Duration, Instant};
 
+/// The price of an eager round. At a price of one, a busy node would fill its last idle ticks with
+/// updates that could have shared a packet.
+const TICKS_PER_EAGER_ROUND: u8 = 4;
 /// Limits a burst of eager rounds.
-const MAX_SAVED_TICKS: u8 = 2;
+const MAX_EAGER_ROUNDS: u8 = 3;
+const MAX_SAVED_TICKS: u8 = MAX_EAGER_ROUNDS * TICKS_PER_EAGER_ROUND;
 
 /// Decides when a gossip round is sent.
 #[derive(Debug)]
@@ -37,9 +41,9 @@ impl GossipTimer {
         if self.is_eager_round_due { Instant::ZERO } else { self.next_tick_at }
     }
 
-    /// Makes a round due immediately, if a saved tick can pay for it.
+    /// Makes a round due immediately, if saved ticks can pay for it.
     pub(crate) const fn request_eager_round(&mut self) {
-        self.is_eager_round_due = self.saved_ticks > 0;
+        self.is_eager_round_due = self.saved_ticks >= TICKS_PER_EAGER_ROUND;
     }
 
     /// Returns the round that is due, if any, and records it as sent.
@@ -53,7 +57,7 @@ impl GossipTimer {
 
     pub(crate) const fn record_eager_round(&mut self) {
         self.is_eager_round_due = false;
-        self.saved_ticks = self.saved_ticks.saturating_sub(1);
+        self.saved_ticks = self.saved_ticks.saturating_sub(TICKS_PER_EAGER_ROUND);
     }
 
     /// Saves the ticks up to `now`, at which there was nothing to gossip.
@@ -87,7 +91,7 @@ mod tests {
         let (interval, now) = (Duration::from_millis(200), Instant::from_secs(10));
         let mut timer = GossipTimer::new(Instant::from_millis(30));
         timer.save_idle_ticks(interval, now);
-        for _ in 0..MAX_SAVED_TICKS {
+        for _ in 0..MAX_EAGER_ROUNDS {
             timer.request_eager_round();
             assert_eq!(timer.poll_round(interval, now), Some(GossipRound::Eager));
         }

@@ -299,8 +299,8 @@ mod tests {
         let text = state().encode();
         assert!(text.starts_with(
             "swim-data 1\nincarnation 17\ngrace_period_us 2500001\n\
-             address 10.0.0.9:7\nmember ab 10.0.0.1:7 65535\nmember cd [2001:db8::1]:7946\n\
-             left ef 10.0.0.2:7\ncrc32 "
+             address 10.0.0.9:7\nsynchronized true\nmember ab 10.0.0.1:7 65535\n\
+             member cd [2001:db8::1]:7946\nleft ef 10.0.0.2:7\ncrc32 "
         ));
         assert_eq!(SavedState::decode(text.as_bytes()), Ok(state()));
         let incarnation = Incarnation::new(u32::MAX);
@@ -336,7 +336,7 @@ mod tests {
 
     #[test]
     fn keys_and_fields_of_later_versions_are_skipped() {
-        let text = "swim-data 1\nzone eu\nmember ab 10.0.0.1:7 65535 eu\n\
+        let text = "swim-data 1\nzone eu\nsynchronized true\nmember ab 10.0.0.1:7 65535 eu\n\
                     member cd [2001:db8::1]:7946 eu\nleft ef 10.0.0.2:7 eu\n\
                     address 10.0.0.9:7\ngrace_period_us 2500001\nincarnation 17\n";
         assert_eq!(SavedState::decode(with_checksum(text).as_bytes()), Ok(state()));

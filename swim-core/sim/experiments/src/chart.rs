@@ -1,6 +1,8 @@
 //! Draws the results of a sweep as a line chart in SVG.
 
+use std::fs;
 use std::ops::Range;
+use std::path::Path;
 
 use plotters::prelude::*;
 
@@ -45,7 +47,7 @@ struct Axis {
 }
 
 impl Chart {
-    /// Checks that the planned experiments can be drawn, before they take minutes to run.
+    /// Checks that the planned experiments have an x axis, before they take minutes to run.
     pub fn new(planned: &[PlannedExperiment]) -> Result<Self, Error> {
         let options = planned[0].arguments.command.experiment_and_options();
         let metric_keys = options.map(|(_, it)| it.metric.clone()).unwrap_or_default();
@@ -53,8 +55,8 @@ impl Chart {
         for column in planned {
             let first = column.settings.first();
             let Some((x, label)) = first.and_then(|(option, value)| parse_x(option, value)) else {
-                let reason = "for --plot, the first option with several values must have numbers \
-                              or times, as in --nodes 8,32,128";
+                let reason = "--plot needs a sweep whose first option has numbers or times, as in \
+                              --nodes 8,32,128";
                 return Err(invalid_value_error(reason.to_owned()));
             };
             chart.x_label = label;
@@ -83,6 +85,11 @@ impl Chart {
         draw(&mut svg, &lines, &self.x_label, &y_label(&metrics))
             .map_err(|error| Error::Failed(format!("cannot draw the chart: {error}")))?;
         Ok(svg)
+    }
+
+    pub fn save(&self, results: &[ExperimentResult], path: &Path) -> Result<(), Error> {
+        fs::write(path, self.render(results)?)
+            .map_err(|error| Error::Failed(format!("{}: {error}", path.display())))
     }
 
     fn select_metrics<'r>(&self, result: &'r ExperimentResult) -> Result<Vec<&'r Metric>, Error> {
@@ -158,6 +165,7 @@ fn draw(
     root.fill(&WHITE)?;
     let mut chart = ChartBuilder::on(&root)
         .margin(16)
+        .margin_right(32)
         .x_label_area_size(48)
         .y_label_area_size(88)
         .build_cartesian_2d(x.range(), y.range())?;
@@ -172,25 +180,41 @@ fn draw(
         .y_desc(y_label)
         .label_style(FONT)
         .draw()?;
-    for (line, color) in lines.iter().zip(COLORS.iter().cycle()) {
+    for (index, (line, color)) in lines.iter().zip(COLORS.iter().cycle()).enumerate() {
+        // Earlier lines have larger markers, so that they stay visible where lines coincide.
+        let marker = 2 + (lines.len() - index).min(4) as u32;
         let mut points: Vec<_> =
             line.points.iter().map(|it| (x.position(it.0), y.position(it.1))).collect();
         points.sort_by(|a, b| a.0.total_cmp(&b.0));
         let style = color.stroke_width(2).filled();
         chart
-            .draw_series(LineSeries::new(points, style).point_size(3))?
+            .draw_series(LineSeries::new(points, style).point_size(marker))?
             .label(&line.label)
             .legend(move |(x, y)| PathElement::new([(x, y), (x + 20, y)], style));
     }
     if lines.len() > 1 {
         chart
             .configure_series_labels()
-            .position(SeriesLabelPosition::LowerRight)
+            .position(emptiest_corner(lines, &x, &y))
             .background_style(WHITE.mix(0.8))
             .label_font(FONT)
             .draw()?;
     }
     Ok(root.present()?)
+}
+
+/// Returns the corner in which the legend hides the fewest points.
+fn emptiest_corner(lines: &[Line], x: &Axis, y: &Axis) -> SeriesLabelPosition {
+    let corners = [
+        (SeriesLabelPosition::UpperLeft, 0.0..=0.6, 0.7..=1.0),
+        (SeriesLabelPosition::LowerRight, 0.4..=1.0, 0.0..=0.3),
+        (SeriesLabelPosition::UpperRight, 0.4..=1.0, 0.7..=1.0),
+    ];
+    let emptiest = corners.into_iter().min_by_key(|(_, xs, ys)| {
+        let points = lines.iter().flat_map(|line| &line.points);
+        points.filter(|it| xs.contains(&x.fraction(it.0)) && ys.contains(&y.fraction(it.1))).count()
+    });
+    emptiest.map_or(SeriesLabelPosition::UpperLeft, |corner| corner.0)
 }
 
 impl Axis {
@@ -218,6 +242,10 @@ impl Axis {
 
     fn position(&self, value: f64) -> f64 {
         if self.is_logarithmic { value.log10() } else { value }
+    }
+
+    fn fraction(&self, value: f64) -> f64 {
+        (self.position(value) - self.min) / (self.max - self.min)
     }
 
     fn label(&self, position: f64) -> String {

@@ -33,7 +33,7 @@ pub struct CommonOptions {
     #[arg(long, global = true, value_enum)]
     profile: Option<Profile>,
 
-    /// Longest pause of a healthy process that is tolerated. [default: from the profile]
+    /// Longest pause of a healthy machine that is tolerated. [default: from the profile]
     #[arg(long, global = true, value_name = "TIME", value_parser = parse_duration)]
     pause_tolerance: Option<Duration>,
 
@@ -64,8 +64,8 @@ pub struct CommonOptions {
     #[arg(long, global = true, value_name = "FILE")]
     pub plot: Option<PathBuf>,
 
-    /// A metric to draw, named as in --json. Repeatable. [default: the first metric]
-    #[arg(long, global = true, value_name = "NAME")]
+    /// The metrics that --plot draws, named as in --json. [default: the first metric]
+    #[arg(long, global = true, value_name = "NAME", value_delimiter = ',')]
     pub metric: Vec<String>,
 
     /// Record a trace of all nodes in the first run to a new file, for `swim replay`.

@@ -37,7 +37,9 @@ enum Change {
     Crash,
     /// Its process is killed.
     Kill,
+    /// It leaves gracefully.
     Leave,
+    /// It joins the cluster.
     Join,
     /// It changes its metadata.
     Metadata,
@@ -113,7 +115,7 @@ impl Change {
 fn mute_every_second_member(testbed: &mut Testbed) {
     let mut nodes: Vec<_> = testbed.healthy_nodes().collect();
     nodes.sort_by_key(|&node| testbed.cluster.id(node).sort_key());
-    for node in nodes.into_iter().step_by(2) {
+    for node in nodes.into_iter().skip(1).step_by(2) {
         testbed.cluster.network.drop_outbound(node);
         testbed.mark_faulty(node);
     }

@@ -59,7 +59,7 @@ mod wait_for_convergence;
 
 use std::cell::Cell;
 use std::ffi::OsString;
-use std::{fmt, fs};
+use std::fmt;
 
 use clap::Parser;
 use swim_protocol::Config;
@@ -235,15 +235,18 @@ pub fn run_command(args: impl IntoIterator<Item = OsString>) -> Result<String, E
             let path = command.experiment_and_options().and_then(|(_, it)| it.plot.clone());
             let chart = path.as_ref().map(|_| Chart::new(&columns)).transpose()?;
             let columns = parallel_runner::run_planned_experiments(columns)?;
-            if let Some((path, chart)) = path.zip(chart) {
-                fs::write(&path, chart.render(&columns)?)
-                    .map_err(|error| Error::Failed(format!("{}: {error}", path.display())))?;
-            }
-            Ok(if is_json {
+            let text = if is_json {
                 format_results::format_json(&columns)
             } else {
                 format_results::format_table(&columns)
-            })
+            };
+            if let Some((path, chart)) = path.zip(chart) {
+                // The results may have taken minutes, so they are part of the error.
+                chart
+                    .save(&columns, &path)
+                    .map_err(|error| Error::Failed(format!("{error}\n{text}")))?;
+            }
+            Ok(text)
         }
     }
 }

@@ -31,7 +31,8 @@ pub struct ProtocolArgs {
     #[arg(long, value_name = "TIME", value_parser = duration::parse_up_to_hour)]
     probe_interval: Option<Duration>,
 
-    /// How long a paused process remains a member while its machine responds, from 1ms to 1h.
+    /// How long a paused process remains a member while its machine responds to host pings, from
+    /// 1ms to 1h. This only extends --pause-tolerance. Use the same value on all members.
     /// [default: from the profile]
     #[arg(long, value_name = "TIME", value_parser = duration::parse_up_to_hour)]
     paused_process_timeout: Option<Duration>,
