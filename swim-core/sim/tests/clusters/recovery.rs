@@ -79,7 +79,9 @@ fn check_partition_heals(name: &'static str, seeds: Range<u64>, parts: (usize, u
         let (met, busiest) = measure_convergence(&mut cluster, seconds(60))?;
         println!("seed {seed}, {few} of {count}: one again after {met:?}, {busiest} packets/s");
         cluster.expect("they are one again", met.is_some())?;
-        cluster.expect("no node is overrun", busiest <= 120)?;
+        // Gossip can outrun the table sync. Each member of the other side then costs a ping and an
+        // ack to verify the addresses, on top of the gossip and the sync.
+        cluster.expect("no node is overrun", busiest <= 70 + 2 * (count - few) as u64)?;
     }
     Ok(())
 }
