@@ -146,8 +146,11 @@ impl Machine {
         let received = Arc::clone(&events);
         std::thread::spawn(move || {
             for line in stdout.lines().map_while(Result::ok) {
-                let event = serde_json::from_str(&line).expect("a line of JSON");
-                received.lock().unwrap().push((Instant::now(), event));
+                let event: Value = serde_json::from_str(&line).expect("a line of JSON");
+                // Readiness follows its own timers, and would disturb tests that count events.
+                if event["event"] != "ready" && event["event"] != "not_ready" {
+                    received.lock().unwrap().push((Instant::now(), event));
+                }
             }
         });
         Agent { name: name.to_owned(), process, events }
