@@ -71,7 +71,7 @@ impl<N: BaseNode, L: Layer> Layered<N, L> {
         now: Instant,
     ) -> Result<AcceptedPacket<'b>, PacketError> {
         let received = self.node.handle_datagram(from, datagram, now)?;
-        self.layers.handle_packet(self.node.node_mut(), &received, now);
+        self.node.pass_to_layer(&mut self.layers, &received, now);
         Ok(received)
     }
 
@@ -248,6 +248,16 @@ pub trait BaseNode {
         now: Instant,
     ) -> Result<AcceptedPacket<'b>, PacketError> {
         Node::handle_datagram(self.node_mut(), from, datagram, now)
+    }
+
+    /// Calls [`Layer::handle_packet`], which may mark the sender as verified in the node.
+    fn pass_to_layer<L: Layer>(
+        &mut self,
+        layer: &mut L,
+        received: &AcceptedPacket<'_>,
+        now: Instant,
+    ) {
+        layer.handle_packet(self.node_mut(), received, now);
     }
 
     /// Calls [`Node::handle_timeout`].

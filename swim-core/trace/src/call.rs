@@ -94,4 +94,5 @@ calls! {
     Ping = ping(id: NodeId, round: Instant) at now -> Result<AckId, PingError>;
     JoinName = join_name<'a>(name: &'a str) at now -> Result<(), JoinError>;
     CancelJoinName = cancel_join_name<'a>(name: &'a str) -> bool;
+    MarkVerified = mark_verified(id: NodeId);
 }

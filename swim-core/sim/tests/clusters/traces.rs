@@ -120,6 +120,24 @@ fn an_eventful_run_replays_to_the_same_bytes() -> Result<(), Failure> {
     Ok(())
 }
 
+/// The crash comes before probes have verified the members that the layers have.
+#[test]
+fn a_replay_knows_which_members_a_layer_has_verified() -> Result<(), Failure> {
+    let (file, trace) = trace(MAX_LEN);
+    let scenario = Scenario::new("trace", 1, storage::server(16, 32));
+    let mut cluster =
+        Cluster::new(Scenario { state: Some(swim_state::Limits::default()), ..scenario });
+    cluster.enable_trace_recording(trace.clone());
+    cluster.add_nodes(12);
+    cluster.join_all(0);
+    cluster.run_for(Duration::from_secs(2))?;
+    (8..12).for_each(|node| cluster.crash_host(node));
+    cluster.run_for(Duration::from_secs(20))?;
+    trace.flush();
+    replay(&file.bytes(), &[]).unwrap();
+    Ok(())
+}
+
 #[test]
 fn an_encrypted_run_needs_its_keys_for_a_replay() -> Result<(), Failure> {
     let (file, trace) = trace(MAX_LEN);
