@@ -127,13 +127,12 @@ fn a_replay_knows_which_members_a_layer_has_verified() -> Result<(), Failure> {
     let scenario = Scenario::new("trace", 1, storage::server(16, 32));
     let mut cluster =
         Cluster::new(Scenario { state: Some(swim_state::Limits::default()), ..scenario });
-    cluster.enable_trace_recording(trace.clone());
+    cluster.enable_trace_recording(trace);
     cluster.add_nodes(12);
     cluster.join_all(0);
     cluster.run_for(Duration::from_secs(2))?;
     (8..12).for_each(|node| cluster.crash_host(node));
     cluster.run_for(Duration::from_secs(20))?;
-    trace.flush();
     replay(&file.bytes(), &[]).unwrap();
     Ok(())
 }
