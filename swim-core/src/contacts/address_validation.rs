@@ -200,6 +200,17 @@ impl<A: Copy + PartialEq, B: Limits> AddressValidations<A, B> {
         if is_free { Some(ValidationResult::Valid) } else { entry.result() }
     }
 
+    /// Records that the node `id` has repeated its advertisement from the source address
+    /// `observed`. A node that retries from a new port must get the same result.
+    pub(crate) fn set_source(&mut self, id: NodeId, observed: A) {
+        for AddressValidation { advertisement, .. } in self.entries.as_mut_slice() {
+            if advertisement.id == id && advertisement.observed != observed {
+                advertisement.observed = observed;
+                advertisement.reply_budget = 0;
+            }
+        }
+    }
+
     /// Records that another member has reached the node `id` at `address`, which overrides an
     /// `Unreachable` result for that address.
     pub(crate) fn confirm_reachable(&mut self, id: NodeId, address: A) {

@@ -86,6 +86,9 @@ impl<A: Address, S: Storage> Node<A, S> {
         }
         let run = (update.id, info.generation);
         if let Some(result) = self.contacts.validations.cached_result(run, info.address, self.now) {
+            if is_first_hand {
+                self.contacts.validations.set_source(update.id, context.from);
+            }
             return UpdateAdmission::accepted_if(result == ValidationResult::Valid);
         }
         let validation_ping_len = validation_ping_len(&info, context.max_len);
