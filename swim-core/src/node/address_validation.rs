@@ -326,8 +326,10 @@ impl<A: Address, S: Storage> Node<A, S> {
     /// Handles a peer's report that it cannot reach the address that this node advertises.
     pub(super) fn handle_unreachable_report(&mut self, observed: ObservedAddress<A>) {
         let ObservedAddress { seq, address } = observed;
-        let is_reply = self.contacts.seeds.pending_request(seq).is_some()
-            || self.detector.prober.find_by_seq(seq).is_some();
+        // A temporary source port is not an address that this node could advertise.
+        let is_reply =
+            self.contacts.seeds.pending_request(seq).is_some_and(|it| !it.uses_new_port())
+                || self.detector.prober.find_by_seq(seq).is_some();
         if is_reply && address != self.address() {
             self.contacts.validations.record_local_unreachable(self.address(), address);
         }
