@@ -7,13 +7,15 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer, ser};
 
 use crate::address::{Address, MAX_BUILTIN_ADDRESS_LEN};
 
-/// An IPv4 address and a UDP port, stored in 6 bytes.
+/// An IPv4 address and a UDP port, stored in 8 bytes.
 ///
 /// On the wire, an endpoint is encoded as a [`SocketAddr`], so microcontrollers and servers can
 /// share a cluster. An IPv6 address decodes to [`Endpoint::UNREACHABLE`]. A node neither stores nor
 /// gossips members with that address, and therefore has a partial view of the cluster; see
-/// [`Node::is_leaf`](crate::Node::is_leaf).
+/// [`Node::has_partial_view`](crate::Node::has_partial_view).
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+// Alignment lets a microcontroller copy and compare whole words, which saves 1 KB of flash.
+#[repr(align(4))]
 pub struct Endpoint(SocketAddrV4);
 
 impl Endpoint {

@@ -76,9 +76,9 @@ impl<'d, const MEMBERS: usize, const METADATA: usize, M: Profile> Swim<'d, MEMBE
 
     /// Returns `true` if this node has only a partial view of the cluster. That happens when the
     /// cluster is larger than `MEMBERS` or has members without an IPv4 address. See
-    /// [`Node::is_leaf`](swim_protocol::Node::is_leaf).
-    pub fn is_leaf(self) -> bool {
-        self.shared.with_node(|node| node.is_leaf())
+    /// [`Node::has_partial_view`](swim_protocol::Node::has_partial_view).
+    pub fn has_partial_view(self) -> bool {
+        self.shared.with_node(|node| node.has_partial_view())
     }
 
     /// Returns `true` if no other member responds, which may mean that this node's own network has

@@ -34,6 +34,8 @@ pub(crate) enum UnencodedFrame {
     Complete(DigestBucket),
     /// A range of bytes of a log.
     Data { log: LogId, from: u64, until: u64, request_id: PullRequestId },
+    /// A request for the direct messages that the peer could not send by itself.
+    Poll,
     /// The checksum of all logs.
     Digest,
     /// A list of the logs in a bucket, or the checksums of its sub-buckets.

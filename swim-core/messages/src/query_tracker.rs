@@ -1,10 +1,17 @@
 //! Tracks the queries that this node has sent, and which members have not responded yet.
 
 use alloc::collections::{BTreeMap, BTreeSet};
+use core::time::Duration;
 
 use swim_protocol::{Instant, NodeId};
 
 use crate::event::SendError;
+use crate::messages::Messages;
+use crate::storage_backends::Memory;
+
+/// The first and the longest wait before the members that have not responded are polled.
+const MIN_POLL_INTERVAL: Duration = Duration::from_millis(200);
+const MAX_POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Maximum number of queries that can be awaiting responses at the same time.
 const MAX_OPEN_QUERIES: usize = 1_024;
@@ -26,6 +33,8 @@ pub struct Query<C> {
     /// The members that died, left or restarted without responding.
     pub gone: BTreeSet<NodeId>,
     deadline: Instant,
+    poll_at: Instant,
+    poll_interval: Duration,
     /// Passes responses to the application. It is dropped when no more responses can arrive.
     sink: Option<C>,
 }
@@ -47,17 +56,25 @@ impl<C> Queries<C> {
         if open < MAX_OPEN_QUERIES { Ok(()) } else { Err(SendError::TooManyOpen) }
     }
 
-    /// Starts waiting for responses from `members` until `deadline`. The query is kept, even after
+    /// Starts waiting for responses from `members` for `timeout`. The query is kept, even after
     /// it completes, until [`remove`](Self::remove) is called.
     pub fn open(
         &mut self,
         seq: u32,
         members: impl IntoIterator<Item = NodeId>,
-        deadline: Instant,
+        timeout: Duration,
         sink: C,
+        now: Instant,
     ) {
         let (missing, gone) = (members.into_iter().collect(), BTreeSet::new());
-        let mut query = Query { missing, gone, deadline, sink: Some(sink) };
+        let mut query = Query {
+            missing,
+            gone,
+            deadline: now.saturating_add(timeout),
+            poll_at: now.saturating_add(MIN_POLL_INTERVAL),
+            poll_interval: MIN_POLL_INTERVAL,
+            sink: Some(sink),
+        };
         query.close_if_complete();
         self.0.insert(seq, query);
     }
@@ -95,13 +112,23 @@ impl<C> Queries<C> {
     /// open.
     pub fn poll_timeout(&self) -> Option<Instant> {
         let open = self.0.values().filter(|query| query.sink.is_some());
-        open.map(|query| query.deadline).min()
+        open.map(|query| query.deadline.min(query.poll_at)).min()
     }
 
-    /// Closes the queries whose deadline has passed.
-    pub fn handle_timeout(&mut self, now: Instant) {
-        let expired = self.0.values_mut().filter(|query| query.deadline <= now);
-        expired.for_each(|query| query.sink = None);
+    /// Closes the queries whose deadline has passed, and [polls](Messages::poll_member) the members
+    /// whose responses are overdue.
+    pub fn handle_timeout<M: Memory>(&mut self, messages: &mut Messages<M>, now: Instant) {
+        let mut overdue = BTreeSet::new();
+        for query in self.0.values_mut().filter(|query| query.sink.is_some()) {
+            if query.deadline <= now {
+                query.sink = None;
+            } else if query.poll_at <= now {
+                overdue.extend(&query.missing);
+                query.poll_at = now.saturating_add(query.poll_interval);
+                query.poll_interval = query.poll_interval.saturating_mul(2).min(MAX_POLL_INTERVAL);
+            }
+        }
+        overdue.into_iter().for_each(|member| messages.poll_member(member));
     }
 
     /// Closes all open queries.
@@ -132,7 +159,7 @@ mod tests {
     fn query(queries: &mut Queries<Responses>, seq: u32, members: &[u64]) -> Responses {
         let responses = Responses::default();
         let members = members.iter().copied().map(NodeId::new);
-        queries.open(seq, members, DEADLINE, Rc::clone(&responses));
+        queries.open(seq, members, Duration::from_secs(10), Rc::clone(&responses), Instant::ZERO);
         responses
     }
 
@@ -167,8 +194,13 @@ mod tests {
         let mut queries = Queries::default();
         let responses = query(&mut queries, 7, &[1]);
         queries.handle_response((7, NodeId::new(1)), |_| false);
+        let (config, memory) = (crate::MessagesConfig::lan(), crate::HeapMemory::default());
+        let mut messages = Messages::new(config, memory, (NodeId::new(9), 0), 1, Instant::ZERO);
+        while let Some(at) = queries.poll_timeout().filter(|&at| at < DEADLINE) {
+            queries.handle_timeout(&mut messages, at);
+        }
         assert_eq!(queries.poll_timeout(), Some(DEADLINE));
-        queries.handle_timeout(DEADLINE);
+        queries.handle_timeout(&mut messages, DEADLINE);
         assert!(is_closed(&responses));
         respond(&mut queries, 7, 1);
         assert_eq!(queries.get(7).unwrap().missing, BTreeSet::from([NodeId::new(1)]));

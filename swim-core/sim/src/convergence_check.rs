@@ -8,6 +8,7 @@ use swim_protocol::SnapshotRecord;
 use super::cluster::Cluster;
 use super::link::Link;
 use super::list_oracle::RECOVERY_TIME;
+use super::overlay_graph::OverlayGraph;
 use super::run_report::Failure;
 
 /// Maximum time from the last fault until all member tables are equal.
@@ -54,7 +55,7 @@ impl Cluster {
         let start = self.now;
         let may_be_quiet = self.longest_separation() + MAX_CONVERGENCE_TIME >= QUIET_PERIOD;
         let limit = MAX_CONVERGENCE_TIME + if may_be_quiet { QUIET_PERIOD } else { Duration::ZERO };
-        while !self.all_tables_agree() {
+        while !self.all_tables_agree() || !self.is_connected() {
             self.join_disconnected_groups();
             let is_in_time = self.now.saturating_duration_since(start) < limit;
             self.expect("convergence: all member tables are equal in time", is_in_time)?;
@@ -80,6 +81,13 @@ impl Cluster {
             self.run_for(POLL_INTERVAL)?;
         }
         Ok(())
+    }
+
+    /// Returns whether a chain of table rows leads from each member to every other. Partial views
+    /// can be correct without that, and then a member may be in no table.
+    fn is_connected(&self) -> bool {
+        OverlayGraph::from_cluster(self).largest_strong_component_size()
+            == self.live_nodes().count()
     }
 
     fn clear_all_faults(&mut self) -> Result<(), Failure> {

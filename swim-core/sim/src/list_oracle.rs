@@ -177,13 +177,19 @@ impl Cluster {
     }
 
     pub(super) fn check_list_after_event(
-        &self,
+        &mut self,
         observer: usize,
         event: &Event<SimAddress>,
     ) -> Result<(), Violation> {
         let len = self.list_oracle.nodes.len();
         if observer >= len {
             return Ok(());
+        }
+        // An eviction ends the promises about a member, until it is listed again.
+        if let Event::MemberForgotten(id) = *event {
+            for subject in (0..len).filter(|&it| self.processes[it].id == id) {
+                self.list_oracle.pairs[observer][subject].promise = Promise::None;
+            }
         }
         if let Event::MemberDead(id) = *event
             && let Some(subject) = (0..len).find(|&it| self.id(it) == id)
@@ -273,6 +279,10 @@ impl Cluster {
         let healthy: Vec<_> = node.healthy_members(|_| true).map(|member| member.id).collect();
         for (subject, pair) in self.list_oracle.pairs[observer].iter().enumerate() {
             let status = self.status_seen_by(observer, subject);
+            // Other events can precede the report of an eviction.
+            if status.is_none() && node.has_partial_view() {
+                continue;
+            }
             // A restarted member may have yet to refute the leave of its previous process.
             if status == Some(Status::Left) && self.list_oracle.leavers.contains(&self.id(subject))
             {

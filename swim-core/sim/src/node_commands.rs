@@ -3,7 +3,8 @@
 use core::ops::Range;
 use core::time::Duration;
 
-use swim_messages::Messages;
+use swim_messages::{FixedMemory, Messages};
+use swim_protocol::storage::Storage;
 use swim_protocol::{Identity, Incarnation, Instant, Layered, Node, NodeId};
 use swim_state::{Replica, ReplicaConfig};
 use swim_trace::{NodeRecorder, Traced};
@@ -13,11 +14,12 @@ use super::cluster_key_cipher::nonce_params;
 use super::drifting_clock::DriftingClock;
 use super::event_queue::ScheduledEvent;
 use super::messaging::capability_bits;
+use super::messaging_layer::MessagingLayer;
 use super::oracle::Violation;
 use super::process::{LayeredNode, Process};
 use super::run_report::LoggedStep;
 use super::scenario::{SimAddress, address, address_number};
-use super::storage::SimStorage;
+use super::storage::{SimLimits, SimStorage};
 
 /// The time within which all members learn a node's new address.
 const ADDRESS_PROPAGATION_TIME: Duration = Duration::from_secs(30);
@@ -318,28 +320,38 @@ impl Cluster {
         let recording = self.trace.clone().map(|trace| NodeRecorder::new(trace, index as u32));
         let config = self.scenario.config;
         let node = Traced::new(identity, config, storage, secret, now, recording).ok();
-        let outcome = match node.and_then(|node| self.install_keys(node, index, now)) {
-            Some(node) => {
-                self.record_id_conflict(index);
-                let run = (node.id(), node.local().generation);
-                let messages = self.scenario.messaging.map(|messaging| {
-                    let (settings, memory) = messaging(index);
-                    Messages::new(settings, memory, run, self.rng.next_u64(), now)
-                });
-                let replica = self.scenario.state.map(|limits| {
-                    let config = ReplicaConfig { limits, ..ReplicaConfig::default() };
-                    let unix_time =
-                        START_UNIX_TIME + self.now.saturating_duration_since(Instant::ZERO);
-                    Replica::new(&node, config, self.rng.next_u64(), unix_time, now)
-                });
-                let views = self.start_views(index, &node, now);
-                let layers = (messages, (replica, views));
-                self.processes[index].start(Layered::new(node, layers), clock);
-                self.recorder.log_step(self.now, index, LoggedStep::Started);
-                self.drain_output(index).and_then(|()| self.check_and_schedule_deadline(index))
-            }
-            None => Err(Violation::InvalidConfig),
-        };
+        let outcome =
+            match node.and_then(|node| self.install_keys(node, index, now)) {
+                Some(node) => {
+                    self.record_id_conflict(index);
+                    let run = (node.id(), node.local().generation);
+                    let messages =
+                        self.scenario.messaging.map(|messaging| {
+                            let (settings, memory) = messaging(index);
+                            let secret = self.rng.next_u64();
+                            match self.processes[index].storage.limits() {
+                                SimLimits::Server => MessagingLayer::Heap(Box::new(Messages::new(
+                                    settings, memory, run, secret, now,
+                                ))),
+                                SimLimits::Embedded => MessagingLayer::Fixed(Box::new(
+                                    Messages::new(settings, FixedMemory, run, secret, now),
+                                )),
+                            }
+                        });
+                    let replica = self.scenario.state.map(|limits| {
+                        let config = ReplicaConfig { limits, ..ReplicaConfig::default() };
+                        let unix_time =
+                            START_UNIX_TIME + self.now.saturating_duration_since(Instant::ZERO);
+                        Replica::new(&node, config, self.rng.next_u64(), unix_time, now)
+                    });
+                    let views = self.start_views(index, &node, now);
+                    let layers = (messages, (replica, views));
+                    self.processes[index].start(Layered::new(node, layers), clock);
+                    self.recorder.log_step(self.now, index, LoggedStep::Started);
+                    self.drain_output(index).and_then(|()| self.check_and_schedule_deadline(index))
+                }
+                None => Err(Violation::InvalidConfig),
+            };
         self.record_first_violation(index, outcome);
     }
 

@@ -7,6 +7,7 @@ pub(crate) mod id_conflict_vote;
 pub(crate) mod lost_peers;
 pub(crate) mod new_member_limit;
 pub(crate) mod reconnect_schedule;
+pub(crate) mod return_paths;
 pub(crate) mod seeds;
 pub(crate) mod snapshot;
 
@@ -22,6 +23,7 @@ use id_conflict::IdConflictTracker;
 use lost_peers::LostPeers;
 use new_member_limit::NewMemberLimiter;
 use reconnect_schedule::ReconnectSchedule;
+use return_paths::ReturnPaths;
 use seeds::Seeds;
 
 /// Tracks nodes that are not, or not yet, regular members, and holds the address filter.
@@ -30,6 +32,7 @@ pub(crate) struct Contacts<A: Address, B: Limits> {
     pub seeds: Seeds<A, B>,
     pub reconnect: ReconnectSchedule<A>,
     pub lost_peers: LostPeers<A, B>,
+    pub return_paths: ReturnPaths<A>,
     pub new_member_limiter: NewMemberLimiter,
     pub validations: AddressValidations<A, B>,
     pub id_conflict: IdConflictTracker<A>,
@@ -44,6 +47,7 @@ impl<A: Address, B: Limits> Contacts<A, B> {
             reconnect: ReconnectSchedule::new(now.saturating_add(config.reconnect_interval)),
             lost_peers: LostPeers::new(id, limits),
             new_member_limiter: NewMemberLimiter::new(config.max_new_members_per_second),
+            return_paths: ReturnPaths::new(),
             validations: AddressValidations::new(limits),
             id_conflict: IdConflictTracker::new(),
         }

@@ -16,18 +16,19 @@ pub(super) type SelectedRelays = heapless::Vec<u32, MAX_INDIRECT_PROBES>;
 impl<A: Address, B: Limits> FailureDetector<A, B> {
     /// Returns the member table row of the member to probe in this protocol period. The
     /// cluster-wide period number determines how far ahead of the local node that member is in the
-    /// sorted member list (R1). If the local node is a leaf, which knows only some members, or if
+    /// sorted member list (R1). If the local node has a partial view, or if
     /// that member is asleep, the target is the next member in a shuffled list instead (SWIM,
     /// section 4.3).
     pub(crate) fn next_target<S: Storage>(
         &self,
-        is_leaf: bool,
+        has_partial_view: bool,
         table: &mut MemberTable<A, S>,
         rng: &mut Rng,
     ) -> Option<u32> {
         let offset = self.prober.period_sync.probe_target_offset(table.live_count());
-        let rotated =
-            offset.filter(|_| !is_leaf).and_then(|offset| table.nth_live_row_after_local(offset));
+        let rotated = offset
+            .filter(|_| !has_partial_view)
+            .and_then(|offset| table.nth_live_row_after_local(offset));
         rotated
             .filter(|&row| is_awake(table, row))
             .or_else(|| table.next_probe_target(rng).filter(|&row| is_awake(table, row)))

@@ -16,11 +16,12 @@ use super::{LOCAL, MemberRecord, MemberTable, Row};
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct RingPosition(u64);
 
+const POSITION_BITS: u32 = 63;
 /// Number of low bits of a ring position that distinguish members on the same host.
 const MEMBER_BITS: u32 = 40;
 const MEMBER_MASK: u64 = (1 << MEMBER_BITS) - 1;
 /// The top bit of a ring index key, which is set for members with a verified address.
-const VERIFIED_BIT: u64 = 1 << 63;
+const VERIFIED_BIT: u64 = 1 << POSITION_BITS;
 
 impl RingPosition {
     /// Returns the ring position of member `id` at `address`.
@@ -55,10 +56,20 @@ impl RingPosition {
     pub const fn distance_from(self, start: Self) -> u64 {
         self.0.wrapping_sub(start.0) & !VERIFIED_BIT
     }
+
+    /// Returns the signed distance from `start`, for a circumference of 2^32. The members of one
+    /// host count as a ring of their own, or they would all be nearer than any other member.
+    pub(super) const fn scaled_offset_from(self, start: Self) -> i32 {
+        let offset = self.distance_from(start);
+        match self.is_same_host(start) {
+            true => (offset >> (MEMBER_BITS - u32::BITS)) as i32,
+            false => (offset >> (POSITION_BITS - u32::BITS)) as i32,
+        }
+    }
 }
 
 impl<A: Address> MemberRecord<A> {
-    fn ring_position(&self) -> RingPosition {
+    pub(super) fn ring_position(&self) -> RingPosition {
         RingPosition::new(self.id, self.address)
     }
 

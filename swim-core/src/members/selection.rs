@@ -110,24 +110,6 @@ impl<A: Address, S: Storage> MemberTable<A, S> {
         }
     }
 
-    /// Returns a random live member that satisfies `filter` and has no pending change. Gives up
-    /// after [`MAX_DRAWS_PER_PICK`] draws.
-    pub(crate) fn pick_quiescent_member(
-        &self,
-        rng: &mut Rng,
-        filter: impl Fn(NodeId) -> bool,
-    ) -> Option<(u32, NodeId)> {
-        let live = self.probe_list.live_rows();
-        (0..MAX_DRAWS_PER_PICK).find_map(|_| {
-            let row = live.get(rng.below(live.len()))?.get();
-            let found = self.rows.get(row).filter(|found| filter(found.id))?;
-            if !self.is_member_quiescent(row) {
-                return None;
-            }
-            Some((row, found.id))
-        })
-    }
-
     /// Returns `true` if a member is alive and has no change waiting to be gossiped or reported.
     /// Pending gossip about a sleeping member is ignored, because that gossip would never be sent
     /// if all members were asleep.

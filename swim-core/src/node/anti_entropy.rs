@@ -29,9 +29,9 @@ impl<A: Address, S: Storage> Node<A, S> {
     pub(super) fn maybe_start_sync(&mut self, peer: SyncPeer<A>, members: u32) {
         let can_start = self.local.lifecycle == Lifecycle::Alive
             && self.sync.sessions.may_start_session(self.now);
-        // A leaf (a node that stores only part of the cluster) never syncs. Its table always
+        // A node with a partial view never syncs. Its table always
         // differs from a peer's, and has no space for the missing members.
-        if !can_start || self.is_leaf() {
+        if !can_start || self.has_partial_view() {
             return;
         }
         // A node whose table has already converged does not trust the peer's member count, so it
@@ -142,7 +142,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         if !self.verify_source_by_cookie(pull.cookie, context) {
             return self.send_cookie_challenge(pull.seq, context);
         }
-        let cannot_sync = self.local.lifecycle != Lifecycle::Alive || self.is_leaf();
+        let cannot_sync = self.local.lifecycle != Lifecycle::Alive || self.has_partial_view();
         if cannot_sync || !self.sync.page_limiter.try_acquire(self.now) {
             return self.send_busy(pull.seq, pull.max_len, context);
         }
@@ -185,7 +185,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         let session =
             self.sync.sessions.record_response(page.seq, self.sync_backoff().timeout, self.now);
         let Some(session) = session else { return };
-        if step == PageOutcome::More && !self.is_leaf() {
+        if step == PageOutcome::More && !self.has_partial_view() {
             return self.send_sync_request(session);
         }
         self.close_sync_session(session.seq);
@@ -193,7 +193,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         // because it may be the only peer whose table differs.
         let may_differ =
             self.sync.sessions.is_converged && !self.sync.sessions.may_pull_full_table();
-        if may_differ && !self.is_leaf() && self.sync.reply.supports_reconciliation() {
+        if may_differ && !self.has_partial_view() && self.sync.reply.supports_reconciliation() {
             self.reconcile_with(session.peer);
         }
     }
@@ -214,7 +214,7 @@ impl<A: Address, S: Storage> Node<A, S> {
                 self.send_cookie_challenge(seq, context)
             };
         }
-        let cannot_sync = self.local.lifecycle != Lifecycle::Alive || self.is_leaf();
+        let cannot_sync = self.local.lifecycle != Lifecycle::Alive || self.has_partial_view();
         let limiter =
             if is_first { &mut self.sync.page_limiter } else { &mut self.sync.step_limiter };
         if cannot_sync || !limiter.try_acquire(self.now) {
@@ -395,7 +395,7 @@ impl<A: Address, S: Storage> Node<A, S> {
 
     /// Reconciles with a seed whose table has not been fetched yet, or else with a random member.
     fn reconcile_with_next_peer(&mut self) {
-        if self.is_leaf() {
+        if self.has_partial_view() {
             return;
         }
         if let Some(seed) = self.contacts.seeds.pop_deferred_sync() {

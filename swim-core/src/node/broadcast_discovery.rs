@@ -17,9 +17,9 @@ const HEADER_LEN: usize = 17;
 
 /// The mean time between requests from one cluster, in probe intervals.
 const PROBE_INTERVALS_PER_REQUEST: u32 = 4;
-/// A leaf (a node that stores only part of the cluster) assumes that the cluster is this many times
+/// A node with a partial view assumes that the cluster is this many times
 /// as large as its table.
-const LEAF_CLUSTER_SIZE_FACTOR: usize = 8;
+const PARTIAL_VIEW_SIZE_FACTOR: usize = 8;
 /// An offer is randomly delayed by up to the probe interval divided by this value.
 const OFFER_DELAY_DIVISOR: u32 = 2;
 
@@ -185,9 +185,8 @@ impl<A: Address> Discovery<A> {
     ) -> Option<u32> {
         self.schedule_request(node, now);
         self.cancel_join(node);
-        // On average, one member per cluster sends a request. A leaf knows only some of the
-        // members, so it scales up its count.
-        let factor = if node.is_leaf() { LEAF_CLUSTER_SIZE_FACTOR } else { 1 };
+        // On average, one member per cluster sends a request. A partial view has too few members.
+        let factor = if node.has_partial_view() { PARTIAL_VIEW_SIZE_FACTOR } else { 1 };
         let is_chosen = node.rng.below(node.table.live_count().saturating_mul(factor)) == 0;
         self.pending_nonce = (is_chosen && is_alive_and_awake(node)).then(|| node.random_seq());
         self.pending_nonce

@@ -22,7 +22,10 @@ impl<A: Address, S: Storage> Node<A, S> {
     /// `None` if this node stores only part of the cluster, because its table is then expected to
     /// differ from all others.
     pub(super) fn digest(&self, seq: u32) -> Option<Digest> {
-        if !self.config.anti_entropy || self.local.lifecycle != Lifecycle::Alive || self.is_leaf() {
+        if !self.config.anti_entropy
+            || self.local.lifecycle != Lifecycle::Alive
+            || self.has_partial_view()
+        {
             return None;
         }
         let all = self.table.live_members_digest();

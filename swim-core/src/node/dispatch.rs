@@ -15,7 +15,7 @@ use crate::member::Status;
 use crate::merge::MemberState;
 use crate::node::outbox::{OutgoingPacket, PacketContentKind};
 use crate::storage::{Counter, Storage};
-use crate::wire::{Ack, DigestComparison, KnownTargetState, Message, Nack, Ping, Update};
+use crate::wire::{Ack, DigestComparison, Join, KnownTargetState, Message, Nack, Ping, Update};
 
 use super::plausibility::SourceTrust;
 use super::receive::PacketContext;
@@ -280,7 +280,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         let (seq, sender) = (ack.seq, context.packet.header.sender);
         if let Some(acked) = self.detector.prober.handle_ack(seq, sender, self.now) {
             // SWIM 3.1: the target of a probe is alive.
-            self.handle_probe_ack(acked, ack.unknown_node, context);
+            self.handle_probe_ack(acked, &ack, context);
             self.handle_digest_result(&ack, context);
         } else if let Some(relay) = self.detector.relays.handle_ack(seq, sender) {
             // SWIM 3.1: this node pinged the target on behalf of another member.
@@ -331,7 +331,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     fn handle_probe_ack(
         &mut self,
         acked: MatchedProbeAck,
-        unknown_node: bool,
+        ack: &Ack,
         context: &PacketContext<'_, A>,
     ) {
         let target = acked.target.id;
@@ -342,9 +342,13 @@ impl<A: Address, S: Storage> Node<A, S> {
             // Remember the source address of the ack for reconnecting. Unlike the addresses in the
             // table, it cannot be changed by forged records.
             self.contacts.reconnect.last_ack = Some((target, context.from));
-            if unknown_node && self.local.lifecycle == Lifecycle::Alive {
+            // The welcome that responds to a join request lists some of the target's members.
+            let is_exchange = self.poll_exchange(ack, target, context.from);
+            let message = is_exchange.then_some(Message::Join(Join { seq: ack.seq }));
+            if (ack.unknown_node || is_exchange) && self.local.lifecycle == Lifecycle::Alive {
                 let subject = Some(self.id());
                 self.enqueue(OutgoingPacket {
+                    message,
                     subject,
                     ..OutgoingPacket::gossip(context.from, target)
                 });

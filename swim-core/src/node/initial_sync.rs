@@ -24,8 +24,8 @@ impl<A: Address, S: Storage> Node<A, S> {
     ///
     /// The result is `false` from the first [`join`](Self::join) until the table has been synced,
     /// which takes a few round trips after [`Event::Joined`](crate::Event::Joined). If this node or
-    /// its seed has a [partial view](Self::is_leaf), the seed's response is enough. A node without
-    /// seeds or saved peers has nothing to wait for.
+    /// its seed has a [partial view](Self::has_partial_view), the seed's response is enough. A node
+    /// without seeds or saved peers has nothing to wait for.
     ///
     /// Nodes that reach only each other cannot tell a new cluster from an unreachable one. They
     /// count as synchronized once their tables have agreed for a second or two.
@@ -48,7 +48,7 @@ impl<A: Address, S: Storage> Node<A, S> {
             InitialSync::Pending { .. } => true,
             InitialSync::Complete => false,
         };
-        if self.is_leaf() {
+        if self.has_partial_view() {
             TableCoverage::Partial
         } else if is_joining || self.is_isolated() || self.withheld_count() > 0 {
             TableCoverage::Syncing
@@ -65,7 +65,7 @@ impl<A: Address, S: Storage> Node<A, S> {
             InitialSync::Pending { members } => members,
             InitialSync::NotStarted | InitialSync::Complete => None,
         };
-        if self.is_leaf() || welcome.members as usize > self.table.storage.max_members() {
+        if self.has_partial_view() || welcome.members as usize > self.table.storage.max_members() {
             return self.skip_initial_sync();
         }
         let members = match welcome.table {

@@ -6,7 +6,7 @@ use crate::node::decision::Decision;
 use crate::node::outbox::OutgoingPacket;
 use crate::storage::{Counter, List, Storage};
 use crate::time::Instant;
-use crate::wire::{Join, JoinReject, Message, RejectReason, Welcome};
+use crate::wire::{Join, JoinReject, Message, RejectReason, TableCoverage, Welcome};
 
 use super::receive::PacketContext;
 use super::{Lifecycle, Node};
@@ -84,6 +84,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     pub(super) fn handle_welcome(&mut self, welcome: Welcome, context: &PacketContext<'_, A>) {
         let Welcome { seq, members, cookie, .. } = welcome;
         let by = context.packet.header.sender;
+        self.local.partial_view.has_partial_peers |= welcome.table == TableCoverage::Partial;
         if self.local.lifecycle != Lifecycle::Alive
             || !self.handle_join_response(seq, JoinResponse::Admitted { by }, context)
         {
@@ -125,8 +126,8 @@ impl<A: Address, S: Storage> Node<A, S> {
         context: &PacketContext<'_, A>,
     ) -> bool {
         // With a partial view, most members of the same cluster are unknown too.
-        let is_from_same_cluster =
-            self.is_leaf() || (context.row.is_some() && self.live_sender(context).is_some());
+        let is_from_same_cluster = self.has_partial_view()
+            || (context.row.is_some() && self.live_sender(context).is_some());
         self.contacts.seeds.handle_response(
             seq,
             response,
@@ -144,8 +145,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         &mut self,
     ) -> (&mut Seeds<A, S::Limits>, SeedContext<'_, A, S>) {
         let context = SeedContext {
-            // After a few deaths, a leaf assumes for a while that it knows the whole cluster.
-            has_partial_view: self.local.leaf.has_overflowed(),
+            has_partial_view: self.has_partial_view(),
             config: &self.config,
             table: &self.table,
             lost_peers: &self.contacts.lost_peers,

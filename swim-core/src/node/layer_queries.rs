@@ -107,7 +107,7 @@ impl<A: Address, S: Storage> Members for Node<A, S> {
     }
 
     fn is_complete(&self) -> bool {
-        !self.is_leaf()
+        !self.has_partial_view()
     }
 
     fn is_synchronized(&self) -> bool {
@@ -115,16 +115,21 @@ impl<A: Address, S: Storage> Members for Node<A, S> {
     }
 
     fn is_verified(&self, id: NodeId) -> bool {
-        self.table.find_record(id).is_some_and(|row| row.is_address_verified())
+        match self.table.find_record(id) {
+            Some(row) => row.is_address_verified(),
+            None => self.contacts.return_paths.get(id).is_some_and(|path| path.budget.is_none()),
+        }
     }
 
     fn check_cookie(&mut self, id: NodeId, cookie: u32, now: Instant) -> bool {
-        let Some(row) = self.table.find_row_index(id) else { return false };
-        let address = self.table.record(row).and_then(|row| row.address());
+        let address = match self.table.find_record(id) {
+            Some(row) => row.address(),
+            None => self.contacts.return_paths.get(id).map(|path| path.address),
+        };
         let is_valid =
             address.is_some_and(|address| self.crypto.secret.is_valid_cookie(cookie, address, now));
         if is_valid {
-            self.table.mark_address_verified(row);
+            self.record_valid_cookie(id);
         }
         is_valid
     }
@@ -157,6 +162,14 @@ impl<A: Address, S: Storage> Node<A, S> {
     /// waiting for the layers to flush. A layer should accept no new work during that time.
     pub const fn is_leave_pending(&self) -> bool {
         self.local.pending_leave.is_some()
+    }
+
+    pub(super) fn record_valid_cookie(&mut self, id: NodeId) {
+        if let Some(row) = self.table.find_row_index(id) {
+            self.table.mark_address_verified(row);
+        } else if let Some(path) = self.contacts.return_paths.get_mut(id) {
+            path.budget = None;
+        }
     }
 
     pub(crate) const fn pending_leave(&self) -> Option<DeferredLeave> {

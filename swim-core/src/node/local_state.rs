@@ -86,15 +86,14 @@ pub(super) struct LocalNodeState {
     /// Whether [`Event::LeftCluster`](crate::Event::LeftCluster) is waiting to be polled.
     pub has_leave_event: bool,
     pub sleep: SleepState,
-    pub leaf: PartialViewState,
+    pub partial_view: PartialViewState,
     pub isolation: IsolationTracker,
     pub initial_sync: InitialSync,
 }
 
 impl LocalNodeState {
-    /// Creates the state of a node that is alive and awake. If its table fills up, the node evicts
-    /// no member before `replace_at`.
-    pub(super) fn new(now: Instant, replace_at: Instant) -> Self {
+    /// Creates the state of a node that is alive and awake.
+    pub(super) fn new(now: Instant) -> Self {
         Self {
             lifecycle: Lifecycle::Alive,
             pending_leave: None,
@@ -102,7 +101,7 @@ impl LocalNodeState {
             response_deadline: now,
             has_leave_event: false,
             sleep: SleepState::default(),
-            leaf: PartialViewState::new(replace_at),
+            partial_view: PartialViewState::new(),
             isolation: IsolationTracker::default(),
             initial_sync: InitialSync::NotStarted,
         }

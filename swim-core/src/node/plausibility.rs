@@ -97,6 +97,9 @@ impl<A: Address, S: Storage> Node<A, S> {
             }
             return false;
         }
+        if is_new && !self.has_row_for(update) {
+            return false;
+        }
         if is_new && status.is_live() && !is_sender_record && self.is_dead_without_tombstone(update)
         {
             self.ping_resurrected_member(update, context);
@@ -164,15 +167,15 @@ impl<A: Address, S: Storage> Node<A, S> {
     /// address must not merge the two clusters.
     ///
     /// Two groups with no member in common merge only if one group is a single node without seeds,
-    /// because such a node has no other way to find its cluster. A leaf skips this check, because
-    /// it knows only part of its cluster.
+    /// because such a node has no other way to find its cluster. A node with a partial view skips
+    /// this check, because it does not know most members.
     pub(super) fn may_be_from_other_cluster(&self, context: &PacketContext<'_, A>) -> bool {
         let packet = context.packet;
         let knows =
             |id| self.table.find_record(id).is_some() || self.contacts.lost_peers.contains(id);
         if packet.bound_to.is_some()
             || knows(packet.header.sender)
-            || self.is_leaf()
+            || self.has_partial_view()
             || self.is_alone_without_seeds()
         {
             return false;

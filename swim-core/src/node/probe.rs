@@ -44,8 +44,9 @@ impl<A: Address, S: Storage> Node<A, S> {
         self.contacts.id_conflict.record_period_start(self.now);
         self.detector.prober.period_sync.advance();
         self.detector.prober.schedule_next(self.config.probe_interval, self.now);
-        let is_leaf = self.is_leaf();
-        let row = self.detector.next_target(is_leaf, &mut self.table, &mut self.rng);
+        self.age_partial_view();
+        let has_partial_view = self.has_partial_view();
+        let row = self.detector.next_target(has_partial_view, &mut self.table, &mut self.rng);
         let row = row.and_then(|row| self.table.row(row));
         let target = row.and_then(|row| Some((row, row.record_version()?, row.address()?)));
         let Some((row, record_id, address)) = target else {

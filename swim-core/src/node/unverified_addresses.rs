@@ -54,7 +54,15 @@ impl<A: Address, S: Storage> Node<A, S> {
         found: Option<u32>,
         context: &PacketContext<'_, A>,
     ) -> UpdateAdmission {
-        if !self.may_be_forged_off_path(context) {
+        // A partial view adds a member only on that member's own word. It hears of few deaths, so
+        // partial views would otherwise pass dead members on to each other forever.
+        let is_new_neighbor = found.is_none() && self.has_partial_view();
+        let is_first_hand = update.id == context.packet.header.sender;
+        if is_new_neighbor && !update.asleep.is_zero() {
+            // A sleeping member cannot ack, and its record stops circulating when the sleep ends.
+            return UpdateAdmission::AcceptedUnverified;
+        }
+        if (is_first_hand || !is_new_neighbor) && !self.may_be_forged_off_path(context) {
             return UpdateAdmission::Accepted;
         }
         let known = found.and_then(|row| self.table.row(row));
@@ -77,18 +85,23 @@ impl<A: Address, S: Storage> Node<A, S> {
         }
         // Never change a live member's address without verification, because at a wrong address the
         // member would appear dead.
-        if !is_live && self.try_admit_without_ping(update.id, info.address, context) {
+        if !is_live
+            && !is_new_neighbor
+            && self.try_admit_without_ping(update.id, info.address, context)
+        {
             return UpdateAdmission::AcceptedUnverified;
         }
         // The reply to this packet goes to its source address and may already use up the
         // anti-amplification budget. The source is therefore pinged only to verify the sender's own
         // record, and the reply is then charged to the ping budget.
-        if update.id != context.packet.header.sender {
+        if !is_first_hand {
             if info.address != context.from {
-                self.ping_unverified_address(update.id, &info, info.address);
+                // Distance is symmetric, so a new neighbor probably wants to list this node too.
+                let subject = is_new_neighbor.then(|| self.id());
+                self.ping_unverified_address(update.id, &info, info.address, subject);
             }
         } else if self.contacts.new_member_limiter.try_reserve_ping_bytes(context.max_len) {
-            self.ping_unverified_address(update.id, &info, context.from);
+            self.ping_unverified_address(update.id, &info, context.from, None);
         }
         UpdateAdmission::Rejected
     }
@@ -114,9 +127,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         address: A,
         context: &PacketContext<'_, A>,
     ) -> bool {
-        // A leaf knows few members, so it would have to send a ping for most of the gossip that it
-        // receives.
-        if self.is_leaf() || self.is_catching_up() {
+        if self.is_catching_up() {
             return true;
         }
         let is_sender_record = id == context.packet.header.sender;
@@ -163,7 +174,13 @@ impl<A: Address, S: Storage> Node<A, S> {
     /// not retransmit the ping. If the ping is lost, the node still learns of a real member
     /// eventually: through repeated gossip, through the member introducing itself, or through
     /// anti-entropy.
-    fn ping_unverified_address(&mut self, target: NodeId, info: &NodeInfo<'_, A>, to: A) {
+    fn ping_unverified_address(
+        &mut self,
+        target: NodeId,
+        info: &NodeInfo<'_, A>,
+        to: A,
+        subject: Option<NodeId>,
+    ) {
         let has_capacity = self.outbox.can_fit(RESERVED_OUTBOX_SLOTS.saturating_add(1));
         if !has_capacity || self.local.lifecycle != Lifecycle::Alive {
             return self.stats.unverified_updates_dropped.inc();
@@ -182,7 +199,12 @@ impl<A: Address, S: Storage> Node<A, S> {
         let seq = self.crypto.secret.address_cookie(info.address, self.now);
         let ping = Ping { seq, target, known_state, digest: None };
         let outgoing = OutgoingPacket::new(to, Some(Message::Ping(ping)));
-        self.enqueue(OutgoingPacket { contents: PacketContentKind::Padded, max_len, ..outgoing });
+        self.enqueue(OutgoingPacket {
+            subject,
+            contents: PacketContentKind::Padded,
+            max_len,
+            ..outgoing
+        });
     }
 }
 

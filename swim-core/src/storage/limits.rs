@@ -101,11 +101,11 @@ impl EmbeddedLimits {
 }
 
 impl Limits for ServerLimits {
-    type List<T, const EMBEDDED: usize, const SERVER: usize> = Vec<T, SERVER, u8>;
+    type List<T, const EMBEDDED: usize, const SERVER: usize> = Vec<T, SERVER>;
     type Differences<T, L: List<T>> = L;
     type Counter = u64;
 
-    fn new_short_list<T, const EMBEDDED: usize, const SERVER: usize>(&self) -> Vec<T, SERVER, u8> {
+    fn new_short_list<T, const EMBEDDED: usize, const SERVER: usize>(&self) -> Vec<T, SERVER> {
         Vec::new()
     }
 
@@ -115,17 +115,15 @@ impl Limits for ServerLimits {
 }
 
 impl Limits for EmbeddedLimits {
-    type List<T, const EMBEDDED: usize, const SERVER: usize> = Vec<T, EMBEDDED, u8>;
-    type Differences<T, L: List<T>> = Vec<T, 0, u8>;
+    type List<T, const EMBEDDED: usize, const SERVER: usize> = Vec<T, EMBEDDED>;
+    type Differences<T, L: List<T>> = Vec<T, 0>;
     type Counter = u32;
 
-    fn new_short_list<T, const EMBEDDED: usize, const SERVER: usize>(
-        &self,
-    ) -> Vec<T, EMBEDDED, u8> {
+    fn new_short_list<T, const EMBEDDED: usize, const SERVER: usize>(&self) -> Vec<T, EMBEDDED> {
         Vec::new()
     }
 
-    fn new_differences_list<T, L: List<T>>(&self, _list: impl FnOnce() -> L) -> Vec<T, 0, u8> {
+    fn new_differences_list<T, L: List<T>>(&self, _list: impl FnOnce() -> L) -> Vec<T, 0> {
         Vec::new()
     }
 }

@@ -68,6 +68,7 @@ mod kind {
     pub(super) const OBSERVED_ADDRESS: u8 = 14;
 
     pub(super) const PADDING: u8 = 16;
+    pub(super) const GENERATION: u8 = 17;
 
     pub(super) const FINGERPRINTS: u8 = 24;
     pub(super) const HASHES: u8 = 25;

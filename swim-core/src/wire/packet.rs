@@ -17,6 +17,9 @@ const KEY_HINT_FRAME: [u8; KEY_HINT_FRAME_LEN] = [0, kind::PADDING];
 /// Length of the padding frame that marks a key hint, in bytes.
 pub(crate) const KEY_HINT_FRAME_LEN: usize = 2;
 
+/// Length of the body of a Generation frame, in bytes.
+const GENERATION_LEN: u8 = 2;
+
 /// A received packet whose header and frames have been validated.
 #[derive(Clone, Copy, Debug)]
 pub struct Packet<'a, A> {
@@ -99,6 +102,12 @@ impl<'a, A: Address> Packet<'a, A> {
     pub(crate) fn generation_bound_frames(&self) -> &'a [u8] {
         if self.bound_to == Some(ReceiverBindingScope::Generation) { self.frames } else { &[] }
     }
+
+    /// Returns the generation of the sender of a layer's packet.
+    pub(crate) fn sender_generation(&self) -> Option<u16> {
+        let (first, _) = Frame::split_first(self.generation_bound_frames())?;
+        (first.kind == kind::GENERATION).then_some(u16::from_le_bytes(*first.body.first_chunk()?))
+    }
 }
 
 /// Returns an iterator over the frames in `bytes`.
@@ -136,6 +145,15 @@ impl<'b> PacketWriter<'b> {
         self.cookie = cookie;
         self.set_flag(BOUND);
         self
+    }
+
+    /// Starts a layer's packet with the sender's generation, to which a response must be bound.
+    pub(crate) fn write_sender_generation(&mut self, generation: u16) -> Option<()> {
+        let [low, high] = generation.to_le_bytes();
+        self.write_encoded_frames(&[GENERATION_LEN, kind::GENERATION, low, high]).then_some(())?;
+        // The layer sees only its own frames.
+        self.header_len = self.len;
+        Some(())
     }
 
     /// Marks the packet as valid only for the member with the receiver's ID, even if that member

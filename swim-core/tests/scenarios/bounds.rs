@@ -352,15 +352,15 @@ fn a_relay_pings_only_known_addresses_for_unknown_requesters() {
 /// A suspect is notified even though it receives no more bytes than it sends.
 #[test]
 fn a_suspect_is_notified_within_the_length_of_its_ping() {
-    for leaf in [false, true] {
+    for anti_entropy in [false, true] {
         let config = Config { gossip_interval: Duration::ZERO, ..Config::lan() }
-            .with_tuning(|tuning| tuning.anti_entropy = !leaf);
+            .with_tuning(|tuning| tuning.anti_entropy = anti_entropy);
         let mut world = cluster(config, &[A, B]);
         world.run(3_000);
         world.gossip(B, &[accused(A, 0, &[C, D, E])]);
         world.next(|sent| sent.from == A && sent.ping().is_some());
         world.run(0);
-        assert_eq!(world.node(A).incarnation(), 1, "{leaf}");
+        assert_eq!(world.node(A).incarnation(), 1, "{anti_entropy}");
     }
 }
 

@@ -316,10 +316,9 @@ fn deaths_of_unknown_nodes_do_not_fill_a_table() {
     assert_eq!((world.events(A), world.stats(A).table_full), (vec![], 0));
 }
 
-/// A leaf can act as a seed: nodes that join through it learn of other members, which do have space
-/// to store them.
+/// Nodes that join through such a seed learn of other members, which can list them.
 #[test]
-fn a_leaf_admits_a_node_although_its_table_is_full() {
+fn a_seed_admits_a_node_although_its_table_is_full() {
     let mut world: World<3, 0> = World::empty(quiet());
     world.start(A);
     world.introduce(A, &[C, D]);
@@ -328,8 +327,7 @@ fn a_leaf_admits_a_node_although_its_table_is_full() {
     world.start(B);
     world.join(B, A);
     world.run(0);
-    assert!(world.node(A).is_leaf());
-    assert_eq!(world.known(A, B), None);
+    assert!(world.node(A).has_partial_view());
     let joined = Event::Joined { seed: A, by: id(A) };
     assert_eq!(world.events(B)[0], joined);
     assert_eq!(world.status(B, A), Some(Status::Alive));

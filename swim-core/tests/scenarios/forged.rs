@@ -73,7 +73,7 @@ fn a_forged_table_is_not_amplified_toward_its_victim() {
         for number in 0..1_000 {
             let mut forged = alive(B, (1 << 30) + 1 + number);
             forged.info.as_mut().unwrap().address = VICTIM;
-            let news = (number % 20 == 0).then(|| alive(200 + (number / 20) as u16, number));
+            let news = (number % 20 == 0).then(|| alive(200 + (number / 20 % 8) as u16, number));
             world.gossip(A, news.as_slice());
             let bytes = forge(&world.header(C), last_page(number), &[forged]);
             received += bytes.len();

@@ -137,8 +137,8 @@ impl<const MEMBERS: usize, const METADATA: usize> Twin<MEMBERS, METADATA> {
         both!(self, wake(now))
     }
 
-    pub fn is_leaf(&self) -> bool {
-        both!(self, is_leaf())
+    pub fn has_partial_view(&self) -> bool {
+        both!(self, has_partial_view())
     }
 
     pub fn set_metadata(&mut self, metadata: &[u8], now: Instant) -> Result<(), MetadataTooLong> {

@@ -502,7 +502,7 @@ fn a_suspect_that_moves_is_pinged_at_its_new_address() {
 }
 
 /// Otherwise the death of one process would count against the other. Digests cannot reveal the
-/// difference for a leaf, because a leaf sends none.
+/// difference for a node with a partial view, which sends none.
 #[test]
 fn a_process_restarted_at_its_former_incarnation_has_to_raise_it() {
     let life = |generation| Update::alive(id(B), NodeInfo::new(at(0), generation, B));

@@ -128,7 +128,6 @@ mod isolation;
 mod join_leave;
 mod key_addresses;
 mod layer;
-mod leaf;
 mod memory;
 mod merge;
 mod mixed_sizes;
@@ -136,6 +135,7 @@ mod monitor;
 mod other_clusters;
 mod packets;
 mod pages;
+mod partial_views;
 mod probe_fixtures;
 mod probing;
 #[path = "../random_cases.rs"]

@@ -25,10 +25,12 @@ fn a_node_with_a_full_table_synchronizes_again_once_it_has_space() {
     let mut world = World::<8, 0>::empty(config);
     world.start(A);
     world.introduce(A, &[2, 3, 4, 5, 6, 7, 8, 9]);
-    assert!(world.stats(A).table_full > 0, "a leaf: one member did not fit");
+    assert!(world.stats(A).table_full > 0, "one member did not fit");
     assert!(!has_digest(&mut world));
     world.gossip(A, &[left(6, 0), left(7, 0), left(8, 0), left(9, 0)]);
     assert!(world.node(A).live_count() < 8);
+    (2..=5).for_each(|member| world.add_stub(member));
+    world.run(100_000);
     assert!(has_digest(&mut world), "tombstones give way to new members");
 }
 

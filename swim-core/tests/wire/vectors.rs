@@ -252,7 +252,9 @@ fn half(hash: u64) -> u32 {
 #[test]
 fn every_message_body_can_be_extended_at_its_end() {
     const PADDING: u8 = 16;
-    let mut grown = BTreeSet::from([PADDING]);
+    // Only packets of layers have this frame, which a unit test of the node extends.
+    const GENERATION: u8 = 17;
+    let mut grown = BTreeSet::from([PADDING, GENERATION]);
     for (name, bytes) in vectors("### Packets") {
         let reencoded =
             if name.starts_with("radio") { reencoded::<u16> } else { reencoded::<SocketAddr> };

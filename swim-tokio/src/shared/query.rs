@@ -42,10 +42,9 @@ impl Query {
         shared: &Arc<Shared>,
     ) -> Result<Self, SendError> {
         let (sender, responses) = mailbox::mailbox(members.len());
-        let deadline = shared.clock.now().saturating_add(timeout);
         let mut queries = shared.queries.lock();
         queries.check_capacity().map_err(SendError::from_layer_error)?;
-        queries.open(seq, members, deadline, sender);
+        queries.open(seq, members, timeout, sender, shared.clock.now());
         Ok(Self { responses, seq, unsupported, shared: Arc::clone(shared) })
     }
 

@@ -6,9 +6,11 @@ use swim_protocol::storage::List;
 use swim_protocol::{Instant, Members, NodeId};
 
 use crate::event::{Event, Receipt, SendError};
+use crate::frame::FrameFlags;
 use crate::layer_kind::CAPABILITY;
 use crate::log_id::{LogId, LogKind};
 use crate::log_record::PayloadKind;
+use crate::outbox::UnencodedFrame;
 use crate::storage_backends::Memory;
 
 use super::Messages;
@@ -36,6 +38,9 @@ impl<M: Memory> Messages<M> {
     /// the returned receipt: [`Event::Delivered`], or [`Event::TimedOut`] once `timeout` has
     /// elapsed.
     ///
+    /// With a partial view, a [response](PayloadKind::Response) may go to an unlisted member. It
+    /// waits until that member [polls](Self::poll_member) for it.
+    ///
     /// An unresponsive recipient cannot exhaust the memory for messages: it gets at most half of
     /// what the other recipients leave free.
     ///
@@ -53,9 +58,14 @@ impl<M: Memory> Messages<M> {
         timeout: Duration,
         now: Instant,
     ) -> Result<Receipt, SendError> {
-        let live = members.peer(to).filter(|peer| to != self.id && peer.is_live);
-        if live.ok_or(SendError::NoSuchMember)?.capabilities & CAPABILITY == 0 {
-            return Err(SendError::NotSupported);
+        match members.peer(to) {
+            Some(peer) if to == self.id || !peer.is_live => return Err(SendError::NoSuchMember),
+            Some(peer) if peer.capabilities & CAPABILITY == 0 => {
+                return Err(SendError::NotSupported);
+            }
+            Some(_) => {}
+            None if message.0 == PayloadKind::Response && !members.is_complete() => {}
+            None => return Err(SendError::NoSuchMember),
         }
         let log = self.local_log_id(LogKind::Direct(to));
         if !self.is_within_fair_share(log, message.1.len()) {
@@ -72,6 +82,25 @@ impl<M: Memory> Messages<M> {
             is_transmitted: false,
         });
         Ok(receipt)
+    }
+
+    /// Asks a member for its response to a query. `Queries` calls this for each missing response.
+    ///
+    /// A member with a partial view may not know this node's address. Queries do not carry one,
+    /// because a forged query would direct the whole cluster at a third party.
+    pub fn poll_member(&mut self, member: NodeId) {
+        self.queue_frame(member, UnencodedFrame::Poll);
+    }
+
+    /// Announces the unconfirmed messages for an unlisted member. A listed one gets them anyway.
+    pub(super) fn handle_poll(&mut self, members: &dyn Members, from: NodeId) {
+        let log = self.local_log_id(LogKind::Direct(from));
+        if members.peer(from).is_none()
+            && let Some(since) = self.announcement_mut(log).map(|it| it.confirmed)
+        {
+            let flags = FrameFlags::CONFIRM;
+            self.queue_frame(from, UnencodedFrame::Announcement { log, since, flags });
+        }
     }
 
     /// Returns `true` if the recipient of `log` can be sent another message of `len` bytes without

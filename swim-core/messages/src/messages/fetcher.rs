@@ -74,7 +74,9 @@ impl<M: Memory> Messages<M> {
             max_attempts: if is_known { MAX_ATTEMPTS } else { MAX_ATTEMPTS_UNKNOWN_PEER },
             has_source: fetch.next_source().is_some(),
             is_relayed: fetch.is_relayed,
-            is_owner_live: id.is_owner_live(members),
+            // The unlisted sender of a direct message can be reached over its return path.
+            is_owner_live: id.is_owner_live(members)
+                || (id.kind.is_direct() && members.peer(id.owner).is_none()),
             needs_verification: fetch.verify_until.is_some(),
             is_direct: id.kind.is_direct(),
         };

@@ -99,6 +99,7 @@ impl<M: Memory> Messages<M> {
                 self.handle_confirm(members, (from, self.resolve_log_id(log, from)?), end);
             }
             frame::RETRY => self.resend_with_new_cookie(members, from, frame.read().ok()?),
+            frame::POLL => self.handle_poll(members, from),
             frame::COMPLETE if M::STATE => {
                 self.handle_sync_complete(members, from, frame.read().ok()?)
             }

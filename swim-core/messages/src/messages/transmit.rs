@@ -135,6 +135,7 @@ impl<M: Memory> Messages<M> {
                     writer,
                 );
             }
+            UnencodedFrame::Poll => self.encode_frame(writer, frame::POLL, &frame::POLL_PADDING),
             UnencodedFrame::Digest => {
                 self.write_digest(to, DigestBucket::ALL, &[self.total_checksum()], writer)
             }

@@ -43,7 +43,6 @@ mod markdown_tables;
 mod metric_aggregation;
 mod multi_region;
 mod outage;
-mod overlay_graph;
 mod parallel_runner;
 mod partial_views;
 mod phi_accrual;

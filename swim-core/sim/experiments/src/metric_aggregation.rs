@@ -45,6 +45,11 @@ impl Measurement {
         Self { name, value: MeasuredValue::Times(vec![time]) }
     }
 
+    /// Creates a measurement of how long each of several events took to occur.
+    pub const fn from_durations(name: &'static str, times: Vec<Option<Duration>>) -> Self {
+        Self { name, value: MeasuredValue::Times(times) }
+    }
+
     /// Creates the "first detection" and "full dissemination" measurements, given both times for
     /// each failed member.
     pub fn from_detection_times(times: &[[Option<Duration>; 2]]) -> [Self; 2] {

@@ -1,196 +1,318 @@
-//! `swim-sim partial-views`: a mass failure in a cluster where every member table is smaller than
-//! the cluster. This is the main experiment of HyParView (Leitão et al., DSN 2007, section 5.2).
+//! `swim-sim partial-views`: a fleet of devices whose member tables are smaller than the cluster.
 
 use core::time::Duration;
 
-use swim_sim::{Failure, Link};
+use swim_messages::{HeapMemory, MessagesConfig, PayloadKind, Queries};
+use swim_protocol::internals::fnv1a;
+use swim_protocol::{EncryptionMode, Event, Key, KeyRing};
+use swim_sim::{Failure, Link, MessageEventKind, OverlayGraph, storage};
 
 use crate::common_options::{ExperimentDefaults, parse_duration};
 use crate::metric_aggregation::Measurement;
-use crate::overlay_graph::OverlayGraph;
 use crate::testbed::Testbed;
 use crate::{Experiment, Trial};
 
-/// The interval between joins.
-const JOIN_INTERVAL: Duration = Duration::from_millis(50);
-/// How often the member tables are inspected.
-const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
-/// The number of survivors that each publish one update.
-const UPDATE_COUNT: usize = 10;
-/// How long to wait for an update to spread. With full member tables, gossip reaches all members in
-/// about a second.
-const UPDATE_SPREAD_TIME: Duration = Duration::from_secs(10);
-const NEW_METADATA: &[u8] = b"updated";
+const SECOND: Duration = Duration::from_secs(1);
+const MINUTE: Duration = Duration::from_secs(60);
+/// The node through which the others join.
+const SEED: usize = 0;
+/// The time from the first join to the last.
+const JOIN_TIME: Duration = Duration::from_secs(20);
+/// The lengths of the broadcasts in bytes. Short messages are pushed, and long ones are pulled.
+const BROADCAST_LENS: [usize; 6] = [40, 200, 40, 200, 40, 200];
+/// How long a broadcast may take, and how long survivors have to reconnect.
+const DEADLINE: Duration = Duration::from_secs(30);
+const CRASHES: usize = 10;
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+/// How often the application on a device looks for a query.
+const QUERY_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Measure recovery from a mass failure when every member table is smaller than the cluster.
+/// Measure a fleet of devices whose member tables are smaller than the cluster.
 ///
-/// All nodes join through one seed and run for a while. Then many hosts crash at once. The seed
-/// crashes too, so that it cannot reconnect the survivors.
+/// The devices have the limits and the fixed message memory of a microcontroller. Without a fault,
+/// the experiment measures an idle minute, broadcasts, a query and direct messages from the last
+/// server, and ten crashes. With a fault, it measures the recovery and a later set of broadcasts.
 ///
-/// The overlay is the directed graph with an edge from each survivor to every survivor that it
-/// lists as live. It is strongly connected if there is a path from every survivor to every other,
-/// and weakly connected if such paths exist when edge direction is ignored. Stragglers are the
-/// survivors outside the largest strongly connected component, and isolated survivors have no edges
-/// at all. A row in a view is correct if its member is running. Hubs are the --rows members that
-/// appear in the most views before the failure. Except for "first strongly connected", each
-/// reported time is the time from which the condition holds until the end of the run.
-///
-/// Finally, ten survivors change their metadata. The "holders" of such an update are the survivors
-/// that list its author ten seconds later.
+/// Members are connected if a chain of table rows leads from each to every other. A member's
+/// neighbors are the devices that list it.
 #[derive(clap::Args)]
 pub struct PartialViewsExperiment {
-    /// Capacity of each member table, including the row of the local node.
+    /// Capacity of each device's member table, including its own row.
     #[arg(long, value_name = "N", default_value_t = 32,
         value_parser = clap::value_parser!(u16).range(2..))]
     rows: u16,
 
-    /// Percentage of members that crash.
-    #[arg(long, value_name = "PERCENT", default_value_t = 50,
-        value_parser = clap::value_parser!(u8).range(..100))]
-    failed: u8,
+    /// How many of the nodes are servers with full tables. The first one is the seed.
+    #[arg(long, value_name = "N", default_value_t = 0)]
+    servers: usize,
 
-    /// Time from the last join to the failure, during which the partial views mix.
+    /// Encrypt all packets.
+    #[arg(long)]
+    encrypted: bool,
+
+    /// Join through random earlier nodes instead of the first node.
+    #[arg(long)]
+    random_seeds: bool,
+
+    /// Time from the last join to the measurements.
     #[arg(long, value_name = "TIME", default_value = "5m", value_parser = parse_duration)]
     age: Duration,
 
-    /// Time from the failure to the metadata updates.
-    #[arg(long, value_name = "TIME", default_value = "10m", value_parser = parse_duration)]
-    duration: Duration,
+    /// Crash this percentage of the nodes at once, including the first. This is the main experiment
+    /// of HyParView (Leitão et al., DSN 2007, section 5.2).
+    #[arg(long, value_name = "PERCENT", group = "fault",
+        value_parser = clap::value_parser!(u8).range(1..100))]
+    failed: Option<u8>,
+
+    /// Split the cluster in half for this long.
+    #[arg(long, value_name = "TIME", group = "fault", value_parser = parse_duration)]
+    partition: Option<Duration>,
+
+    /// Restart all nodes at once.
+    #[arg(long, group = "fault")]
+    power_cut: bool,
 }
 
 impl Experiment for PartialViewsExperiment {
     fn defaults(&self) -> ExperimentDefaults {
-        ExperimentDefaults { nodes: 1_000, seeds: 5, ..ExperimentDefaults::default() }
+        ExperimentDefaults { nodes: 1_000, seeds: 3, loss_permille: 10, ..Default::default() }
     }
 
     fn run(&self, trial: &Trial) -> Result<Vec<Measurement>, Failure> {
-        let mut testbed = Testbed::empty(trial, trial.scenario(Link::lan()));
-        let seed = self.build_cluster(&mut testbed, trial.nodes)?;
-        let before = OverlayGraph::from_cluster(&testbed.cluster);
-        self.crash_members(&mut testbed, seed);
-        let after = OverlayGraph::from_cluster(&testbed.cluster);
-        let to_hubs = before.top_in_degree_sum(self.rows.into());
-        let mut measurements = vec![
-            Measurement::proportion("edges to hubs", to_hubs as u64, before.edge_count() as u64),
-            count_outside_largest_component("stragglers before the failure", &before),
-            count_outside_largest_component("stragglers just after the failure", &after),
-        ];
-        testbed.start_measuring_traffic();
-        measurements.extend(self.measure_recovery(&mut testbed)?);
-        testbed.stop_measuring_traffic();
-        measurements.extend(measure_metadata_spread(&mut testbed)?);
-        Ok(testbed.finish_with_common_measurements(measurements))
+        let mut fleet = self.start_fleet(trial)?;
+        if self.inject_fault(&mut fleet.testbed)? {
+            fleet.measure_recovery()?;
+            fleet.measure_broadcasts()?;
+        } else {
+            fleet.measure_idle_minute()?;
+            fleet.measure_broadcasts()?;
+            if let Some(server) = fleet.servers.checked_sub(1) {
+                fleet.measure_query(server)?;
+                fleet.measure_direct_messages(server)?;
+            }
+            fleet.measure_crashes()?;
+        }
+        Ok(fleet.testbed.finish_with_common_measurements(fleet.measurements))
     }
 }
 
 impl PartialViewsExperiment {
-    /// Starts `nodes` nodes and lets their views mix. Returns the index of the seed node.
-    fn build_cluster(&self, testbed: &mut Testbed, nodes: usize) -> Result<usize, Failure> {
-        let rows = usize::from(self.rows);
-        let seed = testbed.add_node_with_table_capacity(rows, NEW_METADATA.len());
-        for _ in 1..nodes {
-            let node = testbed.add_node_with_table_capacity(rows, NEW_METADATA.len());
-            testbed.cluster.join(node, seed);
-            testbed.run_for(JOIN_INTERVAL)?;
+    fn start_fleet(&self, trial: &Trial) -> Result<Fleet, Failure> {
+        let mut scenario = trial.scenario(Link::lan());
+        scenario.messaging = Some(|_| (MessagesConfig::embedded(), HeapMemory::default()));
+        if self.encrypted {
+            scenario.keys = Some(|_| (KeyRing::new(Key::new([7; 32])), EncryptionMode::Require));
+        }
+        let mut testbed = Testbed::empty(trial, scenario);
+        let servers = self.servers.min(trial.nodes - 1);
+        for node in 0..trial.nodes {
+            match node < servers {
+                true => testbed.add_node(),
+                false => testbed.add_node_with_storage(storage::embedded(self.rows.into(), 16)),
+            };
+            self.join(&mut testbed, node);
+            testbed.run_for(JOIN_TIME / trial.nodes as u32)?;
         }
         testbed.run_for(self.age)?;
-        Ok(seed)
+        Ok(Fleet { testbed, servers, measurements: Vec::new() })
     }
 
-    fn crash_members(&self, testbed: &mut Testbed, seed: usize) {
-        let count = testbed.cluster.len() * usize::from(self.failed) / 100;
-        let Some(others) = count.checked_sub(1) else { return };
-        testbed.mark_faulty(seed);
-        testbed.cluster.crash_host(seed);
-        for victim in testbed.pick_faulty_nodes(others) {
-            testbed.cluster.crash_host(victim);
+    fn join(&self, testbed: &mut Testbed, node: usize) {
+        if node != SEED {
+            let seed = if self.random_seeds { testbed.rng.below(node) } else { SEED };
+            testbed.cluster.join(node, seed);
         }
     }
 
-    fn measure_recovery(&self, testbed: &mut Testbed) -> Result<Vec<Measurement>, Failure> {
-        let start = testbed.now();
-        let mut weak_since = None;
-        let mut first_strong = None;
-        let mut almost_strong_since = None;
-        let mut clean_since = None;
-        let mut late_samples = 0;
-        let mut late_strong_samples = 0;
-        let overlay = loop {
-            let elapsed = testbed.now().saturating_duration_since(start);
-            let overlay = OverlayGraph::from_cluster(&testbed.cluster);
-            let component = overlay.largest_strong_component_size();
-            let is_weak = overlay.largest_weak_component_size() == overlay.len();
-            let is_strong = component == overlay.len();
-            let is_almost_strong = component * 100 >= overlay.len() * 99;
-            let is_clean = overlay.edge_count() >= overlay.stale_row_count() * 19;
-            weak_since = is_weak.then(|| weak_since.unwrap_or(elapsed));
-            first_strong = first_strong.or(is_strong.then_some(elapsed));
-            almost_strong_since = is_almost_strong.then(|| almost_strong_since.unwrap_or(elapsed));
-            clean_since = is_clean.then(|| clean_since.unwrap_or(elapsed));
-            // Nodes keep replacing the members in their partial views, so the overlay is not always
-            // strongly connected even after it has recovered.
-            if elapsed >= self.duration / 2 {
-                late_samples += 1;
-                late_strong_samples += u64::from(is_strong);
+    /// Returns `false` if the options name no fault.
+    fn inject_fault(&self, testbed: &mut Testbed) -> Result<bool, Failure> {
+        let nodes = testbed.cluster.len();
+        if let Some(percent) = self.failed {
+            testbed.mark_faulty(SEED);
+            let others = (nodes * usize::from(percent) / 100).saturating_sub(1);
+            for victim in testbed.pick_faulty_nodes(others).into_iter().chain([SEED]) {
+                testbed.cluster.crash_host(victim);
             }
-            if elapsed >= self.duration {
-                break overlay;
+        } else if let Some(duration) = self.partition {
+            testbed.cluster.network.partition(&[&Vec::from_iter(0..nodes / 2)]);
+            testbed.run_for(duration)?;
+            testbed.cluster.network.heal_partitions();
+        } else if self.power_cut {
+            (0..nodes).for_each(|node| testbed.cluster.crash_host(node));
+            testbed.run_for(SECOND)?;
+            for node in 0..nodes {
+                testbed.cluster.restart(node);
+                self.join(testbed, node);
             }
-            testbed.run_for(SAMPLE_INTERVAL)?;
-        };
-        let survivors = overlay.len() as f64;
-        Ok(vec![
-            Measurement::from_duration("weakly connected", weak_since),
-            Measurement::from_duration("99 % strongly connected", almost_strong_since),
-            Measurement::from_duration("first strongly connected", first_strong),
-            Measurement::from_duration("views 95 % correct", clean_since),
-            Measurement::proportion(
-                "strongly connected in second half",
-                late_strong_samples,
-                late_samples,
-            ),
-            count_outside_largest_component("stragglers at the end", &overlay),
-            Measurement::mean("isolated survivors", overlay.isolated_count() as f64),
-            Measurement::mean("survivors in no view", overlay.zero_in_degree_count() as f64),
-            Measurement::mean("survivors per view", overlay.edge_count() as f64 / survivors),
-            Measurement::mean(
-                "failed members per view",
-                overlay.stale_row_count() as f64 / survivors,
-            ),
-        ])
+        } else {
+            return Ok(false);
+        }
+        Ok(true)
     }
 }
 
-fn count_outside_largest_component(name: &'static str, overlay: &OverlayGraph) -> Measurement {
-    Measurement::mean(name, (overlay.len() - overlay.largest_strong_component_size()) as f64)
+/// A running cluster whose first `servers` nodes have full tables.
+struct Fleet {
+    testbed: Testbed,
+    servers: usize,
+    measurements: Vec<Measurement>,
 }
 
-fn measure_metadata_spread(testbed: &mut Testbed) -> Result<[Measurement; 2], Failure> {
-    let survivors: Vec<_> = testbed.healthy_nodes().collect();
-    let mut candidates = survivors.clone();
-    let mut authors = Vec::new();
-    while authors.len() < UPDATE_COUNT && !candidates.is_empty() {
-        let author = candidates.swap_remove(testbed.rng.below(candidates.len()));
-        let is_accepted = testbed.cluster.set_metadata(author, NEW_METADATA);
-        testbed.cluster.expect("a survivor can change its metadata", is_accepted)?;
-        authors.push(author);
+impl Fleet {
+    fn measure_idle_minute(&mut self) -> Result<(), Failure> {
+        let tables = OverlayGraph::from_cluster(&self.testbed.cluster).min_in_degree();
+        self.testbed.start_measuring_traffic();
+        let mut joins = 0;
+        for _ in 0..MINUTE.as_secs() {
+            let events = self.testbed.step_and_take_events(SECOND)?;
+            joins += events.iter().filter(|it| matches!(it.event, Event::MemberJoined(_))).count();
+        }
+        self.testbed.stop_measuring_traffic();
+        let joins = joins as f64 / self.devices().len() as f64;
+        self.measurements.extend([
+            Measurement::mean("fewest tables per member", tables as f64),
+            Measurement::mean("spurious joins per device and minute", joins),
+        ]);
+        Ok(())
     }
-    testbed.run_for(UPDATE_SPREAD_TIME)?;
-    let mut holders = 0;
-    let mut reached = 0;
-    for &author in &authors {
-        let id = testbed.cluster.id(author);
-        for &viewer in survivors.iter().filter(|&&viewer| viewer != author) {
-            let Some(row) = testbed.cluster.node(viewer).and_then(|node| node.member(id)) else {
-                continue;
+
+    fn measure_recovery(&mut self) -> Result<(), Failure> {
+        self.testbed.start_measuring_traffic();
+        let survivors = self.testbed.cluster.live_nodes().count();
+        let mut connected_after = None;
+        for elapsed in (1..=MINUTE.as_secs()).map(Duration::from_secs) {
+            self.testbed.run_for(SECOND)?;
+            let graph = OverlayGraph::from_cluster(&self.testbed.cluster);
+            let connected = graph.largest_strong_component_size();
+            connected_after = (connected == survivors).then(|| connected_after.unwrap_or(elapsed));
+            if elapsed == DEADLINE {
+                self.record_share("connected after 30 s", connected, survivors);
+            }
+        }
+        self.testbed.stop_measuring_traffic();
+        self.measurements.push(Measurement::from_duration("all connected", connected_after));
+        Ok(())
+    }
+
+    fn measure_broadcasts(&mut self) -> Result<(), Failure> {
+        let nodes: Vec<_> = self.testbed.cluster.live_nodes().collect();
+        let mut sent = Vec::new();
+        for len in BROADCAST_LENS {
+            let sender = nodes[self.testbed.rng.below(nodes.len())];
+            sent.push((self.broadcast(sender, len)?, self.testbed.now()));
+            self.testbed.run_for(2 * SECOND)?;
+        }
+        self.testbed.run_for(DEADLINE)?;
+        let mut delays = Vec::new();
+        for event in nodes.iter().flat_map(|&it| self.testbed.cluster.take_message_events(it)) {
+            let broadcast = sent.iter().find(|(kind, _)| *kind == event.kind);
+            delays.extend(broadcast.map(|&(_, at)| event.at.saturating_duration_since(at)));
+        }
+        for (name, limit) in [("reached in 1 s", SECOND), ("reached in 30 s", DEADLINE)] {
+            let reached = delays.iter().filter(|&&delay| delay <= limit).count();
+            self.record_share(name, reached, sent.len() * (nodes.len() - 1));
+        }
+        Ok(())
+    }
+
+    /// Broadcasts a query from `server`, to which every device responds.
+    fn measure_query(&mut self, server: usize) -> Result<(), Failure> {
+        let devices = self.devices();
+        let ids: Vec<_> = devices.iter().map(|&it| self.testbed.cluster.id(it)).collect();
+        let mut queries = Queries::default();
+        self.testbed.cluster.with_messaging_layer(server, |_, _, now| {
+            queries.open(0, ids, REQUEST_TIMEOUT, (), now);
+        });
+        let query = self.broadcast(server, 20)?;
+        while queries.poll_timeout().is_some() {
+            self.testbed.run_for(QUERY_POLL_INTERVAL)?;
+            for &device in &devices {
+                if self.count_message_events(device, query) > 0 {
+                    self.send(device, server, PayloadKind::Response);
+                }
+            }
+            for event in self.testbed.cluster.take_message_events(server) {
+                let is_response = matches!(event.kind, MessageEventKind::Message(..));
+                queries.handle_response((0, event.from), |()| is_response);
+            }
+            self.testbed.cluster.with_messaging_layer(server, |messages, _, now| {
+                messages.run_query_timers(&mut queries, now);
+            });
+        }
+        let responses = queries.get(0).map_or(0, |query| devices.len() - query.missing.len());
+        self.record_share("responses to a query", responses, devices.len());
+        Ok(())
+    }
+
+    fn measure_direct_messages(&mut self, server: usize) -> Result<(), Failure> {
+        let devices = self.devices();
+        for &device in &devices {
+            self.send(server, device, PayloadKind::Message);
+            self.testbed.run_for(Duration::from_millis(1))?;
+        }
+        self.testbed.run_for(REQUEST_TIMEOUT)?;
+        let confirmed = self.count_message_events(server, MessageEventKind::Delivered);
+        self.record_share("confirmed messages", confirmed, devices.len());
+        Ok(())
+    }
+
+    fn measure_crashes(&mut self) -> Result<(), Failure> {
+        let mut crashes = Vec::new();
+        for _ in 0..CRASHES.min(self.devices().len() / 2) {
+            let mut neighbors = self.devices();
+            let victim = neighbors.swap_remove(self.testbed.rng.below(neighbors.len()));
+            neighbors.retain(|&device| self.testbed.lists_as_live(device, victim));
+            crashes.push((victim, self.testbed.now(), neighbors));
+            self.testbed.cluster.crash_host(victim);
+            self.testbed.run_for(2 * SECOND)?;
+        }
+        self.testbed.run_for(MINUTE)?;
+        let (mut by_neighbors, mut by_seed, mut detected) = (Vec::new(), Vec::new(), 0);
+        for (victim, at, neighbors) in &crashes {
+            let reports = self.testbed.deaths.iter().filter(|it| it.subject == *victim);
+            let delay = |observer| {
+                let report = reports.clone().find(|it| it.observer == observer && it.at > *at)?;
+                Some(report.at.saturating_duration_since(*at))
             };
-            holders += u64::from(row.status.is_live());
-            reached += u64::from(row.status.is_live() && row.metadata == NEW_METADATA);
+            detected += usize::from(reports.clone().any(|it| it.at > *at));
+            // A neighbor that has evicted the victim, or has crashed too, has nothing to report.
+            let is_due = |it| delay(it).is_some() || self.testbed.lists_as_live(it, *victim);
+            by_neighbors.extend(neighbors.iter().copied().filter(|&it| is_due(it)).map(delay));
+            by_seed.push(delay(SEED));
         }
+        self.record_share("detected crashes", detected, crashes.len());
+        self.measurements.push(Measurement::from_durations("neighbor knows", by_neighbors));
+        if self.servers > 0 {
+            self.measurements.push(Measurement::from_durations("gateway knows", by_seed));
+        }
+        Ok(())
     }
-    let others = (authors.len() * (survivors.len() - 1)) as u64;
-    Ok([
-        Measurement::proportion("survivors with an update", reached, others),
-        Measurement::proportion("holders with an update", reached, holders),
-    ])
+
+    fn devices(&self) -> Vec<usize> {
+        self.testbed.cluster.live_nodes().filter(|&node| node >= self.servers).collect()
+    }
+
+    /// Broadcasts `len` random bytes, and returns the event that their receivers report.
+    fn broadcast(&mut self, sender: usize, len: usize) -> Result<MessageEventKind, Failure> {
+        let message: Vec<_> = (0..len).map(|_| self.testbed.rng.next_u64() as u8).collect();
+        let is_sent = self.testbed.cluster.broadcast(sender, &message).is_ok();
+        self.testbed.cluster.expect("a member can broadcast", is_sent)?;
+        Ok(MessageEventKind::Message(len, fnv1a(&message)))
+    }
+
+    fn send(&mut self, from: usize, to: usize, kind: PayloadKind) {
+        let to = self.testbed.cluster.id(to);
+        // A rejected message counts as a missing one.
+        let _ = self.testbed.cluster.with_messaging_layer(from, |messages, node, now| {
+            messages.send_to(node, to, (kind, &[0; 60]), REQUEST_TIMEOUT, now)
+        });
+    }
+
+    fn count_message_events(&mut self, node: usize, kind: MessageEventKind) -> usize {
+        self.testbed.cluster.take_message_events(node).iter().filter(|it| it.kind == kind).count()
+    }
+
+    fn record_share(&mut self, name: &'static str, hits: usize, total: usize) {
+        self.measurements.push(Measurement::proportion(name, hits as u64, total as u64));
+    }
 }

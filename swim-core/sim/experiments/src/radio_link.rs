@@ -47,7 +47,9 @@ impl Experiment for RadioExperiment {
 
     fn run(&self, trial: &Trial) -> Result<Vec<Measurement>, Failure> {
         let mut testbed = Testbed::empty(trial, trial.scenario(Link::radio()));
-        (0..trial.nodes).for_each(|_| _ = testbed.add_node_with_table_capacity(self.rows, 0));
+        (0..trial.nodes).for_each(|_| {
+            _ = testbed.add_node_with_storage(swim_sim::storage::server(self.rows, 0))
+        });
         testbed.warm_up(trial)?;
         let start = testbed.now();
         let (mut detections, mut rejoin_times) = (Vec::new(), Vec::new());

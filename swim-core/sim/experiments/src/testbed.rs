@@ -5,7 +5,7 @@ use std::collections::{BTreeSet, HashMap};
 
 use swim_protocol::internals::Rng;
 use swim_protocol::{Event, Instant, NodeId};
-use swim_sim::{CheckLevel, Cluster, Failure, Link, NodeEvent, Scenario, storage};
+use swim_sim::{CheckLevel, Cluster, Failure, Link, NodeEvent, Scenario, SimStorage, storage};
 
 use crate::Trial;
 use crate::metric_aggregation::Measurement;
@@ -91,7 +91,7 @@ impl Testbed {
 
     /// Adds a node that has not joined the cluster yet, and returns its index.
     pub fn add_node(&mut self) -> usize {
-        self.add_node_with_table_capacity(MAX_MEMBERS, MAX_METADATA_LEN)
+        self.add_node_with_storage(storage::server(MAX_MEMBERS, MAX_METADATA_LEN))
     }
 
     /// Adds `nodes` nodes. The first is the seed, and the others join through it at random times
@@ -109,11 +109,10 @@ impl Testbed {
         Ok(())
     }
 
-    /// Adds a node with a member table of `rows` rows, and returns its index. The node has not
-    /// joined the cluster yet.
-    pub fn add_node_with_table_capacity(&mut self, rows: usize, max_metadata_len: usize) -> usize {
+    /// Like [`add_node`](Self::add_node), but with the given storage.
+    pub fn add_node_with_storage(&mut self, storage: SimStorage) -> usize {
         let id = self.cluster.random_id();
-        let node = self.cluster.add_node_with_storage(id, storage::server(rows, max_metadata_len));
+        let node = self.cluster.add_node_with_storage(id, storage);
         self.ids.insert(id, node);
         self.is_faulty.push(false);
         node

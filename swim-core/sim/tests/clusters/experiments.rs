@@ -22,7 +22,7 @@ const SHORT: [&str; 24] = [
     "views partition --duration 1m --minority 2 --known-seeds 0,1",
     "views islands --first 3 --age 3s",
     "views lost-rows --rows 1,3",
-    "partial-views --rows 4 --age 10s --duration 10s",
+    "partial-views --rows 4 --age 10s",
     "idle --changes 0,0.5 --duration 20s",
     "regions --phase 10s --crashes 12",
     "radio --crashes 3 --loss 200 --duration 60s",
@@ -77,15 +77,37 @@ fn full_dissemination_is_no_sooner_than_the_first_detection() {
 }
 
 #[test]
-fn partial_views_reconnect_after_most_members_have_crashed() {
-    let line = "partial-views --nodes 120 --rows 24 --failed 70 --age 30s --duration 2m --seeds 2";
-    let column = &run_experiment(line)[0];
-    let metric = |name: &str| column.metric_value(name).unwrap_or_else(|| panic!("{name}: never"));
-    assert!(metric("stragglers_just_after_the_failure") > 0.0, "there is nothing to repair");
-    assert!(metric("first_strongly_connected_max_s") <= 100.0);
-    assert_eq!(metric("isolated_survivors"), 0.0);
-    assert!(metric("survivors_per_view") > 20.0);
-    assert!(metric("holders_with_an_update") > 0.9);
+fn partial_views_reconnect_after_a_mass_failure_a_partition_or_a_power_cut() {
+    for fault in ["--failed 70", "--partition 1m", "--power-cut"] {
+        let line = format!("partial-views --nodes 120 --rows 24 --age 1m --seeds 1 {fault}");
+        let column = &run_experiment(&line)[0];
+        for name in ["connected_after_30_s", "reached_in_30_s"] {
+            assert_eq!(column.metric_value(name), Some(1.0), "{fault}: {name}");
+        }
+    }
+}
+
+#[test]
+fn a_fleet_without_a_server_is_stable_and_hears_every_broadcast() {
+    let column = &run_experiment("partial-views --nodes 100 --seeds 1")[0];
+    let metric = |name: &str| column.metric_value(name).unwrap_or_else(|| panic!("no {name}"));
+    assert!(metric("fewest_tables_per_member") >= 10.0);
+    assert!(metric("spurious_joins_per_device_and_minute") <= 0.1);
+    assert!(metric("bytes_per_node_and_second") <= 150.0);
+    assert!(metric("neighbor_knows_p50_s") <= 7.0);
+    assert_eq!([metric("reached_in_30_s"), metric("detected_crashes")], [1.0; 2]);
+}
+
+#[test]
+fn devices_respond_to_a_server_that_they_do_not_list() {
+    for key in ["", " --encrypted"] {
+        let line =
+            format!("partial-views --nodes 60 --servers 40 --rows 8 --age 1m --seeds 1{key}");
+        let column = &run_experiment(&line)[0];
+        for name in ["responses_to_a_query", "confirmed_messages"] {
+            assert_eq!(column.metric_value(name), Some(1.0), "{line}: {name}");
+        }
+    }
 }
 
 #[test]

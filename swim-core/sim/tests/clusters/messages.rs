@@ -347,7 +347,7 @@ fn a_query_collects_all_responses_and_reports_dead_and_silent_members() {
     (1..6).for_each(|node| cluster.crash_host(node));
     let (mut queries, start) = (Queries::default(), cluster.now());
     let members = (1..NODES).map(|node| cluster.id(node));
-    queries.open(0, members, start.saturating_add(secs(60)), ());
+    queries.open(0, members, secs(60), (), start);
     let querier = cluster.id(0);
     cluster.broadcast(0, b"who is there?").unwrap();
     let mut elapsed = Duration::ZERO;

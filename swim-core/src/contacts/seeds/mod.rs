@@ -82,11 +82,11 @@ impl<A: Address, B: Limits> Seeds<A, B> {
         self.are_expected || self.iter().next().is_some()
     }
 
-    /// Adds `address`, or starts over if it is a seed already. In a full list, it replaces a seed
-    /// that has admitted the local node. Returns `false` if there is none.
+    /// Adds `address`, or starts over if it is a seed already. In a full list, it replaces a
+    /// discovered seed. Returns `false` if there is none.
     pub(crate) fn add_address(&mut self, address: A, seq: u32, now: Instant) -> bool {
         if !self.remove_address(address) && self.addresses.is_full() {
-            self.addresses.remove_first_matching(Seed::is_evictable);
+            self.addresses.remove_first_matching(|seed| seed.is_discovered);
         }
         self.addresses.push(Seed::new(Target::Address(SeedAddress::new(address, seq)), now)).is_ok()
     }
@@ -103,6 +103,14 @@ impl<A: Address, B: Limits> Seeds<A, B> {
 
     pub(crate) fn is_full(&self) -> bool {
         self.addresses.is_full()
+    }
+
+    /// Returns whether the member `id` at `address` is a seed, or has responded on behalf of one.
+    pub(crate) fn leads_to(&self, id: NodeId, address: A) -> bool {
+        self.iter().any(|seed| {
+            seed.schedule.state().member() == Some(id)
+                || matches!(seed.addresses(), [only] if only.address == address)
+        })
     }
 
     /// Returns when the next timer of a seed expires, or [`Instant::MAX`] if none is running.
@@ -335,10 +343,6 @@ impl<A: Address> Seed<A> {
             JoinResponse::Rejected(reason) => Some(Event::JoinRejected { seed, reason }),
             JoinResponse::Hairpin => None,
         }
-    }
-
-    fn is_evictable(&self) -> bool {
-        self.schedule.state() != SeedState::New
     }
 
     fn find_address(&self, address: A) -> Option<&SeedAddress<A>> {

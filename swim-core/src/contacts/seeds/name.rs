@@ -90,7 +90,11 @@ impl<A: Address, B: Limits> Seeds<A, B> {
     pub(crate) fn add_name(&mut self, name: &str, rng: &mut Rng, now: Instant) -> bool {
         if !self.remove_name(name) && self.names.len() >= MAX_SEED_NAMES {
             // The oldest names are usually those of the configuration.
-            let Some(index) = self.names.iter().rposition(Seed::is_evictable) else { return false };
+            let Some(index) =
+                self.names.iter().rposition(|seed| seed.schedule.state() != SeedState::New)
+            else {
+                return false;
+            };
             self.names.remove(index);
         }
         let target = SeedName {

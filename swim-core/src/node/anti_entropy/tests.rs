@@ -165,7 +165,7 @@ fn chosen_ids_do_not_fill_the_table() {
         let info = NodeInfo::new(Incarnation::new(0), 0, address(100 + number));
         node.merge_update(&Update::alive(*id, info), address(2), false);
     }
-    assert_eq!((node.live_count(), node.is_leaf()), (19, false));
+    assert_eq!((node.live_count(), node.has_partial_view()), (19, false));
     assert!(neighbors.iter().all(|known| node.member(*known).is_some()));
 }
 

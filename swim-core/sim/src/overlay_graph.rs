@@ -2,17 +2,18 @@
 
 use std::collections::HashMap;
 
-use swim_sim::Cluster;
+use super::cluster::Cluster;
 
 /// A directed graph with a vertex for each running member, and an edge from each member to every
 /// running member that it lists as live.
-pub(crate) struct OverlayGraph {
+#[derive(Debug)]
+pub struct OverlayGraph {
     successors: Vec<Vec<usize>>,
     predecessors: Vec<Vec<usize>>,
-    stale_row_count: usize,
 }
 
 impl OverlayGraph {
+    /// Builds the graph from the current member tables.
     pub fn from_cluster(cluster: &Cluster) -> Self {
         let nodes: Vec<_> = cluster.live_nodes().filter_map(|node| cluster.node(node)).collect();
         let vertices: HashMap<_, _> = nodes.iter().map(|node| node.id()).zip(0..).collect();
@@ -22,9 +23,8 @@ impl OverlayGraph {
                 if !member.status.is_live() || member.id == node.id() {
                     continue;
                 }
-                match vertices.get(&member.id) {
-                    Some(&to) => overlay.add_edge(from, to),
-                    None => overlay.stale_row_count += 1,
+                if let Some(&to) = vertices.get(&member.id) {
+                    overlay.add_edge(from, to);
                 }
             }
         }
@@ -32,47 +32,13 @@ impl OverlayGraph {
     }
 
     /// Returns the number of running members.
-    pub fn len(&self) -> usize {
+    fn len(&self) -> usize {
         self.successors.len()
     }
 
-    pub fn edge_count(&self) -> usize {
-        self.successors.iter().map(Vec::len).sum()
-    }
-
-    /// Returns the number of edges that point to the `count` members with the highest in-degree.
-    pub fn top_in_degree_sum(&self, count: usize) -> usize {
-        let mut in_degrees: Vec<_> = self.predecessors.iter().map(Vec::len).collect();
-        in_degrees.sort_unstable();
-        in_degrees.iter().rev().take(count).sum()
-    }
-
-    /// Returns the number of table rows that list a failed member as live. These rows are not edges
-    /// of the overlay graph.
-    pub fn stale_row_count(&self) -> usize {
-        self.stale_row_count
-    }
-
-    /// Returns the number of members that no other member lists.
-    pub fn zero_in_degree_count(&self) -> usize {
-        self.predecessors.iter().filter(|list| list.is_empty()).count()
-    }
-
-    /// Returns the number of members that have neither incoming nor outgoing edges.
-    pub fn isolated_count(&self) -> usize {
-        let lists = self.successors.iter().zip(&self.predecessors);
-        lists.filter(|(outgoing, incoming)| outgoing.is_empty() && incoming.is_empty()).count()
-    }
-
-    /// Returns the size of the largest weakly connected component, which ignores edge direction.
-    pub fn largest_weak_component_size(&self) -> usize {
-        let both = [&self.successors[..], &self.predecessors[..]];
-        let mut visited = vec![false; self.len()];
-        let mut largest = 0;
-        for start in 0..self.len() {
-            largest = largest.max(dfs_post_order(start, &both, &mut visited).len());
-        }
-        largest
+    /// Returns in how many tables the least listed member is.
+    pub fn min_in_degree(&self) -> usize {
+        self.predecessors.iter().map(Vec::len).min().unwrap_or(0)
     }
 
     /// Returns the size of the largest strongly connected component, using Kosaraju's algorithm.
@@ -80,19 +46,19 @@ impl OverlayGraph {
         let mut visited = vec![false; self.len()];
         let mut order = Vec::new();
         for start in 0..self.len() {
-            order.extend(dfs_post_order(start, &[&self.successors], &mut visited));
+            order.extend(dfs_post_order(start, &self.successors, &mut visited));
         }
         visited.fill(false);
         let mut largest = 0;
         for &start in order.iter().rev() {
-            largest = largest.max(dfs_post_order(start, &[&self.predecessors], &mut visited).len());
+            largest = largest.max(dfs_post_order(start, &self.predecessors, &mut visited).len());
         }
         largest
     }
 
     fn without_edges(len: usize) -> Self {
         let lists = vec![Vec::new(); len];
-        Self { successors: lists.clone(), predecessors: lists, stale_row_count: 0 }
+        Self { successors: lists.clone(), predecessors: lists }
     }
 
     fn add_edge(&mut self, from: usize, to: usize) {
@@ -101,10 +67,10 @@ impl OverlayGraph {
     }
 }
 
-/// Runs a depth-first search from `start` along the edges of all `graphs`, and returns the newly
+/// Runs a depth-first search from `start` along `edges`, and returns the newly
 /// visited vertices in post-order. The search is iterative because a path can span the whole
 /// cluster.
-fn dfs_post_order(start: usize, graphs: &[&[Vec<usize>]], visited: &mut [bool]) -> Vec<usize> {
+fn dfs_post_order(start: usize, edges: &[Vec<usize>], visited: &mut [bool]) -> Vec<usize> {
     enum DfsStep {
         Enter(usize),
         Finish(usize),
@@ -117,8 +83,7 @@ fn dfs_post_order(start: usize, graphs: &[&[Vec<usize>]], visited: &mut [bool]) 
             DfsStep::Enter(vertex) => {
                 visited[vertex] = true;
                 stack.push(DfsStep::Finish(vertex));
-                let neighbors = graphs.iter().flat_map(|graph| &graph[vertex]);
-                stack.extend(neighbors.copied().map(DfsStep::Enter));
+                stack.extend(edges[vertex].iter().copied().map(DfsStep::Enter));
             }
             DfsStep::Finish(vertex) => order.push(vertex),
         }
@@ -137,10 +102,7 @@ mod tests {
             overlay.add_edge(from, to);
         }
         assert_eq!(overlay.largest_strong_component_size(), 3);
-        assert_eq!(overlay.largest_weak_component_size(), 6);
-        assert_eq!(overlay.zero_in_degree_count(), 2);
-        assert_eq!(overlay.isolated_count(), 1);
-        assert_eq!(overlay.top_in_degree_sum(2), 4);
+        assert_eq!(overlay.min_in_degree(), 0);
         overlay.add_edge(4, 5);
         assert_eq!(overlay.largest_strong_component_size(), 6);
     }

@@ -1,0 +1,50 @@
+//! Return paths, over which the layers of a node with a partial view respond to unlisted members.
+
+use crate::member::NodeId;
+
+/// Maximum number of return paths. A new path replaces the one in its slot. That loses nothing for
+/// good, because a member that awaits a response repeats its request.
+const MAX_RETURN_PATHS: usize = 4;
+
+/// The unlisted members that have recently sent a layer's packet.
+pub(crate) struct ReturnPaths<A>([Option<ReturnPath<A>>; MAX_RETURN_PATHS]);
+
+#[derive(Clone, Copy)]
+pub(crate) struct ReturnPath<A> {
+    pub id: NodeId,
+    pub generation: u16,
+    /// The source address of the member's packets.
+    pub address: A,
+    /// How many bytes may be sent, because the address may be spoofed: as many as were received.
+    /// This is `None` once a cookie has verified the address.
+    pub budget: Option<u16>,
+}
+
+impl<A: Copy + PartialEq> ReturnPaths<A> {
+    pub(crate) const fn new() -> Self {
+        Self([None; MAX_RETURN_PATHS])
+    }
+
+    /// Records a received packet, whose length is the budget of `path`.
+    pub(crate) fn record(&mut self, mut path: ReturnPath<A>) {
+        let Some(slot) = self.0.get_mut(slot_index(path.id)) else { return };
+        if let Some(known) = slot
+            && known.address == path.address
+        {
+            path.budget = path.budget.zip(known.budget).map(|(new, old)| new.saturating_add(old));
+        }
+        *slot = Some(path);
+    }
+
+    pub(crate) fn get(&self, id: NodeId) -> Option<&ReturnPath<A>> {
+        self.0.get(slot_index(id))?.as_ref().filter(|path| path.id == id)
+    }
+
+    pub(crate) fn get_mut(&mut self, id: NodeId) -> Option<&mut ReturnPath<A>> {
+        self.0.get_mut(slot_index(id))?.as_mut().filter(|path| path.id == id)
+    }
+}
+
+fn slot_index(id: NodeId) -> usize {
+    id.sort_key() as usize % MAX_RETURN_PATHS
+}
