@@ -61,7 +61,7 @@ ram() {
         printf '%7s %8s | %12s %12s | %26s %25s\n' "$members" "$metadata" "$node" "$radio" \
             "$((member - node))" "$((small - node))"
     done
-    echo "The rest: buffers for three packets, the ARP cache, pending events."
+    echo "The rest: buffers for four packets, the ARP cache, pending events."
     echo
     echo "RAM of messages between members, bytes: FixedMemory<LOGS, LEN, LOCAL>"
     grep messages <<<"$sizes" | while read -r _ logs len own size; do

@@ -4,7 +4,7 @@ use core::fmt;
 
 use embassy_sync::blocking_mutex::raw::NoopRawMutex;
 use embassy_sync::pubsub::{PubSubChannel, Subscriber, WaitResult};
-use swim_protocol::{Endpoint, Event};
+use swim_protocol::{Address, Endpoint, Event};
 
 /// The number of events buffered for slow subscribers. When the buffer is full, the oldest event is
 /// overwritten.
@@ -16,27 +16,27 @@ pub const MAX_SUBSCRIBERS: usize = 4;
 /// No publisher slots are needed, because events are sent with `publish_immediate`.
 const MAX_PUBLISHERS: usize = 0;
 
-pub(crate) type EventChannel =
-    PubSubChannel<NoopRawMutex, Event<Endpoint>, MAX_EVENTS, MAX_SUBSCRIBERS, MAX_PUBLISHERS>;
+pub(crate) type EventChannel<A> =
+    PubSubChannel<NoopRawMutex, Event<A>, MAX_EVENTS, MAX_SUBSCRIBERS, MAX_PUBLISHERS>;
 
-pub(crate) type EventSubscriber<'d> =
-    Subscriber<'d, NoopRawMutex, Event<Endpoint>, MAX_EVENTS, MAX_SUBSCRIBERS, MAX_PUBLISHERS>;
+pub(crate) type EventSubscriber<'d, A> =
+    Subscriber<'d, NoopRawMutex, Event<A>, MAX_EVENTS, MAX_SUBSCRIBERS, MAX_PUBLISHERS>;
 
 /// A subscription to cluster events, created by [`Swim::events`](crate::Swim::events). It receives
 /// all events that occur after its creation.
 ///
 /// A slow subscriber does not delay the others. Dropping the subscription frees its subscriber
 /// slot.
-pub struct Events<'d>(pub(crate) EventSubscriber<'d>);
+pub struct Events<'d, A: Address = Endpoint>(pub(crate) EventSubscriber<'d, A>);
 
-impl Events<'_> {
+impl<A: Address> Events<'_, A> {
     /// Waits for the next event. Cancel safe.
     ///
     /// # Errors
     ///
     /// Returns [`Lagged`] if this subscriber fell behind and missed events. The next call returns
     /// the oldest event that is still buffered.
-    pub async fn next(&mut self) -> Result<Event<Endpoint>, Lagged> {
+    pub async fn next(&mut self) -> Result<Event<A>, Lagged> {
         match self.0.next_message().await {
             WaitResult::Message(event) => Ok(event),
             WaitResult::Lagged(missed) => Err(Lagged(missed)),
@@ -48,7 +48,7 @@ impl Events<'_> {
     /// # Errors
     ///
     /// Returns [`Lagged`] if this subscriber missed events, as [`next`](Self::next) does.
-    pub fn try_next(&mut self) -> Result<Option<Event<Endpoint>>, Lagged> {
+    pub fn try_next(&mut self) -> Result<Option<Event<A>>, Lagged> {
         match self.0.try_next_message() {
             Some(WaitResult::Message(event)) => Ok(Some(event)),
             Some(WaitResult::Lagged(missed)) => Err(Lagged(missed)),
@@ -57,7 +57,7 @@ impl Events<'_> {
     }
 }
 
-impl fmt::Debug for Events<'_> {
+impl<A: Address> fmt::Debug for Events<'_, A> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Events").finish_non_exhaustive()
     }

@@ -12,7 +12,7 @@ use swim_protocol::{AcceptedPacket, Address, Instant, Layer, WritePacket};
 use crate::clock;
 use crate::shared_state::Node;
 
-/// The feature set of a node, selected by the last type parameter of
+/// The feature set of a node, selected by the fourth parameter of
 /// [`Resources`](crate::Resources).
 ///
 /// - [`NoMessages`] (the default): the membership protocol.
@@ -34,10 +34,10 @@ pub trait Sealed: Copy + 'static {
     /// The handle through which the runner and `Swim` access the messaging state.
     type MessagingHandle<'d>: MessagingHandle;
 
-    fn init_messaging<'d, const MEMBERS: usize, const METADATA: usize>(
+    fn init_messaging<'d, const MEMBERS: usize, const METADATA: usize, A: Address>(
         slot: &'d mut MaybeUninit<Self::State>,
         settings: MessagesConfig,
-        node: &RefCell<Node<MEMBERS, METADATA>>,
+        node: &RefCell<Node<MEMBERS, METADATA, A>>,
     ) -> Self::MessagingHandle<'d>;
 }
 
@@ -54,10 +54,10 @@ impl Sealed for NoMessages {
     type State = ();
     type MessagingHandle<'d> = ();
 
-    fn init_messaging<const MEMBERS: usize, const METADATA: usize>(
+    fn init_messaging<const MEMBERS: usize, const METADATA: usize, A: Address>(
         _slot: &mut MaybeUninit<()>,
         _settings: MessagesConfig,
-        _node: &RefCell<Node<MEMBERS, METADATA>>,
+        _node: &RefCell<Node<MEMBERS, METADATA, A>>,
     ) {
     }
 }
@@ -71,10 +71,10 @@ impl<const LOGS: usize, const LEN: usize, const LOCAL: usize> Sealed
     type State = MessagingState<FixedMemory<LOGS, LEN, LOCAL, false>>;
     type MessagingHandle<'d> = &'d Self::State;
 
-    fn init_messaging<'d, const MEMBERS: usize, const METADATA: usize>(
+    fn init_messaging<'d, const MEMBERS: usize, const METADATA: usize, A: Address>(
         slot: &'d mut MaybeUninit<Self::State>,
         settings: MessagesConfig,
-        node: &RefCell<Node<MEMBERS, METADATA>>,
+        node: &RefCell<Node<MEMBERS, METADATA, A>>,
     ) -> &'d Self::State {
         let node = node.borrow();
         let (run, secret) = ((node.id(), node.local().generation), node.layer_secret());

@@ -1,13 +1,17 @@
 //! The key management methods of [`Swim`]. The keys themselves are stored in the core's `KeyRing`.
 
 use heapless::Vec;
-use swim_protocol::{EncryptionMode, KeyId, KeyRing, MAX_KEYS, MetadataTooLong, NonceParams};
+use swim_protocol::{
+    Address, EncryptionMode, KeyId, KeyRing, MAX_KEYS, MetadataTooLong, NonceParams,
+};
 
 use crate::clock;
 use crate::feature_profile::Profile;
 use crate::swim_handle::Swim;
 
-impl<const MEMBERS: usize, const METADATA: usize, M: Profile> Swim<'_, MEMBERS, METADATA, M> {
+impl<const MEMBERS: usize, const METADATA: usize, M: Profile, A: Address>
+    Swim<'_, MEMBERS, METADATA, M, A>
+{
     /// Sets or replaces the encryption keys. Call this before [`join`](Self::join). See
     /// [`Node::set_keys`](swim_protocol::Node::set_keys).
     ///

@@ -1,8 +1,9 @@
-//! Logging macros that forward to `log` or `defmt`, whichever is enabled. Arguments are restricted
-//! to numbers and strings, which both backends can format.
+//! Logging macros that forward to `log` or `defmt`, whichever is enabled. Both backends must be
+//! able to format the arguments.
 
 #![macro_use]
 
+#[cfg(feature = "demux")]
 macro_rules! trace {
     ($($arg:tt)*) => { log_at_level!(trace, $($arg)*) };
 }

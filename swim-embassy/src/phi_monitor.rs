@@ -10,7 +10,7 @@ use core::time::Duration;
 use embassy_futures::select::select;
 use embassy_sync::blocking_mutex::raw::NoopRawMutex;
 use embassy_sync::signal::Signal;
-use swim_protocol::{AckId, NodeId, Phi};
+use swim_protocol::{AckId, Address, Endpoint, NodeId, Phi};
 
 use crate::clock;
 use crate::error::MonitorError;
@@ -18,7 +18,9 @@ use crate::feature_profile::Profile;
 use crate::shared_state::{MAX_MONITORS, SharedNodeState};
 use crate::swim_handle::Swim;
 
-impl<'d, const MEMBERS: usize, const METADATA: usize, M: Profile> Swim<'d, MEMBERS, METADATA, M> {
+impl<'d, const MEMBERS: usize, const METADATA: usize, M: Profile, A: Address>
+    Swim<'d, MEMBERS, METADATA, M, A>
+{
     /// Creates a φ-accrual failure detector for one member, such as a controller. `interval` is the
     /// delay between an ack and the next ping, and must be between 20 ms and 60 s. On a quiet
     /// network, φ reaches 8 about three intervals after the member fails.
@@ -47,7 +49,7 @@ impl<'d, const MEMBERS: usize, const METADATA: usize, M: Profile> Swim<'d, MEMBE
         self,
         id: NodeId,
         interval: Duration,
-    ) -> Result<Monitor<'d, MEMBERS, METADATA>, MonitorError> {
+    ) -> Result<Monitor<'d, MEMBERS, METADATA, A>, MonitorError> {
         let state = swim_protocol::Monitor::new(id, interval, clock::now())?;
         if id == self.id() {
             return Err(MonitorError::LocalId);
@@ -73,13 +75,13 @@ impl<'d, const MEMBERS: usize, const METADATA: usize, M: Profile> Swim<'d, MEMBE
 /// φ underestimates the probability that the monitored process has merely paused. See
 /// [`swim_protocol::Monitor`] for the statistical model, its source and its limitations.
 #[must_use = "a monitor pings only while it is awaited"]
-pub struct Monitor<'d, const MEMBERS: usize, const METADATA: usize> {
-    shared: SharedNodeState<'d, MEMBERS, METADATA>,
+pub struct Monitor<'d, const MEMBERS: usize, const METADATA: usize, A: Address = Endpoint> {
+    shared: SharedNodeState<'d, MEMBERS, METADATA, A>,
     slot: &'d AwaitedAckSlot,
     state: swim_protocol::Monitor,
 }
 
-impl<const MEMBERS: usize, const METADATA: usize> Monitor<'_, MEMBERS, METADATA> {
+impl<const MEMBERS: usize, const METADATA: usize, A: Address> Monitor<'_, MEMBERS, METADATA, A> {
     /// Waits until φ is at least `threshold`. Cancel safe.
     pub async fn above(&mut self, threshold: Phi) {
         self.process_ack_or_timeout();
@@ -133,14 +135,18 @@ impl<const MEMBERS: usize, const METADATA: usize> Monitor<'_, MEMBERS, METADATA>
     }
 }
 
-impl<const MEMBERS: usize, const METADATA: usize> Drop for Monitor<'_, MEMBERS, METADATA> {
+impl<const MEMBERS: usize, const METADATA: usize, A: Address> Drop
+    for Monitor<'_, MEMBERS, METADATA, A>
+{
     fn drop(&mut self) {
         self.slot.awaited.set(None);
         self.slot.is_in_use.set(false);
     }
 }
 
-impl<const MEMBERS: usize, const METADATA: usize> fmt::Debug for Monitor<'_, MEMBERS, METADATA> {
+impl<const MEMBERS: usize, const METADATA: usize, A: Address> fmt::Debug
+    for Monitor<'_, MEMBERS, METADATA, A>
+{
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Monitor").field("state", &self.state).finish_non_exhaustive()
     }

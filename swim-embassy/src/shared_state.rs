@@ -7,15 +7,16 @@ use embassy_sync::signal::Signal;
 use embassy_sync::watch::Watch;
 use embassy_time::{Duration, Timer};
 use swim_protocol::storage::Fixed;
-use swim_protocol::{Discovery, Endpoint, Event, Layered};
+use swim_protocol::{Address, Discovery, Event, Instant, Layered};
 
 use crate::event_subscription::EventChannel;
 use crate::feature_profile::MessagingHandle;
 use crate::phi_monitor::MonitorAckInbox;
 use crate::socket_stats::SocketStats;
+use crate::transport::Transport;
 
-pub(crate) type Node<const MEMBERS: usize, const METADATA: usize> =
-    swim_protocol::Node<Endpoint, Fixed<MEMBERS, METADATA>>;
+pub(crate) type Node<const MEMBERS: usize, const METADATA: usize, A> =
+    swim_protocol::Node<A, Fixed<MEMBERS, METADATA>>;
 
 /// The number of tasks that can be woken immediately when an async method of [`Swim`](crate::Swim),
 /// such as [`leave`](crate::Swim::leave), completes. Additional tasks fall back to polling.
@@ -29,37 +30,58 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// References to the node and to the signals for waiting tasks. Borrows cannot conflict, because
 /// none is held across an `await` or while application code runs.
-pub(crate) struct SharedNodeState<'d, const MEMBERS: usize, const METADATA: usize> {
-    pub node: &'d RefCell<Node<MEMBERS, METADATA>>,
-    pub signals: &'d SignalsAndCounters,
+pub(crate) struct SharedNodeState<'d, const MEMBERS: usize, const METADATA: usize, A: Address> {
+    pub node: &'d RefCell<Node<MEMBERS, METADATA, A>>,
+    pub signals: &'d SignalsAndCounters<MEMBERS, METADATA, A>,
 }
 
-impl<const MEMBERS: usize, const METADATA: usize> Clone for SharedNodeState<'_, MEMBERS, METADATA> {
+impl<const MEMBERS: usize, const METADATA: usize, A: Address> Clone
+    for SharedNodeState<'_, MEMBERS, METADATA, A>
+{
     fn clone(&self) -> Self {
         *self
     }
 }
 
-impl<const MEMBERS: usize, const METADATA: usize> Copy for SharedNodeState<'_, MEMBERS, METADATA> {}
+impl<const MEMBERS: usize, const METADATA: usize, A: Address> Copy
+    for SharedNodeState<'_, MEMBERS, METADATA, A>
+{
+}
+
+/// The state of discovery for the node `N`, with its methods. They are function pointers so that
+/// they are only linked into firmware that starts discovery.
+pub(crate) struct RunningDiscovery<N, A> {
+    pub state: Discovery<A>,
+    pub handle_datagram: fn(&mut Discovery<A>, &mut N, &[u8], Instant),
+    pub poll_transmit: PollDiscoveryTransmit<N, A>,
+}
+
+type PollDiscoveryTransmit<N, A> =
+    fn(&mut Discovery<A>, &mut N, Instant, &mut [u8]) -> Option<usize>;
 
 /// Wakeup signals, channels and counters shared between the runner and the handles.
-pub(crate) struct SignalsAndCounters {
+pub(crate) struct SignalsAndCounters<const MEMBERS: usize, const METADATA: usize, A: Address> {
+    /// What the handles need to know about the transport, which the runner owns.
+    pub is_unicast: fn(A) -> bool,
+    pub supports_broadcast: bool,
     counters: Cell<SocketStats>,
     /// The number of times the node has gone to sleep.
     sleep_count: Cell<u32>,
-    pub events: EventChannel,
-    /// The discovery state, which exists while a broadcast address is used as a seed.
-    pub discovery: RefCell<Option<Discovery<Endpoint>>>,
-    /// Wakes the runner after a handle has modified the node, or the socket has received or sent a
-    /// datagram.
+    pub events: EventChannel<A>,
+    pub discovery: RefCell<Option<RunningDiscovery<Node<MEMBERS, METADATA, A>, A>>>,
+    /// Wakes the runner after a handle has modified the node.
     pub runner_wakeup: Signal<NoopRawMutex, ()>,
     pub acks: OnceCell<MonitorAckInbox>,
     changes: Watch<NoopRawMutex, (), MAX_WAITERS>,
 }
 
-impl SignalsAndCounters {
-    pub(crate) fn new() -> Self {
+impl<const MEMBERS: usize, const METADATA: usize, A: Address>
+    SignalsAndCounters<MEMBERS, METADATA, A>
+{
+    pub(crate) fn new<T: Transport<Address = A>>(transport: &T) -> Self {
         Self {
+            is_unicast: T::is_unicast,
+            supports_broadcast: transport.supports_broadcast(),
             counters: Cell::default(),
             sleep_count: Cell::default(),
             events: EventChannel::new(),
@@ -71,7 +93,7 @@ impl SignalsAndCounters {
     }
 
     /// Increments the counter chosen by `select`, wrapping on overflow.
-    pub(crate) fn increment_counter(&self, select: fn(&mut SocketStats) -> &mut u32) {
+    pub(crate) fn increment_counter(&self, select: impl FnOnce(&mut SocketStats) -> &mut u32) {
         let mut counters = self.counters.get();
         let counter = select(&mut counters);
         *counter = counter.wrapping_add(1);
@@ -79,8 +101,10 @@ impl SignalsAndCounters {
     }
 }
 
-impl<const MEMBERS: usize, const METADATA: usize> SharedNodeState<'_, MEMBERS, METADATA> {
-    pub(crate) fn with_node<R>(&self, read: impl FnOnce(&Node<MEMBERS, METADATA>) -> R) -> R {
+impl<const MEMBERS: usize, const METADATA: usize, A: Address>
+    SharedNodeState<'_, MEMBERS, METADATA, A>
+{
+    pub(crate) fn with_node<R>(&self, read: impl FnOnce(&Node<MEMBERS, METADATA, A>) -> R) -> R {
         read(&self.node.borrow())
     }
 
@@ -89,7 +113,7 @@ impl<const MEMBERS: usize, const METADATA: usize> SharedNodeState<'_, MEMBERS, M
     pub(crate) fn with_layered_node<L: MessagingHandle, R>(
         &self,
         layers: L,
-        call: impl FnOnce(&mut Layered<&mut Node<MEMBERS, METADATA>, L>) -> R,
+        call: impl FnOnce(&mut Layered<&mut Node<MEMBERS, METADATA, A>, L>) -> R,
     ) -> R {
         call(&mut Layered::new(&mut self.node.borrow_mut(), layers))
     }
@@ -98,7 +122,7 @@ impl<const MEMBERS: usize, const METADATA: usize> SharedNodeState<'_, MEMBERS, M
     /// output.
     pub(crate) fn modify_node<R>(
         &self,
-        change: impl FnOnce(&mut Node<MEMBERS, METADATA>) -> R,
+        change: impl FnOnce(&mut Node<MEMBERS, METADATA, A>) -> R,
     ) -> R {
         let result = change(&mut self.node.borrow_mut());
         self.signals.runner_wakeup.signal(());
@@ -107,7 +131,7 @@ impl<const MEMBERS: usize, const METADATA: usize> SharedNodeState<'_, MEMBERS, M
     }
 
     /// Publishes an event to all subscribers and wakes the waiting tasks.
-    pub(crate) fn publish_event(&self, event: Event<Endpoint>) {
+    pub(crate) fn publish_event(&self, event: Event<A>) {
         if event == Event::Asleep {
             self.signals.sleep_count.update(|sleep_count| sleep_count.wrapping_add(1));
         }
@@ -124,7 +148,7 @@ impl<const MEMBERS: usize, const METADATA: usize> SharedNodeState<'_, MEMBERS, M
     /// command and datagram.
     pub(crate) async fn wait_until(
         &self,
-        mut condition: impl FnMut(&Node<MEMBERS, METADATA>) -> bool,
+        mut condition: impl FnMut(&Node<MEMBERS, METADATA, A>) -> bool,
     ) {
         let mut changes = self.signals.changes.receiver();
         while !self.with_node(&mut condition) {

@@ -1,33 +1,46 @@
-//! Counters for the socket.
+//! Counters of dropped datagrams.
 
-/// Socket counters, accumulated since the node was created. All counters wrap on overflow. See
-/// [`Stats`](swim_protocol::Stats) for the protocol's counters.
+use crate::transport::TransportError;
+
+/// Counters of the datagrams that the transport has dropped, accumulated since the node was
+/// created. All counters wrap on overflow. See [`Stats`](swim_protocol::Stats) for the protocol's
+/// counters.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[cfg_attr(feature = "defmt", derive(defmt::Format))]
 #[non_exhaustive]
 pub struct SocketStats {
-    /// Outgoing datagrams dropped after waiting longer than
-    /// [`flush_timeout`](crate::Options::flush_timeout) for an ARP reply or for the driver.
+    /// See [`TransportError::TimedOut`].
     pub flushes_timed_out: u32,
-    /// Outgoing datagrams dropped because the next hop has not replied to an ARP request sent
-    /// within the last second, or because too many ARP requests for other hosts have recently timed
-    /// out.
+    /// See [`TransportError::Unresolved`].
     pub sends_unresolved: u32,
-    /// Outgoing datagrams dropped because the destination is not a unicast address (see
-    /// [`Endpoint::is_valid_unicast`](crate::Endpoint::is_valid_unicast)) or there is no route to
-    /// it.
+    /// See [`TransportError::Unroutable`].
     pub sends_unusable: u32,
-    /// Outgoing datagrams dropped because they exceed the driver's MTU.
+    /// See [`TransportError::Oversized`].
     pub sends_oversized: u32,
-    /// Received datagrams dropped because they are larger than the `DATAGRAM` buffer size of
-    /// [`Resources`](crate::Resources).
+    /// See [`TransportError::Truncated`].
     pub datagrams_truncated: u32,
-    /// Received datagrams dropped because the receive queue was full.
+    /// See [`TransportError::Overflowed`].
     pub datagrams_overflowed: u32,
-    /// Received datagrams dropped because the source address is unusable, or the destination is not
-    /// the network stack's address.
+    /// See [`TransportError::Misaddressed`].
     pub datagrams_misaddressed: u32,
+    /// See [`TransportError::Link`].
+    pub link_errors: u32,
     /// Attempts to create a monitor that failed because [`MAX_MONITORS`](crate::MAX_MONITORS)
     /// monitors already existed.
     pub monitors_rejected: u32,
+}
+
+impl SocketStats {
+    pub(crate) const fn counter_for(&mut self, error: TransportError) -> &mut u32 {
+        match error {
+            TransportError::TimedOut => &mut self.flushes_timed_out,
+            TransportError::Unresolved => &mut self.sends_unresolved,
+            TransportError::Unroutable => &mut self.sends_unusable,
+            TransportError::Oversized => &mut self.sends_oversized,
+            TransportError::Truncated => &mut self.datagrams_truncated,
+            TransportError::Overflowed => &mut self.datagrams_overflowed,
+            TransportError::Misaddressed => &mut self.datagrams_misaddressed,
+            TransportError::Link => &mut self.link_errors,
+        }
+    }
 }

@@ -1,56 +1,59 @@
 //! The [`Swim`] handle: joining, leaving, sleeping, setting tags and reading the member table.
 
 use core::fmt;
-use core::net::Ipv4Addr;
 use core::time::Duration;
 
 use embassy_futures::select::select;
-use embassy_net::Stack;
 use heapless::Vec;
 use swim_protocol::{
-    Discovery, DisplayName, Endpoint, HealthFilter, Incarnation, Instant, InvalidAddress, Layered,
-    Lifecycle, Member, MemberHealth, MetadataTooLong, NodeId, SleepError, Stats, Status, Tags,
-    TagsBuf, TagsError,
+    Address, Discovery, DisplayName, Endpoint, HealthFilter, Incarnation, Instant, InvalidAddress,
+    Layered, Lifecycle, Member, MemberHealth, MetadataTooLong, NodeId, SleepError, Stats, Status,
+    Tags, TagsBuf, TagsError,
 };
 
 use crate::clock;
 use crate::error::{JoinError, TooManySubscribers};
 use crate::event_subscription::Events;
 use crate::feature_profile::{MessagingHandle, NoMessages, Profile};
-use crate::shared_state::{Node, SharedNodeState};
+use crate::shared_state::{Node, RunningDiscovery, SharedNodeState};
 use crate::socket_stats::SocketStats;
-use crate::udp_socket::Socket;
 
 /// A handle to the local node. The handle is `Copy`, so it can be passed to several tasks.
 ///
 /// Methods that are not `async` return immediately.
 #[derive(Clone, Copy)]
-pub struct Swim<'d, const MEMBERS: usize, const METADATA: usize, M: Profile = NoMessages> {
-    pub(crate) stack: Stack<'d>,
-    pub(crate) shared: SharedNodeState<'d, MEMBERS, METADATA>,
+pub struct Swim<
+    'd,
+    const MEMBERS: usize,
+    const METADATA: usize,
+    M: Profile = NoMessages,
+    A: Address = Endpoint,
+> {
+    pub(crate) shared: SharedNodeState<'d, MEMBERS, METADATA, A>,
     pub(crate) messaging: M::MessagingHandle<'d>,
-    pub(crate) socket: Socket<'d>,
 }
 
-impl<'d, const MEMBERS: usize, const METADATA: usize, M: Profile> Swim<'d, MEMBERS, METADATA, M> {
+impl<'d, const MEMBERS: usize, const METADATA: usize, M: Profile, A: Address>
+    Swim<'d, MEMBERS, METADATA, M, A>
+{
     /// Returns the local node's ID.
     pub fn id(self) -> NodeId {
         self.shared.with_node(|node| node.id())
     }
 
     /// Returns the local node's entry in the member table.
-    pub fn local(self) -> MemberInfo<METADATA> {
+    pub fn local(self) -> MemberInfo<METADATA, A> {
         self.shared.with_node(|node| MemberInfo::from_member(node.local()))
     }
 
     /// Returns the member with this ID, whatever its status, or `None` if it is unknown.
-    pub fn member(self, id: NodeId) -> Option<MemberInfo<METADATA>> {
+    pub fn member(self, id: NodeId) -> Option<MemberInfo<METADATA, A>> {
         self.shared.with_node(|node| node.member(id).map(MemberInfo::from_member))
     }
 
     /// Returns an iterator over all known members, including the local node. Members that have died
     /// or left remain listed for a while.
-    pub fn members(self) -> Members<'d, MEMBERS, METADATA> {
+    pub fn members(self) -> Members<'d, MEMBERS, METADATA, A> {
         Members { shared: self.shared, last: None }
     }
 
@@ -58,9 +61,9 @@ impl<'d, const MEMBERS: usize, const METADATA: usize, M: Profile> Swim<'d, MEMBE
     /// [`Node::healthy_members`](swim_protocol::Node::healthy_members).
     pub fn healthy_members(
         self,
-        filter: impl Fn(&MemberInfo<METADATA>) -> bool,
-    ) -> impl Iterator<Item = MemberInfo<METADATA>> {
-        let health = |member: &MemberInfo<METADATA>| {
+        filter: impl Fn(&MemberInfo<METADATA, A>) -> bool,
+    ) -> impl Iterator<Item = MemberInfo<METADATA, A>> {
+        let health = |member: &MemberInfo<METADATA, A>| {
             MemberHealth::new(member.status, member.asleep, member.unstable, member.withheld)
         };
         let selected = self.members().filter(&filter);
@@ -75,7 +78,7 @@ impl<'d, const MEMBERS: usize, const METADATA: usize, M: Profile> Swim<'d, MEMBE
     }
 
     /// Returns `true` if this node has only a partial view of the cluster. That happens when the
-    /// cluster is larger than `MEMBERS` or has members without an IPv4 address. See
+    /// cluster is larger than `MEMBERS` or has members that `A` cannot address. See
     /// [`Node::has_partial_view`](swim_protocol::Node::has_partial_view).
     pub fn has_partial_view(self) -> bool {
         self.shared.with_node(|node| node.has_partial_view())
@@ -99,30 +102,20 @@ impl<'d, const MEMBERS: usize, const METADATA: usize, M: Profile> Swim<'d, MEMBE
     ///
     /// Returns [`TooManySubscribers`] if [`MAX_SUBSCRIBERS`](crate::MAX_SUBSCRIBERS) subscribers
     /// already exist.
-    pub fn events(self) -> Result<Events<'d>, TooManySubscribers> {
+    pub fn events(self) -> Result<Events<'d, A>, TooManySubscribers> {
         self.shared.signals.events.subscriber().map(Events).map_err(|_| TooManySubscribers)
     }
 
     /// Starts joining the cluster that `seed` belongs to. The join request is retried until `seed`
     /// responds, and [`Event::Joined`](swim_protocol::Event::Joined) reports success. One seed is
-    /// enough.
-    ///
-    /// If `seed` is a broadcast address (255.255.255.255 or the subnet's broadcast address), the
-    /// node [discovers](Discovery) its cluster. It finds the members that use the same label and
-    /// the same broadcast seed, and can be found by them. A new broadcast seed replaces the
-    /// previous one. The subnet's broadcast address is only recognized once the network stack has
-    /// an IP address.
+    /// enough. A seed is never evicted from a [partial view](Self::has_partial_view).
     ///
     /// # Errors
     ///
-    /// Returns a [`JoinError`] if the address is unusable or belongs to this node, if there are too
-    /// many seeds, if the link does not support broadcast, or if this node has left. The call then
-    /// has no effect.
-    pub fn join(self, seed: Endpoint) -> Result<(), JoinError> {
-        if self.is_broadcast_address(seed) {
-            return self.start_discovery(seed);
-        }
-        if !seed.is_valid_unicast() {
+    /// Returns a [`JoinError`] if the address is unusable or belongs to this node, if there are
+    /// four seeds already, or if this node has left. The call then has no effect.
+    pub fn join(self, seed: A) -> Result<(), JoinError> {
+        if !(self.shared.signals.is_unicast)(seed) {
             return Err(JoinError::UnusableAddress);
         }
         self.shared.modify_node(|node| node.join(seed, clock::now())).map_err(JoinError::Node)
@@ -136,41 +129,46 @@ impl<'d, const MEMBERS: usize, const METADATA: usize, M: Profile> Swim<'d, MEMBE
         self.shared.wait_until(|node| node.is_synchronized()).await;
     }
 
-    fn is_broadcast_address(self, seed: Endpoint) -> bool {
-        let subnet_broadcast = self.stack.config_v4().and_then(|config| config.address.broadcast());
-        seed.port() != 0 && (seed.ip().is_broadcast() || Some(seed.ip()) == subnet_broadcast)
-    }
-
-    fn start_discovery(self, seed: Endpoint) -> Result<(), JoinError> {
+    /// Starts to [discover](Discovery) the cluster by broadcast. The node finds the members on its
+    /// link that have the same label and also run discovery, and can be found by them.
+    ///
+    /// # Errors
+    ///
+    /// Returns a [`JoinError`] if the transport does not support broadcast, or if this node has
+    /// left. The call then has no effect.
+    pub fn start_discovery(self) -> Result<(), JoinError> {
         if self.lifecycle() != Lifecycle::Alive {
             return Err(JoinError::Node(swim_protocol::JoinError::NotAlive));
         }
-        if !self.socket.supports_broadcast() {
+        if !self.shared.signals.supports_broadcast {
             return Err(JoinError::BroadcastUnsupported);
         }
-        self.socket.set_broadcast_seed(Some(seed));
-        self.shared.signals.discovery.borrow_mut().get_or_insert(Discovery::new(clock::now()));
+        self.shared.signals.discovery.borrow_mut().get_or_insert(RunningDiscovery {
+            state: Discovery::new(clock::now()),
+            handle_datagram: Discovery::handle_datagram,
+            poll_transmit: Discovery::poll_transmit,
+        });
         // Tell the node that it has seeds. Otherwise, it would join any cluster that pings a former
         // member at this address.
         self.shared.modify_node(|node| node.expect_seeds(true));
         Ok(())
     }
 
-    /// Stops sending join requests to `seed`. Returns `false` if `seed` is not one of the current
-    /// seeds.
-    #[must_use = "returns `false` if the address is not a current seed"]
-    pub fn cancel_join(self, seed: Endpoint) -> bool {
-        if self.socket.broadcast_seed() != Some(seed) {
-            return self.shared.modify_node(|node| node.cancel_join(seed));
-        }
-        self.socket.set_broadcast_seed(None);
+    /// Stops discovery, if it is running. The node stays in the cluster that it has found.
+    pub fn stop_discovery(self) {
         if let Some(discovery) = self.shared.signals.discovery.take() {
             self.shared.modify_node(|node| {
                 node.expect_seeds(false);
-                discovery.stop(node);
+                discovery.state.stop(node);
             });
         }
-        true
+    }
+
+    /// Stops sending join requests to `seed`. Returns `false` if `seed` is not one of the current
+    /// seeds.
+    #[must_use = "returns `false` if the address is not a current seed"]
+    pub fn cancel_join(self, seed: A) -> bool {
+        self.shared.modify_node(|node| node.cancel_join(seed))
     }
 
     /// Leaves the cluster gracefully, so that other members list this node as left instead of dead.
@@ -178,15 +176,16 @@ impl<'d, const MEMBERS: usize, const METADATA: usize, M: Profile> Swim<'d, MEMBE
     /// this node has recently broadcast a message, it first waits up to ten seconds for other
     /// members to fetch it.
     ///
-    /// The announcement is not acknowledged. A datagram counts as sent even if its next hop does
-    /// not reply to ARP. While the link is down, the announcement stays queued.
+    /// The announcement is not acknowledged. A datagram counts as sent even if the transport
+    /// drops it. While the link is down, the announcement stays queued.
     ///
     /// The runner must be running, and keeps running afterward. Dropping the future does not cancel
     /// the leave.
     pub async fn leave(self) {
         self.shared.modify_node(|node| Layered::new(node, self.messaging).leave(clock::now()));
-        let is_leaving =
-            |node: &Node<_, _>| node.is_leave_pending() || node.lifecycle() == Lifecycle::Leaving;
+        let is_leaving = |node: &Node<_, _, _>| {
+            node.is_leave_pending() || node.lifecycle() == Lifecycle::Leaving
+        };
         self.shared.wait_until(|node| !is_leaving(node)).await;
     }
 
@@ -203,8 +202,8 @@ impl<'d, const MEMBERS: usize, const METADATA: usize, M: Profile> Swim<'d, MEMBE
     /// If this node has just broadcast a message, the announcement is delayed until one second
     /// after that broadcast. One second may not be enough to deliver a long message.
     ///
-    /// The announcement is not acknowledged. A datagram counts as sent even if its next hop does
-    /// not reply to ARP. While the link is down, the announcement stays queued, and this node will
+    /// The announcement is not acknowledged. A datagram counts as sent even if the transport
+    /// drops it. While the link is down, the announcement stays queued, and this node will
     /// be suspected if the link does not come back. Other members resume probing a node that is not
     /// back within `sleep_margin` after `at`.
     ///
@@ -266,22 +265,18 @@ impl<'d, const MEMBERS: usize, const METADATA: usize, M: Profile> Swim<'d, MEMBE
         self.shared.modify_node(|node| node.set_metadata(metadata, clock::now()))
     }
 
-    /// Advertises a different IP address for this node, such as a new external address of its NAT.
-    /// The port stays the same. Changes to the network stack's own address are advertised
-    /// automatically.
+    /// Advertises a different address for this node, such as a new external address of its NAT.
+    /// Changes to the transport's own address are advertised automatically.
     ///
     /// # Errors
     ///
-    /// Returns [`InvalidAddress`] if the address is unusable (see [`Endpoint::is_valid_unicast`]).
+    /// Returns [`InvalidAddress`] if it is not a [unicast](crate::Transport::is_unicast) address.
     /// The call then has no effect.
-    pub fn set_ip(self, ip: Ipv4Addr) -> Result<(), InvalidAddress> {
-        self.shared.modify_node(|node| {
-            let address = Endpoint::new(ip, node.address().port());
-            if !address.is_valid_unicast() {
-                return Err(InvalidAddress);
-            }
-            node.set_address(address, clock::now())
-        })
+    pub fn set_address(self, address: A) -> Result<(), InvalidAddress> {
+        if !(self.shared.signals.is_unicast)(address) {
+            return Err(InvalidAddress);
+        }
+        self.shared.modify_node(|node| node.set_address(address, clock::now()))
     }
 
     /// Returns the protocol's counters.
@@ -289,14 +284,14 @@ impl<'d, const MEMBERS: usize, const METADATA: usize, M: Profile> Swim<'d, MEMBE
         self.shared.with_node(|node| *node.stats())
     }
 
-    /// Returns the socket's counters.
+    /// Returns the counters of dropped datagrams.
     pub fn socket_stats(self) -> SocketStats {
         self.shared.socket_stats()
     }
 }
 
-impl<const MEMBERS: usize, const METADATA: usize, M: Profile> fmt::Debug
-    for Swim<'_, MEMBERS, METADATA, M>
+impl<const MEMBERS: usize, const METADATA: usize, M: Profile, A: Address> fmt::Debug
+    for Swim<'_, MEMBERS, METADATA, M, A>
 {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let id = self.id();
@@ -308,11 +303,11 @@ impl<const MEMBERS: usize, const METADATA: usize, M: Profile> fmt::Debug
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "defmt", derive(defmt::Format))]
 #[non_exhaustive]
-pub struct MemberInfo<const METADATA: usize> {
+pub struct MemberInfo<const METADATA: usize, A: Address = Endpoint> {
     /// The member's ID.
     pub id: NodeId,
     /// The member's address, or `None` if only a tombstone has been received.
-    pub address: Option<Endpoint>,
+    pub address: Option<A>,
     /// The member's status.
     pub status: Status,
     /// The incarnation number that the status applies to.
@@ -333,7 +328,7 @@ pub struct MemberInfo<const METADATA: usize> {
     pub withheld: bool,
 }
 
-impl<const METADATA: usize> MemberInfo<METADATA> {
+impl<const METADATA: usize, A: Address> MemberInfo<METADATA, A> {
     /// Returns the member's name and tags, or `None` if its metadata is not in the [`Tags`] format.
     pub fn tags(&self) -> Option<Tags<'_>> {
         Tags::decode(&self.metadata)
@@ -358,7 +353,7 @@ impl<const METADATA: usize> MemberInfo<METADATA> {
         self.tags()?.get(key)
     }
 
-    fn from_member(member: Member<'_, Endpoint>) -> Self {
+    fn from_member(member: Member<'_, A>) -> Self {
         Self {
             id: member.id,
             address: member.address,
@@ -377,24 +372,28 @@ impl<const METADATA: usize> MemberInfo<METADATA> {
 /// An iterator over snapshots of all members. A member that is added or removed during the
 /// iteration may be skipped.
 #[derive(Clone)]
-pub struct Members<'d, const MEMBERS: usize, const METADATA: usize> {
-    shared: SharedNodeState<'d, MEMBERS, METADATA>,
+pub struct Members<'d, const MEMBERS: usize, const METADATA: usize, A: Address = Endpoint> {
+    shared: SharedNodeState<'d, MEMBERS, METADATA, A>,
     last: Option<NodeId>,
 }
 
-impl<const MEMBERS: usize, const METADATA: usize> Iterator for Members<'_, MEMBERS, METADATA> {
-    type Item = MemberInfo<METADATA>;
+impl<const MEMBERS: usize, const METADATA: usize, A: Address> Iterator
+    for Members<'_, MEMBERS, METADATA, A>
+{
+    type Item = MemberInfo<METADATA, A>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        let next = self.shared.with_node(|node| {
-            node.members_after(self.last).next().map(MemberInfo::<METADATA>::from_member)
-        })?;
+        let next = self
+            .shared
+            .with_node(|node| node.members_after(self.last).next().map(MemberInfo::from_member))?;
         self.last = Some(next.id);
         Some(next)
     }
 }
 
-impl<const MEMBERS: usize, const METADATA: usize> fmt::Debug for Members<'_, MEMBERS, METADATA> {
+impl<const MEMBERS: usize, const METADATA: usize, A: Address> fmt::Debug
+    for Members<'_, MEMBERS, METADATA, A>
+{
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Members").field("last", &self.last).finish_non_exhaustive()
     }

@@ -58,8 +58,8 @@ async fn run_node_and_console(network: &'static mut Lan9118) {
     let arguments = parse_arguments();
     // SAFETY: this function runs as a task on an Embassy executor.
     let spawner = unsafe { Spawner::for_current_executor() }.await;
-    let (network, attachment) = startup::start_network_stack(network, &arguments, spawner);
-    let swim = match startup::start_node(network, attachment, &arguments, spawner) {
+    let (network, socket) = startup::start_network_stack(network, &arguments, spawner);
+    let swim = match startup::start_node(network, socket, &arguments, spawner) {
         Ok(swim) => swim,
         Err(error) => exit_with_error(EXIT_ARGUMENTS, error),
     };
@@ -82,7 +82,8 @@ fn parse_arguments() -> Arguments {
 async fn exit_after(time: Option<Duration>) {
     let Some(time) = time else { return };
     Timer::after(time).await;
-    exit_with_error(EXIT_TIMEOUT, "the `exit-after` timeout expired");
+    console_println!("stopped reason=exit-after");
+    exit(EXIT_TIMEOUT)
 }
 
 fn exit_with_error(code: u8, reason: impl Display) -> ! {

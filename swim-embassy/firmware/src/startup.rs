@@ -6,8 +6,9 @@ use embassy_executor::Spawner;
 use embassy_net::{HardwareAddress, Ipv4Cidr, Stack, StackResources, StaticConfigV4};
 use embassy_time::Instant;
 use static_cell::ConstStaticCell;
-use swim_embassy::swim_protocol::{Config, Identity, NodeId};
-use swim_embassy::{Demux, Endpoint, InitError, JoinError, Options, Resources, Runner};
+use swim_embassy::demux::{self, Demux, UnboundSocket};
+use swim_embassy::swim_protocol::{Config, Identity, NodeId, TagsBuf};
+use swim_embassy::{Endpoint, InitError, JoinError, Options, Resources, Runner};
 
 use crate::arguments::Arguments;
 use crate::lan9118::Lan9118;
@@ -36,8 +37,6 @@ type Memory = swim_embassy::FixedMemory<16, 72, 256>;
 type Memory = swim_embassy::NoMessages;
 
 pub type Swim = swim_embassy::Swim<'static, MAX_MEMBERS, MAX_METADATA_LEN, Memory>;
-type AttachedResources =
-    swim_embassy::AttachedResources<'static, MAX_MEMBERS, MAX_METADATA_LEN, Memory>;
 
 /// Starts the network stack with the address in `arguments`.
 // `start_network_stack` and `start_node` are never inlined. Otherwise, their large stack frames
@@ -47,19 +46,17 @@ pub fn start_network_stack(
     network: &'static mut Lan9118,
     arguments: &Arguments,
     spawner: Spawner,
-) -> (Stack<'static>, AttachedResources) {
-    static RESOURCES: ConstStaticCell<
-        Resources<MAX_MEMBERS, MAX_METADATA_LEN, MAX_DATAGRAM_LEN, Memory>,
-    > = ConstStaticCell::new(Resources::new());
+) -> (Stack<'static>, UnboundSocket<'static>) {
+    static BUFFERS: ConstStaticCell<demux::Buffers> = ConstStaticCell::new(demux::Buffers::new());
     static SOCKETS: ConstStaticCell<StackResources<MAX_SOCKETS>> =
         ConstStaticCell::new(StackResources::new());
     let address = Ipv4Cidr::new(arguments.ip, arguments.prefix);
     let addresses = StaticConfigV4 { address, gateway: None, dns_servers: Default::default() };
     let config = embassy_net::Config::ipv4_static(addresses);
-    let (driver, attachment) = swim_embassy::attach(network, RESOURCES.take());
+    let (driver, socket) = demux::attach(network, BUFFERS.take()).expect("Ethernet");
     let (stack, runner) = embassy_net::new(driver, config, SOCKETS.take(), rng_seed(arguments));
     spawner.spawn(run_network_stack(runner).expect("it runs once"));
-    (stack, attachment)
+    (stack, socket)
 }
 
 /// The reason why the node could not be started.
@@ -83,14 +80,21 @@ impl fmt::Display for StartError {
 #[inline(never)]
 pub fn start_node(
     stack: Stack<'static>,
-    attachment: AttachedResources,
+    socket: UnboundSocket<'static>,
     arguments: &Arguments,
     spawner: Spawner,
 ) -> Result<Swim, StartError> {
+    static RESOURCES: ConstStaticCell<
+        Resources<MAX_MEMBERS, MAX_METADATA_LEN, MAX_DATAGRAM_LEN, Memory>,
+    > = ConstStaticCell::new(Resources::new());
     let id = arguments.name.map_or_else(|| node_id_from_mac(stack), NodeId::from_name);
     let identity = Identity::new(id, Endpoint::new(arguments.ip, arguments.port));
+    let tags = arguments.name.map(TagsBuf::<MAX_METADATA_LEN>::new).transpose();
+    let tags = tags.map_err(|error| StartError::Init(InitError::Name(error)))?;
+    let identity = Identity { metadata: tags.as_ref().map_or(&[], TagsBuf::as_bytes), ..identity };
+    let socket = socket.bind(stack, arguments.port);
     let (swim, runner) =
-        swim_embassy::new(stack, attachment, identity, OPTIONS, rng_seed(arguments).into())
+        swim_embassy::new(RESOURCES.take(), socket, identity, OPTIONS, rng_seed(arguments).into())
             .map_err(StartError::Init)?;
     status_output::print_started(swim);
     spawner.spawn(run_swim_node(runner).expect("it runs once"));
@@ -98,7 +102,9 @@ pub fn start_node(
     #[cfg(feature = "messages")]
     spawner.spawn(print_incoming_messages(swim).expect("it runs once"));
     for seed in &arguments.seeds {
-        swim.join(*seed).map_err(StartError::Seed)?;
+        let joining =
+            if seed.ip().is_broadcast() { swim.start_discovery() } else { swim.join(*seed) };
+        joining.map_err(StartError::Seed)?;
     }
     Ok(swim)
 }
@@ -125,7 +131,9 @@ async fn run_network_stack(
 }
 
 #[embassy_executor::task]
-async fn run_swim_node(runner: Runner<'static, MAX_MEMBERS, MAX_METADATA_LEN, Memory>) {
+async fn run_swim_node(
+    runner: Runner<'static, demux::Socket<'static>, MAX_MEMBERS, MAX_METADATA_LEN, Memory>,
+) {
     runner.run().await
 }
 

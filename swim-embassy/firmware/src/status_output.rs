@@ -35,7 +35,9 @@ fn print_event(swim: Swim, event: &Event<Endpoint>) {
     let (live, at_ms) = (swim.live_count(), uptime_ms());
     let about = |what| {
         let Some(id) = event.member() else { return };
-        console_println!("event={what} id={id} live={live} at_ms={at_ms}");
+        let member = swim.member(id);
+        let name = member.as_ref().and_then(|it| it.name()).unwrap_or("-");
+        console_println!("event={what} name={name} id={id} live={live} at_ms={at_ms}");
     };
     match event {
         Event::Joined { seed, by } => {

@@ -14,9 +14,9 @@ use std::{env, fs, thread};
 use swim_embassy::swim_protocol::{Config, Key, NodeId};
 use tokio::runtime::Runtime;
 
-use crate::firmware::{self, QEMU};
-use crate::lan::{Lan, Port};
-use crate::server::Server;
+use crate::emulator::firmware::{self, QEMU};
+use crate::emulator::lan::{Lan, Port};
+use crate::emulator::server::Server;
 
 /// The name, key and addresses in `firmware/examples/member.rs`.
 const NAME: &str = "pump-1";

@@ -1,20 +1,13 @@
 //! Runs the firmware on emulated boards, in one cluster with servers.
 //!
 //! The boards are QEMU processes. The servers run in this process, which also emulates the network
-//! between them (see [`lan`]). Root is not required. The tests run in real time on a possibly slow
-//! machine, so they assert what happens but rarely how quickly.
+//! between them (see [`emulator::lan`]). Root is not required. The tests run in real time on a
+//! possibly slow machine, so they assert what happens but rarely how quickly.
 
 #![cfg(target_os = "linux")]
 
-mod board;
 mod budgets;
-mod cluster;
-mod firmware;
-mod frame;
-mod gaps;
-mod lan;
-mod server;
-mod watchdog;
+mod emulator;
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -22,11 +15,13 @@ use std::{mem, thread};
 
 use swim_embassy::swim_protocol::{Config, NodeId};
 
-use board::{Board, value};
-use cluster::Cluster;
-use watchdog::Watchdog;
+use emulator::board::{Board, value};
+use emulator::cluster::Cluster;
+use emulator::firmware;
+use emulator::watchdog::Watchdog;
 
-const SEED: u64 = 5;
+const SERVERS: [&str; 3] = ["server-0", "server-1", "server-2"];
+const BOARDS: [&str; 6] = ["board-0", "board-1", "board-2", "board-3", "board-4", "board-5"];
 /// Frame loss, per thousand frames.
 const LOSS: u32 = 50;
 /// Maximum time without a packet from a board, whichever members are dead.
@@ -49,7 +44,7 @@ const WAKING: Duration = Duration::from_secs(1);
 fn boards_and_servers_are_one_cluster() {
     let image = firmware::image();
     let _watchdog = Watchdog::start();
-    let mut cluster = Cluster::start(&image, SEED);
+    let mut cluster = Cluster::start(&image, &SERVERS, &BOARDS);
     cluster.wait_until_agreed();
     cluster.lan.set_loss(LOSS);
     exchange_messages(&mut cluster);

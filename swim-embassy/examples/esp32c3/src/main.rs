@@ -15,10 +15,9 @@ use esp_println::println;
 use esp_radio::wifi::sta::StationConfig;
 use esp_radio::wifi::{self, AuthenticationMethodConfig, Interface, WifiController};
 use static_cell::{ConstStaticCell, StaticCell};
-use swim_embassy::swim_protocol::{
-    Config, EncryptionMode, Identity, KeyRing, NodeId, NonceParams, TagsBuf,
-};
-use swim_embassy::{Demux, Endpoint, Options, Resources, Swim};
+use swim_embassy::demux::{self, Demux};
+use swim_embassy::swim_protocol::{Config, EncryptionMode, KeyRing, NonceParams};
+use swim_embassy::{Endpoint, Options, Resources, Swim};
 
 const NETWORK: &str = "my-network";
 const PASSWORD: &str = "my-password";
@@ -39,6 +38,7 @@ const OPTIONS: Options = match Options::new(Config::lan()) {
 
 /// Memory for 32 members (including this one), each with up to 32 bytes of name and tags.
 static MEMBERS: ConstStaticCell<Resources<32, 32>> = ConstStaticCell::new(Resources::new());
+static BUFFERS: ConstStaticCell<demux::Buffers> = ConstStaticCell::new(demux::Buffers::new());
 
 // The bootloader only starts an image that has this descriptor.
 esp_bootloader_esp_idf::esp_app_desc!();
@@ -60,24 +60,23 @@ async fn main(spawner: Spawner) {
     radio.set_config(&wifi::Config::Station(station)).expect("valid Wi-Fi settings");
     spawner.spawn(maintain_wifi_connection(radio).expect("it runs once"));
 
-    let (device, attachment) = swim_embassy::attach(Interface::station(), MEMBERS.take());
+    let (device, socket) =
+        demux::attach(Interface::station(), BUFFERS.take()).expect("an Ethernet-like link");
     // One socket for DHCP. SWIM does not use a socket from the network stack.
     static SOCKETS: StaticCell<StackResources<1>> = StaticCell::new();
     let sockets = SOCKETS.init(StackResources::new());
     let dhcp = embassy_net::Config::dhcpv4(Default::default());
     let (stack, runner) = embassy_net::new(device, dhcp, sockets, hardware_random_u64());
     spawner.spawn(run_network_stack(runner).expect("it runs once"));
-    stack.wait_config_up().await;
-    // Only the initial address is needed here. The runner advertises address changes automatically.
-    let address = stack.config_v4().expect("an address from DHCP").address.address();
-    println!("{NAME} has address {address}, joining {SEED}");
 
-    let tags = TagsBuf::<32>::new(NAME).expect("a short name");
-    let identity = Identity::new(NodeId::from_name(NAME), Endpoint::new(address, 7946));
-    let identity = Identity { metadata: tags.as_bytes(), ..identity };
+    let socket = socket.bind(stack, 7946);
     let secret = u128::from(hardware_random_u64()) << 64 | u128::from(hardware_random_u64());
-    let (swim, runner) =
-        swim_embassy::new(stack, attachment, identity, OPTIONS, secret).expect("valid settings");
+    let (swim, runner) = swim_embassy::start(MEMBERS.take(), socket, NAME, OPTIONS, secret)
+        .await
+        .expect("valid settings");
+    if let Some(address) = swim.local().address {
+        println!("{NAME} has address {address}, joining {SEED}");
+    }
     if let Some(text) = KEYS {
         let keys = KeyRing::from_text(text).expect("keys from `swim keygen`");
         // This device has no wall clock, so it adopts the time of the other members.
@@ -140,7 +139,7 @@ async fn run_network_stack(
 }
 
 #[embassy_executor::task]
-async fn run_swim_node(runner: swim_embassy::Runner<'static, 32, 32>) -> ! {
+async fn run_swim_node(runner: swim_embassy::Runner<'static, demux::Socket<'static>, 32, 32>) -> ! {
     runner.run().await
 }
 

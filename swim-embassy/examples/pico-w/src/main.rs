@@ -16,8 +16,9 @@ use embassy_rp::pio::{self, Pio};
 use embassy_rp::{bind_interrupts, dma};
 use embassy_time::{Duration, Timer};
 use static_cell::{ConstStaticCell, StaticCell};
-use swim_embassy::swim_protocol::{Config, Identity, NodeId, TagsBuf};
-use swim_embassy::{Demux, Endpoint, Options, Resources};
+use swim_embassy::demux::{self, Demux};
+use swim_embassy::swim_protocol::Config;
+use swim_embassy::{Endpoint, Options, Resources};
 
 const NETWORK: &str = "my-network";
 const PASSWORD: &str = "my-password";
@@ -29,6 +30,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Memory for 32 members (including this one), each with up to 32 bytes of name and tags.
 static MEMBERS: ConstStaticCell<Resources<32, 32>> = ConstStaticCell::new(Resources::new());
+static BUFFERS: ConstStaticCell<demux::Buffers> = ConstStaticCell::new(demux::Buffers::new());
 
 type Device = Demux<'static, cyw43::NetDriver<'static>>;
 type Radio = cyw43::SpiBus<Output<'static>, PioSpi<'static, PIO0, 0>>;
@@ -62,7 +64,7 @@ async fn main(spawner: Spawner) {
     control.init(include_bytes!(concat!(env!("OUT_DIR"), "/43439A0_clm.bin"))).await;
     control.set_power_management(PowerManagementMode::Performance).await;
 
-    let (device, attachment) = swim_embassy::attach(device, MEMBERS.take());
+    let (device, socket) = demux::attach(device, BUFFERS.take()).expect("an Ethernet-like link");
     // One socket for DHCP. SWIM does not use a socket from the network stack.
     static SOCKETS: StaticCell<StackResources<1>> = StaticCell::new();
     let sockets = SOCKETS.init(StackResources::new());
@@ -70,15 +72,13 @@ async fn main(spawner: Spawner) {
     let (stack, runner) = embassy_net::new(device, dhcp, sockets, RoscRng.next_u64());
     spawner.spawn(run_network_stack(runner).expect("it runs once"));
     connect_wifi(&mut control, stack).await;
-    let address = stack.config_v4().expect("an address from DHCP").address.address();
 
-    let tags = TagsBuf::<32>::new(NAME).expect("a short name");
-    let identity = Identity::new(NodeId::from_name(NAME), Endpoint::new(address, 7946));
-    let identity = Identity { metadata: tags.as_bytes(), ..identity };
+    let socket = socket.bind(stack, 7946);
     let options = Options::new(Config::lan()).expect("valid settings");
     let secret = u128::from(RoscRng.next_u64()) << 64 | u128::from(RoscRng.next_u64());
-    let (swim, runner) =
-        swim_embassy::new(stack, attachment, identity, options, secret).expect("valid settings");
+    let (swim, runner) = swim_embassy::start(MEMBERS.take(), socket, NAME, options, secret)
+        .await
+        .expect("valid settings");
     spawner.spawn(run_swim_node(runner).expect("it runs once"));
     swim.join(SEED).expect("a valid seed");
 
@@ -122,7 +122,7 @@ async fn run_network_stack(mut runner: embassy_net::Runner<'static, Device>) -> 
 }
 
 #[embassy_executor::task]
-async fn run_swim_node(runner: swim_embassy::Runner<'static, 32, 32>) -> ! {
+async fn run_swim_node(runner: swim_embassy::Runner<'static, demux::Socket<'static>, 32, 32>) -> ! {
     runner.run().await
 }
 

@@ -16,10 +16,9 @@ use embassy_stm32::rng::{self, Rng};
 use embassy_stm32::usart::UartTx;
 use embassy_stm32::{bind_interrupts, rcc};
 use static_cell::{ConstStaticCell, StaticCell};
-use swim_embassy::swim_protocol::{
-    Config, EncryptionMode, Identity, KeyRing, NodeId, NonceParams, TagsBuf,
-};
-use swim_embassy::{Demux, Endpoint, Options, Resources, Swim};
+use swim_embassy::demux::{self, Demux};
+use swim_embassy::swim_protocol::{Config, EncryptionMode, KeyRing, NonceParams};
+use swim_embassy::{Endpoint, Options, Resources, Swim};
 
 /// The address of any cluster member, such as `swim agent` on a server or another microcontroller.
 const SEED: Endpoint = Endpoint::new(Ipv4Address::new(192, 168, 1, 10), 7946);
@@ -39,6 +38,7 @@ const OPTIONS: Options = match Options::new(Config::lan()) {
 
 /// Memory for 32 members (including this one), each with up to 32 bytes of name and tags.
 static MEMBERS: ConstStaticCell<Resources<32, 32>> = ConstStaticCell::new(Resources::new());
+static BUFFERS: ConstStaticCell<demux::Buffers> = ConstStaticCell::new(demux::Buffers::new());
 
 type Device = Demux<'static, Ethernet<'static, ETH, GenericPhy<Sma<'static, ETH_SMA>>>>;
 
@@ -72,7 +72,7 @@ async fn main(spawner: Spawner) {
         chip.PC1, // MDC
     );
 
-    let (device, attachment) = swim_embassy::attach(device, MEMBERS.take());
+    let (device, socket) = demux::attach(device, BUFFERS.take()).expect("an Ethernet-like link");
     // One socket for DHCP. SWIM does not use a socket from the network stack.
     static SOCKETS: StaticCell<StackResources<1>> = StaticCell::new();
     let sockets = SOCKETS.init(StackResources::new());
@@ -80,17 +80,15 @@ async fn main(spawner: Spawner) {
     let (stack, runner) = embassy_net::new(device, dhcp, sockets, rng.next_u64());
     spawner.spawn(run_network_stack(runner).expect("it runs once"));
     console.print("waiting for DHCP");
-    stack.wait_config_up().await;
-    // Only the initial address is needed here. The runner advertises address changes automatically.
-    let address = stack.config_v4().expect("an address from DHCP").address.address();
-    console.print(format_args!("{NAME} has address {address}, joining {SEED}"));
 
-    let tags = TagsBuf::<32>::new(NAME).expect("a short name");
-    let identity = Identity::new(NodeId::from_name(NAME), Endpoint::new(address, 7946));
-    let identity = Identity { metadata: tags.as_bytes(), ..identity };
+    let socket = socket.bind(stack, 7946);
     let secret = u128::from(rng.next_u64()) << 64 | u128::from(rng.next_u64());
-    let (swim, runner) =
-        swim_embassy::new(stack, attachment, identity, OPTIONS, secret).expect("valid settings");
+    let (swim, runner) = swim_embassy::start(MEMBERS.take(), socket, NAME, OPTIONS, secret)
+        .await
+        .expect("valid settings");
+    if let Some(address) = swim.local().address {
+        console.print(format_args!("{NAME} has address {address}, joining {SEED}"));
+    }
     if let Some(text) = KEYS {
         let keys = KeyRing::from_text(text).expect("keys from `swim keygen`");
         // This device has no wall clock, so it adopts the time of the other members.
@@ -143,7 +141,7 @@ async fn run_network_stack(mut runner: embassy_net::Runner<'static, Device>) -> 
 }
 
 #[embassy_executor::task]
-async fn run_swim_node(runner: swim_embassy::Runner<'static, 32, 32>) -> ! {
+async fn run_swim_node(runner: swim_embassy::Runner<'static, demux::Socket<'static>, 32, 32>) -> ! {
     runner.run().await
 }
 

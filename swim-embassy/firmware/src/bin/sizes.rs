@@ -9,7 +9,7 @@ use core::panic::PanicInfo;
 use cortex_m as _;
 use cortex_m_semihosting::debug::{self, EXIT_FAILURE, EXIT_SUCCESS};
 use cortex_m_semihosting::hprintln;
-use swim_embassy::{Endpoint, FixedMemory, Profile, Resources};
+use swim_embassy::{Endpoint, FixedMemory, Profile, Resources, demux};
 use swim_protocol::Node;
 use swim_protocol::storage::Fixed;
 
@@ -29,13 +29,15 @@ fn main() -> ! {
     }
 }
 
-/// Prints four sizes: a node, a node with two-byte addresses, and a member's complete `Resources`
+/// Prints four sizes: a node, a node with two-byte addresses, and a member's complete memory
 /// with 1400-byte and with 127-byte datagram buffers.
 fn print_sizes<const MEMBERS: usize, const METADATA: usize>() {
     let node = size_of::<Node<Endpoint, Fixed<MEMBERS, METADATA>>>();
     let radio = size_of::<Node<u16, Fixed<MEMBERS, METADATA>>>();
-    let member = size_of::<Resources<MEMBERS, METADATA, 1_400>>();
-    let small = size_of::<Resources<MEMBERS, METADATA, 127>>();
+    let member = size_of::<Resources<MEMBERS, METADATA, 1_400>>()
+        + size_of::<demux::Buffers<MEMBERS, 1_400>>();
+    let small =
+        size_of::<Resources<MEMBERS, METADATA, 127>>() + size_of::<demux::Buffers<MEMBERS, 127>>();
     hprintln!("{MEMBERS} {METADATA} {node} {radio} {member} {small}");
 }
 

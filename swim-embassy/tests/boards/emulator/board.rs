@@ -11,9 +11,9 @@ use std::time::{Duration, Instant};
 
 use swim_embassy::swim_protocol::NodeId;
 
-use crate::firmware::QEMU;
-use crate::lan::Port;
-use crate::watchdog::MAX_TEST;
+use super::firmware::QEMU;
+use super::lan::Port;
+use super::watchdog::MAX_TEST;
 
 /// Lifetime limit for a board, in case the test process is killed. No test runs this long.
 const MAX_LIFE_SECONDS: u64 = MAX_TEST.as_secs() + 10;

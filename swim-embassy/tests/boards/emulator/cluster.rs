@@ -9,12 +9,12 @@ use std::{env, fs, process, thread};
 use swim_embassy::swim_protocol::{Config, NodeId};
 use tokio::runtime::Runtime;
 
-use crate::board::{Board, View};
-use crate::lan::Lan;
-use crate::server::Server;
+use super::board::{Board, View};
+use super::lan::Lan;
+use super::server::Server;
 
-const BOARDS: u8 = 6;
-const SERVERS: u8 = 3;
+/// The seed of the random frame loss.
+const SEED: u64 = 5;
 const FIRST_BOARD: u8 = 11;
 const FIRST_SERVER: u8 = 101;
 /// No host has this address, so ARP requests for it get no reply.
@@ -40,31 +40,23 @@ pub struct Cluster {
 
 impl Cluster {
     /// Starts boards and servers whose seeds are one or two other members and an unused address.
-    pub fn start(image: &Path, seed: u64) -> Self {
-        println!("seed {seed}");
+    pub fn start(image: &Path, servers: &[&str], boards: &[&str]) -> Self {
         remove_orphans();
         let directory = env::temp_dir().join(format!("{DIRECTORY}{}", process::id()));
-        let (lan, network) = network(&directory, seed);
+        let (lan, network) = network(&directory, servers.len() as u8, boards.len() as u8);
         let at = |host: u8| SocketAddrV4::new(Ipv4Addr::from(network | u32::from(host)), PORT);
         let runtime = Runtime::new().expect("threads");
-        let start_server = |number| {
+        let start_server = |(number, &name)| {
             let seeds = [at(FIRST_SERVER)];
             let seeds = if number == 0 { &[] } else { &seeds[..] };
-            let name = format!("server-{number}");
-            Server::start(
-                &runtime,
-                &name,
-                at(FIRST_SERVER + number),
-                (Config::local(), None),
-                seeds,
-            )
+            Server::start(&runtime, name, at(FIRST_SERVER + number), (Config::local(), None), seeds)
         };
-        let servers = (0..SERVERS).map(start_server).collect();
+        let servers = (0..).zip(servers).map(start_server).collect();
         let seeds = [at(UNUSED_HOST), at(FIRST_SERVER), at(FIRST_BOARD)];
-        let start_board = |(number, port)| {
+        let start_board = |(number, port): (usize, _)| {
             // The first board must not use itself as a seed.
             let seeds = if number == 0 { &seeds[..2] } else { &seeds[..] };
-            Board::start(image, &format!("board-{number}"), port, seeds)
+            Board::start(image, boards[number], port, seeds)
         };
         let boards = (0..).zip(lan.ports()).map(start_board).collect();
         Self { boards, servers, runtime, lan, directory }
@@ -198,17 +190,17 @@ fn remove_orphans() {
 }
 
 /// Creates a network in 127.0.0.0/8 that only this process uses, and returns it with its address.
-fn network(directory: &Path, seed: u64) -> (Lan, u32) {
+fn network(directory: &Path, servers: u8, boards: u8) -> (Lan, u32) {
     for attempt in 0..MAX_NETWORKS {
         // Start at 127.1.0.0, where nothing else listens.
         let number = process::id().wrapping_add(attempt * 7_919) % 0xfe_ff;
         let network = u32::from(Ipv4Addr::new(127, 1, 0, 0)) + (number << 8);
         let at = |host: u8| SocketAddrV4::new(Ipv4Addr::from(network | u32::from(host)), PORT);
-        let boards: Vec<_> = (0..BOARDS).map(|number| at(FIRST_BOARD + number)).collect();
-        let servers: Vec<_> = (0..SERVERS).map(|number| at(FIRST_SERVER + number)).collect();
+        let boards: Vec<_> = (0..boards).map(|number| at(FIRST_BOARD + number)).collect();
+        let servers: Vec<_> = (0..servers).map(|number| at(FIRST_SERVER + number)).collect();
         // Remove the sockets of an attempt that failed halfway.
         let _ = fs::remove_dir_all(directory);
-        match Lan::start(directory, &boards, &servers, seed) {
+        match Lan::start(directory, &boards, &servers, SEED) {
             Ok(lan) => return (lan, network),
             Err(error) => println!("{}: {error}", Ipv4Addr::from(network)),
         }

@@ -6,7 +6,7 @@ use heapless::VecView;
 use swim_protocol::Instant;
 use swim_protocol::micros::Duration;
 
-use crate::ethernet_frames::Mac;
+use super::ethernet_frames::Mac;
 
 /// The minimum time between two ARP requests for the same IP address (RFC 1122, 2.3.2.1).
 const REQUEST_INTERVAL: Duration = Duration::from_secs(1);
@@ -22,6 +22,9 @@ pub(crate) struct ArpCache<'a>(pub &'a mut VecView<ArpEntry>);
 pub(crate) struct ArpEntry {
     ip: Ipv4Addr,
     mac: Option<Mac>,
+    /// The source of the latest datagram through this neighbor. A virtual router does not send from
+    /// `mac`, so only a change of this address suggests that the neighbor was replaced.
+    source_mac: Option<Mac>,
     /// The time after which the next datagram to this neighbor triggers an ARP request.
     next_request_at: Instant,
 }
@@ -37,12 +40,14 @@ impl ArpCache<'_> {
 
     /// Records that an ARP request for `ip` was sent.
     pub(crate) fn record_request(&mut self, ip: Ipv4Addr, now: Instant) {
-        let mac = self.lookup_mac(ip);
-        self.insert(ArpEntry { ip, mac, next_request_at: now.saturating_add(REQUEST_INTERVAL) });
+        if let Some(entry) = self.get_or_insert(ip) {
+            entry.next_request_at = now.saturating_add(REQUEST_INTERVAL);
+        }
     }
 
     /// Records the sender of an ARP packet. As in RFC 826, any packet updates an existing entry,
-    /// but only a packet addressed to this host creates a new one.
+    /// but only a packet addressed to this host creates a new one. It evicts nothing, or a flood of
+    /// requests would empty the cache.
     pub(crate) fn record_arp_sender(
         &mut self,
         ip: Ipv4Addr,
@@ -50,40 +55,39 @@ impl ArpCache<'_> {
         is_for_us: bool,
         now: Instant,
     ) {
-        if is_for_us || self.get(ip).is_some() {
-            self.insert(ArpEntry {
-                ip,
-                mac: Some(mac),
-                next_request_at: now.saturating_add(REFRESH_INTERVAL),
-            });
+        let may_insert = is_for_us && !self.0.is_full();
+        if let Some(entry) = if may_insert { self.get_or_insert(ip) } else { self.get(ip) } {
+            entry.mac = Some(mac);
+            entry.next_request_at = now.saturating_add(REFRESH_INTERVAL);
         }
     }
 
-    /// Records that a datagram with source `ip` arrived from `mac`. A datagram never changes a
-    /// cached MAC address. A sender on another network can spoof `ip`, and `mac` would then be the
-    /// gateway's address.
+    /// Records that a datagram whose next hop back is `ip` arrived from `mac`. A datagram never
+    /// changes a cached MAC address. A sender on another network can spoof `ip`, and `mac` would
+    /// then be the gateway's address.
     pub(crate) fn record_datagram_sender(&mut self, ip: Ipv4Addr, mac: Mac, now: Instant) {
         let Some(neighbor) = self.get(ip) else { return };
-        neighbor.next_request_at = if neighbor.mac == Some(mac) {
-            now.saturating_add(REFRESH_INTERVAL)
-        } else {
-            // The host may have been replaced, so refresh the entry soon.
-            neighbor.next_request_at.min(now.saturating_add(REQUEST_INTERVAL))
-        };
+        let has_changed = neighbor.source_mac.replace(mac) != Some(mac);
+        if neighbor.mac == Some(mac) {
+            neighbor.next_request_at = now.saturating_add(REFRESH_INTERVAL);
+        } else if has_changed {
+            neighbor.next_request_at =
+                neighbor.next_request_at.min(now.saturating_add(REQUEST_INTERVAL));
+        }
     }
 
     fn get(&mut self, ip: Ipv4Addr) -> Option<&mut ArpEntry> {
         self.0.iter_mut().find(|neighbor| neighbor.ip == ip)
     }
 
-    /// Adds or replaces an entry. If the cache is full, evicts the entry whose next ARP request is
+    /// Finds or adds an entry. If the cache is full, evicts the entry whose next ARP request is
     /// due first. Unresponsive hosts are due soonest, so they are evicted before confirmed
     /// neighbors.
-    fn insert(&mut self, new: ArpEntry) {
+    fn get_or_insert(&mut self, ip: Ipv4Addr) -> Option<&mut ArpEntry> {
+        let new = ArpEntry { ip, mac: None, source_mac: None, next_request_at: Instant::ZERO };
         // `reduce` compiles to less code than `min_by_key`.
-        if let Some(neighbor) = self.get(new.ip) {
-            *neighbor = new;
-        } else if let Err(new) = self.0.push(new)
+        if self.get(ip).is_none()
+            && let Err(new) = self.0.push(new)
             && let Some(stalest) = self
                 .0
                 .iter_mut()
@@ -91,6 +95,7 @@ impl ArpCache<'_> {
         {
             *stalest = new;
         }
+        self.get(ip)
     }
 }
 

@@ -1,21 +1,61 @@
-//! A driver wrapper that shares one network interface between the SWIM node and embassy-net.
+//! A [`Transport`](crate::Transport) below embassy-net, for IPv4 on Ethernet, Wi-Fi and PPP.
+//!
+//! smoltcp, the network stack inside embassy-net, sends at most one ARP request per second across
+//! all sockets, and a datagram blocks its socket until the ARP reply arrives. On an ordinary
+//! socket, a single application datagram to a powered-off host can therefore silence a healthy
+//! device.
+//!
+//! [`attach`] wraps the driver instead. The wrapper takes the node's datagrams before the stack
+//! sees them, and sends with an ARP cache of its own. The stack still provides the address and the
+//! gateway, runs DHCP and replies to ARP requests. IP fragments are dropped, so every member's
+//! `max_datagram_len` must fit within the MTU together with 28 bytes of headers.
+
+mod arp_cache;
+mod ethernet_frames;
+mod socket;
 
 use core::fmt;
 use core::task::Context;
 
 use embassy_net::driver::{Capabilities, Driver, HardwareAddress, LinkState, RxToken};
 
-use crate::ethernet_frames::LinkProperties;
-use crate::udp_socket::Socket;
+use ethernet_frames::LinkProperties;
+use socket::SharedSocket;
+pub use socket::{Buffers, Socket, UnboundSocket};
+
+/// Wraps a network driver. Create the network stack with the returned [`Demux`], and then
+/// [bind](UnboundSocket::bind) the returned socket.
+///
+/// # Errors
+///
+/// Returns [`UnsupportedMedium`] unless the driver carries Ethernet frames or bare IP packets.
+pub fn attach<D: Driver, const NEIGHBORS: usize, const DATAGRAM: usize>(
+    driver: D,
+    buffers: &mut Buffers<NEIGHBORS, DATAGRAM>,
+) -> Result<(Demux<'_, D>, UnboundSocket<'_>), UnsupportedMedium> {
+    let needs_arp = match driver.hardware_address() {
+        HardwareAddress::Ethernet(_) => true,
+        HardwareAddress::Ip => false,
+        _ => return Err(UnsupportedMedium),
+    };
+    let socket = SharedSocket::new(buffers, needs_arp);
+    Ok((Demux { driver, socket }, UnboundSocket(socket)))
+}
+
+/// The error returned by [`attach`] for a medium such as IEEE 802.15.4.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[cfg_attr(feature = "defmt", derive(defmt::Format))]
+#[error("the driver carries neither Ethernet nor IP; use UdpTransport instead")]
+pub struct UnsupportedMedium;
 
 /// A network driver wrapper that separates SWIM datagrams from other traffic. Create it with
-/// [`attach`](crate::attach), and pass it to `embassy_net::new` instead of the wrapped driver.
+/// [`attach`], and pass it to `embassy_net::new` instead of the wrapped driver.
 ///
-/// While the node is running, UDP datagrams addressed to its port are delivered to it. All other
+/// While the [`Socket`] exists, it gets the UDP datagrams for its port. All other
 /// frames pass through unchanged in both directions.
 pub struct Demux<'d, D> {
-    pub(crate) driver: D,
-    pub(crate) socket: Socket<'d>,
+    driver: D,
+    socket: SharedSocket<'d>,
 }
 
 impl<D: Driver> Driver for Demux<'_, D> {
@@ -66,7 +106,7 @@ impl<D> fmt::Debug for Demux<'_, D> {
 pub struct DemuxRxToken<'a, T> {
     token: T,
     interface: LinkProperties,
-    socket: Socket<'a>,
+    socket: SharedSocket<'a>,
 }
 
 impl<T: RxToken> RxToken for DemuxRxToken<'_, T> {

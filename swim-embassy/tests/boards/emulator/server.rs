@@ -9,7 +9,7 @@ use swim_embassy::swim_protocol::{Config, Key, KeyRing, NodeId};
 use swim_tokio::{Encryption, Event, Events, Message, Messages, Options, Swim, Update};
 use tokio::runtime::Runtime;
 
-use crate::board::View;
+use super::board::View;
 
 /// A running server.
 pub struct Server {

@@ -39,7 +39,8 @@ pub fn budget_images() -> PathBuf {
     run_script("budgets.sh", &[])
 }
 
-fn missing() -> Option<String> {
+/// Returns which tool is missing, and how to install it.
+pub fn missing() -> Option<String> {
     missing_qemu().or_else(|| match env::var_os("SWIM_FIRMWARE") {
         Some(_) => None,
         None => missing_compiler(),
@@ -48,7 +49,7 @@ fn missing() -> Option<String> {
 
 fn missing_qemu() -> Option<String> {
     match output(Command::new(QEMU).args(["-M", "mps2-an385", "-netdev", "help"])) {
-        None => Some(format!("{QEMU} is missing (Debian: the package {QEMU})")),
+        None => Some(format!("{QEMU} is missing (on Debian, run `sudo apt install {QEMU}`)")),
         Some(devices) if devices.lines().any(|line| line == NETDEV) => None,
         Some(_) => Some(format!("{QEMU} is older than 7.2: it has no -netdev {NETDEV}")),
     }
@@ -65,8 +66,11 @@ fn missing_compiler() -> Option<String> {
     if packages.is_empty() {
         return old_compiler();
     }
-    let packages = packages.join(", ");
-    Some(format!("neither rustup's target {TARGET} is there nor Debian's packages {packages}"))
+    let packages = packages.join(" ");
+    Some(format!(
+        "the Cortex-M3 target is missing; run `rustup target add {TARGET}`, or on Debian \
+         `sudo apt install {packages}`"
+    ))
 }
 
 /// Checks the compiler's version, because Debian has shipped older ones under the same name.
@@ -87,7 +91,9 @@ fn build() -> PathBuf {
 
 /// Runs a script that builds firmware next to the tests, and returns the directory that it prints.
 fn run_script(name: &str, arguments: &[&str]) -> PathBuf {
-    let target = Path::new(env!("CARGO_TARGET_TMPDIR")).parent().expect("it is a part of that");
+    let program = env::current_exe().expect("a path");
+    // The program is in TARGET/PROFILE/deps or TARGET/PROFILE/examples.
+    let target = program.ancestors().nth(3).expect("a program that cargo has built");
     let built = Command::new(Path::new(env!("CARGO_MANIFEST_DIR")).join("firmware").join(name))
         .args(arguments)
         .env("CARGO_TARGET_DIR", target)
@@ -96,7 +102,7 @@ fn run_script(name: &str, arguments: &[&str]) -> PathBuf {
         .output()
         .expect("a shell");
     let output = String::from_utf8(built.stdout).expect("text");
-    print!("{output}");
+    output.lines().take(output.lines().count().saturating_sub(1)).for_each(|it| println!("{it}"));
     assert!(built.status.success(), "{name} has failed: {}", built.status);
     output.lines().last().expect("a directory").into()
 }

@@ -39,6 +39,8 @@ pub(crate) enum ParsedEthernetFrame<'a> {
     Arp { sender: Ipv4Addr, mac: Mac, target: Ipv4Addr },
     /// A UDP datagram, with the MAC address of its last hop.
     Udp(UdpDatagram<'a>, Option<Mac>),
+    /// The first fragment of a UDP datagram.
+    Fragment,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -76,10 +78,10 @@ impl LinkProperties {
         &self,
         frame: &'a [u8],
         port: u16,
-        broadcast_port: Option<u16>,
+        broadcast_port: u16,
     ) -> Option<ParsedEthernetFrame<'a>> {
         let Some(local_mac) = self.mac else {
-            return Some(ParsedEthernetFrame::Udp(self.parse_datagram(frame, port)?, None));
+            return self.parse_datagram(frame, port, None);
         };
         let (&destination, rest) = frame.split_first_chunk::<6>()?;
         let (&source, rest) = rest.split_first_chunk()?;
@@ -87,28 +89,39 @@ impl LinkProperties {
         match ethertype {
             ETHERTYPE_ARP => parse_arp(packet),
             ETHERTYPE_IPV4 if destination == local_mac || destination == BROADCAST_MAC => {
-                let port = if destination == local_mac { port } else { broadcast_port? };
-                Some(ParsedEthernetFrame::Udp(self.parse_datagram(packet, port)?, Some(source)))
+                let port = if destination == local_mac { port } else { broadcast_port };
+                self.parse_datagram(packet, port, Some(source).filter(is_unicast))
             }
             _ => None,
         }
     }
 
-    fn parse_datagram<'a>(&self, packet: &'a [u8], port: u16) -> Option<UdpDatagram<'a>> {
+    fn parse_datagram<'a>(
+        &self,
+        packet: &'a [u8],
+        port: u16,
+        source: Option<Mac>,
+    ) -> Option<ParsedEthernetFrame<'a>> {
         let ip = Ipv4Packet::new_checked(packet).ok()?;
-        if ip.next_header() != IpProtocol::Udp || ip.more_frags() || ip.frag_offset() != 0 {
+        if ip.next_header() != IpProtocol::Udp || ip.frag_offset() != 0 {
             return None;
         }
         // Check the port before the checksums. Datagrams for other ports go to the network stack,
         // which verifies their checksums itself.
-        let udp = UdpPacket::new_checked(ip.payload()).ok()?;
-        if udp.dst_port() != port {
+        if UdpPacket::new_unchecked(ip.payload().get(..UDP_HEADER_LEN)?).dst_port() != port {
             return None;
         }
+        if ip.more_frags() {
+            let is_intact = !self.checksums.ipv4.rx() || ip.verify_checksum();
+            return is_intact.then_some(ParsedEthernetFrame::Fragment);
+        }
+        let udp = UdpPacket::new_checked(ip.payload()).ok()?;
         let Ipv4Repr { src_addr, dst_addr, .. } = Ipv4Repr::parse(&ip, &self.checksums).ok()?;
         let ports = UdpRepr::parse(&udp, &src_addr.into(), &dst_addr.into(), &self.checksums);
         let from = Endpoint::new(src_addr, ports.ok()?.src_port);
-        Some(UdpDatagram { from, to: Endpoint::new(dst_addr, port), payload: udp.payload() })
+        let datagram =
+            UdpDatagram { from, to: Endpoint::new(dst_addr, port), payload: udp.payload() };
+        Some(ParsedEthernetFrame::Udp(datagram, source))
     }
 
     /// Returns the frame length for a datagram with `payload_len` bytes of payload.
@@ -160,14 +173,16 @@ fn parse_arp(packet: &[u8]) -> Option<ParsedEthernetFrame<'static>> {
     let (&sender, rest) = rest.split_first_chunk::<4>()?;
     let (_target_mac, rest) = rest.split_first_chunk::<6>()?;
     let &target = rest.first_chunk::<4>()?;
-    // Ignore multicast and broadcast MAC addresses, which would turn this node's unicast datagrams
-    // into broadcasts (RFC 1812, 3.3.2).
-    let is_unicast = mac[0] & 1 == 0;
-    is_unicast.then(|| ParsedEthernetFrame::Arp {
+    is_unicast(&mac).then(|| ParsedEthernetFrame::Arp {
         sender: sender.into(),
         mac,
         target: target.into(),
     })
+}
+
+/// Other MAC addresses would turn this node's datagrams into broadcasts (RFC 1812, 3.3.2).
+const fn is_unicast(mac: &Mac) -> bool {
+    mac[0] & 1 == 0
 }
 
 /// Writes an ARP request of [`ARP_FRAME_LEN`] bytes for `target`, from the host with the addresses
@@ -214,14 +229,14 @@ mod tests {
     #[test]
     fn a_datagram_is_read_back_with_and_without_ethernet() {
         let frame = frame_to(LOCAL);
-        let ethernet = interface(Some(LOCAL)).parse_frame(&frame, 7_946, None);
+        let ethernet = interface(Some(LOCAL)).parse_frame(&frame, 7_946, 9);
         assert_eq!(ethernet, Some(ParsedEthernetFrame::Udp(DATAGRAM, Some(PEER))));
 
         let mut packet = [0; 33];
         interface(None).write_datagram(&mut packet, DATAGRAM, None);
         assert_eq!(packet, frame[ETHERNET_HEADER_LEN..]);
         assert_eq!(
-            interface(None).parse_frame(&packet, 7_946, None),
+            interface(None).parse_frame(&packet, 7_946, 9),
             Some(ParsedEthernetFrame::Udp(DATAGRAM, None))
         );
     }
@@ -229,22 +244,22 @@ mod tests {
     #[test]
     fn broadcasts_and_frames_for_other_hosts_or_ports_are_left_to_the_stack() {
         let interface = interface(Some(LOCAL));
-        assert_eq!(interface.parse_frame(&frame_to(BROADCAST_MAC), 7_946, None), None);
-        assert_eq!(interface.parse_frame(&frame_to(PEER), 7_946, None), None);
-        assert_eq!(interface.parse_frame(&frame_to(LOCAL), 7_947, None), None);
+        assert_eq!(interface.parse_frame(&frame_to(BROADCAST_MAC), 7_946, 9), None);
+        assert_eq!(interface.parse_frame(&frame_to(PEER), 7_946, 9), None);
+        assert_eq!(interface.parse_frame(&frame_to(LOCAL), 7_947, 9), None);
     }
 
     #[test]
     fn a_truncated_or_changed_packet_is_rejected() {
         let (interface, frame) = (interface(Some(LOCAL)), frame_to(LOCAL));
         for len in 0..frame.len() {
-            assert_eq!(interface.parse_frame(&frame[..len], 7_946, None), None, "{len} bytes");
+            assert_eq!(interface.parse_frame(&frame[..len], 7_946, 9), None, "{len} bytes");
         }
         for position in ETHERNET_HEADER_LEN..frame.len() {
             for flipped in 1..=u8::MAX {
                 let mut changed = frame;
                 changed[position] ^= flipped;
-                assert_eq!(interface.parse_frame(&changed, 7_946, None), None, "byte {position}");
+                assert_eq!(interface.parse_frame(&changed, 7_946, 9), None, "byte {position}");
             }
         }
     }
@@ -258,7 +273,8 @@ mod tests {
                 let packet = &mut frame_to(LOCAL)[ETHERNET_HEADER_LEN..];
                 packet[position] = byte;
                 let is_fragment = packet[6] & 0x3f != 0 || packet[7] != 0;
-                assert!(interface.parse_frame(packet, 7_946, None).is_none() || !is_fragment);
+                let parsed = interface.parse_frame(packet, 7_946, 9);
+                assert!(!is_fragment || !matches!(parsed, Some(ParsedEthernetFrame::Udp(..))));
             }
         }
     }
@@ -269,11 +285,11 @@ mod tests {
         let (interface, mut frame) = (interface(Some(LOCAL)), [0; ARP_FRAME_LEN]);
         write_arp_request(&mut frame, PEER, sender, target);
         assert_eq!(
-            interface.parse_frame(&frame, 1, None),
+            interface.parse_frame(&frame, 1, 9),
             Some(ParsedEthernetFrame::Arp { sender, mac: PEER, target })
         );
-        assert_eq!(interface.parse_frame(&frame[..ARP_FRAME_LEN - 1], 1, None), None);
+        assert_eq!(interface.parse_frame(&frame[..ARP_FRAME_LEN - 1], 1, 9), None);
         write_arp_request(&mut frame, BROADCAST_MAC, sender, target);
-        assert_eq!(interface.parse_frame(&frame, 1, None), None);
+        assert_eq!(interface.parse_frame(&frame, 1, 9), None);
     }
 }

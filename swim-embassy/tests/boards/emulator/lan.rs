@@ -13,8 +13,8 @@ use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 use std::{fs, io};
 
-use crate::frame::{self, Content, MAX_FRAME_LEN, Mac};
-use crate::gaps::Gaps;
+use super::frame::{self, Content, MAX_FRAME_LEN, Mac};
+use super::gaps::Gaps;
 
 /// How often threads check whether they should stop.
 const TICK: Duration = Duration::from_millis(50);

@@ -1,0 +1,100 @@
+//! The interface between the runner and a network.
+
+use swim_protocol::Address;
+
+/// An unreliable datagram link, such as a UDP socket, a radio or a serial bus.
+///
+/// The link may lose, repeat and reorder datagrams, but must not corrupt them: the protocol has no
+/// checksum unless it is encrypted. It must carry datagrams of
+/// [`max_datagram_len`](swim_protocol::Config::max_datagram_len) bytes between any two members.
+/// `docs/microcontrollers.md` in the repository has a complete transport for a radio.
+#[expect(async_fn_in_trait, reason = "embassy tasks need not be `Send`")]
+pub trait Transport {
+    /// The address of a member on this link.
+    type Address: Address;
+
+    /// Returns the local address, or `None` while the link is down. The runner calls this whenever
+    /// it wakes. It sends nothing while there is no address, and advertises a new one.
+    fn local_address(&self) -> Option<Self::Address>;
+
+    /// Waits for a datagram, copies it to the start of `buffer`, and returns its length and source.
+    ///
+    /// This must be cancel safe, because the runner drops the future whenever it has other work.
+    /// Keep a partly received datagram in `self`, not in `buffer` or in local variables.
+    ///
+    /// # Errors
+    ///
+    /// An error reports one dropped datagram. The runner counts it, and calls this method again.
+    async fn receive(
+        &mut self,
+        buffer: &mut [u8],
+    ) -> Result<(usize, Remote<Self::Address>), TransportError>;
+
+    /// Sends a datagram, and completes when the link has transmitted or accepted it.
+    ///
+    /// The runner never cancels this future, and neither receives nor runs timers meanwhile. Do not
+    /// wait for a destination that may be dead.
+    ///
+    /// # Errors
+    ///
+    /// The runner counts the error, and treats the datagram as lost.
+    async fn send(
+        &mut self,
+        to: Remote<Self::Address>,
+        datagram: &[u8],
+    ) -> Result<(), TransportError>;
+
+    /// Returns whether the link can send to [`Remote::Broadcast`], which only
+    /// [discovery](crate::Swim::start_discovery) does. Defaults to `false`.
+    fn supports_broadcast(&self) -> bool {
+        false
+    }
+
+    /// Returns whether a member can have this address. Datagrams to and from other addresses are
+    /// dropped, so that a forged packet cannot make a node broadcast. Defaults to
+    /// [`Address::is_reachable`].
+    fn is_unicast(address: Self::Address) -> bool {
+        address.is_reachable()
+    }
+}
+
+/// The other end of a datagram.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[cfg_attr(feature = "defmt", derive(defmt::Format))]
+pub enum Remote<A> {
+    /// The destination of an outgoing datagram, or the source of one that was sent to this node.
+    Unicast(A),
+    /// All nodes on the link. A received broadcast has no source, because nothing may reply to it.
+    Broadcast,
+}
+
+/// Why a [`Transport`] dropped a datagram. [`SocketStats`](crate::SocketStats) counts each reason.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[cfg_attr(feature = "defmt", derive(defmt::Format))]
+#[non_exhaustive]
+pub enum TransportError {
+    /// An outgoing datagram waited too long for the link, or for the address of its next hop.
+    #[error("the link did not send the datagram in time")]
+    TimedOut,
+    /// An outgoing datagram did not wait, because recent ARP requests have gone unanswered.
+    #[error("the next hop does not respond")]
+    Unresolved,
+    /// The destination is not a unicast address, or there is no route to it.
+    #[error("there is no route to the destination")]
+    Unroutable,
+    /// An outgoing datagram exceeds the link's MTU.
+    #[error("the datagram exceeds the MTU; lower max_datagram_len")]
+    Oversized,
+    /// A received datagram was fragmented or longer than the buffer.
+    #[error("the datagram exceeds the buffer; lower the sender's max_datagram_len")]
+    Truncated,
+    /// The receive queue was full.
+    #[error("the receive queue is full")]
+    Overflowed,
+    /// A received datagram had an unusable source, or was for another host.
+    #[error("the datagram has an unusable source or destination")]
+    Misaddressed,
+    /// Any other failure, such as a wrong checksum or a hardware error.
+    #[error("the link has failed")]
+    Link,
+}

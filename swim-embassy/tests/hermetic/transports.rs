@@ -1,0 +1,265 @@
+//! Members on ordinary sockets and on a radio. Run with `--nocapture` to see the measurements.
+
+use std::net::{Ipv6Addr, SocketAddr};
+use std::task::Poll;
+
+use embassy_futures::poll_once;
+use embassy_net::driver::HardwareAddress;
+use embassy_net::{ConfigV4, ConfigV6, Ipv6Cidr, StaticConfigV6};
+use embassy_sync::blocking_mutex::raw::NoopRawMutex;
+use embassy_sync::channel::Channel;
+use embassy_time::{Duration, Timer};
+use swim_embassy::swim_protocol::{Config, NodeId, Status};
+use swim_embassy::{
+    JoinError, NoMessages, Options, Remote, Resources, Swim, Transport, TransportError,
+    UdpTransport,
+};
+
+use crate::world::{PORT, World, endpoint, ip, secs, udp_socket};
+
+type Member<A> = Swim<'static, 32, 16, NoMessages, A>;
+
+const BOARDS: u8 = 6;
+
+#[test]
+fn a_crash_is_detected_over_ipv4() {
+    assert_detects_a_crash(World::new(1), Config::lan(), ipv4);
+}
+
+#[test]
+fn a_crash_is_detected_over_ipv6_on_ethernet() {
+    assert_detects_a_crash(World::new(1), Config::lan(), ipv6);
+}
+
+#[test]
+fn a_crash_is_detected_over_ipv6_on_a_bare_ip_link() {
+    let mut world = World::new(1);
+    world.interface.address = |_| HardwareAddress::Ip;
+    assert_detects_a_crash(world, Config::lan(), ipv6);
+}
+
+#[test]
+fn a_crash_is_detected_over_6lowpan() {
+    let mut world = World::new(1);
+    world.interface.address = |number| HardwareAddress::Ieee802154([number; 8]);
+    world.interface.mtu = 125;
+    assert_detects_a_crash(world, Config::radio(), |world, number| {
+        let mut transport = ipv6(world, number);
+        transport.set_send_timeout(Duration::from_secs(1));
+        transport
+    });
+}
+
+#[test]
+fn a_crash_is_detected_over_a_radio_with_two_byte_addresses() {
+    let air = &*Vec::from_iter((0..=BOARDS).map(|_| Channel::new())).leak();
+    assert_detects_a_crash(World::new(1), Config::radio(), |_, it| Radio {
+        address: it.into(),
+        air,
+    });
+}
+
+#[test]
+fn ordinary_sockets_discover_each_other() {
+    fn check<T: Transport + 'static>(connect: fn(&mut World, u8) -> T) {
+        let mut world = World::new(1);
+        let members = [1, 2, 3].map(|number| start(&mut world, number, Config::lan(), connect));
+        members.iter().for_each(|swim| swim.start_discovery().unwrap());
+        world.run_until(secs(60), || members.iter().all(|swim| swim.live_count() == 3));
+    }
+    check(ipv4);
+    check(ipv6);
+}
+
+#[test]
+fn unusable_seeds_are_rejected_and_get_no_datagram() {
+    let mut world = World::new(1);
+    let swim = start(&mut world, 1, Config::lan(), ipv6);
+    for seed in ["[ff02::1]:7946", "[::]:7946", "[fd00::2]:0", "255.255.255.255:7946"] {
+        assert_eq!(swim.join(seed.parse().unwrap()), Err(JoinError::UnusableAddress), "{seed}");
+    }
+    let swim = start(&mut world, 2, Config::lan(), ipv4);
+    swim.join(endpoint(255)).unwrap();
+    world.run_for(secs(5));
+    assert!(world.hub.datagrams.is_empty() && swim.socket_stats().sends_unusable > 0);
+
+    let swim = start(&mut world, 3, Config::radio(), |_, _| Radio { address: 0, air: &[] });
+    assert_eq!(swim.start_discovery(), Err(JoinError::BroadcastUnsupported));
+}
+
+/// These are the weaknesses that the guide lists. Once this fails, the wrapper may be obsolete.
+#[test]
+fn an_ordinary_socket_suffers_from_the_neighbor_cache() {
+    let mut world = World::new(1);
+    let members = start_cluster(&mut world, 24, Config::lan(), ipv4);
+    world.run_for(secs(120));
+    let sum = |count: fn(&Member<_>) -> u32| members.iter().map(count).sum::<u32>();
+    let (sent, dropped) =
+        (sum(|it| it.stats().packets_sent), sum(|it| it.socket_stats().flushes_timed_out));
+    let fewest = members.iter().map(|it| it.live_count()).min();
+    println!(
+        "24 boards: {dropped} of {sent} dropped, {} deaths, shortest list {fewest:?}",
+        sum(|it| it.stats().died)
+    );
+    assert!(dropped > sent / 10);
+
+    let mut world = World::new(1);
+    world.board(1, Options::default());
+    let swim = start(&mut world, 2, Config::lan(), |world, number| {
+        let stack = world.stack(number);
+        let stuck = Box::leak(Box::new(udp_socket(stack)));
+        stuck.bind(514).unwrap();
+        assert!(poll_once(stuck.send_to(b"log", (ip(200), 514))).is_ready());
+        UdpTransport::bind_v4(stack, udp_socket(stack), PORT).unwrap()
+    });
+    swim.join(endpoint(1)).unwrap();
+    world.run_for(secs(300));
+    assert_eq!(swim.live_count(), 1);
+}
+
+/// The server's datagrams cross the simulated Ethernet, and both virtual clocks advance together.
+#[cfg(target_os = "linux")]
+#[test]
+fn a_device_and_a_tokio_member_form_one_cluster_over_ipv6() {
+    const STEP: std::time::Duration = std::time::Duration::from_millis(10);
+    let mut world = World::new(1);
+    let device = start(&mut world, 1, Config::lan(), ipv6);
+    let mut socket = ipv6(&mut world, 2);
+    let address = socket.local_address().unwrap();
+
+    let (inbox, (sender, outgoing)) = (swim_tokio::Inbox::new(), std::sync::mpsc::channel());
+    let transport = swim_tokio::Transport::new(inbox.clone(), move |packet, to| {
+        sender.send((to, packet.to_vec())).map_err(std::io::Error::other)
+    });
+    world.spawn(2, async move {
+        let mut buffer = [0; 1_400];
+        loop {
+            Timer::after_millis(5).await;
+            while let Poll::Ready(Ok((len, Remote::Unicast(from)))) =
+                poll_once(socket.receive(&mut buffer))
+            {
+                inbox.deliver(from, &buffer[..len]);
+            }
+            for (to, packet) in outgoing.try_iter() {
+                let _ = socket.send(Remote::Unicast(to), &packet).await;
+            }
+        }
+    });
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .start_paused(true)
+        .build()
+        .unwrap();
+    let builder =
+        swim_tokio::Swim::builder("server").bind(address.to_string()).transport(transport);
+    let server = runtime.block_on(builder.start()).unwrap();
+    let run_for_a_minute = |world: &mut World| {
+        for _ in 0..6_000 {
+            world.run_for(STEP);
+            runtime.block_on(async { tokio::time::sleep(STEP).await });
+        }
+    };
+
+    device.join(address).unwrap();
+    run_for_a_minute(&mut world);
+    assert_eq!(device.member(server.id()).unwrap().address, Some(address));
+    assert_eq!((device.live_count(), device.stats().suspected), (2, 0));
+    assert_eq!(server.member(device.id()).unwrap().status, Status::Alive);
+    world.power_off(1);
+    run_for_a_minute(&mut world);
+    assert_eq!(server.member(device.id()).unwrap().status, Status::Dead);
+}
+
+/// A 9 600 baud radio without collisions.
+struct Radio {
+    address: u16,
+    /// The receive queue of each address.
+    air: &'static [ReceiveQueue],
+}
+
+type ReceiveQueue = Channel<NoopRawMutex, (u16, Vec<u8>), 4>;
+
+impl Transport for Radio {
+    type Address = u16;
+
+    fn local_address(&self) -> Option<u16> {
+        Some(self.address)
+    }
+
+    async fn receive(&mut self, buffer: &mut [u8]) -> Result<(usize, Remote<u16>), TransportError> {
+        let (from, bytes) = self.air[usize::from(self.address)].receive().await;
+        buffer[..bytes.len()].copy_from_slice(&bytes);
+        Ok((bytes.len(), Remote::Unicast(from)))
+    }
+
+    async fn send(&mut self, to: Remote<u16>, datagram: &[u8]) -> Result<(), TransportError> {
+        let Remote::Unicast(to) = to else { panic!("this radio cannot broadcast") };
+        Timer::after_millis(datagram.len() as u64).await;
+        let sent = self.air[usize::from(to)].try_send((self.address, datagram.to_vec()));
+        sent.map_err(|_| TransportError::Link)
+    }
+}
+
+fn ipv4(world: &mut World, number: u8) -> UdpTransport<'static> {
+    let stack = world.stack(number);
+    UdpTransport::bind_v4(stack, udp_socket(stack), PORT).unwrap()
+}
+
+fn ipv6(world: &mut World, number: u8) -> UdpTransport<'static, SocketAddr> {
+    let stack = world.stack(number);
+    let address = Ipv6Cidr::new(Ipv6Addr::new(0xfd00, 0, 0, 0, 0, 0, 0, number.into()), 64);
+    let config = StaticConfigV6 { address, gateway: None, dns_servers: Default::default() };
+    stack.set_config_v4(ConfigV4::None);
+    stack.set_config_v6(ConfigV6::Static(config));
+    // The stack notices that its link is up.
+    world.run_for(secs(0));
+    UdpTransport::bind_v6(stack, udp_socket(stack), PORT).unwrap()
+}
+
+fn start<T: Transport + 'static>(
+    world: &mut World,
+    number: u8,
+    config: Config,
+    connect: impl Fn(&mut World, u8) -> T,
+) -> Member<T::Address> {
+    let transport = connect(world, number);
+    world.run_for(secs(0));
+    let resources = Box::leak(Box::new(Resources::<32, 16, 1_400, _, _>::new()));
+    let (name, options) = (format!("board-{number}"), Options::new(config).unwrap());
+    let started =
+        poll_once(swim_embassy::start(resources, transport, &name, options, number.into()));
+    let Poll::Ready(Ok((swim, runner))) = started else { panic!("{started:?}") };
+    assert_eq!((swim.id(), swim.local().name()), (NodeId::from_name(&name), Some(&*name)));
+    world.spawn(number, async move { runner.run().await });
+    swim
+}
+
+fn start_cluster<T: Transport + 'static>(
+    world: &mut World,
+    count: u8,
+    config: Config,
+    connect: impl Fn(&mut World, u8) -> T,
+) -> Vec<Member<T::Address>> {
+    let members = Vec::from_iter((1..=count).map(|number| start(world, number, config, &connect)));
+    let seed = members[0].local().address.unwrap();
+    members[1..].iter().for_each(|swim| swim.join(seed).unwrap());
+    members
+}
+
+fn assert_detects_a_crash<T: Transport + 'static>(
+    mut world: World,
+    config: Config,
+    connect: impl Fn(&mut World, u8) -> T,
+) {
+    let mut members = start_cluster(&mut world, BOARDS, config, connect);
+    let is_right =
+        |members: &[Member<_>]| members.iter().all(|it| it.live_count() == members.len());
+    let joined = world.run_until(secs(300), || is_right(&members));
+    world.run_for(secs(60));
+    world.executor.kill(BOARDS);
+    members.pop();
+    let detected = world.run_until(secs(120), || is_right(&members));
+    world.run_for(secs(120));
+    println!("joined after {joined:?}, crash known after {detected:?}");
+    assert!(members.iter().all(|it| it.stats().died == 1));
+}
