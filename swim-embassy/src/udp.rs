@@ -3,11 +3,13 @@
 use core::fmt;
 use core::net::{IpAddr, Ipv4Addr, SocketAddr};
 
+use embassy_futures::select::select;
 use embassy_net::udp::{BindError, SendError, UdpSocket};
 use embassy_net::{IpEndpoint, Stack};
-use embassy_time::{Duration, with_timeout};
+use embassy_time::{Duration, Instant};
 use swim_protocol::{Address, Endpoint};
 
+use crate::clock;
 use crate::transport::{Remote, Transport, TransportError};
 
 const DEFAULT_SEND_TIMEOUT: Duration = Duration::from_millis(50);
@@ -126,7 +128,8 @@ impl<A: Address + From<SocketAddr> + Into<SocketAddr>> Transport for UdpTranspor
             SendError::PacketTooLarge => TransportError::Oversized,
             SendError::NoRoute | SendError::SocketNotBound => TransportError::Unroutable,
         })?;
-        if with_timeout(self.send_timeout, self.socket.flush()).await.is_ok() {
+        let deadline = clock::from_embassy(Instant::now().saturating_add(self.send_timeout));
+        if select(self.socket.flush(), clock::time_out_at(deadline)).await.is_first() {
             return Ok(());
         }
         warn!("a neighbor does not respond, or the driver is busy; reopening the socket");

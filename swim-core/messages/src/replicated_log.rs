@@ -196,6 +196,7 @@ impl<B: Buffer + ?Sized> Log<B> {
             is_partial: self.ends_mid_record(),
             is_idle,
             hash: self.hash(),
+            preceding_write: self.timing.preceding_write,
         }
     }
 

@@ -116,7 +116,17 @@ impl ListOracle {
             // This includes the pair of the node with itself.
             let unrecovered = pairs.iter().filter(|pair| pair.promise == Promise::None).count();
             if unrecovered * 2 > pairs.len() {
-                node.outages += u32::from(lost > node.lost_peers);
+                // If a remaining peer still reaches a lost one, the node is suspected and refutes
+                // over and over, so the outage keeps recurring.
+                let is_lost = |pair: &PairHistory| pair.faulty_until == until;
+                let is_recurring = pairs.iter().zip(&self.pairs).any(|(pair, theirs)| {
+                    !is_lost(pair)
+                        && pairs
+                            .iter()
+                            .zip(theirs)
+                            .any(|(ours, theirs)| is_lost(ours) && !is_lost(theirs))
+                });
+                node.outages += u32::from(lost > node.lost_peers || is_recurring);
                 node.outage_until = until;
             }
             node.lost_peers = lost;

@@ -66,6 +66,12 @@ impl<A: Address, S: Storage> MemberTable<A, S> {
         worst
     }
 
+    /// Counts a member that has replaced another as probed in this rotation. Otherwise a series of
+    /// replacements would postpone the next probe of the other members without bound.
+    pub(crate) fn mark_probed(&mut self, row: u32) {
+        self.probe_list.mark_probed(row);
+    }
+
     /// Returns the shorter of the distances on two rings, each with a circumference of 2^32.
     ///
     /// The first is the forwarding ring, so that a node lists its true successor. The second orders

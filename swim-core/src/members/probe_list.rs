@@ -106,6 +106,15 @@ impl<S: Storage> ProbeList<S> {
         }
     }
 
+    /// Postpones the next probe of a live row to the next rotation.
+    pub(super) fn mark_probed(&mut self, row: u32) {
+        let position = self.positions.list_position_of_row(row);
+        if let Some(position) = position.filter(|it| (self.cursor..self.live).contains(it)) {
+            self.swap(position, self.cursor);
+            self.cursor = self.cursor.saturating_add(1);
+        }
+    }
+
     /// Returns the next row to probe. Each live row is returned once per rotation.
     pub(super) fn next_probe_target(&mut self, rng: &mut Rng) -> Option<u32> {
         if self.cursor >= self.live {

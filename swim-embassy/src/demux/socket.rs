@@ -196,7 +196,7 @@ impl Transport for Socket<'_> {
 
     async fn send(&mut self, to: Remote<Endpoint>, datagram: &[u8]) -> Result<(), TransportError> {
         let deadline = clock::now().saturating_add(self.start_send(to, datagram)?);
-        select(poll_fn(|cx| self.poll_sent(cx)), clock::sleep_until(Some(deadline))).await;
+        select(poll_fn(|cx| self.poll_sent(cx)), clock::time_out_at(deadline)).await;
         self.finish_send()
     }
 

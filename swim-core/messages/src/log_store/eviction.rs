@@ -134,9 +134,11 @@ impl<M: Memory> LogStore<M> {
         let idlest = logs.max_by_key(|log| (!log.has_received_data(), idle_time(log)));
         let Some(idlest) = idlest else { return };
         // `max_delivery_age` adds one margin to the age. Doubling the margin here cancels that
-        // addition, so no message is delivered twice.
-        let margin = TIMESTAMP_MARGIN.saturating_mul(2);
-        let last_write = now.saturating_sub(idle_time(idlest).min(MAX_AGE)).saturating_add(margin);
+        // addition, so no message is delivered twice. Old messages need a wider margin: every relay
+        // underestimates their age by the network delay.
+        let age = idle_time(idlest).min(MAX_AGE);
+        let margin = TIMESTAMP_MARGIN.saturating_mul(2).saturating_add(age.div_by(16));
+        let last_write = now.saturating_sub(age).saturating_add(margin);
         // No messages were delivered from a log without data, so evicting such a log does not move
         // the delivery cutoff.
         if idlest.has_received_data() {

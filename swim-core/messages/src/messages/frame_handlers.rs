@@ -254,12 +254,9 @@ impl<M: Memory> Messages<M> {
     fn start_tracking_log(&mut self, id: LogId, stage: LogReadMode, have: &Have) {
         let (extent, max_age) = (have.extent, self.logs.max_delivery_age(self.now));
         let is_lost = stage == LogReadMode::Reading && have.flags.contains(FrameFlags::LOST);
-        let earlier = if is_lost { Duration::ZERO } else { max_age };
         let is_new = self.logs.end_position(id) == 0;
         self.logs.update_remote_log(id, |log| match stage {
-            LogReadMode::Reading => {
-                log.start_reading_at(extent.first, Some(extent.now.earlier_by(earlier)))
-            }
+            LogReadMode::Reading => log.start_reading_at(extent.first, extent.preceding_write),
             _ => log.set_advertised_end(extent.next),
         });
         // A node that knows a log's owner normally learns of the log soon after the first message

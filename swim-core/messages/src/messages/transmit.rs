@@ -156,7 +156,8 @@ impl<M: Memory> Messages<M> {
         let Some(held) = self.logs.get(log) else { return true };
         let extent = held.advertised_extent(Timestamp::new(self.now));
         let first = extent.first.max(first);
-        let extent = LogExtent { first, next: extent.next.max(first), ..extent };
+        let preceding_write = held.write_time_before(first);
+        let extent = LogExtent { first, next: extent.next.max(first), preceding_write, ..extent };
         let (log, reply) = (log.into(), response_header(request_id, writer));
         self.encode_frame(writer, frame::HAVE, &Have { log, flags, reply, extent })
     }
@@ -216,7 +217,9 @@ impl<M: Memory> Messages<M> {
         let requested = until.saturating_sub(from).min(held.len() as u64) as usize;
         let len = requested.min(writer.remaining().saturating_sub(DATA_OVERHEAD));
         let bytes = held.get(..len).filter(|_| requested > 0)?;
-        if len < requested.min(MIN_CHUNK_LEN) {
+        // If this packet is empty, the next one has no more capacity.
+        let min_len = if writer.frames().is_empty() { 1 } else { MIN_CHUNK_LEN };
+        if len < requested.min(min_len) {
             return rest(from);
         }
         let (name, reply) = (log.into(), response_header(request_id, writer));

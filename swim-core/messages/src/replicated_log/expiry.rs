@@ -111,6 +111,18 @@ impl<B: Buffer + ?Sized> Log<B> {
         )
     }
 
+    /// Returns an upper bound on the write time of the record that ends at `end`.
+    pub(crate) fn write_time_before(&self, end: u64) -> Option<Timestamp> {
+        let (mut position, mut written) = (self.first_position, self.timing.preceding_write);
+        while position < end
+            && let Some(record) = self.record_at(position)
+        {
+            position = record.end;
+            written = Some(record.timestamp);
+        }
+        written
+    }
+
     /// Discards delivered records that are older than `age`. Does nothing for a state log, which
     /// only its owner can compact.
     pub(crate) fn drop_older_than(&mut self, age: Duration, now: Timestamp) {

@@ -146,6 +146,7 @@ fn forged_bytes_before_the_first_message_to_one_member_hide_none() {
                 is_partial: false,
                 is_idle: false,
                 hash: 0,
+                preceding_write: None,
             };
             let have = Have { log: log.into(), flags: FrameFlags::default(), reply, extent };
             let packet = cluster.forge(id(1), 2, |writer| assert!(writer.write_frame(HAVE, &have)));

@@ -4,9 +4,12 @@
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 
-use swim_protocol::Node;
+use swim_messages::{HeapMemory, MessagesConfig};
 use swim_protocol::internals::Rng;
-use swim_sim::{CheckLevel, Cluster, Failure, Link, Scenario, storage, test_rng_seeds};
+use swim_protocol::{Config, EncryptionMode, Key, KeyRing, Node};
+use swim_sim::{
+    CheckLevel, Cluster, Failure, Link, MessageEventKind, Scenario, storage, test_rng_seeds,
+};
 
 type Outcome = Result<(), Failure>;
 
@@ -167,6 +170,55 @@ fn a_device_that_restarts_quickly_is_recognized() -> Outcome {
             "its view is partial",
             cluster.node(FULL).is_some_and(Node::has_partial_view),
         )?;
+    }
+    Ok(())
+}
+
+#[test]
+fn more_senders_than_logs_reach_every_device_once() -> Outcome {
+    let name = "more_senders_than_logs_reach_every_device_once";
+    let scenario = Scenario::new(name, 1, storage::embedded(32, 16));
+    let mut cluster = with_messages(Scenario { link: Link::lan().with_loss(10), ..scenario }, 100)?;
+    [SECOND, SECOND, 5 * SECOND]
+        .into_iter()
+        .try_for_each(|gap| check_broadcasts(&mut cluster, 30, gap))
+}
+
+#[test]
+fn a_broadcast_is_split_into_encrypted_radio_packets() -> Outcome {
+    let name = "a_broadcast_is_split_into_encrypted_radio_packets";
+    let mut scenario = Scenario::new(name, 1, storage::embedded(32, 16));
+    scenario.config = Config::radio();
+    scenario.keys = Some(|_| (KeyRing::new(Key::new([7; 32])), EncryptionMode::Require));
+    check_broadcasts(&mut with_messages(scenario, 5)?, 4, 2 * SECOND)
+}
+
+fn with_messages(mut scenario: Scenario, devices: usize) -> Result<Cluster, Failure> {
+    scenario.checks = CheckLevel::Light;
+    scenario.messaging = Some(|_| (MessagesConfig::embedded(), HeapMemory::default()));
+    let mut cluster = Cluster::new(scenario);
+    cluster.add_nodes(devices);
+    cluster.join_all(0);
+    cluster.run_for(180 * SECOND)?;
+    Ok(cluster)
+}
+
+/// Lets the first `senders` nodes broadcast in turn, and checks that each message arrives once.
+fn check_broadcasts(cluster: &mut Cluster, senders: usize, gap: Duration) -> Outcome {
+    for sender in 0..senders {
+        cluster.broadcast(sender, &[sender as u8; 200]).unwrap();
+        cluster.run_for(gap)?;
+    }
+    cluster.run_for(40 * SECOND)?;
+    for node in 0..cluster.len() {
+        let events = cluster.take_message_events(node);
+        assert!(
+            events.iter().all(|it| matches!(it.kind, MessageEventKind::Message(..))),
+            "{events:?}"
+        );
+        let distinct = BTreeSet::from_iter(events.iter().map(|it| it.from)).len();
+        let expected = senders - usize::from(node < senders);
+        assert_eq!((events.len(), distinct), (expected, expected), "node {node}, gap {gap:?}");
     }
     Ok(())
 }
