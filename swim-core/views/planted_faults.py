@@ -21,8 +21,20 @@ FAULTS = [
     ('no wait after skipped views', 'mod.rs', 'self.leases.restart_lease_waits();', ''),
     ('a lease counts from the grant', 'lease_renewal.rs', '.saturating_sub(age)', ''),
     ('a voter without its file votes', 'mod.rs',
-     'self.view.voters.contains(&self.local_voter())', 'self.view.has_voter(self.id)'),
+     'view.lists_voter(&self.local_voter())', 'view.has_voter(self.id)'),
     ('a vote is sent before it is saved', 'mod.rs', '|| self.is_saved() {', '|| true {'),
+    ('a grant is not recorded', 'grant_log.rs', '*at = now', '*at = now.min(*at)'),
+    ('a restarted voter claims old records', 'grant_log.rs',
+     'unwrap_or(now)', 'unwrap_or(Instant::ZERO)'),
+    ('the oldest removed lease counts', 'grant_log.rs', '.min();', '.max();'),
+    ('only the last voter counts', 'paxos.rs', 'age.min(*lease_age)', 'age'),
+    ('ages survive a change of voters', 'mod.rs', '!next.has_same_voters(&self.view)', 'false'),
+    ('ages survive skipped views', 'mod.rs',
+     'self.now;\n        self.grant_log = GrantLog::default();', 'self.now;'),
+    ('no margin for clock drift', 'leases.rs', ' + lease / DRIFT_MARGIN_DIVISOR', ''),
+    ('a bootstrap ignores longer leases', 'leases.rs', 'longest_lease_millis()', 'lease_millis'),
+    ('the first wait ends early', 'view_change_planner.rs',
+     'expiry_bound(self.loaded_at, it)', 'self.loaded_at'),
 ]
 
 

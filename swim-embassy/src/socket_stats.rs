@@ -10,7 +10,7 @@ use crate::transport::TransportError;
 #[non_exhaustive]
 pub struct SocketStats {
     /// See [`TransportError::TimedOut`].
-    pub flushes_timed_out: u32,
+    pub sends_timed_out: u32,
     /// See [`TransportError::Unresolved`].
     pub sends_unresolved: u32,
     /// See [`TransportError::Unroutable`].
@@ -33,7 +33,7 @@ pub struct SocketStats {
 impl SocketStats {
     pub(crate) const fn counter_for(&mut self, error: TransportError) -> &mut u32 {
         match error {
-            TransportError::TimedOut => &mut self.flushes_timed_out,
+            TransportError::TimedOut => &mut self.sends_timed_out,
             TransportError::Unresolved => &mut self.sends_unresolved,
             TransportError::Unroutable => &mut self.sends_unusable,
             TransportError::Oversized => &mut self.sends_oversized,

@@ -58,6 +58,11 @@ pub trait Transport {
     }
 }
 
+/// Returns the local address, unless it is a placeholder such as 0.0.0.0.
+pub(crate) fn usable_address<T: Transport>(transport: &T) -> Option<T::Address> {
+    transport.local_address().filter(|&it| T::is_unicast(it))
+}
+
 /// The other end of a datagram.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "defmt", derive(defmt::Format))]

@@ -50,6 +50,8 @@ impl<'d> UdpTransport<'d, Endpoint> {
 impl<'d> UdpTransport<'d, SocketAddr> {
     /// Binds `socket` to `port`, for IPv6. Discovery uses ff02::1 and the same port.
     ///
+    /// All members and seeds need IPv6 addresses. Datagrams to IPv4 addresses are dropped.
+    ///
     /// # Errors
     ///
     /// Returns a [`BindError`] if the socket is already bound.

@@ -1,4 +1,5 @@
-//! Consistent membership views, and leases with fencing tokens.
+//! Consistent membership views, and leases with fencing tokens. **Experimental in 0.1:** the API,
+//! the wire format and the saved state may change.
 //!
 //! **A lease cannot stop a paused process.** A leader can check its lease, pause for a minute, and
 //! then write as if nothing had happened. The only protection is a store that checks the [fencing
@@ -45,7 +46,7 @@ pub use swim_views::{
 };
 
 pub use crate::handle::lease::{Candidate, Lease};
-pub use crate::handle::views::{BootstrapFailure, ViewWatch, Views, ViewsDisabled, VoterStatus};
+pub use crate::handle::views::{BootstrapFailure, ProbeReport, ViewWatch, Views, ViewsDisabled};
 
 /// Whether a member is eligible to vote. Passed to [`Builder::views`](crate::Builder::views).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -12,6 +12,8 @@ use crate::storage_backends::Memory;
 /// The first and the longest wait before the members that have not responded are polled.
 const MIN_POLL_INTERVAL: Duration = Duration::from_millis(200);
 const MAX_POLL_INTERVAL: Duration = Duration::from_secs(2);
+/// The number of members that a query polls in one round, so that polls do not fill the outbox.
+const MAX_POLLS: usize = 1_024;
 
 /// Maximum number of queries that can be awaiting responses at the same time.
 const MAX_OPEN_QUERIES: usize = 1_024;
@@ -35,6 +37,8 @@ pub struct Query<C> {
     deadline: Instant,
     poll_at: Instant,
     poll_interval: Duration,
+    /// Where the next round of polls starts.
+    last_polled: NodeId,
     /// Passes responses to the application. It is dropped when no more responses can arrive.
     sink: Option<C>,
 }
@@ -73,6 +77,7 @@ impl<C> Queries<C> {
             deadline: now.saturating_add(timeout),
             poll_at: now.saturating_add(MIN_POLL_INTERVAL),
             poll_interval: MIN_POLL_INTERVAL,
+            last_polled: NodeId::new(0),
             sink: Some(sink),
         };
         query.close_if_complete();
@@ -123,7 +128,12 @@ impl<C> Queries<C> {
             if query.deadline <= now {
                 query.sink = None;
             } else if query.poll_at <= now {
-                overdue.extend(&query.missing);
+                let (missing, start) = (&query.missing, query.last_polled);
+                for &member in missing.range(start..).chain(missing.range(..start)).take(MAX_POLLS)
+                {
+                    overdue.insert(member);
+                    query.last_polled = member;
+                }
                 query.poll_at = now.saturating_add(query.poll_interval);
                 query.poll_interval = query.poll_interval.saturating_mul(2).min(MAX_POLL_INTERVAL);
             }

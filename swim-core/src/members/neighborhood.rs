@@ -46,18 +46,22 @@ impl<A: Address, S: Storage> MemberTable<A, S> {
             let record = self.record(row.get())?;
             *host = host_key(record.address, record.may_be_spoofed());
         }
-        let rank = |id, address, host| {
+        let local_host = host_key(self.local_record().address, false);
+        let rank_of = |id, address, host| {
             if is_pinned(id, address) {
                 return (0, 0);
             }
-            (hosts.iter().filter(|&&it| it == host).count(), self.distance_to(id, address))
+            // A whole fleet may share this node's IPv6 network or NAT.
+            let rows =
+                if host == local_host { 1 } else { hosts.iter().filter(|&&it| it == host).count() };
+            (rows, self.distance_to(id, address))
         };
 
-        let mut worst_rank = rank(newcomer.id, newcomer.address, newcomer_host);
+        let mut worst_rank = rank_of(newcomer.id, newcomer.address, newcomer_host);
         let mut worst = None;
         for (&host, row) in hosts.iter().zip(candidates) {
             let record = self.record(row.get())?;
-            let rank = rank(record.id, record.address, host);
+            let rank = rank_of(record.id, record.address, host);
             if rank > worst_rank && record.status() == Status::Alive {
                 worst_rank = rank;
                 worst = Some((row.get(), record.id));

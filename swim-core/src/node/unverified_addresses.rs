@@ -54,12 +54,12 @@ impl<A: Address, S: Storage> Node<A, S> {
         found: Option<u32>,
         context: &PacketContext<'_, A>,
     ) -> UpdateAdmission {
-        // A partial view adds a member only on that member's own word. It hears of few deaths, so
-        // partial views would otherwise pass dead members on to each other forever.
+        // A partial view adds a member only after hearing from it directly. It hears of few deaths,
+        // so partial views would otherwise pass dead members on to each other forever. A sleeping
+        // member cannot respond, but its record stops circulating when the sleep ends.
         let is_new_neighbor = found.is_none() && self.has_partial_view();
         let is_first_hand = update.id == context.packet.header.sender;
-        if is_new_neighbor && !update.asleep.is_zero() {
-            // A sleeping member cannot ack, and its record stops circulating when the sleep ends.
+        if is_new_neighbor && !update.asleep.is_zero() && !self.may_be_forged_off_path(context) {
             return UpdateAdmission::AcceptedUnverified;
         }
         if (is_first_hand || !is_new_neighbor) && !self.may_be_forged_off_path(context) {
@@ -86,7 +86,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         // Never change a live member's address without verification, because at a wrong address the
         // member would appear dead.
         if !is_live
-            && !is_new_neighbor
+            && (!is_new_neighbor || !update.asleep.is_zero())
             && self.try_admit_without_ping(update.id, info.address, context)
         {
             return UpdateAdmission::AcceptedUnverified;

@@ -24,7 +24,7 @@ pub const MAX_RELAYS: usize = 16;
 /// members is kept.
 pub const MAX_LOST_PEERS: usize = 16;
 
-/// Maximum number of seeds that a node contacts at the same time. [`join`](crate::Node::join) fails
+/// Maximum number of seeds that a node keeps. [`join`](crate::Node::join) fails
 /// when the limit is reached.
 pub const MAX_SEEDS: usize = 8;
 

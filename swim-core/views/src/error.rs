@@ -1,5 +1,7 @@
 //! The error types of the views layer. An operation that fails leaves the state unchanged.
 
+use swim_protocol::NodeId;
+
 use crate::membership_view::MAX_ROLE_LEN;
 use crate::views::{MAX_CANDIDACIES, MIN_DATAGRAM_LEN};
 
@@ -21,8 +23,12 @@ pub enum StartError {
     #[error("views need datagrams of {MIN_DATAGRAM_LEN} bytes; raise `max_datagram_len`")]
     DatagramTooShort,
     /// [`ViewsConfig::lease_duration`](crate::ViewsConfig::lease_duration) is out of range.
-    #[error("the lease duration must be between 500 ms and one hour")]
+    #[error("the lease duration must be between 500 ms and one minute")]
     InvalidLeaseDuration,
+    /// The saved votes belong to another member, or to a cluster with another label or key.
+    /// Starting would overwrite them.
+    #[error("the votes were saved with another ID, label or key; restore that setting")]
+    ForeignVotes,
 }
 
 /// The error returned when [`Views::bootstrap`](crate::Views::bootstrap) is rejected.
@@ -38,13 +44,20 @@ pub enum BootstrapError {
         /// The number of the existing view.
         number: u64,
     },
-    /// The cluster may already be bootstrapped: a seed is not a live member, or the peers have not
-    /// yet reported whether they have a membership view.
+    /// The cluster may already be bootstrapped: a seed is not a live member, or the member list is
+    /// not complete yet.
     #[error(
-        "cannot tell whether the cluster already has a view, because a seed or the other members \
-         have not responded yet; start all seeds, and try again"
+        "cannot tell whether the cluster already has a view, because a seed has not responded; \
+         start all seeds, and try again"
     )]
     PeersUnknown,
+    /// A member has not confirmed that it has no view. It has now been asked, so try again within a
+    /// second.
+    #[error("member {id} has not confirmed that it has no view; check that it runs, and try again")]
+    Unconfirmed {
+        /// The first such member.
+        id: NodeId,
+    },
     /// [`ViewsConfig::may_vote`](crate::ViewsConfig::may_vote) is `false`.
     #[error("this member may not vote; bootstrap on a member that may")]
     NotAVoter,

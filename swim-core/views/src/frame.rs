@@ -64,15 +64,34 @@ pub(crate) enum FrameBody {
     Chosen {
         parent: u64,
         change: ViewChange,
+        lease_age: LeaseAge,
     },
     Page(ViewPage),
     Paxos(PaxosMessage),
+    /// Tells another voter which members the sender has granted nothing for a whole lease. Bit
+    /// `n % 8` of byte `n / 8` stands for seat `n`.
+    Expired(Vec<u8>),
+    /// Asks which roles the receiver leads.
+    Probe,
+    /// Responds to a probe with the tickets of the candidacies that hold a leader's lease.
+    Leading(Vec<u32>),
+}
+
+/// A lower bound on the age of the leases that a change takes away, in milliseconds.
+#[derive(
+    Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
+)]
+pub(crate) struct LeaseAge(pub u16);
+
+impl LeaseAge {
+    pub(crate) const MAX: Self = Self(u16::MAX);
 }
 
 /// The change that a process requests for itself in the next view.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) enum MembershipIntent {
     /// The process requests no change.
+    #[default]
     Stay,
     /// The process wants to be in the membership view, as a candidate for exactly these roles.
     Request(CandidacyRequest),
@@ -112,7 +131,7 @@ pub(crate) enum PaxosMessage {
     Prepare(Ballot),
     Promise(Ballot, Option<(Ballot, ViewChange)>),
     Accept(Ballot, ViewChange),
-    Accepted(Ballot),
+    Accepted(Ballot, LeaseAge),
     /// Rejects a ballot because the sender has already promised this higher one.
     Reject(Ballot),
 }

@@ -1,6 +1,8 @@
 //! Leader election, leases with fencing tokens, and consistent membership views, as an optional
 //! layer of a SWIM node.
 //!
+//! **This layer is experimental in 0.1.** Its API, wire format and saved state may change.
+//!
 //! Call [`Views::campaign`] to become a candidate for a role, and [`Views::leadership`] to check
 //! whether the local node currently holds the role's [`Lease`]. See [Driving the
 //! layer](#driving-the-layer) for a complete example.
@@ -22,11 +24,12 @@
 //! a moment, so simultaneous failures become a single view change. Voters that leave or fail are
 //! replaced by the same mechanism.
 //!
-//! Each member regularly asks a majority of the voters whether its view is still the latest.
+//! Each member regularly asks the voters whether its view is still the latest.
 //! Confirmations from a majority give the member a lease, which is counted from when the request
 //! was sent. A voter stops granting leases once it has accepted a next view, so all leases on a
 //! view expire at most one lease duration after the next view was chosen. A member that gains a
-//! role or a key waits one lease duration before using it.
+//! role or a key waits until then before using it, or less if the voters know that the previous
+//! holder's lease is older. A member whose lease has expired is removed from the view.
 //!
 //! # Guarantees
 //!

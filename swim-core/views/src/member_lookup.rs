@@ -17,6 +17,9 @@ pub(crate) trait MemberLookup {
     /// Returns the live member that follows `id` in a cyclic order, skipping the local node.
     fn next_live_member_after(&self, id: NodeId) -> Option<NodeId>;
 
+    /// Returns a member's name, if it has one.
+    fn name_of(&self, id: NodeId) -> Option<&str>;
+
     fn is_live(&self, id: NodeId) -> bool {
         self.status(id).is_some_and(Status::is_live)
     }
@@ -30,6 +33,10 @@ impl<A: Address, S: Storage> MemberLookup for Node<A, S> {
 
     fn generation_of(&self, id: NodeId) -> Option<u16> {
         self.member(id).map(|member| member.generation)
+    }
+
+    fn name_of(&self, id: NodeId) -> Option<&str> {
+        self.member(id)?.name()
     }
 
     fn next_live_member_after(&self, id: NodeId) -> Option<NodeId> {

@@ -20,7 +20,7 @@ pub const MAX_ROLE_LEN: usize = 32;
 pub const ALL_MEMBERS: &str = "";
 
 /// Valid lease durations, in milliseconds.
-pub(crate) const LEASE_MILLIS: RangeInclusive<u32> = 500..=3_600_000;
+pub(crate) const LEASE_MILLIS: RangeInclusive<u32> = 500..=60_000;
 
 /// A numbered member list that the cluster has agreed on.
 ///
@@ -34,6 +34,8 @@ pub struct View {
     /// The view number, or zero if there is no view.
     pub(crate) number: u64,
     pub(crate) lease_millis: u32,
+    /// After a forced bootstrap, the duration of the former view's leases while they may be valid.
+    pub(crate) former_lease_millis: Option<u32>,
     pub(crate) voters: Vec<Voter>,
     /// One entry (seat) for each member and for each candidacy for a role, oldest first.
     pub(crate) seats: Vec<Seat>,
@@ -62,6 +64,8 @@ pub(crate) type DiskId = u32;
 pub(crate) struct Voter {
     pub id: NodeId,
     pub disk: DiskId,
+    /// Whether the voter has left gracefully, and is kept only because it may be restarting.
+    pub has_left: bool,
 }
 
 /// The difference between a view and the next one. A change always fits in one datagram.
@@ -75,6 +79,8 @@ pub(crate) struct ViewChange {
     pub updated: Vec<(u16, Option<DiskId>)>,
     pub added: Vec<Seat>,
     pub voters: Vec<Voter>,
+    /// Whether all leases from before the latest bootstrap have expired.
+    pub are_former_leases_over: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -111,8 +117,7 @@ impl View {
 
     /// Returns the roles that have candidates, in sorted order, excluding [`ALL_MEMBERS`].
     pub fn roles(&self) -> impl Iterator<Item = &str> {
-        let candidates = self.seats.iter().filter(|seat| !seat.is_member_seat());
-        candidates.map(|seat| seat.role.as_str()).collect::<BTreeSet<_>>().into_iter()
+        self.leader_seats().into_keys()
     }
 
     /// Returns the candidates for a role, in the order in which they would become leader.
@@ -137,7 +142,14 @@ impl View {
     }
 
     pub(crate) const fn empty(lease_millis: u32) -> Self {
-        Self { lineage: 0, number: 0, lease_millis, voters: Vec::new(), seats: Vec::new() }
+        Self {
+            lineage: 0,
+            number: 0,
+            lease_millis,
+            former_lease_millis: None,
+            voters: Vec::new(),
+            seats: Vec::new(),
+        }
     }
 
     pub(crate) fn leader_seat(&self, role: &str) -> Option<&Seat> {
@@ -158,6 +170,30 @@ impl View {
         self.voters().any(|voter| voter == id)
     }
 
+    /// Returns whether the voter is listed with the same ID and disk.
+    pub(crate) fn lists_voter(&self, voter: &Voter) -> bool {
+        self.voters.iter().any(|it| (it.id, it.disk) == (voter.id, voter.disk))
+    }
+
+    pub(crate) fn has_same_voters(&self, other: &Self) -> bool {
+        self.voters.len() == other.voters.len()
+            && self.voters.iter().all(|it| other.lists_voter(it))
+    }
+
+    /// Returns the longest duration of any lease that may still be valid.
+    pub(crate) fn longest_lease_millis(&self) -> u32 {
+        self.lease_millis.max(self.former_lease_millis.unwrap_or(0))
+    }
+
+    /// Returns the leader of each role, excluding [`ALL_MEMBERS`].
+    pub(crate) fn leader_seats(&self) -> BTreeMap<&str, &Seat> {
+        let mut leaders = BTreeMap::new();
+        for seat in self.seats.iter().filter(|seat| !seat.is_member_seat()) {
+            leaders.entry(seat.role.as_str()).or_insert(seat);
+        }
+        leaders
+    }
+
     /// Checks the invariants that the layer relies on, for a view read from the network or from
     /// disk.
     pub(crate) fn is_valid(&self) -> bool {
@@ -165,6 +201,7 @@ impl View {
         self.lineage != 0
             && self.number != 0
             && LEASE_MILLIS.contains(&self.lease_millis)
+            && self.former_lease_millis.is_none_or(|it| LEASE_MILLIS.contains(&it))
             && (1..=MAX_VOTERS).contains(&voters.len())
             && voters.len() == self.voters.len()
             && self.seats.len() <= MAX_SEATS
@@ -196,7 +233,10 @@ impl View {
         seats.retain(|_| removals.next().flatten().is_none());
         seats.extend_from_slice(&change.added);
         let number = self.number.checked_add(1)?;
-        Some(Self { number, seats, voters: change.voters.clone(), ..*self }).filter(Self::is_valid)
+        let former_lease_millis =
+            self.former_lease_millis.filter(|_| !change.are_former_leases_over);
+        let voters = change.voters.clone();
+        Some(Self { number, former_lease_millis, seats, voters, ..*self }).filter(Self::is_valid)
     }
 }
 
@@ -206,7 +246,7 @@ impl Seat {
     }
 
     pub(crate) fn as_voter(&self) -> Option<Voter> {
-        self.disk.map(|disk| Voter { id: self.id, disk })
+        self.disk.map(|disk| Voter { id: self.id, disk, has_left: false })
     }
 
     /// Returns an upper bound on the seat's encoded length: 10 bytes for the member ID, 5 for the

@@ -1,5 +1,7 @@
 //! The persistent state of a voter, and the tracking of its writes to disk.
 
+use alloc::collections::BTreeMap;
+use alloc::string::String;
 use alloc::vec::Vec;
 use core::time::Duration;
 
@@ -10,7 +12,7 @@ use crate::frame::AcceptorState;
 use crate::membership_view::{View, Voter};
 
 /// The magic bytes at the start of the saved state, including the format version.
-const MAGIC: &[u8] = b"swim-views 1\n";
+const MAGIC: &[u8] = b"swim-views 2\n";
 /// A disk counts as hung if a save takes longer than this.
 const SAVE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The delay before a failed save is retried.
@@ -44,9 +46,6 @@ pub enum RestoreOutcome {
     Missing,
     /// The state has a wrong checksum or an unknown format.
     Corrupt,
-    /// The state was saved by another member or in another cluster. A different cluster is
-    /// recognized by a different label, or by a key that the local node does not have.
-    Foreign,
 }
 
 /// The state that a voter must keep across restarts.
@@ -58,6 +57,7 @@ pub(crate) struct SavedVoterState {
     pub voter: Voter,
     pub view: View,
     pub vote: AcceptorState,
+    pub names: BTreeMap<NodeId, String>,
 }
 
 /// The identity that saved state must match to be restored. A cluster is identified by its label
@@ -82,6 +82,7 @@ pub(crate) struct SaveTracker {
     /// The state version that must be saved for the member's current voter identity (disk ID) to be
     /// durable.
     id_version: u64,
+    last_save_time: Duration,
 }
 
 impl SavedVoterState {
@@ -91,10 +92,7 @@ impl SavedVoterState {
         Some(bytes)
     }
 
-    pub(crate) fn decode(
-        bytes: Option<&[u8]>,
-        owner: &SavedStateIdentity,
-    ) -> Result<Self, RestoreOutcome> {
+    pub(crate) fn decode(bytes: Option<&[u8]>) -> Result<Self, RestoreOutcome> {
         let bytes = bytes.ok_or(RestoreOutcome::Missing)?;
         let (content, checksum) = bytes.split_last_chunk().ok_or(RestoreOutcome::Corrupt)?;
         if crc32fast::hash(content) != u32::from_le_bytes(*checksum) {
@@ -105,13 +103,13 @@ impl SavedVoterState {
         if saved.view.number != 0 && !saved.view.is_valid() {
             return Err(RestoreOutcome::Corrupt);
         }
-        if saved.voter.id != owner.id
-            || saved.label != owner.label
-            || !owner.keys.contains(&saved.key)
-        {
-            return Err(RestoreOutcome::Foreign);
-        }
         Ok(saved)
+    }
+
+    /// Returns whether `owner` may use this state. Without a view, it belongs to no cluster yet.
+    pub(crate) fn belongs_to(&self, owner: &SavedStateIdentity) -> bool {
+        let is_same_cluster = self.label == owner.label && owner.keys.contains(&self.key);
+        self.voter.id == owner.id && (is_same_cluster || self.view.number == 0)
     }
 }
 
@@ -127,6 +125,10 @@ impl SaveTracker {
 
     pub(crate) fn version(&self) -> u64 {
         self.version
+    }
+
+    pub(crate) fn last_save_time(&self) -> Duration {
+        self.last_save_time
     }
 
     pub(crate) fn has_saved(&self, version: u64) -> bool {
@@ -162,7 +164,8 @@ impl SaveTracker {
     }
 
     pub(crate) fn finish_save(&mut self, is_durable: bool, now: Instant) {
-        let Some((version, _)) = self.running.take() else { return };
+        let Some((version, since)) = self.running.take() else { return };
+        self.last_save_time = now.saturating_duration_since(since).min(SAVE_TIMEOUT);
         self.failed_at = (!is_durable).then_some(now);
         if is_durable {
             self.saved_version = version;

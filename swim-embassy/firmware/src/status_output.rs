@@ -91,8 +91,8 @@ pub fn print_counters(swim: Swim) {
     let (started, acked, failed) = (stats.probes, stats.probes_acked, stats.probes_failed);
     console_println!("probes started={started} acked={acked} failed={failed}");
     let socket = swim.socket_stats();
-    let (timed_out, unresolved) = (socket.flushes_timed_out, socket.sends_unresolved);
-    console_println!("socket flushes_timed_out={timed_out} sends_unresolved={unresolved}");
+    let (timed_out, unresolved) = (socket.sends_timed_out, socket.sends_unresolved);
+    console_println!("socket sends_timed_out={timed_out} sends_unresolved={unresolved}");
     let depth = stack_usage::usage();
     console_println!(
         "stack starting={} running={} size={}",

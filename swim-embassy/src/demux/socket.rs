@@ -44,6 +44,7 @@ const ARP_TIMEOUT_BURST: Duration = Duration::from_secs(1);
 
 /// The memory of a [`Socket`]: an ARP cache of 28 bytes for each of `NEIGHBORS` hosts, and three
 /// buffers of `DATAGRAM` bytes. Use the capacities of the node's [`Resources`](crate::Resources).
+/// Datagrams that are longer than `DATAGRAM` are dropped.
 pub struct Buffers<const NEIGHBORS: usize = 32, const DATAGRAM: usize = 1400> {
     state: MaybeUninit<RefCell<SocketState>>,
     memory: RefCell<SizedMemory<NEIGHBORS, DATAGRAM>>,
@@ -122,8 +123,8 @@ impl Socket<'_> {
         let mut memory = self.shared.memory.borrow_mut();
         let copied = copy_prefix(memory.receive_buffer(), buffer, len);
         memory.receive_buffer().copy_within(len..end, 0);
+        copied.ok_or(TransportError::Truncated)?;
         Poll::Ready(match network {
-            _ if copied.is_none() => Err(TransportError::Truncated),
             Some(network) if network.address() == to => Ok((len, Remote::Unicast(from))),
             Some(network) if network.broadcast() == Some(to) || to.is_broadcast() => {
                 Ok((len, Remote::Broadcast))
@@ -134,8 +135,8 @@ impl Socket<'_> {
 
     /// Hands a datagram to the network stack's task, and returns how long to wait for it.
     fn start_send(&self, to: Remote<Endpoint>, payload: &[u8]) -> Result<Duration, TransportError> {
-        let (mut state, mut memory) =
-            (self.shared.state.borrow_mut(), self.shared.memory.borrow_mut());
+        let mut state = self.shared.state.borrow_mut();
+        let mut memory = self.shared.memory.borrow_mut();
         let now = clock::now();
         let outgoing = state.route(to, payload.len(), now).ok_or(TransportError::Unroutable)?;
         copy_prefix(payload, memory.send_buffer(), payload.len())
@@ -257,7 +258,8 @@ impl<'d> SharedSocket<'d> {
     /// Inspects a received frame. Returns `true` if the frame is for the node and must not be
     /// passed to the network stack.
     pub(super) fn intercept_frame(self, frame: &[u8], interface: &LinkProperties) -> bool {
-        let (mut state, mut memory) = (self.state.borrow_mut(), self.memory.borrow_mut());
+        let mut state = self.state.borrow_mut();
+        let mut memory = self.memory.borrow_mut();
         let Some(Binding { port, broadcast }) = state.binding else { return false };
         let Some(frame) = interface.parse_frame(frame, port, broadcast.port()) else {
             return false;
@@ -279,7 +281,11 @@ impl<'d> SharedSocket<'d> {
                     && let Some(hop) = state.network.and_then(|it| it.next_hop(datagram.from, true))
                 {
                     memory.arp_cache().record_datagram_sender(hop, mac, now);
-                    state.last_sender = Some(Sender { ip: datagram.from.ip(), mac, at: now });
+                    // A datagram may be forged, so it does not override what ARP has found about
+                    // its sender. It may come through another router, though.
+                    if hop != datagram.from.ip() || memory.arp_cache().lookup_mac(hop).is_none() {
+                        state.last_sender = Some(Sender { ip: datagram.from.ip(), mac, at: now });
+                    }
                 }
                 if datagram.payload.len() > memory.send_buffer().len() {
                     debug!("dropped a datagram of {} bytes", datagram.payload.len());
@@ -300,7 +306,8 @@ impl<'d> SharedSocket<'d> {
         interface: &LinkProperties,
         cx: &mut Context<'_>,
     ) {
-        let (mut state, mut memory) = (self.state.borrow_mut(), self.memory.borrow_mut());
+        let mut state = self.state.borrow_mut();
+        let mut memory = self.memory.borrow_mut();
         state.stack_waker.register(cx.waker());
         let SendState::Pending(OutgoingDatagram { from, to, hop, len }) = state.send else {
             return;

@@ -187,7 +187,7 @@ fn check_exit_codes(mut cluster: Cluster) {
         let last =
             |what: &str| log.iter().rfind(|line| line.starts_with(what)).expect("a last one");
         println!("{name}: {}; {}", last("stack "), last("socket "));
-        given_up += value(last("socket "), "flushes_timed_out").parse::<u32>().expect("a number");
+        given_up += value(last("socket "), "sends_timed_out").parse::<u32>().expect("a number");
         cluster.wait_until_all_report(id, "left");
     }
     cluster.wait_until_agreed();

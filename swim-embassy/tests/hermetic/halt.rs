@@ -73,7 +73,7 @@ fn a_datagram_is_not_dropped_while_its_arp_reply_is_pending() {
         assert!(world.hub.datagrams.is_empty(), "seed {seed}: it need not ask");
         world.halt(&boards[0], Duration::from_millis(100));
         world.run_for(Duration::from_millis(110));
-        assert_eq!(boards[0].swim.socket_stats().flushes_timed_out, 0, "seed {seed}");
+        assert_eq!(boards[0].swim.socket_stats().sends_timed_out, 0, "seed {seed}");
         assert!(!world.hub.datagrams.is_empty(), "seed {seed}");
     }
 }

@@ -43,7 +43,7 @@ fn leave_with_each(seeds: Range<u64>) {
             written = boards[LEAVER].swim.stats().packets_sent;
         }
         let counters = boards[LEAVER].swim.socket_stats();
-        let given_up = counters.flushes_timed_out + counters.sends_unresolved;
+        let given_up = counters.sends_timed_out + counters.sends_unresolved;
         let sent = world.hub.datagrams.iter().filter(|sent| sent.from == 3).count();
         assert!(sent as u32 + given_up >= written, "seed {seed}: {sent}, {given_up}, {written}");
     }

@@ -95,13 +95,13 @@ fn an_ordinary_socket_suffers_from_the_neighbor_cache() {
     world.run_for(secs(120));
     let sum = |count: fn(&Member<_>) -> u32| members.iter().map(count).sum::<u32>();
     let (sent, dropped) =
-        (sum(|it| it.stats().packets_sent), sum(|it| it.socket_stats().flushes_timed_out));
+        (sum(|it| it.stats().packets_sent), sum(|it| it.socket_stats().sends_timed_out));
     let fewest = members.iter().map(|it| it.live_count()).min();
     println!(
         "24 boards: {dropped} of {sent} dropped, {} deaths, shortest list {fewest:?}",
         sum(|it| it.stats().died)
     );
-    assert!(dropped > sent / 10);
+    assert!(dropped > sent / 2 && sum(|it| it.stats().died) > 200);
 
     let mut world = World::new(1);
     world.board(1, Options::default());

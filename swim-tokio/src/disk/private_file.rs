@@ -65,7 +65,7 @@ fn invalid_data_error(reason: String) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, reason)
 }
 
-/// Creates a directory and any missing parents. Other users cannot read or write the new
+/// Durably creates a directory and any missing parents. Other users cannot read or write the new
 /// directories.
 ///
 /// # Errors
@@ -76,7 +76,11 @@ pub fn create_directory(path: &Path) -> io::Result<()> {
     builder.recursive(true);
     #[cfg(unix)]
     std::os::unix::fs::DirBuilderExt::mode(&mut builder, 0o700);
-    builder.create(path)
+    let is_missing = |path: &&Path| !path.as_os_str().is_empty() && !path.exists();
+    let missing: Vec<_> = path.ancestors().take_while(is_missing).collect();
+    builder.create(path)?;
+    // A power failure would otherwise take the directory with all its synced files.
+    missing.into_iter().try_for_each(sync_parent_directory)
 }
 
 /// Atomically replaces or creates a file. After a crash or power failure, the file has either the

@@ -45,6 +45,10 @@ impl VoterFile {
         }
     }
 
+    pub(crate) fn path(&self) -> &Path {
+        &self.path
+    }
+
     /// Replaces the contents atomically and durably. Blocks the thread.
     pub(crate) fn save(&self, content: &[u8]) -> io::Result<()> {
         private_file::replace(&self.path, content)

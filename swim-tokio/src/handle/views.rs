@@ -1,5 +1,6 @@
 //! The [`Views`] handle, which gives access to consistent membership views.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -37,14 +38,14 @@ pub struct ViewWatch {
     seen: Option<u64>,
 }
 
-/// Whether a voter is responding. Returned by [`Views::probe_voters`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// The responses of the voters and leaders. Returned by [`Views::probe`].
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
-pub struct VoterStatus {
-    /// The voter's ID.
-    pub id: NodeId,
-    /// Whether the voter has confirmed the local member's current membership view.
-    pub is_responding: bool,
+pub struct ProbeReport {
+    /// For each voter, whether it has confirmed this member's view.
+    pub voters: BTreeMap<NodeId, bool>,
+    /// For each role, whether its leader holds the lease, or `None` if the leader did not respond.
+    pub leases: BTreeMap<String, Option<bool>>,
 }
 
 /// The error returned when the member was started without enabling views.
@@ -131,12 +132,14 @@ impl Views {
     /// Returns a [`BootstrapFailure`] if the view cannot be created or saved. If the peers or the
     /// disk are not ready, this method retries for five seconds before it fails.
     pub async fn bootstrap(&self, purpose: BootstrapMode) -> Result<u64, BootstrapFailure> {
-        use swim_views::BootstrapError::{DiskUnavailable, PeersUnknown};
+        use swim_views::BootstrapError::{DiskUnavailable, PeersUnknown, Unconfirmed};
 
         let deadline = time::Instant::now() + BOOTSTRAP_TIMEOUT;
         let number = loop {
             match self.swim.call_runner(|reply| Command::BootstrapViews(purpose, reply)).await? {
-                Err(PeersUnknown | DiskUnavailable) if time::Instant::now() < deadline => {
+                Err(PeersUnknown | Unconfirmed { .. } | DiskUnavailable)
+                    if time::Instant::now() < deadline =>
+                {
                     time::sleep(RETRY_INTERVAL).await;
                 }
                 result => break result?,
@@ -147,23 +150,37 @@ impl Views {
         Ok(number)
     }
 
-    /// Asks all voters of the current view to confirm it, and returns the status of each voter.
-    /// Returns once all voters have responded, or after one second. The list is empty if there is
-    /// no view.
-    pub async fn probe_voters(&self) -> Vec<VoterStatus> {
+    /// Asks all voters to confirm the current view, and all leaders whether they hold their lease.
+    /// Returns once all have responded, or after one second. Without a view, the report is empty.
+    pub async fn probe(&self) -> ProbeReport {
         // Subtract 1 ms, because the views layer rounds request times down to milliseconds.
         let since = self.now().saturating_sub(Duration::from_millis(1));
         let all_respond = |layer: &swim_views::Views| {
-            voter_statuses(layer, since).iter().all(|voter| voter.is_responding).then_some(())
+            let ProbeReport { voters, leases } = probe_report(layer, since);
+            (voters.values().all(|&it| it) && leases.values().all(Option::is_some)).then_some(())
         };
         for _ in 0..MAX_VOTER_PROBES {
-            self.shared.modify(|state, now| state.layer.probe_voters(now));
+            self.shared.modify(|state, now| state.layer.probe(now));
             let responded = self.shared.wait_for(|state, _| all_respond(&state.layer));
             if time::timeout(RETRY_INTERVAL, responded).await.is_ok() {
                 break;
             }
         }
-        voter_statuses(&self.shared.lock().layer, since)
+        probe_report(&self.shared.lock().layer, since)
+    }
+
+    /// Returns the name of a member or voter for display, even if it has long been down. Falls back
+    /// to the ID.
+    pub fn display_name(&self, id: NodeId) -> String {
+        match self.swim.member(id).filter(|member| !member.metadata.is_empty()) {
+            Some(member) => member.display_name().to_string(),
+            None => self
+                .shared
+                .lock()
+                .layer
+                .name_of(id)
+                .map_or(id.to_string(), |name| name.escape_debug().to_string()),
+        }
     }
 
     /// Returns `true` if this member is a voter in its current view.
@@ -214,9 +231,13 @@ impl ViewWatch {
     }
 }
 
-fn voter_statuses(layer: &swim_views::Views, since: Instant) -> Vec<VoterStatus> {
-    let voters = layer.view().into_iter().flat_map(View::voters);
-    voters
-        .map(|id| VoterStatus { id, is_responding: layer.last_grant(id) >= Some(since) })
-        .collect()
+fn probe_report(layer: &swim_views::Views, since: Instant) -> ProbeReport {
+    let Some(view) = layer.view() else { return ProbeReport::default() };
+    ProbeReport {
+        voters: view.voters().map(|id| (id, layer.last_grant(id) >= Some(since))).collect(),
+        leases: view
+            .roles()
+            .map(|it| (it.to_owned(), layer.leader_holds_lease(it, since)))
+            .collect(),
+    }
 }

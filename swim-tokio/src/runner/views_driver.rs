@@ -7,7 +7,7 @@ use std::{future, io};
 
 use swim_protocol::storage::Storage;
 use swim_protocol::{AcceptedPacket, Address, Instant, Layer, Node, WritePacket};
-use swim_views::{BootstrapError, BootstrapMode, DiskStatus, Views};
+use swim_views::{BootstrapError, BootstrapMode, DiskStatus, StartError, Views};
 use tokio::sync::oneshot::{self, error::TryRecvError};
 use tokio::time;
 
@@ -63,7 +63,12 @@ impl ViewsDriver {
         };
         let seed = random.generate_secret().map_err(BindError::NoRandomness)? as u64;
         let now = clock.now();
-        let layer = Views::new(node, settings, saved.as_deref(), seed, now)?;
+        let layer = match (Views::new(node, settings, saved.as_deref(), seed, now), &file) {
+            (Err(StartError::ForeignVotes), Some(file)) => {
+                return Err(BindError::ForeignVotes { path: file.path().to_owned() });
+            }
+            (layer, _) => layer?,
+        };
         #[cfg(feature = "tracing")]
         if saved.is_some() && layer.restore_outcome() != swim_views::RestoreOutcome::Intact {
             let restored = layer.restore_outcome();

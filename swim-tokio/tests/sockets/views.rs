@@ -7,12 +7,12 @@ use std::time::Duration;
 use swim_tokio::testing::TestNetwork;
 use swim_tokio::views::{
     BootstrapError, BootstrapFailure, BootstrapMode, Candidate, DiskStatus, Lease, RestoreOutcome,
-    StartError, ViewsDisabled, Voting,
+    StartError, ViewsConfig, ViewsDisabled, Voting,
 };
 use swim_tokio::{BindError, Builder, Closed, Key, KeyRing, NodeId, Swim};
 use tokio::time::{Instant, sleep, timeout};
 
-const LEASE_DURATION: Duration = Duration::from_secs(4);
+const LEASE_DURATION: Duration = Duration::from_secs(8);
 /// Long enough for a view change, but shorter than what a healthy lease has left.
 const HANDOVER_TIME: Duration = Duration::from_secs(2);
 
@@ -112,8 +112,9 @@ async fn a_partitioned_leader_loses_its_lease_for_good_before_the_next_one_begin
     };
     assert!(new.token() > old.token());
     assert!(!a.views().unwrap().has_quorum());
-    let voters = a.views().unwrap().probe_voters().await;
-    let responding: Vec<_> = voters.iter().filter(|it| it.is_responding).map(|it| it.id).collect();
+    let voters = a.views().unwrap().probe().await.voters;
+    let responding: Vec<_> =
+        voters.iter().filter_map(|(&id, responds)| responds.then_some(id)).collect();
     assert_eq!((voters.len(), responding), (3, vec![a.id()]));
 
     cluster.network.heal();
@@ -274,4 +275,50 @@ async fn no_view_is_chosen_while_the_only_voter_cannot_save() {
     fs::remove_dir(&obstacle).unwrap();
     assert!(soon(candidate.lead()).await.unwrap().token() > number);
     assert_eq!((views.disk_status(), views.disk_error()), (DiskStatus::Healthy, None));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_wrong_key_keeps_the_votes_and_a_start_with_both_keys_replaces_it() {
+    let cluster = Cluster::new("wrong-key");
+    let members = cluster.three_voters().await;
+    for member in &members {
+        member.shutdown().await;
+    }
+    let new = KeyRing::new(Key::new([8; 32]));
+    let error = cluster.voter("a").keys(new.clone()).start().await.unwrap_err();
+    assert!(
+        matches!(&error, BindError::ForeignVotes { path } if *path == cluster.file("a", "views")),
+        "{error}"
+    );
+
+    let mut both = new.clone();
+    both.add(Key::new([7; 32])).unwrap();
+    for keys in [both, new] {
+        let swim = cluster.voter("a").keys(keys).start().await.unwrap();
+        sleep(HANDOVER_TIME).await;
+        assert!(swim.views().unwrap().is_voter());
+        assert_eq!(swim.views().unwrap().display_name(members[1].id()), "b");
+        swim.shutdown().await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_forced_bootstrap_shortens_the_lease_after_waiting_for_the_old_one() {
+    let cluster = Cluster::new("shorter-lease");
+    let [a, b, c] = cluster.three_voters().await;
+    let _candidates = leader_and_successor(&a, &b).await;
+    c.shutdown().await;
+    let lease_duration = Duration::from_secs(1);
+    let config = ViewsConfig { lease_duration, ..ViewsConfig::default() };
+    let c = cluster.voter("c").options(|it| it.views = Some(config)).start().await.unwrap();
+    sleep(LEASE_DURATION).await;
+    c.views().unwrap().bootstrap(BootstrapMode::Force).await.unwrap();
+
+    let views = b.views().unwrap();
+    for is_first in [true, false] {
+        let began = Instant::now();
+        drop(soon(views.campaign("other").unwrap().lead()).await.unwrap());
+        assert_eq!(began.elapsed() > LEASE_DURATION, is_first);
+    }
+    assert_eq!(views.current().unwrap().lease_duration(), lease_duration);
 }

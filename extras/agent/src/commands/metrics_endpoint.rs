@@ -223,7 +223,7 @@ fn add_service_metrics(metrics: &mut String, catalog: &Catalog) {
 
 fn add_view_metrics(metrics: &mut String, agent: &Agent) {
     let Ok(views) = agent.swim.views() else { return };
-    let report = views::build_view_report(agent, &views, &[]);
+    let report = views::build_view_report(&views, &Default::default());
     let gauges = [
         (
             "number",

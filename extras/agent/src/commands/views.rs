@@ -1,13 +1,15 @@
 //! `swim views`: shows the current consistent view, or bootstraps the first one.
 
+use std::time::Duration;
+
 use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;
 use serde::{Deserialize, Serialize};
-use swim_tokio::NodeId;
 use swim_tokio::views::{
-    BootstrapError, BootstrapFailure, BootstrapMode, DiskStatus, View, Views, VoterStatus,
+    BootstrapError, BootstrapFailure, BootstrapMode, DiskStatus, ProbeReport, View, Views,
 };
+use swim_tokio::{JoinFailure, SeedStatus};
 
 use super::AgentTarget;
 use crate::cli_error::CliError;
@@ -52,6 +54,8 @@ pub struct ViewReport {
     /// The number of the current view, or `None` if the agent has not found a view yet.
     pub number: Option<u64>,
     pub quorum: bool,
+    /// The lease duration in force.
+    lease_duration_ms: Option<u64>,
     /// The names of the view's members, oldest first.
     pub members: Vec<String>,
     pub voters: Vec<VoterReport>,
@@ -73,6 +77,8 @@ pub struct VoterReport {
 pub struct RoleLeaderReport {
     pub name: String,
     pub leader: String,
+    /// Whether the leader holds its lease, or `None` if it did not respond or was not asked.
+    holds_lease: Option<bool>,
     /// The candidates for the role, in the order in which they would lead.
     candidates: Vec<String>,
 }
@@ -112,13 +118,13 @@ pub async fn run(Args { action, force }: Args, target: &AgentTarget) -> Result<(
 /// Handles `GET /v1/views`. Responds with `null` if views are disabled, because that is not an
 /// error for the web UI.
 pub async fn handle_views(State(agent): State<Agent>) -> Json<Option<ViewReport>> {
-    Json(agent.swim.views().ok().map(|views| build_view_report(&agent, &views, &[])))
+    Json(agent.swim.views().ok().map(|views| build_view_report(&views, &ProbeReport::default())))
 }
 
 pub async fn handle_probe_voters(State(agent): State<Agent>) -> Result<Json<ViewReport>, ApiError> {
     let views = require_views_enabled(&agent)?;
-    let probed = views.probe_voters().await;
-    Ok(Json(build_view_report(&agent, &views, &probed)))
+    let probed = views.probe().await;
+    Ok(Json(build_view_report(&views, &probed)))
 }
 
 pub async fn handle_bootstrap(
@@ -126,13 +132,28 @@ pub async fn handle_bootstrap(
     JsonBody(BootstrapRequest { force }): JsonBody<BootstrapRequest>,
 ) -> Result<Json<BootstrapResponse>, ApiError> {
     let purpose = if force { BootstrapMode::Force } else { BootstrapMode::First };
-    match require_views_enabled(&agent)?.bootstrap(purpose).await {
+    let views = require_views_enabled(&agent)?;
+    match views.bootstrap(purpose).await {
         Ok(number) => Ok(Json(BootstrapResponse { number })),
         Err(BootstrapFailure::Rejected(BootstrapError::ViewExists { number })) => {
             Err(ApiError::conflict(format!(
                 "view {number} already exists; use --force only if a majority of its voters is \
                  permanently lost"
             )))
+        }
+        Err(BootstrapFailure::Rejected(BootstrapError::Unconfirmed { id })) => {
+            Err(ApiError::conflict(format!(
+                "{} has not confirmed that it has no view; check that it runs, and try again",
+                views.display_name(id)
+            )))
+        }
+        Err(BootstrapFailure::Rejected(error @ BootstrapError::PeersUnknown)) => {
+            let is_missing = |it: &SeedStatus| {
+                it.admitted_by.is_none() && it.last_error != Some(JoinFailure::LocalAddress)
+            };
+            let seeds = agent.swim.seeds().into_iter().filter(is_missing);
+            let missing: Vec<_> = seeds.map(|it| format!("; waiting for {}", it.seed)).collect();
+            Err(ApiError::conflict(format!("{error}{}", missing.concat())))
         }
         Err(BootstrapFailure::Rejected(error)) => Err(ApiError::conflict(error)),
         Err(error) => Err(ApiError::new(StatusCode::SERVICE_UNAVAILABLE, error)),
@@ -144,21 +165,16 @@ pub fn require_views_enabled(agent: &Agent) -> Result<Views, ApiError> {
     agent.swim.views().map_err(disabled)
 }
 
-pub fn build_view_report(agent: &Agent, views: &Views, probed: &[VoterStatus]) -> ViewReport {
-    let name = |id: NodeId| match agent.swim.member(id) {
-        Some(member) => member.display_name().to_string(),
-        None => id.to_string(),
-    };
-    let voter = |id| {
-        let status = probed.iter().find(|voter| voter.id == id);
-        VoterReport { name: name(id), responding: status.map(|voter| voter.is_responding) }
-    };
+pub fn build_view_report(views: &Views, probed: &ProbeReport) -> ViewReport {
+    let name = |id| views.display_name(id);
+    let voter = |id| VoterReport { name: name(id), responding: probed.voters.get(&id).copied() };
     let current = views.current();
     let view = current.as_deref();
     let role = |role: &str| {
         let leader = name(view?.leader(role)?);
         let candidates = view?.candidates(role).map(name).collect();
-        Some(RoleLeaderReport { name: role.to_owned(), leader, candidates })
+        let holds_lease = probed.leases.get(role).copied().flatten();
+        Some(RoleLeaderReport { name: role.to_owned(), leader, holds_lease, candidates })
     };
     let disk = match views.disk_status() {
         DiskStatus::Healthy => "healthy",
@@ -169,6 +185,7 @@ pub fn build_view_report(agent: &Agent, views: &Views, probed: &[VoterStatus]) -
     ViewReport {
         number: view.map(View::number),
         quorum: views.has_quorum(),
+        lease_duration_ms: view.map(|view| view.lease_duration().as_millis() as u64),
         members: view.into_iter().flat_map(View::members).map(name).collect(),
         voters: view.into_iter().flat_map(View::voters).map(voter).collect(),
         roles: view.into_iter().flat_map(View::roles).filter_map(role).collect(),
@@ -188,12 +205,20 @@ fn format_report(report: &ViewReport) -> String {
         rows.push(("members", report.members.join(", ")));
         rows.push(("voters", report.voters.iter().map(voter).collect::<Vec<_>>().join(", ")));
     }
+    if let Some(millis) = report.lease_duration_ms {
+        rows.push(("lease", humantime::format_duration(Duration::from_millis(millis)).to_string()));
+    }
     if let [only] = &report.voters[..] {
         rows.push(("warning", format!("{} is the only voter; it must not fail", only.name)));
     }
-    for RoleLeaderReport { name, leader, candidates } in &report.roles {
+    for RoleLeaderReport { name, leader, holds_lease, candidates } in &report.roles {
+        let lease = match holds_lease {
+            Some(true) => "holds the lease",
+            Some(false) => "has no lease",
+            None => "not responding",
+        };
         let candidates = candidates.join(", ");
-        rows.push(("role", format!("{name}: leader {leader}, candidates {candidates}")));
+        rows.push(("role", format!("{name}: leader {leader} ({lease}), candidates {candidates}")));
     }
     rows.push(("disk", report.disk_error.as_ref().unwrap_or(&report.disk).clone()));
     let lines: Vec<_> = rows.iter().map(|(label, value)| format!("{label:<9}{value}")).collect();

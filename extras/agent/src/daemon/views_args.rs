@@ -1,10 +1,11 @@
 //! Command-line options for consistent views, and logging of their status.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::Duration;
 
-use swim_tokio::views::{DiskStatus, RestoreOutcome, Views, ViewsConfig};
-use tokio::time::sleep;
+use swim_tokio::views::{DiskStatus, RestoreOutcome, View, Views, ViewsConfig};
+use tokio::time::timeout;
 
 use super::EncryptionArgs;
 use crate::cli_error::CliError;
@@ -15,15 +16,15 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Options for consistent views.
 #[derive(clap::Args)]
 pub struct ViewsArgs {
-    /// Take part in consistent views, which `swim lead` needs. Requires --key-file. A voter (the
-    /// default) may be chosen as one of up to five voters, and requires --data-dir. A non-voter can
-    /// become leader, but never votes.
+    /// Take part in consistent views (experimental), which `swim lead` needs. Requires --key-file.
+    /// A voter (the default) may be chosen as one of up to five voters, and requires --data-dir. A
+    /// non-voter can become leader, but never votes.
     #[arg(long, value_enum, value_name = "MODE", num_args = 0..=1,
         default_missing_value = "voter")]
     views: Option<VotingMode>,
 
-    /// Lease duration, from 500ms to 1h. A longer lease survives longer outages, but delays
-    /// failover. The bootstrapping agent's value applies to the whole cluster. [default: 4s]
+    /// Lease duration, from 500ms to 1m. A longer lease survives longer outages, but delays
+    /// failover. The bootstrapping agent's value applies to the whole cluster. [default: 8s]
     #[arg(long, value_name = "TIME", requires = "views", value_parser = humantime::parse_duration)]
     lease_duration: Option<Duration>,
 }
@@ -65,20 +66,19 @@ impl ViewsArgs {
     }
 }
 
-/// Logs whether the saved votes were restored, and then logs every change of the disk status or
-/// quorum.
-pub async fn log_view_status(views: Views) {
-    const NEW_VOTER: &str = "this agent starts as a new voter";
+/// Logs whether the saved votes were restored, and then logs every change of the disk status, the
+/// quorum, the voters and the leaders. These are rare and important, so they are logged at the
+/// default level.
+pub async fn log_view_status(views: Views, config: ViewsConfig) {
     match views.restore_outcome() {
         RestoreOutcome::Intact => tracing::info!("the saved votes are intact"),
         RestoreOutcome::Missing => tracing::info!("there are no saved votes"),
-        RestoreOutcome::Foreign => {
-            tracing::warn!("the saved votes are from another cluster; {NEW_VOTER}")
-        }
-        _ => tracing::warn!("the saved votes are damaged; {NEW_VOTER}"),
+        _ => tracing::warn!("the saved votes are damaged; this agent starts as a new voter"),
     }
     let mut last_problem = None;
     let mut had_quorum = false;
+    let mut watch = views.watch();
+    let mut last_view = None;
     loop {
         let problem = disk_error(&views);
         if problem != last_problem {
@@ -91,11 +91,42 @@ pub async fn log_view_status(views: Views) {
         let has_quorum = views.has_quorum();
         match (had_quorum, has_quorum) {
             (true, false) => tracing::warn!("lost the quorum; `swim views` shows the voters"),
-            (false, true) => tracing::info!("this agent has a quorum"),
+            (false, true) => tracing::warn!("this agent has a quorum"),
             _ => {}
         }
         had_quorum = has_quorum;
-        sleep(CHECK_INTERVAL).await;
+        if let Ok(changed) = timeout(CHECK_INTERVAL, watch.changed()).await {
+            let Ok(view) = changed else { return };
+            log_view_change(&views, last_view.as_deref(), &view, config.lease_duration);
+            last_view = Some(view);
+        }
+    }
+}
+
+fn log_view_change(views: &Views, old: Option<&View>, new: &View, configured_lease: Duration) {
+    let lease = new.lease_duration();
+    if lease.as_millis() != configured_lease.as_millis()
+        && old.map(View::lease_duration) != Some(lease)
+    {
+        tracing::warn!(
+            "the cluster's lease duration is {lease:?}; this agent's --lease-duration of \
+             {configured_lease:?} applies only if it bootstraps a view"
+        );
+    }
+    let voters: BTreeSet<_> = new.voters().collect();
+    if old.is_none_or(|old| voters != old.voters().collect()) {
+        let names: Vec<_> = new.voters().map(|id| views.display_name(id)).collect();
+        tracing::warn!("the voters are {}", names.join(", "));
+    }
+    let roles: BTreeSet<_> = old.into_iter().flat_map(View::roles).chain(new.roles()).collect();
+    for role in roles {
+        if old.and_then(|old| old.leader(role)) == new.leader(role) {
+            continue;
+        }
+        match new.leader(role) {
+            Some(id) => tracing::warn!("the leader of {role} is {}", views.display_name(id)),
+            None => tracing::warn!("{role} has no candidate"),
+        }
     }
 }
 

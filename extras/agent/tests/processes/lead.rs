@@ -47,6 +47,8 @@ fn views_require_keys_a_data_directory_and_the_option() {
     assert!(machine.failure(&["views", "bootstrap", "--agent", "b"], 1).contains("may not vote"));
     let invalid = ["lead", "--agent", "b", "two words", "--", "true"];
     assert!(machine.failure(&invalid, 1).contains("a role must have"));
+    let mistyped = ["lead", "--agent", "b", "job", "--", "no-such-program"];
+    assert!(machine.failure(&mistyped, 1).contains("cannot run no-such-program"));
 }
 
 #[test]
@@ -64,6 +66,7 @@ fn a_second_bootstrap_needs_force_and_a_damaged_file_makes_a_new_voter() {
     kill_agent(&mut machine);
     start_voter(&mut machine);
     assert!(machine.failure(&["views", "bootstrap"], 1).contains("already exists"));
+    wait_for_log(&mut machine, "the voters are a");
 
     kill_agent(&mut machine);
     let file = voter_file(&machine, "views");
@@ -106,6 +109,11 @@ fn no_process_of_a_command_is_left_when_the_next_leader_starts() {
     };
 
     let run = wait_for_run(&machine, 1);
+    let report = machine.output(&["views"]);
+    assert!(
+        report.contains("leader a (holds the lease)") && report.contains("lease    4s"),
+        "{report}"
+    );
     let last = start_lead(&machine, "last");
     machine.agents.push(last);
     kill_process_group(lead_of(&machine, &run), Signal::KILL).unwrap();
@@ -142,8 +150,17 @@ fn key_file(machine: &Machine) -> String {
 fn start_voter(machine: &mut Machine) {
     let keys = key_file(machine);
     let directory = machine.runtime.join("data");
-    machine
-        .start("a", &["--views", "--key-file", &keys, "--data-dir", directory.to_str().unwrap()]);
+    machine.start(
+        "a",
+        &[
+            "--views",
+            "--lease-duration=4s",
+            "--key-file",
+            &keys,
+            "--data-dir",
+            directory.to_str().unwrap(),
+        ],
+    );
 }
 
 fn voter_file(machine: &Machine, extension: &str) -> PathBuf {

@@ -7,6 +7,7 @@ use swim_protocol::internals::Rng;
 use swim_protocol::{EncryptionMode, KEY_LEN, Key, KeyRing, Lifecycle};
 use swim_views::{BootstrapMode, ViewsConfig};
 
+use super::availability::AvailabilityCheck;
 use super::{DiskFault, LeaseTarget, ViewScenario};
 use crate::{CheckLevel, Cluster, Failure, Link, Scenario, storage};
 
@@ -35,9 +36,11 @@ struct FaultHistoryRunner {
     /// The baseline link, without injected faults.
     link: Link,
     disk_loss_percent: usize,
+    /// Present in the histories that use the default settings.
+    availability: Option<AvailabilityCheck>,
 }
 
-/// Injects random faults for two minutes into a cluster of two to nine members whose clocks drift
+/// Injects random faults for a few minutes into a cluster of two to nine members whose clocks drift
 /// by up to 3%. Then clears the faults, and waits until all members share a view and all leases are
 /// held.
 ///
@@ -47,10 +50,19 @@ struct FaultHistoryRunner {
 /// most voters still have their disks.
 pub fn run_view_history(name: &'static str, seed: u64) -> Result<ViewHistoryStats, Failure> {
     let mut run = FaultHistoryRunner::start(name, seed)?;
-    let end = run.cluster.now().saturating_add(FAULT_PHASE_DURATION);
+    // With the default settings, faults often last long enough for a vacancy to be a violation.
+    let (duration, longest_pause) = match run.availability {
+        Some(_) => (3 * FAULT_PHASE_DURATION, 60_000),
+        None => (FAULT_PHASE_DURATION, 8_000),
+    };
+    let end = run.cluster.now().saturating_add(duration);
     while run.cluster.now() < end {
-        let max_pause = choose(&mut run.rng, &[10, 500, 3_000, 8_000]);
-        run.cluster.run_for(run.rng.duration_below(Duration::from_millis(max_pause)))?;
+        let max_pause = choose(&mut run.rng, &[10, 500, 3_000, longest_pause]);
+        let pause = run.rng.duration_below(Duration::from_millis(max_pause));
+        match &mut run.availability {
+            Some(check) => check.run_for(&mut run.cluster, pause)?,
+            None => run.cluster.run_for(pause)?,
+        }
         run.inject_fault();
     }
     let needed_bootstrap = run.heal_and_await_recovery()?;
@@ -69,6 +81,8 @@ impl FaultHistoryRunner {
             lease_duration: millis(&[1_000, 2_000, 4_000]),
             ..ViewsConfig::default()
         };
+        let availability = seed.is_multiple_of(2).then(AvailabilityCheck::default);
+        let config = if availability.is_some() { ViewsConfig::default() } else { config };
         let max_save_time = millis(&[1, 10, 10, 300]);
         let link = Link::lan().with_reordering(millis(&[0, 0, 50, 200]));
         let voting_nodes = choose(&mut rng, &[3, usize::MAX, usize::MAX]);
@@ -90,7 +104,7 @@ impl FaultHistoryRunner {
         (0..cluster.len()).for_each(|node| cluster.campaign(node));
         cluster.network.late_duplicates_permille = choose(&mut rng, &[0, 30]);
         let disk_loss_percent = choose(&mut rng, &[0, 0, 10, 40]);
-        Ok(Self { cluster, rng, link, disk_loss_percent })
+        Ok(Self { cluster, rng, link, disk_loss_percent, availability })
     }
 
     fn inject_fault(&mut self) {

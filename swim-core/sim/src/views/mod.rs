@@ -1,5 +1,6 @@
 //! Simulation of consistent views and leases: commands for the views layer, and the voters' disks.
 
+mod availability;
 mod fault_history;
 mod oracle;
 
@@ -78,8 +79,29 @@ impl Cluster {
         self.processes[node].node.as_ref()?.layers.1.1.as_ref()
     }
 
-    /// Bootstraps the views layer on a node. Returns `None` if the node is down or frozen.
+    /// Bootstraps the views layer on a node, and runs the cluster for up to five seconds while its
+    /// peers confirm. Returns `None` if the node is down or frozen.
+    ///
+    /// # Panics
+    ///
+    /// Panics if an invariant is violated meanwhile.
     pub fn bootstrap_views(
+        &mut self,
+        node: usize,
+        purpose: BootstrapMode,
+    ) -> Option<Result<u64, BootstrapError>> {
+        for _ in 0..20 {
+            match self.try_bootstrap_views(node, purpose)? {
+                Err(BootstrapError::Unconfirmed { .. }) => {}
+                result => return Some(result),
+            }
+            self.run_for(Duration::from_millis(250)).unwrap_or_else(|failure| panic!("{failure}"));
+        }
+        self.try_bootstrap_views(node, purpose)
+    }
+
+    /// Makes one attempt to [bootstrap](Self::bootstrap_views).
+    pub fn try_bootstrap_views(
         &mut self,
         node: usize,
         purpose: BootstrapMode,

@@ -75,6 +75,10 @@ impl ViewOracle {
     pub fn distinct_view_count(&self) -> usize {
         self.views.len()
     }
+
+    pub fn latest_view(&self) -> Option<&View> {
+        self.views.values().next_back()
+    }
 }
 
 impl Cluster {

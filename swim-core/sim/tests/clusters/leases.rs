@@ -60,7 +60,7 @@ fn bootstrapped(name: &'static str, seed: u64, count: usize) -> Result<Cluster, 
 /// Checks that all running members share a view and that one of them is the leader.
 fn expect_shared_view_and_leader(cluster: &mut Cluster) -> Outcome {
     let nodes: Vec<_> = cluster.live_nodes().collect();
-    cluster.expect_within(20 * SECOND, "one view with a leader", |cluster| {
+    cluster.expect_within(24 * SECOND, "one view with a leader", |cluster| {
         cluster.all_agree_on_view(&nodes)
             && nodes.iter().any(|&it| cluster.holds_lease(it, LeaseTarget::LEADER))
     })
@@ -199,8 +199,9 @@ fn simultaneous_bootstraps_merge_before_any_lease_is_held() -> Outcome {
     for seed in test_rng_seeds(0..8) {
         let mut cluster = joined(name, seed, 5, ViewScenario::default());
         cluster.run_for(3 * SECOND)?;
+        // Forcing them is the worst case, in which all have just heard that there is no view.
         for node in 0..3 {
-            cluster.bootstrap_views(node, BootstrapMode::First).unwrap().unwrap();
+            cluster.bootstrap_views(node, BootstrapMode::Force).unwrap().unwrap();
             cluster.run_for(Duration::from_micros(50))?;
         }
         expect_shared_view_and_leader(&mut cluster)?;

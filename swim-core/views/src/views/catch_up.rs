@@ -1,26 +1,25 @@
 //! Catch-up for lagging members, which fetch the changes that they missed or load the whole view in
 //! pages.
 
-use alloc::collections::VecDeque;
+use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
+use core::time::Duration;
 
 use swim_protocol::{Instant, NodeId};
 
 use super::Views;
-use crate::frame::{FrameBody, MAX_SEATS_LEN, ViewPage};
+use crate::frame::{FrameBody, LeaseAge, MAX_SEATS_LEN, ViewPage};
 use crate::membership_view::{MAX_SEATS, View, ViewChange};
 
 /// The number of recent changes that are kept for lagging members.
 const MAX_LOG_LEN: usize = 64;
-/// How many frames a member must receive from peers that have no membership view before it
-/// concludes that the cluster is not bootstrapped. One frame is not enough, because its sender may
-/// have just started and not found the view yet.
-const MIN_FRAMES_HEARD: u8 = 4;
+/// For how long a bootstrap relies on a peer's statement that it has no view.
+const CONFIRMATION_TTL: Duration = Duration::from_secs(2);
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct CatchUpState {
     /// The changes that led to the current view, oldest first.
-    log: VecDeque<ViewChange>,
+    log: VecDeque<(ViewChange, LeaseAge)>,
     /// The membership view that is being downloaded from a peer page by page and is still
     /// incomplete.
     loading: Option<View>,
@@ -31,7 +30,8 @@ pub(super) struct CatchUpState {
     source: Option<(NodeId, u32)>,
     /// The greatest view number seen in a frame from a peer.
     highest_peer_view_number: u64,
-    frames_heard: u8,
+    /// When each of up to [`MAX_SEATS`] peers last had no view. Empty once any peer has one.
+    without_view_at: BTreeMap<NodeId, Instant>,
 }
 
 impl Views {
@@ -65,8 +65,8 @@ impl Views {
         let chosen = parent.and_then(|parent| {
             let behind = usize::try_from(self.view.number - parent).ok()?;
             let log = &self.catch_up.log;
-            let change = log.get(log.len().checked_sub(behind)?)?.clone();
-            Some(FrameBody::Chosen { parent, change })
+            let (change, lease_age) = log.get(log.len().checked_sub(behind)?)?.clone();
+            Some(FrameBody::Chosen { parent, change, lease_age })
         });
         let (number, received) = loading;
         let offset = if number == self.view.number { received } else { 0 };
@@ -113,9 +113,12 @@ impl Views {
 }
 
 impl CatchUpState {
-    pub(super) fn note_peer_view_number(&mut self, number: u64) {
+    pub(super) fn note_peer_view_number(&mut self, from: NodeId, number: u64, now: Instant) {
         self.highest_peer_view_number = self.highest_peer_view_number.max(number);
-        self.frames_heard = self.frames_heard.saturating_add(1);
+        self.without_view_at.insert(from, now);
+        if self.highest_peer_view_number > 0 || self.without_view_at.len() > MAX_SEATS {
+            self.without_view_at.clear();
+        }
     }
 
     /// Stores the cookie that is needed to fetch the membership view from a peer. While a fetch is
@@ -137,15 +140,15 @@ impl CatchUpState {
         self.highest_peer_view_number
     }
 
-    pub(super) fn has_heard_enough_to_bootstrap(&self) -> bool {
-        self.frames_heard >= MIN_FRAMES_HEARD
+    pub(super) fn has_no_view(&self, id: NodeId, now: Instant) -> bool {
+        self.without_view_at.get(&id).is_some_and(|at| now < at.saturating_add(CONFIRMATION_TTL))
     }
 
-    pub(super) fn record_change(&mut self, change: ViewChange) {
+    pub(super) fn record_change(&mut self, change: ViewChange, lease_age: LeaseAge) {
         if self.log.len() == MAX_LOG_LEN {
             self.log.pop_front();
         }
-        self.log.push_back(change);
+        self.log.push_back((change, lease_age));
     }
 
     pub(super) fn clear_change_log(&mut self) {

@@ -7,26 +7,22 @@ use core::time::Duration;
 
 use swim_protocol::{Instant, NodeId};
 
-use super::{TICKS_PER_LEASE, Views};
+use super::Views;
 use crate::frame::{FrameBody, MembershipIntent};
 use crate::member_lookup::MemberLookup;
-use crate::membership_view::splitmix64_finalize;
 
-/// A lease is renewed when it is this many ticks old, which leaves two thirds of the lease duration
-/// for retries.
-const RENEWAL_TICKS: u32 = 5;
+/// Renewing after a quarter of a lease leaves three quarters for an outage and for stopping work.
+const RENEWALS_PER_LEASE: u32 = 4;
 /// The amount that each grant subtracts from the packet loss score. Each request to a voter adds
 /// one, so the score grows if fewer than a third of the requests are granted. For comparison, half
 /// of the requests are granted with 30% packet loss in each direction.
 const GRANT_WEIGHT: u8 = 3;
 /// The packet loss score at which a member asks to be removed from the membership view.
 const WITHDRAW_LOSS_SCORE: u8 = 40;
-const MAX_LOSS_SCORE: u8 = 60;
+const MAX_LOSS_SCORE: u8 = 48;
 /// The number of attempts per renewal that count toward the loss score. Later attempts are ignored
 /// so that a single outage does not look like persistent packet loss.
 const SCORED_ATTEMPTS: u8 = 3;
-/// The number of unsuccessful renewal attempts that use up the lease's remaining time.
-const MAX_ATTEMPTS: u8 = 12;
 /// On average, one in this many lease renewals also goes to a random member, to find out whether
 /// the cluster has been bootstrapped again.
 const RENEWALS_PER_LOOKUP: u64 = 8;
@@ -45,6 +41,8 @@ pub(super) struct RenewalState {
     probation_end: Option<Instant>,
     /// Whether the next tick sends a renewal to all voters, even if the lease is fresh.
     is_forced: bool,
+    /// The intent that the voters of this view were last sent.
+    sent_intent: MembershipIntent,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -60,12 +58,6 @@ impl Views {
     /// duration. Returns `false` on the minority side of a partition.
     pub fn has_quorum(&self, now: Instant) -> bool {
         self.quorum_expires_at().is_some_and(|expires_at| now < expires_at)
-    }
-
-    /// Sends a renewal to all voters now. A normal renewal asks only a majority, so call this
-    /// before [`last_grant`](Self::last_grant) to find out which voters respond.
-    pub fn probe_voters(&mut self, now: Instant) {
-        self.force_renewal(now);
     }
 
     /// Returns the send time of the latest lease renewal that `voter` granted in the current
@@ -87,16 +79,21 @@ impl Views {
             self.renewal.loss_score = 0;
         }
         let intent = self.membership_intent();
-        let is_forced = core::mem::take(&mut self.renewal.is_forced) || self.is_leaving();
+        let is_forced = core::mem::take(&mut self.renewal.is_forced)
+            || self.is_leaving()
+            || intent != self.renewal.sent_intent;
+        self.renewal.sent_intent.clone_from(&intent);
         let is_grant_fresh = self.is_grant_fresh(self.renewal.granted_at);
         if is_grant_fresh && !is_forced {
             return;
         }
         let mut targets: Vec<_> = self.view.voters().collect();
-        // Any voter may have to propose a change, so an intent other than `Stay` is sent to all of
-        // them.
+        // Any voter may have to propose a change, so only a retry of `Stay` skips those that have
+        // responded.
         if intent == MembershipIntent::Stay && !is_forced {
-            self.select_renewal_targets(table, &mut targets);
+            targets.retain(|&id| {
+                self.renewal.attempts == 0 || !self.is_grant_fresh(self.last_grant(id))
+            });
         }
         self.renewal.attempts = self.renewal.attempts.saturating_add((!is_grant_fresh).into());
         if self.renewal.attempts <= SCORED_ATTEMPTS {
@@ -124,19 +121,6 @@ impl Views {
         }
     }
 
-    /// Narrows down the voters to ask: a majority on the first attempt, and all voters that have
-    /// not responded on each retry.
-    fn select_renewal_targets(&self, table: &dyn MemberLookup, voters: &mut Vec<NodeId>) {
-        if self.renewal.attempts > 0 {
-            return voters.retain(|&id| !self.is_grant_fresh(self.last_grant(id)));
-        }
-        // Each member sorts the voters differently, which spreads the load across them.
-        let order =
-            |id: NodeId| splitmix64_finalize(id.number() ^ splitmix64_finalize(self.run.into()));
-        voters.sort_by_key(|&id| (!table.is_live(id), Reverse(self.last_grant(id)), order(id)));
-        voters.truncate(self.view.quorum_size());
-    }
-
     fn random_live_member(&mut self, table: &dyn MemberLookup) -> Option<NodeId> {
         // Take a random number of steps, to even out the bias from unequal gaps between IDs.
         let start = NodeId::new(self.next_random());
@@ -147,8 +131,7 @@ impl Views {
         if let Some(is_released) = self.leave_releases_leases() {
             return MembershipIntent::Leave { is_released };
         }
-        let is_lossy =
-            self.renewal.loss_score >= WITHDRAW_LOSS_SCORE || self.renewal.attempts > MAX_ATTEMPTS;
+        let is_lossy = self.renewal.loss_score >= WITHDRAW_LOSS_SCORE || !self.has_quorum(self.now);
         if is_lossy && self.is_eligible_for_leases() {
             return MembershipIntent::Withdraw;
         }
@@ -156,16 +139,24 @@ impl Views {
             self.renewal.probation_end = Some(self.now.saturating_add(self.settings.probation));
         }
         // A process on probation requests no seat, but keeps testing its connection to the voters.
-        if self.renewal.probation_end.is_some_and(|end| self.now < end) {
+        let is_on_probation = self.renewal.probation_end.is_some_and(|end| self.now < end);
+        if !self.is_member() && (is_lossy || (is_on_probation && !self.is_needed())) {
             return MembershipIntent::Stay;
         }
         self.pending_candidacy_request().map_or(MembershipIntent::Stay, MembershipIntent::Request)
     }
 
-    pub(super) fn handle_renew(&mut self, from: NodeId, timestamp: u32, is_current: bool) {
+    pub(super) fn handle_renew(
+        &mut self,
+        from: NodeId,
+        run: u32,
+        timestamp: u32,
+        is_current: bool,
+    ) {
         if !is_current || self.view().is_none() {
             self.send_view_hint(from);
         } else if self.is_voter() && self.vote.accepted.is_none() {
+            self.grant_log.record_grant(from, run, self.now);
             self.send(from, FrameBody::Grant { timestamp, is_saved: self.is_saved() });
         }
     }
@@ -219,7 +210,7 @@ impl Views {
     }
 
     fn is_grant_fresh(&self, asked_at: Option<Instant>) -> bool {
-        let max_age = self.view.lease_duration() * RENEWAL_TICKS / TICKS_PER_LEASE;
+        let max_age = self.view.lease_duration() / RENEWALS_PER_LEASE;
         asked_at.is_some_and(|at| self.now.saturating_duration_since(at) < max_age)
     }
 
@@ -235,6 +226,7 @@ impl RenewalState {
     /// until it expires.
     pub(super) fn forget_grants(&mut self) {
         self.grants.clear();
+        self.sent_intent = MembershipIntent::Stay;
     }
 
     /// Discards the quorum, because the new view may come from another bootstrap with different

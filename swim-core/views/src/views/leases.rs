@@ -1,23 +1,25 @@
 //! Candidacies for roles, and the rules that determine when a candidate holds a lease.
 //!
-//! Voters keep no record of leases. A voter stops granting leases on a view once it accepts a
+//! A voter stops granting leases on a view once it accepts a
 //! proposal for the next view. A lease needs grants from a majority, and is counted from when the
 //! member *requested* it. Every lease on a view therefore began before the next view was chosen,
 //! and has expired one lease duration after any member learns of a later view. A candidate that
-//! gains a role or a key waits one lease duration before using it. Roles and keys that keep their
-//! holder are not interrupted.
+//! gains a role or a key waits one lease duration before using it, minus the
+//! [age](super::grant_log) of its predecessor's lease. Roles and keys that keep their holder are
+//! not interrupted.
 
 use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::vec::Vec;
+use core::time::Duration;
 
 use swim_protocol::{Instant, NodeId};
 
 use super::Views;
 use crate::error::CampaignError;
-use crate::frame::CandidacyRequest;
+use crate::frame::{CandidacyRequest, LeaseAge};
 use crate::membership_view::{
-    ALL_MEMBERS, MAX_SEATS, Seat, ViewChange, fnv1a, is_valid_role, rendezvous_score,
+    ALL_MEMBERS, MAX_SEATS, MAX_VOTERS, Seat, ViewChange, fnv1a, is_valid_role, rendezvous_score,
 };
 
 /// The maximum number of candidacies that one member can have at a time.
@@ -176,8 +178,8 @@ impl Views {
 
     /// Remembers the candidates that `change` removes and that share a role with the local process,
     /// because they may still hold leases.
-    pub(super) fn record_removed_holders(&mut self, change: &ViewChange) {
-        let (now, expires_at) = (self.now, self.earlier_leases_expire_at());
+    pub(super) fn record_removed_holders(&mut self, change: &ViewChange, age: LeaseAge) {
+        let (now, expires_at) = (self.now, expiry_bound(self.now, self.view.lease_millis));
         let seats = &self.view.seats;
         let removals = self.view.seat_removal_flags(change);
         let local: Vec<_> =
@@ -196,14 +198,17 @@ impl Views {
                     ticket,
                     id: seat.id,
                     was_older,
-                    expires_at,
+                    expires_at: expires_at.saturating_sub(Duration::from_millis(age.0.into())),
                 });
             }
             // Bound the memory use: making every local seat wait is as safe as tracking each
             // predecessor.
             if predecessors.len() > MAX_SEATS {
                 predecessors.clear();
-                self.leases.ready_at.values_mut().for_each(|ready_at| *ready_at = expires_at);
+                self.leases
+                    .ready_at
+                    .values_mut()
+                    .for_each(|ready_at| *ready_at = expires_at.max(*ready_at));
             }
         }
     }
@@ -213,7 +218,7 @@ impl Views {
     /// view.
     pub(super) fn start_lease_waits_for_new_seats(&mut self) {
         let was_member = self.is_member();
-        let expired_at = self.earlier_leases_expire_at();
+        let expired_at = expiry_bound(self.now, self.view.longest_lease_millis());
         let local = self.view.seats.iter().filter(|seat| self.is_local_seat(seat));
         let ready_at = |seat: &Seat| *self.leases.ready_at.get(&seat.ticket).unwrap_or(&expired_at);
         self.leases.ready_at = local.map(|seat| (seat.ticket, ready_at(seat))).collect();
@@ -256,12 +261,20 @@ impl Views {
         }
     }
 
-    /// Returns whether the cluster no longer needs the local process. A majority of the voters must
-    /// have saved a view in which the process is not a member. The process must not be a voter in
-    /// that view either, unless no other member can vote.
+    /// Returns whether a majority of the voters has saved a view without the local process.
     pub(super) fn has_left(&self) -> bool {
-        let is_last = self.view.seats.iter().all(|seat| seat.disk.is_none());
-        !self.is_member() && self.is_view_saved_by_quorum() && (is_last || !self.is_voter())
+        !self.is_member() && self.is_view_saved_by_quorum()
+    }
+
+    /// Returns whether a role or the quorum would be less fault tolerant without the local process.
+    pub(super) fn is_needed(&self) -> bool {
+        let eligible = self.view.seats.iter().filter_map(Seat::as_voter).count();
+        !self.leases.wanted.is_empty() || (self.settings.may_vote && eligible < MAX_VOTERS)
+    }
+
+    pub(super) fn leading_tickets(&self) -> Vec<u32> {
+        let tickets = self.leases.wanted.keys().copied();
+        tickets.filter(|&ticket| self.leadership(Candidacy(ticket), self.now).is_some()).collect()
     }
 
     /// Returns `Some(is_released)` while the local process is leaving, and `None` otherwise.
@@ -285,12 +298,6 @@ impl Views {
     fn is_local_seat(&self, seat: &Seat) -> bool {
         seat.id == self.id && seat.run == self.run
     }
-
-    /// Returns the time by which all leases granted so far have expired, allowing for clock drift.
-    fn earlier_leases_expire_at(&self) -> Instant {
-        let lease = self.view.lease_duration();
-        self.now.saturating_add(lease + lease / DRIFT_MARGIN_DIVISOR)
-    }
 }
 
 impl LeaseTracker {
@@ -299,4 +306,10 @@ impl LeaseTracker {
     pub(super) fn restart_lease_waits(&mut self) {
         self.ready_at.clear();
     }
+}
+
+/// Returns when a lease that began before `start` has certainly expired, allowing for clock drift.
+pub(super) fn expiry_bound(start: Instant, lease_millis: u32) -> Instant {
+    let lease = Duration::from_millis(lease_millis.into());
+    start.saturating_add(lease + lease / DRIFT_MARGIN_DIVISOR)
 }

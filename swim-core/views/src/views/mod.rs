@@ -1,10 +1,12 @@
 //! The [`Views`] state machine: its public commands, and the dispatch of frames and timers.
 
 mod catch_up;
+mod grant_log;
 mod layer_impl;
 mod lease_renewal;
 mod leases;
 mod paxos;
+mod status;
 #[cfg(test)]
 mod tests;
 mod view_change_planner;
@@ -14,11 +16,11 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use swim_protocol::storage::Storage;
-use swim_protocol::{Address, EncryptionMode, Instant, KeyId, Label, Node, NodeId};
+use swim_protocol::{Address, EncryptionMode, Instant, KeyId, Label, Node, NodeId, Status};
 
 use crate::CAPABILITY;
 use crate::error::{BootstrapError, StartError};
-use crate::frame::{AcceptorState, Frame, FrameBody};
+use crate::frame::{AcceptorState, Frame, FrameBody, LeaseAge};
 use crate::member_lookup::MemberLookup;
 use crate::membership_view::{
     ALL_MEMBERS, DiskId, LEASE_MILLIS, MAX_SEATS, Seat, View, ViewChange, Voter,
@@ -28,10 +30,12 @@ use crate::voter_persistence::{
     DiskStatus, RestoreOutcome, SaveTracker, SavedStateIdentity, SavedVoterState,
 };
 use catch_up::CatchUpState;
+use grant_log::GrantLog;
 use lease_renewal::RenewalState;
 use leases::LeaseTracker;
 pub use leases::{Candidacy, Lease, MAX_CANDIDACIES};
 use paxos::PaxosRound;
+use status::StatusCache;
 use view_change_planner::ViewChangePlanner;
 
 /// The smallest `max_datagram_len` that fits every frame of this layer.
@@ -43,6 +47,8 @@ const MAX_HELD_FRAMES: usize = 64;
 /// The number of ticks per lease duration. Each tick runs the timers and retransmits frames that
 /// got no response.
 const TICKS_PER_LEASE: u32 = 16;
+/// A long lease must not slow down retries and handovers.
+const MAX_TICK_INTERVAL: Duration = Duration::from_millis(250);
 /// A forced bootstrap skips at least this many view numbers, because the lost voters may have
 /// chosen views that the bootstrapping member has not heard of.
 const MIN_BOOTSTRAP_GAP: u64 = 1_000_000;
@@ -56,16 +62,19 @@ pub struct ViewsConfig {
     /// Whether this member may become a voter, which requires a disk. To spread the voters across
     /// zones, allow only three or five members to vote. Default: `true`.
     pub may_vote: bool,
-    /// How long a lease lasts, which is also how long the successor of a failed leader waits. The
+    /// How long a lease lasts, which is also about how long a failover takes. The
     /// bootstrapping member's value applies to the whole cluster. The value must be between 500 ms
-    /// and one hour. It should be at least eight times the RTT to the voters, and eight times the
-    /// duration of a save. Default: 4 s.
+    /// and one minute. It should be at least eight times the RTT to the voters, and eight times the
+    /// duration of a save. Default: 8 s.
     pub lease_duration: Duration,
     /// How long the membership must be unchanged and free of suspects before a voter proposes a new
-    /// view. A voter waits at most six times this long in total. Default: 1 s.
+    /// view. A voter waits at most six times this long in total, and not at all to change a leader.
+    /// Default: 1 s.
     pub quiet_period: Duration,
     /// How long a process that was removed from the view must reach the voters reliably before it
-    /// rejoins the view. A new process joins immediately. Default: 30 s.
+    /// rejoins the view. This keeps a flapping member from causing one view after another. It does
+    /// not apply to a new process, to a candidate for a role, or to a member that is needed as a
+    /// voter. Default: 30 s.
     pub probation: Duration,
 }
 
@@ -73,7 +82,7 @@ impl Default for ViewsConfig {
     fn default() -> Self {
         Self {
             may_vote: true,
-            lease_duration: Duration::from_secs(4),
+            lease_duration: Duration::from_secs(8),
             quiet_period: Duration::from_secs(1),
             probation: Duration::from_secs(30),
         }
@@ -88,9 +97,9 @@ pub enum BootstrapMode {
     /// Replaces the view after a majority of its voters has been permanently lost.
     ///
     /// If that majority is in fact still running, for example on the other side of a partition,
-    /// both sides grant leases until they reconnect. If the previous view is known, its lease
-    /// duration is kept as a minimum. Otherwise, wait for the previous view's lease duration before
-    /// forcing a bootstrap.
+    /// both sides grant leases until they reconnect. If the previous view is known, the first wait
+    /// also covers its lease duration. Otherwise, wait for the previous view's lease duration
+    /// before forcing a bootstrap.
     Force,
 }
 
@@ -134,6 +143,10 @@ pub struct Views {
     planner: ViewChangePlanner,
     renewal: RenewalState,
     leases: LeaseTracker,
+    grant_log: GrantLog,
+    status: StatusCache,
+    /// When this process last received or restored a whole view.
+    loaded_at: Instant,
     catch_up: CatchUpState,
     outbox: VecDeque<(NodeId, Frame)>,
     /// Frames addressed to the local node, which sends requests to itself when it is a voter.
@@ -159,8 +172,9 @@ impl Views {
     ///
     /// # Errors
     ///
-    /// Returns a [`StartError`] if the node or the configuration is unsuitable. Invalid `saved`
-    /// bytes are not an error; see [`restore_outcome`](Self::restore_outcome).
+    /// Returns a [`StartError`] if the node or the configuration is unsuitable, or if `saved` is
+    /// from another member or cluster. Corrupt bytes are not an error; see
+    /// [`restore_outcome`](Self::restore_outcome).
     pub fn new<A: Address, S: Storage>(
         node: &Node<A, S>,
         settings: ViewsConfig,
@@ -188,7 +202,7 @@ impl Views {
             primary_key: ring.primary_id(),
             keys: ring.ids().collect(),
         };
-        Ok(Self::from_saved_state(&owner, settings, saved, seed, now))
+        Self::from_saved_state(&owner, settings, saved, seed, now)
     }
 
     /// Creates a view with the local node as its only member and voter, and returns the view's
@@ -196,6 +210,9 @@ impl Views {
     ///
     /// Call this only when an operator asks for it, never automatically at startup. Otherwise a
     /// member that starts with an empty disk during a partition would create a second cluster.
+    ///
+    /// A first bootstrap needs every listed member to confirm that it has no view. The first call
+    /// therefore usually returns [`BootstrapError::Unconfirmed`]; retry a few times a second.
     ///
     /// `unix_time` is the time since the Unix epoch. Its value in microseconds becomes the view
     /// number, so fencing tokens keep increasing even if all disks were lost, provided that the
@@ -247,7 +264,13 @@ impl Views {
     /// saved state is not a voter, even while the view still lists its ID.
     pub fn is_voter(&self) -> bool {
         // A member that is no longer willing to vote remains a voter until it has been replaced.
-        self.view.voters.contains(&self.local_voter())
+        self.is_voter_in(&self.view)
+    }
+
+    /// Returns whether `view` lists this member, with its current saved state, as a voter.
+    #[doc(hidden)]
+    pub fn is_voter_in(&self, view: &View) -> bool {
+        view.lists_voter(&self.local_voter())
     }
 
     /// Returns the result of restoring the saved state that was passed to [`new`](Self::new).
@@ -271,6 +294,7 @@ impl Views {
             voter: self.local_voter(),
             view: self.view.clone(),
             vote: self.vote.clone(),
+            names: self.status.names.clone(),
         };
         saved.encode()
     }
@@ -307,7 +331,7 @@ impl Views {
         saved: Option<&[u8]>,
         seed: u64,
         now: Instant,
-    ) -> Self {
+    ) -> Result<Self, StartError> {
         let mut views = Self {
             settings,
             label: owner.label,
@@ -323,6 +347,9 @@ impl Views {
             planner: ViewChangePlanner::default(),
             renewal: RenewalState::default(),
             leases: LeaseTracker::default(),
+            grant_log: GrantLog::default(),
+            status: StatusCache::default(),
+            loaded_at: now,
             catch_up: CatchUpState::default(),
             outbox: VecDeque::new(),
             loopback: VecDeque::new(),
@@ -333,7 +360,8 @@ impl Views {
             stats: Stats::default(),
         };
         views.run = views.next_random() as u32;
-        match SavedVoterState::decode(saved, owner) {
+        match SavedVoterState::decode(saved) {
+            Ok(saved) if !saved.belongs_to(owner) => return Err(StartError::ForeignVotes),
             Ok(saved) => {
                 views.primary_key = saved.key;
                 views.disk_id = saved.voter.disk;
@@ -341,6 +369,8 @@ impl Views {
                 if saved.view.number > 0 {
                     views.view = saved.view;
                 }
+                views.status.names = saved.names;
+                views.track_grants();
             }
             Err(reason) => {
                 views.restored = reason;
@@ -350,12 +380,12 @@ impl Views {
                 }
             }
         }
-        views
+        Ok(views)
     }
 
-    fn check_bootstrap_allowed(
-        &self,
-        table: &dyn MemberLookup,
+    fn check_bootstrap_allowed<A: Address, S: Storage>(
+        &mut self,
+        node: &Node<A, S>,
         purpose: BootstrapMode,
         has_missing_seeds: bool,
     ) -> Result<(), BootstrapError> {
@@ -370,9 +400,22 @@ impl Views {
             if number > 0 {
                 return Err(BootstrapError::ViewExists { number });
             }
-            let has_peers = table.next_live_member_after(self.id).is_some();
-            if has_missing_seeds || (has_peers && !self.catch_up.has_heard_enough_to_bootstrap()) {
+            if has_missing_seeds || (node.live_count() > 1 && !node.is_synchronized()) {
                 return Err(BootstrapError::PeersUnknown);
+            }
+            // A dead member counts too, because it may be running behind a partition.
+            let peers = node.members().filter(|it| {
+                it.id != node.id() && it.capabilities & CAPABILITY != 0 && it.status != Status::Left
+            });
+            let unconfirmed: Vec<_> = peers
+                .map(|it| it.id)
+                .filter(|&id| !self.catch_up.has_no_view(id, self.now))
+                .collect();
+            for &id in &unconfirmed {
+                self.send(id, FrameBody::Probe);
+            }
+            if let Some(&id) = unconfirmed.first() {
+                return Err(BootstrapError::Unconfirmed { id });
             }
         }
         if !self.disk.can_become_voter(self.now) {
@@ -385,15 +428,13 @@ impl Views {
         let micros = u64::try_from(unix_time.as_micros()).unwrap_or(u64::MAX);
         let number = micros.max(self.highest_known_view_number().saturating_add(MIN_BOOTSTRAP_GAP));
         let lineage = self.next_random() as u32 | 1;
-        // Leases on the previous view may still be valid, so the new lease duration must be at
-        // least as long as the previous one.
-        let lease_millis = lease_millis(&self.settings).max(self.view.lease_millis);
         let disk = Some(self.disk_id);
         let seat = Seat { id: self.id, run: self.run, ticket: 0, role: ALL_MEMBERS.into(), disk };
         self.replace_view(View {
             lineage,
             number,
-            lease_millis,
+            lease_millis: lease_millis(&self.settings),
+            former_lease_millis: self.view().map(View::longest_lease_millis),
             voters: [self.local_voter()].into(),
             seats: [seat].into(),
         });
@@ -426,14 +467,14 @@ impl Views {
         let is_same_lineage = lineage == self.view.lineage;
         let is_current = is_same_lineage && number == self.view.number;
         if from != self.id {
-            self.catch_up.note_peer_view_number(number);
+            self.catch_up.note_peer_view_number(from, number, self.now);
         }
         match body {
             FrameBody::Renew { timestamp, run, generation, intent } => {
                 if table.generation_of(from) == Some(generation) {
                     self.record_member_intent(table, from, run, intent);
                 }
-                self.handle_renew(from, timestamp, is_current);
+                self.handle_renew(from, run, timestamp, is_current);
             }
             FrameBody::Grant { timestamp, is_saved } if is_current => {
                 self.handle_grant(from, timestamp, is_saved)
@@ -445,17 +486,23 @@ impl Views {
             // The response is much longer than the request, so without a valid cookie it could be
             // used to flood a spoofed address.
             FrameBody::Fetch { .. } => self.send_view_hint(from),
-            FrameBody::Chosen { parent, change }
+            FrameBody::Chosen { parent, change, lease_age }
                 if is_same_lineage && parent == self.view.number =>
             {
-                self.apply_change(change);
+                self.apply_change(change, lease_age);
             }
             FrameBody::Page(page) if self.is_older_than(page.part.number, page.part.lineage) => {
                 self.handle_page(page);
             }
             FrameBody::Paxos(message) if is_current => self.handle_paxos(table, from, message),
             FrameBody::Paxos(_) => self.send_view_hint(from),
-            FrameBody::Grant { .. } | FrameBody::Chosen { .. } | FrameBody::Page(_) => {}
+            FrameBody::Expired(bits) if is_current => self.handle_expiry_report(from, bits),
+            FrameBody::Probe => self.send(from, FrameBody::Leading(self.leading_tickets())),
+            FrameBody::Leading(tickets) => self.handle_leading(from, tickets),
+            FrameBody::Expired(_)
+            | FrameBody::Grant { .. }
+            | FrameBody::Chosen { .. }
+            | FrameBody::Page(_) => {}
         }
         if self.is_older_than(number, lineage) {
             self.send_fetch(from);
@@ -465,6 +512,10 @@ impl Views {
     fn tick(&mut self, table: &dyn MemberLookup) {
         self.tick_at = self.now.saturating_add(self.tick_interval());
         self.send_renewals(table);
+        if self.is_voter() {
+            self.report_expired_leases();
+        }
+        self.drain_loopback(table);
         self.drive_paxos(table);
         self.drain_loopback(table);
     }
@@ -487,6 +538,7 @@ impl Views {
         while let Some(frame) = self.loopback.pop_front() {
             self.handle_frame(table, self.id, frame, false);
         }
+        self.refresh_status_cache(table);
     }
 
     fn send(&mut self, to: NodeId, body: FrameBody) {
@@ -517,20 +569,26 @@ impl Views {
     }
 
     /// Applies a chosen change and installs the resulting view.
-    fn apply_change(&mut self, change: ViewChange) {
+    fn apply_change(&mut self, change: ViewChange, lease_age: LeaseAge) {
         let Some(next) = self.view.apply(&change) else {
             self.stats.frames_rejected += 1;
             return;
         };
         self.stats.changes_applied += 1;
-        self.record_removed_holders(&change);
-        self.catch_up.record_change(change);
+        self.record_removed_holders(&change, lease_age);
+        self.catch_up.record_change(change, lease_age);
+        // A majority of the old voters need not intersect with a majority of the new ones.
+        if !next.has_same_voters(&self.view) {
+            self.grant_log = GrantLog::default();
+        }
         self.install_view(next);
     }
 
     /// Replaces the current membership view with a complete new one, instead of applying
     /// incremental changes.
     fn replace_view(&mut self, view: View) {
+        self.loaded_at = self.now;
+        self.grant_log = GrantLog::default();
         self.catch_up.clear_change_log();
         self.leases.restart_lease_waits();
         self.renewal.forget_quorum();
@@ -548,7 +606,14 @@ impl Views {
         self.planner.reset();
         self.catch_up.allow_next_fetch();
         self.renewal.forget_grants();
+        self.track_grants();
         self.start_lease_waits_for_new_seats();
+    }
+
+    fn track_grants(&mut self) {
+        if self.is_voter() {
+            self.grant_log.track_members(&self.view, self.now);
+        }
     }
 
     /// Records a key rotation. The voter state must be saved again with the new key, or after a
@@ -565,7 +630,7 @@ impl Views {
     }
 
     fn local_voter(&self) -> Voter {
-        Voter { id: self.id, disk: self.disk_id }
+        Voter { id: self.id, disk: self.disk_id, has_left: false }
     }
 
     fn advance_clock(&mut self, now: Instant) {
@@ -573,7 +638,7 @@ impl Views {
     }
 
     fn tick_interval(&self) -> Duration {
-        self.view.lease_duration() / TICKS_PER_LEASE
+        (self.view.lease_duration() / TICKS_PER_LEASE).min(MAX_TICK_INTERVAL)
     }
 
     /// Returns the next number from a SplitMix64 generator.

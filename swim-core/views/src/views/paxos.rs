@@ -8,7 +8,7 @@ use alloc::vec::Vec;
 use swim_protocol::NodeId;
 
 use super::Views;
-use crate::frame::{Ballot, FrameBody, PaxosMessage};
+use crate::frame::{Ballot, FrameBody, LeaseAge, PaxosMessage};
 use crate::member_lookup::MemberLookup;
 use crate::membership_view::ViewChange;
 
@@ -26,7 +26,8 @@ enum PaxosPhase {
     /// The prepare phase, with the highest-numbered accepted proposal among the promises received
     /// so far.
     Preparing(Option<(Ballot, ViewChange)>),
-    Accepting(ViewChange),
+    /// The accept phase, with the lowest age that a responder has reported.
+    Accepting(ViewChange, LeaseAge),
 }
 
 impl Views {
@@ -57,7 +58,7 @@ impl Views {
         let Some(PaxosRound { ballot, phase, responders }) = &self.round else { return };
         let message = match phase {
             PaxosPhase::Preparing(_) => PaxosMessage::Prepare(*ballot),
-            PaxosPhase::Accepting(change) => PaxosMessage::Accept(*ballot, change.clone()),
+            PaxosPhase::Accepting(change, _) => PaxosMessage::Accept(*ballot, change.clone()),
         };
         let missing: Vec<_> = self.view.voters().filter(|id| !responders.contains(id)).collect();
         for voter in missing {
@@ -91,14 +92,15 @@ impl Views {
                 return;
             }
             PaxosMessage::Accept(ballot, change) => {
+                let lease_age = self.age_of_revoked_leases(&change);
                 self.accept(ballot, change);
-                PaxosMessage::Accepted(ballot)
+                PaxosMessage::Accepted(ballot, lease_age)
             }
             PaxosMessage::Reject(ballot) => return self.promise(ballot),
             PaxosMessage::Promise(ballot, accepted) => {
                 return self.handle_promise(table, from, ballot, accepted);
             }
-            PaxosMessage::Accepted(ballot) => return self.handle_accepted(from, ballot),
+            PaxosMessage::Accepted(ballot, age) => return self.handle_accepted(from, ballot, age),
         };
         self.send(from, FrameBody::Paxos(reply));
     }
@@ -111,7 +113,7 @@ impl Views {
         self.disk.mark_dirty();
         self.round = None;
         let random = self.next_random();
-        self.planner.back_off(self.tick_interval(), random, self.now);
+        self.planner.back_off(self.tick_interval(), self.view.lease_duration(), random, self.now);
     }
 
     fn accept(&mut self, ballot: Ballot, change: ViewChange) {
@@ -143,30 +145,34 @@ impl Views {
         // A change that any voter has accepted may already be chosen, so it takes precedence.
         let adopted = highest.take().map(|(_, change)| change);
         let promised = core::mem::take(&mut round.responders);
-        self.round = adopted.or_else(|| self.plan_change(table, &promised)).map(|change| {
-            PaxosRound { ballot, phase: PaxosPhase::Accepting(change), responders: Vec::new() }
-        });
+        self.round =
+            adopted.or_else(|| self.plan_change(table, &promised)).map(|change| PaxosRound {
+                ballot,
+                phase: PaxosPhase::Accepting(change, LeaseAge::MAX),
+                responders: Vec::new(),
+            });
         self.send_to_pending_voters();
     }
 
-    fn handle_accepted(&mut self, from: NodeId, ballot: Ballot) {
+    fn handle_accepted(&mut self, from: NodeId, ballot: Ballot, age: LeaseAge) {
         let Some(round) = self.round.as_mut().filter(|round| round.is_waiting_for(from, ballot))
         else {
             return;
         };
-        let PaxosPhase::Accepting(change) = &round.phase else { return };
+        let PaxosPhase::Accepting(change, lease_age) = &mut round.phase else { return };
+        *lease_age = age.min(*lease_age);
         round.responders.push(from);
         if round.responders.len() < self.view.quorum_size() {
             return;
         }
-        let change = change.clone();
+        let (change, lease_age) = (change.clone(), *lease_age);
         let members = self.view.members().chain(change.added.iter().map(|seat| seat.id));
         let learners: BTreeSet<_> = members.chain(self.view.voters()).collect();
         let parent = self.view.number;
         self.round = None;
-        self.apply_change(change.clone());
+        self.apply_change(change.clone(), lease_age);
         for id in learners {
-            self.send(id, FrameBody::Chosen { parent, change: change.clone() });
+            self.send(id, FrameBody::Chosen { parent, change: change.clone(), lease_age });
         }
         // Tick again soon, because the pending changes may not all have fit in this view change.
         self.tick_at = self.tick_at.min(self.now.saturating_add(self.tick_interval() / 8));

@@ -1,8 +1,8 @@
 //! Decides which view change a voter proposes, and when.
 //!
 //! A mistake in this module can cause a delay or an unnecessary view, but does not affect safety.
-//! There is one exception: a change may let successors skip the wait for a removed process's leases
-//! only if that process has reported releasing them.
+//! There are two exceptions: a change may call leases released only if their holder has said so,
+//! and may call the leases from before a bootstrap over only once they have expired.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
@@ -10,6 +10,7 @@ use core::time::Duration;
 
 use swim_protocol::{Instant, NodeId, Status};
 
+use super::leases::expiry_bound;
 use super::{MAX_CANDIDACIES, Views};
 use crate::frame::{CandidacyRequest, MAX_SEATS_LEN, MembershipIntent};
 use crate::member_lookup::MemberLookup;
@@ -22,9 +23,8 @@ const MAX_INTENTS: usize = 2 * MAX_SEATS;
 const MAX_QUIET_PERIODS: u32 = 6;
 /// A voter that sees a higher ballot initially backs off for between one tick and this many ticks.
 const BACKOFF_TICKS: u32 = 3;
-/// The maximum backoff, which is longer than a Paxos round takes on the slowest disk that does not
-/// count as hung.
-const MAX_BACKOFF: Duration = Duration::from_secs(20);
+/// A Paxos round waits for this many saves, one after the other.
+const SAVES_PER_ROUND: u32 = 3;
 /// Upper bounds on the encoded length of a removal and of a disk update, in bytes.
 const REMOVAL_LEN: usize = 3;
 const UPDATE_LEN: usize = 8;
@@ -35,7 +35,7 @@ pub(super) struct ViewChangePlanner {
     /// lease renewal to this voter.
     intents: BTreeMap<NodeId, ReceivedMembershipIntent>,
     pending: Option<DebouncedChange>,
-    backoff_until: Instant,
+    backoff_until: Option<Instant>,
     /// The number of Paxos ballots that this voter has promised in the current view. The backoff
     /// doubles with each one.
     backoff_count: u32,
@@ -83,7 +83,13 @@ impl Views {
         } else if intents.len() >= MAX_INTENTS && !intents.contains_key(&from) {
             self.stats.frames_dropped += 1;
         } else {
+            let is_new = intent != MembershipIntent::Stay
+                && intents.get(&from).is_none_or(|it| it.intent != intent);
             intents.insert(from, ReceivedMembershipIntent { run, intent, at: self.now });
+            // A handover does not wait for the next tick.
+            if is_new && self.view.leader_seats().values().any(|seat| seat.id == from) {
+                self.drive_paxos(table);
+            }
         }
     }
 
@@ -91,7 +97,10 @@ impl Views {
     /// proposes after the quiet period, and each subsequent voter one period later.
     pub(super) fn should_propose(&mut self, table: &dyn MemberLookup) -> bool {
         let (now, quiet_period) = (self.now, self.settings.quiet_period);
-        if now < self.planner.backoff_until {
+        let save_time = self.disk.last_save_time() * SAVES_PER_ROUND;
+        if !self.is_saved()
+            || self.planner.backoff_until.is_some_and(|it| now < it.saturating_add(save_time))
+        {
             return false;
         }
         // A voter grants no leases after it has accepted a change, so the voter must make sure that
@@ -107,14 +116,31 @@ impl Views {
         let since = pending.as_ref().map_or(now, |pending| pending.since);
         let unchanged = pending.filter(|pending| pending.change == change && !has_suspects);
         let quiet_since = unchanged.map_or(now, |pending| pending.quiet_since);
+        let is_urgent = is_full || self.replaces_leader(&change);
+        let is_failing = |id| {
+            let seat = self.view.seats.iter().position(|seat| seat.id == id);
+            !table.is_live(id) || seat.is_none_or(|position| self.is_lease_expired(position))
+        };
+        let earlier_voters = self.view.voters().take_while(|&id| id != self.id);
+        let rank = earlier_voters.filter(|&id| !is_failing(id)).count();
         self.planner.pending = Some(DebouncedChange { change, since, quiet_since });
 
         let latest = since.saturating_add(quiet_period.saturating_mul(MAX_QUIET_PERIODS));
         let due =
-            if is_full { since } else { quiet_since.saturating_add(quiet_period).min(latest) };
-        let earlier_voters = self.view.voters().take_while(|&id| id != self.id);
-        let rank = earlier_voters.filter(|&id| table.is_live(id)).count();
+            if is_urgent { since } else { quiet_since.saturating_add(quiet_period).min(latest) };
         now >= due.saturating_add(quiet_period.saturating_mul(rank as u32))
+    }
+
+    /// Returns whether `change` gives a role a new leader, for which the application is waiting. A
+    /// leader that withdraws gets the quiet period, because it may just have regained its lease.
+    fn replaces_leader(&self, change: &ViewChange) -> bool {
+        let Some(next) = self.view.apply(change) else { return false };
+        let leaders = self.view.leader_seats();
+        next.leader_seats().into_iter().any(|(role, new)| {
+            leaders.get(role).is_none_or(|&old| {
+                old != new && self.requested_intent(old) != Some(&MembershipIntent::Withdraw)
+            })
+        })
     }
 
     /// Returns the change that the local voter would propose now. `promised` lists the voters that
@@ -141,6 +167,10 @@ impl Views {
         if removed.is_empty() && updated.is_empty() && added.is_empty() {
             return None;
         }
+        plan.change.are_former_leases_over = self
+            .view
+            .former_lease_millis
+            .is_some_and(|it| self.now >= expiry_bound(self.loaded_at, it));
         plan.change.voters = self.choose_voters(table, &seats, promised);
         Some(plan)
     }
@@ -159,7 +189,7 @@ impl Views {
             if removed_members.contains(&seat.id) {
                 continue;
             }
-            if let Some(is_released) = self.should_remove(table, seat, quorum_held_for)
+            if let Some(is_released) = self.should_remove(table, position, seat, quorum_held_for)
                 && plan.try_reserve_change_bytes(REMOVAL_LEN)
             {
                 plan.change.removed.push(SeatRemoval { position, is_released });
@@ -184,22 +214,23 @@ impl Views {
     fn should_remove(
         &self,
         table: &dyn MemberLookup,
+        position: u16,
         seat: &Seat,
         quorum_held_for: Duration,
     ) -> Option<bool> {
         // Remove members only after the quorum has lasted a while. Just after an outage, reported
         // failures and withdrawal requests may be caused by the outage rather than by faulty
         // members.
-        let lease = self.view.lease_duration();
-        let has_failed = quorum_held_for >= lease && !table.is_live(seat.id);
+        let is_settled = quorum_held_for >= self.view.lease_duration();
+        let has_failed = !table.is_live(seat.id) || self.is_lease_expired(position.into());
         let has_restarted = self.planner.intents.get(&seat.id).is_some_and(|it| it.run != seat.run);
         match self.requested_intent(seat) {
             Some(&MembershipIntent::Leave { is_released }) => Some(is_released),
             Some(MembershipIntent::Request(request)) if is_candidacy_withdrawn(request, seat) => {
                 Some(true)
             }
-            Some(MembershipIntent::Withdraw) if quorum_held_for >= lease * 2 => Some(false),
-            _ => (has_failed || has_restarted).then_some(false),
+            Some(MembershipIntent::Withdraw) => is_settled.then_some(false),
+            _ => ((is_settled && has_failed) || has_restarted).then_some(false),
         }
     }
 
@@ -252,25 +283,36 @@ impl Views {
         seats: &[Seat],
         promised: &[NodeId],
     ) -> Vec<Voter> {
-        let current = &self.view.voters;
         let mut voters: Vec<_> = seats.iter().filter_map(Seat::as_voter).collect();
         voters.sort_by_cached_key(|voter| {
             let is_alive = table.status(voter.id) == Some(Status::Alive);
-            (!promised.contains(&voter.id), !is_alive, !current.contains(voter))
+            (!promised.contains(&voter.id), !is_alive, !self.view.lists_voter(voter))
         });
-        // If one of three voters has failed, keep it as a voter. If the failed voter comes back
-        // with its disk, the cluster can again survive the loss of any one voter.
-        if voters.len() == 2 {
-            let has_failed = |voter: &&Voter| {
-                let intent = self.planner.intents.get(&voter.id).map(|received| &received.intent);
-                voters.iter().all(|other| other.id != voter.id)
-                    && !matches!(intent, Some(MembershipIntent::Leave { .. }))
-            };
-            voters.extend(current.iter().find(has_failed).copied());
+        let is_leaving = |voter: &Voter| {
+            let intent = self.planner.intents.get(&voter.id).map(|received| &received.intent);
+            matches!(intent, Some(MembershipIntent::Leave { .. }))
+        };
+        let is_absent = |voter: &Voter| voters.iter().all(|other| other.id != voter.id);
+        let mut current = self.view.voters.clone();
+        for voter in &mut current {
+            voter.has_left = is_absent(voter) && (voter.has_left || is_leaving(voter));
         }
-        let count = voters.len().min(MAX_VOTERS);
-        voters.truncate(if count.is_multiple_of(2) { count.saturating_sub(1) } else { count });
-        if voters.is_empty() { current.clone() } else { voters }
+        let absent: Vec<_> = current.iter().copied().filter(is_absent).collect();
+
+        // Only graceful leaves reduce a cluster to one voter, whose loss needs a forced bootstrap.
+        let is_scale_down = absent.iter().all(|it| it.has_left) && absent.iter().any(is_leaving);
+        if voters.is_empty() || (voters.len() == 1 && !is_scale_down) {
+            return current;
+        }
+        // An absent voter may return with its disk, so it is better than dropping a healthy one.
+        if voters.len().is_multiple_of(2) {
+            match absent.iter().min_by_key(|it| (it.has_left, !promised.contains(&it.id))) {
+                Some(&voter) => voters.push(voter),
+                None => _ = voters.pop(),
+            }
+        }
+        voters.truncate(MAX_VOTERS);
+        voters
     }
 
     /// Returns what the process listed in `seat` last requested for the next view.
@@ -288,19 +330,18 @@ impl ViewChangePlanner {
     }
 
     /// Backs off to give a round with a higher ballot time to finish. The backoff doubles with each
-    /// such round, so dueling proposers eventually make progress however slow the disks and the
-    /// network are.
-    pub(super) fn back_off(&mut self, tick: Duration, random: u64, now: Instant) {
+    /// such round, so that a duel between proposers ends, but stays below a lease.
+    pub(super) fn back_off(&mut self, tick: Duration, lease: Duration, random: u64, now: Instant) {
         let unit = tick.saturating_mul(2_u32.saturating_pow(self.backoff_count));
-        let unit = unit.min(MAX_BACKOFF / BACKOFF_TICKS);
-        self.backoff_until = now.saturating_add(unit * (1 + random as u32 % BACKOFF_TICKS));
+        let unit = unit.min(lease / (BACKOFF_TICKS + 1));
+        self.backoff_until = Some(now.saturating_add(unit * (1 + random as u32 % BACKOFF_TICKS)));
         self.backoff_count = self.backoff_count.saturating_add(1);
     }
 
     /// Resets the pending change and the backoff after a new view has been installed.
     pub(super) fn reset(&mut self) {
         self.pending = None;
-        self.backoff_until = Instant::ZERO;
+        self.backoff_until = None;
         self.backoff_count = 0;
     }
 }

@@ -2,9 +2,12 @@
 //! renewing the leader lease once elected.
 
 use std::convert::Infallible;
+use std::env;
 use std::future::pending;
+use std::path::Path;
 use std::time::Duration;
 
+use nix::unistd::{AccessFlags, access};
 use serde_json::json;
 use tokio::time::{sleep, timeout};
 
@@ -47,6 +50,9 @@ struct ElectionStatusPrinter<'a> {
 /// Returns an error if the agent is unreachable at startup or rejects the role, if the command
 /// cannot be started or fails, or if a signal interrupts it.
 pub async fn run(args: Args, target: &AgentTarget) -> Result<(), CliError> {
+    if let Some(program) = args.command.first() {
+        check_executable(Path::new(program))?;
+    }
     process_tree::become_subreaper().map_err(supervision_error)?;
     let mut signals =
         ShutdownSignals::listen().map_err(crate::daemon::shutdown::signal_setup_error)?;
@@ -73,6 +79,19 @@ pub async fn run(args: Args, target: &AgentTarget) -> Result<(), CliError> {
             run_unless_interrupted(&mut signals, Campaign::start_with_retry(target, &mut status))
                 .await?;
     }
+}
+
+/// Looks up the program as `execvp` will, so that a typo does not wait for a failover to show.
+fn check_executable(program: &Path) -> Result<(), CliError> {
+    let is_executable = |path: &Path| path.is_file() && access(path, AccessFlags::X_OK).is_ok();
+    let is_found = if program.components().count() > 1 {
+        is_executable(program)
+    } else {
+        let path = env::var_os("PATH").unwrap_or_else(|| "/bin:/usr/bin".into());
+        env::split_paths(&path).any(|directory| is_executable(&directory.join(program)))
+    };
+    let reason = format!("cannot run {}: no such executable", program.display());
+    is_found.then_some(()).ok_or(CliError::Runtime(reason))
 }
 
 /// Waits for the lease and runs the command while it is held. None of the command's processes is
@@ -219,7 +238,7 @@ impl Campaign {
 /// Computes when to send SIGTERM and SIGKILL if the lease is not renewed.
 ///
 /// As long as renewals succeed, the lease always has more than half of its duration left. With the
-/// default duration of 4 s, SIGTERM is sent 1.25 s before the lease expires, and SIGKILL 0.5 s
+/// default duration of 8 s, SIGTERM is sent 2.5 s before the lease expires, and SIGKILL 1 s
 /// before. This safety margin also covers clock drift when the agent runs on another machine.
 fn compute_kill_deadlines(
     requested_at: Duration,

@@ -3,6 +3,7 @@
 
 mod exhaustive;
 mod hostile;
+mod lease_age;
 mod safety;
 mod wire;
 
@@ -28,6 +29,10 @@ impl MemberLookup for AllAlive {
         Some(0)
     }
 
+    fn name_of(&self, _: NodeId) -> Option<&str> {
+        None
+    }
+
     fn next_live_member_after(&self, _: NodeId) -> Option<NodeId> {
         None
     }
@@ -38,7 +43,14 @@ fn id(number: usize) -> NodeId {
 }
 
 fn start(number: usize, saved: Option<&[u8]>, seed: u64) -> Views {
-    Views::from_saved_state(&owner(number, &[1]), ViewsConfig::default(), saved, seed, START)
+    Views::from_saved_state(
+        &owner(number, &[1]),
+        ViewsConfig { lease_duration: LEASE, ..ViewsConfig::default() },
+        saved,
+        seed,
+        START,
+    )
+    .unwrap()
 }
 
 /// The first key is the primary one.
@@ -53,7 +65,14 @@ fn members(count: usize) -> Vec<(Views, Vec<u8>)> {
     let mut members: Vec<_> = (0..count).map(|number| start(number, None, number as u64)).collect();
     let seats: Vec<_> = members.iter().map(Views::member_seat).collect();
     let voters = seats.iter().filter_map(Seat::as_voter).take(3).collect();
-    let view = View { lineage: 1, number: 1, lease_millis: 4_000, voters, seats };
+    let view = View {
+        lineage: 1,
+        number: 1,
+        lease_millis: 4_000,
+        former_lease_millis: None,
+        voters,
+        seats,
+    };
     members.iter_mut().for_each(|member| member.replace_view(view.clone()));
     let with_file = |mut member: Views| {
         let file = member.save().expect("a new voter saves its id");
@@ -126,11 +145,15 @@ impl Views {
             updated: Vec::new(),
             added: added.into(),
             voters: self.view.voters.clone(),
+            are_former_leases_over: false,
         }
     }
 
     fn learn(&mut self, change: ViewChange) {
-        self.receive(1, FrameBody::Chosen { parent: self.view.number, change });
+        self.receive(
+            1,
+            FrameBody::Chosen { parent: self.view.number, change, lease_age: LeaseAge(0) },
+        );
     }
 }
 

@@ -114,21 +114,20 @@ fn a_lease_counts_from_the_request_and_needs_a_majority() {
 }
 
 #[test]
-fn a_member_without_its_own_intact_file_is_a_new_voter() {
+fn a_member_without_its_own_intact_file_does_not_vote() {
     let mut all = members(3);
     let (other_file, (voter, file)) = (all.remove(1).1, all.remove(0));
     assert!(start(0, Some(&file), 77).is_voter());
 
     let settings = ViewsConfig::default();
     let relabelled = SavedStateIdentity { label: Label::new("other"), ..owner(0, &[1]) };
-    let relabelled = Views::from_saved_state(&relabelled, settings, Some(&file), 77, START);
-    let rekeyed = Views::from_saved_state(&owner(0, &[2]), settings, Some(&file), 77, START);
-    let mut cases = vec![
-        (start(0, None, 77), RestoreOutcome::Missing),
-        (start(0, Some(&other_file), 77), RestoreOutcome::Foreign),
-        (relabelled, RestoreOutcome::Foreign),
-        (rekeyed, RestoreOutcome::Foreign),
-    ];
+    for (owner, file) in
+        [(relabelled, &file), (owner(0, &[2]), &file), (owner(0, &[1]), &other_file)]
+    {
+        let started = Views::from_saved_state(&owner, settings, Some(file), 77, START);
+        assert_eq!(started.err(), Some(StartError::ForeignVotes));
+    }
+    let mut cases = vec![(start(0, None, 77), RestoreOutcome::Missing)];
     for position in 0..file.len() {
         let mut damaged = file.clone();
         damaged[position] ^= 4;
@@ -169,7 +168,7 @@ fn a_vote_is_sent_only_when_it_is_on_disk() {
     voter.pass(6 * SECOND);
     assert_eq!(voter.disk_status(voter.now), DiskStatus::Hung);
     voter.finish_save(&AllAlive, true, voter.now);
-    assert!(matches!(voter.sent()[..], [FrameBody::Paxos(PaxosMessage::Accepted(_))]));
+    assert!(matches!(voter.sent()[..], [FrameBody::Paxos(PaxosMessage::Accepted(..))]));
 }
 
 #[test]
@@ -198,7 +197,7 @@ fn a_voter_keeps_its_votes_through_a_key_rotation() {
     let (_, file) = members(3).swap_remove(0);
     let rotating = owner(0, &[2, 1]);
     let mut voter =
-        Views::from_saved_state(&rotating, ViewsConfig::default(), Some(&file), 77, START);
+        Views::from_saved_state(&rotating, ViewsConfig::default(), Some(&file), 77, START).unwrap();
     voter.record_key_rotation(rotating.primary_key);
     let file = voter.save();
     assert!(
@@ -209,6 +208,7 @@ fn a_voter_keeps_its_votes_through_a_key_rotation() {
             78,
             START
         )
+        .unwrap()
         .is_voter()
     );
 }
@@ -222,17 +222,26 @@ fn a_forced_bootstrap_waits_for_the_longer_leases_of_the_former_view() {
     survivor.pass(60 * SECOND);
     survivor.grant_quorum();
     assert!(!survivor.leads());
+    survivor.receive(9, renew(join()));
+    assert!(!survivor.plan_change(&AllAlive, &[]).unwrap().are_former_leases_over);
     survivor.pass(4 * SECOND);
+    survivor.grant_quorum();
     assert!(survivor.leads());
+    survivor.learn(survivor.plan_change(&AllAlive, &[]).unwrap());
+    assert_eq!(survivor.view.longest_lease_millis(), 4_000);
 }
 
 #[test]
-fn the_last_vote_goes_to_a_member_that_has_just_responded() {
-    let mut leaving = established(3, 2);
-    let intent = MembershipIntent::Leave { is_released: true };
-    leaving.record_member_intent(&AllAlive, id(2), leaving.run, intent);
-    let change = leaving.plan_change(&AllAlive, &[id(2), id(1)]).unwrap();
-    assert_eq!(change.voters, [leaving.view.voters[1]]);
+fn three_voters_become_one_only_if_two_have_left_gracefully() {
+    for (has_left, expected) in [(false, 3), (true, 1)] {
+        let mut leaving = established(3, 2);
+        let mut change = leaving.change(&[(0, false)], &[]);
+        change.voters[0].has_left = has_left;
+        leaving.learn(change);
+        let intent = MembershipIntent::Leave { is_released: true };
+        leaving.record_member_intent(&AllAlive, id(2), leaving.run, intent);
+        assert_eq!(leaving.plan_change(&AllAlive, &[]).unwrap().voters.len(), expected);
+    }
 }
 
 #[test]

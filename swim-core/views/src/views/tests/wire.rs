@@ -19,7 +19,8 @@ fn the_examples_of_the_specification_are_right() {
         removed: vec![SeatRemoval { position: 2, is_released: true }],
         updated: vec![(0, None)],
         added: vec![seat],
-        voters: vec![Voter { id: id(7), disk: 3 }],
+        voters: vec![Voter { id: id(7), disk: 3, has_left: false }],
+        are_former_leases_over: false,
     };
     for body in [
         FrameBody::Renew {
@@ -50,7 +51,7 @@ fn the_longest_frames_fit_into_the_shortest_datagram() {
     for seat in [member, candidate] {
         assert!(postcard::to_allocvec(&seat).unwrap().len() <= seat.max_encoded_len());
     }
-    let voters = vec![Voter { id, disk: u32::MAX }; MAX_VOTERS];
+    let voters = vec![Voter { id, disk: u32::MAX, has_left: false }; MAX_VOTERS];
     let change = ViewChange { voters, ..ViewChange::default() };
     let promise = PaxosMessage::Promise((u32::MAX, id), Some(((u32::MAX, id), change)));
     // The count of removals can need a second byte.
