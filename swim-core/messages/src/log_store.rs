@@ -250,6 +250,13 @@ impl<M: Memory> LogStore<M> {
             .filter(move |log| bucket.contains(log.id.hash()))
     }
 
+    /// Returns `true` if a log can still have records to deliver: it is a state log, or was written
+    /// within the retention period.
+    pub(crate) fn is_active(&self, id: LogId, now: Timestamp) -> bool {
+        let idle_time = self.get(id).and_then(|log| log.idle_time(now));
+        id.is_state::<M>() || idle_time.is_some_and(|time| time <= self.retention)
+    }
+
     /// Returns `true` if no logs are stored.
     pub(crate) fn is_empty(&self) -> bool {
         self.local.is_empty() && self.remote.is_empty()

@@ -38,6 +38,8 @@ pub(crate) enum UnencodedFrame {
     Poll,
     /// The checksum of all logs.
     Digest,
+    /// The checksum of the logs that can still have records to deliver.
+    ActiveDigest,
     /// A list of the logs in a bucket, or the checksums of its sub-buckets.
     Bucket(DigestBucket),
 }

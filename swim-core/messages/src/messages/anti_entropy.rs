@@ -1,5 +1,6 @@
 //! Anti-entropy: periodically compares digests of all logs with random members, to recover data
-//! that announcements missed during a partition or under heavy packet loss.
+//! that announcements missed during a partition, under heavy packet loss, or because a burst
+//! overflowed the queues of an embedded target.
 
 use swim_protocol::micros::Duration;
 use swim_protocol::storage::Counter;
@@ -10,6 +11,7 @@ use crate::log_id::mix_bits;
 use crate::log_store::LogDigestEntry;
 use crate::outbox::{QueuedFrame, UnencodedFrame};
 use crate::storage_backends::Memory;
+use crate::timestamp::Timestamp;
 
 use super::Messages;
 
@@ -51,7 +53,7 @@ pub(super) const DIGEST_LIMITERS: DigestRateLimiters =
     [RateLimiter::new(DIGEST_RESPONSES_PER_SECOND, DIGEST_RESPONSES_PER_SECOND); LIMITER_GROUPS];
 
 impl<M: Memory> Messages<M> {
-    /// Runs one anti-entropy round: sends the checksum of all logs to a random member, and also to
+    /// Runs one anti-entropy round: sends a checksum of the logs to a random member, and also to
     /// the ring successor if that member is new. Anti-entropy stops while there are no logs to
     /// compare.
     pub(super) fn run_anti_entropy(&mut self, members: &dyn Members) {
@@ -71,7 +73,14 @@ impl<M: Memory> Messages<M> {
         if is_syncing && !self.is_at_fetch_limit() {
             self.send_initial_sync_digests(members);
         } else if let Some(member) = self.random_member(members, None) {
-            self.queue_frame(member, UnencodedFrame::Digest);
+            // Members with partial views keep different idle logs, so they never agree on those.
+            // Idle logs can only reveal missed messages, for which the slowest rate is enough.
+            if self.now < self.timers.compare_idle_at {
+                self.queue_frame(member, UnencodedFrame::ActiveDigest);
+            } else {
+                self.timers.compare_idle_at = self.now.saturating_add(MAX_INTERVAL);
+                self.queue_frame(member, UnencodedFrame::Digest);
+            }
         }
         let process = next.and_then(|id| Some((id, members.peer(id)?.generation)));
         if process != self.successor.process {
@@ -114,7 +123,7 @@ impl<M: Memory> Messages<M> {
         }
         self.logs.update_digest_exclusions(|id| id.is_owner_live(members));
         match sums.as_slice() {
-            [sum] if bucket != DigestBucket::ALL || *sum == self.total_checksum() => {
+            [sum] if bucket != DigestBucket::ALL || self.matches_checksum(*sum) => {
                 self.respond_to_matching_digest(from, bucket)
             }
             // The sender's address may be spoofed, so the response must not be larger than the
@@ -124,11 +133,19 @@ impl<M: Memory> Messages<M> {
             [] => self.handle_log_list(received, bucket),
             [_] => self.queue_frame(from, UnencodedFrame::Bucket(bucket)),
             sums => {
-                let ours = self.sub_bucket_checksums(bucket);
-                let pairs = ours.iter().zip(sums).enumerate();
-                for (index, _) in pairs.filter(|(_, (ours, theirs))| ours != theirs) {
-                    let sub_bucket = bucket.sub_bucket(index).into_iter();
-                    sub_bucket.for_each(|sub| self.queue_frame(from, UnencodedFrame::Bucket(sub)));
+                let bits = sums.len().checked_ilog2().unwrap_or(0);
+                let ours = self.sub_bucket_checksums(bucket, bits);
+                // An embedded outbox cannot hold a response for every sub-bucket. Start at a random
+                // one, so that sub-buckets that always differ do not starve the others.
+                let start = self.random.next() as usize;
+                for offset in 0..SUB_BUCKETS {
+                    let index = start.wrapping_add(offset) % SUB_BUCKETS;
+                    let Some(theirs) = sums.get(index) else { continue };
+                    if ours.get(index) != Some(theirs)
+                        && let Some(sub_bucket) = bucket.sub_bucket(index, bits)
+                    {
+                        self.queue_frame(from, UnencodedFrame::Bucket(sub_bucket));
+                    }
                 }
             }
         }
@@ -172,11 +189,28 @@ impl<M: Memory> Messages<M> {
         self.logs.digest_entries(DigestBucket::ALL).map(log_checksum).fold(0, u32::wrapping_add)
     }
 
-    /// Returns the checksum of each sub-bucket of `bucket`.
-    pub(super) fn sub_bucket_checksums(&self, bucket: DigestBucket) -> [u32; SUB_BUCKETS] {
+    /// Returns the checksum of the logs that can still have records to deliver.
+    pub(super) fn active_checksum(&self) -> u32 {
+        let now = Timestamp::new(self.now);
+        let logs = self.logs.digest_entries(DigestBucket::ALL);
+        let active = logs.filter(|log| self.logs.is_active(log.id, now));
+        active.map(log_checksum).fold(0, u32::wrapping_add)
+    }
+
+    /// Returns `true` if `sum` is the checksum of all logs or of the active logs.
+    fn matches_checksum(&self, sum: u32) -> bool {
+        sum == self.total_checksum() || sum == self.active_checksum()
+    }
+
+    /// Returns the checksums of the `2^bits` sub-buckets of `bucket`, followed by zeros.
+    pub(super) fn sub_bucket_checksums(
+        &self,
+        bucket: DigestBucket,
+        bits: u32,
+    ) -> [u32; SUB_BUCKETS] {
         let mut sums = [0u32; SUB_BUCKETS];
         for log in self.logs.digest_entries(bucket) {
-            if let Some(sum) = sums.get_mut(bucket.sub_bucket_index(log.id.hash())) {
+            if let Some(sum) = sums.get_mut(bucket.sub_bucket_index(log.id.hash(), bits)) {
                 *sum = sum.wrapping_add(log_checksum(log));
             }
         }

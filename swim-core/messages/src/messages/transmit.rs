@@ -8,7 +8,7 @@ use crate::advertisement_comparison::LogReadMode;
 use crate::fetch_table::{ByteRange, LogFetch, PendingPull};
 use crate::frame::{
     self, Complete, Confirm, Cookie, Data, Digest, DigestBucket, FrameFlags, Have, LogExtent,
-    MAX_GAPS, MissingRanges, Pull, PullRequestId, ResponseHeader,
+    MAX_GAPS, MissingRanges, Pull, PullRequestId, ResponseHeader, SUB_BUCKET_BITS, SUB_BUCKETS,
 };
 use crate::log_buffer::Buffer;
 use crate::log_id::LogId;
@@ -22,6 +22,9 @@ use super::Messages;
 /// Maximum encoded size of a `Have` frame, in bytes: log ID 13, flags 3, response header 6,
 /// positions 16, timestamps 4, hash 10, plus the frame header.
 const MAX_HAVE_LEN: usize = 54;
+/// Maximum encoded size of a `Digest` frame, in bytes: frame header 2, cookies 8, bucket 4, count
+/// 1, and 5 for each checksum.
+const MAX_DIGEST_LEN: usize = 15 + 5 * SUB_BUCKETS;
 /// Maximum encoded size of a `Data` frame without its payload, in bytes: log ID 13, flags 1,
 /// position 8, timestamp 2, response header 6, lengths 5.
 const DATA_OVERHEAD: usize = 35;
@@ -139,6 +142,9 @@ impl<M: Memory> Messages<M> {
             UnencodedFrame::Digest => {
                 self.write_digest(to, DigestBucket::ALL, &[self.total_checksum()], writer)
             }
+            UnencodedFrame::ActiveDigest => {
+                self.write_digest(to, DigestBucket::ALL, &[self.active_checksum()], writer)
+            }
             UnencodedFrame::Bucket(bucket) => self.write_log_list_or_checksums(to, bucket, writer),
         };
         (!fits).then_some(content)
@@ -244,18 +250,27 @@ impl<M: Memory> Messages<M> {
         writer: &mut PacketWriter<'_>,
     ) -> bool {
         let count = self.logs.digest_entries(bucket).count();
-        if count.saturating_add(1).saturating_mul(MAX_HAVE_LEN) <= writer.remaining() {
+        let fits = count.saturating_add(1).saturating_mul(MAX_HAVE_LEN) <= writer.remaining();
+        // The list may fit in the next packet.
+        if !fits && !writer.frames().is_empty() {
+            return false;
+        }
+        // Splitting cannot shorten a list of one log. The estimate above is for the worst case, and
+        // rejects even that list in a 127-byte datagram.
+        if fits || count <= 1 {
             for log in self.logs.digest_entries(bucket) {
                 self.write_have(log.id, 0, Default::default(), writer);
             }
-            return self.write_digest(to, bucket, &[], writer);
+            // Never retry, because the next packet would have no more capacity for the digest.
+            self.write_digest(to, bucket, &[], writer);
+            return true;
         }
-        // The list may fit in the next packet.
-        if !writer.frames().is_empty() {
-            return false;
-        }
-        bucket.sub_bucket(0).is_none()
-            || self.write_digest(to, bucket, &self.sub_bucket_checksums(bucket), writer)
+        // An encrypted 127-byte datagram fits only half of the checksums.
+        let can_fit_all = MAX_DIGEST_LEN <= writer.remaining();
+        let bits = if can_fit_all { SUB_BUCKET_BITS } else { SUB_BUCKET_BITS - 1 };
+        let sums = self.sub_bucket_checksums(bucket, bits);
+        bucket.sub_bucket(0, bits).is_none()
+            || self.write_digest(to, bucket, sums.get(..1 << bits).unwrap_or_default(), writer)
     }
 
     fn write_digest(

@@ -193,6 +193,68 @@ fn a_broadcast_is_split_into_encrypted_radio_packets() -> Outcome {
     check_broadcasts(&mut with_messages(scenario, 5)?, 4, 2 * SECOND)
 }
 
+/// The burst overflows the announcement queues, so anti-entropy must deliver the rest.
+#[test]
+fn simultaneous_broadcasts_arrive_in_small_datagrams() -> Outcome {
+    check_burst("simultaneous_broadcasts_arrive_in_small_datagrams", false)
+}
+
+#[test]
+fn simultaneous_broadcasts_arrive_in_small_encrypted_datagrams() -> Outcome {
+    check_burst("simultaneous_broadcasts_arrive_in_small_encrypted_datagrams", true)
+}
+
+fn check_burst(name: &'static str, has_key: bool) -> Outcome {
+    for seed in test_rng_seeds(1..4) {
+        for rows in [32, DEVICE_ROWS] {
+            let mut cluster = with_small_datagrams(name, seed, rows, has_key)?;
+            check_broadcasts(&mut cluster, 16, Duration::ZERO)?;
+            cluster.run_for(300 * SECOND)?;
+            // By now, a device with a partial view has discarded the logs of unlisted members, so
+            // it cannot rule out that it has missed some of their messages.
+            let possible_losses = deliver_broadcasts(&mut cluster, 16, Duration::ZERO)?;
+            assert!(possible_losses == 0 || rows == DEVICE_ROWS);
+        }
+    }
+    Ok(())
+}
+
+/// Each device keeps only the idle logs of the members that it lists, so no two devices agree.
+#[test]
+fn idle_logs_do_not_multiply_the_cost_of_a_broadcast() -> Outcome {
+    let name = "idle_logs_do_not_multiply_the_cost_of_a_broadcast";
+    for has_key in [false, true] {
+        let mut cluster = with_small_datagrams(name, 1, DEVICE_ROWS, has_key)?;
+        let before = bytes_sent_during_broadcast(&mut cluster)?;
+        check_broadcasts(&mut cluster, 16, 5 * SECOND)?;
+        cluster.run_for(600 * SECOND)?;
+        let after = bytes_sent_during_broadcast(&mut cluster)?;
+        assert!(after < before * 3 / 2, "{before} bytes, then {after}; key: {has_key}");
+    }
+    Ok(())
+}
+
+fn bytes_sent_during_broadcast(cluster: &mut Cluster) -> Result<u64, Failure> {
+    let before = cluster.sum_stat(|stats| stats.bytes_sent);
+    check_broadcasts(cluster, 1, Duration::ZERO)?;
+    Ok(cluster.sum_stat(|stats| stats.bytes_sent) - before)
+}
+
+/// Creates 16 devices that send datagrams of at most 127 bytes and have a log for every member.
+fn with_small_datagrams(
+    name: &'static str,
+    seed: u64,
+    rows: usize,
+    has_key: bool,
+) -> Result<Cluster, Failure> {
+    let mut scenario = Scenario::new(name, seed, storage::embedded(rows, 16));
+    scenario.config = Config { max_datagram_len: 127, ..Config::lan() };
+    if has_key {
+        scenario.keys = Some(|_| (KeyRing::new(Key::new([7; 32])), EncryptionMode::Require));
+    }
+    with_messages(scenario, 16)
+}
+
 fn with_messages(mut scenario: Scenario, devices: usize) -> Result<Cluster, Failure> {
     scenario.checks = CheckLevel::Light;
     scenario.messaging = Some(|_| (MessagesConfig::embedded(), HeapMemory::default()));
@@ -205,13 +267,28 @@ fn with_messages(mut scenario: Scenario, devices: usize) -> Result<Cluster, Fail
 
 /// Lets the first `senders` nodes broadcast in turn, and checks that each message arrives once.
 fn check_broadcasts(cluster: &mut Cluster, senders: usize, gap: Duration) -> Outcome {
+    let possible_losses = deliver_broadcasts(cluster, senders, gap)?;
+    cluster.expect("no node reports a loss", possible_losses == 0)
+}
+
+/// Like [`check_broadcasts`], but allows `Missed` events of unknown size and returns their number.
+fn deliver_broadcasts(
+    cluster: &mut Cluster,
+    senders: usize,
+    gap: Duration,
+) -> Result<usize, Failure> {
+    let mut possible_losses = 0;
     for sender in 0..senders {
         cluster.broadcast(sender, &[sender as u8; 200]).unwrap();
         cluster.run_for(gap)?;
     }
     cluster.run_for(40 * SECOND)?;
     for node in 0..cluster.len() {
-        let events = cluster.take_message_events(node);
+        let (missed, events): (Vec<_>, Vec<_>) = cluster
+            .take_message_events(node)
+            .into_iter()
+            .partition(|it| it.kind == MessageEventKind::Missed(None));
+        possible_losses += missed.len();
         assert!(
             events.iter().all(|it| matches!(it.kind, MessageEventKind::Message(..))),
             "{events:?}"
@@ -220,5 +297,5 @@ fn check_broadcasts(cluster: &mut Cluster, senders: usize, gap: Duration) -> Out
         let expected = senders - usize::from(node < senders);
         assert_eq!((events.len(), distinct), (expected, expected), "node {node}, gap {gap:?}");
     }
-    Ok(())
+    Ok(possible_losses)
 }
