@@ -30,7 +30,7 @@ fn a_node_with_a_full_table_synchronizes_again_once_it_has_space() {
     world.gossip(A, &[left(6, 0), left(7, 0), left(8, 0), left(9, 0)]);
     assert!(world.node(A).live_count() < 8);
     (2..=5).for_each(|member| world.add_stub(member));
-    world.run(100_000);
+    world.run(101 * config.probe_interval.as_millis() as u64);
     assert!(has_digest(&mut world), "tombstones give way to new members");
 }
 

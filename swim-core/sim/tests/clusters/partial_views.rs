@@ -205,7 +205,8 @@ fn simultaneous_broadcasts_arrive_in_small_encrypted_datagrams() -> Outcome {
 }
 
 fn check_burst(name: &'static str, has_key: bool) -> Outcome {
-    for seed in test_rng_seeds(1..4) {
+    // With seed 6 and a key, two devices at first know only each other and the seed.
+    for seed in test_rng_seeds(4..7) {
         for rows in [32, DEVICE_ROWS] {
             let mut cluster = with_small_datagrams(name, seed, rows, has_key)?;
             check_broadcasts(&mut cluster, 16, Duration::ZERO)?;
