@@ -12,8 +12,8 @@ ROOT = CRATE.parent.parent
 # A description, a file, the code of the rule, and what replaces it.
 FAULTS = [
     ('a proposer ignores an earlier vote', 'paxos.rs',
-     'adopted.or_else(|| self.plan_change(table, &promised))',
-     'self.plan_change(table, &promised).or(adopted)'),
+     'adopted.or_else(|| self.plan_change(table))',
+     'self.plan_change(table).or(adopted)'),
     ('a voter grants after it has voted', 'lease_renewal.rs',
      'self.is_voter() && self.vote.accepted.is_none()', 'self.is_voter()'),
     ('no wait after a removal', 'leases.rs', 'is_ready && !must_wait', 'is_ready'),
@@ -28,7 +28,7 @@ FAULTS = [
      'unwrap_or(now)', 'unwrap_or(Instant::ZERO)'),
     ('the oldest removed lease counts', 'grant_log.rs', '.min();', '.max();'),
     ('only the last voter counts', 'paxos.rs', 'age.min(*lease_age)', 'age'),
-    ('ages survive a change of voters', 'mod.rs', '!next.has_same_voters(&self.view)', 'false'),
+    ('ages survive a change of voters', 'mod.rs', '!next.has_same_voters(&self.view.voters)', 'false'),
     ('ages survive skipped views', 'mod.rs',
      'self.now;\n        self.grant_log = GrantLog::default();', 'self.now;'),
     ('no margin for clock drift', 'leases.rs', ' + lease / DRIFT_MARGIN_DIVISOR', ''),

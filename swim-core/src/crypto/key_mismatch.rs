@@ -56,6 +56,8 @@ pub(crate) struct KeyMismatchTracker<A> {
 }
 
 impl<A: Copy> KeyMismatchTracker<A> {
+    // A call would make the compiler build the enclosing structs on the stack.
+    #[inline(always)]
     pub(crate) fn new() -> Self {
         Self {
             keyholders: KeyHintRateLimiter::default(),
@@ -157,6 +159,8 @@ struct KeyMismatchRateLimits<A> {
 }
 
 impl<A> KeyMismatchRateLimits<A> {
+    // A call would make the compiler build the enclosing structs on the stack.
+    #[inline(always)]
     fn new() -> Self {
         Self {
             hints: KeyHintRateLimiter::default(),
@@ -192,6 +196,8 @@ pub(crate) struct ThrottledEvent<T> {
 }
 
 impl<T> ThrottledEvent<T> {
+    // A call would make the compiler build the enclosing structs on the stack.
+    #[inline(always)]
     const fn new() -> Self {
         Self { quiet_until: Instant::ZERO, pending_event: None }
     }

@@ -48,12 +48,12 @@ pub enum BootstrapError {
     /// not complete yet.
     #[error(
         "cannot tell whether the cluster already has a view, because a seed has not responded; \
-         start all seeds, and try again"
+         check that all seeds are running with the same key"
     )]
     PeersUnknown,
     /// A member has not confirmed that it has no view. It has now been asked, so try again within a
     /// second.
-    #[error("member {id} has not confirmed that it has no view; check that it runs, and try again")]
+    #[error("member {id} has not confirmed that it has no view; check that it is running")]
     Unconfirmed {
         /// The first such member.
         id: NodeId,

@@ -175,9 +175,16 @@ impl View {
         self.voters.iter().any(|it| (it.id, it.disk) == (voter.id, voter.disk))
     }
 
-    pub(crate) fn has_same_voters(&self, other: &Self) -> bool {
-        self.voters.len() == other.voters.len()
-            && self.voters.iter().all(|it| other.lists_voter(it))
+    pub(crate) fn has_same_voters(&self, voters: &[Voter]) -> bool {
+        self.voters.len() == voters.len() && voters.iter().all(|it| self.lists_voter(it))
+    }
+
+    pub(crate) fn is_changed_by(&self, change: &ViewChange) -> bool {
+        let ViewChange { removed, updated, added, voters, .. } = change;
+        !(removed.is_empty()
+            && updated.is_empty()
+            && added.is_empty()
+            && self.has_same_voters(voters))
     }
 
     /// Returns the longest duration of any lease that may still be valid.
@@ -234,7 +241,7 @@ impl View {
         seats.extend_from_slice(&change.added);
         let number = self.number.checked_add(1)?;
         let former_lease_millis =
-            self.former_lease_millis.filter(|_| !change.are_former_leases_over);
+            if change.are_former_leases_over { None } else { self.former_lease_millis };
         let voters = change.voters.clone();
         Some(Self { number, former_lease_millis, seats, voters, ..*self }).filter(Self::is_valid)
     }

@@ -79,7 +79,7 @@ pub fn create_directory(path: &Path) -> io::Result<()> {
     let is_missing = |path: &&Path| !path.as_os_str().is_empty() && !path.exists();
     let missing: Vec<_> = path.ancestors().take_while(is_missing).collect();
     builder.create(path)?;
-    // A power failure would otherwise take the directory with all its synced files.
+    // Otherwise the directory and its synced files could be lost in a power failure.
     missing.into_iter().try_for_each(sync_parent_directory)
 }
 

@@ -32,7 +32,7 @@ const NO_QUORUM_MESSAGE: &str = "no quorum: a majority of the voters is not resp
 Examples:
   swim views
   swim views bootstrap           once, on one agent of a new cluster
-  swim views bootstrap --force   after a majority of the voters is permanently lost")]
+  swim views bootstrap --force   after losing most voters, or to change the lease duration")]
 #[group(skip)]
 pub struct Args {
     action: Option<Action>,
@@ -137,13 +137,13 @@ pub async fn handle_bootstrap(
         Ok(number) => Ok(Json(BootstrapResponse { number })),
         Err(BootstrapFailure::Rejected(BootstrapError::ViewExists { number })) => {
             Err(ApiError::conflict(format!(
-                "view {number} already exists; use --force only if a majority of its voters is \
-                 permanently lost"
+                "view {number} already exists; use --force only to change the lease duration, or \
+                 if a majority of its voters is permanently lost"
             )))
         }
         Err(BootstrapFailure::Rejected(BootstrapError::Unconfirmed { id })) => {
             Err(ApiError::conflict(format!(
-                "{} has not confirmed that it has no view; check that it runs, and try again",
+                "{} has not confirmed that it has no view; check that it is running",
                 views.display_name(id)
             )))
         }

@@ -77,6 +77,7 @@ pub async fn log_view_status(views: Views, config: ViewsConfig) {
     }
     let mut last_problem = None;
     let mut had_quorum = false;
+    let mut warn_at = Some(views.now().saturating_add(config.lease_duration));
     let mut watch = views.watch();
     let mut last_view = None;
     loop {
@@ -95,10 +96,16 @@ pub async fn log_view_status(views: Views, config: ViewsConfig) {
             _ => {}
         }
         had_quorum = has_quorum;
-        if let Ok(changed) = timeout(CHECK_INTERVAL, watch.changed()).await {
-            let Ok(view) = changed else { return };
+        if warn_at.take_if(|at| has_quorum || views.now() >= *at).is_some() && !has_quorum {
+            tracing::warn!("no quorum yet; see `swim views`");
+        }
+        // Without a quorum, the view may be an outdated one from the disk.
+        if has_quorum && let Some(view) = views.current() {
             log_view_change(&views, last_view.as_deref(), &view, config.lease_duration);
             last_view = Some(view);
+        }
+        if let Ok(Err(_closed)) = timeout(CHECK_INTERVAL, watch.changed()).await {
+            return;
         }
     }
 }
@@ -110,7 +117,7 @@ fn log_view_change(views: &Views, old: Option<&View>, new: &View, configured_lea
     {
         tracing::warn!(
             "the cluster's lease duration is {lease:?}; this agent's --lease-duration of \
-             {configured_lease:?} applies only if it bootstraps a view"
+             {configured_lease:?} applies only after `swim views bootstrap --force` here"
         );
     }
     let voters: BTreeSet<_> = new.voters().collect();

@@ -75,13 +75,13 @@ impl Layer for Views {
     /// voter can hand over its vote. Does not wait if there is no quorum.
     fn flush<A: Address, S: Storage>(
         &mut self,
-        _: &Node<A, S>,
+        node: &Node<A, S>,
         requested_at: Instant,
         now: Instant,
     ) -> Option<Instant> {
         self.advance_clock(now);
         self.sync_with_node_lifecycle(false);
-        let is_over = self.has_left()
+        let is_over = self.has_left(node)
             || !self.has_quorum(now)
             || now.saturating_duration_since(requested_at) >= MAX_LEAVE_WAIT;
         (!is_over).then(|| now.saturating_add(LEAVE_CHECK_INTERVAL))

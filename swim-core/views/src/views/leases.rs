@@ -18,6 +18,7 @@ use swim_protocol::{Instant, NodeId};
 use super::Views;
 use crate::error::CampaignError;
 use crate::frame::{CandidacyRequest, LeaseAge};
+use crate::member_lookup::MemberLookup;
 use crate::membership_view::{
     ALL_MEMBERS, MAX_SEATS, MAX_VOTERS, Seat, ViewChange, fnv1a, is_valid_role, rendezvous_score,
 };
@@ -179,7 +180,8 @@ impl Views {
     /// Remembers the candidates that `change` removes and that share a role with the local process,
     /// because they may still hold leases.
     pub(super) fn record_removed_holders(&mut self, change: &ViewChange, age: LeaseAge) {
-        let (now, expires_at) = (self.now, expiry_bound(self.now, self.view.lease_millis));
+        let now = self.now;
+        let expires_at = expiry_bound(now, self.view.lease_millis);
         let seats = &self.view.seats;
         let removals = self.view.seat_removal_flags(change);
         let local: Vec<_> =
@@ -261,9 +263,12 @@ impl Views {
         }
     }
 
-    /// Returns whether a majority of the voters has saved a view without the local process.
-    pub(super) fn has_left(&self) -> bool {
-        !self.is_member() && self.is_view_saved_by_quorum()
+    /// Returns whether a majority of the voters has saved a view without the local process, and its
+    /// vote is not about to move to another member.
+    pub(super) fn has_left(&self, table: &dyn MemberLookup) -> bool {
+        let is_handing_over = self.is_voter()
+            && !self.view.has_same_voters(&self.choose_voters(table, &self.view.seats));
+        !self.is_member() && self.is_view_saved_by_quorum() && !is_handing_over
     }
 
     /// Returns whether a role or the quorum would be less fault tolerant without the local process.

@@ -44,8 +44,8 @@ pub(crate) const MIN_DATAGRAM_LEN: u16 = 1_200;
 /// once.
 const MAX_OUTBOX_LEN: usize = MAX_SEATS + 64;
 const MAX_HELD_FRAMES: usize = 64;
-/// The number of ticks per lease duration. Each tick runs the timers and retransmits frames that
-/// got no response.
+/// The minimum number of ticks per lease duration. Each tick runs the timers and retransmits frames
+/// that got no response.
 const TICKS_PER_LEASE: u32 = 16;
 /// A long lease must not slow down retries and handovers.
 const MAX_TICK_INTERVAL: Duration = Duration::from_millis(250);
@@ -578,7 +578,7 @@ impl Views {
         self.record_removed_holders(&change, lease_age);
         self.catch_up.record_change(change, lease_age);
         // A majority of the old voters need not intersect with a majority of the new ones.
-        if !next.has_same_voters(&self.view) {
+        if !next.has_same_voters(&self.view.voters) {
             self.grant_log = GrantLog::default();
         }
         self.install_view(next);
@@ -619,7 +619,9 @@ impl Views {
     /// Records a key rotation. The voter state must be saved again with the new key, or after a
     /// restart it would appear to belong to another cluster.
     fn record_key_rotation(&mut self, key: KeyId) {
-        if self.primary_key != key && self.uses_disk() {
+        // A former voter still has a file.
+        let has_file = self.uses_disk() || self.restored == RestoreOutcome::Intact;
+        if self.primary_key != key && has_file {
             self.disk.mark_dirty();
         }
         self.primary_key = key;

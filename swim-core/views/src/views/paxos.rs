@@ -41,6 +41,9 @@ impl Views {
         if self.round.is_none() && self.should_propose(table) {
             self.begin_round();
         }
+        for id in self.planner.wanted_voters.clone() {
+            self.send(id, FrameBody::Probe);
+        }
         self.send_to_pending_voters();
     }
 
@@ -144,13 +147,11 @@ impl Views {
         }
         // A change that any voter has accepted may already be chosen, so it takes precedence.
         let adopted = highest.take().map(|(_, change)| change);
-        let promised = core::mem::take(&mut round.responders);
-        self.round =
-            adopted.or_else(|| self.plan_change(table, &promised)).map(|change| PaxosRound {
-                ballot,
-                phase: PaxosPhase::Accepting(change, LeaseAge::MAX),
-                responders: Vec::new(),
-            });
+        self.round = adopted.or_else(|| self.plan_change(table)).map(|change| PaxosRound {
+            ballot,
+            phase: PaxosPhase::Accepting(change, LeaseAge::MAX),
+            responders: Vec::new(),
+        });
         self.send_to_pending_voters();
     }
 
@@ -165,7 +166,8 @@ impl Views {
         if round.responders.len() < self.view.quorum_size() {
             return;
         }
-        let (change, lease_age) = (change.clone(), *lease_age);
+        let change = change.clone();
+        let lease_age = *lease_age;
         let members = self.view.members().chain(change.added.iter().map(|seat| seat.id));
         let learners: BTreeSet<_> = members.chain(self.view.voters()).collect();
         let parent = self.view.number;

@@ -1,5 +1,4 @@
-//! What an operator wants to know: which voters and leaders respond, and the names of members that
-//! are down.
+//! Probes, which show whether voters and leaders respond, and the names of members that are down.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
@@ -10,6 +9,7 @@ use swim_protocol::{Instant, NodeId};
 use super::{MAX_CANDIDACIES, Views};
 use crate::frame::FrameBody;
 use crate::member_lookup::MemberLookup;
+use crate::membership_view::MAX_SEATS;
 
 /// Longer names are not remembered, which bounds the saved state.
 const MAX_NAME_LEN: usize = 128;
@@ -48,8 +48,17 @@ impl Views {
         self.status.names.get(&id).map(String::as_str)
     }
 
+    /// Returns whether a member has responded to a probe in one of the last two ticks.
+    pub(super) fn is_responding(&self, id: NodeId) -> bool {
+        let oldest = self.now.saturating_sub(2 * self.tick_interval());
+        id == self.id || self.status.leading.get(&id).is_some_and(|(_, at)| *at >= oldest)
+    }
+
     pub(super) fn handle_leading(&mut self, from: NodeId, tickets: Vec<u32>) {
-        if tickets.len() <= MAX_CANDIDACIES && self.view.members().any(|id| id == from) {
+        if self.status.leading.len() >= MAX_SEATS {
+            self.status.leading.clear();
+        }
+        if tickets.len() <= MAX_CANDIDACIES {
             self.status.leading.insert(from, (tickets, self.now));
         }
     }

@@ -1,8 +1,8 @@
 //! Decides which view change a voter proposes, and when.
 //!
 //! A mistake in this module can cause a delay or an unnecessary view, but does not affect safety.
-//! There are two exceptions: a change may call leases released only if their holder has said so,
-//! and may call the leases from before a bootstrap over only once they have expired.
+//! There are two exceptions: a change may mark leases as released only if their holder has said so,
+//! and may set `are_former_leases_over` only once those leases have expired.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
@@ -35,6 +35,8 @@ pub(super) struct ViewChangePlanner {
     /// lease renewal to this voter.
     intents: BTreeMap<NodeId, ReceivedMembershipIntent>,
     pending: Option<DebouncedChange>,
+    /// The voters that the next view should have, if they differ from the current ones.
+    pub wanted_voters: Vec<NodeId>,
     backoff_until: Option<Instant>,
     /// The number of Paxos ballots that this voter has promised in the current view. The backoff
     /// doubles with each one.
@@ -64,6 +66,8 @@ struct ChangePlan {
     /// Whether the change ran out of space, so that some member or candidate has to wait for a
     /// later view change.
     is_full: bool,
+    /// See [`ViewChangePlanner::wanted_voters`].
+    wanted_voters: Vec<NodeId>,
 }
 
 impl Views {
@@ -98,9 +102,9 @@ impl Views {
     pub(super) fn should_propose(&mut self, table: &dyn MemberLookup) -> bool {
         let (now, quiet_period) = (self.now, self.settings.quiet_period);
         let save_time = self.disk.last_save_time() * SAVES_PER_ROUND;
-        if !self.is_saved()
-            || self.planner.backoff_until.is_some_and(|it| now < it.saturating_add(save_time))
-        {
+        // On slow disks, a competing round needs longer than the backoff to finish.
+        let backoff_end = self.planner.backoff_until.map(|it| it.saturating_add(save_time));
+        if !self.is_saved() || Some(now) < backoff_end {
             return false;
         }
         // A voter grants no leases after it has accepted a change, so the voter must make sure that
@@ -109,9 +113,14 @@ impl Views {
             return true;
         }
         let pending = self.planner.pending.take();
-        let Some(ChangePlan { change, is_full, .. }) = self.draft_view_change(table, &[]) else {
+        let Some(ChangePlan { change, is_full, wanted_voters, .. }) = self.draft_view_change(table)
+        else {
             return false;
         };
+        self.planner.wanted_voters = wanted_voters;
+        if !self.view.is_changed_by(&change) {
+            return false;
+        }
         let has_suspects = self.view.members().any(|id| table.status(id) == Some(Status::Suspect));
         let since = pending.as_ref().map_or(now, |pending| pending.since);
         let unchanged = pending.filter(|pending| pending.change == change && !has_suspects);
@@ -143,35 +152,33 @@ impl Views {
         })
     }
 
-    /// Returns the change that the local voter would propose now. `promised` lists the voters that
-    /// have just responded.
-    pub(super) fn plan_change(
-        &self,
-        table: &dyn MemberLookup,
-        promised: &[NodeId],
-    ) -> Option<ViewChange> {
-        self.draft_view_change(table, promised).map(|plan| plan.change)
+    /// Returns the change that the local voter would propose now.
+    pub(super) fn plan_change(&self, table: &dyn MemberLookup) -> Option<ViewChange> {
+        Some(self.draft_view_change(table)?.change).filter(|it| self.view.is_changed_by(it))
     }
 
-    fn draft_view_change(
-        &self,
-        table: &dyn MemberLookup,
-        promised: &[NodeId],
-    ) -> Option<ChangePlan> {
+    fn draft_view_change(&self, table: &dyn MemberLookup) -> Option<ChangePlan> {
         let quorum_held_for = self.quorum_held_for()?;
-        let mut plan =
-            ChangePlan { change: ViewChange::default(), bytes_left: MAX_SEATS_LEN, is_full: false };
+        let mut plan = ChangePlan {
+            change: ViewChange::default(),
+            bytes_left: MAX_SEATS_LEN,
+            is_full: false,
+            wanted_voters: Vec::new(),
+        };
         let mut seats = self.plan_removals_and_disk_updates(table, quorum_held_for, &mut plan);
         self.plan_additions(table, &mut seats, &mut plan);
-        let ViewChange { removed, updated, added, .. } = &plan.change;
-        if removed.is_empty() && updated.is_empty() && added.is_empty() {
-            return None;
-        }
         plan.change.are_former_leases_over = self
             .view
             .former_lease_millis
             .is_some_and(|it| self.now >= expiry_bound(self.loaded_at, it));
-        plan.change.voters = self.choose_voters(table, &seats, promised);
+        let voters = self.choose_voters(table, &seats);
+        if !self.view.has_same_voters(&voters) {
+            plan.wanted_voters = voters.iter().map(|it| it.id).collect();
+        }
+        // Members whose crash is still undetected must not get the majority.
+        let responding = voters.iter().filter(|it| !it.has_left && self.is_responding(it.id));
+        let has_majority = responding.count() > voters.len() / 2;
+        plan.change.voters = if has_majority { voters } else { self.current_voters(&seats) };
         Some(plan)
     }
 
@@ -272,47 +279,47 @@ impl Views {
         }
     }
 
-    /// Chooses an odd number of voters for the next view.
-    ///
-    /// Members that have just responded are preferred, so that the new majority does not depend on
-    /// a member whose crash is still undetected. After that, alive members are preferred to
-    /// suspects, current voters to other members, and older members to newer ones.
-    fn choose_voters(
-        &self,
-        table: &dyn MemberLookup,
-        seats: &[Seat],
-        promised: &[NodeId],
-    ) -> Vec<Voter> {
+    /// Chooses an odd number of voters for a view with these seats. Current voters are preferred to
+    /// other members, alive members to suspects, and older members to newer ones.
+    pub(super) fn choose_voters(&self, table: &dyn MemberLookup, seats: &[Seat]) -> Vec<Voter> {
         let mut voters: Vec<_> = seats.iter().filter_map(Seat::as_voter).collect();
         voters.sort_by_cached_key(|voter| {
-            let is_alive = table.status(voter.id) == Some(Status::Alive);
-            (!promised.contains(&voter.id), !is_alive, !self.view.lists_voter(voter))
+            (!self.view.lists_voter(voter), table.status(voter.id) != Some(Status::Alive))
         });
-        let is_leaving = |voter: &Voter| {
-            let intent = self.planner.intents.get(&voter.id).map(|received| &received.intent);
-            matches!(intent, Some(MembershipIntent::Leave { .. }))
-        };
-        let is_absent = |voter: &Voter| voters.iter().all(|other| other.id != voter.id);
-        let mut current = self.view.voters.clone();
-        for voter in &mut current {
-            voter.has_left = is_absent(voter) && (voter.has_left || is_leaving(voter));
-        }
-        let absent: Vec<_> = current.iter().copied().filter(is_absent).collect();
+        let current = self.current_voters(seats);
+        let mut absent = current.clone();
+        absent.retain(|voter| voters.iter().all(|other| other.id != voter.id));
 
         // Only graceful leaves reduce a cluster to one voter, whose loss needs a forced bootstrap.
-        let is_scale_down = absent.iter().all(|it| it.has_left) && absent.iter().any(is_leaving);
-        if voters.is_empty() || (voters.len() == 1 && !is_scale_down) {
+        let is_scale_down =
+            absent.iter().all(|it| it.has_left) && absent.iter().any(|it| self.is_leaver(it.id));
+        if voters.is_empty() || (voters.len() == 1 && current.len() > 1 && !is_scale_down) {
             return current;
         }
         // An absent voter may return with its disk, so it is better than dropping a healthy one.
         if voters.len().is_multiple_of(2) {
-            match absent.iter().min_by_key(|it| (it.has_left, !promised.contains(&it.id))) {
+            match absent.iter().min_by_key(|it| !table.is_live(it.id)) {
                 Some(&voter) => voters.push(voter),
                 None => _ = voters.pop(),
             }
         }
         voters.truncate(MAX_VOTERS);
         voters
+    }
+
+    /// Returns the current voters, with `has_left` updated for a view with these seats.
+    fn current_voters(&self, seats: &[Seat]) -> Vec<Voter> {
+        let mut voters = self.view.voters.clone();
+        for voter in &mut voters {
+            let is_eligible = seats.iter().filter_map(Seat::as_voter).any(|it| it.id == voter.id);
+            voter.has_left = !is_eligible && (voter.has_left || self.is_leaver(voter.id));
+        }
+        voters
+    }
+
+    fn is_leaver(&self, id: NodeId) -> bool {
+        let intent = self.planner.intents.get(&id).map(|received| &received.intent);
+        matches!(intent, Some(MembershipIntent::Leave { .. }))
     }
 
     /// Returns what the process listed in `seat` last requested for the next view.
@@ -341,6 +348,7 @@ impl ViewChangePlanner {
     /// Resets the pending change and the backoff after a new view has been installed.
     pub(super) fn reset(&mut self) {
         self.pending = None;
+        self.wanted_voters.clear();
         self.backoff_until = None;
         self.backoff_count = 0;
     }

@@ -81,7 +81,7 @@ pub async fn run(args: Args, target: &AgentTarget) -> Result<(), CliError> {
     }
 }
 
-/// Looks up the program as `execvp` will, so that a typo does not wait for a failover to show.
+/// Looks up the program as `execvp` will, so that a typo is reported now, not at a failover.
 fn check_executable(program: &Path) -> Result<(), CliError> {
     let is_executable = |path: &Path| path.is_file() && access(path, AccessFlags::X_OK).is_ok();
     let is_found = if program.components().count() > 1 {
@@ -91,7 +91,7 @@ fn check_executable(program: &Path) -> Result<(), CliError> {
         env::split_paths(&path).any(|directory| is_executable(&directory.join(program)))
     };
     let reason = format!("cannot run {}: no such executable", program.display());
-    is_found.then_some(()).ok_or(CliError::Runtime(reason))
+    if is_found { Ok(()) } else { Err(CliError::Runtime(reason)) }
 }
 
 /// Waits for the lease and runs the command while it is held. None of the command's processes is

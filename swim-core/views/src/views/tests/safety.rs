@@ -188,7 +188,7 @@ fn a_late_request_releases_no_newer_candidacy() {
                 intent: MembershipIntent::Request(request),
             },
         );
-        assert_eq!(voter.plan_change(&AllAlive, &[]), expected);
+        assert_eq!(voter.plan_change(&AllAlive), expected);
     }
 }
 
@@ -223,11 +223,11 @@ fn a_forced_bootstrap_waits_for_the_longer_leases_of_the_former_view() {
     survivor.grant_quorum();
     assert!(!survivor.leads());
     survivor.receive(9, renew(join()));
-    assert!(!survivor.plan_change(&AllAlive, &[]).unwrap().are_former_leases_over);
+    assert!(!survivor.plan_change(&AllAlive).unwrap().are_former_leases_over);
     survivor.pass(4 * SECOND);
     survivor.grant_quorum();
     assert!(survivor.leads());
-    survivor.learn(survivor.plan_change(&AllAlive, &[]).unwrap());
+    survivor.learn(survivor.plan_change(&AllAlive).unwrap());
     assert_eq!(survivor.view.longest_lease_millis(), 4_000);
 }
 
@@ -240,7 +240,9 @@ fn three_voters_become_one_only_if_two_have_left_gracefully() {
         leaving.learn(change);
         let intent = MembershipIntent::Leave { is_released: true };
         leaving.record_member_intent(&AllAlive, id(2), leaving.run, intent);
-        assert_eq!(leaving.plan_change(&AllAlive, &[]).unwrap().voters.len(), expected);
+        assert_eq!(leaving.plan_change(&AllAlive).unwrap().voters.len(), 3, "the last may be dead");
+        leaving.receive(1, FrameBody::Leading(Vec::new()));
+        assert_eq!(leaving.plan_change(&AllAlive).unwrap().voters.len(), expected);
     }
 }
 
@@ -251,7 +253,7 @@ fn a_voter_has_left_only_when_its_successor_has_saved_the_view() {
     leaving.learn(ViewChange { voters, ..leaving.change(&[(0, true)], &[]) });
     for is_saved in [false, true] {
         leaving.receive(1, FrameBody::Grant { timestamp: leaving.renewal_timestamp(), is_saved });
-        assert_eq!(leaving.has_left(), is_saved);
+        assert_eq!(leaving.has_left(&AllAlive), is_saved);
     }
 }
 
@@ -262,5 +264,15 @@ fn a_late_renewal_of_a_former_process_does_not_remove_its_successor() {
         2,
         FrameBody::Renew { timestamp: 0, run: 1, generation: 9, intent: MembershipIntent::Stay },
     );
-    assert_eq!(voter.plan_change(&AllAlive, &[]), None);
+    assert_eq!(voter.plan_change(&AllAlive), None);
+}
+
+#[test]
+fn a_former_voter_saves_a_rotated_key() {
+    let settings = ViewsConfig { may_vote: false, ..ViewsConfig::default() };
+    let rotating = owner(3, &[2, 1]);
+    let mut member =
+        Views::from_saved_state(&rotating, settings, Some(&members(4)[3].1), 77, START).unwrap();
+    member.record_key_rotation(rotating.primary_key);
+    assert!(member.save().is_some());
 }
