@@ -399,6 +399,9 @@ impl Cluster {
     pub(super) fn check_member_table(&mut self, index: usize) -> Result<(), Violation> {
         let process = &self.processes[index];
         let Some(node) = &process.node else { return Ok(()) };
+        if self.scenario.checks != CheckLevel::Light {
+            node.assert_invariants();
+        }
         let (mut rows, mut live_rows) = (0, 0);
         for member in node.members() {
             rows += 1;

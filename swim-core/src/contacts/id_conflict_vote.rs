@@ -5,6 +5,7 @@
 //! score to the other node. Both nodes compare the same two scores, so exactly one of them gives up
 //! the ID.
 
+use crate::members::RowId;
 use crate::time::{Duration, Instant};
 
 /// Maximum number of members that are polled. Larger clusters are sampled.
@@ -28,7 +29,7 @@ const MAX_UNSUPPORTED_SCORE: u16 = 255;
 
 /// The member table rows of the voters. Members added during the vote are excluded, because they
 /// may come from the conflicting node's side of two merging clusters.
-pub(crate) type VoterRows = heapless::Vec<u32, MAX_VOTERS>;
+pub(crate) type VoterRows = heapless::Vec<RowId, MAX_VOTERS>;
 
 /// A poll of a sample of members, with the votes stored as one bit per voter.
 #[derive(Clone, Debug)]
@@ -198,7 +199,7 @@ mod tests {
     const OPPONENT: (u16, u16) = (9, 2);
 
     fn vote(seq: u32, others: usize, now: Instant) -> ConflictVote<u16> {
-        let voters = (1..=others as u32).take(MAX_VOTERS).collect();
+        let voters = (1..=others as u32).take(MAX_VOTERS).map(RowId).collect();
         ConflictVote::new(OPPONENT, seq, (others, voters), now)
     }
 

@@ -52,7 +52,6 @@ pub(crate) struct PeriodSynchronizer {
 impl PeriodSynchronizer {
     /// Creates the state before the first period, in which the node adopts any period number it
     /// receives.
-    #[cfg_attr(target_pointer_width = "32", inline(never))]
     // A call would make the compiler build the enclosing structs on the stack.
     #[inline(always)]
     pub(crate) fn new() -> Self {

@@ -5,13 +5,13 @@ use crate::config::MAX_INDIRECT_PROBES;
 use crate::detector::FailureDetector;
 use crate::detector::probe_state::{Probe, is_first_stage_seq};
 use crate::member::{NodeId, Status};
-use crate::members::{MemberTable, Row};
+use crate::members::{MemberTable, Row, RowId};
 use crate::rng::Rng;
 use crate::storage::{Limits, Storage};
 use crate::wire::PingRequest;
 
 /// The member table rows of the relays selected for one stage of a probe.
-pub(super) type SelectedRelays = heapless::Vec<u32, MAX_INDIRECT_PROBES>;
+pub(super) type SelectedRelays = heapless::Vec<RowId, MAX_INDIRECT_PROBES>;
 
 impl<A: Address, B: Limits> FailureDetector<A, B> {
     /// Returns the member table row of the member to probe in this protocol period. The
@@ -24,7 +24,7 @@ impl<A: Address, B: Limits> FailureDetector<A, B> {
         has_partial_view: bool,
         table: &mut MemberTable<A, S>,
         rng: &mut Rng,
-    ) -> Option<u32> {
+    ) -> Option<RowId> {
         let offset = self.prober.period_sync.probe_target_offset(table.live_count());
         let rotated = offset
             .filter(|_| !has_partial_view)
@@ -93,9 +93,9 @@ impl<A: Address, B: Limits> FailureDetector<A, B> {
         &self,
         request: &PingRequest<A>,
         table: &MemberTable<A, S>,
-    ) -> Option<u32> {
+    ) -> Option<RowId> {
         let is_alive =
-            |row: &u32| table.record(*row).is_some_and(|row| row.status() == Status::Alive);
+            |row: &RowId| table.record(*row).is_some_and(|row| row.status() == Status::Alive);
         let witnesses = self.witnesses.iter().filter(|&id| self.is_eligible_relay(request, id));
         { witnesses }.find_map(|id| table.find_row_index(id).filter(is_alive))
     }
@@ -106,6 +106,6 @@ impl<A: Address, B: Limits> FailureDetector<A, B> {
     }
 }
 
-fn is_awake<A: Address, S: Storage>(table: &MemberTable<A, S>, row: u32) -> bool {
+fn is_awake<A: Address, S: Storage>(table: &MemberTable<A, S>, row: RowId) -> bool {
     table.row(row).is_some_and(|row| !row.is_asleep())
 }

@@ -9,7 +9,7 @@ use crate::storage::Storage;
 use crate::time::Instant;
 use crate::wire::Update;
 
-use super::{MemberRecord, MemberTable};
+use super::{MemberRecord, MemberTable, RowId};
 
 /// The result of applying an update to the member table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,7 +28,7 @@ pub(crate) enum ApplyResult {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct RowChange {
     /// The index of the changed row.
-    pub row: u32,
+    pub row: RowId,
     /// The status before the update, or `None` for a new row.
     pub before: Option<Status>,
     /// The status after the update.
@@ -51,11 +51,13 @@ impl<A: Address, S: Storage> MemberTable<A, S> {
     /// from. If only the member's death is known, `source` is stored in place of its address.
     pub(crate) fn apply_update(
         &mut self,
-        found: Option<u32>,
+        found: Option<RowId>,
         update: &Update<'_, A>,
         source: A,
         now: Instant,
     ) -> ApplyResult {
+        debug_assert!(update.id != self.local_record().id);
+        debug_assert_eq!(found, self.find_row_index(update.id));
         // For some members the table has only a tombstone, with no address.
         let has_info =
             found.and_then(|row| self.record(row)).is_some_and(|row| row.has_node_info());
@@ -70,7 +72,7 @@ impl<A: Address, S: Storage> MemberTable<A, S> {
 
     fn apply_to_row(
         &mut self,
-        row_index: u32,
+        row_index: RowId,
         update: &Update<'_, A>,
         now: Instant,
     ) -> ApplyResult {
@@ -130,7 +132,7 @@ impl<A: Address, S: Storage> MemberTable<A, S> {
     }
 
     /// Replaces the member's announced [`NodeInfo`]. Returns `false` if the metadata did not fit.
-    fn set_node_info(&mut self, row_index: u32, info: &NodeInfo<'_, A>) -> bool {
+    fn set_node_info(&mut self, row_index: RowId, info: &NodeInfo<'_, A>) -> bool {
         // Applications cannot see the grace period, so changing it does not produce an event.
         let same = self.row(row_index).and_then(|row| row.node_info()).is_some_and(|known| {
             known.cmp_content(&NodeInfo { grace_period: known.grace_period, ..*info })

@@ -1,5 +1,6 @@
 //! Per-member timers for suspicion timeouts, announced sleeps and tombstone expiry.
 
+use crate::members::RowId;
 use crate::storage::{List, RowIndex, Storage};
 use crate::time::Instant;
 
@@ -40,6 +41,7 @@ impl<S: Storage> DeadlineHeap<S> {
 
     /// Releases the heap's memory. No deadline may be set.
     pub(super) fn release_memory(&mut self) {
+        debug_assert!(self.heap.is_empty());
         self.heap.reset();
         self.positions.release_memory();
         self.rows.reset();
@@ -61,10 +63,10 @@ impl<S: Storage> DeadlineHeap<S> {
     }
 
     /// Sets or replaces the deadline of `active`, which is the active state of `row`.
-    pub(super) fn set(&mut self, active: u32, row: u32, at: Instant) {
+    pub(super) fn set(&mut self, active: u32, row: RowId, at: Instant) {
         self.remove(active);
         if let Some(slot) = self.rows.as_mut_slice().get_mut(active as usize) {
-            *slot = S::RowIndex::new(row);
+            *slot = row.store();
         }
         let last = self.heap.len();
         if self.heap.push(TimerEntry { at, active: RowIndex::new(active) }).is_ok() {
@@ -84,15 +86,26 @@ impl<S: Storage> DeadlineHeap<S> {
     }
 
     /// Removes the earliest deadline if it has expired at `now`, and returns its row.
-    pub(super) fn pop_expired(&mut self, now: Instant) -> Option<u32> {
+    pub(super) fn pop_expired(&mut self, now: Instant) -> Option<RowId> {
         let due = *self.heap.as_slice().first().filter(|due| { due.at } <= now)?;
         self.remove(due.active.get());
         Some(self.row_for_timer(&due))
     }
 
-    fn row_for_timer(&self, due: &TimerEntry<S::RowIndex>) -> u32 {
+    /// Checks the heap's order and index, and returns the active state and row of each timer.
+    #[cfg(feature = "internals")]
+    pub(super) fn checked_entries(&self) -> impl Iterator<Item = (u32, RowId)> {
+        self.heap.as_slice().iter().enumerate().map(|(position, timer)| {
+            let active = timer.active.get();
+            assert!(!self.expires_before(position, position.saturating_sub(1) / 2), "heap order");
+            assert_eq!(self.positions.list_position_of_row(active), Some(position));
+            (active, self.row_for_timer(timer))
+        })
+    }
+
+    fn row_for_timer(&self, due: &TimerEntry<S::RowIndex>) -> RowId {
         let active = due.active.get();
-        self.rows.as_slice().get(active as usize).map_or(active, |row| row.get())
+        self.rows.as_slice().get(active as usize).map_or(RowId(active), RowId::load)
     }
 
     fn sift_up(&mut self, mut position: usize) {
@@ -162,7 +175,7 @@ mod tests {
             match rng.below(4) {
                 0 | 1 => {
                     let at = Instant::from_micros(rng.below(1_000) as u64);
-                    timers.set(63 - row as u32, row as u32, at);
+                    timers.set(63 - row as u32, RowId(row as u32), at);
                     model[row] = Some(at);
                 }
                 2 => {
@@ -174,7 +187,7 @@ mod tests {
                     let due = (0..64)
                         .filter(|&row| model[row].is_some_and(|at| at <= now))
                         .min_by_key(|&row| (model[row], row));
-                    assert_eq!(timers.pop_expired(now), due.map(|row| row as u32));
+                    assert_eq!(timers.pop_expired(now), due.map(|row| RowId(row as u32)));
                     due.into_iter().for_each(|row| model[row] = None);
                 }
             }

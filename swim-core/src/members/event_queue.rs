@@ -111,6 +111,7 @@ impl<S: Storage> PendingEventQueue<S> {
 
     /// Releases the queue's memory. The queue must be empty.
     pub(super) fn release_memory(&mut self) {
+        debug_assert!(self.first().is_none());
         self.next.reset();
     }
 
@@ -147,7 +148,13 @@ impl<S: Storage> PendingEventQueue<S> {
         self.set_next(active, UNQUEUED);
     }
 
+    #[cfg(feature = "internals")]
+    pub(super) fn next_after(&self, active: u32) -> Option<u32> {
+        self.next.as_slice().get(active as usize).map(|it| it.get()).filter(|&it| it != NONE)
+    }
+
     fn set_next(&mut self, active: u32, next: u32) {
+        debug_assert!((active as usize) < self.next.len());
         if let Some(slot) = self.next.as_mut_slice().get_mut(active as usize) {
             *slot = S::RowIndex::new(next);
         }

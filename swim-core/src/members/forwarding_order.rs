@@ -10,7 +10,7 @@ use crate::address::Address;
 use crate::member::{NodeId, mix};
 use crate::storage::{SortKeyIndex, Storage};
 
-use super::{LOCAL, MemberRecord, MemberTable, Row};
+use super::{LOCAL, MemberRecord, MemberTable, Row, RowId};
 
 /// A position in the ring that orders members for forwarding; see [`Members`](crate::Members).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -73,14 +73,15 @@ impl<A: Address> MemberRecord<A> {
         RingPosition::new(self.id, self.address)
     }
 
-    fn ring_key(&self) -> u64 {
+    #[cfg_attr(target_pointer_width = "32", inline(never))]
+    pub(super) fn ring_key(&self) -> u64 {
         self.ring_position().0 | if self.is_address_verified() { VERIFIED_BIT } else { 0 }
     }
 }
 
 impl<A: Address, S: Storage> MemberTable<A, S> {
     /// Returns the ring position of a row, whether or not the member is live.
-    pub(crate) fn ring_position(&self, row: u32) -> Option<RingPosition> {
+    pub(crate) fn ring_position(&self, row: RowId) -> Option<RingPosition> {
         self.rows.get(row).filter(|record| record.has_node_info()).map(MemberRecord::ring_position)
     }
 
@@ -93,17 +94,17 @@ impl<A: Address, S: Storage> MemberTable<A, S> {
         is_verified: bool,
     ) -> impl Iterator<Item = Row<'_, A>> {
         let section = if is_verified { VERIFIED_BIT } else { 0 };
-        let key_of = |row| self.ring_key(row);
+        let key_of = |row| self.ring_key(RowId(row));
         let later = (section | position.0).checked_add(1).into_iter();
-        let later = later.flat_map(move |key| self.ring.iter_from(key, key_of));
-        let is_later = move |row: &u32| self.ring_key(*row) & VERIFIED_BIT == section;
-        let is_earlier = move |row: &u32| self.ring_key(*row) <= section | position.0;
-        let earlier = self.ring.iter_from(section, key_of).take_while(is_earlier);
+        let later = later.flat_map(move |key| self.ring.iter_from(key, key_of)).map(RowId);
+        let is_later = move |row: &RowId| self.ring_key(*row) & VERIFIED_BIT == section;
+        let is_earlier = move |row: &RowId| self.ring_key(*row) <= section | position.0;
+        let earlier = self.ring.iter_from(section, key_of).map(RowId).take_while(is_earlier);
         later.take_while(is_later).chain(earlier).filter_map(|row| self.row(row))
     }
 
     /// Records that a member has proved that it receives packets at its address.
-    pub(crate) fn mark_address_verified(&mut self, row: u32) {
+    pub(crate) fn mark_address_verified(&mut self, row: RowId) {
         if row != LOCAL && self.rows.get(row).is_some_and(|record| !record.is_address_verified()) {
             self.remove_from_ring(row);
             if let Some(record) = self.rows.remote_record_mut(row) {
@@ -115,7 +116,7 @@ impl<A: Address, S: Storage> MemberTable<A, S> {
 
     /// Adds a row to the ring if the member is live and runs a layer, and removes the row
     /// otherwise.
-    pub(super) fn update_ring_membership(&mut self, row: u32) {
+    pub(super) fn update_ring_membership(&mut self, row: RowId) {
         if row == LOCAL {
             return;
         }
@@ -124,24 +125,24 @@ impl<A: Address, S: Storage> MemberTable<A, S> {
             return self.remove_from_ring(row);
         }
         let (key, rows) = (record.ring_key(), &self.rows);
-        let key_of = |row| rows.get(row).map_or(0, MemberRecord::ring_key);
+        let key_of = |row| rows.get(RowId(row)).map_or(0, MemberRecord::ring_key);
         // Only members on the same host can collide at one position. The member inserted first
         // keeps the position.
         if self.ring.find(key, key_of).is_none() {
-            self.ring.insert(key, row, key_of);
+            self.ring.insert(key, row.0, key_of);
         }
     }
 
     /// Removes a row from the ring. Call this before changing the member's address.
-    pub(super) fn remove_from_ring(&mut self, row: u32) {
+    pub(super) fn remove_from_ring(&mut self, row: RowId) {
         let (key, rows) = (self.ring_key(row), &self.rows);
-        let key_of = |row| rows.get(row).map_or(0, MemberRecord::ring_key);
-        if self.ring.find(key, key_of) == Some(row) {
+        let key_of = |row| rows.get(RowId(row)).map_or(0, MemberRecord::ring_key);
+        if self.ring.find(key, key_of) == Some(row.0) {
             self.ring.remove(key, key_of);
         }
     }
 
-    fn ring_key(&self, row: u32) -> u64 {
+    pub(super) fn ring_key(&self, row: RowId) -> u64 {
         self.rows.get(row).map_or(0, MemberRecord::ring_key)
     }
 }

@@ -2,10 +2,10 @@
 
 use crate::address::Address;
 use crate::event::Event;
-use crate::storage::{RowIndex, Storage};
+use crate::storage::Storage;
 use crate::time::Instant;
 
-use super::{Doubt, LOCAL, MemberTable, Row, RowMut};
+use super::{Doubt, LOCAL, MemberTable, Row, RowId, RowMut};
 
 /// Maximum number of recent tombstones that are requeued for gossip at a time.
 const MAX_REGOSSIPED_TOMBSTONES: usize = 4;
@@ -15,9 +15,10 @@ impl<A: Address, S: Storage> MemberTable<A, S> {
     /// verification, and then updates the queues and indexes.
     pub(crate) fn modify_local_only_state(
         &mut self,
-        row: u32,
+        row: RowId,
         change: &dyn Fn(&mut RowMut<'_, A>),
     ) {
+        debug_assert!(row != LOCAL && self.contains(row));
         let Some(record) = self.rows.remote_record_mut(row) else { return };
         let hash_before = record.hash_if_live();
         if let Some(mut row) = self.row_mut(row) {
@@ -26,19 +27,19 @@ impl<A: Address, S: Storage> MemberTable<A, S> {
         self.update_indexes(row, hash_before);
     }
 
-    pub(crate) fn set_doubt(&mut self, row: u32, doubt: Doubt) {
+    pub(crate) fn set_doubt(&mut self, row: RowId, doubt: Doubt) {
         self.modify_local_only_state(row, &|member| member.active.doubt = doubt);
     }
 
     /// Sets the deadline of a row, replacing any previous deadline.
-    pub(crate) fn set_deadline(&mut self, row: u32, at: Instant) {
+    pub(crate) fn set_deadline(&mut self, row: RowId, at: Instant) {
         if let Some(active) = self.ensure_active_state(row) {
             self.timers.set(active, row, at);
         }
     }
 
     /// Removes the deadline of a row.
-    pub(crate) fn clear_deadline(&mut self, row: u32) {
+    pub(crate) fn clear_deadline(&mut self, row: RowId) {
         if let Some(active) = self.active_states.find_by_row(row) {
             self.timers.remove(active);
             self.release_row_state_if_idle(row);
@@ -47,7 +48,7 @@ impl<A: Address, S: Storage> MemberTable<A, S> {
 
     /// Marks a member or the local node as asleep until `until`. The wake-up time replaces the
     /// row's deadline, because a sleeping member needs no other timer.
-    pub(crate) fn mark_asleep_until(&mut self, row: u32, until: Instant) {
+    pub(crate) fn mark_asleep_until(&mut self, row: RowId, until: Instant) {
         let Some(index) = self.ensure_active_state(row) else { return };
         if let Some(active) = self.active_states.get_mut(index) {
             active.asleep = true;
@@ -71,14 +72,14 @@ impl<A: Address, S: Storage> MemberTable<A, S> {
     }
 
     /// Removes the earliest expired deadline and returns its row.
-    pub(crate) fn pop_expired_deadline(&mut self, now: Instant) -> Option<u32> {
+    pub(crate) fn pop_expired_deadline(&mut self, now: Instant) -> Option<RowId> {
         let row = self.timers.pop_expired(now)?;
         self.release_row_state_if_idle(row);
         Some(row)
     }
 
     /// Puts a row at the front of the gossip queue.
-    pub(crate) fn queue_gossip(&mut self, row: u32) {
+    pub(crate) fn queue_gossip(&mut self, row: RowId) {
         if let Some(active) = self.ensure_active_state(row) {
             self.gossip.push(active);
         }
@@ -93,7 +94,7 @@ impl<A: Address, S: Storage> MemberTable<A, S> {
         let mut found = false;
         // The newest tombstones come first in the list.
         for position in 0..MAX_REGOSSIPED_TOMBSTONES {
-            let row = self.probe_list.tombstones().get(position).map(|row| row.get());
+            let row = self.probe_list.tombstones().get(position).map(RowId::load);
             let Some(row) = row.filter(|&row| self.row(row).is_some_and(|row| filter(&row))) else {
                 continue;
             };
@@ -114,7 +115,7 @@ impl<A: Address, S: Storage> MemberTable<A, S> {
     }
 
     /// Returns `true` if a row is in the gossip queue.
-    pub(crate) fn is_queued_for_gossip(&self, row: u32) -> bool {
+    pub(crate) fn is_queued_for_gossip(&self, row: RowId) -> bool {
         self.active_states.find_by_row(row).is_some_and(|active| self.gossip.contains(active))
     }
 
@@ -166,7 +167,7 @@ impl<A: Address, S: Storage> MemberTable<A, S> {
         self.events.first().is_some()
     }
 
-    fn next_event(&mut self, row: u32) -> Option<Event<A>> {
+    fn next_event(&mut self, row: RowId) -> Option<Event<A>> {
         let RowMut { record, active } = self.row_mut(row)?;
         active.reported.next_event(
             record.id,
@@ -177,7 +178,7 @@ impl<A: Address, S: Storage> MemberTable<A, S> {
 
     /// Returns a mutable view of a row. The caller must update the queues and indexes after
     /// changing the row.
-    pub(super) fn row_mut(&mut self, row: u32) -> Option<RowMut<'_, A>> {
+    pub(super) fn row_mut(&mut self, row: RowId) -> Option<RowMut<'_, A>> {
         let index = self.ensure_active_state(row)?;
         let record = self.rows.remote_record_mut(row)?;
         let active = self.active_states.get_mut(index)?;
@@ -185,8 +186,8 @@ impl<A: Address, S: Storage> MemberTable<A, S> {
     }
 
     /// Returns the index of a row's active state, allocating the state if the row has none.
-    pub(super) fn ensure_active_state(&mut self, row: u32) -> Option<u32> {
-        let reported = self.rows.get(row)?.last_reported();
+    pub(super) fn ensure_active_state(&mut self, row: RowId) -> Option<u32> {
+        let reported = self.record(row)?.last_reported();
         if let Some(active) = self.active_states.find_by_row(row) {
             return Some(active);
         }
@@ -197,12 +198,13 @@ impl<A: Address, S: Storage> MemberTable<A, S> {
             has_capacity &=
                 self.gossip.add_slot() && self.timers.add_slot() && self.events.add_slot();
         }
+        debug_assert!(has_capacity, "each queue has a slot for every row");
         has_capacity.then_some(active)
     }
 
     /// Frees a member's `ActiveState` if it holds no information and is not in the gossip, event or
     /// deadline queue.
-    pub(super) fn release_row_state_if_idle(&mut self, row: u32) {
+    pub(super) fn release_row_state_if_idle(&mut self, row: RowId) {
         let Some(record) = self.rows.get(row) else { return };
         let Some(active) = self.active_states.find_by_row(row) else { return };
         let is_empty = self
@@ -220,6 +222,7 @@ impl<A: Address, S: Storage> MemberTable<A, S> {
 
     /// Frees an active state and removes it from the queues.
     pub(super) fn drop_active_state(&mut self, active: u32) {
+        debug_assert!(!self.events.contains(active));
         self.gossip.remove(active);
         self.timers.remove(active);
         self.active_states.release(active);

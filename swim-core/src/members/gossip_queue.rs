@@ -54,6 +54,7 @@ impl<S: Storage> GossipQueue<S> {
 
     /// Releases the queue's memory. The queue must be empty.
     pub(super) fn release_memory(&mut self) {
+        debug_assert_eq!(self.len, 0);
         self.links.reset();
     }
 
@@ -128,6 +129,7 @@ impl<S: Storage> GossipQueue<S> {
     }
 
     fn push_front(&mut self, active: u32, transmits: u8) {
+        debug_assert!(transmits < MAX_TRANSMITS && (active as usize) < self.links.len());
         let Some(head) = self.heads.get_mut(usize::from(transmits)) else { return };
         let next = core::mem::replace(head, S::RowIndex::new(active)).get();
         self.set_link(active, QueueLink::new(NONE, next, transmits));
@@ -135,6 +137,7 @@ impl<S: Storage> GossipQueue<S> {
     }
 
     fn unlink(&mut self, active: u32) {
+        debug_assert!(self.contains(active));
         let QueueLink { prev, next, transmits } = self.link_of(active);
         if prev.get() != NONE {
             self.update_link(prev.get(), |link| link.next = next);

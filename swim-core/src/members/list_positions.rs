@@ -34,6 +34,7 @@ impl<S: Storage> ListPositions<S> {
 
     /// Records that `row` is at `position`.
     pub(super) fn set(&mut self, row: u32, position: usize) {
+        debug_assert!((row as usize) < self.positions.len());
         if let Some(slot) = self.positions.as_mut_slice().get_mut(row as usize) {
             *slot = S::RowIndex::new(position as u32);
         }

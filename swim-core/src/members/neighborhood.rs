@@ -3,9 +3,9 @@
 use crate::address::Address;
 use crate::member::{NodeId, Status, mix};
 use crate::rng::Rng;
-use crate::storage::{RowIndex, Storage};
+use crate::storage::Storage;
 
-use super::{MemberTable, RingPosition};
+use super::{MemberTable, RingPosition, RowId};
 
 /// Maximum number of members that a new member is compared with. A larger table is sampled.
 const MAX_CANDIDATES: usize = 48;
@@ -34,7 +34,7 @@ impl<A: Address, S: Storage> MemberTable<A, S> {
         newcomer: Newcomer<A>,
         is_pinned: impl Fn(NodeId, A) -> bool,
         rng: &mut Rng,
-    ) -> Option<(u32, NodeId)> {
+    ) -> Option<(RowId, NodeId)> {
         let live = self.probe_list.live_rows();
         let first = rng.below(live.len().saturating_sub(MAX_CANDIDATES).saturating_add(1));
         let candidates = live.get(first..live.len().min(first.saturating_add(MAX_CANDIDATES)))?;
@@ -43,7 +43,7 @@ impl<A: Address, S: Storage> MemberTable<A, S> {
         let mut hosts = [newcomer_host; MAX_CANDIDATES + 1];
         let hosts = hosts.get_mut(..=candidates.len())?;
         for (host, row) in hosts.iter_mut().zip(candidates) {
-            let record = self.record(row.get())?;
+            let record = self.record(RowId::load(row))?;
             *host = host_key(record.address, record.may_be_spoofed());
         }
         let local_host = host_key(self.local_record().address, false);
@@ -60,11 +60,11 @@ impl<A: Address, S: Storage> MemberTable<A, S> {
         let mut worst_rank = rank_of(newcomer.id, newcomer.address, newcomer_host);
         let mut worst = None;
         for (&host, row) in hosts.iter().zip(candidates) {
-            let record = self.record(row.get())?;
+            let record = self.record(RowId::load(row))?;
             let rank = rank_of(record.id, record.address, host);
             if rank > worst_rank && record.status() == Status::Alive {
                 worst_rank = rank;
-                worst = Some((row.get(), record.id));
+                worst = Some((RowId::load(row), record.id));
             }
         }
         worst
@@ -72,7 +72,7 @@ impl<A: Address, S: Storage> MemberTable<A, S> {
 
     /// Counts a member that has replaced another as probed in this rotation. Otherwise a series of
     /// replacements would postpone the next probe of the other members without bound.
-    pub(crate) fn mark_probed(&mut self, row: u32) {
+    pub(crate) fn mark_probed(&mut self, row: RowId) {
         self.probe_list.mark_probed(row);
     }
 

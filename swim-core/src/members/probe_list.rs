@@ -1,5 +1,6 @@
 //! The randomized round-robin probe order, which is also used to pick random members.
 
+use crate::members::RowId;
 use crate::rng::Rng;
 use crate::storage::{List, RowIndex, Storage};
 
@@ -60,14 +61,15 @@ impl<S: Storage> ProbeList<S> {
     }
 
     /// Returns `true` if `row` is listed among the live members rather than the tombstones.
-    pub(super) fn is_live(&self, row: u32) -> bool {
-        self.positions.list_position_of_row(row).is_some_and(|position| position < self.live)
+    pub(super) fn is_live(&self, row: RowId) -> bool {
+        self.positions.list_position_of_row(row.0).is_some_and(|position| position < self.live)
     }
 
     /// Adds a row to the tombstone section. Returns `false` if the storage is full.
-    pub(super) fn insert_as_tombstone(&mut self, row: u32) -> bool {
+    pub(super) fn insert_as_tombstone(&mut self, row: RowId) -> bool {
+        debug_assert!(self.positions.list_position_of_row(row.0).is_none());
         let last = self.order.len();
-        if self.order.push(S::RowIndex::new(row)).is_err() {
+        if self.order.push(row.store()).is_err() {
             return false;
         }
         self.update_position_index(last);
@@ -75,18 +77,18 @@ impl<S: Storage> ProbeList<S> {
     }
 
     /// Removes a row.
-    pub(super) fn remove(&mut self, row: u32) {
+    pub(super) fn remove(&mut self, row: RowId) {
         self.set_live(row, false);
-        let Some(position) = self.positions.list_position_of_row(row) else { return };
+        let Some(position) = self.positions.list_position_of_row(row.0) else { return };
         self.swap(position, self.order.len().saturating_sub(1));
         self.order.pop();
-        self.positions.clear(row);
+        self.positions.clear(row.0);
     }
 
     /// Moves a row into or out of the live sections. A row that becomes live is probed within the
     /// current rotation.
-    pub(super) fn set_live(&mut self, row: u32, live: bool) {
-        let Some(position) = self.positions.list_position_of_row(row) else { return };
+    pub(super) fn set_live(&mut self, row: RowId, live: bool) {
+        let Some(position) = self.positions.list_position_of_row(row.0) else { return };
         match (position < self.live, live) {
             (false, true) => {
                 self.swap(position, self.live);
@@ -107,8 +109,8 @@ impl<S: Storage> ProbeList<S> {
     }
 
     /// Postpones the next probe of a live row to the next rotation.
-    pub(super) fn mark_probed(&mut self, row: u32) {
-        let position = self.positions.list_position_of_row(row);
+    pub(super) fn mark_probed(&mut self, row: RowId) {
+        let position = self.positions.list_position_of_row(row.0);
         if let Some(position) = position.filter(|it| (self.cursor..self.live).contains(it)) {
             self.swap(position, self.cursor);
             self.cursor = self.cursor.saturating_add(1);
@@ -116,15 +118,23 @@ impl<S: Storage> ProbeList<S> {
     }
 
     /// Returns the next row to probe. Each live row is returned once per rotation.
-    pub(super) fn next_probe_target(&mut self, rng: &mut Rng) -> Option<u32> {
+    pub(super) fn next_probe_target(&mut self, rng: &mut Rng) -> Option<RowId> {
         if self.cursor >= self.live {
             self.cursor = 0;
         }
         let ahead = rng.below(self.live.saturating_sub(self.cursor));
         self.swap(self.cursor, self.cursor.saturating_add(ahead));
-        let row = self.live_rows().get(self.cursor)?.get();
+        let row = RowId::load(self.live_rows().get(self.cursor)?);
         self.cursor = self.cursor.saturating_add(1);
         Some(row)
+    }
+
+    #[cfg(feature = "internals")]
+    pub(super) fn assert_invariants(&self) {
+        assert!(self.cursor <= self.live && self.live <= self.order.len());
+        for (position, row) in self.all().iter().enumerate() {
+            assert_eq!(self.positions.list_position_of_row(row.get()), Some(position));
+        }
     }
 
     fn swap(&mut self, a: usize, b: usize) {
@@ -155,8 +165,8 @@ mod tests {
         for row in 0..64 {
             assert!(probe_list.add_row_capacity());
             if row < live {
-                probe_list.insert_as_tombstone(row);
-                probe_list.set_live(row, true);
+                probe_list.insert_as_tombstone(RowId(row));
+                probe_list.set_live(RowId(row), true);
             }
         }
         probe_list
@@ -167,7 +177,7 @@ mod tests {
         let mut rng = Rng::new(3);
         let mut probe_list = probe_list(20);
         let rotations: Vec<Vec<u32>> = (0..3)
-            .map(|_| (0..20).map(|_| probe_list.next_probe_target(&mut rng).unwrap()).collect())
+            .map(|_| (0..20).map(|_| probe_list.next_probe_target(&mut rng).unwrap().0).collect())
             .collect();
         for rotation in &rotations {
             let mut sorted = rotation.clone();
@@ -185,7 +195,7 @@ mod tests {
         let mut last = [None; 10];
         let mut widest = 0;
         for step in 0..10_000usize {
-            let row = probe_list.next_probe_target(&mut rng).unwrap() as usize;
+            let row = probe_list.next_probe_target(&mut rng).unwrap().0 as usize;
             if let Some(before) = last[row].replace(step) {
                 widest = widest.max(step - before);
             }
@@ -200,10 +210,10 @@ mod tests {
         for _ in 0..7 {
             probe_list.next_probe_target(&mut rng);
         }
-        probe_list.insert_as_tombstone(40);
-        probe_list.set_live(40, true);
+        probe_list.insert_as_tombstone(RowId(40));
+        probe_list.set_live(RowId(40), true);
         let rest: Vec<u32> =
-            (0..4).map(|_| probe_list.next_probe_target(&mut rng).unwrap()).collect();
+            (0..4).map(|_| probe_list.next_probe_target(&mut rng).unwrap().0).collect();
         assert!(rest.contains(&40), "{rest:?}");
     }
 
@@ -216,21 +226,21 @@ mod tests {
             let row = rng.below(64);
             match (rng.below(4), model[row]) {
                 (0, None) => {
-                    probe_list.insert_as_tombstone(row as u32);
+                    probe_list.insert_as_tombstone(RowId(row as u32));
                     model[row] = Some(false);
                 }
                 (1, Some(_)) => {
                     let live = rng.below(2) == 0;
-                    probe_list.set_live(row as u32, live);
+                    probe_list.set_live(RowId(row as u32), live);
                     model[row] = Some(live);
                 }
                 (2, Some(_)) => {
-                    probe_list.remove(row as u32);
+                    probe_list.remove(RowId(row as u32));
                     model[row] = None;
                 }
                 _ => {
                     let probed = probe_list.next_probe_target(&mut rng);
-                    assert!(probed.is_none_or(|row| model[row as usize] == Some(true)));
+                    assert!(probed.is_none_or(|row| model[row.0 as usize] == Some(true)));
                 }
             }
             let count = |live| model.iter().filter(|&&state| state == Some(live)).count();
@@ -250,9 +260,9 @@ mod tests {
             let mut rng = Rng::new(seed);
             let mut probe_list = probe_list(10);
             let mut probed: Vec<u32> =
-                (0..5).map(|_| probe_list.next_probe_target(&mut rng).unwrap()).collect();
-            probe_list.set_live(probed[1], false);
-            probed.extend((0..5).map(|_| probe_list.next_probe_target(&mut rng).unwrap()));
+                (0..5).map(|_| probe_list.next_probe_target(&mut rng).unwrap().0).collect();
+            probe_list.set_live(RowId(probed[1]), false);
+            probed.extend((0..5).map(|_| probe_list.next_probe_target(&mut rng).unwrap().0));
             probed.sort_unstable();
             assert_eq!(probed, (0..10).collect::<Vec<_>>(), "seed {seed}");
         }

@@ -1,11 +1,11 @@
 //! Range queries on the member table, used by anti-entropy to compute digests and list rows.
 
 use crate::address::Address;
-use crate::storage::{SortKeyIndex, Storage};
+use crate::storage::Storage;
 use crate::wire::SortKeyRange;
 
 use super::range_digest_index::RangeDigest;
-use super::{MemberTable, Row};
+use super::{MemberTable, Row, RowId};
 
 /// Maximum number of rows scanned in one range. A range with more rows must be split first.
 const MAX_RANGE_SCAN: usize = 256;
@@ -47,10 +47,10 @@ impl<A: Address, S: Storage> MemberTable<A, S> {
         &self,
         range: SortKeyRange,
         budget: &mut usize,
-        mut visitor: impl FnMut(u32, Row<'_, A>) -> bool,
+        mut visitor: impl FnMut(RowId, Row<'_, A>) -> bool,
     ) -> bool {
         let (last, mut left) = (range.last_key(), MAX_RANGE_SCAN);
-        for row_index in self.index.iter_from(range.first_key(), |row| self.rows.sort_key(row)) {
+        for row_index in self.row_indices_from_sort_key(range.first_key()) {
             let Some(row) = self.row(row_index).filter(|row| row.id.sort_key() <= last) else {
                 break;
             };

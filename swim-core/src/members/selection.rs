@@ -3,9 +3,9 @@
 use crate::address::Address;
 use crate::member::{Accuser, NodeId, Status};
 use crate::rng::Rng;
-use crate::storage::{RowIndex, Storage};
+use crate::storage::Storage;
 
-use super::{LOCAL, MemberRecord, MemberTable, Row};
+use super::{LOCAL, MemberRecord, MemberTable, Row, RowId};
 
 /// Maximum number of random draws that [`MemberTable::pick_random`] makes per requested row.
 const MAX_DRAWS_PER_PICK: usize = 8;
@@ -34,7 +34,7 @@ impl<A: Address, S: Storage> MemberTable<A, S> {
         tombstones: bool,
         rng: &mut Rng,
         filter: impl Fn(&Row<'_, A>) -> bool,
-    ) -> heapless::Vec<u32, N> {
+    ) -> heapless::Vec<RowId, N> {
         let mut picked = heapless::Vec::new();
         self.pick_random_into(&mut picked, wanted.min(N), tombstones, rng, &filter);
         picked
@@ -48,7 +48,7 @@ impl<A: Address, S: Storage> MemberTable<A, S> {
         wanted: usize,
         rng: &mut Rng,
         filter: impl Fn(&Row<'_, A>) -> bool,
-    ) -> heapless::Vec<u32, N> {
+    ) -> heapless::Vec<RowId, N> {
         let len = self.probe_list.all().len();
         if len > MAX_EXHAUSTIVE_ROWS {
             return self.pick_random(wanted, true, rng, filter);
@@ -62,7 +62,7 @@ impl<A: Address, S: Storage> MemberTable<A, S> {
             }
             self.gossip_cursor =
                 self.gossip_cursor.wrapping_add(stride).checked_rem(len).unwrap_or(0);
-            let row = self.probe_list.all().get(self.gossip_cursor).map(|row| row.get());
+            let row = self.probe_list.all().get(self.gossip_cursor).map(RowId::load);
             let found = row.and_then(|row| self.row(row)).filter(|row| row.is_awake_with_address());
             if let Some(row) = row.filter(|_| found.is_some_and(|found| filter(&found))) {
                 let _ = picked.push(row);
@@ -75,7 +75,7 @@ impl<A: Address, S: Storage> MemberTable<A, S> {
     /// filter, so it is compiled only once.
     fn pick_random_into(
         &self,
-        picked: &mut heapless::VecView<u32>,
+        picked: &mut heapless::VecView<RowId>,
         wanted: usize,
         tombstones: bool,
         rng: &mut Rng,
@@ -84,7 +84,7 @@ impl<A: Address, S: Storage> MemberTable<A, S> {
         let live = self.probe_list.live_rows();
         let rows = if tombstones { self.probe_list.all() } else { live };
         let mut consider = |row: Option<&S::RowIndex>| -> bool {
-            let Some(row) = row.map(|row| row.get()) else { return false };
+            let Some(row) = row.map(RowId::load) else { return false };
             let matches =
                 self.row(row).is_some_and(|found| found.is_awake_with_address() && filter(&found));
             // Cannot fail: at most `wanted` rows are picked, and `wanted` is at most the capacity.
@@ -113,7 +113,7 @@ impl<A: Address, S: Storage> MemberTable<A, S> {
     /// Returns `true` if a member is alive and has no change waiting to be gossiped or reported.
     /// Pending gossip about a sleeping member is ignored, because that gossip would never be sent
     /// if all members were asleep.
-    pub(crate) fn is_member_quiescent(&self, row: u32) -> bool {
+    pub(crate) fn is_member_quiescent(&self, row: RowId) -> bool {
         let Some(member) = self.row(row) else { return false };
         let queued = |active| {
             self.events.contains(active) || (self.gossip.contains(active) && !member.is_asleep())
@@ -127,10 +127,10 @@ impl<A: Address, S: Storage> MemberTable<A, S> {
         &self,
         rng: &mut Rng,
         filter: impl Fn(&Row<'_, A>) -> bool,
-    ) -> Option<u32> {
+    ) -> Option<RowId> {
         let tombstones = self.probe_list.tombstones();
         (0..MAX_DRAWS_PER_PICK).find_map(|_| {
-            let row = tombstones.get(rng.below(tombstones.len()))?.get();
+            let row = RowId::load(tombstones.get(rng.below(tombstones.len()))?);
             self.row(row).is_some_and(|found| filter(&found)).then_some(row)
         })
     }
@@ -141,7 +141,7 @@ impl<A: Address, S: Storage> MemberTable<A, S> {
         let all = self.probe_list.tombstones();
         let (before, after) = all.split_at(first.checked_rem(all.len()).unwrap_or(0));
         let rows = after.iter().chain(before).take(MAX_TOMBSTONES_PER_SCAN);
-        rows.filter_map(|row| self.row(row.get()))
+        rows.filter_map(|row| self.row(RowId::load(row)))
     }
 
     /// Returns the row index and ID of the first member, other than the local node, that has a sort
@@ -150,7 +150,7 @@ impl<A: Address, S: Storage> MemberTable<A, S> {
         &self,
         key: u64,
         filter: &dyn Fn(&Row<'_, A>) -> bool,
-    ) -> Option<(u32, NodeId)> {
+    ) -> Option<(RowId, NodeId)> {
         self.row_indices_from_sort_key(key).find_map(|index| {
             let row = self.row(index)?;
             (index != LOCAL && filter(&row)).then_some((index, row.id))
@@ -159,7 +159,7 @@ impl<A: Address, S: Storage> MemberTable<A, S> {
 
     /// Returns the next alive and awake member after the local node in sort key order, wrapping
     /// around.
-    pub(crate) fn successor(&self) -> Option<(u32, NodeId)> {
+    pub(crate) fn successor(&self) -> Option<(RowId, NodeId)> {
         let filter = |row: &Row<'_, A>| row.status() == Status::Alive && !row.is_asleep();
         self.next_matching_peer(self.rows.local.id.sort_key(), &filter)
             .or_else(|| self.next_matching_peer(0, &filter))
@@ -172,14 +172,14 @@ impl<A: Address, S: Storage> MemberTable<A, S> {
         max_count: usize,
         filter: &dyn Fn(&Row<'_, A>) -> bool,
     ) -> usize {
-        let live = self.probe_list.live_rows().iter().filter_map(|row| self.row(row.get()));
+        let live = self.probe_list.live_rows().iter().filter_map(|row| self.row(RowId::load(row)));
         live.filter(filter).take(max_count).count()
     }
 
     /// Returns the row index of the live member that comes `steps` positions after the local node
     /// in sort key order, wrapping around at the end. Returns `None` if that row is the local node
     /// itself.
-    pub(crate) fn nth_live_row_after_local(&self, steps: usize) -> Option<u32> {
+    pub(crate) fn nth_live_row_after_local(&self, steps: usize) -> Option<RowId> {
         let local_key = self.rows.local.id.sort_key();
         let (first_key, before) = self.range_index.prefix_digest(local_key);
         let rank_in_bucket =
@@ -199,8 +199,8 @@ impl<A: Address, S: Storage> MemberTable<A, S> {
 
     /// Returns the live rows with a sort key of at least `key`, in ascending order. Visits at most
     /// [`MAX_BUCKET_SCAN`] rows, unless the range index is not divided into buckets.
-    fn live_rows_from_sort_key(&self, key: u64) -> impl Iterator<Item = u32> {
-        let live = |&row: &u32| row == LOCAL || self.probe_list.is_live(row);
+    fn live_rows_from_sort_key(&self, key: u64) -> impl Iterator<Item = RowId> {
+        let live = |&row: &RowId| row == LOCAL || self.probe_list.is_live(row);
         let max_walk =
             if self.range_index.bucket_key_bits() == 0 { usize::MAX } else { MAX_BUCKET_SCAN };
         self.row_indices_from_sort_key(key).take(max_walk).filter(live)
@@ -212,7 +212,7 @@ impl<A: Address, S: Storage> MemberTable<A, S> {
         {
             return;
         }
-        let others = self.probe_list.live_rows().iter().map(|row| row.get());
+        let others = self.probe_list.live_rows().iter().map(RowId::load);
         for row in core::iter::once(LOCAL).chain(others) {
             let Some(found) = self.rows.get(row) else { continue };
             self.range_index.update_row_hash(found.id.sort_key(), None, found.hash_if_live());

@@ -6,7 +6,7 @@ use crate::contacts::address_validation::{
     AddressAdvertisement, MAX_PINGS, ValidationAction, ValidationResult,
 };
 use crate::member::{Incarnation, NodeId, Status};
-use crate::members::Row;
+use crate::members::{Row, RowId};
 use crate::merge::NodeInfo;
 use crate::node::outbox::{OutgoingPacket, PacketContentKind};
 use crate::storage::{Counter, List, Storage};
@@ -46,7 +46,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     pub(super) fn check_update_address(
         &mut self,
         update: &Update<'_, A>,
-        found: Option<u32>,
+        found: Option<RowId>,
         context: &PacketContext<'_, A>,
     ) -> UpdateAdmission {
         let Some(info) = update.info else {

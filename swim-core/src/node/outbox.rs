@@ -31,8 +31,7 @@ impl<A> Transmit<A> {
 pub(crate) struct OutgoingPacket<A> {
     pub to: A,
     pub message: Option<Message<A>>,
-    /// The member whose record is written into the packet ahead of any gossip. For a key hint, this
-    /// holds the key ID instead.
+    /// The member whose record is written into the packet ahead of any gossip.
     pub subject: Option<NodeId>,
     /// The only member that may accept the packet.
     pub receiver: ReceiverBinding,
@@ -58,7 +57,7 @@ pub(crate) enum PacketContentKind {
     /// The page of the member table that responds to the pull request in `message`.
     PullResponse,
     /// A key hint: an empty packet that reveals only its key and timestamp. See `send_key_hint`.
-    KeyHint,
+    KeyHint(KeyId),
 }
 
 impl<A> OutgoingPacket<A> {
@@ -70,14 +69,12 @@ impl<A> OutgoingPacket<A> {
 
     /// Creates a key hint, which is an empty packet encrypted with `key`.
     pub(crate) fn new_key_hint(to: A, key: KeyId) -> Self {
-        let subject = Some(NodeId::new(key.0.into()));
-        Self { contents: PacketContentKind::KeyHint, subject, ..Self::new(to, None) }
+        Self { contents: PacketContentKind::KeyHint(key), ..Self::new(to, None) }
     }
 
     /// Returns the key of a key hint, or `None` for any other packet.
     pub(crate) fn hint_key(&self) -> Option<KeyId> {
-        let key = self.subject.filter(|_| self.contents == PacketContentKind::KeyHint)?;
-        Some(KeyId(key.number() as u32))
+        if let PacketContentKind::KeyHint(key) = self.contents { Some(key) } else { None }
     }
 
     /// Creates a gossip packet that only the member `id` accepts. Any other node at that address

@@ -5,7 +5,7 @@ use crate::address_predicate::AddressPredicate;
 use crate::config::MAX_INCARNATION_SKEW;
 use crate::detector::refutation_limits::MAX_JUMP;
 use crate::member::Status;
-use crate::members::Row;
+use crate::members::{Row, RowId};
 use crate::merge::NodeInfo;
 use crate::storage::{Counter, Storage};
 use crate::wire::{KnownTargetState, Message, Update};
@@ -73,7 +73,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     pub(super) fn is_plausible_update(
         &mut self,
         update: &Update<'_, A>,
-        found: Option<u32>,
+        found: Option<RowId>,
         context: &PacketContext<'_, A>,
     ) -> bool {
         if self.skip_if_address_unreachable(update) {

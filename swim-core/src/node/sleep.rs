@@ -4,7 +4,7 @@ use crate::address::Address;
 use crate::config::MAX_SLEEP;
 use crate::error::SleepError;
 use crate::member::Status;
-use crate::members::{LOCAL, RowChange};
+use crate::members::{LOCAL, RowChange, RowId};
 use crate::storage::{Counter, Storage};
 use crate::time::{Duration, Instant};
 
@@ -117,7 +117,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     }
 
     /// Resumes probing another member whose announced sleep has ended.
-    pub(super) fn resume_probing_sleeper(&mut self, row: u32) {
+    pub(super) fn resume_probing_sleeper(&mut self, row: RowId) {
         if row != LOCAL {
             self.table.modify_local_only_state(row, &|sleeper| sleeper.wake());
         }

@@ -4,7 +4,7 @@
 use crate::address::Address;
 use crate::detector::sweep::{Sweep, SweepOutcome};
 use crate::member::{Accuser, NodeId, Status};
-use crate::members::{Doubt, Row};
+use crate::members::{Doubt, Row, RowId};
 use crate::merge::Accusers;
 use crate::storage::{Counter, List, Storage};
 use crate::time::{Duration, Instant};
@@ -119,7 +119,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     pub(super) fn for_each_peer(
         &mut self,
         filter: &dyn Fn(&Row<'_, A>) -> bool,
-        action: &mut dyn FnMut(&mut Self, u32),
+        action: &mut dyn FnMut(&mut Self, RowId),
     ) {
         let mut cursor = Some(0);
         while let Some((row, id)) = cursor.and_then(|at| self.table.next_matching_peer(at, filter))

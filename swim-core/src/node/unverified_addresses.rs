@@ -8,6 +8,7 @@
 
 use crate::address::{Address, MAX_ADDRESS_LEN};
 use crate::member::{Incarnation, NodeId, Status};
+use crate::members::RowId;
 use crate::merge::NodeInfo;
 use crate::node::outbox::{OutgoingPacket, PacketContentKind};
 use crate::storage::{Counter, List, Storage};
@@ -51,7 +52,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     pub(super) fn admit_unverified_update(
         &mut self,
         update: &Update<'_, A>,
-        found: Option<u32>,
+        found: Option<RowId>,
         context: &PacketContext<'_, A>,
     ) -> UpdateAdmission {
         // A partial view adds a member only after hearing from it directly. It hears of few deaths,

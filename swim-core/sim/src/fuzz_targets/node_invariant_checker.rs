@@ -78,6 +78,7 @@ impl InvariantChecker {
 
     /// Checks all invariants of a node whose output has been polled.
     pub fn check<S: Storage>(&mut self, node: &Node<u16, S>, max_rows: usize) {
+        node.assert_invariants();
         self.check_table(node, max_rows);
         self.check_rows_monotonic(node);
         self.check_events_match_table(node);

@@ -3,7 +3,7 @@
 
 use crate::address::Address;
 use crate::member::Status;
-use crate::members::MemberTable;
+use crate::members::{MemberTable, RowId};
 use crate::storage::{List, Storage};
 use crate::wire::{
     HashHalf, HashList, MAX_ENTRY_VALUES, PacketWriter, SortKeyRange, SubrangeSet, SyncRangeEntry,
@@ -90,7 +90,7 @@ impl<S: Storage> ReplyBuilder<S> {
         positions.chain(0..self.rotation_offset(self.items.len())).find(|&position| {
             match self.items.as_slice().get(position) {
                 Some(&ReplyItem::SendRow(row_index)) => {
-                    write_row(table, u32::from_le_bytes(row_index), writer) == Some(true)
+                    write_row(table, row_index, writer) == Some(true)
                 }
                 _ => false,
             }
@@ -153,7 +153,7 @@ impl<S: Storage> ReplyBuilder<S> {
                 Some(ReplyItem::Range(_) | ReplyItem::IncompleteRange(_)) => group = Some(position),
                 Some(&ReplyItem::SendRow(row_index)) if first != Some(position) => {
                     let fits = if skipped < MAX_SKIPPED_ROWS {
-                        write_row(table, u32::from_le_bytes(row_index), writer)
+                        write_row(table, row_index, writer)
                     } else {
                         Some(false)
                     };
@@ -288,9 +288,13 @@ const fn max_hashes_per_entry(remaining: usize) -> usize {
 /// presumed.
 fn write_row<A: Address, S: Storage>(
     table: &MemberTable<A, S>,
-    row_index: u32,
+    row_index: RowId,
     writer: &mut PacketWriter<'_>,
 ) -> Option<bool> {
+    // A reply can be retransmitted after the row was removed.
+    if !table.contains(row_index) {
+        return None;
+    }
     // Sending a presumed death would make the peer suspect the member, even though the cause may
     // only be that the local node was isolated.
     let row = table.row(row_index).filter(|row| !row.is_presumed_dead())?;

@@ -1,0 +1,215 @@
+//! Long sequences of operations, which repeat each one more often than any fixed capacity allows.
+//! A slot that is never released makes a later operation fail.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use proptest::prelude::*;
+use swim_messages::{HeapMemory, MessagesConfig, PayloadKind};
+use swim_protocol::storage::EmbeddedLimits;
+use swim_protocol::{EncryptionMode, KEY_LEN, Key, KeyRing, Status};
+use swim_sim::{Cluster, Failure, MessageEventKind, Scenario, address, storage};
+
+use crate::random_cases::random_cases;
+
+const SECOND: Duration = Duration::from_secs(1);
+const MEMBERS: usize = 4;
+const FAILURES: &str =
+    concat!(env!("CARGO_MANIFEST_DIR"), "/../../../../proptest-regressions/endurance.txt");
+
+#[derive(Clone, Copy, Debug)]
+enum Operation {
+    Broadcast,
+    Send,
+    SetMetadata,
+    ChangeAddress,
+    Sleep,
+    LeaveAndRejoin,
+    Restart,
+    CrashAndRemove,
+    ProbeIndirectly,
+    RotateKey,
+    ToggleSeed,
+}
+
+/// Picks only a few kinds of operation, so that each one occurs often (swarm testing, Groce et al.,
+/// ISSTA 2012).
+fn operations() -> impl Strategy<Value = Vec<(Operation, usize, u8)>> {
+    use Operation::*;
+    let all = vec![
+        Broadcast,
+        Send,
+        SetMetadata,
+        ChangeAddress,
+        Sleep,
+        LeaveAndRejoin,
+        Restart,
+        CrashAndRemove,
+        ProbeIndirectly,
+        RotateKey,
+        ToggleSeed,
+    ];
+    prop::sample::subsequence(all, 1..4).prop_flat_map(|kinds| {
+        prop::collection::vec((prop::sample::select(kinds), 1..MEMBERS, any::<u8>()), 1..80)
+    })
+}
+
+proptest! {
+    #![proptest_config(random_cases(30, FAILURES))]
+
+    #[test]
+    fn operations_succeed_however_often_they_are_repeated(seed: u64, steps in operations()) {
+        run(seed, &steps).map_err(|failure| TestCaseError::fail(failure.to_string()))?;
+    }
+}
+
+fn run(seed: u64, steps: &[(Operation, usize, u8)]) -> Result<(), Failure> {
+    let mut cluster = Cluster::new(Scenario {
+        keys: Some(|_| (KeyRing::new(key(0)), EncryptionMode::Require)),
+        messaging: Some(|_| (MessagesConfig::embedded(), HeapMemory::default())),
+        ..Scenario::new("endurance", seed, storage::embedded(8, 8))
+    });
+    cluster.add_nodes(MEMBERS);
+    cluster.join_all(0);
+    cluster.run_until_formed()?;
+    let mut model = Model { cluster, seeds: BTreeSet::new() };
+    for &(operation, node, value) in steps {
+        model.apply(operation, node, value)?;
+        model.cluster.expect_within(
+            5 * SECOND,
+            "all see the result",
+            Cluster::all_see_the_truth,
+        )?;
+    }
+    Ok(())
+}
+
+struct Model {
+    cluster: Cluster,
+    /// The seeds of node 0, which is never the subject of an operation.
+    seeds: BTreeSet<u32>,
+}
+
+impl Model {
+    fn apply(&mut self, operation: Operation, node: usize, value: u8) -> Result<(), Failure> {
+        let cluster = &mut self.cluster;
+        let id = cluster.id(node);
+        let message = vec![value; value.into()];
+        match operation {
+            Operation::Broadcast => {
+                cluster.broadcast(node, &message).unwrap();
+                self.expect_delivery(message.len(), 0, |receiver| receiver != node)?;
+            }
+            Operation::Send => {
+                let payload = (PayloadKind::Message, &message[..]);
+                let sent = cluster.with_messaging_layer(0, |layer, sender, now| {
+                    layer.send_to(sender, id, payload, SECOND, now)
+                });
+                sent.unwrap();
+                self.expect_delivery(message.len(), 1, |receiver| receiver == node)?;
+            }
+            Operation::SetMetadata => assert!(cluster.set_metadata(node, &[value])),
+            Operation::ChangeAddress => cluster.change_address(node),
+            Operation::Sleep => {
+                assert!(cluster.sleep(node, 10 * SECOND));
+                self.expect_no_suspicion(10 * SECOND)?;
+            }
+            Operation::LeaveAndRejoin => {
+                cluster.leave(node);
+                self.expect_status(node, Status::Left)?;
+                self.cluster.rejoin(node);
+            }
+            Operation::Restart => self.restart(node),
+            Operation::CrashAndRemove => {
+                cluster.crash_host(node);
+                self.expect_status(node, Status::Dead)?;
+                self.cluster.with_node(0, |it, now| it.remove(id, now).unwrap());
+                self.expect_status(node, Status::Left)?;
+                self.restart(node);
+            }
+            Operation::ProbeIndirectly => {
+                cluster.network.block_link(0, node);
+                self.expect_no_suspicion(5 * SECOND)?;
+                self.cluster.network.heal_partitions();
+            }
+            Operation::RotateKey => {
+                self.rotate_key(0, value.max(1))?;
+                self.rotate_key(value.max(1), 0)?;
+            }
+            Operation::ToggleSeed => self.toggle_seed(1_000 + u32::from(value % 8)),
+        }
+        self.cluster.run_for(SECOND)
+    }
+
+    fn restart(&mut self, node: usize) {
+        self.cluster.restart(node);
+        assert!(self.cluster.join(node, 0));
+    }
+
+    fn rotate_key(&mut self, old: u8, new: u8) -> Result<(), Failure> {
+        let steps: [&dyn Fn(&mut KeyRing) -> bool; 3] = [
+            &|keys| keys.add(key(new)).is_ok(),
+            &|keys| keys.use_key(key(new).id()).is_ok(),
+            &|keys| keys.remove(key(old).id()).is_ok(),
+        ];
+        for step in steps {
+            for node in 0..MEMBERS {
+                self.cluster.with_node(node, |it, _| assert_eq!(it.change_keys(step), Some(true)));
+                self.expect_no_suspicion(SECOND / 2)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn toggle_seed(&mut self, seed: u32) {
+        let was_seed = self.seeds.remove(&seed);
+        let fits = !was_seed && self.seeds.len() < EmbeddedLimits::MAX_SEEDS;
+        self.seeds.extend(fits.then_some(seed));
+        self.cluster.with_node(0, |node, now| {
+            assert_eq!(node.cancel_join(address(seed)), was_seed);
+            assert!(was_seed || node.join(address(seed), now).is_ok() == fits);
+        });
+    }
+
+    fn expect_delivery(
+        &mut self,
+        len: usize,
+        confirmations: usize,
+        is_receiver: impl Fn(usize) -> bool,
+    ) -> Result<(), Failure> {
+        self.cluster.run_for(2 * SECOND)?;
+        let mut confirmed = 0;
+        for node in 0..MEMBERS {
+            let mut received = Vec::new();
+            for event in self.cluster.take_message_events(node) {
+                match event.kind {
+                    MessageEventKind::Message(len, _) => received.push(len),
+                    MessageEventKind::Delivered => confirmed += 1,
+                    _ => self.cluster.expect("no message is lost", false)?,
+                }
+            }
+            self.cluster.expect(
+                "a message arrives once",
+                received == is_receiver(node).then_some(len).as_slice(),
+            )?;
+        }
+        self.cluster.expect("a direct message is confirmed", confirmed == confirmations)
+    }
+
+    fn expect_status(&mut self, node: usize, status: Status) -> Result<(), Failure> {
+        self.cluster.expect_within(20 * SECOND, "all learn of the departure", |cluster| {
+            (0..MEMBERS).all(|it| it == node || cluster.status_seen_by(it, node) == Some(status))
+        })
+    }
+
+    fn expect_no_suspicion(&mut self, duration: Duration) -> Result<(), Failure> {
+        let before = self.cluster.sum_stat(|it| it.suspected);
+        self.cluster.run_for(duration)?;
+        self.cluster
+            .expect("nobody is suspected", self.cluster.sum_stat(|it| it.suspected) == before)
+    }
+}
+
+fn key(byte: u8) -> Key {
+    Key::new([byte; KEY_LEN])
+}

@@ -1,0 +1,77 @@
+//! Calls every input and command of `Node` with opaque arguments, for `no_panic.sh`. It is linked
+//! but never run.
+
+#![no_std]
+#![no_main]
+
+use core::hint::black_box;
+use core::net::SocketAddr;
+
+// Provides the `critical-section` implementation.
+use cortex_m as _;
+use swim_protocol::Node;
+use swim_protocol::storage::Fixed;
+
+type TestedNode = Node<SocketAddr, Fixed<32, 16>>;
+
+/// Calls each method with values that the optimizer knows nothing about, and uses the result.
+macro_rules! call {
+    ($node:ident: $($method:ident($($argument:ident),*))*) => {$({
+        $(let $argument = any();)*
+        let _ = black_box(black_box(&mut *$node).$method($($argument),*));
+    })*};
+}
+
+#[cortex_m_rt::entry]
+fn main() -> ! {
+    let _ = black_box(TestedNode::new(any(), any(), any(), any(), any()));
+    let node: &mut TestedNode = any();
+    loop {
+        call! { node:
+            handle_datagram(from, datagram, now)
+            handle_timeout(now)
+            handle_port_unreachable(address, now)
+            handle_quoted_port_unreachable(address, quoted, now)
+            poll_transmit(now, buffer)
+            poll_event()
+            poll_timeout()
+            join(seed, now)
+            cancel_join(seed)
+            expect_seeds(are_expected)
+            leave(now)
+            rejoin(now)
+            remove(id, now)
+            probe_now(id, now)
+            ping(id, round, now)
+            set_metadata(metadata, now)
+            set_address(address, now)
+            set_address_filter(predicate)
+            add_lost_peer(id, address, now)
+            sleep(duration, now)
+            wake(now)
+        }
+        #[cfg(feature = "crypto")]
+        call! { node:
+            set_keys(keys, mode, nonces, now)
+            set_encryption_mode(mode)
+            set_salt(salt)
+        }
+        black_box(node.write_layer_packet(any(), any(), any(), |writer| {
+            writer.write_frame(any(), &any::<&[u8]>());
+        }));
+        node.members().for_each(|member| _ = black_box(member));
+    }
+}
+
+fn any<T>() -> T {
+    loop {
+        if let Some(value) = black_box(None) {
+            return value;
+        }
+    }
+}
+
+#[panic_handler]
+fn panic(_: &core::panic::PanicInfo<'_>) -> ! {
+    loop {}
+}
