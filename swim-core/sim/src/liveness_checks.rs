@@ -144,8 +144,11 @@ impl GuaranteeChecker<'_> {
         self.cluster.expect("bounded message load: an idle member only probes", is_bounded)?;
         let is_regular = probes.abs_diff(periods) <= members;
         self.cluster.expect("each member completes one probe in each period", is_regular)?;
-        let is_idle =
-            after.repairs == before.repairs && cluster_events(self.cluster).next().is_none();
+        // The first response of a seed that has returned is followed by a sync.
+        let joins =
+            self.cluster.events().iter().filter(|it| matches!(it.event, Event::Joined { .. }));
+        let is_idle = after.repairs <= before.repairs + joins.count() as u64
+            && cluster_events(self.cluster).next().is_none();
         self.cluster.expect("an idle cluster repairs nothing and has no events", is_idle)
     }
 

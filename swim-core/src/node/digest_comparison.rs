@@ -7,6 +7,7 @@ use crate::storage::{Counter, Storage};
 use crate::sync::session::{DigestDifference, SyncPeer};
 use crate::wire::{Ack, Digest, DigestComparison, HashHalf};
 
+use super::initial_sync::InitialSync;
 use super::layer_queries::Members;
 use super::receive::PacketContext;
 use super::{Lifecycle, Node};
@@ -52,6 +53,13 @@ impl<A: Address, S: Storage> Node<A, S> {
 
     /// Handles the finding that a peer's table equals the local one.
     pub(super) fn handle_digest_match(&mut self) {
+        // Before a seed has responded, the peer may be just as new, so check with others too.
+        if self.local.initial_sync == InitialSync::NotStarted
+            && !self.is_synchronized()
+            && !self.sync.sessions.is_converged
+        {
+            self.sync.sessions.schedule_session(self.now);
+        }
         self.sync.sessions.record_digest_match(self.config.min_sync_delay);
         self.record_table_synced();
     }

@@ -106,7 +106,11 @@ impl<A: Address, S: Storage> Node<A, S> {
             SourceTrust::Member => Some(context.max_len),
             // An unknown requester may trigger only one packet, so do not ping if a corrected
             // record has already been sent.
-            SourceTrust::Unknown => (is_known && !is_corrected).then_some(context.max_len),
+            SourceTrust::Unknown => {
+                // A partial view often lists neither the requester nor the target.
+                let may_ping = is_known || (self.has_partial_view() && address != context.from);
+                (may_ping && !is_corrected).then_some(context.max_len)
+            }
         }
     }
 

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use proptest::prelude::*;
-use swim_messages::{HeapMemory, MessagesConfig, PayloadKind};
+use swim_messages::{HeapMemory, MessagesConfig, PayloadKind, SendError};
 use swim_protocol::storage::EmbeddedLimits;
 use swim_protocol::{EncryptionMode, KEY_LEN, Key, KeyRing, Status};
 use swim_sim::{Cluster, Failure, MessageEventKind, Scenario, address, storage};
@@ -65,7 +65,12 @@ proptest! {
 
 fn run(seed: u64, steps: &[(Operation, usize, u8)]) -> Result<(), Failure> {
     let mut cluster = Cluster::new(Scenario {
-        keys: Some(|_| (KeyRing::new(key(0)), EncryptionMode::Require)),
+        // The oracle decrypts with the initial keys, so they include the one for rotations.
+        keys: Some(|_| {
+            let mut keys = KeyRing::new(key(0));
+            keys.add(key(1)).unwrap();
+            (keys, EncryptionMode::Require)
+        }),
         messaging: Some(|_| (MessagesConfig::embedded(), HeapMemory::default())),
         ..Scenario::new("endurance", seed, storage::embedded(8, 8))
     });
@@ -97,7 +102,10 @@ impl Model {
         let message = vec![value; value.into()];
         match operation {
             Operation::Broadcast => {
-                cluster.broadcast(node, &message).unwrap();
+                if cluster.broadcast(node, &message) == Err(SendError::Full) {
+                    cluster.run_for(15 * SECOND)?;
+                    cluster.broadcast(node, &message).unwrap();
+                }
                 self.expect_delivery(message.len(), 0, |receiver| receiver != node)?;
             }
             Operation::Send => {
@@ -133,8 +141,8 @@ impl Model {
                 self.cluster.network.heal_partitions();
             }
             Operation::RotateKey => {
-                self.rotate_key(0, value.max(1))?;
-                self.rotate_key(value.max(1), 0)?;
+                self.rotate_key(0, 1)?;
+                self.rotate_key(1, 0)?;
             }
             Operation::ToggleSeed => self.toggle_seed(1_000 + u32::from(value % 8)),
         }

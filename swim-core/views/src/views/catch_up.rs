@@ -14,7 +14,7 @@ use crate::membership_view::{MAX_SEATS, View, ViewChange};
 /// The number of recent changes that are kept for lagging members.
 const MAX_LOG_LEN: usize = 64;
 /// For how long a bootstrap relies on a peer's statement that it has no view.
-const CONFIRMATION_TTL: Duration = Duration::from_secs(2);
+pub(super) const CONFIRMATION_TTL: Duration = Duration::from_secs(2);
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct CatchUpState {

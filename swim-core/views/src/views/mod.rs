@@ -29,7 +29,7 @@ use crate::membership_view::{
 use crate::voter_persistence::{
     DiskStatus, RestoreOutcome, SaveTracker, SavedStateIdentity, SavedVoterState,
 };
-use catch_up::CatchUpState;
+use catch_up::{CONFIRMATION_TTL, CatchUpState};
 use grant_log::GrantLog;
 use lease_renewal::RenewalState;
 use leases::LeaseTracker;
@@ -407,14 +407,17 @@ impl Views {
             let peers = node.members().filter(|it| {
                 it.id != node.id() && it.capabilities & CAPABILITY != 0 && it.status != Status::Left
             });
-            let unconfirmed: Vec<_> = peers
-                .map(|it| it.id)
-                .filter(|&id| !self.catch_up.has_no_view(id, self.now))
-                .collect();
-            for &id in &unconfirmed {
-                self.send(id, FrameBody::Probe);
+            let mut unconfirmed = None;
+            for id in peers.map(|it| it.id) {
+                // Ask early, or some confirmation would have expired at every attempt.
+                if !self.catch_up.has_no_view(id, self.now.saturating_add(CONFIRMATION_TTL / 2)) {
+                    self.send(id, FrameBody::Probe);
+                }
+                if !self.catch_up.has_no_view(id, self.now) {
+                    unconfirmed.get_or_insert(id);
+                }
             }
-            if let Some(&id) = unconfirmed.first() {
+            if let Some(id) = unconfirmed {
                 return Err(BootstrapError::Unconfirmed { id });
             }
         }
