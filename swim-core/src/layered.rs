@@ -11,7 +11,7 @@ use crate::error::PacketError;
 use crate::event::Event;
 use crate::member::NodeId;
 use crate::node::monitor_ping::{AckId, PingError};
-use crate::node::outbox::Transmit;
+use crate::node::packets::outbox::Transmit;
 use crate::node::{AcceptedPacket, Lifecycle, Node};
 use crate::storage::Storage;
 use crate::time::Instant;

@@ -60,7 +60,7 @@ impl BudgetedServiceEntries {
 
     /// Applies all pending changes, and returns the entries that were added, changed or removed.
     pub(crate) fn apply_changes(&mut self) -> Vec<(NodeId, Arc<str>)> {
-        let mut stale = self.changed.take_changed_members();
+        let mut stale = self.changed.take();
         if stale.is_empty() {
             return Vec::new();
         }

@@ -116,16 +116,16 @@ pub(crate) struct AddressValidation<A> {
 }
 
 /// Address validations in progress and their recent results, with one entry per node ID.
-pub(crate) struct AddressValidations<A, B: Limits> {
-    entries: B::List<AddressValidation<A>, { EmbeddedLimits::MAX_VALIDATIONS }, MAX_VALIDATIONS>,
+pub(crate) struct AddressValidations<A, L: Limits> {
+    entries: L::List<AddressValidation<A>, { EmbeddedLimits::MAX_VALIDATIONS }, MAX_VALIDATIONS>,
     /// The local address that a peer has reported as unreachable, and the source address that the
     /// peer observed.
     local_unreachable: Option<(A, A)>,
     is_local_reported: bool,
 }
 
-impl<A: Copy + PartialEq, B: Limits> AddressValidations<A, B> {
-    pub(crate) fn new(limits: &B) -> Self {
+impl<A: Copy + PartialEq, L: Limits> AddressValidations<A, L> {
+    pub(crate) fn new(limits: &L) -> Self {
         Self { entries: limits.new_short_list(), local_unreachable: None, is_local_reported: true }
     }
 

@@ -27,20 +27,20 @@ use return_paths::ReturnPaths;
 use seeds::Seeds;
 
 /// Tracks nodes that are not, or not yet, regular members, and holds the address filter.
-pub(crate) struct Contacts<A: Address, B: Limits> {
+pub(crate) struct Contacts<A: Address, L: Limits> {
     pub allowed: AddressPredicate<A>,
-    pub seeds: Seeds<A, B>,
+    pub seeds: Seeds<A, L>,
     pub reconnect: ReconnectSchedule<A>,
-    pub lost_peers: LostPeers<A, B>,
+    pub lost_peers: LostPeers<A, L>,
     pub return_paths: ReturnPaths<A>,
     pub new_member_limiter: NewMemberLimiter,
-    pub validations: AddressValidations<A, B>,
+    pub validations: AddressValidations<A, L>,
     pub id_conflict: IdConflictTracker<A>,
 }
 
-impl<A: Address, B: Limits> Contacts<A, B> {
+impl<A: Address, L: Limits> Contacts<A, L> {
     /// Creates empty contact state for the node `id`, with a filter that allows all addresses.
-    pub(crate) fn new(id: NodeId, config: &ValidatedConfig, limits: &B, now: Instant) -> Self {
+    pub(crate) fn new(id: NodeId, config: &ValidatedConfig, limits: &L, now: Instant) -> Self {
         Self {
             allowed: AddressPredicate::from_fn(|_| true),
             seeds: Seeds::new(limits),

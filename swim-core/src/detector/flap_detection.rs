@@ -77,40 +77,40 @@ mod tests {
     use super::*;
 
     fn unstable() -> FlapDetector {
-        let mut stability = FlapDetector::default();
-        stability.record_bad_local_probe();
-        stability.record_bad_local_probe();
-        stability.record_refutation();
-        assert!(!stability.is_unstable(), "one refutation is not enough");
-        stability.record_refutation();
-        assert!(!stability.is_unstable(), "the same probes explain only one refutation");
-        stability.record_bad_local_probe();
-        stability.record_bad_local_probe();
-        stability.record_refutation();
-        assert!(stability.is_unstable());
-        stability
+        let mut flaps = FlapDetector::default();
+        flaps.record_bad_local_probe();
+        flaps.record_bad_local_probe();
+        flaps.record_refutation();
+        assert!(!flaps.is_unstable(), "one refutation is not enough");
+        flaps.record_refutation();
+        assert!(!flaps.is_unstable(), "the same probes explain only one refutation");
+        flaps.record_bad_local_probe();
+        flaps.record_bad_local_probe();
+        flaps.record_refutation();
+        assert!(flaps.is_unstable());
+        flaps
     }
 
-    fn probes_until_stable(mut stability: FlapDetector) -> Option<u8> {
-        (1..=u8::MAX).find(|_| stability.record_good_probe())
+    fn probes_until_stable(mut flaps: FlapDetector) -> Option<u8> {
+        (1..=u8::MAX).find(|_| flaps.record_good_probe())
     }
 
     #[test]
     fn refutations_do_not_count_while_probes_go_well() {
-        let mut stability = FlapDetector::default();
-        (0..300).for_each(|_| stability.record_refutation());
-        assert!(!stability.is_unstable());
-        assert_eq!(probes_until_stable(stability), None);
+        let mut flaps = FlapDetector::default();
+        (0..300).for_each(|_| flaps.record_refutation());
+        assert!(!flaps.is_unstable());
+        assert_eq!(probes_until_stable(flaps), None);
     }
 
     #[test]
     fn bad_probes_and_stalls_delay_the_recovery() {
-        let mut stability = unstable();
-        assert_eq!(probes_until_stable(stability), Some(STABLE_AFTER_PROBES));
-        (0..50).for_each(|_| assert!(!stability.record_good_probe()));
-        stability.record_bad_local_probe();
-        assert_eq!(probes_until_stable(stability), Some(13));
-        stability.record_long_stall();
-        assert_eq!(probes_until_stable(stability), Some(STABLE_AFTER_PROBES));
+        let mut flaps = unstable();
+        assert_eq!(probes_until_stable(flaps), Some(STABLE_AFTER_PROBES));
+        (0..50).for_each(|_| assert!(!flaps.record_good_probe()));
+        flaps.record_bad_local_probe();
+        assert_eq!(probes_until_stable(flaps), Some(13));
+        flaps.record_long_stall();
+        assert_eq!(probes_until_stable(flaps), Some(STABLE_AFTER_PROBES));
     }
 }

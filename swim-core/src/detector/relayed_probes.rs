@@ -64,8 +64,8 @@ pub(crate) enum RelayAction<A> {
 }
 
 /// The indirect probes that the local node is performing for other members.
-pub(crate) struct RelayedProbes<A, B: Limits> {
-    in_flight: B::List<RelayEntry<A>, { EmbeddedLimits::MAX_RELAYS }, MAX_RELAYS>,
+pub(crate) struct RelayedProbes<A, L: Limits> {
+    in_flight: L::List<RelayEntry<A>, { EmbeddedLimits::MAX_RELAYS }, MAX_RELAYS>,
 }
 
 #[derive(Debug)]
@@ -86,8 +86,8 @@ impl<A> RelayEntry<A> {
     }
 }
 
-impl<A: Copy + PartialEq, B: Limits> RelayedProbes<A, B> {
-    pub(crate) fn new(limits: &B) -> Self {
+impl<A: Copy + PartialEq, L: Limits> RelayedProbes<A, L> {
+    pub(crate) fn new(limits: &L) -> Self {
         Self { in_flight: limits.new_short_list() }
     }
 

@@ -53,9 +53,9 @@ impl AckTimeout {
 
 /// Per-subnet RTT estimates and the local processing delay. Per-member RTTs are stored in the
 /// member table.
-pub(crate) struct RttEstimator<B: Limits> {
+pub(crate) struct RttEstimator<L: Limits> {
     /// Ordered by the time of the last ack, with the most recent subnet at the end.
-    subnets: B::List<SubnetRtt, { EmbeddedLimits::MAX_SUBNETS }, MAX_SUBNETS>,
+    subnets: L::List<SubnetRtt, { EmbeddedLimits::MAX_SUBNETS }, MAX_SUBNETS>,
     /// The median RTT across all known subnets. Cached because it may be needed for every packet.
     median: Option<Rtt>,
     /// How much longer the most recent acks took than the typical RTT to their senders.
@@ -69,8 +69,8 @@ pub(crate) struct SubnetRtt {
     rtt: Rtt,
 }
 
-impl<B: Limits> RttEstimator<B> {
-    pub(crate) fn new(limits: &B) -> Self {
+impl<L: Limits> RttEstimator<L> {
+    pub(crate) fn new(limits: &L) -> Self {
         Self { subnets: limits.new_short_list(), median: None, local_delays: DelaySamples::EMPTY }
     }
 

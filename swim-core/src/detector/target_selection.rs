@@ -13,7 +13,7 @@ use crate::wire::PingRequest;
 /// The member table rows of the relays selected for one stage of a probe.
 pub(super) type SelectedRelays = heapless::Vec<RowId, MAX_INDIRECT_PROBES>;
 
-impl<A: Address, B: Limits> FailureDetector<A, B> {
+impl<A: Address, L: Limits> FailureDetector<A, L> {
     /// Returns the member table row of the member to probe in this protocol period. The
     /// cluster-wide period number determines how far ahead of the local node that member is in the
     /// sorted member list (R1). If the local node has a partial view, or if

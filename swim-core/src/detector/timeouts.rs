@@ -22,10 +22,10 @@ const SILENCE_CREDIT_DIVISOR: u32 = 2;
 /// A probe of an unstable member waits for this multiple of `pause_tolerance` (R15).
 const UNSTABLE_WAIT_MULTIPLIER: u32 = 2;
 
-impl<A: Address, B: Limits> FailureDetector<A, B> {
+impl<A: Address, L: Limits> FailureDetector<A, L> {
     /// Records an ack from a probe's target. `rtt` is `None` if the response time says nothing
     /// about the network path.
-    pub(crate) fn record_ack<S: Storage<Limits = B>>(
+    pub(crate) fn record_ack<S: Storage<Limits = L>>(
         &mut self,
         target: NodeId,
         rtt: Option<Duration>,
@@ -85,7 +85,7 @@ impl<A: Address, B: Limits> FailureDetector<A, B> {
     /// Returns how long one round of indirect probes (ping-reqs) waits for its relays to respond
     /// (R3). Each relay applies its own timeout to the target, and the relay's RTT to the target is
     /// assumed to be at most the RTT via the local node.
-    pub(crate) fn stage_timeout<S: Storage<Limits = B>>(
+    pub(crate) fn stage_timeout<S: Storage<Limits = L>>(
         &self,
         target: &MemberRecord<A>,
         relays: &SelectedRelays,
@@ -136,7 +136,7 @@ impl<A: Address, B: Limits> FailureDetector<A, B> {
     }
 
     /// Returns when to start the final verification pings to a suspect (R8).
-    pub(crate) fn suspect_verification_start<S: Storage<Limits = B>>(
+    pub(crate) fn suspect_verification_start<S: Storage<Limits = L>>(
         &self,
         suspect: Row<'_, A>,
         table: &MemberTable<A, S>,
@@ -148,7 +148,7 @@ impl<A: Address, B: Limits> FailureDetector<A, B> {
 
     /// Returns the suspicion timeout, which shrinks as more accusers confirm the suspicion
     /// (Lifeguard, section IV-B; R6), unless the suspect is merely paused (R14).
-    fn suspicion_timeout<S: Storage<Limits = B>>(
+    fn suspicion_timeout<S: Storage<Limits = L>>(
         &self,
         suspect: Row<'_, A>,
         table: &MemberTable<A, S>,

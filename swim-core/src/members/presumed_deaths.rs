@@ -1,5 +1,5 @@
 //! Presumed deaths: members that were declared dead while the local node was isolated. See
-//! `node/isolation.rs`.
+//! `node/faults/isolation.rs`.
 
 use crate::address::Address;
 use crate::member::Status;

@@ -5,10 +5,10 @@ use core::time::Duration;
 use crate::member::{Incarnation, NodeId};
 use crate::time::Instant;
 
-use super::initial_sync::InitialSync;
-use super::isolation::IsolationTracker;
-use super::partial_view::PartialViewState;
-use super::sleep_state::SleepState;
+use super::faults::isolation::IsolationTracker;
+use super::faults::sleep_state::SleepState;
+use super::table_sync::initial_sync::InitialSync;
+use super::table_sync::partial_view::PartialViewState;
 
 /// The information that a node announces about itself to the other members.
 ///

@@ -10,7 +10,7 @@ use crate::storage::{Counter, EmbeddedLimits, List, Storage};
 use crate::time::Instant;
 use crate::wire::{Message, Ping};
 
-use super::outbox::{OutgoingPacket, PacketContentKind};
+use super::packets::outbox::{OutgoingPacket, PacketContentKind};
 use super::{Lifecycle, Node};
 
 /// A ping is queued only if the outbox has space for this many packets. Otherwise pings would fill

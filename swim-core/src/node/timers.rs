@@ -1,10 +1,8 @@
 //! Timer handling: runs the timers that are due and computes the next deadline.
 
 use crate::address::Address;
-use crate::config::MAX_GOSSIP_NODES;
 use crate::member::Status;
 use crate::members::LOCAL;
-use crate::node::outbox::OutgoingPacket;
 use crate::storage::{List, Storage};
 use crate::sync::gossip_timer::GossipRound;
 use crate::time::{Duration, Instant};
@@ -150,44 +148,6 @@ impl<A: Address, S: Storage> Node<A, S> {
         self.send_gossip_round(GossipRound::Eager);
     }
 
-    /// Sends one round of gossip. Recently dead members are included, because they may still
-    /// be alive and able to refute their death.
-    fn send_gossip_round(&mut self, round: GossipRound) {
-        let wanted = usize::from(self.config.gossip_nodes);
-        let (now, window) = (self.now, self.config.gossip_to_dead_time);
-        let lost = &self.contacts.lost_peers;
-        // Random targets miss some members. The successors form a ring, which misses none.
-        let successor = if round == GossipRound::Eager { self.table.successor() } else { None };
-        let random = wanted.saturating_sub(successor.is_some().into());
-        let mut rows =
-            self.table.pick_gossip_targets::<MAX_GOSSIP_NODES>(random, &mut self.rng, |row| {
-                if successor.is_some_and(|(_, id)| id == row.id) {
-                    return false;
-                }
-                let is_recent =
-                    row.status() == Status::Dead && now.duration_since(row.since) <= window;
-                // Gossip would keep a stale NAT mapping for the address alive. See `lost_peers`.
-                let is_quiet =
-                    || row.address().is_some_and(|address| lost.is_in_quiet_period(address, now));
-                row.status().is_live() || (is_recent && !is_quiet())
-            });
-        if let Some((row, _)) = successor {
-            // One random target has made space for it.
-            let _ = rows.push(row);
-        }
-        if rows.is_empty() && !self.has_gossip_recipients() {
-            // There is no member left to gossip to. A node that joins later fetches the whole
-            // table.
-            self.table.clear_gossip_queue();
-        }
-        for &row in &rows {
-            let member = self.table.record(row);
-            if let Some((to, id)) = member.and_then(|row| Some((row.address()?, row.id))) {
-                self.enqueue(OutgoingPacket::gossip(to, id));
-            }
-        }
-    }
-
     /// Completes a leave once it has been announced or has timed out.
     pub(super) fn finish_leave_if_announced(&mut self) {
         if self.is_local_record_disseminated() || self.now >= self.local.leave_deadline {
@@ -199,15 +159,6 @@ impl<A: Address, S: Storage> Node<A, S> {
     /// member left to receive it.
     pub(super) fn is_local_record_disseminated(&self) -> bool {
         !self.table.is_queued_for_gossip(LOCAL) || !self.has_gossip_recipients()
-    }
-
-    /// Returns whether any member might receive gossip. A node that is leaving or falling asleep
-    /// also waits for responses to its last requests. A seed or a lost peer may already list the
-    /// node as a member, and would otherwise report it as failed.
-    fn has_gossip_recipients(&self) -> bool {
-        let is_awaiting_response = self.contacts.seeds.is_awaiting_response()
-            || self.contacts.reconnect.has_outstanding_pings();
-        !self.is_alone() || (is_awaiting_response && self.now < self.local.response_deadline)
     }
 
     pub(super) fn finish_leave(&mut self) {

@@ -60,8 +60,8 @@ const MAX_CONSECUTIVE_FAILURES: u8 = 30;
 const FAILURE_DELAY_FACTOR: u32 = 20;
 
 /// Tracks the running sync sessions, and decides when to start the next one.
-pub(crate) struct SyncScheduler<A, B: Limits> {
-    sessions: B::List<SyncSession<A>, { EmbeddedLimits::MAX_SYNC_SESSIONS }, MAX_SYNC_SESSIONS>,
+pub(crate) struct SyncScheduler<A, L: Limits> {
+    sessions: L::List<SyncSession<A>, { EmbeddedLimits::MAX_SYNC_SESSIONS }, MAX_SYNC_SESSIONS>,
     /// Whether the table is considered converged, because recent sessions brought few new rows.
     pub is_converged: bool,
     /// When the local node last started up or received many rows at once.
@@ -128,10 +128,10 @@ pub(crate) struct SyncBackoff {
     pub max_delay: Duration,
 }
 
-impl<A: Copy + PartialEq, B: Limits> SyncScheduler<A, B> {
+impl<A: Copy + PartialEq, L: Limits> SyncScheduler<A, L> {
     /// Creates the state for a newly started node, which is considered diverged and has no
     /// sessions.
-    pub(crate) fn new(now: Instant, delay: Duration, limits: &B) -> Self {
+    pub(crate) fn new(now: Instant, delay: Duration, limits: &L) -> Self {
         Self {
             sessions: limits.new_short_list(),
             is_converged: false,

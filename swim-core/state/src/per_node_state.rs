@@ -9,9 +9,9 @@ use swim_messages::{Event, HeapMemory, LayerKind, Members, Messages, MessagesCon
 use swim_protocol::PacketWriter;
 use swim_protocol::{AcceptedPacket, Instant, NodeId, SeedCount};
 
+use crate::bootstrap::{BootstrapTimer, ClusterSyncStatus};
 use crate::entry_map::{EntryMap, KeyChange, MAX_REPLICA_ENTRIES_LEN};
 use crate::local_entries::{LocalEntries, UpdateError};
-use crate::new_cluster_detection::{BootstrapTimer, ClusterSyncStatus};
 use crate::record_codec::{EntryUpdate, REPLICA_PREFIX};
 use crate::remote_entries::{RemoteEntries, RemoteLogRecord};
 use crate::write_acks::{AckTracker, WriteId};

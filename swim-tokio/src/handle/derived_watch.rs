@@ -53,7 +53,7 @@ impl Swim {
     /// Returns a watch over an application-defined list. The watch rereads the list whenever a
     /// member, a state entry or a KV value changes.
     pub fn watch_derived<L: DerivedList>(&self, list: L) -> Watch<L::Item> {
-        let notifier = Arc::clone(&self.shared.view.notifier);
+        let notifier = Arc::clone(&self.shared.table.notifier);
         Watch::new(DerivedWatchSource {
             list: Arc::new(list),
             scope: RequiredHealth::Healthy,
@@ -83,7 +83,7 @@ impl Swim {
     /// Returns a version number that changes whenever a member or its [health](Self::member_health)
     /// changes. RTT updates do not count. Use the number to invalidate a cache.
     pub fn members_version(&self) -> u64 {
-        self.shared.view.version()
+        self.shared.table.version()
     }
 }
 

@@ -132,13 +132,13 @@ impl Entries {
 
     /// Returns the value of a member's entry from the local copy.
     pub fn get(&self, member: NodeId, key: &str) -> Option<Arc<[u8]>> {
-        self.0.shared.view.lock_replica()?.state().get(member, key).cloned()
+        self.0.shared.table.lock_replica()?.state().get(member, key).cloned()
     }
 
     /// Returns a member's entries whose keys start with `prefix`, sorted by key. Reads the local
     /// copy.
     pub fn list(&self, member: NodeId, prefix: &str) -> Vec<(Arc<str>, Arc<[u8]>)> {
-        let Some(replica) = self.0.shared.view.lock_replica() else { return Vec::new() };
+        let Some(replica) = self.0.shared.table.lock_replica() else { return Vec::new() };
         let entries = replica.state().entries(member, prefix);
         entries.map(|(key, value)| (Arc::clone(key), Arc::clone(value))).collect()
     }
@@ -146,12 +146,12 @@ impl Entries {
     /// Returns every [healthy](crate::Watch) member that has an entry for `key`, together with the
     /// entry's value. The result can include the local member. Reads the local copy.
     pub fn members_with(&self, key: &str) -> Vec<(MemberInfo, Arc<[u8]>)> {
-        let view = &self.0.shared.view;
+        let table = &self.0.shared.table;
         let with_value = |member: MemberInfo| {
-            let replica = view.lock_replica()?;
+            let replica = table.lock_replica()?;
             let value = replica.state().get(member.id, key)?;
             replica
-                .is_live_with_current_entries(view, member.id)
+                .is_live_with_current_entries(table, member.id)
                 .then(|| (member, Arc::clone(value)))
         };
         let mut members = self.0.members().into_iter().filter_map(with_value).collect();
@@ -177,8 +177,8 @@ impl Entries {
     /// # }
     /// ```
     pub fn watch(&self, prefix: &str) -> EntryWatch {
-        let view = Arc::clone(&self.0.shared.view);
-        EntryWatchFilter { view, prefix: prefix.into(), scope: RequiredHealth::Healthy }.watch()
+        let table = Arc::clone(&self.0.shared.table);
+        EntryWatchFilter { table, prefix: prefix.into(), scope: RequiredHealth::Healthy }.watch()
     }
 
     /// Calls `visit` for each entry of a live member whose key starts with `prefix`, in key order
@@ -193,9 +193,10 @@ impl Entries {
         prefix: &str,
         mut visit: impl FnMut(&Arc<str>, &Arc<[u8]>),
     ) {
-        let view = &self.0.shared.view;
-        if let Some(replica) =
-            view.lock_replica().filter(|replica| replica.is_live_with_current_entries(view, member))
+        let table = &self.0.shared.table;
+        if let Some(replica) = table
+            .lock_replica()
+            .filter(|replica| replica.is_live_with_current_entries(table, member))
         {
             replica.state().entries(member, prefix).for_each(|(key, value)| visit(key, value));
         }
@@ -205,7 +206,7 @@ impl Entries {
     /// [watch](Self::watch), the tracker does not copy the entries, so it suits an index that has
     /// its own memory budget.
     pub fn changed_members(&self, prefix: &str) -> ChangedMembers {
-        ChangedMembers::new(Arc::clone(&self.0.shared.view), prefix)
+        ChangedMembers::new(Arc::clone(&self.0.shared.table), prefix)
     }
 
     /// Waits until this member is synchronized, meaning that it has received all state entries and
@@ -241,7 +242,7 @@ impl Entries {
     /// Returns [`EntryError::Disabled`] if entries are disabled, or [`EntryError::Closed`] if this
     /// member has stopped.
     pub async fn wait_synchronized(&self) -> Result<(), EntryError> {
-        if self.0.shared.view.lock_replica().is_none() {
+        if self.0.shared.table.lock_replica().is_none() {
             return Err(EntryError::Disabled);
         }
         while !self.0.call_runner(Command::AwaitSynchronization).await? {
@@ -254,7 +255,7 @@ impl Entries {
     /// sync from: it is alone, or no live peer is synchronized either. In that state, this member
     /// has already received the entries of all live members. Does not wait.
     pub fn awaits_bootstrap(&self) -> bool {
-        let replica = self.0.shared.view.lock_replica();
+        let replica = self.0.shared.table.lock_replica();
         replica.is_some_and(|replica| replica.awaits_bootstrap())
     }
 
@@ -262,7 +263,7 @@ impl Entries {
     /// limits](crate::EntryOptions). Each member comes with the size of its entries in bytes, as
     /// far as the size is known.
     pub fn rejected_members(&self) -> Vec<(NodeId, u64)> {
-        let replica = self.0.shared.view.lock_replica();
+        let replica = self.0.shared.table.lock_replica();
         replica.map_or_else(Vec::new, |replica| replica.state().rejected_members().collect())
     }
 }

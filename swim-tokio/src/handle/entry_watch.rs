@@ -35,7 +35,7 @@ pub type EntryWatch = Watch<Entry>;
 /// [`Entries::changed_members`](crate::Entries::changed_members).
 #[derive(Debug)]
 pub struct ChangedMembers {
-    view: Arc<SharedMemberTable>,
+    table: Arc<SharedMemberTable>,
     prefix: Box<str>,
     changes: Receiver<ChangedEntry>,
     changed: BTreeSet<NodeId>,
@@ -50,7 +50,7 @@ type EntryId = (NodeId, Arc<str>);
 /// The criteria that select the entries of a watch.
 #[derive(Clone)]
 pub(super) struct EntryWatchFilter {
-    pub view: Arc<SharedMemberTable>,
+    pub table: Arc<SharedMemberTable>,
     pub prefix: Arc<str>,
     pub scope: RequiredHealth,
 }
@@ -76,10 +76,10 @@ impl Entry {
 }
 
 impl ChangedMembers {
-    pub(super) fn new(view: Arc<SharedMemberTable>, prefix: &str) -> Self {
-        let changes = view.subscribe_entry_changes();
+    pub(super) fn new(table: Arc<SharedMemberTable>, prefix: &str) -> Self {
+        let changes = table.subscribe_entry_changes();
         let (changed, known) = Default::default();
-        let mut members = Self { view, prefix: prefix.into(), changes, changed, known };
+        let mut members = Self { table, prefix: prefix.into(), changes, changed, known };
         members.apply_change(None);
         members
     }
@@ -87,11 +87,11 @@ impl ChangedMembers {
     /// Returns the members whose entries or health may have changed since the previous call. The
     /// first call returns every member that has entries. Use
     /// [`Entries::for_each`](crate::Entries::for_each) to read their entries. Does not wait.
-    pub fn take_changed_members(&mut self) -> BTreeSet<NodeId> {
+    pub fn take(&mut self) -> BTreeSet<NodeId> {
         self.apply_pending_changes();
         self.known.extend(&self.changed);
-        if self.known.len() > 2 * self.view.read_members().len() {
-            self.known.retain(|&member| self.view.status(member).is_some());
+        if self.known.len() > 2 * self.table.read_members().len() {
+            self.known.retain(|&member| self.table.status(member).is_some());
         }
         std::mem::take(&mut self.changed)
     }
@@ -108,7 +108,7 @@ impl ChangeSubscriber for ChangedMembers {
         let Some((member, key)) = change else {
             self.changed.extend(&self.known);
             self.changed
-                .extend(self.view.lock_replica().iter().flat_map(|it| it.state().members()));
+                .extend(self.table.lock_replica().iter().flat_map(|it| it.state().members()));
             return;
         };
         if key.is_none_or(|key| key.starts_with(&*self.prefix)) {
@@ -126,11 +126,11 @@ impl EntryWatchFilter {
     /// unavailable.
     fn health(&self, replica: &Replica, member: NodeId) -> MemberHealth {
         let has_entries = replica.state().entries(member, &self.prefix).next().is_some();
-        if !has_entries || !replica.is_live_with_current_entries(&self.view, member) {
+        if !has_entries || !replica.is_live_with_current_entries(&self.table, member) {
             return MemberHealth::Unavailable;
         }
         match self.scope {
-            RequiredHealth::Healthy => self.view.health_by_id(member),
+            RequiredHealth::Healthy => self.table.health_by_id(member),
             RequiredHealth::Live => MemberHealth::Healthy,
         }
     }
@@ -149,7 +149,7 @@ impl WatchSource<Entry> for EntryWatchSource {
     }
 
     fn change_notifications(&self) -> watch::Receiver<()> {
-        self.selection.view.notifier.subscribe()
+        self.selection.table.notifier.subscribe()
     }
 
     fn with_required_health(&self, scope: RequiredHealth) -> Arc<dyn WatchSource<Entry>> {
@@ -160,7 +160,7 @@ impl WatchSource<Entry> for EntryWatchSource {
 
 impl EntryChangeTracker {
     pub(super) fn new(selection: EntryWatchFilter) -> Self {
-        let changes = selection.view.subscribe_entry_changes();
+        let changes = selection.table.subscribe_entry_changes();
         let entries = ChangeTrackingMap::new(Arc::eq);
         let mut tracker =
             Self { selection, entries, health: WatchHealthTracker::default(), changes };
@@ -176,7 +176,7 @@ impl EntryChangeTracker {
     /// Returns the members that have state entries, either in this watch's copy or in the local
     /// replica.
     fn members_with_entries(&self) -> BTreeSet<NodeId> {
-        let replica = self.selection.view.lock_replica();
+        let replica = self.selection.table.lock_replica();
         let mut members: BTreeSet<_> = replica.iter().flat_map(|it| it.state().members()).collect();
         drop(replica);
         members.extend(self.entries.current.keys().map(|(member, _)| *member));
@@ -218,11 +218,11 @@ impl ChangeSubscriber for EntryChangeTracker {
             }
             return;
         };
-        let EntryWatchFilter { view, prefix, .. } = &self.selection;
+        let EntryWatchFilter { table, prefix, .. } = &self.selection;
         if key.as_ref().is_some_and(|key| !key.starts_with(&**prefix)) {
             return;
         }
-        let Some(replica) = view.lock_replica() else { return };
+        let Some(replica) = table.lock_replica() else { return };
         let is_listed =
             self.health.record_member_health(member, self.selection.health(&replica, member));
         if let Some(key) = key {

@@ -26,7 +26,7 @@ impl Events {
         match self.updates.recv().await {
             Ok(update) => Some(update),
             Err(RecvError::Lagged(missed)) => {
-                Some(Update::Lagged { missed, members: self.shared.view.members() })
+                Some(Update::Lagged { missed, members: self.shared.table.members() })
             }
             Err(RecvError::Closed) => None,
         }

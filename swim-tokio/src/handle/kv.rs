@@ -84,7 +84,7 @@ pub type KvWatch = Watch<Value>;
 /// The criteria that select the values of a watch.
 #[derive(Clone)]
 struct KvWatchFilter {
-    view: Arc<SharedMemberTable>,
+    table: Arc<SharedMemberTable>,
     prefix: Arc<str>,
 }
 
@@ -193,7 +193,7 @@ impl KvStore {
         let write =
             self.0.call_runner(|reply| Command::UpdateKvDurably { changes, reply }).await??;
         let replica =
-            self.0.shared.view.lock_replica().map(|replica| replica.subscribe_durable_writes());
+            self.0.shared.table.lock_replica().map(|replica| replica.subscribe_durable_writes());
         let mut durable = replica.ok_or(KvError::Disabled)?;
         match timeout(ACK_TIMEOUT, durable.wait_for(|durable| *durable >= write)).await {
             Ok(Ok(_)) => Ok(()),
@@ -223,13 +223,13 @@ impl KvStore {
 
     /// Returns the value of `key` from the local copy of the store.
     pub fn get(&self, key: &str) -> Option<Value> {
-        Value::from_stored_version(&key.into(), self.0.shared.view.lock_replica()?.kv().get(key)?)
+        Value::from_stored_version(&key.into(), self.0.shared.table.lock_replica()?.kv().get(key)?)
     }
 
     /// Returns when and by which member `key` was deleted. Returns `None` if the key has a value,
     /// or if the local copy of the store has no tombstone for it.
     pub fn tombstone(&self, key: &str) -> Option<Tombstone> {
-        let replica = self.0.shared.view.lock_replica()?;
+        let replica = self.0.shared.table.lock_replica()?;
         let version = replica.kv().get(key).filter(|version| version.value.is_none())?;
         Some(Tombstone { time: version.time, writer: version.writer })
     }
@@ -237,7 +237,7 @@ impl KvStore {
     /// Returns the values whose keys start with `prefix`, sorted by key. Reads the local copy of
     /// the store.
     pub fn list(&self, prefix: &str) -> Vec<Value> {
-        let Some(replica) = self.0.shared.view.lock_replica() else { return Vec::new() };
+        let Some(replica) = self.0.shared.table.lock_replica() else { return Vec::new() };
         replica
             .kv()
             .latest_versions(prefix)
@@ -263,7 +263,7 @@ impl KvStore {
     /// ```
     pub fn watch(&self, prefix: &str) -> KvWatch {
         let selection =
-            KvWatchFilter { view: Arc::clone(&self.0.shared.view), prefix: prefix.into() };
+            KvWatchFilter { table: Arc::clone(&self.0.shared.table), prefix: prefix.into() };
         Watch::new(KvWatchSource { selection, list: SharedListCache::new() })
     }
 
@@ -287,25 +287,25 @@ impl KvStore {
     /// member that is alone only bootstraps the cluster after a call to
     /// [`wait_synchronized`](Self::wait_synchronized).
     pub fn is_synchronized(&self) -> bool {
-        self.0.shared.view.lock_replica().is_some_and(|replica| replica.is_synchronized())
+        self.0.shared.table.lock_replica().is_some_and(|replica| replica.is_synchronized())
     }
 
     /// Returns `true` if this member has restored values from its data directory. The restored
     /// values may be stale until the member [is synchronized](Self::is_synchronized).
     pub fn has_saved_values(&self) -> bool {
-        self.0.shared.view.lock_replica().is_some_and(|replica| replica.has_saved_values)
+        self.0.shared.table.lock_replica().is_some_and(|replica| replica.has_saved_values)
     }
 
     /// After [`Swim::leave`], returns the number of local writes that no other member acknowledged
     /// in time. These writes may be lost.
     pub fn unconfirmed_at_leave(&self) -> usize {
-        self.0.shared.view.lock_replica().map_or(0, |replica| replica.unconfirmed_at_leave())
+        self.0.shared.table.lock_replica().map_or(0, |replica| replica.unconfirmed_at_leave())
     }
 
     /// Returns statistics about the store: how much of its capacity is used, and how many values
     /// were rejected or dropped.
     pub fn stats(&self) -> KvStats {
-        self.0.shared.view.lock_replica().map(|replica| replica.kv().stats()).unwrap_or_default()
+        self.0.shared.table.lock_replica().map(|replica| replica.kv().stats()).unwrap_or_default()
     }
 }
 
@@ -356,7 +356,7 @@ impl WatchSource<Value> for KvWatchSource {
     }
 
     fn change_notifications(&self) -> watch::Receiver<()> {
-        self.selection.view.notifier.subscribe()
+        self.selection.table.notifier.subscribe()
     }
 
     /// Returns an equivalent source. Member health does not affect a KV watch, because KV values do
@@ -379,7 +379,7 @@ impl KvChangeTracker {
 impl ChangeTracker<Value> for KvChangeTracker {
     /// Copies all selected values under a single lock, so that a watch never sees a partial update.
     fn catch_up(&mut self) {
-        let Some(replica) = self.selection.view.lock_replica() else { return };
+        let Some(replica) = self.selection.table.lock_replica() else { return };
         if replica.kv().revision() == self.revision {
             return;
         }

@@ -84,16 +84,16 @@ impl MemberWatch {
     /// # Ok::<(), swim_tokio::TagsError>(())
     /// ```
     pub fn fixed(members: impl IntoIterator<Item = MemberInfo>) -> Self {
-        let view = SharedMemberTable::new(Clock::start(None));
+        let table = SharedMemberTable::new(Clock::start(None));
         for member in members {
-            view.set_member(member.id, Some(member));
+            table.set_member(member.id, Some(member));
         }
-        view.close();
-        Self::with_filter(Arc::new(view), Arc::new(|_| true))
+        table.close();
+        Self::with_filter(Arc::new(table), Arc::new(|_| true))
     }
 
-    pub(crate) fn with_filter(view: Arc<SharedMemberTable>, filter: MemberFilter) -> Self {
-        let selection = MemberWatchFilter { view, filter, scope: RequiredHealth::Healthy };
+    pub(crate) fn with_filter(table: Arc<SharedMemberTable>, filter: MemberFilter) -> Self {
+        let selection = MemberWatchFilter { table, filter, scope: RequiredHealth::Healthy };
         Self::new(MemberWatchSource { selection, list: SharedListCache::new() })
     }
 }
@@ -122,7 +122,7 @@ fn splitmix64_finalize(mut value: u64) -> u64 {
 /// The criteria that select the members of a watch.
 #[derive(Clone)]
 struct MemberWatchFilter {
-    view: Arc<SharedMemberTable>,
+    table: Arc<SharedMemberTable>,
     filter: MemberFilter,
     scope: RequiredHealth,
 }
@@ -166,7 +166,7 @@ impl WatchSource<MemberInfo> for MemberWatchSource {
     }
 
     fn change_notifications(&self) -> watch::Receiver<()> {
-        self.selection.view.notifier.subscribe()
+        self.selection.table.notifier.subscribe()
     }
 
     fn with_required_health(&self, scope: RequiredHealth) -> Arc<dyn WatchSource<MemberInfo>> {
@@ -178,7 +178,7 @@ impl WatchSource<MemberInfo> for MemberWatchSource {
 
 impl MemberChangeTracker {
     fn new(selection: MemberWatchFilter) -> Self {
-        let changes = selection.view.changes.subscribe();
+        let changes = selection.table.changes.subscribe();
         let members = ChangeTrackingMap::new(MemberInfo::is_same);
         let mut tracker =
             Self { selection, members, health: WatchHealthTracker::default(), changes };
@@ -222,10 +222,10 @@ impl ChangeSubscriber for MemberChangeTracker {
     fn apply_change(&mut self, changed: Option<NodeId>) {
         let Some(id) = changed else {
             let mut ids: BTreeSet<_> = self.health.tracked_members().collect();
-            ids.extend(self.selection.view.members().iter().map(|member| member.id));
+            ids.extend(self.selection.table.members().iter().map(|member| member.id));
             return ids.into_iter().for_each(|id| self.apply_change(Some(id)));
         };
-        let member = self.selection.view.member(id);
+        let member = self.selection.table.member(id);
         let health = member
             .as_ref()
             .map_or(MemberHealth::Unavailable, |it| self.selection.effective_health(it));
@@ -283,8 +283,8 @@ mod tests {
 
     #[test]
     fn suspected_and_sleeping_members_are_listed_on_request_and_while_isolated() {
-        let view = Arc::new(SharedMemberTable::new(Clock::start(None)));
-        let mut healthy = MemberWatch::with_filter(Arc::clone(&view), Arc::new(|_| true));
+        let table = Arc::new(SharedMemberTable::new(Clock::start(None)));
+        let mut healthy = MemberWatch::with_filter(Arc::clone(&table), Arc::new(|_| true));
         let live = healthy.clone().with_suspected();
         let member = MemberInfo::named("cache", &[]).unwrap();
         for (status, asleep, withheld, expected) in [
@@ -296,7 +296,7 @@ mod tests {
             (Status::Alive, true, false, (0, 1)),
             (Status::Dead, false, false, (0, 0)),
         ] {
-            view.set_member(
+            table.set_member(
                 member.id,
                 Some(MemberInfo { status, asleep, withheld, ..member.clone() }),
             );
@@ -305,9 +305,9 @@ mod tests {
         }
     }
 
-    fn set(view: &SharedMemberTable, number: u64, status: Status, unstable: bool) {
+    fn set(table: &SharedMemberTable, number: u64, status: Status, unstable: bool) {
         let id = NodeId::new(number);
-        view.set_member(id, Some(MemberInfo { status, unstable, ..MemberInfo::placeholder(id) }));
+        table.set_member(id, Some(MemberInfo { status, unstable, ..MemberInfo::placeholder(id) }));
     }
 
     fn numbers(members: &[MemberInfo]) -> Vec<u64> {
@@ -316,18 +316,18 @@ mod tests {
 
     #[test]
     fn each_watch_caps_the_unstable_members_that_it_excludes() {
-        let view = Arc::new(SharedMemberTable::new(Clock::start(None)));
+        let table = Arc::new(SharedMemberTable::new(Clock::start(None)));
         let is_selected = |member: &MemberInfo| !member.id.number().is_multiple_of(3);
-        let watch = MemberWatch::with_filter(Arc::clone(&view), Arc::new(is_selected));
+        let watch = MemberWatch::with_filter(Arc::clone(&table), Arc::new(is_selected));
         let mut rng = fastrand::Rng::with_seed(1);
         let mut exclusions = 0;
         for round in 0..500 {
             // Some rounds have more changes than a watch can apply incrementally.
             for _ in 0..if round % 100 == 99 { 2_000 } else { rng.usize(1..4) } {
                 let status = [Status::Alive, Status::Alive, Status::Suspect, Status::Dead];
-                set(&view, rng.u64(0..20), status[rng.usize(0..4)], rng.bool());
+                set(&table, rng.u64(0..20), status[rng.usize(0..4)], rng.bool());
             }
-            let mut expected = view.members();
+            let mut expected = table.members();
             expected.retain(|member| is_selected(member) && member.status.is_live());
             let alive = expected.iter().filter(|member| member.status == Status::Alive).count();
             MemberInfo::retain_healthy(&mut expected, |member| member);
@@ -339,23 +339,24 @@ mod tests {
 
     /// Returns a batching watch over ten healthy members, whose first report has been consumed.
     fn batching() -> (Arc<SharedMemberTable>, MemberWatch) {
-        let view = Arc::new(SharedMemberTable::new(Clock::start(None)));
-        (0..10).for_each(|number| set(&view, number, Status::Alive, false));
-        let watch = MemberWatch::with_filter(Arc::clone(&view), Arc::new(|it| it.id.number() < 10));
+        let table = Arc::new(SharedMemberTable::new(Clock::start(None)));
+        (0..10).for_each(|number| set(&table, number, Status::Alive, false));
+        let watch =
+            MemberWatch::with_filter(Arc::clone(&table), Arc::new(|it| it.id.number() < 10));
         let mut watch = watch.batched(2 * SECOND, 5 * SECOND).with_suspected().clone();
         assert_eq!(watch.take_changes().added.len(), 10);
-        (view, watch)
+        (table, watch)
     }
 
     /// Declares these members dead, one per second.
     fn fail_in_turn(
-        view: Arc<SharedMemberTable>,
+        table: Arc<SharedMemberTable>,
         numbers: impl IntoIterator<Item = u64, IntoIter: Send + 'static>,
     ) {
         let numbers = numbers.into_iter();
         tokio::spawn(async move {
             for number in numbers {
-                set(&view, number, Status::Dead, false);
+                set(&table, number, Status::Dead, false);
                 tokio::time::sleep(SECOND).await;
             }
         });
@@ -363,9 +364,9 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_batch_ends_after_a_quiet_period_whatever_happens_outside_its_list() {
-        let (view, mut watch) = batching();
+        let (table, mut watch) = batching();
         let start = Instant::now();
-        fail_in_turn(view, [0, 1].into_iter().chain(10..20));
+        fail_in_turn(table, [0, 1].into_iter().chain(10..20));
         // A canceled wait loses neither the changes nor their timing.
         assert!(tokio::time::timeout(2 * SECOND, watch.changed()).await.is_err());
         assert_eq!(watch.len(), 8, "the list itself is not delayed");
@@ -375,13 +376,13 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_batch_ends_at_its_bound_and_when_the_member_stops() {
-        let (view, mut watch) = batching();
+        let (table, mut watch) = batching();
         let start = Instant::now();
-        fail_in_turn(Arc::clone(&view), 0..10);
+        fail_in_turn(Arc::clone(&table), 0..10);
         assert_eq!(watch.changed().await.unwrap().removed.len(), 6);
         assert_eq!(start.elapsed().as_secs(), 5);
-        set(&view, 9, Status::Dead, false);
-        view.close();
+        set(&table, 9, Status::Dead, false);
+        table.close();
         assert_eq!(numbers(&watch.changed().await.unwrap().removed), [9]);
         assert!(watch.changed().await.is_err());
     }

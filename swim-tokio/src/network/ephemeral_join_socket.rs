@@ -1,4 +1,4 @@
-//! A secondary socket that sends join requests from a new source port, so that a load balancer
+//! An ephemeral socket that sends join requests from a new source port, so that a load balancer
 //! routes them afresh.
 //!
 //! A virtual service address (in Docker Swarm, or a Kubernetes ClusterIP) balances over several
@@ -21,7 +21,7 @@ pub(crate) struct EphemeralJoinSocket {
     socket: Option<DatagramSocket>,
     /// The addresses that `socket` has sent to.
     destinations: BTreeSet<SocketAddr>,
-    /// Whether the datagram currently being handled arrived on the secondary socket.
+    /// Whether the datagram currently being handled arrived on the ephemeral socket.
     pub is_reading: bool,
 }
 
@@ -50,12 +50,12 @@ impl EphemeralJoinSocket {
         self.destinations.contains(&address)
     }
 
-    /// Waits until the secondary socket is readable. Returns `None` if it is not open. Cancel safe.
+    /// Waits until the ephemeral socket is readable. Returns `None` if it is not open. Cancel safe.
     pub(crate) async fn readable(&self) -> Option<io::Result<()>> {
         Some(self.socket.as_ref()?.readable().await)
     }
 
-    /// Reads a pending response from the secondary socket, if there is one.
+    /// Reads a pending response from the ephemeral socket, if there is one.
     pub(crate) fn try_recv(&self, buffer: &mut [u8]) -> Option<DatagramInfo> {
         self.socket.as_ref()?.try_recv(buffer).ok()
     }

@@ -68,7 +68,7 @@ impl KvPersistence {
             saving: None,
         };
         // Leave the file untouched, because a later run may have per-node state enabled.
-        if shared.view.lock_replica().is_none() {
+        if shared.table.lock_replica().is_none() {
             return Ok((file, None));
         }
         let (path, label) = (file.path.clone(), file.origin.label);
@@ -105,7 +105,7 @@ impl KvPersistence {
         if self.startup_snapshot.is_none() {
             return;
         }
-        let Some(mut replica) = shared.view.lock_replica() else { return };
+        let Some(mut replica) = shared.table.lock_replica() else { return };
         let is_due =
             replica.state().is_synchronized() || (is_cluster_new && replica.has_foreign_snapshot);
         let Some(snapshot) = self.startup_snapshot.take_if(|_| is_due) else { return };
@@ -139,7 +139,7 @@ impl KvPersistence {
     }
 
     pub(super) fn needs_save(&self, shared: &Shared) -> bool {
-        let Some(replica) = shared.view.lock_replica() else { return false };
+        let Some(replica) = shared.table.lock_replica() else { return false };
         if replica.has_foreign_snapshot {
             return false;
         }
@@ -154,7 +154,7 @@ impl KvPersistence {
         }
         // A member without peers may have missed deletions, so the timestamp in its file must not
         // be refreshed.
-        let is_current = replica.is_synchronized() && shared.view.live_count() > 1;
+        let is_current = replica.is_synchronized() && shared.table.live_count() > 1;
         let is_stale = self
             .written_at
             .is_none_or(|at| shared.clock.now().saturating_duration_since(at) >= REFRESH_INTERVAL);
@@ -167,7 +167,7 @@ impl KvPersistence {
         if !self.needs_save(shared) {
             return None;
         }
-        let mut replica = shared.view.lock_replica()?;
+        let mut replica = shared.table.lock_replica()?;
         self.revision = Some(replica.kv().revision());
         self.written_at = Some(shared.clock.now());
         self.saving = Some(replica.last_ack_request());
@@ -186,13 +186,13 @@ impl KvPersistence {
         if self.revision.is_some() {
             self.backup = None;
         }
-        if let Some(replica) = shared.view.lock_replica() {
+        if let Some(replica) = shared.table.lock_replica() {
             replica.mark_durable(write);
         }
     }
 
     fn load_snapshot(&mut self, saved: KvSnapshot, shared: &Shared) -> Result<(), String> {
-        let Some(mut replica) = shared.view.lock_replica() else { return Ok(()) };
+        let Some(mut replica) = shared.table.lock_replica() else { return Ok(()) };
         if saved.origin.is_same_cluster(&self.origin) {
             let restored = replica.restore_kv(&saved.bytes, shared.clock.now());
             restored.map_err(|error| error.to_string())?;
@@ -214,7 +214,7 @@ impl KvPersistence {
     /// the member that owns the file reports any corruption.
     fn load_other_member_snapshot(&mut self, saved: KvSnapshot, shared: &Shared) {
         if saved.origin.is_same_cluster(&self.origin) {
-            let Some(mut replica) = shared.view.lock_replica() else { return };
+            let Some(mut replica) = shared.table.lock_replica() else { return };
             let _ = replica.restore_kv(&saved.bytes, shared.clock.now());
         } else if self.startup_snapshot.is_none() {
             let _ = self.load_snapshot(saved, shared);

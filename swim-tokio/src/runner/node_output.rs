@@ -32,7 +32,7 @@ impl Runner {
             self.handle_event(event);
         }
         while let Some(id) = self.node.poll_change() {
-            member_table_writer::copy_member_if_changed(id, &self.node, &self.shared.view);
+            member_table_writer::copy_member_if_changed(id, &self.node, &self.shared.table);
         }
         // This comes last, so that a task that it wakes finds all members in the table.
         self.update_expects_seeds();
@@ -62,14 +62,14 @@ impl Runner {
     /// Makes the local node's current state visible to `Swim` handles. Call this before reporting a
     /// change, so that handles never read older state.
     pub(super) fn refresh_shared_local_state(&self) {
-        member_table_writer::copy_local_node_to_shared_table(&self.node, &self.shared.view);
+        member_table_writer::copy_local_node_to_shared_table(&self.node, &self.shared.table);
     }
 
     /// Publishes an event to the application. The member table that `Swim` handles read is updated
     /// first, so that it reflects every published event.
     fn publish_event(&self, event: Event<SocketAddr>) {
         let copy = |id| {
-            member_table_writer::copy_member_to_shared_table(id, &self.node, &self.shared.view)
+            member_table_writer::copy_member_to_shared_table(id, &self.node, &self.shared.table)
         };
         let member = event.member().and_then(copy);
         self.publish_update(Update::Event { event, member });

@@ -125,7 +125,7 @@ impl DataDirWriter {
         // Members that never had the values, or have lost them, must wait for those that do.
         let was_synchronized = was_synchronized && ignored.is_none();
         #[cfg(feature = "state")]
-        if was_synchronized && let Some(mut replica) = shared.view.lock_replica() {
+        if was_synchronized && let Some(mut replica) = shared.table.lock_replica() {
             replica.modify(|it| it.set_saved_members(members.iter().map(|member| member.id)));
         }
         let mut writer = Self {
@@ -258,7 +258,7 @@ impl DataDirWriter {
         let was_synchronized = self.local.was_synchronized;
         #[cfg(feature = "state")]
         let was_synchronized = was_synchronized
-            || self.shared.view.lock_replica().is_some_and(|it| it.is_synchronized());
+            || self.shared.table.lock_replica().is_some_and(|it| it.is_synchronized());
         capture_local_state(node, was_synchronized)
     }
 

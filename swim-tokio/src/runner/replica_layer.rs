@@ -25,7 +25,7 @@ impl Runner {
     pub(super) fn mark_sync_awaited(&mut self) -> bool {
         self.is_synchronization_awaited = true;
         self.bootstrap_if_due();
-        self.shared.view.lock_replica().is_none_or(|replica| replica.is_synchronized())
+        self.shared.table.lock_replica().is_none_or(|replica| replica.is_synchronized())
     }
 
     /// Bootstraps the replicated state of a new cluster when due, based on which seeds have joined
@@ -33,7 +33,7 @@ impl Runner {
     pub(super) fn bootstrap_if_due(&mut self) {
         let now = self.clock.now();
         let shared = Arc::clone(&self.shared);
-        let Some(mut replica) = shared.view.lock_replica() else { return };
+        let Some(mut replica) = shared.table.lock_replica() else { return };
         if !replica.is_bootstrap_check_due(now) {
             return;
         }
@@ -51,10 +51,10 @@ impl Runner {
     /// Bootstraps the KV store on an operator's command, without waiting for a synchronized member
     /// or for dead members.
     pub(super) fn force_kv_bootstrap(&mut self) -> Result<(), KvError> {
-        if !self.shared.view.lock_replica().ok_or(KvError::Disabled)?.state().is_synchronized() {
+        if !self.shared.table.lock_replica().ok_or(KvError::Disabled)?.state().is_synchronized() {
             self.handle_new_cluster();
         }
-        self.shared.view.lock_replica().ok_or(KvError::Disabled)?.modify(|it| it.bootstrap());
+        self.shared.table.lock_replica().ok_or(KvError::Disabled)?.modify(|it| it.bootstrap());
         self.persist_state();
         Ok(())
     }
@@ -63,7 +63,7 @@ impl Runner {
         &mut self,
         changes: &[(String, Option<Vec<u8>>)],
     ) -> Result<(), KvError> {
-        let mut replica = self.shared.view.lock_replica().ok_or(KvError::Disabled)?;
+        let mut replica = self.shared.table.lock_replica().ok_or(KvError::Disabled)?;
         replica.update_kv(&self.node, changes, self.clock.now()).map_err(|error| match error {
             KvUpdateError::Leaving => KvError::Leaving,
             error => KvError::Update(error),
@@ -80,7 +80,7 @@ impl Runner {
     pub(super) fn start_making_writes_durable(&mut self) -> Result<WriteId, KvError> {
         let now = self.clock.now();
         let node = &*self.node.node;
-        let mut replica = self.shared.view.lock_replica().ok_or(KvError::Disabled)?;
+        let mut replica = self.shared.table.lock_replica().ok_or(KvError::Disabled)?;
         let write = replica.modify(|it| it.request_ack(node, now));
         if let Some(data_writer) = &mut self.data_writer {
             if !replica.has_live_kv_peer(node) {

@@ -82,7 +82,7 @@ impl Query {
     }
 
     fn look_up_members<'i>(&self, ids: impl IntoIterator<Item = &'i NodeId>) -> Vec<MemberInfo> {
-        ids.into_iter().map(|&id| self.shared.view.member_or_placeholder(id)).collect()
+        ids.into_iter().map(|&id| self.shared.table.member_or_placeholder(id)).collect()
     }
 }
 

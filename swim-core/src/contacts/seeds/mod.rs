@@ -28,8 +28,8 @@ pub(crate) use address::{JoinResponse, RequestKind, SeedAddress};
 use schedule::{Schedule, SeedState};
 
 /// A node's seeds.
-pub(crate) struct Seeds<A, B: Limits> {
-    addresses: B::List<Seed<A>, { EmbeddedLimits::MAX_SEEDS }, MAX_SEEDS>,
+pub(crate) struct Seeds<A, L: Limits> {
+    addresses: L::List<Seed<A>, { EmbeddedLimits::MAX_SEEDS }, MAX_SEEDS>,
     #[cfg(feature = "alloc")]
     names: Vec<Seed<A>>,
     /// Whether the application will add seeds later, or discovers them.
@@ -66,8 +66,8 @@ pub(crate) struct SeedContext<'n, A: Address, S: Storage> {
     pub now: Instant,
 }
 
-impl<A: Address, B: Limits> Seeds<A, B> {
-    pub(crate) fn new(limits: &B) -> Self {
+impl<A: Address, L: Limits> Seeds<A, L> {
+    pub(crate) fn new(limits: &L) -> Self {
         Self {
             addresses: limits.new_short_list(),
             #[cfg(feature = "alloc")]

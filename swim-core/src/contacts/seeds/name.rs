@@ -85,7 +85,7 @@ pub(super) struct SeedName<A> {
     is_attempt_deferred: bool,
 }
 
-impl<A: Address, B: Limits> Seeds<A, B> {
+impl<A: Address, L: Limits> Seeds<A, L> {
     /// Like [`add_address`](Self::add_address), but for a name.
     pub(crate) fn add_name(&mut self, name: &str, rng: &mut Rng, now: Instant) -> bool {
         if !self.remove_name(name) && self.names.len() >= MAX_SEED_NAMES {

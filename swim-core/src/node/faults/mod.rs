@@ -1,0 +1,9 @@
+//! What SWIM does not tell apart: exits, pauses, sleep, flapping, isolation and mass failures.
+
+pub(super) mod flap_damping;
+pub(super) mod isolation;
+pub(super) mod port_unreachable;
+pub(super) mod sleep;
+pub(crate) mod sleep_state;
+pub(super) mod stall_detection;
+pub(super) mod sweep;

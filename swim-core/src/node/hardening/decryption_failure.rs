@@ -1,0 +1,131 @@
+//! Handles packets that cannot be decrypted. The node may reply with a *key hint*, an empty packet
+//! that shows the sender why decryption failed.
+
+use crate::address::Address;
+use crate::crypto::DecryptionError;
+use crate::crypto::key_mismatch::SenderTrustLevel;
+use crate::error::PacketError;
+use crate::node::packets::outbox::OutgoingPacket;
+use crate::node::packets::receive::PacketContext;
+use crate::node::{Lifecycle, Node};
+use crate::storage::{Counter, Storage};
+use crate::wire::{Header, KEY_HINT_FRAME_LEN, KeyId, Message, Packet};
+
+/// Details of a packet that could not be decrypted.
+pub(in crate::node) struct UndecryptedPacket<A> {
+    pub from: A,
+    pub len: usize,
+    /// Whether the packet is a cleartext join request.
+    pub is_cleartext_join: bool,
+    pub is_bound: bool,
+}
+
+impl<A: Address, S: Storage> Node<A, S> {
+    /// Counts a packet that could not be decrypted and returns the matching error. If the packet
+    /// may come from a member, sends a key hint, which reveals the key in use and the current time.
+    #[cfg_attr(target_pointer_width = "32", inline(never))]
+    pub(in crate::node) fn reject_undecrypted(
+        &mut self,
+        why: DecryptionError,
+        mut packet: UndecryptedPacket<A>,
+    ) -> PacketError {
+        match why {
+            DecryptionError::Malformed(error) => self.reject_malformed(error),
+            DecryptionError::Forged => {
+                self.stats.rejected_forged.inc();
+                PacketError::Forged
+            }
+            DecryptionError::Cleartext(header)
+            | DecryptionError::UnknownKey(_, header)
+            | DecryptionError::Stale(_, header)
+                if header.label != self.config.label && !packet.is_bound =>
+            {
+                self.stats.rejected_label.inc();
+                PacketError::OtherCluster
+            }
+            DecryptionError::Cleartext(header) => {
+                self.stats.rejected_cleartext.inc();
+                if packet.is_cleartext_join || self.table.find_row_index(header.sender).is_some() {
+                    self.crypto.mismatch.cleartext_rejected.record(packet.from, self.now);
+                }
+                let sender = self.classify_sender(&header, packet.from);
+                // Add the encryption overhead to the length of a cleartext packet from a known
+                // member. A key hint is sent only in reply to a longer packet, and most cleartext
+                // packets would otherwise be too short.
+                if sender == SenderTrustLevel::Known {
+                    packet.len = packet.len.saturating_add(self.crypto.packets.overhead_len());
+                }
+                self.send_key_hint(sender, self.crypto.packets.primary_key_id(), &packet);
+                PacketError::Cleartext
+            }
+            DecryptionError::UnknownKey(key, header) => {
+                self.stats.rejected_unknown_key.inc();
+                let sender = self.classify_sender(&header, packet.from);
+                self.crypto.mismatch.record_unknown_key(key, packet.from, sender, self.now);
+                self.send_key_hint(sender, self.crypto.packets.primary_key_id(), &packet);
+                PacketError::UnknownKey(key)
+            }
+            DecryptionError::Stale(key, header) => {
+                self.stats.rejected_stale.inc();
+                let sender = match self.classify_sender(&header, packet.from) {
+                    SenderTrustLevel::Known => SenderTrustLevel::Known,
+                    _ => SenderTrustLevel::Keyholder,
+                };
+                // Use the packet's key for the hint, because each key has its own clock.
+                self.send_key_hint(sender, Some(key), &packet);
+                PacketError::Stale
+            }
+        }
+    }
+
+    fn classify_sender(&self, header: &Header, from: A) -> SenderTrustLevel {
+        let row = self.table.find_record(header.sender);
+        let is_at_address = row.is_some_and(|row| row.address() == Some(from));
+        match is_at_address || self.contacts.seeds.has_pending_request_to(from) {
+            true => SenderTrustLevel::Known,
+            false => SenderTrustLevel::Unknown,
+        }
+    }
+
+    /// Sends a key hint encrypted with `key`, but only if the rejected packet is longer than the
+    /// hint. This prevents two nodes from exchanging hints forever, and gives a spoofed source
+    /// address no amplification.
+    fn send_key_hint(
+        &mut self,
+        sender: SenderTrustLevel,
+        key: Option<KeyId>,
+        packet: &UndecryptedPacket<A>,
+    ) {
+        let overhead_len = self.crypto.packets.overhead_len();
+        let is_allowed =
+            sender != SenderTrustLevel::Unknown || self.config.key_hints_to_unknown_nodes;
+        let is_active = overhead_len > 0 && self.local.lifecycle == Lifecycle::Alive;
+        let Some(key) = key.filter(|_| is_allowed && is_active) else { return };
+        let hint = OutgoingPacket::new_key_hint(packet.from, key);
+        let header_len = self.header(&hint).encoded_len();
+        let hint_len = header_len.saturating_add(KEY_HINT_FRAME_LEN).saturating_add(overhead_len);
+        let share = self.crypto.secret.rate_limit_bucket(packet.from);
+        if packet.len > hint_len
+            && self.crypto.mismatch.try_acquire_key_hint(sender, share, self.now)
+        {
+            self.stats.hints_sent.inc();
+            self.enqueue(hint);
+        }
+    }
+
+    /// Handles a key hint, which means that another node could not decrypt a packet from this node.
+    /// Notifies the application if the other node uses a different key.
+    pub(in crate::node) fn handle_key_hint(&mut self, context: &PacketContext<'_, A>) {
+        let key = context.packet_number.map(|number| number.key);
+        if let Some(key) = key.filter(|_| key != self.crypto.packets.primary_key_id()) {
+            self.crypto.mismatch.packets_rejected.record((key, context.from), self.now);
+        }
+    }
+}
+
+/// Returns whether `bytes` is a cleartext join request.
+pub(in crate::node) fn is_cleartext_join<A: Address>(bytes: &[u8]) -> bool {
+    let is_cleartext_join =
+        |packet: Packet<'_, A>| matches!(packet.message, Some(Message::Join(_)));
+    Packet::parse(bytes).is_ok_and(is_cleartext_join)
+}

@@ -1,0 +1,160 @@
+//! Both sides of the join handshake. A node can join through any member (SWIM section 3.2).
+
+use crate::address::Address;
+use crate::contacts::seeds::{JoinResponse, SeedContext, Seeds};
+use crate::node::decision::Decision;
+use crate::node::packets::outbox::OutgoingPacket;
+use crate::node::packets::receive::PacketContext;
+use crate::node::{Lifecycle, Node};
+use crate::storage::{Counter, List, Storage};
+use crate::time::Instant;
+use crate::wire::{Join, JoinReject, Message, RejectReason, TableCoverage, Welcome};
+
+impl<A: Address, S: Storage> Node<A, S> {
+    pub(in crate::node) fn run_seed_timers(&mut self) {
+        while self.outbox.can_fit(1) {
+            let (seeds, mut context) = self.seeds_with_context();
+            if !seeds.run_next_timer(&mut context) {
+                return;
+            }
+            self.send_join_requests();
+        }
+    }
+
+    pub(in crate::node) fn send_join_requests(&mut self) {
+        while self.outbox.can_fit(1)
+            && let Some((seed, seq)) = self.contacts.seeds.pop_request(self.now)
+        {
+            self.stats.joins_sent.inc();
+            self.send_local_record(seed, Some(Message::Join(Join { seq })));
+        }
+    }
+
+    /// Handles a join request by sending a welcome or a rejection.
+    ///
+    /// The joining node's record has already been applied, unless the table was full. A node with a
+    /// full table still sends a welcome, so that the members listed in the welcome can admit the
+    /// joining node. If the joining node's address is unverified, the welcome is sent without
+    /// waiting for the ack to the verification ping. That ping is sent first, so the ack arrives
+    /// before the joining node requests the table.
+    pub(in crate::node) fn handle_join(
+        &mut self,
+        join: Join,
+        context: &PacketContext<'_, A>,
+        is_superseded: bool,
+    ) {
+        if self.local.lifecycle != Lifecycle::Alive {
+            return self.reject_join(join, context, RejectReason::Leaving);
+        }
+        if !self.check_join_admission(join, context) {
+            return;
+        }
+        let known = self.sender_row(context).map(|row| row.state());
+        if known.is_none() && self.is_alone() {
+            return self.reject_join(join, context, RejectReason::TableFull);
+        }
+        self.stats.welcomes_sent.inc();
+        let is_listed = known.is_some_and(|it| it.status.is_live());
+        let members = self.reported_live_count().saturating_add((!is_listed).into());
+        let cookie = self.crypto.secret.address_cookie(context.from, self.now);
+        let welcome = Welcome { seq: join.seq, members, cookie, table: self.table_coverage() };
+        let subject = context.sender_id_if_needs_correction(known, is_superseded);
+        self.enqueue(OutgoingPacket {
+            subject,
+            ..context.build_reply(Some(Message::Welcome(welcome)))
+        });
+    }
+
+    pub(in crate::node) fn reject_join(
+        &mut self,
+        join: Join,
+        context: &PacketContext<'_, A>,
+        reason: RejectReason,
+    ) {
+        self.stats.join_rejects_sent.inc();
+        let (joiner, from) = (context.packet.header.sender, context.from);
+        self.log_decision(|_| Decision::JoinRejected { joiner, from, reason });
+        let reject = Message::JoinReject(JoinReject { seq: join.seq, reason });
+        let subject = (reason == RejectReason::IdInUse).then_some(self.id());
+        self.enqueue(OutgoingPacket { subject, ..context.build_reply(Some(reject)) });
+    }
+
+    /// Handles a seed's welcome by fetching the seed's member table.
+    pub(in crate::node) fn handle_welcome(
+        &mut self,
+        welcome: Welcome,
+        context: &PacketContext<'_, A>,
+    ) {
+        let Welcome { seq, members, cookie, .. } = welcome;
+        let by = context.packet.header.sender;
+        self.local.partial_view.has_partial_peers |= welcome.table == TableCoverage::Partial;
+        if self.local.lifecycle != Lifecycle::Alive
+            || !self.handle_join_response(seq, JoinResponse::Admitted { by }, context)
+        {
+            return;
+        }
+        self.record_contact(context);
+        self.expect_seed_table(welcome, context.row.is_none());
+        if self.sync.sessions.may_start_session(self.now) {
+            self.maybe_start_sync(context.sync_peer(cookie), members);
+        } else {
+            self.contacts.seeds.defer_sync(seq);
+            self.sync.sessions.schedule_session(self.now);
+        }
+    }
+
+    /// Handles a seed's rejection. Returns `false` if it matches no pending join request.
+    pub(in crate::node) fn handle_join_reject(
+        &mut self,
+        JoinReject { seq, reason }: JoinReject,
+        context: &PacketContext<'_, A>,
+    ) -> bool {
+        if !self.handle_join_response(seq, JoinResponse::Rejected(reason), context) {
+            return false;
+        }
+        self.stats.join_rejects_received.inc();
+        if reason == RejectReason::IdInUse
+            && let Some(info) = context.find_update(self.id()).and_then(|update| update.info)
+        {
+            self.ping_reported_duplicate((info.generation, info.address), context.max_len);
+        }
+        true
+    }
+
+    /// Passes a response to the seed that it belongs to. Returns whether to act on it.
+    pub(in crate::node) fn handle_join_response(
+        &mut self,
+        seq: u32,
+        response: JoinResponse,
+        context: &PacketContext<'_, A>,
+    ) -> bool {
+        // With a partial view, most members of the same cluster are unknown too.
+        let is_from_same_cluster = self.has_partial_view()
+            || (context.row.is_some() && self.live_sender(context).is_some());
+        self.contacts.seeds.handle_response(
+            seq,
+            response,
+            is_from_same_cluster,
+            self.next_join_at(),
+        )
+    }
+
+    /// Returns when to contact a seed whose state changes now.
+    pub(in crate::node) fn next_join_at(&self) -> Instant {
+        self.now.saturating_add(self.config.min_join_retry)
+    }
+
+    pub(in crate::node) fn seeds_with_context(
+        &mut self,
+    ) -> (&mut Seeds<A, S::Limits>, SeedContext<'_, A, S>) {
+        let context = SeedContext {
+            has_partial_view: self.has_partial_view(),
+            config: &self.config,
+            table: &self.table,
+            lost_peers: &self.contacts.lost_peers,
+            rng: &mut self.rng,
+            now: self.now,
+        };
+        (&mut self.contacts.seeds, context)
+    }
+}

@@ -1,0 +1,348 @@
+//! The transmit path. Packets are encoded only when the driver polls for them, so that they carry
+//! the latest state.
+
+use crate::address::Address;
+use crate::member::{NodeId, Status};
+use crate::members::{LOCAL, RowId};
+use crate::merge::{Accusers, MemberState, NodeInfo};
+use crate::node::packets::outbox::{OutgoingPacket, PacketContentKind, Transmit};
+use crate::node::{Lifecycle, Node};
+use crate::storage::{Counter, List, Storage};
+use crate::time::{Duration, Instant};
+use crate::wire::{
+    Ack, DigestComparison, Header, Message, PacketWriter, Page, Pull, ReceiverBinding, Sync,
+    SyncReply, Update,
+};
+
+/// The maximum number of dead or departed members to skip while writing one page of the member
+/// table. The next page resumes from there.
+const MAX_SKIPPED_TOMBSTONES_PER_PAGE: usize = 1_024;
+
+/// The length in bytes of the frame that ends a page: length, kind, sequence number and next key.
+const PAGE_FRAME_LEN: usize = 14;
+
+/// The maximum number of departed members in the first packet of a reconciliation and in its
+/// response.
+const MAX_DEPARTED_MEMBERS_PER_SYNC: usize = 32;
+
+/// The number of random members listed in a welcome.
+const WELCOME_SAMPLE_LEN: usize = 8;
+
+impl<A: Address, S: Storage> Node<A, S> {
+    /// Writes the next outgoing packet into `buffer`. Call this after every input until it returns
+    /// `None`.
+    ///
+    /// The buffer should hold `max_datagram_len` bytes.
+    #[must_use]
+    #[cfg_attr(feature = "internals", inline(never))]
+    pub fn poll_transmit(&mut self, now: Instant, buffer: &mut [u8]) -> Option<Transmit<A>> {
+        let now = self.advance_clock(now);
+        while let Some(outgoing) = self.outbox.remove(0) {
+            let max_len =
+                buffer.len().min(self.config.max_datagram_len.min(outgoing.max_len).into());
+            let packet = buffer.get_mut(..max_len)?;
+            let written = self.encode_and_encrypt(&outgoing, packet, now, |node, body| {
+                node.encode_packet(&outgoing, body)
+            });
+            if written.is_some() {
+                return written;
+            }
+            self.stats.send_buffer_too_small.inc();
+        }
+        if self.local.lifecycle == Lifecycle::Leaving {
+            self.finish_leave_if_announced();
+        }
+        if self.local.sleep.is_announcing() {
+            self.fall_asleep_if_announced();
+        }
+        None
+    }
+
+    /// Writes a layer's datagram for the member `to` into `buffer`.
+    ///
+    /// `fill` adds the frames, whose kinds must be [`MIN_LAYER_KIND`] or above. The packet carries
+    /// this node's header and is encrypted like any other packet. The receiver gets the frames
+    /// through [`AcceptedPacket`](crate::AcceptedPacket). Other members reject the packet, and so
+    /// does the receiver if it has restarted since.
+    ///
+    /// A node with a [partial view](Self::has_partial_view) can also respond to an unlisted member
+    /// that has just sent it a layer's packet. The response is limited to the bytes received,
+    /// unless the request had a valid [cookie](crate::Members::check_cookie).
+    ///
+    /// Returns `None` if `to` is not another live member, if this node is leaving, has left or has
+    /// lost its ID, or if `fill` added no frames. There is then nothing to send.
+    ///
+    /// [`MIN_LAYER_KIND`]: crate::MIN_LAYER_KIND
+    #[must_use]
+    pub fn write_layer_packet(
+        &mut self,
+        to: NodeId,
+        now: Instant,
+        buffer: &mut [u8],
+        fill: impl FnOnce(&mut PacketWriter<'_>),
+    ) -> Option<Transmit<A>> {
+        let now = self.advance_clock(now);
+        if self.local.lifecycle != Lifecycle::Alive || to == self.id() {
+            return None;
+        }
+        let (generation, address, budget) = match self.table.find_record(to) {
+            Some(row) if row.is_live() => (row.generation, row.address()?, u16::MAX),
+            Some(_) => return None,
+            None => {
+                let path = self.contacts.return_paths.get(to)?;
+                (path.generation, path.address, path.budget.unwrap_or(u16::MAX))
+            }
+        };
+        let receiver = ReceiverBinding::new(to, generation);
+        let outgoing = OutgoingPacket::new(address, None);
+        let max_len = buffer.len().min(self.config.max_datagram_len.min(budget).into());
+        let packet = buffer.get_mut(..max_len)?;
+        let transmit = self.encode_and_encrypt(&outgoing, packet, now, |node, body| {
+            let label = receiver.xor_into_label(node.config.label);
+            let header = Header { label, ..node.header(&outgoing) };
+            let cookie = node.crypto.secret.address_cookie(outgoing.to, now);
+            let mut writer = PacketWriter::new(body, &header)?.bind_to_generation(cookie);
+            writer.write_sender_generation(node.table.local_record().generation)?;
+            fill(&mut writer);
+            (!writer.frames().is_empty()).then(|| writer.finish())
+        })?;
+        if let Some(path) = self.contacts.return_paths.get_mut(to) {
+            path.budget = path.budget.map(|it| it.saturating_sub(transmit.len as u16));
+        }
+        Some(transmit)
+    }
+
+    /// Encodes a packet by calling `write`, and encrypts it if encryption is enabled.
+    #[cfg_attr(target_pointer_width = "32", inline(always))]
+    fn encode_and_encrypt(
+        &mut self,
+        outgoing: &OutgoingPacket<A>,
+        packet: &mut [u8],
+        now: Instant,
+        write: impl FnOnce(&mut Self, &mut [u8]) -> Option<usize>,
+    ) -> Option<Transmit<A>> {
+        let len = match self.crypto.packets.overhead_len() {
+            0 => write(self, packet)?,
+            _ => {
+                let len = write(self, self.crypto.packets.plaintext_buffer(packet)?)?;
+                self.crypto.packets.encrypt(packet, len, outgoing.hint_key(), now)?
+            }
+        };
+        self.stats.packets_sent.inc();
+        self.stats.bytes_sent.inc_by(len);
+        let from_new_port = matches!(outgoing.message, Some(Message::Join(join))
+            if self.contacts.seeds.pending_request(join.seq).is_some_and(|it| it.uses_new_port()));
+        Some(Transmit { to: outgoing.to, len, from_new_port })
+    }
+
+    /// Encodes a packet in cleartext: first the message, then the subject's record, and then any
+    /// additional payload. Returns `None` if the message does not fit.
+    #[cfg_attr(target_pointer_width = "32", inline(never))]
+    fn encode_packet(&mut self, outgoing: &OutgoingPacket<A>, buffer: &mut [u8]) -> Option<usize> {
+        let mut writer = PacketWriter::new(buffer, &self.header(outgoing))?;
+        if outgoing.receiver != ReceiverBinding::NONE {
+            writer.bind_to_member();
+        }
+        match outgoing.message {
+            None if outgoing.hint_key().is_some() => {
+                return writer.write_key_hint().then(|| writer.finish());
+            }
+            Some(Message::Pull(pull)) if outgoing.contents == PacketContentKind::PullResponse => {
+                return self.write_table_page(pull, writer);
+            }
+            Some(message) if !writer.write_message(&message) => {
+                // If an ack does not fit, retry without its digest.
+                let Message::Ack(ack) = message else { return None };
+                let ack = Ack { digest_result: DigestComparison::NotCompared, ..ack };
+                writer.write_message(&Message::<A>::Ack(ack)).then_some(())?;
+            }
+            // Fast path for the most common packet, an ack with nothing to piggyback.
+            Some(Message::Ack(_))
+                if outgoing.subject.is_none()
+                    && self.table.gossip_queue_len() == 0
+                    && !self.has_lost_id() =>
+            {
+                return Some(writer.finish());
+            }
+            _ => {}
+        }
+        self.update_sleep_reference_time();
+        let has_record =
+            outgoing.subject.is_some_and(|id| self.write_subject_record(id, outgoing, &mut writer));
+        if self.is_for_conflicting_node(outgoing) {
+            has_record.then(|| self.contacts.id_conflict.clear_ping_budget())?;
+        } else if self.has_lost_id() && !has_record {
+            return None;
+        }
+        self.write_payload(outgoing, &mut writer)?;
+        Some(writer.finish())
+    }
+
+    /// Sets the reference time from which outgoing updates compute each member's remaining sleep.
+    fn update_sleep_reference_time(&mut self) {
+        self.table.sleep_reference_time = self.now.saturating_add(self.config.sleep_margin);
+    }
+
+    /// Builds the header of a packet. A packet to a conflicting node carries this node's [conflict
+    /// score](Self::conflict_score) instead of the protocol period.
+    pub(in crate::node) fn header(&self, outgoing: &OutgoingPacket<A>) -> Header {
+        let local = self.table.local_record();
+        let period = match self.is_for_conflicting_node(outgoing) {
+            true => self.conflict_score(),
+            false => self.detector.prober.period_sync.current,
+        };
+        Header {
+            label: outgoing.receiver.xor_into_label(self.config.label),
+            sender: local.id,
+            incarnation: local.incarnation,
+            period,
+        }
+    }
+
+    /// Writes the payload that accompanies a message: part of the table, a sample of members, or as
+    /// much piggybacked gossip as fits (SWIM section 4.1).
+    fn write_payload(
+        &mut self,
+        outgoing: &OutgoingPacket<A>,
+        writer: &mut PacketWriter<'_>,
+    ) -> Option<()> {
+        let has_lost_id = self.has_lost_id();
+        match outgoing.message {
+            Some(Message::Welcome(_) | Message::Busy(_)) => {
+                self.write_row(LOCAL, writer);
+                self.write_member_sample(writer);
+            }
+            Some(Message::Sync(Sync { seq, step, .. })) => {
+                let rows = self.write_reconciliation_step(seq, step, writer)?;
+                self.sync.sessions.record_transferred_rows(0, rows);
+            }
+            Some(Message::SyncReply(SyncReply { seq, step, .. })) => {
+                self.write_reconciliation_step(seq, step, writer)?;
+            }
+            // Send no gossip to a node of another cluster or to an unverified address.
+            Some(Message::JoinReject(_) | Message::Cookie(_)) => {}
+            // A seed that is down would use up the transmissions of the gossip.
+            Some(Message::Join(_)) => self.pad_for_reply(outgoing, writer.len(), writer),
+            // Send the record of the node that won the ID conflict, because some members know only
+            // this node.
+            Some(Message::Ping(_)) if has_lost_id => {
+                self.write_id_conflict_winner(outgoing.to, writer);
+                self.write_member_sample(writer);
+            }
+            _ if outgoing.contents == PacketContentKind::Padded => {
+                writer.pad_to_at_least(writer.capacity())
+            }
+            _ if outgoing.omits_gossip() && outgoing.subject.is_some() => {}
+            _ => {
+                let len = writer.len();
+                if self.table.gossip_queue_len() > 0 && !outgoing.omits_gossip() && !has_lost_id {
+                    self.write_gossip(outgoing, writer);
+                }
+                self.pad_for_reply(outgoing, len, writer);
+            }
+        }
+        Some(())
+    }
+
+    /// Writes the sort key ranges and member records for one packet of a table reconciliation. A
+    /// node that does not support reconciliation writes a sample of members instead. Returns the
+    /// number of differing rows written.
+    fn write_reconciliation_step(
+        &mut self,
+        seq: u32,
+        step: u8,
+        writer: &mut PacketWriter<'_>,
+    ) -> Option<usize> {
+        if !self.sync.reply.supports_reconciliation() {
+            self.write_member_sample(writer);
+            return Some(0);
+        }
+        let rows = self.sync.reply.write(seq, &self.table, writer)?;
+        self.stats.updates_sent.inc_by(rows);
+        // Include departed members only in the first step that each side sends.
+        if step <= 1 {
+            self.write_left_members(writer);
+        }
+        Some(rows)
+    }
+
+    /// Writes some of the members that have left. The hashes that a reconciliation compares exclude
+    /// these members, so the peer may still list them as dead.
+    fn write_left_members(&mut self, writer: &mut PacketWriter<'_>) {
+        let first = self.rng.next_u32() as usize;
+        let left = self.table.tombstone_batch_at(first).filter(|row| row.status() == Status::Left);
+        let left = left.take(MAX_DEPARTED_MEMBERS_PER_SYNC);
+        let written = left.take_while(|row| row.write_updates(writer)).count();
+        self.stats.updates_sent.inc_by(written);
+    }
+
+    /// Writes a page of the table: as many of the requested live rows as fit, followed by a message
+    /// with the sort key of the next row.
+    fn write_table_page(&mut self, pull: Pull, mut writer: PacketWriter<'_>) -> Option<usize> {
+        let Pull { seq, from, last, .. } = pull;
+        writer.reserve(PAGE_FRAME_LEN)?;
+        self.update_sleep_reference_time();
+        let (mut written, mut skipped) = (0usize, 0usize);
+        let mut next = 0;
+        for row in self.table.iter_from_sort_key(from).take_while(|row| row.id.sort_key() <= last) {
+            let is_too_long = row.is_live() && !row.write_updates(&mut writer);
+            // Skip a row that does not even fit an empty page. Otherwise the next page would start
+            // with it again.
+            if (is_too_long && written > 0) || skipped >= MAX_SKIPPED_TOMBSTONES_PER_PAGE {
+                next = row.id.sort_key();
+                break;
+            }
+            written = written.saturating_add((row.is_live() && !is_too_long).into());
+            skipped = skipped.saturating_add((!row.is_live()).into());
+        }
+        writer.release_reserved();
+        self.stats.updates_sent.inc_by(written);
+        writer.write_message(&Message::<A>::Page(Page { seq, next })).then(|| writer.finish())
+    }
+
+    /// Writes the record of the member `id`, which the packet is about. If space is short, omits
+    /// the accusers and, for a conflicting node, also the metadata and the sleep time. Returns
+    /// `false` if there is no such record or it does not fit.
+    fn write_subject_record(
+        &mut self,
+        id: NodeId,
+        outgoing: &OutgoingPacket<A>,
+        writer: &mut PacketWriter<'_>,
+    ) -> bool {
+        if self.has_lost_id() && !self.is_for_conflicting_node(outgoing) {
+            return id == self.id() && self.write_id_conflict_winner(outgoing.to, writer);
+        }
+        let Some(update) = self.table.find_row(id).and_then(|row| row.gossip_update()) else {
+            return false;
+        };
+        // A node can refute an accusation without knowing the accusers.
+        let state = MemberState { accusers: Accusers::NONE, ..update.state };
+        let unaccused = Update { state, ..update };
+        // A conflicting node needs only the generation and the address.
+        let info = update.info.map(|info| NodeInfo { metadata: b"", ..info });
+        let plain = Update { info, asleep: Duration::ZERO, ..unaccused };
+        let is_written = writer.write_update(&update)
+            || writer.write_update(&unaccused)
+            || (self.is_for_conflicting_node(outgoing) && writer.write_update(&plain));
+        self.stats.updates_sent.inc_if(is_written);
+        is_written
+    }
+
+    /// Writes the record of the node that won the conflict over this node's ID.
+    fn write_id_conflict_winner(&self, to: A, writer: &mut PacketWriter<'_>) -> bool {
+        self.conflict_winner_record(to).is_some_and(|referral| writer.write_update(&referral))
+    }
+
+    /// Writes a random sample of members, so that a joining node can contact peers other than its
+    /// seed.
+    fn write_member_sample(&mut self, writer: &mut PacketWriter<'_>) {
+        const LEN: usize = WELCOME_SAMPLE_LEN;
+        let rows = self.table.pick_random::<LEN>(LEN, false, &mut self.rng, |_| true);
+        rows.iter().for_each(|&row| self.write_row(row, writer));
+    }
+
+    fn write_row(&mut self, row: RowId, writer: &mut PacketWriter<'_>) {
+        let is_written = self.table.row(row).is_some_and(|row| row.write_updates(writer));
+        self.stats.updates_sent.inc_if(is_written);
+    }
+}

@@ -1,0 +1,104 @@
+//! Dissemination: updates that are piggybacked on other packets (SWIM section 4.1), and rounds of
+//! dedicated gossip packets.
+
+use crate::address::Address;
+use crate::config::{MAX_GOSSIP_NODES, SAFE_DATAGRAM_LEN};
+use crate::member::Status;
+use crate::node::Node;
+use crate::node::packets::outbox::OutgoingPacket;
+use crate::storage::{Counter, Storage};
+use crate::sync::gossip_timer::GossipRound;
+use crate::wire::PacketWriter;
+
+/// A packet is considered full once this many gossip updates have been too large for its remaining
+/// space.
+const MAX_FAILED_FITS: usize = 4;
+
+impl<A: Address, S: Storage> Node<A, S> {
+    /// Sends one round of gossip. Recently dead members are included, because they may still
+    /// be alive and able to refute their death.
+    pub(in crate::node) fn send_gossip_round(&mut self, round: GossipRound) {
+        let wanted = usize::from(self.config.gossip_nodes);
+        let (now, window) = (self.now, self.config.gossip_to_dead_time);
+        let lost = &self.contacts.lost_peers;
+        // Random targets miss some members. The successors form a ring, which misses none.
+        let successor = if round == GossipRound::Eager { self.table.successor() } else { None };
+        let random = wanted.saturating_sub(successor.is_some().into());
+        let mut rows =
+            self.table.pick_gossip_targets::<MAX_GOSSIP_NODES>(random, &mut self.rng, |row| {
+                if successor.is_some_and(|(_, id)| id == row.id) {
+                    return false;
+                }
+                let is_recent =
+                    row.status() == Status::Dead && now.duration_since(row.since) <= window;
+                // Gossip would keep a stale NAT mapping for the address alive. See `lost_peers`.
+                let is_quiet =
+                    || row.address().is_some_and(|address| lost.is_in_quiet_period(address, now));
+                row.status().is_live() || (is_recent && !is_quiet())
+            });
+        if let Some((row, _)) = successor {
+            // One random target has made space for it.
+            let _ = rows.push(row);
+        }
+        if rows.is_empty() && !self.has_gossip_recipients() {
+            // There is no member left to gossip to. A node that joins later fetches the whole
+            // table.
+            self.table.clear_gossip_queue();
+        }
+        for &row in &rows {
+            let member = self.table.record(row);
+            if let Some((to, id)) = member.and_then(|row| Some((row.address()?, row.id))) {
+                self.enqueue(OutgoingPacket::gossip(to, id));
+            }
+        }
+    }
+
+    /// Returns whether any member might receive gossip. A node that is leaving or falling asleep
+    /// also waits for responses to its last requests. A seed or a lost peer may already list the
+    /// node as a member, and would otherwise report it as failed.
+    pub(in crate::node) fn has_gossip_recipients(&self) -> bool {
+        let is_awaiting_response = self.contacts.seeds.is_awaiting_response()
+            || self.contacts.reconnect.has_outstanding_pings();
+        !self.is_alone() || (is_awaiting_response && self.now < self.local.response_deadline)
+    }
+
+    /// Fills the rest of a packet with gossip.
+    ///
+    /// Some network paths drop large packets. If dedicated gossip packets are enabled, piggybacked
+    /// gossip is therefore limited so that a packet with a message or a subject record stays within
+    /// [`SAFE_DATAGRAM_LEN`].
+    pub(in crate::node) fn write_gossip(
+        &mut self,
+        outgoing: &OutgoingPacket<A>,
+        writer: &mut PacketWriter<'_>,
+    ) {
+        let is_only_gossip = outgoing.message.is_none() && outgoing.subject.is_none();
+        if !is_only_gossip && !self.config.gossip_interval.is_zero() {
+            let overhead_len = self.crypto.packets.overhead_len();
+            let max_len = usize::from(SAFE_DATAGRAM_LEN).saturating_sub(overhead_len);
+            if writer.reserve(writer.capacity().saturating_sub(max_len)).is_none() {
+                return;
+            }
+        }
+        let max_transmits = self.config.max_transmits(self.table.live_count());
+        // A member with a larger datagram size may have metadata that fits in none of this node's
+        // packets.
+        let max_metadata_len = self.max_metadata_len(self.crypto.packets.overhead_len());
+        let too_long = &mut self.stats.updates_too_long;
+        let sent = &mut self.stats.updates_sent;
+        self.table.fill_packet_with_gossip(max_transmits, MAX_FAILED_FITS, |row| {
+            if outgoing.subject == Some(row.id) || row.is_presumed_dead() {
+                return true;
+            }
+            let Some(update) = row.gossip_update() else { return true };
+            if update.info.is_some_and(|info| info.metadata.len() > max_metadata_len) {
+                too_long.inc();
+                return true;
+            }
+            let fits = writer.write_update(&update);
+            sent.inc_if(fits);
+            fits
+        });
+        writer.release_reserved();
+    }
+}

@@ -1,0 +1,264 @@
+//! Indirect probes (ping-req): pinging a target on behalf of another member (SWIM section 3.1), and
+//! sending nacks (Lifeguard section IV-A).
+
+use crate::address::Address;
+use crate::detector::relayed_probes::{RelayAction, RelayTiming, RelayedProbe};
+use crate::member::{NodeId, Status};
+use crate::node::Node;
+use crate::node::hardening::plausibility::SourceTrust;
+use crate::node::packets::outbox::OutgoingPacket;
+use crate::node::packets::receive::PacketContext;
+use crate::storage::{Counter, List, Storage};
+use crate::time::Duration;
+use crate::wire::{Ack, DigestComparison, Message, Nack, Ping, PingRequest};
+
+impl<A: Address, S: Storage> Node<A, S> {
+    /// Handles a ping-req from a member that could not reach the target itself.
+    pub(in crate::node) fn handle_ping_request(
+        &mut self,
+        request: PingRequest<A>,
+        context: &PacketContext<'_, A>,
+    ) {
+        let PingRequest { seq, target, known_state, .. } = request;
+        if target == self.id() {
+            let ack =
+                Ack { seq, unknown_node: false, digest_result: DigestComparison::NotCompared };
+            let trust = self.source_trust(context);
+            return self.send_ack(ack, known_state, false, trust, context);
+        }
+        if self.local.sleep.is_asleep() {
+            return self.stats.relays_rejected.inc();
+        }
+        let row = self.table.find_row(target);
+        let is_asleep = row.is_some_and(|row| row.is_asleep());
+        let may_be_fake = row.is_some_and(|it| it.status() != Status::Alive && it.may_be_spoofed());
+        // The requester has missed a leave, and a nack would make it report a death.
+        if let Some(row) = row
+            && row.status() == Status::Left
+            && known_state.is_some_and(|it| it.incarnation.serial_cmp(row.incarnation).is_le())
+        {
+            return self.reply_with_record(target, context);
+        }
+        let corrected = self.correct_outdated_requester(&request, context);
+        if is_asleep {
+            // Do not ping a sleeping target. The target would not ack, and the resulting nack would
+            // count as an accusation.
+            if corrected.is_none() {
+                self.reply_with_record(target, context);
+            }
+            return;
+        }
+        // Every member verifies a suspect through relays (R8). If this node has never reached the
+        // suspect either, more pings would only add to a possible reflection attack.
+        if request.nack_after_ms == 0 && may_be_fake {
+            return self.stats.relays_unverified.inc();
+        }
+        let address = corrected.unwrap_or(request.address);
+        if !self.contacts.allowed.allows(&address) {
+            self.stats.ignored_forbidden.inc();
+            return self.stats.relays_rejected.inc();
+        }
+        match self.max_relayed_ping_len(target, address, corrected.is_some(), context) {
+            Some(max_len) => self.start_relayed_probe(&request, address, max_len, context),
+            None => self.stats.relays_rejected.inc(),
+        }
+    }
+
+    /// If the sender of a ping-req has an outdated record of the target, sends it the current
+    /// record and returns the target's current address. Otherwise the requester would keep probing
+    /// a member that has moved.
+    ///
+    /// The address can be outdated even at the same incarnation, because the requester may have
+    /// learned that incarnation from an accusation, which carries no address.
+    fn correct_outdated_requester(
+        &mut self,
+        request: &PingRequest<A>,
+        context: &PacketContext<'_, A>,
+    ) -> Option<A> {
+        let target = self.table.find_record(request.target).filter(|row| row.is_live())?;
+        let (incarnation, address) = (target.record_version()?.incarnation, target.address()?);
+        let known = request.known_state?;
+        let has_moved = incarnation == known.incarnation && address != request.address;
+        if !has_moved && incarnation.distance_ahead_of(known.incarnation) == 0 {
+            return None;
+        }
+        let max_len = self.source_trust(context).max_reply_len(context);
+        let subject = Some(request.target);
+        self.enqueue(OutgoingPacket { subject, max_len, ..context.build_reply(None) });
+        Some(address)
+    }
+
+    /// Returns the maximum length of a relayed ping, or `None` if the ping must not be sent. The
+    /// limit prevents amplification attacks: a ping-req from an unverified sender cannot make this
+    /// node send more bytes to an arbitrary address than it received.
+    fn max_relayed_ping_len(
+        &self,
+        target: NodeId,
+        address: A,
+        is_corrected: bool,
+        context: &PacketContext<'_, A>,
+    ) -> Option<u16> {
+        let is_known = self.table.is_at_address(target, address);
+        match self.source_trust(context) {
+            SourceTrust::Verified => Some(u16::MAX),
+            SourceTrust::Member if is_known => Some(u16::MAX),
+            SourceTrust::Member => Some(context.max_len),
+            // An unknown requester may trigger only one packet, so do not ping if a corrected
+            // record has already been sent.
+            SourceTrust::Unknown => {
+                // A partial view often lists neither the requester nor the target.
+                let may_ping = is_known || (self.has_partial_view() && address != context.from);
+                (may_ping && !is_corrected).then_some(context.max_len)
+            }
+        }
+    }
+
+    /// Pings the target at `address` on behalf of the requester. No packet to the target or the
+    /// requester exceeds `max_len`.
+    fn start_relayed_probe(
+        &mut self,
+        request: &PingRequest<A>,
+        address: A,
+        max_len: u16,
+        context: &PacketContext<'_, A>,
+    ) {
+        let relay = RelayedProbe {
+            target: request.target,
+            address,
+            seq: self.random_seq(),
+            requester: context.from,
+            request_seq: request.seq,
+            known_state: request.known_state,
+            max_len,
+            requester_lacks_icmp: self.sender_row(context).is_some_and(|row| !row.supports_icmp()),
+        };
+        if let Some(running) = self.detector.relays.find_duplicate(&relay) {
+            self.stats.relays_duplicate.inc();
+            // Ping again as requested, except that an unverified requester gets only one ping in
+            // total.
+            if !running.is_requester_unverified() {
+                self.send_relayed_ping(&running);
+            }
+            return;
+        }
+        let timing = self.relay_timing(&relay, request.nack_after_ms);
+        if self.detector.relays.add(relay, timing, self.now) {
+            self.stats.relays.inc();
+            self.send_relayed_ping(&relay);
+        } else {
+            self.stats.relays_rejected.inc();
+        }
+    }
+
+    /// Returns the retransmission and nack timing for a relayed ping.
+    ///
+    /// The relay times the nack by its own ack timeout for the target, which the requester has no
+    /// way of knowing. A requester with poor local health may ask for a later nack. The second ping
+    /// is sent early enough for its ack to arrive before the nack is due. For an unverified
+    /// requester, the relay pings only once.
+    fn relay_timing(&self, relay: &RelayedProbe<A>, nack_after_ms: u32) -> RelayTiming {
+        let requested = Duration::from_millis(nack_after_ms.into());
+        let path = self
+            .table
+            .find_record(relay.target)
+            .and_then(|row| self.detector.rtt_estimator.path_rtt(row));
+        let time = self.detector.ack_timeout_for_rtt(path, &self.config);
+        let repeats = !relay.is_requester_unverified();
+        RelayTiming {
+            retry_after: repeats.then(|| time.timeout.saturating_sub(time.path_rtt).div_by(2)),
+            nack_after: match requested {
+                Duration::ZERO => requested,
+                _ => requested.max(time.timeout),
+            },
+            lifetime: self.response_timeout(),
+        }
+    }
+
+    fn send_relayed_ping(&mut self, relay: &RelayedProbe<A>) {
+        let RelayedProbe { target, address, seq, known_state, .. } = *relay;
+        let ping = Message::Ping(Ping { seq, target, known_state, digest: None });
+        let outgoing = OutgoingPacket::new(address, Some(ping));
+        self.enqueue(OutgoingPacket { max_len: relay.max_len, ..outgoing });
+    }
+
+    /// Retransmits relayed pings, and sends nacks for those that were not acked in time.
+    pub(in crate::node) fn run_relayed_probe_timers(&mut self) {
+        while self.outbox.can_fit(1)
+            && let Some(step) = self.detector.relays.poll_action(self.now)
+        {
+            match step {
+                RelayAction::PingAgain(relay) => self.send_relayed_ping(&relay),
+                RelayAction::Nack(relay) => self.send_nack(&relay, false),
+            }
+        }
+    }
+
+    /// Forwards the target's ack to the requester.
+    pub(in crate::node) fn forward_ack(&mut self, relay: &RelayedProbe<A>) {
+        let ack = Ack {
+            seq: relay.request_seq,
+            unknown_node: false,
+            digest_result: DigestComparison::NotCompared,
+        };
+        self.reply_to_requester(relay, Message::Ack(ack));
+    }
+
+    /// Tells the requester that the target did not ack, or that its host reported "port
+    /// unreachable".
+    pub(in crate::node) fn send_nack(&mut self, relay: &RelayedProbe<A>, port_unreachable: bool) {
+        let nack = Nack { seq: relay.request_seq, port_unreachable };
+        self.reply_to_requester(relay, Message::Nack(nack));
+    }
+
+    /// Sends an ack or a nack to the requester. If the target's incarnation is newer than the one
+    /// in the request, its record is included, because the result may be about a restarted process.
+    fn reply_to_requester(&mut self, relay: &RelayedProbe<A>, message: Message<A>) {
+        let target = self.table.find_record(relay.target).filter(|row| row.is_live());
+        let current = target.and_then(|row| row.record_version()).map(|record| record.incarnation);
+        let is_outdated = current
+            .zip(relay.known_state)
+            .is_some_and(|(current, known)| current.distance_ahead_of(known.incarnation) > 0);
+        let outgoing = OutgoingPacket::new(relay.requester, Some(message));
+        let subject = is_outdated.then_some(relay.target);
+        self.enqueue(OutgoingPacket { max_len: relay.max_len, subject, ..outgoing });
+    }
+
+    /// Handles a nack for one of this node's probes. Either a relay is alive but got no ack from
+    /// the target, or another node now has the target's address.
+    pub(in crate::node) fn handle_nack(&mut self, nack: Nack, context: &PacketContext<'_, A>) {
+        let sender = context.packet.header.sender;
+        let Nack { seq, port_unreachable } = nack;
+        let is_port_closed = port_unreachable && !self.config.distrust_icmp;
+        let Some(target) = self.detector.prober.handle_nack(seq, sender, is_port_closed, self.now)
+        else {
+            let is_of_successor = port_unreachable
+                && self.handle_reply_from_reused_address(seq, sender, context.from);
+            if !is_of_successor {
+                self.stats.acks_unexpected.inc();
+            }
+            return;
+        };
+        // A relay that trusts ICMP errors nacks immediately, so the probe may finish before the
+        // target's host responds to this node. Treat the relay's ICMP error as evidence that the
+        // host is up (R14).
+        if port_unreachable
+            && self.config.distrust_icmp
+            && let Some(probe) = self.detector.prober.find_by_seq_mut(seq)
+        {
+            probe.host_responded = true;
+        }
+        self.stats.nacks_received.inc();
+        self.record_contact(context);
+        self.detector.witnesses.record_response(sender);
+        self.declare_dead_if_unreachable(target);
+    }
+
+    /// Replies with a member's record, in a packet no longer than the one received.
+    pub(in crate::node) fn reply_with_record(
+        &mut self,
+        id: NodeId,
+        context: &PacketContext<'_, A>,
+    ) {
+        self.enqueue(OutgoingPacket { subject: Some(id), ..context.build_reply(None) });
+    }
+}

@@ -1,0 +1,269 @@
+//! The probe cycle: direct pings, indirect probes (ping-req), and suspecting a target that does not
+//! ack (SWIM section 3.1).
+
+use crate::address::Address;
+use crate::detector::probe_state::{
+    Probe, ProbeAction, ProbeFailure, first_ping_seq, is_first_stage_seq,
+};
+use crate::detector::timeouts::extra_wait_if_unstable;
+use crate::member::{Accuser, NodeId, RecordVersion, Status};
+use crate::members::{Doubt, MemberRecord};
+use crate::merge::{Accusers, MemberState};
+use crate::node::Node;
+use crate::node::decision::Decision;
+use crate::node::packets::outbox::{OutgoingPacket, PacketContentKind};
+use crate::storage::{Counter, List, Storage};
+use crate::time::Duration;
+use crate::wire::{Message, Ping, PingRequest, Update};
+
+impl<A: Address, S: Storage> Node<A, S> {
+    pub(in crate::node) fn step_probe(&mut self) {
+        // Any remaining steps run in the next call, which is due immediately.
+        let max_packets = usize::from(self.config.indirect_probes).saturating_add(2);
+        for _ in 0..=self.detector.prober.max_probes() {
+            if !self.outbox.can_fit(max_packets) {
+                return;
+            }
+            match self.detector.prober.poll_action(self.now) {
+                None => return,
+                Some(ProbeAction::Start) => self.start_probe(),
+                Some(ProbeAction::NextStage { target, seq }) => {
+                    self.start_indirect_probe_stage(target, seq)
+                }
+                Some(ProbeAction::Failed { target, failure }) => {
+                    self.handle_probe_failure(target, failure)
+                }
+            }
+        }
+    }
+
+    /// Starts the next protocol period and pings its probe target.
+    fn start_probe(&mut self) {
+        self.jump_incarnation_if_due();
+        self.contacts.id_conflict.record_period_start(self.now);
+        self.detector.prober.period_sync.advance();
+        self.detector.prober.schedule_next(self.config.probe_interval, self.now);
+        self.age_partial_view();
+        let has_partial_view = self.has_partial_view();
+        let row = self.detector.next_target(has_partial_view, &mut self.table, &mut self.rng);
+        let row = row.and_then(|row| self.table.row(row));
+        let target = row.and_then(|row| Some((row, row.record_version()?, row.address()?)));
+        let Some((row, record_id, address)) = target else {
+            // A node that is alone has no one to probe. Count a good probe anyway, so that its
+            // unstable flag can clear, unless the cause is an isolation.
+            if !self.is_isolated() {
+                self.record_good_probe();
+            }
+            return;
+        };
+        let timeout = self.detector.ack_timeout(&row, &self.config).timeout;
+        let (target, known_state) = (record_id.id, Some(row.state().into()));
+        let probe_seq = self.random_seq();
+        if !self.detector.prober.add(Probe::new((record_id, probe_seq), timeout, self.now)) {
+            return self.stats.probes_skipped.inc();
+        }
+        self.stats.probes.inc();
+        let seq = first_ping_seq(probe_seq);
+        let ping = Ping { seq, target, known_state, digest: self.digest(seq) };
+        self.send_message(address, Message::Ping(ping));
+        self.ping_host_if_target_unstable(address, target, seq);
+    }
+
+    /// Probes a member immediately, in addition to the regular probe of this period. Returns
+    /// whether the probe was started.
+    pub(in crate::node) fn start_unscheduled_probe(&mut self, target: NodeId) -> bool {
+        let Some(row) = self.table.find_row(target) else { return false };
+        let timeout = self.detector.ack_timeout(&row, &self.config).timeout;
+        let (Some(address), Some(record_id)) = (row.address(), row.record_version()) else {
+            return false;
+        };
+        let known_state = Some(row.state().into());
+        let probe_seq = self.derive_ping_seq(target, self.now);
+        let probe = Probe::new((record_id, probe_seq), timeout, self.now);
+        if !self.detector.prober.add_unscheduled(probe) {
+            return false;
+        }
+        self.stats.probes.inc();
+        self.stats.probes_unscheduled.inc();
+        let seq = first_ping_seq(probe_seq);
+        let ping = Ping { seq, target, known_state, digest: None };
+        self.send_message(address, Message::Ping(ping));
+        self.ping_host_if_target_unstable(address, target, seq);
+        true
+    }
+
+    /// Pings the host of an unstable member at the start of a probe (R15). A probe waits longer for
+    /// an unstable member only if its host responds, so that a host crash is detected as quickly as
+    /// for any other member.
+    fn ping_host_if_target_unstable(&mut self, address: A, target: NodeId, seq: u32) {
+        if self.table.find_record(target).is_some_and(MemberRecord::is_unstable) {
+            self.ping_closed_port(address, target, seq);
+        }
+    }
+
+    /// Returns the record of a probe's target, or `None` if the member has since restarted, moved
+    /// or raised its incarnation.
+    pub(in crate::node) fn unchanged_target_record(
+        &self,
+        target: RecordVersion,
+    ) -> Option<&MemberRecord<A>> {
+        self.table.find_record(target.id).filter(|row| row.record_version() == Some(target))
+    }
+
+    /// Restarts a probe whose target's record has changed, because the result would apply to the
+    /// old record. Returns whether the probe was outdated.
+    fn restart_probe_if_outdated(&mut self, target: RecordVersion) -> bool {
+        if self.unchanged_target_record(target).is_some() {
+            return false;
+        }
+        self.stats.probes_discarded.inc();
+        self.detector.prober.cancel_probes(target.id);
+        self.start_unscheduled_probe(target.id);
+        true
+    }
+
+    /// Starts the next stage of a probe after an ack timeout. Asks relays to ping the target (SWIM
+    /// section 3.1), pings the target again (R3), and pings a closed port on its host (R14).
+    fn start_indirect_probe_stage(&mut self, target: RecordVersion, seq: u32) {
+        if self.restart_probe_if_outdated(target) || self.declare_dead_if_unreachable(target) {
+            return;
+        }
+        let target = target.id;
+        let Some(row) = self.table.find_row(target) else { return };
+        let Some(address) = row.address() else { return };
+        let known_state = Some(row.state().into());
+        let ping = Message::Ping(Ping { seq, target, known_state, digest: None });
+        if self.detector.prober.postpone_probe_stage(
+            seq,
+            extra_wait_if_unstable(&row, &self.config),
+            self.now,
+        ) {
+            // Ping again, because otherwise one lost packet would leave the target nothing to ack
+            // during the extended wait.
+            return self.send_message(address, ping);
+        }
+        let nack_after_ms = self.detector.nack_after_ms(&self.config);
+        let request = PingRequest { seq, target, address, known_state, nack_after_ms };
+        let wanted = self.config.indirect_probes.into();
+        let relays = self.detector.select_relays(&request, wanted, &self.table, &mut self.rng);
+        let wait = self.detector.stage_timeout(&row, &relays, &self.table, &self.config);
+        let (has_host, is_local_address) =
+            (row.accusers().has_host_response(), address == self.address());
+        self.send_message(address, ping);
+        let Some(probe) = self.detector.prober.find_by_seq_mut(seq) else { return };
+        probe.step_at = Some(self.now.saturating_add(wait));
+        if is_local_address {
+            probe.is_address_reused = true;
+        } else if has_host {
+            probe.host_responded = true;
+        } else if probe.needs_closed_port_ping() {
+            self.ping_closed_port(address, target, seq);
+        }
+        if !relays.is_empty() && is_first_stage_seq(seq) {
+            self.stats.probes_indirect.inc();
+        }
+        for &relay in &relays {
+            let Some(relay) = self.table.record(relay) else { continue };
+            if let Some(to) = relay.address()
+                && self.outbox.can_fit(1)
+                && let Some(probe) = self.detector.prober.find_by_seq_mut(seq)
+                && probe.record_relay_request(relay.id.into(), relay.supports_icmp())
+            {
+                self.enqueue(OutgoingPacket::ping_request(to, relay.id, request));
+            }
+        }
+    }
+
+    /// Pings a closed port on the target's host (R14). A host that is up responds with an ICMP
+    /// error.
+    fn ping_closed_port(&mut self, address: A, target: NodeId, seq: u32) {
+        let closed_port = address.closed_port().filter(|port| *port != address);
+        if let Some(closed_port) = closed_port.filter(|_| self.config.host_pings)
+            && self.contacts.allowed.allows(&closed_port)
+        {
+            let ping = Ping { seq, target, known_state: None, digest: None };
+            let ping = OutgoingPacket::new(closed_port, Some(Message::Ping(ping)));
+            self.enqueue(OutgoingPacket { contents: PacketContentKind::NoGossip, ..ping });
+        }
+    }
+
+    /// Handles a probe that got no ack by suspecting its target. If no relay responded either, this
+    /// node's own network may be at fault, so the target is not suspected (R4).
+    fn handle_probe_failure(&mut self, target: RecordVersion, failure: ProbeFailure) {
+        if self.restart_probe_if_outdated(target) {
+            return;
+        }
+        self.stats.probes_failed.inc();
+        let relays_silent = failure.relays_requested > 0 && failure.nacks == 0;
+        if relays_silent {
+            self.detector.health.worsen();
+            // Relays are also silent if they are overloaded or behind a partition.
+            if self.now.duration_since(self.detector.last_contact_at) >= failure.silence {
+                self.detector.flaps.record_bad_local_probe();
+            }
+        }
+        self.count_failed_probe(target.id);
+        let may_suspect = !relays_silent && !self.is_isolated();
+        self.log_decision(|node| Decision::ProbeFailed {
+            member: target.id,
+            relays: failure.relays_requested,
+            nacks: failure.nacks,
+            nacked_by: node.accuser_ids(&failure.nackers),
+            host_responded: failure.host_responded,
+            suspects: may_suspect,
+        });
+        if !may_suspect {
+            self.detector.witnesses.record_probe_without_response(self.now);
+            return self.stats.suspicions_withheld.inc();
+        }
+        // R5: relays that could not reach the target count as accusers too.
+        let mut accusers = Accusers::single(Accuser::from(self.id())).union(&failure.nackers);
+        if failure.host_responded {
+            accusers.insert(Accuser::HOST_RESPONDED);
+        }
+        let credit = self.detector.suspicion_timeout_reduction(&failure, &self.config);
+        if let Some(address) = self.mark_suspect(target, accusers, credit) {
+            // R7: notify the suspect directly.
+            let subject = Some(target.id);
+            self.enqueue(OutgoingPacket { subject, ..OutgoingPacket::gossip(address, target.id) });
+        }
+    }
+
+    /// Marks a member that did not ack as suspect, and returns its address. The suspicion is
+    /// treated as if it had started `credit` earlier (R13). Returns `None` and does nothing if the
+    /// member's record has changed since the first ping, or if this node knows its address only
+    /// from an earlier incarnation.
+    pub(in crate::node) fn mark_suspect(
+        &mut self,
+        target: RecordVersion,
+        accusers: Accusers,
+        credit: Duration,
+    ) -> Option<A> {
+        let row = self.unchanged_target_record(target)?;
+        if row.incarnation != target.incarnation {
+            return None;
+        }
+        let address = row.address();
+        let alive_since = (row.status() == Status::Alive).then_some(row.since);
+        self.stats.suspicions_raised.inc_if(alive_since.is_some());
+        let state =
+            MemberState { incarnation: target.incarnation, status: Status::Suspect, accusers };
+        self.merge_update(&Update::from_state(target.id, state), self.address(), true);
+        let row = self.find_suspect(target.id)?;
+        let silent_since = self.now.saturating_sub(credit);
+        self.table.modify_local_only_state(row, &|suspect| {
+            suspect.active.doubt = Doubt::None;
+            suspect.active.verification.record_local_accusation();
+            if let Some(alive_since) = alive_since {
+                suspect.record.since = silent_since.max(alive_since);
+            }
+        });
+        self.update_suspicion_deadline(row);
+        address
+    }
+
+    /// Cancels all probes, because this node was not running to receive their acks.
+    pub(in crate::node) fn cancel_all_probes(&mut self) {
+        self.stats.probes_discarded.inc_by(self.detector.cancel_all_probes());
+    }
+}

@@ -1,0 +1,391 @@
+//! Filters incoming membership updates, merges them into the table, and reacts to the resulting
+//! changes.
+
+use crate::address::Address;
+use crate::member::{Accuser, Status};
+use crate::members::{ApplyResult, RowChange, RowId};
+use crate::merge::{Accusers, MemberState, StateMergeAction};
+use crate::node::Node;
+use crate::node::decision::Decision;
+use crate::node::hardening::unverified_addresses::UpdateAdmission;
+use crate::node::packets::receive::PacketContext;
+use crate::storage::{Counter, Storage};
+use crate::sync::session::MIN_ROWS_TO_DIVERGE;
+use crate::time::Duration;
+use crate::wire::{Busy, Message, Page, SyncReply, Update};
+
+/// The delay before the forced removal of a member is gossiped a second time, as a multiple of the
+/// pause tolerance. A later repeat is unnecessary, because a member that was partitioned for longer
+/// gets suspected, and syncs its table when it refutes.
+const REMOVAL_REGOSSIP_FACTOR: u32 = 2;
+
+/// How much longer a tombstone is kept if the application has not yet polled its event.
+const TOMBSTONE_REAP_RETRY_DELAY: Duration = Duration::from_secs(1);
+
+/// The effects of a packet's updates that influence the reply.
+#[derive(Clone, Copy, Default)]
+pub(in crate::node) struct UpdateOutcome {
+    /// How many updates were new to this node.
+    pub learned: usize,
+    /// Whether the updates included the sender's own record, and that record was not new.
+    pub has_known_record: bool,
+    /// Whether the sender's own record is superseded by the record of its previous process, or of
+    /// another node with the same ID.
+    pub is_superseded: bool,
+    /// Whether the packet revealed an ID conflict. If so, no other reply may be sent, because the
+    /// ping to the conflicting node uses all the bytes allowed in response to the packet.
+    pub has_id_conflict: bool,
+}
+
+impl<A: Address, S: Storage> Node<A, S> {
+    /// Merges all updates in a packet into the table (SWIM section 4.1). If the packet is an ack
+    /// that validates its sender's address, the ack is handled first so that the sender's record
+    /// can be merged.
+    #[cfg_attr(target_pointer_width = "32", inline(never))]
+    pub(in crate::node) fn apply_updates(
+        &mut self,
+        context: &PacketContext<'_, A>,
+    ) -> UpdateOutcome {
+        let packet = context.packet;
+        // Handle these acks now rather than in `dispatch_message`, because they decide which of two
+        // records with the same ID may be merged.
+        match packet.message {
+            Some(Message::Ack(ack)) if self.contacts.validations.is_awaiting_ack(ack.seq) => {
+                self.handle_validation_ack(ack, context);
+            }
+            Some(Message::Ack(ack)) if self.contacts.id_conflict.vote.is_some() => {
+                self.count_conflict_vote(&ack, context);
+            }
+            _ => {}
+        }
+        if packet.update_count == 0 {
+            return UpdateOutcome::default();
+        }
+        // New members are not rate-limited if they come in a response to this node's own request.
+        let is_requested = match packet.message {
+            Some(Message::Welcome(welcome)) => {
+                self.contacts.seeds.pending_request(welcome.seq).is_some()
+            }
+            Some(
+                Message::Page(Page { seq, .. })
+                | Message::SyncReply(SyncReply { seq, .. })
+                | Message::Busy(Busy { seq }),
+            ) => self.sync.sessions.find_by_seq(seq).is_some(),
+            Some(Message::Sync(sync)) => self.verify_source_by_cookie(sync.cookie, context),
+            _ => false,
+        };
+        // An encrypted packet gets an unlimited budget, because its sender has the key and could
+        // send to any address itself.
+        let verification_bytes = if context.is_encrypted() { u16::MAX } else { context.max_len };
+        let is_foreign = self.may_be_from_other_cluster(context);
+        self.contacts.new_member_limiter.begin_packet(is_requested, is_foreign, verification_bytes);
+        let conflict_len = self.contacts.id_conflict.ping_budget(context.from);
+        // Rows copied from a peer's table are gossiped only if there are few of them. Larger
+        // batches spread through further anti-entropy.
+        let is_gossiped =
+            self.sync.sessions.is_in_sync() && packet.update_count < MIN_ROWS_TO_DIVERGE;
+        let mut outcome = UpdateOutcome::default();
+        for mut update in packet.updates() {
+            self.stats.updates_received.inc();
+            self.downgrade_untrusted_icmp_death(&mut update);
+            let is_new = if context.carries_table_rows() {
+                self.apply_synced_record(&mut update, context, is_gossiped)
+            } else {
+                self.apply_update(&mut update, context, true)
+            };
+            outcome.learned = outcome.learned.saturating_add(is_new.into());
+            if update.id == context.packet.header.sender && !is_new {
+                outcome.has_known_record = true;
+                outcome.is_superseded |= self.is_sender_record_superseded(&update);
+            }
+        }
+        outcome.has_id_conflict =
+            self.contacts.id_conflict.ping_budget(context.from) > conflict_len;
+        outcome
+    }
+
+    /// Merges a member record that was copied from the sender's member table rather than gossiped.
+    ///
+    /// A member that the sender lists as dead becomes suspect locally so that it can refute (like
+    /// `mergeState` in memberlist). The death may date from a partition, so that suspicion is not
+    /// gossiped. Tombstones of unknown members are ignored. Alive members are gossiped only if
+    /// `is_gossiped` is set, because large batches spread through further anti-entropy.
+    fn apply_synced_record(
+        &mut self,
+        update: &mut Update<'_, A>,
+        context: &PacketContext<'_, A>,
+        is_gossiped: bool,
+    ) -> bool {
+        let known = self.table.find_record(update.id);
+        match update.state.status {
+            Status::Alive => {
+                let is_revived = self.revive_if_listed_by_peer(update, context);
+                self.apply_update(update, context, is_gossiped) || is_revived
+            }
+            Status::Dead | Status::Left if known.is_none() => false,
+            Status::Dead if known.is_some_and(|row| row.status().is_live()) => {
+                let accusers = Accusers::single(Accuser::from(context.packet.header.sender));
+                update.state = MemberState { status: Status::Suspect, accusers, ..update.state };
+                self.apply_update(update, context, false)
+            }
+            _ => self.apply_update(update, context, true),
+        }
+    }
+
+    /// Applies one received update and returns whether it was new. A new update is gossiped if
+    /// `should_gossip` is set.
+    fn apply_update(
+        &mut self,
+        update: &mut Update<'_, A>,
+        context: &PacketContext<'_, A>,
+        should_gossip: bool,
+    ) -> bool {
+        let sender = context.packet.header.sender;
+        if update.id == self.id() {
+            return self.handle_record_about_self(update, context, context.is_from_sender_table());
+        }
+        let found = self.table.find_row_index(update.id);
+        let known = found.and_then(|row| self.table.row(row));
+        // Most updates are already known. The sender's own record still gets the full checks,
+        // because the sender may need a correction.
+        if update.id != sender && known.is_some_and(|row| row.matches_alive_update(update)) {
+            return false;
+        }
+        let appeared_responsive = known.is_some_and(|row| row.appears_responsive());
+        if !self.check_plausibility(update, found, context) {
+            return false;
+        }
+        let admission = self.check_update_address(update, found, context);
+        if admission == UpdateAdmission::Rejected
+            || (update.id == sender && self.is_restart_at_same_incarnation(update))
+        {
+            return false;
+        }
+        let is_downgraded = self.should_downgrade_death(update);
+        if is_downgraded {
+            self.stats.deaths_downgraded.inc();
+            // R9: downgrade the death to a suspicion, so that the member has time to refute it. The
+            // sender counts as an accuser.
+            update.state.status = Status::Suspect;
+            update.state.accusers.insert(Accuser::from(sender));
+            let member = update.id;
+            self.log_decision(|_| Decision::DeathDowngraded { member, by: sender });
+        }
+        let before = self.status_for_log(update.id);
+        let is_new = self.merge_update_at_row(found, update, context.from, should_gossip);
+        if admission == UpdateAdmission::AcceptedUnverified {
+            self.table.mark_unverified_source(update.id);
+        }
+        if is_new {
+            self.log_status_change(before, update, sender);
+        }
+        if update.state.status == Status::Suspect
+            && let Some(row) = self.find_suspect(update.id)
+        {
+            if appeared_responsive {
+                self.require_confirmation(row);
+            }
+            if is_downgraded {
+                self.shorten_suspicion(row);
+            }
+        }
+        is_new
+    }
+
+    /// Returns whether the table has a record with the sender's ID that supersedes the sender's own
+    /// record, so that the sender must be told. The superseding record either has the same
+    /// incarnation, or has a later incarnation and a different address. Another node with the same
+    /// ID may be running at that address.
+    fn is_sender_record_superseded(&self, update: &Update<'_, A>) -> bool {
+        let row = self.table.find_row(update.id);
+        let is_live = row.is_some_and(|row| row.is_live());
+        let known = row.and_then(|row| row.node_info());
+        known.zip(update.info).is_some_and(|(known, received)| {
+            let is_elsewhere = known.address != received.address;
+            let is_other_run = is_live && known.generation != received.generation;
+            (is_elsewhere && is_other_run)
+                || (known.cmp_precedence(&received).is_gt()
+                    && (known.incarnation == received.incarnation || is_elsewhere))
+        }) || self.is_restart_at_same_incarnation(update)
+    }
+
+    /// Returns whether an update comes from a process that restarted with the same address and
+    /// incarnation. The new process must raise its incarnation first, or a report of the previous
+    /// process's death would also apply to the new one.
+    fn is_restart_at_same_incarnation(&self, update: &Update<'_, A>) -> bool {
+        let Some((known, received)) = self.table.find_record(update.id).zip(update.info) else {
+            return false;
+        };
+        known.generation != received.generation
+            && known.address() == Some(received.address)
+            && known.record_version().is_some_and(|known| known.incarnation == received.incarnation)
+    }
+
+    /// Merges an update about another member into the table and returns whether it was new.
+    /// `source` is the address that the update came from. A new update is gossiped if
+    /// `should_gossip` is set.
+    pub(in crate::node) fn merge_update(
+        &mut self,
+        update: &Update<'_, A>,
+        source: A,
+        should_gossip: bool,
+    ) -> bool {
+        self.merge_update_at_row(
+            self.table.find_row_index(update.id),
+            update,
+            source,
+            should_gossip,
+        )
+    }
+
+    /// Like [`merge_update`](Self::merge_update), but with the member's row index already looked up
+    /// in `found`.
+    fn merge_update_at_row(
+        &mut self,
+        found: Option<RowId>,
+        update: &Update<'_, A>,
+        source: A,
+        should_gossip: bool,
+    ) -> bool {
+        match self.table.apply_update(found, update, source, self.now) {
+            ApplyResult::Redundant => false,
+            ApplyResult::UnknownMember => {
+                self.stats.ignored_unknown_members.inc();
+                false
+            }
+            ApplyResult::TableFull => self.evict_and_insert_member(update, source, should_gossip),
+            ApplyResult::Changed(change) => {
+                self.handle_row_change(change, update.asleep, should_gossip)
+            }
+        }
+    }
+
+    /// Adds a live member to a full table by evicting another member, if one can be evicted.
+    #[cold]
+    fn evict_and_insert_member(
+        &mut self,
+        update: &Update<'_, A>,
+        source: A,
+        should_gossip: bool,
+    ) -> bool {
+        if !self.try_evict_member(update) {
+            return false;
+        }
+        match self.table.apply_update(None, update, source, self.now) {
+            ApplyResult::Changed(change) => {
+                self.table.mark_probed(change.row);
+                self.handle_row_change(change, update.asleep, should_gossip)
+            }
+            ApplyResult::Redundant | ApplyResult::UnknownMember | ApplyResult::TableFull => false,
+        }
+    }
+
+    /// Updates counters, timers and the gossip queue after a change to the table. Always returns
+    /// `true`.
+    pub(in crate::node) fn handle_row_change(
+        &mut self,
+        change: RowChange,
+        asleep: Duration,
+        should_gossip: bool,
+    ) -> bool {
+        self.stats.updates_applied.inc();
+        self.update_change_stats(&change);
+        self.update_lost_peers(&change);
+        match change.after {
+            Status::Alive => {
+                // Cancel the suspicion timeout, if there was one.
+                self.table.clear_deadline(change.row);
+                self.handle_member_sleep(&change, asleep);
+            }
+            Status::Suspect => self.update_suspicion_deadline(change.row),
+            Status::Dead | Status::Left => self.handle_death_or_leave(&change),
+        }
+        if change.before.is_some_and(Status::is_live) != change.after.is_live() {
+            self.local.partial_view.record_table_change();
+        }
+        if should_gossip && self.should_gossip_change(&change) {
+            self.table.queue_gossip(change.row);
+            // A suspicion waits for the next tick, so that its refutation overtakes it.
+            if change.after != Status::Suspect {
+                self.sync.gossip_timer.request_eager_round();
+            }
+        }
+        true
+    }
+
+    fn update_change_stats(&mut self, change: &RowChange) {
+        if change.evicted {
+            self.stats.evicted.inc();
+        }
+        if change.metadata_dropped {
+            self.stats.metadata_too_long.inc();
+        }
+        match (change.before, change.after) {
+            (before, after) if before == Some(after) => {}
+            (Some(Status::Suspect), Status::Alive) => self.stats.recovered.inc(),
+            (_, Status::Alive) => {}
+            (_, Status::Suspect) => self.stats.suspected.inc(),
+            (_, Status::Dead) => self.stats.died.inc(),
+            (_, Status::Left) => self.stats.left.inc(),
+        }
+    }
+
+    /// Handles a member that has died or left. Its row is kept as a tombstone for a while.
+    fn handle_death_or_leave(&mut self, change: &RowChange) {
+        let &RowChange { row, before, .. } = change;
+        // Digests do not cover tombstones, so anti-entropy would not repair a missed change from
+        // dead to left. The change is therefore gossiped a second time later.
+        let next = match before {
+            Some(Status::Dead) => {
+                self.config.pause_tolerance.saturating_mul(REMOVAL_REGOSSIP_FACTOR)
+            }
+            _ => self.tombstone_timeout(),
+        };
+        self.table.set_deadline(row, self.now.saturating_add(next));
+        if before.is_some_and(Status::is_live) {
+            self.update_isolation_on_departure(change);
+        }
+        if let Some(ended) = self.table.record(row).map(|row| row.id) {
+            self.detector.prober.cancel_probes(ended);
+            self.contacts.seeds.handle_departure(ended, self.next_join_at());
+        }
+        if self.is_alone() {
+            // No member is left to tell this node about others, so rejoin through the seeds.
+            self.contacts.seeds.retry_all(self.next_join_at());
+            self.start_reconnect_burst();
+        }
+    }
+
+    /// Handles a tombstone's timer. Removes the tombstone if it has expired, and otherwise gossips
+    /// it again.
+    pub(in crate::node) fn handle_tombstone_timer(&mut self, row: RowId) {
+        let Some(tombstone) = self.table.row(row) else { return };
+        let end = tombstone.since.saturating_add(self.tombstone_timeout());
+        // An isolated node keeps the members that it has lost, for an operator to remove.
+        if tombstone.is_death_withheld() || (tombstone.is_presumed_dead() && self.is_isolated()) {
+            self.table.set_deadline(row, self.now.saturating_add(self.tombstone_timeout()));
+        } else if end > self.now {
+            self.table.queue_gossip(row);
+            self.table.set_deadline(row, end);
+        } else if self.table.remove(row) {
+            self.stats.reaped.inc();
+        } else {
+            self.table.set_deadline(row, self.now.saturating_add(TOMBSTONE_REAP_RETRY_DELAY));
+        }
+    }
+
+    /// Returns whether a change should be gossiped. Additional accusers of a suspect are gossiped
+    /// as long as they shorten the suspicion (Lifeguard IV-B), and so is a response from the
+    /// suspect's host (R14).
+    fn should_gossip_change(&self, change: &RowChange) -> bool {
+        // A member that is new to a partial view is rarely new to the cluster.
+        if change.before.is_none() && self.has_partial_view() {
+            return false;
+        }
+        let StateMergeAction::MergeAccusers(accusers) = change.state else { return true };
+        let before = change.accusers_before;
+        change.after == Status::Suspect
+            && (accusers.count() > before.count()
+                || accusers.has_host_response() != before.has_host_response())
+    }
+}

@@ -1,0 +1,438 @@
+//! Anti-entropy, which syncs the member table with a peer by either downloading the peer's whole
+//! table (a pull) or exchanging only the differences (a reconciliation).
+
+use crate::address::Address;
+use crate::config::MIN_DATAGRAM_LEN;
+use crate::member::Status;
+use crate::members::MemberRecord;
+use crate::node::decision::Decision;
+use crate::node::packets::outbox::{OutgoingPacket, PacketContentKind};
+use crate::node::packets::receive::PacketContext;
+use crate::node::table_sync::digest_comparison::is_table_much_smaller;
+use crate::node::{Lifecycle, Node};
+use crate::storage::{Counter, List, MAX_SYNC_SESSIONS, Storage};
+use crate::sync::reconcile::TYPICAL_ROW_LEN;
+use crate::sync::session::{
+    CombinedSyncOutcome, MAX_STEPS, PageOutcome, SyncAction, SyncKind, SyncPeer, SyncSession,
+};
+use crate::wire::{
+    Busy, Cookie, Message, Packet, Page, Pull, ReceiverBinding, Sync, SyncReply, Update,
+};
+
+/// How many times a pull request is sent to the same peer before trying another peer.
+const MAX_PULL_ATTEMPTS_PER_PEER: u8 = 2;
+
+impl<A: Address, S: Storage> Node<A, S> {
+    /// Starts a sync with a peer whose table has `members` members, unless a sync is running or has
+    /// just finished.
+    pub(in crate::node) fn maybe_start_sync(&mut self, peer: SyncPeer<A>, members: u32) {
+        let can_start = self.local.lifecycle == Lifecycle::Alive
+            && self.sync.sessions.may_start_session(self.now);
+        // A node with a partial view never syncs. Its table always
+        // differs from a peer's, and has no space for the missing members.
+        if !can_start || self.has_partial_view() {
+            return;
+        }
+        // A node whose table has already converged does not trust the peer's member count, so it
+        // reconciles instead of pulling the whole table.
+        let pulls = self.sync.sessions.may_pull_full_table() && !self.sync.sessions.is_converged;
+        match pulls && is_table_much_smaller(self.reported_live_count(), members) {
+            true => self.start_table_pull(peer, members),
+            false => self.reconcile_with(peer),
+        }
+    }
+
+    /// Downloads the whole member table, requesting one part from `peer` and the other parts from
+    /// random members.
+    fn start_table_pull(&mut self, peer: SyncPeer<A>, members: u32) {
+        let page_len = usize::from(self.config.max_datagram_len) / TYPICAL_ROW_LEN;
+        let pages = (members as usize).checked_div(page_len.saturating_mul(2)).unwrap_or(0);
+        let slices = pages.clamp(1, self.sync.sessions.max_sessions());
+        let width = u64::MAX.checked_div(slices as u64).unwrap_or(u64::MAX);
+        // If this node has already converged, the members that it knows lack the same rows as it
+        // does, so pull only from `peer`.
+        let wanted = if self.sync.sessions.is_converged { 0 } else { slices };
+        let others =
+            self.table.pick_random::<MAX_SYNC_SESSIONS>(wanted, false, &mut self.rng, |row| {
+                row.address() != Some(peer.address)
+            });
+        // Pick the slice at random, so that nodes joining through the same seed pull different
+        // slices from it.
+        let peer_slice = self.rng.below(slices);
+        for slice in 0..slices {
+            let from = width.wrapping_mul(slice as u64);
+            let is_last = slice.saturating_add(1) == slices;
+            let last =
+                if is_last { u64::MAX } else { from.saturating_add(width).saturating_sub(1) };
+            let other = others.get(slice).and_then(|&row| to_sync_peer(self.table.record(row)?));
+            let source = match other {
+                Some(other) if slice != peer_slice => other,
+                _ => peer,
+            };
+            self.start_sync_session(source, SyncKind::Pull { from, last, pages: 0 });
+        }
+    }
+
+    /// Starts reconciling with the table of `peer`, or pulls that whole table if this node does not
+    /// support reconciliation.
+    fn reconcile_with(&mut self, peer: SyncPeer<A>) {
+        let kind = match self.sync.reply.supports_reconciliation() {
+            true => SyncKind::Reconcile { step: 0 },
+            false => SyncKind::Pull { from: 0, last: u64::MAX, pages: 0 },
+        };
+        self.start_sync_session(peer, kind);
+    }
+
+    fn start_sync_session(&mut self, peer: SyncPeer<A>, kind: SyncKind) {
+        let seq = self.random_seq();
+        let timeout = self.sync_backoff().timeout;
+        let session = self.sync.sessions.start_session((seq, peer), kind, timeout, self.now);
+        if let Some(session) = session {
+            self.stats.syncs.inc();
+            self.log_decision(|_| Decision::SyncStarted { with: peer.address });
+            self.send_sync_request(session);
+        }
+    }
+
+    /// Sends the next request of an anti-entropy session. It either asks for the next page of the
+    /// peer's member table, or continues comparing the two tables. The first step of a
+    /// reconciliation covers the whole table.
+    fn send_sync_request(&mut self, session: SyncSession<A>) {
+        let SyncSession { seq, peer, .. } = session;
+        match session.kind {
+            SyncKind::Pull { from, last, .. } => {
+                let max_len = self.max_response_len(&session);
+                let pull = Message::Pull(Pull { seq, cookie: peer.cookie, from, last, max_len });
+                let outgoing = OutgoingPacket::new(peer.address, Some(pull));
+                self.enqueue(OutgoingPacket { receiver: peer.receiver, ..outgoing });
+            }
+            // This arm is never taken, but it lets the compiler remove reconciliation on embedded
+            // targets.
+            SyncKind::Reconcile { .. } if !self.sync.reply.supports_reconciliation() => {}
+            SyncKind::Reconcile { step } => {
+                self.sync.reply.start_reconciliation(seq);
+                self.send_reconciliation_packet(session, step);
+            }
+        }
+    }
+
+    /// Sends the next packet of a member table reconciliation, which the reply builder has already
+    /// prepared.
+    fn send_reconciliation_packet(&mut self, session: SyncSession<A>, step: u8) {
+        let SyncSession { seq, peer, .. } = session;
+        let sync =
+            Sync { seq, cookie: peer.cookie, step, max_len: self.max_response_len(&session) };
+        let outgoing = OutgoingPacket::new(peer.address, Some(Message::Sync(sync)));
+        self.enqueue(OutgoingPacket {
+            receiver: peer.receiver,
+            max_len: session.max_len,
+            ..outgoing
+        });
+    }
+
+    /// Returns the maximum length of a response in this session, in bytes.
+    fn max_response_len(&self, session: &SyncSession<A>) -> u16 {
+        self.config.max_datagram_len.min(session.max_len)
+    }
+
+    /// Responds to a pull request with a page of the table. The rows are read later, when
+    /// `poll_transmit` encodes the packet.
+    pub(in crate::node) fn handle_pull(&mut self, pull: Pull, context: &PacketContext<'_, A>) {
+        if !self.verify_source_by_cookie(pull.cookie, context) {
+            return self.send_cookie_challenge(pull.seq, context);
+        }
+        let cannot_sync = self.local.lifecycle != Lifecycle::Alive || self.has_partial_view();
+        if cannot_sync || !self.sync.page_limiter.try_acquire(self.now) {
+            return self.send_busy(pull.seq, pull.max_len, context);
+        }
+        self.stats.pages_sent.inc();
+        let (contents, max_len) =
+            (PacketContentKind::PullResponse, at_least_min_datagram_len(pull.max_len));
+        self.enqueue(OutgoingPacket {
+            contents,
+            max_len,
+            ..context.build_reply(Some(Message::Pull(pull)))
+        });
+    }
+
+    /// Asks the requester to repeat its request with a cookie, which verifies its address.
+    fn send_cookie_challenge(&mut self, seq: u32, context: &PacketContext<'_, A>) {
+        let cookie = self.crypto.secret.address_cookie(context.from, self.now);
+        self.enqueue(context.build_reply(Some(Message::Cookie(Cookie { seq, cookie }))));
+    }
+
+    /// Declines a sync request and refers the requester to other members. This reply is not
+    /// rate-limited, so it is never longer than the request.
+    fn send_busy(&mut self, seq: u32, max_len: u16, context: &PacketContext<'_, A>) {
+        self.stats.busy_sent.inc();
+        let busy = context.build_reply(Some(Message::Busy(Busy { seq })));
+        self.enqueue(OutgoingPacket {
+            max_len: at_least_min_datagram_len(max_len).min(context.max_len),
+            ..busy
+        });
+    }
+
+    /// Handles a page of a peer's table and requests the next page. `learned` is the number of rows
+    /// in the page that were new to this node.
+    pub(in crate::node) fn handle_pull_response(&mut self, page: Page, learned: usize) {
+        self.stats.pages_received.inc();
+        let step = self.sync.sessions.record_page(page.seq, page.next);
+        if step == PageOutcome::Stale {
+            return;
+        }
+        self.sync.sessions.record_transferred_rows(learned, 0);
+        let session =
+            self.sync.sessions.record_response(page.seq, self.sync_backoff().timeout, self.now);
+        let Some(session) = session else { return };
+        if step == PageOutcome::More && !self.has_partial_view() {
+            return self.send_sync_request(session);
+        }
+        self.close_sync_session(session.seq);
+        // Pages omit dead members. If the pull yielded few new rows, reconcile with the same peer,
+        // because it may be the only peer whose table differs.
+        let may_differ =
+            self.sync.sessions.is_converged && !self.sync.sessions.may_pull_full_table();
+        if may_differ && !self.has_partial_view() && self.sync.reply.supports_reconciliation() {
+            self.reconcile_with(session.peer);
+        }
+    }
+
+    /// Responds to one step of a reconciliation that another node started. The responder keeps no
+    /// session state.
+    pub(in crate::node) fn handle_sync_request(
+        &mut self,
+        sync: Sync,
+        context: &PacketContext<'_, A>,
+        learned: usize,
+    ) {
+        let Sync { seq, cookie, step, max_len } = sync;
+        // The response is longer than the request, so the address must be verified first.
+        let is_first = step == 0;
+        if !self.verify_source_by_cookie(cookie, context) {
+            return if is_first {
+                self.send_cookie_challenge(seq, context)
+            };
+        }
+        let cannot_sync = self.local.lifecycle != Lifecycle::Alive || self.has_partial_view();
+        let limiter =
+            if is_first { &mut self.sync.page_limiter } else { &mut self.sync.step_limiter };
+        if cannot_sync || !limiter.try_acquire(self.now) {
+            return self.send_busy(seq, max_len, context);
+        }
+        self.stats.syncs_served.inc();
+        self.sync.sessions.record_rows_from_inbound_sync(
+            learned,
+            self.sync_backoff(),
+            &mut self.rng,
+            self.now,
+        );
+        self.apply_sync_entries(seq, context.packet);
+        let reply = SyncReply {
+            seq,
+            step: step.saturating_add(1),
+            members: self.reported_live_count(),
+            max_len: self.config.max_datagram_len,
+        };
+        let reply = context.build_reply(Some(Message::SyncReply(reply)));
+        self.enqueue(OutgoingPacket { max_len: at_least_min_datagram_len(max_len), ..reply });
+    }
+
+    fn apply_sync_entries(&mut self, seq: u32, packet: &Packet<'_, A>) {
+        if self.sync.reply.supports_reconciliation()
+            && !self.sync.reply.handle_packet(seq, &self.table, packet)
+        {
+            self.stats.sync_parts_dropped.inc();
+        }
+    }
+
+    /// Handles the peer's response to a reconciliation step, and sends the next step if differences
+    /// remain.
+    pub(in crate::node) fn handle_sync_reply(
+        &mut self,
+        reply: SyncReply,
+        context: &PacketContext<'_, A>,
+        learned: usize,
+    ) {
+        let SyncReply { seq, step, members, max_len } = reply;
+        let packet = context.packet;
+        // Requests are retransmitted, so a response can arrive twice. Only the response to the
+        // latest step counts.
+        let last = SyncKind::Reconcile { step: step.saturating_sub(1) };
+        let session = self.sync.sessions.find_by_seq(seq).filter(|session| session.kind == last);
+        let Some(session) = session.filter(|_| self.sync.reply.supports_reconciliation()) else {
+            return;
+        };
+        self.sync.sessions.record_transferred_rows(learned, 0);
+        let is_left = |update: Update<'_, A>| update.state.status == Status::Left;
+        // If the first response names no differing range, the tables are equal. Records of members
+        // that have left are ignored in this check, because digests do not cover them.
+        if step == 1 && packet.sync_entries().next().is_none() && packet.updates().all(is_left) {
+            self.sync.sessions.record_digest_match(self.config.min_sync_delay);
+            return self.close_sync_session(seq);
+        }
+        if step == 1
+            && is_table_much_smaller(self.reported_live_count(), members)
+            && self.sync.sessions.may_pull_full_table()
+        {
+            // Most rows are missing locally, so pull whole pages instead of searching for
+            // differences.
+            self.sync.sessions.remove(seq);
+            return self.start_table_pull(session.peer, members);
+        }
+        self.apply_sync_entries(seq, packet);
+        if self.sync.reply.is_empty() || step >= MAX_STEPS {
+            return self.close_sync_session(seq);
+        }
+        let step = step.saturating_add(1);
+        self.sync.sessions.record_response(seq, self.sync_backoff().timeout, self.now);
+        let session = self.sync.sessions.update_session(seq, |session| {
+            session.kind = SyncKind::Reconcile { step };
+            session.max_len = session.max_len.min(at_least_min_datagram_len(max_len));
+        });
+        if let Some(session) = session {
+            self.send_reconciliation_packet(session, step);
+        }
+    }
+
+    /// Repeats a request with the peer's cookie, unless the request already carried that cookie.
+    pub(in crate::node) fn retry_sync_with_cookie(&mut self, received: Cookie) {
+        let Cookie { seq, cookie } = received;
+        let session = self.sync.sessions.find_by_seq(seq);
+        if session.is_none_or(|session| session.peer.cookie == cookie) {
+            return;
+        }
+        let session =
+            self.sync.sessions.update_session(seq, |session| session.peer.cookie = cookie);
+        if let Some(session) = session {
+            self.send_sync_request(session);
+        }
+    }
+
+    /// Handles a busy response from a sync peer. The response lists other members, which have
+    /// already been added to the table, so a pull continues with one of them.
+    pub(in crate::node) fn handle_sync_peer_busy(&mut self, busy: Busy, learned: usize) {
+        if self.sync.sessions.find_by_seq(busy.seq).is_none() {
+            return;
+        }
+        self.sync.sessions.record_transferred_rows(learned, 0);
+        match self.sync.sessions.record_declined_request(busy.seq) {
+            Some(session) if matches!(session.kind, SyncKind::Pull { .. }) => {
+                self.retry_pull_with_other_peer(session);
+            }
+            _ => {
+                self.sync.sessions.record_failure();
+                self.close_sync_session(busy.seq);
+            }
+        }
+    }
+
+    /// Retries a pull with another random member, or with the same peer if no other is known.
+    fn retry_pull_with_other_peer(&mut self, session: SyncSession<A>) {
+        let other = self.random_sync_peer().filter(|peer| peer.address != session.peer.address);
+        let session = self.sync.sessions.update_session(session.seq, |session| {
+            if let Some(peer) = other {
+                session.peer = peer;
+            }
+        });
+        if let Some(session) = session {
+            self.send_sync_request(session);
+        }
+    }
+
+    fn close_sync_session(&mut self, seq: u32) {
+        let covers_whole_table = self.sync.sessions.covers_whole_table();
+        let ended =
+            self.sync.sessions.finish_session(seq, self.sync_backoff(), &mut self.rng, self.now);
+        if covers_whole_table {
+            self.record_table_synced();
+        }
+        match ended {
+            CombinedSyncOutcome::Empty => self.stats.syncs_empty.inc(),
+            CombinedSyncOutcome::Failed => self.stats.syncs_timed_out.inc(),
+            CombinedSyncOutcome::RowsTransferred | CombinedSyncOutcome::StillRunning => {}
+        }
+    }
+
+    pub(in crate::node) fn run_sync_timers(&mut self) {
+        // Step each session once, plus once more to start a new session.
+        for _ in 0..=self.sync.sessions.max_sessions() {
+            if !self.outbox.can_fit(1) {
+                return;
+            }
+            match self.sync.sessions.poll_action(self.sync_backoff(), &mut self.rng, self.now) {
+                None => return,
+                Some(SyncAction::TimedOut) => self.stats.syncs_timed_out.inc(),
+                Some(SyncAction::Retransmit(session)) => self.retransmit_sync_request(session),
+                Some(SyncAction::Start) => self.reconcile_with_next_peer(),
+            }
+        }
+    }
+
+    /// Retransmits a request that timed out. A reconciliation resends its last packet, or starts
+    /// over if another sync session has since overwritten that packet's contents.
+    fn retransmit_sync_request(&mut self, session: SyncSession<A>) {
+        match session.kind {
+            SyncKind::Pull { .. } if session.attempts <= MAX_PULL_ATTEMPTS_PER_PEER => {
+                self.send_sync_request(session)
+            }
+            SyncKind::Pull { .. } => self.retry_pull_with_other_peer(session),
+            // This arm is never taken; see `send_sync_request`.
+            SyncKind::Reconcile { .. } if !self.sync.reply.supports_reconciliation() => {}
+            SyncKind::Reconcile { step } if self.sync.reply.has_reply_for(session.seq) => {
+                self.send_reconciliation_packet(session, step);
+            }
+            SyncKind::Reconcile { .. } => {
+                let restarted = self.sync.sessions.update_session(session.seq, |session| {
+                    session.kind = SyncKind::Reconcile { step: 0 };
+                });
+                if let Some(session) = restarted {
+                    self.send_sync_request(session);
+                }
+            }
+        }
+    }
+
+    /// Reconciles with a seed whose table has not been fetched yet, or else with a random member.
+    fn reconcile_with_next_peer(&mut self) {
+        if self.has_partial_view() {
+            return;
+        }
+        if let Some(seed) = self.contacts.seeds.pop_deferred_sync() {
+            // More seeds may be waiting.
+            self.sync.sessions.schedule_session(self.now);
+            let receiver = ReceiverBinding::NONE;
+            return self.reconcile_with(SyncPeer { address: seed, receiver, cookie: 0 });
+        }
+        if self.config.anti_entropy
+            && let Some(peer) = self.random_sync_peer()
+        {
+            self.reconcile_with(peer);
+        }
+    }
+
+    /// Returns a random live member as a sync peer.
+    pub(in crate::node) fn random_sync_peer(&mut self) -> Option<SyncPeer<A>> {
+        let live = self.table.pick_random::<1>(1, false, &mut self.rng, |_| true);
+        to_sync_peer(self.table.record(*live.first()?)?)
+    }
+}
+
+/// Returns the member that `row` describes as a peer to sync the member table with, or `None` if
+/// its address is unknown.
+fn to_sync_peer<A: Address>(row: &MemberRecord<A>) -> Option<SyncPeer<A>> {
+    Some(SyncPeer {
+        address: row.address()?,
+        receiver: ReceiverBinding::for_any_generation(row.id),
+        cookie: 0,
+    })
+}
+
+/// Raises the packet length that a peer accepts to at least [`MIN_DATAGRAM_LEN`]. With shorter
+/// packets, a reconciliation would make no progress.
+const fn at_least_min_datagram_len(max_len: u16) -> u16 {
+    let min = MIN_DATAGRAM_LEN as u16;
+    if max_len < min { min } else { max_len }
+}
+
+#[cfg(test)]
+mod tests;
