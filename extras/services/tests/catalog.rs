@@ -202,10 +202,13 @@ async fn heavy_loss_removes_a_quarter_of_the_addresses_of_a_service() {
     }
     settle().await;
     network.set_loss(0.5);
-    time::sleep(Duration::from_secs(180)).await;
+    let count_unstable = || servers[0].members().iter().filter(|member| member.unstable).count();
+    for _ in (0..600).take_while(|_| count_unstable() < 4) {
+        time::sleep(Duration::from_secs(1)).await;
+    }
     network.set_loss(0.0);
     settle().await;
-    let unstable = servers[0].members().iter().filter(|member| member.unstable).count();
+    let unstable = count_unstable();
     assert!(unstable > 2, "only {unstable} are unstable, which is within the cap");
     let web = Catalog::new(&servers[0]).service("web");
     assert_eq!((web.len(), web.addresses().len()), (6, 6));

@@ -434,7 +434,9 @@ fn an_invalid_file_and_a_trace_from_another_release_give_different_errors() {
 #[test]
 fn every_method_that_changes_a_node_is_recorded() {
     let core = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../..");
-    let files = fs::read_dir(core.join("src/node")).unwrap().map(|entry| entry.unwrap().path());
+    let list = |directory: &Path| fs::read_dir(directory).unwrap().map(|it| it.unwrap().path());
+    let files = list(&core.join("src/node"))
+        .flat_map(|path| if path.is_dir() { list(&path).collect() } else { vec![path] });
     let files = files.filter(|path| path.is_file());
     let changes = files.flat_map(|path| mutating_methods(path, " Node<"));
     // Only layers depend on the state that `check_cookie` changes, and layers are not recorded.
