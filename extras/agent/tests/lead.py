@@ -218,13 +218,14 @@ def wait_until(description, condition, interval=0.25):
 def wait_until_converged(group):
     """Waits until exactly these machines are candidates, enough of them vote, and one leads."""
     names = sorted(machine.name for machine in group)
-    voters = min(5, len(group) - 1 + len(group) % 2)
+    # An even group may also keep an absent voter, and then all of its machines vote.
+    voters = {min(5, len(group) - 1 + len(group) % 2), min(5, len(group))}
 
     def has_all_members():
         view = group[0].view()
         return (view.get('quorum') and sorted(view['members']) == names
                 and [sorted(role['candidates']) for role in view['roles']] == [names]
-                and sum(bool(voter['responding']) for voter in view['voters']) == voters
+                and sum(bool(voter['responding']) for voter in view['voters']) in voters
                 and store.leader() in group)
     wait_until(f'the view has {names}', has_all_members, interval=0.5)
 

@@ -181,10 +181,10 @@ impl<M: Memory> Messages<M> {
                 });
             match compare_advertisement(local, remote) {
                 AdvertisementAction::TrackEnd => {
-                    self.start_tracking_log(id, LogReadMode::Advertised, have)
+                    self.start_tracking_log(members, id, LogReadMode::Advertised, have)
                 }
                 AdvertisementAction::StartReading => {
-                    self.start_tracking_log(id, LogReadMode::Reading, have)
+                    self.start_tracking_log(members, id, LogReadMode::Reading, have)
                 }
                 // During a verification, the owner sends its log data before its `Have` frame, so
                 // the data has already been compared with the local copy.
@@ -251,7 +251,13 @@ impl<M: Memory> Messages<M> {
 
     /// Starts reading a log at the advertised position, or only records its end, depending on
     /// `stage`.
-    fn start_tracking_log(&mut self, id: LogId, stage: LogReadMode, have: &Have) {
+    fn start_tracking_log(
+        &mut self,
+        members: &dyn Members,
+        id: LogId,
+        stage: LogReadMode,
+        have: &Have,
+    ) {
         let (extent, max_age) = (have.extent, self.logs.max_delivery_age(self.now));
         let is_lost = stage == LogReadMode::Reading && have.flags.contains(FrameFlags::LOST);
         let is_new = self.logs.end_position(id) == 0;
@@ -260,8 +266,10 @@ impl<M: Memory> Messages<M> {
             _ => log.set_advertised_end(extent.next),
         });
         // A node that knows a log's owner normally learns of the log soon after the first message
-        // is written. If the node learns of the log much later, it has missed messages.
+        // is written. If the node learns of the log much later, it has missed messages. The log of
+        // a former process may instead have been read and discarded.
         let is_late = is_new
+            && id.is_owner_generation_current(members)
             && self.logs.end_position(id) > 0
             && !self.logs.has_evicted
             && self.senders.time_since_first_packet(id.owner, self.now) > max_age;

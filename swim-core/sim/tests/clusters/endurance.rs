@@ -193,7 +193,7 @@ impl Model {
                 match event.kind {
                     MessageEventKind::Message(len, _) => received.push(len),
                     MessageEventKind::Delivered => confirmed += 1,
-                    _ => self.cluster.expect("no message is lost", false)?,
+                    kind => panic!("node {node}: {kind:?} from {:?} at {:?}", event.from, event.at),
                 }
             }
             self.cluster.expect(

@@ -106,8 +106,10 @@ impl<A: Address, S: Storage> Node<A, S> {
             // An unknown requester may trigger only one packet, so do not ping if a corrected
             // record has already been sent.
             SourceTrust::Unknown => {
-                // A partial view often lists neither the requester nor the target.
-                let may_ping = is_known || (self.has_partial_view() && address != context.from);
+                // A multi-homed member sends from another address, and a partial view often lists
+                // neither the requester nor the target.
+                let may_be_member = context.row.is_some() || self.has_partial_view();
+                let may_ping = is_known || (may_be_member && address != context.from);
                 (may_ping && !is_corrected).then_some(context.max_len)
             }
         }

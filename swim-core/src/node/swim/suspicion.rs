@@ -26,10 +26,12 @@ const MIN_UNREACHABLE_REPORTERS: usize = 2;
 impl<A: Address, S: Storage> Node<A, S> {
     /// Hides a suspicion that came from another member until this node has pinged the suspect
     /// itself (R16). The accuser may have been on the other side of a partition.
-    pub(in crate::node) fn require_confirmation(&mut self, row: RowId) {
+    pub(in crate::node) fn require_confirmation(&mut self, row: RowId, was_death: bool) {
         let Some(suspect) = self.table.row(row) else { return };
-        // A relay that is listed as an accuser has already pinged the suspect (R5).
-        if !is_accuser(self.id(), suspect) && !suspect.doubt().is_unconfirmed_suspicion() {
+        // A relay that is listed as an accuser has already pinged the suspect (R5). The accusers of
+        // a death may be much older, and name this node's previous process.
+        let has_pinged = is_accuser(self.id(), suspect) && !was_death;
+        if !has_pinged && !suspect.doubt().is_unconfirmed_suspicion() {
             self.schedule_confirmation_ping(row, self.now);
         }
     }
