@@ -84,7 +84,8 @@ impl<const MEMBERS: usize, const METADATA: usize, A: Address>
             supports_broadcast: transport.supports_broadcast(),
             counters: Cell::default(),
             sleep_count: Cell::default(),
-            events: EventChannel::new(),
+            // A constant is written in place, whereas a call would need a copy on the stack.
+            events: const { EventChannel::new() },
             discovery: RefCell::new(None),
             runner_wakeup: Signal::new(),
             acks: OnceCell::new(),

@@ -1,4 +1,4 @@
-//! Calls every input and command of `Node` with opaque arguments, for `no_panic.sh`. It is linked
+//! Calls every input and command of `Node` with opaque arguments, for `no_panic.py`. It is linked
 //! but never run.
 
 #![no_std]
