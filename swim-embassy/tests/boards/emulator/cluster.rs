@@ -49,7 +49,9 @@ impl Cluster {
         let start_server = |(number, &name)| {
             let seeds = [at(FIRST_SERVER)];
             let seeds = if number == 0 { &[] } else { &seeds[..] };
-            Server::start(&runtime, name, at(FIRST_SERVER + number), (Config::local(), None), seeds)
+            // Loopback responds for a board that has lost power, which would make it look paused.
+            let config = Config { host_pings: false, ..Config::local() };
+            Server::start(&runtime, name, at(FIRST_SERVER + number), (config, None), seeds)
         };
         let servers = (0..).zip(servers).map(start_server).collect();
         let seeds = [at(UNUSED_HOST), at(FIRST_SERVER), at(FIRST_BOARD)];

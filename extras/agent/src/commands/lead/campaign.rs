@@ -131,7 +131,8 @@ async fn run_command_while_leader(
 /// `swim lead`.
 async fn wait_for_agent(target: &AgentTarget) {
     let deadline = time_since_boot() + STARTUP_TIMEOUT;
-    while target.client().await.is_err() && time_since_boot() < deadline {
+    let contact = async || target.client().await?.fetch_process_info().await;
+    while contact().await.is_err() && time_since_boot() < deadline {
         sleep(RETRY_DELAY).await;
     }
 }
