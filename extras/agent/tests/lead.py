@@ -218,14 +218,16 @@ def wait_until(description, condition, interval=0.25):
 def wait_until_converged(group):
     """Waits until exactly these machines are candidates, enough of them vote, and one leads."""
     names = sorted(machine.name for machine in group)
-    # An even group may also keep an absent voter, and then all of its machines vote.
-    voters = {min(5, len(group) - 1 + len(group) % 2), min(5, len(group))}
+    min_voters = min(5, len(group) - 1 + len(group) % 2)
 
     def has_all_members():
         view = group[0].view()
         return (view.get('quorum') and sorted(view['members']) == names
                 and [sorted(role['candidates']) for role in view['roles']] == [names]
-                and sum(bool(voter['responding']) for voter in view['voters']) in voters
+                and len(view['voters']) >= min_voters
+                # A voter may be absent only if all machines of the group vote.
+                and sum(bool(voter['responding']) for voter in view['voters'])
+                == min(len(group), len(view['voters']))
                 and store.leader() in group)
     wait_until(f'the view has {names}', has_all_members, interval=0.5)
 

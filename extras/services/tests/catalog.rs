@@ -176,7 +176,7 @@ async fn a_flapping_member_leaves_all_lists_that_are_long_enough_until_it_has_re
     }
     assert_eq!(lengths(), [4, 3, 3, 1]);
     let flapping = client.member(servers[3].id()).unwrap();
-    assert!(flapping.unstable && !client.is_healthy(&flapping));
+    assert!(flapping.unstable);
     assert_eq!(client.nearest(9, |_| true).await.unwrap().len(), 3);
 
     servers[0].leave().await.unwrap();

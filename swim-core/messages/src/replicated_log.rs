@@ -187,14 +187,13 @@ impl<B: Buffer + ?Sized> Log<B> {
     /// Returns the range of the log to advertise to peers. `now` is the time on the local clock.
     pub(crate) fn advertised_extent(&self, now: Timestamp) -> LogExtent {
         let Self { first_position, next_position, .. } = *self;
-        let (last_write, is_idle) = (self.timing.last_write, self.idle_time(now).is_none());
+        let last_write = self.idle_time(now).map(|_| self.timing.last_write);
         LogExtent {
             first: first_position,
             next: next_position,
             now: self.timing.owner_time(now),
             last_write,
             is_partial: self.ends_mid_record(),
-            is_idle,
             hash: self.hash(),
             preceding_write: self.timing.preceding_write,
         }

@@ -31,7 +31,7 @@ const MAX_IDLE_PACKETS_PER_PERIOD: u64 = 3;
 impl Cluster {
     /// Clears all faults, restarts all members that are down, and checks that the cluster provides
     /// the same guarantees as a new one: convergence, bounded message load, dissemination,
-    /// accuracy, time-bounded detection, partition recovery, and graceful leave.
+    /// accuracy, time-bounded detection, partition recovery, graceful leave, and shrinking.
     ///
     /// The scenario must have gossip enabled, and its tables must be able to hold all members with
     /// 3 bytes of metadata each.
@@ -57,7 +57,8 @@ impl Cluster {
         checks.check_port_unreachable_detection()?;
         checks.check_short_pause_tolerance()?;
         checks.check_partition_healing()?;
-        checks.check_graceful_leave()
+        checks.check_graceful_leave()?;
+        checks.check_shrinking_to_one_member()
     }
 
     /// Ensures that exactly one process per ID is a member, and stops the other processes. Returns
@@ -326,6 +327,29 @@ impl GuaranteeChecker<'_> {
         self.expect_status(member, Status::Left, Duration::ZERO, "a leave is remembered")?;
         let is_accurate = self.death_events().next().is_none();
         self.cluster.expect("accuracy: a member that has left is not dead", is_accurate)
+    }
+
+    /// Crashes the remaining members one at a time. Rules for small clusters then apply, which must
+    /// not be affected by the earlier deaths.
+    fn check_shrinking_to_one_member(&mut self) -> Result<(), Failure> {
+        self.members.retain(|&member| self.cluster.is_running_member(member));
+        while self.members.len() > 1 {
+            let [member] = self.pick_random_members();
+            self.members.retain(|&it| it != member);
+            self.cluster.take_events();
+            let grace_period =
+                self.cluster.node(member).map(Node::grace_period).unwrap_or_default();
+            self.cluster.crash_host(member);
+            self.run_until_failure_reported("each further crash is noticed")?;
+            let limit = grace_period
+                + self.max_suspicion_time()
+                + self.duration_of_probe_intervals(2 * self.members.len() as u32);
+            self.expect_status(member, Status::Dead, limit, "each further crash is reported")?;
+            self.cluster.run_for(self.duration_of_probe_intervals(OBSERVED_PERIODS))?;
+            let is_isolated = self.cluster.events().iter().any(|it| it.event == Event::Isolated);
+            self.cluster.expect("a single crash isolates no member", !is_isolated)?;
+        }
+        Ok(())
     }
 
     /// Runs until all other members list `member` with the given `status`.

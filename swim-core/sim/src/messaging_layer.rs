@@ -44,6 +44,11 @@ impl MessagingLayer {
         delegate!(self, it => it.send_to(members, to, message, timeout, now))
     }
 
+    /// Calls [`Messages::cancel`].
+    pub fn cancel(&mut self, receipt: Receipt) -> bool {
+        delegate!(self, it => it.cancel(receipt))
+    }
+
     /// Calls [`Queries::handle_timeout`] with this layer.
     pub fn run_query_timers(&mut self, queries: &mut Queries<()>, now: Instant) {
         delegate!(self, it => queries.handle_timeout(it, now));

@@ -5,6 +5,9 @@
 //! member with the same ID is known at a different address, that member (the holder of the ID) is
 //! pinged first, because a live member keeps its ID.
 
+use core::mem::replace;
+
+use crate::amplification::{Allowance, Payer};
 use crate::event::Event;
 use crate::member::{Incarnation, NodeId};
 use crate::storage::{EmbeddedLimits, Limits, List, MAX_VALIDATIONS};
@@ -27,8 +30,8 @@ const RESULT_TTL: Duration = Duration::from_secs(2);
 /// Minimum interval between two identical events about the same member.
 const REPORT_INTERVAL: Duration = Duration::from_secs(300);
 
-/// The number of bytes that an ack message adds to a packet that carries a member record.
-const ACK_OVERHEAD_LEN: u16 = 24;
+/// By how many bytes a ping grows after an ack without a record, because the record may have grown.
+const PING_GROWTH: u16 = 24;
 
 /// An address that a node advertises, with details of the packet that carried the advertisement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -46,14 +49,13 @@ pub(crate) struct AddressAdvertisement<A> {
     pub observed: A,
     /// The sequence number of the join request, if the packet was a join request.
     pub join: Option<u32>,
-    /// The length of the packet in bytes. To prevent amplification, no ping to the advertised
-    /// address may be longer.
-    pub len: u16,
-    /// How many bytes may be sent to `observed` to report a failed validation. The source address
-    /// may be spoofed, so only a packet that gets no other reply counts toward this budget. If
-    /// `observed` is not the packet's source, it gets no other reply, and the budget starts at
-    /// `len`.
-    pub reply_budget: u16,
+    /// How long a ping must be, in bytes, for its ack to have space for the node's record.
+    pub ping_len: u16,
+    /// The limit on each ping to the advertised address, until that address has acked.
+    pub ping_allowance: Allowance,
+    /// The limit on the packet that reports the result, which a packet from `observed` without any
+    /// other reply has paid for.
+    pub reply_allowance: Allowance,
     /// Whether the advertisement came from the node itself rather than through gossip.
     pub is_first_hand: bool,
 }
@@ -83,7 +85,7 @@ pub(crate) enum ValidationStatus {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ValidationAction<A> {
     /// Ping `target` with sequence number `seq`.
-    Ping { advertisement: AddressAdvertisement<A>, target: A, seq: u32 },
+    Ping { advertisement: AddressAdvertisement<A>, target: A, seq: u32, payer: Payer },
     /// No ack has arrived from the advertised address.
     Failed(AddressAdvertisement<A>),
 }
@@ -206,7 +208,7 @@ impl<A: Copy + PartialEq, L: Limits> AddressValidations<A, L> {
         for AddressValidation { advertisement, .. } in self.entries.as_mut_slice() {
             if advertisement.id == id && advertisement.observed != observed {
                 advertisement.observed = observed;
-                advertisement.reply_budget = 0;
+                advertisement.reply_allowance = Allowance::NONE;
             }
         }
     }
@@ -254,34 +256,27 @@ impl<A: Copy + PartialEq, L: Limits> AddressValidations<A, L> {
         self.entries.remove_first_matching(|entry| entry.is_from(id, observed));
     }
 
-    /// Grants the anti-amplification budget for telling the node `id` that its address validation
-    /// failed. Call this for a packet of `len` bytes from the source address `observed` that gets
-    /// no other reply.
-    pub(crate) fn grant_failure_reply_budget(&mut self, id: NodeId, observed: A, len: u16) {
-        if let Some(entry) = self.find_by_source_mut(id, observed) {
-            entry.advertisement.reply_budget = entry.advertisement.reply_budget.max(len);
+    /// Keeps the reply to a packet from the source address `observed` for later, when the node `id`
+    /// is told the result of its validation.
+    pub(crate) fn defer_reply(&mut self, id: NodeId, observed: A, allowance: Allowance) {
+        if let Some(AddressValidation { advertisement, .. }) = self.find_by_source_mut(id, observed)
+        {
+            advertisement.reply_allowance = advertisement.reply_allowance.max(allowance);
         }
     }
 
     /// Returns why address validation failed for the node `id` at the source address `observed`,
-    /// and how many bytes may be sent to tell that node. This uses up the anti-amplification budget
-    /// for the reply. Returns `None` if the validation has not failed, or if there is no budget.
+    /// and takes the allowance for telling that node. Returns `None` if the validation has not
+    /// failed, or if no reply has been [deferred](Self::defer_reply).
     pub(crate) fn take_failure_reply(
         &mut self,
         id: NodeId,
         observed: A,
-    ) -> Option<(ValidationResult, u16)> {
+    ) -> Option<(ValidationResult, Allowance)> {
         let entry = self.find_by_source_mut(id, observed)?;
         let failure = entry.failure()?;
-        let max_len = core::mem::take(&mut entry.advertisement.reply_budget);
-        (max_len > 0).then_some((failure, max_len))
-    }
-
-    /// Returns the length of the advertisement packet that triggered the outstanding ping with
-    /// sequence number `seq`.
-    pub(crate) fn advertisement_packet_len(&self, seq: u32) -> Option<u16> {
-        let entry = self.find(|entry| entry.seq == seq && !entry.is_complete())?;
-        Some(entry.advertisement.len)
+        let allowance = replace(&mut entry.advertisement.reply_allowance, Allowance::NONE);
+        (allowance > Allowance::NONE).then_some((failure, allowance))
     }
 
     /// Handles an ack from the node `id` to the ping with sequence number `seq`. `claimed_address`
@@ -310,7 +305,8 @@ impl<A: Copy + PartialEq, L: Limits> AddressValidations<A, L> {
             // address, so the next ping may be longer than the advertisement packet and leave space
             // for the record.
             _ if claimed_address.is_none() => {
-                entry.advertisement.len = entry.advertisement.len.saturating_add(ACK_OVERHEAD_LEN);
+                let ping_len = &mut entry.advertisement.ping_len;
+                *ping_len = ping_len.saturating_add(PING_GROWTH);
                 // A distant node also acks the retransmitted pings, which must not use up the new
                 // ones.
                 if entry.stage == ValidationStage::PingingAdvertised {
@@ -325,7 +321,7 @@ impl<A: Copy + PartialEq, L: Limits> AddressValidations<A, L> {
     }
 
     /// Returns the advertisement that the pings with sequence number `seq` have validated
-    /// successfully. The advertisement's join request is included only on the first call.
+    /// successfully. Its join request and its reply allowance are included only on the first call.
     pub(crate) fn take_validated_advertisement(
         &mut self,
         seq: u32,
@@ -336,6 +332,7 @@ impl<A: Copy + PartialEq, L: Limits> AddressValidations<A, L> {
         let entry = self.entries.as_mut_slice().iter_mut().find(is_valid)?;
         let advertisement = entry.advertisement;
         entry.advertisement.join = None;
+        entry.advertisement.reply_allowance = Allowance::NONE;
         Some(advertisement)
     }
 
@@ -392,7 +389,12 @@ impl<A: Copy + PartialEq, L: Limits> AddressValidations<A, L> {
         let is_last = entry.is_pinging_advertised() && entry.pings >= MAX_PINGS;
         entry.at = now.saturating_add(if is_last { max_rtt } else { interval });
         let AddressValidation { advertisement, target, seq, .. } = *entry;
-        Some(ValidationAction::Ping { advertisement, target, seq })
+        // The holder of the ID is a member, and an address that has acked is verified.
+        let payer = match entry.stage {
+            ValidationStage::PingingAdvertised => Payer::Datagram(advertisement.ping_allowance),
+            _ => Payer::Local,
+        };
+        Some(ValidationAction::Ping { advertisement, target, seq, payer })
     }
 
     /// Returns when the next action is due, or [`Instant::MAX`] if no validation is in progress.
@@ -404,7 +406,7 @@ impl<A: Copy + PartialEq, L: Limits> AddressValidations<A, L> {
     /// Returns the next event about an unreachable advertised address or an ID that is already in
     /// use.
     pub(crate) fn pop_event(&mut self) -> Option<Event<A>> {
-        if !core::mem::replace(&mut self.is_local_reported, true) {
+        if !replace(&mut self.is_local_reported, true) {
             let (advertised, observed) = self.local_unreachable?;
             return Some(Event::AddressUnreachable { advertised, observed });
         }
@@ -470,10 +472,10 @@ impl<A: Copy + PartialEq> AddressValidation<A> {
         }
         repeated.join = repeated.join.or(known.join);
         if self.stage == ValidationStage::FetchingRecord {
-            repeated.len = repeated.len.max(known.len);
+            repeated.ping_len = repeated.ping_len.max(known.ping_len);
         }
         if repeated.observed == known.observed {
-            repeated.reply_budget = repeated.reply_budget.max(known.reply_budget);
+            repeated.reply_allowance = repeated.reply_allowance.max(known.reply_allowance);
         }
         *known = repeated;
     }
@@ -542,8 +544,9 @@ mod tests {
             advertised: 60,
             observed: 50,
             join,
-            reply_budget: 0,
-            len: 256,
+            ping_len: 62,
+            ping_allowance: Allowance::new(40),
+            reply_allowance: Allowance::NONE,
             is_first_hand: true,
         }
     }
@@ -704,20 +707,15 @@ mod tests {
     }
 
     #[test]
-    fn only_the_pings_of_a_running_validation_are_as_long_as_its_advertisement() {
+    fn the_advertisement_pays_for_the_pings_until_its_address_has_acked() {
         let mut validations = AddressValidations::<u16, _>::new(&ServerLimits);
         assert!(validations.start(advertisement(1), None, 5, at(0)));
-        assert!(validations.start(
-            AddressAdvertisement { len: 40, ..advertisement(2) },
-            None,
-            6,
-            at(0)
-        ));
-        assert_eq!(
-            [5, 6, 7].map(|seq| validations.advertisement_packet_len(seq)),
-            [Some(256), Some(40), None]
-        );
-        assert!(validations.handle_ack(5, NodeId::new(1), Some(60), at(1)).is_some());
-        assert_eq!(validations.advertisement_packet_len(5), None);
+        for expected in [Payer::Datagram(Allowance::new(40)), Payer::Local] {
+            let action = validations.poll_action(INTERVAL, INTERVAL, at(0));
+            assert!(
+                matches!(action, Some(ValidationAction::Ping { payer, .. }) if payer == expected)
+            );
+            validations.handle_ack(5, NodeId::new(1), None, at(0));
+        }
     }
 }

@@ -21,7 +21,7 @@ const RESULT_TTL: Duration = Duration::from_secs(10);
 /// The score of a node whose vote is still in progress.
 const UNKNOWN_SCORE: u16 = 0;
 
-/// The score of a node that gives up its ID regardless of the vote.
+/// The score of a node that has given up its ID. It is lower than the result of any vote.
 pub(crate) const MIN_SCORE: u16 = 1;
 
 /// The highest possible ID conflict score of a node that no member has voted for.
@@ -178,7 +178,7 @@ impl<A: Ord> Contender<A> {
 pub(crate) fn score(estimated_supporters: usize, age: u32) -> u16 {
     let (estimated_supporters, age) = (
         quantize_log_scale(estimated_supporters as u32),
-        quantize_log_scale(age).saturating_add(1),
+        quantize_log_scale(age).saturating_add(MIN_SCORE + 1),
     );
     estimated_supporters << 8
         | if estimated_supporters > 0 { MAX_UNSUPPORTED_SCORE.saturating_sub(age) } else { age }

@@ -1,5 +1,4 @@
-//! Limits on how many new members an unverified packet may add, and on how much traffic it may
-//! trigger.
+//! Limits on how many new members an unverified packet may add.
 
 use crate::rate_limit::RateLimiter;
 use crate::time::{Duration, Instant};
@@ -7,11 +6,7 @@ use crate::time::{Duration, Instant};
 /// Maximum number of new members that a single unverified packet may add.
 pub const MAX_NEW_MEMBERS_PER_PACKET: u8 = 64;
 
-/// Anti-amplification limit: the pings sent to addresses listed in a cleartext packet may total at
-/// most this multiple of the packet's size.
-const MAX_AMPLIFICATION: u32 = 4;
-
-/// Rate-limits new members, and tracks the anti-amplification budget of the packet being processed.
+/// Rate-limits new members.
 #[derive(Debug)]
 pub(crate) struct NewMemberLimiter {
     live_limiter: RateLimiter,
@@ -26,12 +21,6 @@ pub(crate) struct NewMemberLimiter {
     /// Whether the current packet may come from another cluster, in which case it must not add any
     /// members.
     pub is_foreign: bool,
-    /// Remaining byte budget for pings that verify the addresses in the current packet. Those
-    /// addresses may belong to third parties.
-    verification_bytes: u16,
-    /// Remaining [`MAX_AMPLIFICATION`] budget in bytes, shared by verification pings and pings
-    /// caused by unverified updates.
-    ping_bytes: u32,
     /// The earliest time at which unverified gossip may add another member without a ping to check
     /// its address.
     next_unverified_at: Instant,
@@ -50,42 +39,17 @@ impl NewMemberLimiter {
             remaining_in_packet: 0,
             is_requested: false,
             is_foreign: false,
-            verification_bytes: 0,
-            ping_bytes: 0,
             next_unverified_at: Instant::ZERO,
             #[cfg(feature = "internals")]
             trusts_unverified: false,
         }
     }
 
-    /// Resets the per-packet limits for a new packet, which may trigger `verification_bytes` bytes
-    /// of verification pings.
-    pub(crate) fn begin_packet(
-        &mut self,
-        is_requested: bool,
-        is_foreign: bool,
-        verification_bytes: u16,
-    ) {
+    /// Resets the per-packet limits for a new packet.
+    pub(crate) fn begin_packet(&mut self, is_requested: bool, is_foreign: bool) {
         self.remaining_in_packet = MAX_NEW_MEMBERS_PER_PACKET;
-        (self.is_requested, self.is_foreign) = (is_requested, is_foreign);
-        self.verification_bytes = verification_bytes;
-        self.ping_bytes = u32::from(verification_bytes).saturating_mul(MAX_AMPLIFICATION);
-    }
-
-    /// Charges an address verification of `len` bytes in total to the current packet's budget.
-    /// Returns `false` if the budget is exhausted.
-    pub(crate) fn try_reserve_verification_bytes(&mut self, len: u16) -> bool {
-        let may_ask = self.verification_bytes > 0;
-        self.verification_bytes = self.verification_bytes.saturating_sub(len);
-        may_ask && self.try_reserve_ping_bytes(len)
-    }
-
-    /// Charges `len` bytes of pings to the current packet's budget. Returns `false` if they do not
-    /// fit.
-    pub(crate) fn try_reserve_ping_bytes(&mut self, len: u16) -> bool {
-        let Some(left) = self.ping_bytes.checked_sub(len.into()) else { return false };
-        self.ping_bytes = left;
-        true
+        self.is_requested = is_requested;
+        self.is_foreign = is_foreign;
     }
 
     /// Returns whether a member may be admitted without a ping. At most one such admission is
@@ -117,7 +81,7 @@ mod tests {
         let mut limiter = NewMemberLimiter::new(100);
         let now = Instant::from_secs(1);
         let mut packet = |now| {
-            limiter.begin_packet(false, false, 0);
+            limiter.begin_packet(false, false);
             (0..1_000).filter(|_| limiter.try_admit(true, now)).count()
         };
         assert_eq!([packet(now), packet(now), packet(now)], [64, 36, 0]);
@@ -128,7 +92,7 @@ mod tests {
     fn dead_members_do_not_use_up_the_limit_of_live_ones() {
         let mut limiter = NewMemberLimiter::new(10);
         let now = Instant::from_secs(1);
-        limiter.begin_packet(false, false, 0);
+        limiter.begin_packet(false, false);
         assert_eq!((0..20).filter(|_| limiter.try_admit(false, now)).count(), 10);
         assert_eq!((0..20).filter(|_| limiter.try_admit(true, now)).count(), 10);
     }
@@ -136,7 +100,7 @@ mod tests {
     #[test]
     fn with_a_limit_of_zero_no_member_is_added() {
         let mut limiter = NewMemberLimiter::new(0);
-        limiter.begin_packet(false, false, 0);
+        limiter.begin_packet(false, false);
         assert!(!limiter.try_admit(true, Instant::from_secs(1)));
     }
 }

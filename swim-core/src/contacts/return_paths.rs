@@ -1,5 +1,6 @@
 //! Return paths, over which the layers of a node with a partial view respond to unlisted members.
 
+use crate::amplification::{Allowance, Payer};
 use crate::member::NodeId;
 
 /// Maximum number of return paths. A new path replaces the one in its slot. That loses nothing for
@@ -15,9 +16,8 @@ pub(crate) struct ReturnPath<A> {
     pub generation: u16,
     /// The source address of the member's packets.
     pub address: A,
-    /// How many bytes may be sent, because the address may be spoofed: as many as were received.
-    /// This is `None` once a cookie has verified the address.
-    pub budget: Option<u16>,
+    /// The received datagrams pay for the responses until a cookie has verified the address.
+    pub payer: Payer,
 }
 
 impl<A: Copy + PartialEq> ReturnPaths<A> {
@@ -25,15 +25,13 @@ impl<A: Copy + PartialEq> ReturnPaths<A> {
         Self([None; MAX_RETURN_PATHS])
     }
 
-    /// Records a received packet, whose length is the budget of `path`.
-    pub(crate) fn record(&mut self, mut path: ReturnPath<A>) {
-        let Some(slot) = self.0.get_mut(slot_index(path.id)) else { return };
-        if let Some(known) = slot
-            && known.address == path.address
-        {
-            path.budget = path.budget.zip(known.budget).map(|(new, old)| new.saturating_add(old));
-        }
-        *slot = Some(path);
+    /// Records a packet from `address`, which pays for responses of `allowance`.
+    pub(crate) fn record(&mut self, id: NodeId, generation: u16, address: A, allowance: Allowance) {
+        let Some(slot) = self.0.get_mut(slot_index(id)) else { return };
+        let known = slot.filter(|known| known.address == address);
+        let mut payer = known.map_or(Payer::Datagram(Allowance::NONE), |known| known.payer);
+        payer.credit(allowance);
+        *slot = Some(ReturnPath { id, generation, address, payer });
     }
 
     pub(crate) fn get(&self, id: NodeId) -> Option<&ReturnPath<A>> {

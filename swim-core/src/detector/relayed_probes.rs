@@ -1,6 +1,7 @@
 //! The state of indirect probes (ping-reqs) that the local node performs on behalf of other
 //! members.
 
+use crate::amplification::Payer;
 use crate::member::NodeId;
 use crate::storage::{EmbeddedLimits, Limits, List, MAX_RELAYS};
 use crate::time::{Duration, Instant};
@@ -28,9 +29,8 @@ pub(crate) struct RelayedProbe<A> {
     pub request_seq: u32,
     /// The target's state as known to the requester.
     pub known_state: Option<KnownTargetState>,
-    /// Maximum length in bytes of each packet sent for this request, to either the target or the
-    /// requester. `u16::MAX` if the requester's address is verified.
-    pub max_len: u16,
+    /// Who pays for each ping to the target, and for each response to the requester.
+    pub payer: Payer,
     /// Whether the requester is a member that cannot receive ICMP port unreachable errors.
     pub requester_lacks_icmp: bool,
 }
@@ -39,7 +39,7 @@ impl<A> RelayedProbe<A> {
     /// Returns whether the requester's address is unverified, in which case the requester is sent
     /// only one response.
     pub(crate) const fn is_requester_unverified(&self) -> bool {
-        self.max_len < u16::MAX
+        matches!(self.payer, Payer::Datagram(_))
     }
 }
 
@@ -199,9 +199,11 @@ impl<A: Copy + PartialEq, L: Limits> RelayedProbes<A, L> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::amplification::Allowance;
     use crate::storage::{MAX_RELAYS, ServerLimits};
 
     const TARGET: NodeId = NodeId::new(1);
+    const UNVERIFIED: Payer = Payer::Datagram(Allowance::new(40));
     const RELAY: RelayedProbe<u16> = RelayedProbe {
         target: TARGET,
         address: 1,
@@ -209,7 +211,7 @@ mod tests {
         requester: 9,
         request_seq: 70,
         known_state: None,
-        max_len: u16::MAX,
+        payer: Payer::Local,
         requester_lacks_icmp: false,
     };
     const TIMING: RelayTiming = RelayTiming {
@@ -308,7 +310,7 @@ mod tests {
     #[test]
     fn all_unverified_requesters_share_a_third_of_the_slots() {
         let mut relays = RelayedProbes::new(&ServerLimits);
-        let limited = |peer| RelayedProbe { requester: peer as u16, max_len: 40, ..RELAY };
+        let limited = |peer| RelayedProbe { requester: peer as u16, payer: UNVERIFIED, ..RELAY };
         let taken = (0..MAX_RELAYS).filter(|&peer| relays.add(limited(peer), TIMING, at(0)));
         assert_eq!(taken.count(), MAX_RELAYS.div_ceil(3));
         assert!(relays.add(RelayedProbe { requester: 1, ..RELAY }, TIMING, at(0)));
@@ -333,7 +335,7 @@ mod tests {
     #[test]
     fn an_unverified_requester_gets_one_response() {
         let mut relays = RelayedProbes::<u16, ServerLimits>::new(&ServerLimits);
-        let limited = RelayedProbe { max_len: 40, ..RELAY };
+        let limited = RelayedProbe { payer: UNVERIFIED, ..RELAY };
         assert!(relays.add(limited, TIMING, at(0)));
         assert_eq!(relays.poll_action(at(400)), Some(RelayAction::Nack(limited)));
         assert_eq!(relays.poll_action(at(400)), None);

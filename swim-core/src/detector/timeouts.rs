@@ -158,10 +158,8 @@ impl<A: Address, L: Limits> FailureDetector<A, L> {
         // Once the suspect has acked, only the local node counts as an accuser (R8).
         let extended = suspect.verification().has_suspect_acked();
         let has_paused = suspect.accusers().has_host_response();
-        // Only accusers after the first count as confirmations. The list also has an entry for the
-        // suspect's host if the host responded, but that entry is not an accuser.
-        let first = if has_paused { 2 } else { 1 };
-        let others = if extended { 0 } else { suspect.accusers().count().saturating_sub(first) };
+        // Only accusers after the first count as confirmations.
+        let others = suspect.accusers().count().saturating_sub(1);
         // If the cluster is too small to provide all confirmations, count the missing ones as
         // received.
         let impossible = CONFIRMATIONS.saturating_sub(members.saturating_sub(2));

@@ -47,13 +47,11 @@ impl<A: Address, S: Storage> MemberTable<A, S> {
     /// Merges an update about another member into the table, and keeps all queues and indexes
     /// consistent.
     ///
-    /// `found` is the member's row, if it has one, and `source` is the address that the update came
-    /// from. If only the member's death is known, `source` is stored in place of its address.
+    /// `found` is the member's row, if it has one.
     pub(crate) fn apply_update(
         &mut self,
         found: Option<RowId>,
         update: &Update<'_, A>,
-        source: A,
         now: Instant,
     ) -> ApplyResult {
         debug_assert!(update.id != self.local_record().id);
@@ -66,7 +64,7 @@ impl<A: Address, S: Storage> MemberTable<A, S> {
         }
         match found {
             Some(row) => self.apply_to_row(row, update, now),
-            None => self.apply_to_new_row(update, source, now),
+            None => self.apply_to_new_row(update, now),
         }
     }
 
@@ -111,9 +109,9 @@ impl<A: Address, S: Storage> MemberTable<A, S> {
     }
 
     /// Adds a row for a previously unknown member, which may be live or already dead or left.
-    fn apply_to_new_row(&mut self, update: &Update<'_, A>, source: A, now: Instant) -> ApplyResult {
+    fn apply_to_new_row(&mut self, update: &Update<'_, A>, now: Instant) -> ApplyResult {
         let live = update.state.status.is_live();
-        let fresh = MemberRecord::new(update.id, source, now);
+        let fresh = MemberRecord::new(update.id, self.local_address(), now);
         let Some((row, evicted)) = self.insert(fresh, live) else {
             return ApplyResult::TableFull;
         };

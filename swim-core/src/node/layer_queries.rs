@@ -3,6 +3,7 @@
 use core::time::Duration;
 
 use crate::address::Address;
+use crate::amplification::Payer;
 use crate::crypto::secret_hash::HashDomain;
 use crate::member::NodeId;
 use crate::members::RingPosition;
@@ -117,7 +118,9 @@ impl<A: Address, S: Storage> Members for Node<A, S> {
     fn is_verified(&self, id: NodeId) -> bool {
         match self.table.find_record(id) {
             Some(row) => row.is_address_verified(),
-            None => self.contacts.return_paths.get(id).is_some_and(|path| path.budget.is_none()),
+            None => {
+                self.contacts.return_paths.get(id).is_some_and(|path| path.payer == Payer::Local)
+            }
         }
     }
 
@@ -168,7 +171,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         if let Some(row) = self.table.find_row_index(id) {
             self.table.mark_address_verified(row);
         } else if let Some(path) = self.contacts.return_paths.get_mut(id) {
-            path.budget = None;
+            path.payer = Payer::Local;
         }
     }
 

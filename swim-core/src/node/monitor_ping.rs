@@ -3,12 +3,13 @@
 use thiserror::Error;
 
 use crate::address::Address;
+use crate::amplification::Payer;
 use crate::crypto::secret_hash::HashDomain;
 use crate::member::{NodeId, Status};
 use crate::members::LOCAL;
 use crate::storage::{Counter, EmbeddedLimits, List, Storage};
 use crate::time::Instant;
-use crate::wire::{Message, Ping};
+use crate::wire::{Message, MonitorPing};
 
 use super::packets::outbox::{OutgoingPacket, PacketContentKind};
 use super::{Lifecycle, Node};
@@ -16,10 +17,6 @@ use super::{Lifecycle, Node};
 /// A ping is queued only if the outbox has space for this many packets. Otherwise pings would fill
 /// the outbox while a link is down.
 const MIN_FREE_OUTBOX_SLOTS: usize = EmbeddedLimits::MAX_OUTBOX_LEN / 2;
-
-/// An upper bound on the length of an encrypted ack that carries its sender's record, excluding
-/// metadata.
-const ACK_WITH_RECORD_LEN: usize = 160;
 
 /// Identifies an ack by its sender and sequence number. See [`Node::ping`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -66,17 +63,16 @@ impl<A: Address, S: Storage> Node<A, S> {
         let nonce =
             self.crypto.secret.keyed_hash(HashDomain::MonitorPing, round.as_micros(), &[0]) as u16;
         let seq = self.monitor_ping_seq(id, nonce);
-        let ping = Ping { seq, target: id, known_state: None, digest: None };
-        let mut outgoing = OutgoingPacket::new(address, Some(Message::Ping(ping)));
-        outgoing.contents = PacketContentKind::NoGossip;
-        if member.status == Status::Suspect {
+        let ping = Message::MonitorPing(MonitorPing { seq, target: id });
+        let mut outgoing = OutgoingPacket::new(address, Some(ping)).without_gossip();
+        if member.status == Status::Suspect
+            && let Some(info) = self.table.find_row(id).and_then(|row| row.node_info())
+        {
             // A cleartext ack cannot be longer than its ping, so pad the ping to fit a refutation.
-            let len = ACK_WITH_RECORD_LEN.saturating_add(member.metadata.len());
-            outgoing.max_len = u16::try_from(len).unwrap_or(u16::MAX);
-            outgoing.contents = PacketContentKind::Padded;
+            outgoing = outgoing.padded_to(self.ping_len_for_record(&info));
         }
         if self.outbox.can_fit(MIN_FREE_OUTBOX_SLOTS) {
-            self.enqueue(outgoing);
+            self.enqueue(outgoing, Payer::Local);
         } else {
             self.stats.outbox_full.inc();
         }
@@ -87,12 +83,9 @@ impl<A: Address, S: Storage> Node<A, S> {
     /// monitor pings so often that its acks would use up all of those transmissions.
     ///
     /// A pending refutation is still included, but does not count as a transmission.
-    pub(super) fn omit_gossip_for_monitor(&self, ping: &Ping, ack: &mut OutgoingPacket<A>) {
-        if ping.known_state.is_some() || ping.digest.is_some() {
-            return;
-        }
+    pub(super) fn omit_gossip_for_monitor(&self, ack: &mut OutgoingPacket<A>) {
         ack.contents = PacketContentKind::NoGossip;
-        if self.table.is_queued_for_gossip(LOCAL) {
+        if ack.subject.is_none() && self.table.is_queued_for_gossip(LOCAL) {
             ack.subject = Some(self.id());
         }
     }

@@ -2,9 +2,7 @@
 
 use crate::address::Address;
 use crate::member::Status;
-use crate::members::LOCAL;
 use crate::storage::{List, Storage};
-use crate::sync::gossip_timer::GossipRound;
 use crate::time::{Duration, Instant};
 
 use super::{Lifecycle, Node};
@@ -140,29 +138,5 @@ impl<A: Address, S: Storage> Node<A, S> {
         if possible && let Some(round) = self.sync.gossip_timer.poll_round(interval, self.now) {
             self.send_gossip_round(round);
         }
-    }
-
-    /// Gossips that this node leaves, sleeps or returns, even if gossip rounds are disabled.
-    pub(super) fn announce_local_record(&mut self) {
-        self.sync.gossip_timer.record_eager_round();
-        self.send_gossip_round(GossipRound::Eager);
-    }
-
-    /// Completes a leave once it has been announced or has timed out.
-    pub(super) fn finish_leave_if_announced(&mut self) {
-        if self.is_local_record_disseminated() || self.now >= self.local.leave_deadline {
-            self.finish_leave();
-        }
-    }
-
-    /// Returns whether this node's latest record has reached the retransmit limit, or there is no
-    /// member left to receive it.
-    pub(super) fn is_local_record_disseminated(&self) -> bool {
-        !self.table.is_queued_for_gossip(LOCAL) || !self.has_gossip_recipients()
-    }
-
-    pub(super) fn finish_leave(&mut self) {
-        self.local.lifecycle = Lifecycle::Left;
-        self.local.has_leave_event = true;
     }
 }

@@ -25,6 +25,9 @@ pub(super) const BOUND: u8 = 2;
 /// Flag: the label is bound to the receiver's ID, regardless of its generation.
 pub(super) const ADDRESSED: u8 = 4;
 
+/// Flag: the sender knows no other member and has no seeds.
+pub(super) const STANDALONE: u8 = 8;
+
 /// Maximum header length: version, flags, label, sender, incarnation, period number.
 const MAX_HEADER_LEN: usize = 6 + 10 + 5 + 2;
 
@@ -78,6 +81,7 @@ pub(crate) struct Preamble {
     pub is_encrypted: bool,
     /// How the packet is bound to its receiver, or `None` if any node in the cluster may accept it.
     pub bound_to: Option<ReceiverBindingScope>,
+    pub is_sender_standalone: bool,
 }
 
 impl Preamble {
@@ -94,7 +98,9 @@ impl Preamble {
             ADDRESSED => Some(ReceiverBindingScope::Member),
             _ => Some(ReceiverBindingScope::Generation),
         };
-        Ok((Self { label, is_encrypted: flags & ENCRYPTED != 0, bound_to }, rest))
+        let is_encrypted = flags & ENCRYPTED != 0;
+        let is_sender_standalone = flags & STANDALONE != 0;
+        Ok((Self { label, is_encrypted, bound_to, is_sender_standalone }, rest))
     }
 }
 

@@ -35,9 +35,9 @@ pub use frame::Frame;
 pub(crate) use header::Preamble;
 pub use header::{Header, ReceiverBinding, ReceiverBindingScope, VERSION};
 pub use message::{
-    Ack, Busy, Cookie, DigestComparison, Join, JoinReject, KnownTargetState, Message, Nack,
-    ObservedAddress, Page, Ping, PingRequest, Pull, RejectReason, Sync, SyncReply, TableCoverage,
-    Welcome,
+    Ack, Busy, Cookie, DigestComparison, IdClaim, Introduction, Join, JoinReject, KnownTargetState,
+    Message, MonitorPing, Nack, NackReason, ObservedAddress, Page, Ping, PingRequest, Pull,
+    RecordRequest, RejectReason, Sync, SyncReply, TableCoverage, Welcome,
 };
 pub(crate) use packet::{KEY_HINT_FRAME_LEN, split_frames};
 pub use packet::{Packet, PacketWriter, reencode};
@@ -69,6 +69,12 @@ mod kind {
 
     pub(super) const PADDING: u8 = 16;
     pub(super) const GENERATION: u8 = 17;
+    pub(super) const KEY_HINT: u8 = 18;
+
+    pub(super) const MONITOR_PING: u8 = 19;
+    pub(super) const RECORD_REQUEST: u8 = 20;
+    pub(super) const CONFLICT_PING: u8 = 21;
+    pub(super) const CONFLICT_ACK: u8 = 22;
 
     pub(super) const FINGERPRINTS: u8 = 24;
     pub(super) const HASHES: u8 = 25;
@@ -80,4 +86,5 @@ mod kind {
     pub(super) const DEAD: u8 = 34;
     pub(super) const LEFT: u8 = 35;
     pub(super) const ASLEEP: u8 = 36;
+    pub(super) const PAUSED: u8 = 37;
 }

@@ -6,15 +6,15 @@ use crate::address::Address;
 
 use super::error::ParseError;
 use super::frame::{Frame, prepend_frame_header, split_length_prefix, write_frame};
-use super::header::{ADDRESSED, BOUND, Header, Preamble, ReceiverBindingScope};
+use super::header::{ADDRESSED, BOUND, Header, Preamble, ReceiverBindingScope, STANDALONE};
 use super::message::Message;
 use super::sync_range_frame::SyncRangeEntry;
 use super::update::Update;
 use super::{MIN_LAYER_KIND, kind};
 
-/// The only frame in a key hint packet: a padding frame with an empty body.
-const KEY_HINT_FRAME: [u8; KEY_HINT_FRAME_LEN] = [0, kind::PADDING];
-/// Length of the padding frame that marks a key hint, in bytes.
+/// The only frame in a key hint packet. It has no body.
+const KEY_HINT_FRAME: [u8; KEY_HINT_FRAME_LEN] = [0, kind::KEY_HINT];
+/// Length of the frame that marks a key hint, in bytes.
 pub(crate) const KEY_HINT_FRAME_LEN: usize = 2;
 
 /// Length of the body of a Generation frame, in bytes.
@@ -30,6 +30,8 @@ pub struct Packet<'a, A> {
     /// Which receiver the packet is restricted to (a member ID, or one generation of that member),
     /// or `None` if any node in the cluster may accept it.
     pub bound_to: Option<ReceiverBindingScope>,
+    /// Whether the sender knows no other member and has no seeds, so that it joins any cluster.
+    pub is_sender_standalone: bool,
     /// The number of [`updates`](Self::updates).
     pub update_count: usize,
     frames: &'a [u8],
@@ -42,7 +44,8 @@ impl<'a, A: Address> Packet<'a, A> {
     ///
     /// Returns a [`ParseError`] for the first problem found in the packet.
     pub fn parse(bytes: &'a [u8]) -> Result<Self, ParseError> {
-        let (Preamble { label, is_encrypted, bound_to }, rest) = Preamble::split_first(bytes)?;
+        let (preamble, rest) = Preamble::split_first(bytes)?;
+        let Preamble { label, is_encrypted, bound_to, is_sender_standalone } = preamble;
         if is_encrypted {
             return Err(ParseError::Encrypted);
         }
@@ -53,7 +56,7 @@ impl<'a, A: Address> Packet<'a, A> {
             let (frame, tail) = Frame::split_first(rest).ok_or(ParseError::TruncatedFrame)?;
             rest = tail;
             match frame.kind {
-                kind::ALIVE..=kind::ASLEEP => {
+                kind::ALIVE..=kind::PAUSED => {
                     Update::<A>::validate(frame)?;
                     update_count = update_count.saturating_add(1);
                 }
@@ -65,11 +68,11 @@ impl<'a, A: Address> Packet<'a, A> {
                 },
             }
         }
-        Ok(Self { header, message, bound_to, update_count, frames })
+        Ok(Self { header, message, bound_to, is_sender_standalone, update_count, frames })
     }
 
-    /// Returns the sequence number of the ping or ping-req at the start of a possibly truncated
-    /// packet, or `None` if the packet starts with any other frame.
+    /// Returns the sequence number of the ping, ping-req or record request at the start of a
+    /// possibly truncated packet, or `None` if the packet starts with any other frame.
     ///
     /// Use this function for ICMP errors, which quote the start of the packet that caused them.
     pub fn quoted_ping_seq(prefix: &[u8]) -> Option<u32> {
@@ -78,13 +81,12 @@ impl<'a, A: Address> Packet<'a, A> {
         let (_, frame) = split_length_prefix(frames)?;
         let (&kind, body) = frame.split_first()?;
         let seq = body.first_chunk().map(|seq| u32::from_le_bytes(*seq));
-        seq.filter(|_| matches!(kind, kind::PING | kind::PING_REQUEST))
+        seq.filter(|_| matches!(kind, kind::PING | kind::PING_REQUEST | kind::RECORD_REQUEST))
     }
 
-    /// Returns `true` if the packet is a key hint, which contains nothing but an empty padding
-    /// frame. An ordinary empty packet has no frames at all.
+    /// Returns `true` if the packet is a key hint.
     pub(crate) fn is_key_hint(&self) -> bool {
-        self.frames == KEY_HINT_FRAME
+        Frame::split_first(self.frames).is_some_and(|(first, _)| first.kind == kind::KEY_HINT)
     }
 
     /// Returns the membership updates in packet order.
@@ -160,6 +162,11 @@ impl<'b> PacketWriter<'b> {
     /// has restarted.
     pub fn bind_to_member(&mut self) {
         self.set_flag(ADDRESSED);
+    }
+
+    /// Marks the sender as [standalone](Packet::is_sender_standalone).
+    pub fn mark_sender_standalone(&mut self) {
+        self.set_flag(STANDALONE);
     }
 
     fn set_flag(&mut self, flag: u8) {
@@ -245,7 +252,7 @@ impl<'b> PacketWriter<'b> {
     /// Turns an empty packet into a key hint, which shows the receiver which encryption key the
     /// sender uses. Returns `false` if the buffer is full.
     pub(crate) fn write_key_hint(&mut self) -> bool {
-        self.write_padding(0)
+        self.write_encoded_frames(&KEY_HINT_FRAME)
     }
 
     fn write_padding(&mut self, count: usize) -> bool {
@@ -313,6 +320,9 @@ pub fn reencode<A: Address>(packet: &[u8], buffer: &mut [u8]) -> Result<usize, P
         Some(ReceiverBindingScope::Member) => writer.bind_to_member(),
         None => {}
     }
+    if packet.is_sender_standalone {
+        writer.mark_sender_standalone();
+    }
     let mut rest = packet.frames;
     while let Some((frame, tail)) = Frame::split_first(rest) {
         rest = tail;
@@ -322,6 +332,8 @@ pub fn reencode<A: Address>(packet: &[u8], buffer: &mut [u8]) -> Result<usize, P
             writer.write_sync_entry(entry)
         } else if let Some(message) = Message::<A>::read(frame)? {
             writer.write_message(&message)
+        } else if frame.kind == kind::KEY_HINT {
+            writer.write_key_hint()
         } else {
             frame.kind != kind::PADDING || writer.write_padding(frame.body.len())
         };

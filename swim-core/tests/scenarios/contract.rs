@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use swim_protocol::wire::Introduction;
 use swim_protocol::wire::RejectReason;
 use swim_protocol::{Config, Event, Identity, InitError, Instant, Status};
 
@@ -262,7 +263,10 @@ fn a_node_whose_table_only_fits_itself_reports_a_full_table() {
     assert_eq!(world.events(A), [Event::TableFull]);
     let refused = Event::JoinRejected { seed: A, reason: RejectReason::TableFull };
     assert_eq!(world.events(B), [refused]);
-    assert_eq!(world.poll_gossip(A).ack().map(|ack| ack.unknown_node), Some(true));
+    assert_eq!(
+        world.poll_gossip(A).ack().map(|ack| ack.introduction),
+        Some(Introduction::UnknownSender)
+    );
     world.run(60_000);
     assert_eq!((world.node(A).members().len(), world.node(B).members().len()), (1, 1));
     assert_eq!(world.events(A), []);

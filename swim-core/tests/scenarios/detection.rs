@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use swim_protocol::wire::{KnownTargetState, Message, Ping};
+use swim_protocol::wire::{Introduction, KnownTargetState, Message, Ping};
 use swim_protocol::{Config, Event, MAX_RELAYS, Status};
 
 use crate::harness::*;
@@ -19,7 +19,7 @@ fn a_live_member_is_probed_with_one_seq_and_stays_alive() {
     let number = ping.ping().unwrap().seq;
     let acks: Vec<_> = sent.iter().filter(|sent| sent.to == A).filter_map(|s| s.ack()).collect();
     assert_eq!(acks.len(), 1);
-    assert_eq!((acks[0].seq, acks[0].unknown_node), (number, false));
+    assert_eq!((acks[0].seq, acks[0].introduction), (number, Introduction::NotNeeded));
     assert!(!sent.iter().any(|sent| sent.from == A && sent.ping().is_some()));
     assert_eq!((world.stats(A).probes, world.stats(A).probes_acked), (1, 1));
     assert_eq!(world.status(A, B), Some(Status::Alive));
@@ -213,7 +213,7 @@ fn a_prober_unknown_to_its_target_introduces_itself() {
         .unwrap();
     world.next(|sent| sent.from == A && sent.ping().is_some());
     let reply = world.next(|sent| sent.from == B);
-    assert!(reply.ack().unwrap().unknown_node);
+    assert_eq!(reply.ack().unwrap().introduction, Introduction::UnknownSender);
     world.run(0);
     assert_eq!(world.status(B, A), Some(Status::Alive));
 }

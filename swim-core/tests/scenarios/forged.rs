@@ -151,7 +151,11 @@ fn id_conflict_checks_send_few_bytes() {
         world.inject_bytes(A, VICTIM, &bytes).unwrap();
         world.run(2_000);
         let check_bytes = bytes_to(&world.sent(), VICTIM);
-        assert!(check_bytes <= 96, "{check_bytes} bytes to the victim for {}", bytes.len());
+        assert!(
+            check_bytes <= 4 * bytes.len(),
+            "{check_bytes} bytes to the victim for {}",
+            bytes.len()
+        );
         sent += check_bytes;
     }
     assert!(sent > 0, "it sends no check");
@@ -262,4 +266,18 @@ fn a_seed_that_lies_about_its_table_cannot_keep_a_node_unsynchronized() {
             assert_eq!(world.node(C).live_count(), 3, "{welcome:?}");
         }
     }
+}
+
+/// An unknown score calls for a vote, whose result would be sent to the claimed address.
+#[test]
+fn a_forged_id_claim_is_amplified_at_most_fourfold_and_starts_no_vote() {
+    let mut world = cluster(quiet(), &[A, B, C]);
+    world.sent();
+    let mut claim = alive(A, 0);
+    let info = claim.info.as_mut().unwrap();
+    (info.address, info.generation) = (VICTIM, 999);
+    let bytes = forge(&world.header(A), conflict_ping(7, 0), &[claim]);
+    world.inject_bytes(A, 100, &bytes).unwrap();
+    world.run(10_000);
+    assert!((1..=4 * bytes.len()).contains(&bytes_to(&world.sent(), VICTIM)));
 }

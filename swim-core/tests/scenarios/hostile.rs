@@ -2,7 +2,7 @@
 
 use proptest::prelude::*;
 use swim_protocol::wire::{
-    Busy, Cookie, Digest, Header, Join, Message, Nack, ObservedAddress, Page, Ping, Pull, Sync,
+    Busy, Cookie, Digest, Header, Join, Message, ObservedAddress, Page, Ping, Pull, Sync,
     SyncReply, TableCoverage, VERSION, Welcome,
 };
 use swim_protocol::{Config, Event, Identity, Instant, KeyId, Member, PacketError, Stats};
@@ -248,7 +248,8 @@ fn message() -> impl Strategy<Value = Option<Message<u16>>> {
                     Some(Message::Ping(Ping { seq, target: id(member), known_state: None, digest }))
                 }
                 1 => ack(seq),
-                2 => Some(Message::Nack(Nack { seq, port_unreachable: random % 2 == 0 })),
+                2 if random % 2 == 0 => port_unreachable(seq),
+                2 => nack(seq),
                 3 => request(seq, member, random),
                 4 => Some(Message::Join(Join { seq })),
                 5 => Some(Message::Welcome(Welcome {

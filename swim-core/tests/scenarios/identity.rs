@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use swim_protocol::wire::{
-    Header, Join, JoinReject, Message, Page, Pull, RejectReason, TableCoverage, Update, Welcome,
+    Join, JoinReject, Message, Page, Pull, RejectReason, TableCoverage, Update, Welcome,
 };
 use swim_protocol::{
     Config, Event, Identity, Label, Lifecycle, MAX_INCARNATION_SKEW, NodeInfo, PacketError, Status,
@@ -78,7 +78,7 @@ fn winner_and_loser(world: &World) -> (u16, u16) {
     match [50, 51].map(|address| world.node(address).lifecycle()) {
         [Lifecycle::Alive, Lifecycle::IdLost] => (50, 51),
         [Lifecycle::IdLost, Lifecycle::Alive] => (51, 50),
-        standings => panic!("{standings:?}"),
+        scores => panic!("{scores:?}"),
     }
 }
 
@@ -135,8 +135,7 @@ fn the_loser_of_an_id_conflict_only_refers_peers_to_the_winner() {
     let spoken = world.sent().into_iter().filter(|sent| sent.from == loser);
     let (checks, referrals): (Vec<_>, Vec<_>) = spoken.partition(|sent| sent.to == winner);
     assert!((10..=13).contains(&checks.len()), "{}", checks.len());
-    let is_check = |sent: &Sent| sent.ping().is_some_and(|ping| ping.target == id(A));
-    assert!(checks.iter().all(is_check));
+    assert!(checks.iter().all(|sent| sent.conflict_ping().is_some()));
     // The loser's responses to pings and joins only refer to the winner.
     assert!((1..=4).contains(&referrals.len()), "{}", referrals.len());
     for sent in referrals {
@@ -268,14 +267,13 @@ fn lose_id(world: &mut World, node: u16) {
     world.gossip(node, &[duplicate, alive(B, 0)]);
     for _ in 0..3 {
         for sent in world.sent() {
-            let Some(ping) = sent.ping() else { continue };
-            let header = match sent.to {
-                51 => Header { period: u16::MAX, ..world.header(A) },
-                member => world.header(member),
+            let (sender, response) = match sent.message() {
+                Some(Message::ConflictPing(claim)) => (A, conflict_ack(claim.seq, u16::MAX)),
+                Some(Message::Ping(ping)) => (sent.to, ack(ping.seq)),
+                _ => continue,
             };
-            world
-                .inject_bytes(node, sent.to, &forge(&header, ack(ping.seq), &[duplicate]))
-                .unwrap();
+            let bytes = forge(&world.header(sender), response, &[duplicate]);
+            world.inject_bytes(node, sent.to, &bytes).unwrap();
         }
         world.run(0);
     }
@@ -318,10 +316,10 @@ fn a_node_that_left_no_longer_owns_its_id() {
         assert_eq!(world.node(A).lifecycle(), lifecycle);
         world.sent();
         let header = world.header(A);
-        world.inject_bytes(A, 51, &forge(&header, ping(7, A), &[duplicate])).unwrap();
+        world.inject_bytes(A, 51, &forge(&header, conflict_ping(7, 0), &[duplicate])).unwrap();
         let reply = world.sent().into_iter().find(|sent| sent.to == 51).unwrap();
-        let Some(Message::Ack(ack)) = reply.message() else { panic!("an ack") };
-        assert!(ack.unknown_node, "{lifecycle:?}");
+        assert_eq!(reply.message(), conflict_ack(7, 1), "the minimum score when {lifecycle:?}");
+        assert!(reply.about(A).is_some_and(|it| it.info.is_some()), "or the ack is rejected");
         world.run(10_000);
     }
 }
@@ -541,29 +539,29 @@ fn a_node_that_left_pings_no_member() {
 
 #[test]
 fn a_duplicate_that_advertises_a_forbidden_address_is_not_pinged() {
-    // An unknown standing starts a vote. The highest standing makes the node ping the duplicate
+    // An unknown score starts a vote. The highest score makes the node ping the duplicate
     // immediately.
-    for standing in [0, u16::MAX] {
+    for score in [0, u16::MAX] {
         let mut world = cluster(quiet(), &[A, B, C]);
         world.act(A, |twin, _| twin.allow(|&address| address < 100));
-        let header = Header { period: standing, ..world.header(A) };
+        let header = world.header(A);
         let generation = !world.node(A).local().generation;
         let duplicate = Update::alive(id(A), NodeInfo::new(at(0), generation, 200));
-        world.inject_bytes(A, 50, &forge(&header, ping(7, A), &[duplicate])).unwrap();
+        world.inject_bytes(A, 50, &forge(&header, conflict_ping(7, score), &[duplicate])).unwrap();
         world.run(10_000);
-        assert!(world.sent().iter().all(|sent| sent.to != 200), "standing {standing}");
+        assert!(world.sent().iter().all(|sent| sent.to != 200), "score {score}");
     }
 }
 
 #[test]
 fn a_third_node_with_the_same_id_is_pinged_when_a_duplicate_names_it() {
     let mut world = cluster(quiet(), &[A, B, C]);
-    let header = Header { period: 1, ..world.header(A) };
+    let header = world.header(A);
     let generation = world.node(A).local().generation;
     let [duplicate, third] = [50, 51].map(|address| {
         Update::alive(id(A), NodeInfo::new(at(0), generation.wrapping_add(address), address))
     });
-    world.inject_bytes(A, 50, &forge(&header, ping(7, A), &[duplicate, third])).unwrap();
+    world.inject_bytes(A, 50, &forge(&header, conflict_ping(7, 1), &[duplicate, third])).unwrap();
     world.run(100);
     assert!(world.sent().iter().any(|sent| sent.to == 51));
 }

@@ -198,7 +198,7 @@ fn pings_do_not_fill_an_outbox_that_is_not_drained() {
 fn acks_to_a_monitor_use_up_no_gossip() {
     let mut world = alone_with(passive(), &[B, C]);
     world.gossip(A, &[suspect(C, 0, B)]);
-    let ping = forge_padded(&world.header(B), ping(9, A));
+    let ping = forge_padded(&world.header(B), monitor_ping(9, A));
     world.sent();
     for _ in 0..50 {
         world.inject_bytes(A, B, &ping).unwrap();
@@ -212,7 +212,7 @@ fn acks_to_a_monitor_use_up_no_gossip() {
 fn a_refutation_piggybacks_on_every_ack_to_a_monitor_and_is_still_gossiped() {
     let mut world = alone_with(passive(), &[B, C]);
     world.gossip(A, &[suspect(A, 0, C)]);
-    let ping = forge_padded(&world.header(B), ping(9, A));
+    let ping = forge_padded(&world.header(B), monitor_ping(9, A));
     world.sent();
     for _ in 0..50 {
         world.inject_bytes(A, B, &ping).unwrap();

@@ -3,9 +3,10 @@
 use std::time::Duration;
 
 use swim_protocol::wire::{
-    Ack, Header, Message, Nack, Packet, PacketWriter, Page, Ping, PingRequest,
+    Ack, Header, IdClaim, Message, MonitorPing, Nack, NackReason, Packet, PacketWriter, Page, Ping,
+    PingRequest,
 };
-use swim_protocol::wire::{DigestComparison, Pull, Update};
+use swim_protocol::wire::{Pull, Update};
 use swim_protocol::{
     Accuser, Accusers, GracePeriod, Incarnation, Instant, MemberState, NodeId, NodeInfo, Status,
 };
@@ -96,21 +97,29 @@ pub fn ping(seq: u32, target: u16) -> Option<Message<u16>> {
     Some(Message::Ping(Ping { seq, target: id(target), known_state: None, digest: None }))
 }
 
+pub fn monitor_ping(seq: u32, target: u16) -> Option<Message<u16>> {
+    Some(Message::MonitorPing(MonitorPing { seq, target: id(target) }))
+}
+
 pub fn ack(seq: u32) -> Option<Message<u16>> {
-    Some(Message::Ack(Ack {
-        seq,
-        unknown_node: false,
-        digest_result: DigestComparison::NotCompared,
-    }))
+    Some(Message::Ack(Ack::new(seq)))
+}
+
+pub fn conflict_ping(seq: u32, score: u16) -> Option<Message<u16>> {
+    Some(Message::ConflictPing(IdClaim { seq, score }))
+}
+
+pub fn conflict_ack(seq: u32, score: u16) -> Option<Message<u16>> {
+    Some(Message::ConflictAck(IdClaim { seq, score }))
 }
 
 pub fn nack(seq: u32) -> Option<Message<u16>> {
-    Some(Message::Nack(Nack { seq, port_unreachable: false }))
+    Some(Message::Nack(Nack { seq, reason: NackReason::Timeout }))
 }
 
 /// Returns the nack of a relay that received a port unreachable message.
 pub fn port_unreachable(seq: u32) -> Option<Message<u16>> {
-    Some(Message::Nack(Nack { seq, port_unreachable: true }))
+    Some(Message::Nack(Nack { seq, reason: NackReason::PortUnreachable }))
 }
 
 /// Returns a ping request that asks for a nack after `nack_after_ms`.
@@ -182,8 +191,12 @@ impl Sent {
     }
 
     pub fn ping(&self) -> Option<Ping> {
+        self.message()?.as_ping()
+    }
+
+    pub fn conflict_ping(&self) -> Option<IdClaim> {
         self.message().and_then(|message| match message {
-            Message::Ping(ping) => Some(ping),
+            Message::ConflictPing(claim) => Some(claim),
             _ => None,
         })
     }

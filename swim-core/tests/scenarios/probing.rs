@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use swim_protocol::wire::{Ack, Digest, DigestComparison, Introduction, Message, Nack, NackReason};
 use swim_protocol::{Config, Event, Identity, Incarnation, Status};
 
 use crate::harness::*;
@@ -341,7 +342,7 @@ fn a_relay_pings_twice_and_nacks_at_its_own_timeout_or_later() {
         assert_eq!(nack.map(|sent| millis(start, sent.at)), nacks);
         if let Some(sent) = nack {
             let nack = sent.nack().unwrap();
-            assert_eq!((sent.to, nack.seq, nack.port_unreachable), (B, 77, false));
+            assert_eq!((sent.to, nack.seq, nack.reason), (B, 77, NackReason::Timeout));
         }
     }
 }
@@ -517,6 +518,19 @@ fn a_member_whose_port_is_unreachable_for_three_nodes_is_dead_at_once() {
     assert_eq!((world.stats(A).deaths_declared, world.stats(A).port_unreachable_received), (1, 2));
 }
 
+/// Such a nack is about a ping that the relay has received itself, not about the target's host.
+#[test]
+fn a_nack_for_a_wrong_target_does_not_count_as_port_unreachable() {
+    let mut world = alone_with(exact(), &others(12));
+    let (target, requests) = unreachable_probe(&mut world);
+    for request in &requests {
+        let nack = Nack { seq: request.request().unwrap().seq, reason: NackReason::WrongTarget };
+        world.inject(A, request.to, Some(Message::Nack(nack)), &[]).unwrap();
+    }
+    world.unreachable(A, target);
+    assert_eq!(world.status(A, target), Some(Status::Alive));
+}
+
 /// R11: the port of a restarting process is briefly unreachable, so one message at the prober is
 /// not enough, whatever the relays report.
 #[test]
@@ -572,11 +586,9 @@ fn a_relay_forwards_port_unreachable_at_once() {
     let nacks: Vec<_> = world.sent().iter().map(|s| (s.to, s.nack().unwrap())).collect();
     assert_eq!(nacks.len(), 2);
     for (asker, number) in [(B, 77), (D, 78)] {
-        assert!(
-            nacks.iter().any(|(to, nack)| {
-                (*to, nack.seq, nack.port_unreachable) == (asker, number, true)
-            })
-        );
+        assert!(nacks.iter().any(|(to, nack)| {
+            (*to, nack.seq, nack.reason) == (asker, number, NackReason::PortUnreachable)
+        }));
     }
     world.run(2_000);
     assert_eq!(world.sent().len(), 0, "no second ping and no second nack");
@@ -624,4 +636,18 @@ fn a_process_that_restarts_between_two_probes_is_not_declared_dead() {
         assert_eq!(world.known(member, B), Some((Status::Alive, 1)));
         assert_eq!(world.stats(member).died, 0);
     }
+}
+
+#[test]
+fn the_packets_that_an_ack_triggers_do_not_go_to_its_spoofed_source() {
+    const VICTIM: u16 = 70;
+    let mut world = alone_with(exact(), &[B]);
+    let seq = world.next(|it| it.ping().is_some()).ping().unwrap().seq;
+    let digest = Digest { members: 100, fingerprint: 1 };
+    let digest_result = DigestComparison::Differs { digest, cookie: 1 };
+    let ack = Ack { seq, introduction: Introduction::UnknownSender, digest_result };
+    world.intercept();
+    world.inject_bytes(A, VICTIM, &forge(&world.header(B), Some(Message::Ack(ack)), &[])).unwrap();
+    let sent = world.intercept();
+    assert!(!sent.is_empty() && sent.iter().all(|it| it.to == B), "{sent:?}");
 }

@@ -263,7 +263,8 @@ fn a_node_that_lost_its_id_asleep_is_awake_after_rejoining() {
     (info.generation, info.address) = (u16::MAX, 51);
     world.gossip(50, &[duplicate, alive(C, 0)]);
     let asked = world.sent().into_iter().find(|sent| sent.to == 51).expect("a conflict check");
-    let reply = forge(&world.header(A), ack(asked.ping().expect("a ping").seq), &[duplicate]);
+    let claim = conflict_ack(asked.conflict_ping().expect("a ping").seq, u16::MAX);
+    let reply = forge(&world.header(A), claim, &[duplicate]);
     world.inject_bytes(50, 51, &reply).expect("an ack");
     assert_eq!(world.node(50).lifecycle(), Lifecycle::IdLost);
     world.act(50, |twin, now| twin.rejoin(now));

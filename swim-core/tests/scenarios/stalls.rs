@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use swim_protocol::{Accuser, Config, Event, Identity, Status};
+use swim_protocol::{Config, Event, Identity, Status};
 
 use crate::harness::*;
 use crate::probe_fixtures::*;
@@ -55,7 +55,7 @@ fn a_grace_period_is_requested_only_if_it_has_an_effect() {
 #[test]
 fn a_stall_needs_no_grace_period_unless_others_took_it_for_a_crash() {
     let mut paused = suspect(A, 0, B);
-    paused.state.accusers.insert(Accuser::HOST_RESPONDED);
+    paused.state.accusers.record_host_response();
     let (unknown, pinged) = (suspect(A, 0, B), accused(A, 0, &[]));
     for (reports, requested) in [
         (&[][..], 0),

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use swim_protocol::wire::{KnownTargetState, Message, Nack};
+use swim_protocol::wire::{KnownTargetState, Message, Nack, NackReason};
 use swim_protocol::{Accuser, Config, Event, Status};
 
 use crate::harness::*;
@@ -383,7 +383,7 @@ fn a_host_response_delays_a_death_that_another_node_has_verified() {
     world.gossip(A, &[dead(B, 0)]);
     world.run(300);
     let mut paused = suspect(B, 0, C);
-    paused.state.accusers.insert(Accuser::HOST_RESPONDED);
+    paused.state.accusers.record_host_response();
     world.gossip(A, &[paused]);
     let died = world.until(A, Event::MemberDead(id(B)));
     assert_eq!(millis(start, died), PAUSED_TIMEOUT + ACCUSER_LEAD);
@@ -408,7 +408,7 @@ fn an_early_report_of_a_death_shortens_no_suspicion_of_a_paused_process() {
         let mut world = six_members();
         let start = world.now;
         let mut paused = accused(B, 0, &[C, D]);
-        paused.state.accusers.insert(Accuser::HOST_RESPONDED);
+        paused.state.accusers.record_host_response();
         world.gossip(A, &[paused]);
         for report in 0..reports {
             world.run(4_000 - 2_000 * report);
@@ -512,7 +512,8 @@ fn a_node_that_distrusts_icmp_waits_although_its_relays_report_port_unreachable(
     let requests = next_stage(&mut world);
     world.unreachable(A, target);
     for request in requests {
-        let nack = Nack { seq: request.request().unwrap().seq, port_unreachable: true };
+        let nack =
+            Nack { seq: request.request().unwrap().seq, reason: NackReason::PortUnreachable };
         world.inject(A, request.to, Some(Message::Nack(nack)), &[]).unwrap();
     }
     assert_eq!(world.status(A, target), Some(Status::Alive));

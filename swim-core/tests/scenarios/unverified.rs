@@ -1,7 +1,7 @@
 //! Unverified addresses, which a cleartext packet assigns to members but which have not responded
 //! yet.
 
-use swim_protocol::wire::{Ack, DigestComparison, Join, Message, Update};
+use swim_protocol::wire::{Ack, Join, Message, Update};
 use swim_protocol::{Config, MAX_VALIDATIONS, NodeInfo, Status};
 
 use crate::harness::*;
@@ -21,7 +21,7 @@ fn forge_introduction(world: &mut World, sender: u16, message: Option<Message<u1
 
 #[test]
 fn only_one_of_many_unresponsive_senders_is_admitted() {
-    let ack = Ack { seq: 1, unknown_node: false, digest_result: DigestComparison::NotCompared };
+    let ack = Ack::new(1);
     for message in [Some(Message::Ack(ack)), Some(Message::Join(Join { seq: 1 }))] {
         let mut world = cluster(passive(), &[A, B]);
         forge_introduction(&mut world, C, message);

@@ -18,6 +18,7 @@ const BUFFER_LEN: usize = 1 << 16;
 #[derive(Clone, Debug)]
 pub struct Draft<A> {
     pub header: Header,
+    pub is_sender_standalone: bool,
     pub message: Option<Message<A>>,
     pub entries: Vec<OwnedEntry>,
     pub updates: Vec<OwnedUpdate<A>>,
@@ -55,7 +56,14 @@ pub struct OwnedInfo<A> {
 
 impl<A> Draft<A> {
     pub fn new(header: Header) -> Self {
-        Self { header, message: None, entries: Vec::new(), updates: Vec::new(), min_len: 0 }
+        Self {
+            header,
+            is_sender_standalone: false,
+            message: None,
+            entries: Vec::new(),
+            updates: Vec::new(),
+            min_len: 0,
+        }
     }
 
     pub fn with_message(self, message: Message<A>) -> Self {
@@ -95,6 +103,9 @@ impl<A: Address> Draft<A> {
     /// Writes as much as fits. Returns the length, and whether everything fit.
     pub fn write(&self, buffer: &mut [u8]) -> Option<(usize, bool)> {
         let mut writer = PacketWriter::new(buffer, &self.header)?;
+        if self.is_sender_standalone {
+            writer.mark_sender_standalone();
+        }
         let complete = self.write_body(&mut writer);
         if self.min_len > 0 {
             writer.pad(self.min_len);
@@ -115,6 +126,7 @@ impl<A: Address> Draft<A> {
     pub fn is_read_from(&self, bytes: &[u8]) -> bool {
         Packet::<A>::parse(bytes).is_ok_and(|packet| {
             packet.header == self.header
+                && packet.is_sender_standalone == self.is_sender_standalone
                 && packet.message == self.message
                 && packet.sync_entries().eq(self.entries())
                 && packet.updates().eq(self.updates())
@@ -186,6 +198,12 @@ impl<A> OwnedUpdate<A> {
     pub fn grace_period(mut self, tenths: u16) -> Self {
         let words = self.said.as_mut().expect("an Alive");
         words.grace_period = grace_period_of(tenths);
+        self
+    }
+
+    /// The same suspect, whose host has responded.
+    pub fn paused(mut self) -> Self {
+        self.state.accusers.record_host_response();
         self
     }
 

@@ -7,9 +7,10 @@ use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::sample::Index;
 use swim_protocol::wire::{
-    Ack, Busy, Cookie, Digest, DigestComparison, Header, Join, JoinReject, KnownTargetState,
-    MAX_ENTRY_VALUES, Message, Nack, ObservedAddress, Packet, PacketWriter, Page, ParseError, Ping,
-    PingRequest, Pull, RejectReason, Sync, SyncReply, TableCoverage, Welcome,
+    Ack, Busy, Cookie, Digest, DigestComparison, Header, IdClaim, Introduction, Join, JoinReject,
+    KnownTargetState, MAX_ENTRY_VALUES, Message, MonitorPing, Nack, NackReason, ObservedAddress,
+    Packet, PacketWriter, Page, ParseError, Ping, PingRequest, Pull, RecordRequest, RejectReason,
+    Sync, SyncReply, TableCoverage, Welcome,
 };
 use swim_protocol::{Address, Incarnation, Label, MemberState, NodeId, Status};
 
@@ -23,8 +24,10 @@ use super::split::{HEADER_FIXED_LEN, PERIOD_LEN, SplitPacket, longer_varints};
 /// The kinds in the specification.
 const MESSAGE_KINDS: RangeInclusive<u8> = 1..=14;
 const PADDING_KIND: u8 = 16;
+/// The key hint, and the messages that follow it.
+const FURTHER_KINDS: RangeInclusive<u8> = 18..=22;
 const ENTRY_KINDS: RangeInclusive<u8> = 24..=27;
-const UPDATE_KINDS: RangeInclusive<u8> = 32..=36;
+const UPDATE_KINDS: RangeInclusive<u8> = 32..=37;
 
 fn id() -> impl Strategy<Value = NodeId> {
     prop_oneof![0..300u64, 0..1u64 << 56, any::<u64>()].prop_map(NodeId::new)
@@ -101,16 +104,19 @@ fn probe_message<A: Address>(
     address: impl Strategy<Value = A> + Clone + 'static,
 ) -> impl Strategy<Value = Message<A>> {
     let number = any::<u32>;
+    let introductions =
+        vec![Introduction::NotNeeded, Introduction::UnknownSender, Introduction::DisputedSender];
+    let reasons = vec![NackReason::Timeout, NackReason::PortUnreachable, NackReason::WrongTarget];
     prop_oneof![
         (number(), id(), known_state(), prop::option::of(digest())).prop_map(
             |(seq, target, known_state, digest)| {
                 Message::Ping(Ping { seq, target, known_state, digest })
             }
         ),
-        (number(), any::<bool>(), digest_result()).prop_map(
-            |(seq, unknown_node, digest_result)| Message::Ack(Ack {
+        (number(), prop::sample::select(introductions), digest_result()).prop_map(
+            |(seq, introduction, digest_result)| Message::Ack(Ack {
                 seq,
-                unknown_node,
+                introduction,
                 digest_result
             })
         ),
@@ -123,8 +129,14 @@ fn probe_message<A: Address>(
                 Message::PingRequest(request)
             }
         ),
-        (number(), any::<bool>())
-            .prop_map(|(seq, port_unreachable)| Message::Nack(Nack { seq, port_unreachable })),
+        (number(), prop::sample::select(reasons))
+            .prop_map(|(seq, reason)| Message::Nack(Nack { seq, reason })),
+        (number(), id())
+            .prop_map(|(seq, target)| Message::MonitorPing(MonitorPing { seq, target })),
+        (number(), id(), any::<Option<u32>>()).prop_map(|(seq, target, supersede)| {
+            let supersede = supersede.map(Incarnation::new);
+            Message::RecordRequest(RecordRequest { seq, target, supersede })
+        }),
     ]
 }
 
@@ -139,6 +151,8 @@ fn join_message<A: Address>() -> impl Strategy<Value = Message<A>> {
         ),
         (number(), reject_reason())
             .prop_map(|(seq, reason)| Message::JoinReject(JoinReject { seq, reason })),
+        any::<(u32, u16)>().prop_map(|(seq, score)| Message::ConflictPing(IdClaim { seq, score })),
+        any::<(u32, u16)>().prop_map(|(seq, score)| Message::ConflictAck(IdClaim { seq, score })),
     ]
 }
 
@@ -227,13 +241,15 @@ fn draft<A: Address>(
 }
 
 fn known_kind() -> impl Strategy<Value = u8> {
-    prop_oneof![MESSAGE_KINDS, ENTRY_KINDS, UPDATE_KINDS, Just(PADDING_KIND)]
+    prop_oneof![MESSAGE_KINDS, FURTHER_KINDS, ENTRY_KINDS, UPDATE_KINDS, Just(PADDING_KIND)]
 }
 
 fn unknown_kind() -> impl Strategy<Value = u8> {
     any::<u8>().prop_filter("a kind of this release", |kind| {
         *kind != PADDING_KIND
-            && [MESSAGE_KINDS, ENTRY_KINDS, UPDATE_KINDS].iter().all(|kinds| !kinds.contains(kind))
+            && [MESSAGE_KINDS, FURTHER_KINDS, ENTRY_KINDS, UPDATE_KINDS]
+                .iter()
+                .all(|kinds| !kinds.contains(kind))
     })
 }
 

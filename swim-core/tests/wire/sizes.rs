@@ -6,8 +6,8 @@ use std::net::SocketAddr;
 use swim_protocol::storage::Growable;
 use swim_protocol::wire::{
     Ack, Busy, Cookie, Digest, DigestComparison, Join, JoinReject, KnownTargetState,
-    MAX_ENTRY_VALUES, Message, Nack, ObservedAddress, Page, Ping, PingRequest, Pull, RejectReason,
-    Sync, SyncReply, TableCoverage, Welcome,
+    MAX_ENTRY_VALUES, Message, Nack, NackReason, ObservedAddress, Page, Ping, PingRequest, Pull,
+    RejectReason, Sync, SyncReply, TableCoverage, Welcome,
 };
 use swim_protocol::{
     Config, Identity, Incarnation, Instant, MAX_ACCUSERS, MIN_DATAGRAM_LEN, Node, NodeId, Status,
@@ -84,8 +84,7 @@ fn probe_sizes() -> BTreeMap<&'static str, usize> {
         }))
     };
     let ping = |digest| message_len(Message::Ping(Ping { seq, target, known_state, digest }));
-    let ack =
-        |digest_result| message_len(Message::Ack(Ack { seq, unknown_node: false, digest_result }));
+    let ack = |digest_result| message_len(Message::Ack(Ack { digest_result, ..Ack::new(seq) }));
     let header_len = Draft::<SocketAddr>::new(header()).bytes().len();
     let with_digest = ping(Some(digest(10_000)));
     let differs = ack(DigestComparison::Differs { digest: digest(10_000), cookie: COOKIE });
@@ -101,7 +100,7 @@ fn probe_sizes() -> BTreeMap<&'static str, usize> {
         ("Ack, differs", differs),
         ("PingRequest, IPv4", request(v4)),
         ("PingRequest, IPv6", request(v6())),
-        ("Nack", message_len(Message::Nack(Nack { seq, port_unreachable: false }))),
+        ("Nack", message_len(Message::Nack(Nack { seq, reason: NackReason::Timeout }))),
     ])
 }
 
@@ -204,8 +203,7 @@ fn longest(datagram_len: u16) -> Vec<Draft<SocketAddr>> {
     vec![
         says(Message::Ping(Ping { seq, target, known_state, digest: Some(digest(u32::MAX)) }))
             .with_updates(vec![row()]),
-        says(Message::Ack(Ack { seq, unknown_node: true, digest_result }))
-            .with_updates(vec![row()]),
+        says(Message::Ack(Ack { digest_result, ..Ack::new(seq) })).with_updates(vec![row()]),
         says(Message::PingRequest(request)),
         says(Message::Join(Join { seq })).with_updates(vec![row()]),
         says(Message::Welcome(Welcome { seq, members, cookie, table: TableCoverage::Complete }))

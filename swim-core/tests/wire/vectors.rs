@@ -4,9 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV4, SocketAddrV6};
 
 use swim_protocol::wire::{
-    Ack, Busy, Cookie, Digest, DigestComparison, HashHalf, Header, Join, JoinReject,
-    KnownTargetState, Message, Nack, ObservedAddress, Packet, Page, ParseError, Ping, PingRequest,
-    Pull, RejectReason, Sync, SyncReply, TableCoverage, Welcome,
+    Ack, Busy, Cookie, Digest, DigestComparison, HashHalf, Header, IdClaim, Introduction, Join,
+    JoinReject, KnownTargetState, Message, MonitorPing, Nack, NackReason, ObservedAddress, Packet,
+    Page, ParseError, Ping, PingRequest, Pull, RecordRequest, RejectReason, Sync, SyncReply,
+    TableCoverage, Welcome,
 };
 use swim_protocol::{Address, Incarnation, NodeId, Status};
 
@@ -55,10 +56,12 @@ fn probe_drafts() -> Vec<Named<SocketAddr>> {
     let target = db_2();
     let ping =
         |known_state, digest| draft_with(Message::Ping(Ping { seq, target, known_state, digest }));
-    let ack = |unknown_node, digest_result| {
-        draft_with(Message::Ack(Ack { seq, unknown_node, digest_result }))
+    let ack = |introduction, digest_result| {
+        draft_with(Message::Ack(Ack { seq, introduction, digest_result }))
     };
-    let nack = |port_unreachable| draft_with(Message::Nack(Nack { seq, port_unreachable }));
+    let nack = |reason| draft_with(Message::Nack(Nack { seq, reason }));
+    let request_record =
+        |supersede| draft_with(Message::RecordRequest(RecordRequest { seq, target, supersede }));
     let asks = |address, known_state, nack_after_ms| {
         let request = PingRequest { seq, target, address, known_state, nack_after_ms };
         draft_with(Message::PingRequest(request))
@@ -71,30 +74,39 @@ fn probe_drafts() -> Vec<Named<SocketAddr>> {
     vec![
         ("empty", Draft::new(header())),
         ("empty-period", Draft::new(Header { period: 0xfffe, ..header() })),
+        ("empty-standalone", Draft { is_sender_standalone: true, ..Draft::new(header()) }),
         ("ping", ping(None, None)),
         ("ping-known-state", ping(suspect, None)),
         ("ping-digest", ping(alive_at_2, Some(digest(&table())))),
-        ("ack", ack(false, DigestComparison::NotCompared)),
-        ("ack-unknown-node", ack(true, DigestComparison::NotCompared)),
-        ("ack-equal", ack(false, DigestComparison::Equal)),
-        ("ack-differs", ack(false, differs)),
+        ("ack", ack(Introduction::NotNeeded, DigestComparison::NotCompared)),
+        ("ack-unknown-sender", ack(Introduction::UnknownSender, DigestComparison::NotCompared)),
+        ("ack-disputed-sender", ack(Introduction::DisputedSender, DigestComparison::NotCompared)),
+        ("ack-equal", ack(Introduction::NotNeeded, DigestComparison::Equal)),
+        ("ack-differs", ack(Introduction::NotNeeded, differs)),
         (
             "ack-with-gossip",
-            ack(false, DigestComparison::NotCompared).with_updates(vec![
+            ack(Introduction::NotNeeded, DigestComparison::NotCompared).with_updates(vec![
                 state(db_2(), 3, Status::Suspect, &accusers_of()[..1]),
                 alive(db_3(), 0, 7, v4(), b""),
             ]),
         ),
         ("ping-request-v4", asks(v4(), suspect, 500)),
         ("ping-request-v6", asks(v6(), None, 0)),
-        ("nack", nack(false)),
-        ("nack-port-unreachable", nack(true)),
+        ("nack", nack(NackReason::Timeout)),
+        ("nack-port-unreachable", nack(NackReason::PortUnreachable)),
+        ("nack-wrong-target", nack(NackReason::WrongTarget)),
+        ("monitor-ping", draft_with(Message::MonitorPing(MonitorPing { seq, target }))),
+        ("record-request", request_record(None)),
+        ("record-request-supersede", request_record(Some(Incarnation::new(300)))),
     ]
 }
 
 fn join_drafts() -> Vec<Named<SocketAddr>> {
     let seq = SEQ;
     let refuses = |reason| draft_with(Message::JoinReject(JoinReject { seq, reason }));
+    let claim = |message| {
+        draft_with(message).with_updates(vec![alive(header().sender, 3, 0xbeef, v4(), b"")])
+    };
     let welcome = Welcome { seq, members: 1_000, cookie: COOKIE, table: TableCoverage::Complete };
     vec![
         ("join", draft_with(Message::Join(Join { seq })).with_updates(vec![local()]).padded(256)),
@@ -105,6 +117,8 @@ fn join_drafts() -> Vec<Named<SocketAddr>> {
         ("join-reject-table-full", refuses(RejectReason::TableFull)),
         ("join-reject-implausible", refuses(RejectReason::ImplausibleIncarnation)),
         ("join-reject-other-reason", refuses(RejectReason::Other)),
+        ("conflict-ping", claim(Message::ConflictPing(IdClaim { seq, score: 0x0a03 }))),
+        ("conflict-ack", claim(Message::ConflictAck(IdClaim { seq, score: 1 }))),
     ]
 }
 
@@ -170,6 +184,7 @@ fn update_drafts() -> Vec<Named<SocketAddr>> {
         ("suspect", tells(state(db_2(), 3, Status::Suspect, &accusers[..1]))),
         ("suspect-2", tells(state(db_2(), 3, Status::Suspect, &accusers[..2]))),
         ("suspect-4", tells(state(db_2(), 3, Status::Suspect, &accusers))),
+        ("paused", tells(state(db_2(), 3, Status::Suspect, &accusers[..1]).paused())),
         ("dead", tells(state(db_2(), 3, Status::Dead, &[]))),
         ("dead-2", tells(state(db_2(), 3, Status::Dead, &accusers[..2]))),
         ("left", tells(state(db_3(), 128, Status::Left, &[]))),
@@ -254,7 +269,9 @@ fn every_message_body_can_be_extended_at_its_end() {
     const PADDING: u8 = 16;
     // Only packets of layers have this frame, which a unit test of the node extends.
     const GENERATION: u8 = 17;
-    let mut grown = BTreeSet::from([PADDING, GENERATION]);
+    // The body of a key hint is ignored.
+    const KEY_HINT: u8 = 18;
+    let mut grown = BTreeSet::from([PADDING, GENERATION, KEY_HINT]);
     for (name, bytes) in vectors("### Packets") {
         let reencoded =
             if name.starts_with("radio") { reencoded::<u16> } else { reencoded::<SocketAddr> };
@@ -304,7 +321,7 @@ fn packets_of_other_versions_are_handled_as_specified() {
         ("frame-length-three-bytes", Err(ParseError::TruncatedFrame)),
         ("two-messages", Err(ParseError::MultipleMessages)),
         ("body-short", body(4)),
-        ("bool-2", body(2)),
+        ("introduction-3", body(2)),
         ("known-state-too-large", body(1)),
         ("known-state-long", Ok("ping-known-state")),
         ("digest-missing", body(1)),
@@ -316,7 +333,7 @@ fn packets_of_other_versions_are_handled_as_specified() {
         ("asleep-no-longer", Ok("alive-grace-period")),
         ("asleep-cut", body(36)),
         ("period-cut", Err(ParseError::TooShort)),
-        ("port-unreachable-2", body(4)),
+        ("nack-reason-3", body(4)),
         ("grace-period-too-large", body(32)),
         ("reason-9", Ok("join-reject-other-reason")),
         ("accusers-cut", body(33)),

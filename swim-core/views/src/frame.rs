@@ -58,7 +58,7 @@ pub(crate) enum FrameBody {
     /// entries (seats) received so far.
     Fetch {
         cookie: u32,
-        loading: (u64, u16),
+        loading: Option<(u64, u16)>,
     },
     /// Announces the change that Paxos chose to follow the view numbered `parent`.
     Chosen {

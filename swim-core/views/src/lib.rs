@@ -92,6 +92,7 @@
 //! | frames waiting to be sent | [`MAX_SEATS`] + 64 | dropped, as by a network | `frames_dropped` |
 //! | votes waiting for the disk | 64 | dropped, and retried later |  `frames_dropped` |
 //! | requests kept by a voter | 2 × [`MAX_SEATS`] | ignored for now | `frames_dropped` |
+//! | responses to probes | [`MAX_SEATS`] | the oldest is forgotten | `frames_dropped` |
 //! | changes kept for lagging members | 64 | they load the whole view | `views_loaded` |
 //!
 //! A voter's member table must have capacity for the whole cluster.

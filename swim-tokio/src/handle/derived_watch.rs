@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use swim_protocol::{HealthFilter, MemberHealth};
+use swim_protocol::MemberHealth;
 use tokio::sync::watch::Receiver;
 
 use super::Swim;
@@ -62,22 +62,10 @@ impl Swim {
     }
 
     /// Classifies a member's health, for use in a derived list. To select the same members as a
-    /// built-in [`Watch`], pass the health of every member in your list to a [`HealthFilter`].
+    /// built-in [`Watch`], pass the health of every member in your list to a
+    /// [`HealthFilter`](crate::HealthFilter).
     pub fn member_health(&self, member: &MemberInfo) -> MemberHealth {
         member.health()
-    }
-
-    /// Returns `true` if a [`Watch`] of all members would include this member. For a subset of the
-    /// members, use [`member_health`](Self::member_health) instead. A list may omit only a fraction
-    /// of its members for flapping, so the result depends on the list's length.
-    pub fn is_healthy(&self, member: &MemberInfo) -> bool {
-        let health = self.member_health(member);
-        if health != MemberHealth::Unstable {
-            return health.is_responsive();
-        }
-        let members = self.members();
-        let filter = HealthFilter::new(members.iter().map(|it| (it.id, self.member_health(it))));
-        filter.includes(member.id, health)
     }
 
     /// Returns a version number that changes whenever a member or its [health](Self::member_health)

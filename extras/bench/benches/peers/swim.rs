@@ -79,7 +79,6 @@ impl SwimAdapter {
 
 impl LibraryAdapter for SwimAdapter {
     fn build_ping_from(&self, member: usize, updates: &[(usize, u16)]) -> Datagram {
-        // A ping without a known state would be taken for a monitor's, whose ack carries no gossip.
         let incarnation = self.node.local().incarnation;
         let known_state = Some(KnownTargetState { incarnation, status: Status::Alive });
         let ping = Ping { seq: 7, target: self.node.id(), known_state, digest: None };
@@ -119,7 +118,7 @@ impl LibraryAdapter for SwimAdapter {
             panic!("not a ping: {packet:?}");
         };
         let ack =
-            Message::Ack(Ack { seq, unknown_node: false, digest_result: DigestComparison::Equal });
+            Message::Ack(Ack { digest_result: DigestComparison::Equal, ..Ack::new(seq) });
         self.handle_datagram(&encode_datagram((target, to), &ack, &[]));
     }
 

@@ -6,7 +6,9 @@ use swim_protocol::micros::Duration;
 use swim_protocol::storage::Counter;
 use swim_protocol::{AcceptedPacket, Members, NodeId, RateLimiter};
 
-use crate::frame::{self, Digest, DigestBucket, Have, PullRequestId, ResponseHeader, SUB_BUCKETS};
+use crate::frame::{
+    self, BucketSummary, Digest, DigestBucket, Have, PullRequestId, ResponseHeader, SUB_BUCKETS,
+};
 use crate::log_id::mix_bits;
 use crate::log_store::LogDigestEntry;
 use crate::outbox::{QueuedFrame, UnencodedFrame};
@@ -112,7 +114,7 @@ impl<M: Memory> Messages<M> {
         &mut self,
         members: &mut dyn Members,
         received: &AcceptedPacket<'_>,
-        &Digest { cookie, proof, bucket, ref sums }: &Digest,
+        &Digest { cookie, proof, bucket, ref summary }: &Digest,
     ) {
         let from = received.sender;
         self.record_cookie_and_rtt(from, ResponseHeader { cookie, ..ResponseHeader::default() });
@@ -122,17 +124,21 @@ impl<M: Memory> Messages<M> {
             return;
         }
         self.logs.update_digest_exclusions(|id| id.is_owner_live(members));
-        match sums.as_slice() {
-            [sum] if bucket != DigestBucket::ALL || self.matches_checksum(*sum) => {
+        match summary {
+            BucketSummary::Checksum(sum)
+                if bucket != DigestBucket::ALL || self.matches_checksum(*sum) =>
+            {
                 self.respond_to_matching_digest(from, bucket)
             }
             // The sender's address may be spoofed, so the response must not be larger than the
             // request.
-            [_] if !is_verified => self.queue_frame(from, UnencodedFrame::Digest),
+            BucketSummary::Checksum(_) if !is_verified => {
+                self.queue_frame(from, UnencodedFrame::Digest)
+            }
             _ if !is_verified => {}
-            [] => self.handle_log_list(received, bucket),
-            [_] => self.queue_frame(from, UnencodedFrame::Bucket(bucket)),
-            sums => {
+            BucketSummary::List => self.handle_log_list(received, bucket),
+            BucketSummary::Checksum(_) => self.queue_frame(from, UnencodedFrame::Bucket(bucket)),
+            BucketSummary::SubBuckets(sums) => {
                 let bits = sums.len().checked_ilog2().unwrap_or(0);
                 let ours = self.sub_bucket_checksums(bucket, bits);
                 // An embedded outbox cannot hold a response for every sub-bucket. Start at a random

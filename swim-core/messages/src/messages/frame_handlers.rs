@@ -119,7 +119,7 @@ impl<M: Memory> Messages<M> {
         }
         // Ignore an idle log whose owner is no longer in the member table, so that a discarded log
         // is not created again.
-        let is_forgotten = extent.is_idle && !id.is_owner_generation_current(members);
+        let is_forgotten = extent.last_write.is_none() && !id.is_owner_generation_current(members);
         if is_forgotten || !self.admit_log(members, id) {
             return;
         }
@@ -234,7 +234,7 @@ impl<M: Memory> Messages<M> {
             min_owner_end: request.map_or(log.min_owner_end(), |request| request.min_owner_end),
             is_unread: is_state && log.len() == 0,
         };
-        let is_old = extent.is_idle || extent.last_write.age(extent.now) > max_age;
+        let is_old = extent.last_write.is_none_or(|at| at.age(extent.now) > max_age);
         let remote = PeerAdvertisement {
             is_owner: from == id.owner,
             is_response: request.is_some(),
@@ -292,7 +292,7 @@ impl<M: Memory> Messages<M> {
         let Some(log) = self.logs.get(id) else { return };
         let (stage, min_owner_end) = (log.stage, log.min_owner_end());
         let splits_record =
-            data.flags.contains(FrameFlags::BEGIN) && log.has_partial_record_at(data.position);
+            data.flags.contains(FrameFlags::OLDEST) && log.has_partial_record_at(data.position);
         // This state log does not fit in local memory, so its data is ignored.
         if stage == LogReadMode::Oversized {
             return;
@@ -322,7 +322,7 @@ impl<M: Memory> Messages<M> {
         };
         let is_wanted = match id.kind.is_broadcast() {
             true => data.position == 0 && first.is_some_and(is_recent),
-            false => data.position == 0 || data.flags.contains(FrameFlags::BEGIN),
+            false => data.position == 0 || data.flags.contains(FrameFlags::OLDEST),
         };
         is_wanted
             && self

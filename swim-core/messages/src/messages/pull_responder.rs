@@ -3,7 +3,7 @@
 use swim_protocol::{Members, NodeId};
 
 use crate::fetch_window;
-use crate::frame::{FrameFlags, Pull};
+use crate::frame::{FrameFlags, MissingRanges, Pull, PullRequestId, WantedBytes};
 use crate::log_id::{LogId, LogKind};
 use crate::outbox::UnencodedFrame;
 use crate::replicated_log::OVERLAP_LEN;
@@ -17,7 +17,8 @@ use super::Messages;
 const MAX_PULL_RESPONSE_LEN: u64 = 256 << 10;
 
 /// Rate limit for scanning a log to find where a peer should start reading it. A search costs one
-/// token, plus one for every [`RECORDS_PER_SEARCH`] records that it scans.
+/// token, plus one for every [`RECORDS_PER_SEARCH`] records that it scans. This also pays for
+/// the `Have` in the response, which scans the same records once more.
 pub(super) const SEARCHES_PER_SECOND: u16 = 8_192;
 const RECORDS_PER_SEARCH: usize = 256;
 
@@ -39,22 +40,30 @@ impl<M: Memory> Messages<M> {
         if log == self.local_log_id(LogKind::Broadcast) && self.broadcast_active_at.is_some() {
             self.broadcast_active_at = Some(self.now);
         }
-        if pull.gaps.is_empty() {
-            self.handle_initial_pull(request, pull);
-        } else {
-            self.send_requested_ranges(request, pull);
+        match pull.wanted {
+            WantedBytes::Initial { since } => {
+                self.handle_initial_pull(request, pull.request_id, since)
+            }
+            WantedBytes::Gaps { from, ref gaps } => {
+                self.send_requested_ranges(request, pull.request_id, from, gaps)
+            }
         }
     }
 
-    fn send_requested_ranges(&mut self, (from, log): (NodeId, LogId), pull: &Pull) {
-        let (request_id, held) = (pull.request_id, self.logs.get(log));
+    fn send_requested_ranges(
+        &mut self,
+        (from, log): (NodeId, LogId),
+        request_id: PullRequestId,
+        mut position: u64,
+        gaps: &MissingRanges,
+    ) {
+        let held = self.logs.get(log);
         let Some((first, next)) = held.map(|log| (log.first_position(), log.next_position()))
         else {
             return;
         };
-        let (mut position, mut budget, mut is_incomplete) =
-            (pull.from, MAX_PULL_RESPONSE_LEN, false);
-        for &(held, missing) in &pull.gaps {
+        let (mut budget, mut is_incomplete) = (MAX_PULL_RESPONSE_LEN, false);
+        for &(held, missing) in gaps {
             let start = position.saturating_add(held.into());
             position = start.saturating_add(missing.into());
             let until = position.min(next).min(start.saturating_add(budget));
@@ -81,17 +90,21 @@ impl<M: Memory> Messages<M> {
 
     /// Responds to an initial pull, in which a new reader asks for the records written since a
     /// given time.
-    fn handle_initial_pull(&mut self, (from, id): (NodeId, LogId), pull: &Pull) {
+    fn handle_initial_pull(
+        &mut self,
+        (from, id): (NodeId, LogId),
+        request_id: PullRequestId,
+        since: Timestamp,
+    ) {
         if !self.search_limiter.try_acquire(self.now) {
             return;
         }
         let Some(log) = self.logs.get(id) else { return };
-        let (now, next, request_id) =
-            (Timestamp::new(self.now), log.next_position(), pull.request_id);
+        let (now, next) = (Timestamp::new(self.now), log.next_position());
         let mut scanned = 0;
         let (first, is_exact) = match id.kind.is_broadcast() {
             true => log.first_position_within_age(
-                pull.since.age(log.advertised_extent(now).now),
+                since.age(log.advertised_extent(now).now),
                 now,
                 &mut scanned,
             ),

@@ -7,8 +7,9 @@ use swim_protocol::{Instant, NodeId, PacketWriter};
 use crate::advertisement_comparison::LogReadMode;
 use crate::fetch_table::{ByteRange, LogFetch, PendingPull};
 use crate::frame::{
-    self, Complete, Confirm, Cookie, Data, Digest, DigestBucket, FrameFlags, Have, LogExtent,
-    MAX_GAPS, MissingRanges, Pull, PullRequestId, ResponseHeader, SUB_BUCKET_BITS, SUB_BUCKETS,
+    self, BucketSummary, Complete, Confirm, Cookie, Data, Digest, DigestBucket, FrameFlags, Have,
+    LogExtent, MAX_GAPS, MissingRanges, Pull, PullRequestId, ResponseHeader, SUB_BUCKET_BITS,
+    SUB_BUCKETS, WantedBytes,
 };
 use crate::log_buffer::Buffer;
 use crate::log_id::LogId;
@@ -22,9 +23,9 @@ use super::Messages;
 /// Maximum encoded size of a `Have` frame, in bytes: log ID 13, flags 3, response header 6,
 /// positions 16, timestamps 4, hash 10, plus the frame header.
 const MAX_HAVE_LEN: usize = 54;
-/// Maximum encoded size of a `Digest` frame, in bytes: frame header 2, cookies 8, bucket 4, count
-/// 1, and 5 for each checksum.
-const MAX_DIGEST_LEN: usize = 15 + 5 * SUB_BUCKETS;
+/// Maximum encoded size of a `Digest` frame, in bytes: frame header 2, cookies 8, bucket 4, variant
+/// and count 2, and 5 for each checksum.
+const MAX_DIGEST_LEN: usize = 16 + 5 * SUB_BUCKETS;
 /// Maximum encoded size of a `Data` frame without its payload, in bytes: log ID 13, flags 1,
 /// position 8, timestamp 2, response header 6, lengths 5.
 const DATA_OVERHEAD: usize = 35;
@@ -139,12 +140,18 @@ impl<M: Memory> Messages<M> {
                 );
             }
             UnencodedFrame::Poll => self.encode_frame(writer, frame::POLL, &frame::POLL_PADDING),
-            UnencodedFrame::Digest => {
-                self.write_digest(to, DigestBucket::ALL, &[self.total_checksum()], writer)
-            }
-            UnencodedFrame::ActiveDigest => {
-                self.write_digest(to, DigestBucket::ALL, &[self.active_checksum()], writer)
-            }
+            UnencodedFrame::Digest => self.write_digest(
+                to,
+                DigestBucket::ALL,
+                BucketSummary::Checksum(self.total_checksum()),
+                writer,
+            ),
+            UnencodedFrame::ActiveDigest => self.write_digest(
+                to,
+                DigestBucket::ALL,
+                BucketSummary::Checksum(self.active_checksum()),
+                writer,
+            ),
             UnencodedFrame::Bucket(bucket) => self.write_log_list_or_checksums(to, bucket, writer),
         };
         (!fits).then_some(content)
@@ -187,7 +194,7 @@ impl<M: Memory> Messages<M> {
         if !is_short || (!fits && writer.frames().is_empty()) {
             return self.write_have(log, 0, (flags, PullRequestId::default()), writer);
         }
-        let flags = flags.with(FrameFlags::BEGIN, since == first);
+        let flags = flags.with(FrameFlags::OLDEST, since == first);
         fits && self
             .write_data(log, (since, next), (flags, PullRequestId::default()), writer)
             .is_none()
@@ -197,14 +204,14 @@ impl<M: Memory> Messages<M> {
         let Some(fetch) = self.fetches.get(log) else { return true };
         let Some(request) = fetch.request else { return true };
         let Some(held) = self.logs.get(log) else { return true };
-        let (from, gaps) = match held.stage {
-            LogReadMode::Reading => encode_pull_ranges(held, fetch, request, to),
-            // This is an initial pull, so the responder chooses the start position.
-            _ => (held.next_position(), MissingRanges::new()),
+        let wanted = if held.stage == LogReadMode::Reading {
+            let (from, gaps) = encode_pull_ranges(held, fetch, request, to);
+            WantedBytes::Gaps { from, gaps }
+        } else {
+            WantedBytes::Initial { since: request.since }
         };
-        let PendingPull { number: request_id, since, .. } = request;
         let (log, proof) = (log.into(), self.senders.cookie(to));
-        let pull = Pull { log, proof, request_id, from, gaps, since };
+        let pull = Pull { log, proof, request_id: request.number, wanted };
         self.encode_frame(writer, frame::PULL, &pull)
     }
 
@@ -262,27 +269,26 @@ impl<M: Memory> Messages<M> {
                 self.write_have(log.id, 0, Default::default(), writer);
             }
             // Never retry, because the next packet would have no more capacity for the digest.
-            self.write_digest(to, bucket, &[], writer);
+            self.write_digest(to, bucket, BucketSummary::List, writer);
             return true;
         }
         // An encrypted 127-byte datagram fits only half of the checksums.
         let can_fit_all = MAX_DIGEST_LEN <= writer.remaining();
         let bits = if can_fit_all { SUB_BUCKET_BITS } else { SUB_BUCKET_BITS - 1 };
-        let sums = self.sub_bucket_checksums(bucket, bits);
+        let sums = self.sub_bucket_checksums(bucket, bits).into_iter().take(1 << bits).collect();
         bucket.sub_bucket(0, bits).is_none()
-            || self.write_digest(to, bucket, sums.get(..1 << bits).unwrap_or_default(), writer)
+            || self.write_digest(to, bucket, BucketSummary::SubBuckets(sums), writer)
     }
 
     fn write_digest(
         &self,
         to: NodeId,
         bucket: DigestBucket,
-        sums: &[u32],
+        summary: BucketSummary,
         writer: &mut PacketWriter<'_>,
     ) -> bool {
         let (cookie, proof) = (Cookie(writer.cookie()), self.senders.cookie(to));
-        let sums = sums.iter().copied().collect();
-        self.encode_frame(writer, frame::DIGEST, &Digest { cookie, proof, bucket, sums })
+        self.encode_frame(writer, frame::DIGEST, &Digest { cookie, proof, bucket, summary })
     }
 
     /// Encodes a frame of this layer into the packet. Returns `false` if the frame does not fit.

@@ -69,7 +69,8 @@ impl<B: Buffer + ?Sized> Log<B> {
     ) {
         self.update_clock_offset(theirs.now, now, (is_owner, theirs.next));
         if (is_owner || theirs.next >= self.next_position) && self.len() == 0 {
-            (self.timing.last_write, self.timing.is_recent) = (theirs.last_write, !theirs.is_idle);
+            self.timing.last_write = theirs.last_write.unwrap_or(self.timing.last_write);
+            self.timing.is_recent = theirs.last_write.is_some();
         }
     }
 

@@ -1,7 +1,9 @@
 //! A member sends no more bytes to an unverified address than it has received from that address.
 
 use super::*;
-use crate::frame::{self, Cookie, Digest, DigestBucket, Pull, PullRequestId};
+use crate::frame::{
+    self, BucketSummary, Cookie, Digest, DigestBucket, Pull, PullRequestId, WantedBytes,
+};
 use crate::timestamp::Timestamp;
 
 /// The address of a third machine that is not a member.
@@ -34,13 +36,15 @@ fn forged_requests_flood_no_address() {
         let (cookie, request_id) = (Cookie(7), PullRequestId::new(cluster.now, 0));
         let gaps: heapless::Vec<_, _> = [(0, 60_000)].into_iter().collect();
         let pull =
-            Pull { log, proof: cookie, request_id, from: 0, gaps, since: Timestamp::default() };
-        let seek = Pull { gaps: heapless::Vec::new(), ..pull.clone() };
-        let sums: heapless::Vec<_, _> = [7].into_iter().collect();
-        let digest = Digest { cookie, proof: cookie, bucket: DigestBucket::ALL, sums };
+            Pull { log, proof: cookie, request_id, wanted: WantedBytes::Gaps { from: 0, gaps } };
+        let wanted = WantedBytes::Initial { since: Timestamp::default() };
+        let seek = Pull { wanted, ..pull.clone() };
+        let summary = BucketSummary::Checksum(7);
+        let digest = Digest { cookie, proof: cookie, bucket: DigestBucket::ALL, summary };
         let unverified = Digest { proof: Cookie::default(), ..digest.clone() };
-        let divided = Digest { sums: (0..16).collect(), ..digest.clone() };
-        let list = Digest { sums: heapless::Vec::new(), ..digest.clone() };
+        let divided =
+            Digest { summary: BucketSummary::SubBuckets((0..16).collect()), ..digest.clone() };
+        let list = Digest { summary: BucketSummary::List, ..digest.clone() };
         let all = |writer: &mut PacketWriter<'_>, request, count: usize| {
             for _ in 0..count {
                 match request {
@@ -84,9 +88,7 @@ fn a_cookie_is_invalid_at_another_address() {
         log,
         proof: Cookie(cookie),
         request_id,
-        from: 0,
-        gaps: [(0, 60_000)].into_iter().collect(),
-        since: Timestamp::default(),
+        wanted: WantedBytes::Gaps { from: 0, gaps: [(0, 60_000)].into_iter().collect() },
     };
     let (mut cookie, mut buffer, now) = (0, [0; 1_400], cluster.now);
     let node = &mut cluster.members.get_mut(&1).unwrap().0;
@@ -133,9 +135,8 @@ fn requests_for_the_beginning_of_a_log_cost_little_time() {
         let node = &mut cluster.members.get_mut(&1).unwrap().0;
         let _ = node.write_layer_packet(id(3), now, &mut buffer, |writer| cookie = writer.cookie());
         let (log, since) = (cluster.log_of(1, LogKind::Broadcast).into(), Timestamp::new(now));
-        let (proof, request_id, gaps) =
-            (Cookie(cookie), PullRequestId::new(now, 0), heapless::Vec::new());
-        let pull = Pull { log, proof, request_id, from: 0, gaps, since };
+        let (proof, request_id) = (Cookie(cookie), PullRequestId::new(now, 0));
+        let pull = Pull { log, proof, request_id, wanted: WantedBytes::Initial { since } };
         let packet = cluster.forge(id(3), 1, |writer| {
             (0..40).for_each(|_| assert!(writer.write_frame(frame::PULL, &pull)));
         });

@@ -141,9 +141,9 @@ impl Liar {
     /// Returns the responses to a packet from a member.
     pub fn respond(&self, cluster: &TestCluster, from: u16, packet: &[u8]) -> Vec<Vec<u8>> {
         let Ok(parsed) = Packet::<u16>::parse(packet) else { return Vec::new() };
-        if let Some(Message::Ping(Ping { seq, target, .. })) = parsed.message {
+        if let Some(Ping { seq, target, .. }) = parsed.message.and_then(|it| it.as_ping()) {
             let digest_result = DigestComparison::NotCompared;
-            let ack = Message::<u16>::Ack(Ack { seq, unknown_node: false, digest_result });
+            let ack = Message::<u16>::Ack(Ack { digest_result, ..Ack::new(seq) });
             return vec![
                 cluster.forge_unbound(target, |writer| assert!(writer.write_message(&ack))),
             ];

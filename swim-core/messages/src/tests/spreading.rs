@@ -142,9 +142,8 @@ fn forged_bytes_before_the_first_message_to_one_member_hide_none() {
                 first,
                 next: first,
                 now: clock,
-                last_write: clock,
+                last_write: Some(clock),
                 is_partial: false,
-                is_idle: false,
                 hash: 0,
                 preceding_write: None,
             };

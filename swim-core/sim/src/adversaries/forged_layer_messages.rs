@@ -81,13 +81,14 @@ impl PacketForger<'_> {
         match self.rng.below(5) {
             0 | 1 => {
                 let flags = self.rng.below(8) as u8;
-                let times = (
-                    self.member_timestamp_or_random(owner),
-                    self.member_timestamp_or_random(owner),
-                );
-                let (is_partial, is_silent) = (self.rng.below(2) == 0, self.rng.below(2) == 0);
-                let contents = self.rng.next_u64() * self.rng.below(2) as u64;
-                let extent = (first, end.max(first), times, is_partial, is_silent, contents);
+                let now = self.member_timestamp_or_random(owner);
+                let [last_write, preceding_write] = [(); 2].map(|()| {
+                    (self.rng.below(2) == 0).then(|| self.member_timestamp_or_random(owner))
+                });
+                let is_partial = self.rng.below(2) == 0;
+                let hash = self.rng.next_u64() * self.rng.below(2) as u64;
+                let extent =
+                    (first, end.max(first), now, last_write, is_partial, hash, preceding_write);
                 writer.write_frame(HAVE + layer, &(log, flags, reply, extent))
             }
             // Do not forge message data, because it would be delivered to the application and could
@@ -100,8 +101,15 @@ impl PacketForger<'_> {
                 writer.write_frame(DATA + layer, &(log, flags, first, now, reply, &record[..]))
             }
             3 => {
-                let sums: Vec<u32> = (0..[0, 1, 16][self.rng.below(3)]).collect();
-                writer.write_frame(DIGEST + layer, &(cookie, self.random_bytes::<4>(), part, sums))
+                let head = (cookie, self.random_bytes::<4>(), part);
+                match self.rng.below(3) as u8 {
+                    list @ 0 => writer.write_frame(DIGEST + layer, &(head, list)),
+                    checksum @ 1 => writer.write_frame(DIGEST + layer, &(head, checksum, 0u32)),
+                    sub_buckets => writer.write_frame(
+                        DIGEST + layer,
+                        &(head, sub_buckets, Vec::from_iter(0..16u32)),
+                    ),
+                }
             }
             _ => writer.write_frame(RETRY + layer, &reply),
         }

@@ -4,8 +4,8 @@ use crate::cluster::Cluster;
 use crate::event_queue::{InFlightPacket, PacketId};
 use crate::scenario::SimAddress;
 use swim_protocol::wire::{
-    Ack, DigestComparison, KnownTargetState, Message, Nack, Packet, Page, Ping, PingRequest, Pull,
-    Sync, SyncReply, Update,
+    Ack, DigestComparison, IdClaim, KnownTargetState, Message, Nack, NackReason, Packet, Page,
+    Ping, PingRequest, Pull, Sync, SyncReply, Update,
 };
 use swim_protocol::{Instant, MemberState, NodeId};
 
@@ -114,8 +114,11 @@ impl Cluster {
         let Some(local) = self.own_member_record(node) else { return false };
         let InFlightPacket { from, ref bytes, .. } = *self.queue.packet(id);
         let decrypted = self.key_holder.decrypt_or_pass_through(bytes, self.now);
-        let message = Packet::<SimAddress>::parse(decrypted).ok().and_then(|packet| packet.message);
-        let Some(message) = message else { return false };
+        let Ok(Packet { header, message: Some(message), .. }) =
+            Packet::<SimAddress>::parse(decrypted)
+        else {
+            return false;
+        };
         let victim = match fault {
             InsiderAttack::Impersonate { victim } => Some(self.id(victim)),
             _ => None,
@@ -123,12 +126,9 @@ impl Cluster {
         let config = self.scenario.config;
         let forger = &mut PacketForger::new(&mut self.adversaries.rng, &[], &config);
         let equal = |seq| {
-            Some(Message::Ack(Ack {
-                seq,
-                unknown_node: false,
-                digest_result: DigestComparison::Equal,
-            }))
+            Some(Message::Ack(Ack { digest_result: DigestComparison::Equal, ..Ack::new(seq) }))
         };
+        let message = message.as_ping().map_or(message, Message::Ping);
         let (sender, response) = match (fault, message) {
             (InsiderAttack::AckAll, Message::Ping(ping)) if ping.target != local.id => {
                 (KnownMember { id: ping.target, ..local }, equal(ping.seq))
@@ -137,13 +137,16 @@ impl Cluster {
                 (local, equal(seq))
             }
             (InsiderAttack::NackAll, Message::PingRequest(PingRequest { seq, .. })) => {
-                (local, Some(Message::Nack(Nack { seq, port_unreachable: true })))
+                (local, Some(Message::Nack(Nack { seq, reason: NackReason::PortUnreachable })))
             }
             (InsiderAttack::Impersonate { .. }, Message::Ping(ping))
                 if Some(ping.target) == victim =>
             {
-                let (generation, period) = (u16::MAX, u16::MAX);
-                (KnownMember { id: ping.target, generation, period, ..local }, equal(ping.seq))
+                (KnownMember { id: ping.target, generation: u16::MAX, ..local }, equal(ping.seq))
+            }
+            (InsiderAttack::Impersonate { .. }, Message::ConflictPing(IdClaim { seq, .. })) => {
+                let ack = Message::ConflictAck(IdClaim { seq, score: u16::MAX });
+                (KnownMember { id: header.sender, generation: u16::MAX, ..local }, Some(ack))
             }
             (InsiderAttack::FakeMembers, Message::Pull(Pull { seq, .. })) => {
                 (local, Some(Message::Page(Page { seq, next: 0 })))

@@ -5,9 +5,10 @@ use std::collections::BTreeSet;
 use crate::scenario::{SimAddress, address};
 use swim_protocol::internals::Rng;
 use swim_protocol::wire::{
-    Ack, Busy, Cookie, Digest, DigestComparison, ENCRYPTION_OVERHEAD, Header, Join, JoinReject,
-    KnownTargetState, Message, Nack, ObservedAddress, PacketWriter, Page, Ping, PingRequest, Pull,
-    RejectReason, Sync, SyncReply, TableCoverage, Update, Welcome,
+    Ack, Busy, Cookie, Digest, DigestComparison, ENCRYPTION_OVERHEAD, Header, IdClaim,
+    Introduction, Join, JoinReject, KnownTargetState, Message, MonitorPing, Nack, NackReason,
+    ObservedAddress, PacketWriter, Page, Ping, PingRequest, Pull, RecordRequest, RejectReason,
+    Sync, SyncReply, TableCoverage, Update, Welcome,
 };
 use swim_protocol::{
     Accuser, Accusers, Config, Incarnation, Label, MAX_ACCUSERS, MAX_INCARNATION_SKEW, MemberState,
@@ -244,11 +245,11 @@ impl<'a> PacketForger<'a> {
             status,
         });
         let digest = Some(self.mismatched_digest());
-        match self.rng.below(14) {
+        match self.rng.below(18) {
             0 => Message::Ping(Ping { seq, target: target.id, known_state, digest }),
             1 => Message::Ack(Ack {
                 seq,
-                unknown_node: true,
+                introduction: Introduction::UnknownSender,
                 digest_result: DigestComparison::Equal,
             }),
             2 => Message::PingRequest(PingRequest {
@@ -258,7 +259,7 @@ impl<'a> PacketForger<'a> {
                 known_state,
                 nack_after_ms: 1,
             }),
-            3 => Message::Nack(Nack { seq, port_unreachable: true }),
+            3 => Message::Nack(Nack { seq, reason: NackReason::PortUnreachable }),
             4 => Message::Join(Join { seq }),
             5 => Message::Welcome(Welcome {
                 seq,
@@ -273,6 +274,13 @@ impl<'a> PacketForger<'a> {
             10 => Message::SyncReply(SyncReply { seq, step: 1, members: 1 << 16, max_len }),
             11 => Message::Cookie(Cookie { seq, cookie }),
             12 => Message::Busy(Busy { seq }),
+            13 => Message::MonitorPing(MonitorPing { seq, target: target.id }),
+            14 => {
+                let supersede = known_state.map(|known| known.incarnation);
+                Message::RecordRequest(RecordRequest { seq, target: target.id, supersede })
+            }
+            15 => Message::ConflictPing(IdClaim { seq, score: u16::MAX }),
+            16 => Message::ConflictAck(IdClaim { seq, score: u16::MAX }),
             _ => Message::ObservedAddress(ObservedAddress { seq, address: sender.address }),
         }
     }

@@ -4,7 +4,7 @@
 use core::net::Ipv4Addr;
 use core::time::Duration;
 
-use swim_protocol::wire::{Ack, DigestComparison, Join, Message, Update};
+use swim_protocol::wire::{Ack, Join, Message, Update};
 use swim_protocol::{Incarnation, MemberState, NodeInfo, Status};
 
 use crate::scenario::SimAddress;
@@ -116,7 +116,7 @@ impl PacketForger<'_> {
         let info = NodeInfo::new(sender.incarnation, sender.generation, sender.address);
         let alive = Update::alive(sender.id, NodeInfo { capabilities: ALL_LAYERS, ..info });
         let seq = index.into();
-        let ack = Ack { seq, unknown_node: false, digest_result: DigestComparison::NotCompared };
+        let ack = Ack::new(seq);
         let message = if is_join { Message::Join(Join { seq }) } else { Message::Ack(ack) };
         (sender.address, self.build_packet(sender, Some(message), vec![alive]))
     }

@@ -135,12 +135,14 @@ impl KvCluster {
 
     fn write(&mut self, writer: usize, entry: EntryUpdate<'static>) {
         let replica = &mut self.replicas[writer];
+        let replaced = replica.kv().get(entry.key).cloned();
         let result = replica.update_kv(&self.nodes[writer], &[entry], self.now);
         assert_eq!(result.is_ok(), !entry.key.is_empty(), "{result:?}");
         let Some(version) = replica.kv().get(entry.key).cloned() else {
             return assert!(result.is_err());
         };
         assert_eq!(version.value.as_deref(), entry.value);
+        assert!(Some(&version) >= replaced.as_ref(), "other members would keep {replaced:?}");
         let id = replica.request_ack(&self.nodes[writer], self.now);
         // Ack requests are retransmitted for only ten seconds, but a later request also covers all
         // earlier writes by the same member.

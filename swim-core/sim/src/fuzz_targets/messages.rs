@@ -16,6 +16,8 @@ use super::input_reader::FuzzInput;
 const MEMBERS: usize = 4;
 /// A datagram that is delayed for longer than this is dropped.
 const MAX_DELAY: Duration = Duration::from_secs(60);
+/// The same with too few logs. After an eviction, only timestamps reveal a duplicate.
+const MAX_DELAY_WITH_EVICTIONS: Duration = Duration::from_millis(10);
 /// Maximum number of datagrams in flight. Any further datagrams are dropped.
 const MAX_IN_FLIGHT: usize = 64;
 const MAX_STEPS: usize = 400;
@@ -28,7 +30,8 @@ const RECORD_HEADER_LEN: u64 = 4;
 /// Fuzzes the messaging layer. Members send messages of up to 90 bytes while their datagrams are
 /// dropped, delayed, reordered and duplicated. The network is then reliable for ten minutes. By
 /// then, each member must have delivered every other member's messages in order and exactly once,
-/// or have reported the exact number of bytes that it missed.
+/// or have reported the exact number of bytes that it missed. With too few logs, only the order and
+/// the absence of duplicates are checked.
 ///
 /// If the first input byte is odd, members also send arbitrary frames. In that case the delivery
 /// guarantees are not checked, but nothing may panic or loop forever.
@@ -41,11 +44,24 @@ pub fn fuzz_messaging(bytes: &[u8]) {
     let options = input.read_u8();
     let is_hostile = options & 1 != 0;
     if options & 2 == 0 {
-        let memory = HeapMemory { max_logs: 16, max_log_len: 400, max_store: 1_200 };
-        MessagingCluster::new(memory, MessagesConfig::lan()).run(input, is_hostile);
+        // With fewer logs than senders, logs are evicted and fetched again.
+        let max_logs = if options & 4 == 0 { 16 } else { 2 };
+        let memory = HeapMemory { max_logs, max_log_len: 400, max_store: 1_200 };
+        let mut cluster = MessagingCluster::new(memory, MessagesConfig::lan());
+        if max_logs < MEMBERS {
+            cluster.max_delay = MAX_DELAY_WITH_EVICTIONS;
+        }
+        cluster.run(input, is_hostile);
+        if !is_hostile && max_logs > MEMBERS {
+            cluster.check_bytes_received_or_missed();
+        }
     } else {
-        MessagingCluster::new(FixedMemory::<16, 100, 400>, MessagesConfig::embedded())
-            .run(input, is_hostile);
+        let mut cluster =
+            MessagingCluster::new(FixedMemory::<16, 100, 400>, MessagesConfig::embedded());
+        cluster.run(input, is_hostile);
+        if !is_hostile {
+            cluster.check_bytes_received_or_missed();
+        }
     }
 }
 
@@ -89,6 +105,7 @@ struct MessagingCluster<M: Memory> {
     members: Vec<Member<M>>,
     in_flight: VecDeque<InFlightPacket>,
     now: Instant,
+    max_delay: Duration,
     /// Whether members may send arbitrary frames.
     is_hostile: bool,
 }
@@ -119,7 +136,13 @@ impl<M: Memory> MessagingCluster<M> {
             }
         };
         let members = (0..MEMBERS).map(member).collect();
-        let mut cluster = Self { members, in_flight: VecDeque::new(), now, is_hostile: false };
+        let mut cluster = Self {
+            members,
+            in_flight: VecDeque::new(),
+            now,
+            max_delay: MAX_DELAY,
+            is_hostile: false,
+        };
         for member in &mut cluster.members[1..] {
             member.node.join(1, now).expect("the seed list is not full");
         }
@@ -130,7 +153,7 @@ impl<M: Memory> MessagingCluster<M> {
         cluster
     }
 
-    fn run(mut self, mut input: FuzzInput<'_>, is_hostile: bool) {
+    fn run(&mut self, mut input: FuzzInput<'_>, is_hostile: bool) {
         self.is_hostile = is_hostile;
         for _ in 0..MAX_STEPS {
             if input.is_empty() {
@@ -143,9 +166,6 @@ impl<M: Memory> MessagingCluster<M> {
             while !self.in_flight.is_empty() {
                 self.deliver(0);
             }
-        }
-        if !is_hostile {
-            self.check_bytes_received_or_missed();
         }
     }
 
@@ -235,7 +255,7 @@ impl<M: Memory> MessagingCluster<M> {
     fn deliver(&mut self, flight: usize) {
         let Some(flight) = self.in_flight.remove(flight) else { return };
         let InFlightPacket { sent_at, from, to, mut bytes } = flight;
-        if self.now.saturating_duration_since(sent_at) > MAX_DELAY {
+        if self.now.saturating_duration_since(sent_at) > self.max_delay {
             return;
         }
         let now = self.now;

@@ -6,7 +6,7 @@ use crate::EventImpliedState;
 use crate::oracle::{LastObservedRow, check_no_regression, check_table_counts};
 use swim_protocol::storage::Storage;
 use swim_protocol::wire::Packet;
-use swim_protocol::{Event, Incarnation, Member, Node, NodeId, Status, Transmit};
+use swim_protocol::{Event, Incarnation, Member, Node, NodeId, SnapshotRecord, Status, Transmit};
 
 use super::parsers::canonical_encoding;
 use super::random_config::is_address_allowed;
@@ -20,6 +20,8 @@ pub(super) struct InvariantChecker {
     /// A mirror of the member table without the local node, updated from `poll_change` as an
     /// application would do.
     table_copy: BTreeMap<NodeId, CopiedRow>,
+    /// Each member's generation and row, as an application has read them at its latest event.
+    read_at_event: BTreeMap<NodeId, (u16, CopiedRow)>,
     rows_gone: u64,
     packets: u64,
     bytes: u64,
@@ -59,6 +61,13 @@ impl InvariantChecker {
         let reported = self.reported.entry(id).or_default();
         *reported =
             reported.state_after(event).unwrap_or_else(|| panic!("{event:?} after {reported:?}"));
+        let Some(member) = node.member(id) else { return };
+        if let Some((generation, _)) =
+            self.read_at_event.insert(id, (member.generation, copy_row(member)))
+            && matches!(event, Event::MemberRestarted(_))
+        {
+            assert_ne!(generation, member.generation, "{event:?} without a new process");
+        }
     }
 
     /// Updates the copy of the table for a member that the node has reported as changed.
@@ -73,6 +82,7 @@ impl InvariantChecker {
     /// a member from its table.
     pub fn reset(&mut self) {
         self.rows.clear();
+        self.read_at_event.clear();
         self.reported.values_mut().for_each(|reported| *reported = EventImpliedState::Missed);
     }
 
@@ -82,6 +92,7 @@ impl InvariantChecker {
         self.check_table(node, max_rows);
         self.check_rows_monotonic(node);
         self.check_events_match_table(node);
+        self.check_updates_have_events(node);
         self.check_all_changes_reported(node);
         self.check_traffic_counters(node);
         check_snapshot_round_trip(node);
@@ -143,6 +154,15 @@ impl InvariantChecker {
         }
     }
 
+    /// Checks that no live member's address or metadata has changed without an event.
+    fn check_updates_have_events<S: Storage>(&self, node: &Node<u16, S>) {
+        for member in node.members().filter(|it| it.status.is_live() && !it.withheld) {
+            if let Some((_, (_, _, address, metadata, _))) = self.read_at_event.get(&member.id) {
+                assert_eq!((*address, &metadata[..]), (member.address, member.metadata));
+            }
+        }
+    }
+
     /// Checks that `poll_change` has reported every change to the member table.
     fn check_all_changes_reported<S: Storage>(&self, node: &Node<u16, S>) {
         for member in node.members().skip(1) {
@@ -169,9 +189,15 @@ fn has_incarnation_wrapped(before: LastObservedRow, after: LastObservedRow) -> b
     (QUARTER..=QUARTER * 3).contains(&raised)
 }
 
-/// Checks that each record of the node's snapshot survives a serialization round trip.
+/// Checks that each record of the node's snapshot survives a serialization round trip, and that a
+/// restart would not look for a member that has left.
 fn check_snapshot_round_trip<S: Storage>(node: &Node<u16, S>) {
-    node.snapshot().for_each(check_round_trip);
+    for record in node.snapshot() {
+        check_round_trip(record);
+        if let SnapshotRecord::Member { id, .. } = record {
+            assert_ne!(node.member(id).map(|it| it.status), Some(Status::Left), "{id} is saved");
+        }
+    }
 }
 
 #[cfg(test)]

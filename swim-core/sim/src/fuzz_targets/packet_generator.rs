@@ -5,10 +5,10 @@ use core::time::Duration;
 
 use swim_protocol::storage::Storage;
 use swim_protocol::wire::{
-    Ack, Busy, Cookie, Digest, DigestComparison, HashList, Header, Join, JoinReject,
-    KnownTargetState, Message, Nack, ObservedAddress, PacketWriter, Page, Ping, PingRequest, Pull,
-    RejectReason, SortKeyRange, SubrangeSet, Sync, SyncRangeEntry, SyncReply, TableCoverage,
-    Update, Welcome,
+    Ack, Busy, Cookie, Digest, DigestComparison, HashList, Header, IdClaim, Introduction, Join,
+    JoinReject, KnownTargetState, Message, MonitorPing, Nack, NackReason, ObservedAddress,
+    PacketWriter, Page, Ping, PingRequest, Pull, RecordRequest, RejectReason, SortKeyRange,
+    SubrangeSet, Sync, SyncRangeEntry, SyncReply, TableCoverage, Update, Welcome,
 };
 use swim_protocol::{
     Accuser, Accusers, GracePeriod, Incarnation, Label, MemberState, Node, NodeId, NodeInfo, Status,
@@ -59,6 +59,9 @@ impl<S: Storage> PacketGenerator<'_, S> {
         let header = Header { label, sender, incarnation, period };
         let mut buffer = vec![0; MAX_PACKET_LEN];
         let mut writer = PacketWriter::new(&mut buffer, &header).expect("the header fits");
+        if bytes.read_u8() >= 224 {
+            writer.mark_sender_standalone();
+        }
         if let Some(message) = message {
             writer.write_message(&message);
         }
@@ -108,13 +111,13 @@ impl<S: Storage> PacketGenerator<'_, S> {
     }
 
     fn random_message(&self, bytes: &mut FuzzInput<'_>) -> Option<Message<u16>> {
-        let kind = bytes.read_below(15);
+        let kind = bytes.read_below(19);
         let seq = self.random_seq(bytes);
         Some(match kind {
             0 => Message::Ping(self.random_ping(bytes, seq)),
             1 => Message::Ack(self.random_ack(bytes, seq)),
             2 => Message::PingRequest(self.random_ping_request(bytes, seq)),
-            3 => Message::Nack(Nack { seq, port_unreachable: bytes.read_bool() }),
+            3 => Message::Nack(random_nack(bytes, seq)),
             4 => Message::Join(Join { seq }),
             5 => Message::Welcome(self.random_welcome(bytes, seq)),
             6 => Message::JoinReject(random_join_reject(bytes, seq)),
@@ -127,6 +130,10 @@ impl<S: Storage> PacketGenerator<'_, S> {
             13 => {
                 Message::ObservedAddress(ObservedAddress { seq, address: bytes.read_u8().into() })
             }
+            14 => Message::MonitorPing(MonitorPing { seq, target: self.random_target(bytes) }),
+            15 => Message::RecordRequest(self.random_record_request(bytes, seq)),
+            16 => Message::ConflictPing(random_id_claim(bytes, seq)),
+            17 => Message::ConflictAck(random_id_claim(bytes, seq)),
             _ => return None,
         })
     }
@@ -141,14 +148,20 @@ impl<S: Storage> PacketGenerator<'_, S> {
         let choice = bytes.read_below(3);
         let seq_error = u32::from(bytes.read_u8().saturating_sub(223)) << 8;
         Some(match (request, choice) {
-            (Message::Ping(Ping { seq, .. }), _) => {
-                Message::Ack(self.random_ack(bytes, seq ^ seq_error))
+            (
+                Message::Ping(Ping { seq, .. })
+                | Message::MonitorPing(MonitorPing { seq, .. })
+                | Message::RecordRequest(RecordRequest { seq, .. }),
+                _,
+            ) => Message::Ack(self.random_ack(bytes, seq ^ seq_error)),
+            (Message::ConflictPing(IdClaim { seq, .. }), _) => {
+                Message::ConflictAck(random_id_claim(bytes, seq ^ seq_error))
             }
             (Message::PingRequest(PingRequest { seq, .. }), 0) => {
                 Message::Ack(self.random_ack(bytes, seq ^ seq_error))
             }
             (Message::PingRequest(PingRequest { seq, .. }), _) => {
-                Message::Nack(Nack { seq: seq ^ seq_error, port_unreachable: bytes.read_bool() })
+                Message::Nack(random_nack(bytes, seq ^ seq_error))
             }
             (Message::Join(Join { seq }), 0) => {
                 Message::JoinReject(random_join_reject(bytes, *seq))
@@ -176,7 +189,10 @@ impl<S: Storage> PacketGenerator<'_, S> {
             (Message::Page(Page { seq, .. }) | Message::Cookie(Cookie { seq, .. }), _) => {
                 Message::Pull(self.random_pull(bytes, *seq))
             }
-            (Message::Ack(_) | Message::Nack(_) | Message::Welcome(_), _)
+            (
+                Message::Ack(_) | Message::Nack(_) | Message::Welcome(_) | Message::ConflictAck(_),
+                _,
+            )
             | (Message::JoinReject(_) | Message::Busy(_) | Message::ObservedAddress(_), _) => {
                 return None;
             }
@@ -214,14 +230,28 @@ impl<S: Storage> PacketGenerator<'_, S> {
             .then(|| KnownTargetState { incarnation: self.random_incarnation(bytes, id), status })
     }
 
+    fn random_target(&self, bytes: &mut FuzzInput<'_>) -> NodeId {
+        if bytes.read_u8() < 224 { self.node.id() } else { self.random_id(bytes) }
+    }
+
+    fn random_record_request(&self, bytes: &mut FuzzInput<'_>, seq: u32) -> RecordRequest {
+        let target = self.random_target(bytes);
+        let supersede = bytes.read_bool().then(|| self.random_incarnation(bytes, target));
+        RecordRequest { seq, target, supersede }
+    }
+
     fn random_ping(&self, bytes: &mut FuzzInput<'_>, seq: u32) -> Ping {
-        let target = if bytes.read_u8() < 224 { self.node.id() } else { self.random_id(bytes) };
+        let target = self.random_target(bytes);
         let known_state = self.random_known_target_state(bytes, target);
         Ping { seq, target, known_state, digest: bytes.read_bool().then(|| random_digest(bytes)) }
     }
 
     fn random_ack(&self, bytes: &mut FuzzInput<'_>, seq: u32) -> Ack {
-        let unknown_node = bytes.read_bool();
+        let introduction = bytes.choose(&[
+            Introduction::NotNeeded,
+            Introduction::UnknownSender,
+            Introduction::DisputedSender,
+        ]);
         let digest_result = match bytes.read_below(3) {
             0 => DigestComparison::NotCompared,
             1 => DigestComparison::Equal,
@@ -230,7 +260,7 @@ impl<S: Storage> PacketGenerator<'_, S> {
                 cookie: bytes.read_u8().into(),
             },
         };
-        Ack { seq, unknown_node, digest_result }
+        Ack { seq, introduction, digest_result }
     }
 
     fn random_ping_request(&self, bytes: &mut FuzzInput<'_>, seq: u32) -> PingRequest<u16> {
@@ -282,7 +312,10 @@ impl<S: Storage> PacketGenerator<'_, S> {
         if status != Status::Alive {
             let accusers = (0..bytes.read_below(6))
                 .map(|_| Accusers::single(Accuser::from(self.random_id(bytes))));
-            let accusers = accusers.fold(Accusers::NONE, |all, accuser| all.union(&accuser));
+            let mut accusers = accusers.fold(Accusers::NONE, |all, accuser| all.union(&accuser));
+            if bytes.read_u8() >= 224 {
+                accusers.record_host_response();
+            }
             writer.write_update(&Update::<u16>::from_state(
                 id,
                 MemberState { incarnation, status, accusers },
@@ -355,6 +388,15 @@ fn random_status(bytes: &mut FuzzInput<'_>) -> Status {
         Status::Dead,
         Status::Left,
     ])
+}
+
+fn random_nack(bytes: &mut FuzzInput<'_>, seq: u32) -> Nack {
+    let reasons = [NackReason::Timeout, NackReason::PortUnreachable, NackReason::WrongTarget];
+    Nack { seq, reason: bytes.choose(&reasons) }
+}
+
+fn random_id_claim(bytes: &mut FuzzInput<'_>, seq: u32) -> IdClaim {
+    IdClaim { seq, score: bytes.choose(&[0, 1, 2, 255, 256, 1_000, u16::MAX]) }
 }
 
 fn random_digest(bytes: &mut FuzzInput<'_>) -> Digest {

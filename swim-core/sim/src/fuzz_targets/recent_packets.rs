@@ -4,7 +4,8 @@ use std::collections::VecDeque;
 
 use swim_protocol::Transmit;
 use swim_protocol::wire::{
-    Join, Message, Packet, Ping, PingRequest, Pull, SortKeyRange, Sync, SyncRangeEntry,
+    IdClaim, Join, Message, Packet, Ping, PingRequest, Pull, RecordRequest, SortKeyRange, Sync,
+    SyncRangeEntry,
 };
 
 use super::reply_invariants::reply_cookie;
@@ -42,6 +43,8 @@ impl RecentPackets {
         match message {
             Some(
                 Message::Ping(Ping { seq, .. })
+                | Message::RecordRequest(RecordRequest { seq, .. })
+                | Message::ConflictPing(IdClaim { seq, .. })
                 | Message::PingRequest(PingRequest { seq, .. })
                 | Message::Join(Join { seq })
                 | Message::Pull(Pull { seq, .. })

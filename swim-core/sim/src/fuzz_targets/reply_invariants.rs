@@ -33,9 +33,6 @@ pub(super) struct RequestTracker {
     /// The addresses that have proved that they know the encryption key, or a sequence number or
     /// cookie sent by the node.
     verified: BTreeSet<u16>,
-    /// The reply size limit for each address: the longest packet received from it, plus the
-    /// encryption overhead.
-    max_len: BTreeMap<u16, usize>,
     /// Whether the node may have outstanding requests that the driver has not seen.
     has_missed_packets: bool,
     /// Whether the fuzzer may have guessed sequence numbers or cookies that the node never sent.
@@ -64,7 +61,7 @@ impl RequestTracker {
             relayed: BTreeSet::new(),
             secrets: BTreeSet::new(),
             verified: BTreeSet::new(),
-            max_len: BTreeMap::new(),
+
             has_missed_packets: false,
             may_guess_secrets: false,
         }
@@ -85,9 +82,8 @@ impl RequestTracker {
     pub fn record_received(&mut self, inbound: &InboundPacket<'_>, has_keys: bool) {
         let &InboundPacket { from, len, is_encrypted, is_from_member, packet } = inbound;
         let max_len = if has_keys && !is_encrypted { len + ENCRYPTION_OVERHEAD } else { len };
-        let longest = self.max_len.entry(from).or_default();
-        *longest = max_len.max(*longest);
         let Some(message) = packet.message else { return };
+        let message = message.as_ping().map_or(message, Message::Ping);
         let secret = match message {
             Message::Ack(ack) => Some(ack.seq),
             Message::Pull(pull) => Some(pull.cookie),
@@ -150,7 +146,7 @@ impl RequestTracker {
     /// Records and checks a packet of `len` bytes that the node sends.
     pub fn record_and_check_sent(&mut self, to: u16, len: usize, packet: &Packet<'_, u16>) {
         let Some(message) = packet.message else { return };
-        match message {
+        match message.as_ping().map_or(message, Message::Ping) {
             Message::Ping(ping) => {
                 self.pinged.entry(ping.seq & !PING_BITS).or_default().insert(ping.target);
                 self.secrets.insert(ping.seq);
@@ -158,7 +154,7 @@ impl RequestTracker {
             Message::PingRequest(request) => {
                 self.relayed.insert(request.seq & !PING_BITS);
             }
-            Message::Join(_) | Message::Pull(_) | Message::Sync(_) => {}
+            Message::Join(_) | Message::Pull(_) | Message::Sync(_) | Message::ConflictPing(_) => {}
             reply => {
                 self.check_reply(to, len, &reply);
                 self.secrets.extend(reply_cookie(&reply));
@@ -183,10 +179,11 @@ impl RequestTracker {
             // The reply to a ping request from a member may be longer than the request, because it
             // can piggyback gossip like any probe message.
             Message::PingRequest(it) if request.is_from_member && it.target != self.local => true,
-            // A join reply is limited by the longest packet from that address, not by one request.
-            // The reason is that the reply is deferred until the address is validated, and each new
-            // advertisement restarts the validation.
-            Message::Join(_) => self.max_len.get(&to).is_some_and(|&max_len| len <= max_len),
+            // A reply that waits for an address validation may be paid for by any packet from the
+            // same source.
+            Message::Join(_) => {
+                self.requests.iter().any(|it| it.from == request.from && len <= it.max_len)
+            }
             _ => len <= request.max_len,
         });
         assert!(is_short, "amplification: {reply:?} in {len} bytes to the unverified address {to}");
@@ -204,6 +201,7 @@ impl RequestTracker {
                 (it.seq, ack.seq)
             }
             (PingRequest(it), Nack(nack)) if it.target != self.local => (it.seq, nack.seq),
+            (ConflictPing(it), ConflictAck(ack)) => (it.seq, ack.seq),
             (Join(it), Welcome(welcome)) => (it.seq, welcome.seq),
             (Join(it), JoinReject(reject)) => (it.seq, reject.seq),
             (Join(it), ObservedAddress(observed)) => (it.seq, observed.seq),

@@ -286,8 +286,12 @@ impl<S: Storage> NodeDriver<S> {
         else {
             return;
         };
-        let sender = match (bytes.read_u8(), sent.message) {
-            (0..=199, Some(Message::Ping(ping))) => ping.target,
+        let target = match sent.message {
+            Some(Message::ConflictPing(_)) => Some(self.node.id()),
+            request => request.and_then(|it| it.as_ping()).map(|ping| ping.target),
+        };
+        let sender = match (bytes.read_u8(), target) {
+            (0..=199, Some(target)) => target,
             (0..=239, _) => NodeId::new(transmit.to.into()),
             _ => generator.random_id(bytes),
         };

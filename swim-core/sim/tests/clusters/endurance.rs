@@ -8,7 +8,7 @@ use proptest::prelude::*;
 use swim_messages::{HeapMemory, MessagesConfig, PayloadKind, SendError};
 use swim_protocol::storage::EmbeddedLimits;
 use swim_protocol::{EncryptionMode, KEY_LEN, Key, KeyRing, Status};
-use swim_sim::{Cluster, Failure, MessageEventKind, Scenario, address, storage};
+use swim_sim::{Cluster, Failure, MessageEventKind, Scenario, SimAddress, address, storage};
 
 use crate::random_cases::random_cases;
 
@@ -21,6 +21,7 @@ const FAILURES: &str =
 enum Operation {
     Broadcast,
     Send,
+    SendAndCancel,
     SetMetadata,
     ChangeAddress,
     Sleep,
@@ -39,6 +40,7 @@ fn operations() -> impl Strategy<Value = Vec<(Operation, usize, u8)>> {
     let all = vec![
         Broadcast,
         Send,
+        SendAndCancel,
         SetMetadata,
         ChangeAddress,
         Sleep,
@@ -77,14 +79,28 @@ fn run(seed: u64, steps: &[(Operation, usize, u8)]) -> Result<(), Failure> {
     cluster.add_nodes(MEMBERS);
     cluster.join_all(0);
     cluster.run_until_formed()?;
-    let mut model = Model { cluster, seeds: BTreeSet::new() };
+    let mut model = Model { cluster, seeds: BTreeSet::new(), restarted: BTreeSet::new() };
     for &(operation, node, value) in steps {
+        let before = model.visible_rows(node);
+        model.cluster.take_events();
         model.apply(operation, node, value)?;
         model.cluster.expect_within(
             5 * SECOND,
             "all see the result",
             Cluster::all_see_the_truth,
         )?;
+        let subject = Some(model.cluster.id(node));
+        for (viewer, row) in model.visible_rows(node).into_iter().enumerate() {
+            let is_told = model
+                .cluster
+                .events()
+                .iter()
+                .any(|it| it.node == viewer && it.event.member() == subject);
+            model.cluster.expect(
+                "a change has an event",
+                viewer == node || is_told || row == before[viewer],
+            )?;
+        }
     }
     Ok(())
 }
@@ -93,9 +109,19 @@ struct Model {
     cluster: Cluster,
     /// The seeds of node 0, which is never the subject of an operation.
     seeds: BTreeSet<u32>,
+    restarted: BTreeSet<usize>,
 }
 
 impl Model {
+    /// Returns the generation, address and metadata of `node` in each table.
+    fn visible_rows(&self, node: usize) -> Vec<Option<(u16, Option<SimAddress>, Vec<u8>)>> {
+        let row = |viewer| {
+            let member = self.cluster.node(viewer)?.member(self.cluster.id(node))?;
+            Some((member.generation, member.address, member.metadata.to_vec()))
+        };
+        (0..MEMBERS).map(row).collect()
+    }
+
     fn apply(&mut self, operation: Operation, node: usize, value: u8) -> Result<(), Failure> {
         let cluster = &mut self.cluster;
         let id = cluster.id(node);
@@ -106,7 +132,7 @@ impl Model {
                     cluster.run_for(15 * SECOND)?;
                     cluster.broadcast(node, &message).unwrap();
                 }
-                self.expect_delivery(message.len(), 0, |receiver| receiver != node)?;
+                self.expect_delivery(&[message.len()], 0, |receiver| receiver != node)?;
             }
             Operation::Send => {
                 let payload = (PayloadKind::Message, &message[..]);
@@ -114,7 +140,11 @@ impl Model {
                     layer.send_to(sender, id, payload, SECOND, now)
                 });
                 sent.unwrap();
-                self.expect_delivery(message.len(), 1, |receiver| receiver == node)?;
+                self.expect_delivery(&[message.len()], 1, |receiver| receiver == node)?;
+            }
+            Operation::SendAndCancel => {
+                let kept = self.send_and_cancel(node, value);
+                self.expect_delivery(&kept, kept.len(), |receiver| receiver == node)?;
             }
             Operation::SetMetadata => assert!(cluster.set_metadata(node, &[value])),
             Operation::ChangeAddress => cluster.change_address(node),
@@ -149,7 +179,23 @@ impl Model {
         self.cluster.run_for(SECOND)
     }
 
+    /// Queues up to four messages, and cancels those that the bits of `mask` select. Returns the
+    /// lengths of the others.
+    fn send_and_cancel(&mut self, node: usize, mask: u8) -> Vec<usize> {
+        let id = self.cluster.id(node);
+        self.cluster.with_messaging_layer(0, |layer, sender, now| {
+            let mut send = |len| {
+                let payload = (PayloadKind::Message, &[mask; 4][..len]);
+                Some((len, layer.send_to(sender, id, payload, SECOND, now).ok()?))
+            };
+            let mut sent: Vec<_> = (1..=4).filter_map(&mut send).collect();
+            sent.retain(|&(len, receipt)| mask >> len & 1 == 0 || !layer.cancel(receipt));
+            sent.into_iter().map(|(len, _)| len).collect()
+        })
+    }
+
     fn restart(&mut self, node: usize) {
+        self.restarted.insert(node);
         self.cluster.restart(node);
         assert!(self.cluster.join(node, 0));
     }
@@ -181,7 +227,7 @@ impl Model {
 
     fn expect_delivery(
         &mut self,
-        len: usize,
+        lengths: &[usize],
         confirmations: usize,
         is_receiver: impl Fn(usize) -> bool,
     ) -> Result<(), Failure> {
@@ -193,12 +239,14 @@ impl Model {
                 match event.kind {
                     MessageEventKind::Message(len, _) => received.push(len),
                     MessageEventKind::Delivered => confirmed += 1,
+                    // A new process cannot tell whether an expired message predates its start.
+                    MessageEventKind::Missed(None) if self.restarted.contains(&node) => {}
                     kind => panic!("node {node}: {kind:?} from {:?} at {:?}", event.from, event.at),
                 }
             }
             self.cluster.expect(
                 "a message arrives once",
-                received == is_receiver(node).then_some(len).as_slice(),
+                received == if is_receiver(node) { lengths } else { &[] },
             )?;
         }
         self.cluster.expect("a direct message is confirmed", confirmed == confirmations)

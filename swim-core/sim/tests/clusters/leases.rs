@@ -1,6 +1,7 @@
 //! Consistent views and leases under random histories and operator procedures. The simulator checks
 //! the guarantees after every input.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use swim_protocol::{EncryptionMode, KEY_LEN, Key, KeyRing, Lifecycle};
@@ -197,14 +198,27 @@ fn a_member_that_has_not_reached_its_seeds_refuses_to_bootstrap() -> Outcome {
 fn simultaneous_bootstraps_merge_before_any_lease_is_held() -> Outcome {
     let name = "simultaneous_bootstraps_merge_before_any_lease_is_held";
     for seed in test_rng_seeds(0..8) {
-        let mut cluster = joined(name, seed, 5, ViewScenario::default());
-        cluster.run_for(3 * SECOND)?;
-        // Forcing them is the worst case, in which all have just heard that there is no view.
-        for node in 0..3 {
-            cluster.bootstrap_views(node, BootstrapMode::Force).unwrap().unwrap();
-            cluster.run_for(Duration::from_micros(50))?;
+        for mode in [BootstrapMode::First, BootstrapMode::Force] {
+            let mut cluster = joined(name, seed, 5, ViewScenario::default());
+            cluster.run_for(3 * SECOND)?;
+            // An unforced bootstrap first asks the other members, and is then repeated.
+            let mut started = BTreeSet::new();
+            for _ in 0..20 {
+                for node in 0..3 {
+                    if !started.contains(&node)
+                        && cluster.try_bootstrap_views(node, mode).unwrap().is_ok()
+                    {
+                        started.insert(node);
+                    }
+                    // View numbers start at the time in microseconds, and must differ.
+                    cluster.run_for(Duration::from_micros(5))?;
+                }
+                cluster.run_for(SECOND / 10)?;
+            }
+            // A lost packet can delay a member until it has heard of another's view.
+            assert!(started.len() == 3 || mode == BootstrapMode::First, "{started:?}");
+            expect_shared_view_and_leader(&mut cluster)?;
         }
-        expect_shared_view_and_leader(&mut cluster)?;
     }
     Ok(())
 }

@@ -10,7 +10,7 @@ use crate::node::decision::Decision;
 use crate::node::{Lifecycle, Node};
 use crate::storage::{Counter, List, Storage};
 use crate::time::Instant;
-use crate::wire::{Packet, Update};
+use crate::wire::{NackReason, Packet, Update};
 
 /// How many bytes of the original packet, quoted in an ICMP error, are enough for this node to
 /// recognize its own ping.
@@ -148,7 +148,7 @@ impl<A: Address, S: Storage> Node<A, S> {
                     row.active.verification.record_port_unreachable()
                 });
             }
-            self.send_nack(&relay, true);
+            self.send_nack(&relay, NackReason::PortUnreachable);
             // The requester cannot declare the target dead without ICMP errors of its own, so this
             // node probes the target now instead of waiting for the round-robin to reach it.
             if relay.requester_lacks_icmp
@@ -187,21 +187,18 @@ impl<A: Address, S: Storage> Node<A, S> {
             member: target.id,
             by: node.accuser_ids(&accusers),
         });
-        self.merge_update(&Update::from_state(target.id, state), self.address(), true)
+        self.merge_update(&Update::from_state(target.id, state), true)
     }
 
     /// If `distrust_icmp` is set, downgrades a death that other members inferred from ICMP errors
     /// to a suspicion that the process is paused.
     pub(in crate::node) fn downgrade_untrusted_icmp_death(&self, update: &mut Update<'_, A>) {
-        // Only a death inferred from ICMP errors lists accusers.
-        let is_by_port_unreachable =
-            update.state.status == Status::Dead && update.state.accusers.count() > 0;
-        if !self.config.distrust_icmp || !is_by_port_unreachable || update.id == self.id() {
+        if !self.config.distrust_icmp || !update.state.is_exit() || update.id == self.id() {
             return;
         }
         if self.table.find_record(update.id).is_some_and(|row| row.is_live()) {
             update.state.status = Status::Suspect;
-            update.state.accusers.insert(Accuser::HOST_RESPONDED);
+            update.state.accusers.record_host_response();
         }
     }
 

@@ -54,10 +54,10 @@ impl<A: Address, S: Storage> Node<A, S> {
         claimed: &MemberState,
     ) -> bool {
         let accusation = match claimed.status {
-            // A suspicion reported in a ping lists no accusers, so it does not show whether the
-            // host responded.
-            Status::Suspect if claimed.accusers.count() == 0 => return false,
             Status::Suspect if claimed.accusers.has_host_response() => AccusationSeverity::Paused,
+            // If the accusers were omitted, as they are in a ping, it is unknown whether the host
+            // responded.
+            Status::Suspect if claimed.accusers.count() == 0 => return false,
             Status::Suspect => AccusationSeverity::Suspect,
             Status::Dead => AccusationSeverity::Dead,
             Status::Alive | Status::Left => return false,

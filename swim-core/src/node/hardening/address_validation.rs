@@ -2,31 +2,21 @@
 //! table or gossiped (compare QUIC, RFC 9000, section 8.2).
 
 use crate::address::{Address, as_decoded_by_peers};
+use crate::amplification::{Allowance, AmplificationBudget, Payer};
 use crate::contacts::address_validation::{
     AddressAdvertisement, MAX_PINGS, ValidationAction, ValidationResult,
 };
-use crate::member::{Incarnation, NodeId, Status};
+use crate::member::{NodeId, Status};
 use crate::members::{Row, RowId};
 use crate::merge::NodeInfo;
 use crate::node::Node;
 use crate::node::hardening::unverified_addresses::UpdateAdmission;
-use crate::node::packets::outbox::{OutgoingPacket, PacketContentKind};
+use crate::node::packets::outbox::OutgoingPacket;
 use crate::node::packets::receive::PacketContext;
 use crate::storage::{Counter, List, Storage};
 use crate::wire::{
-    Ack, Join, JoinReject, KnownTargetState, Message, ObservedAddress, Ping, RejectReason, Update,
+    Ack, Join, JoinReject, Message, ObservedAddress, RecordRequest, RejectReason, Update,
 };
-
-/// How long a validation ping must be, in bytes, for its ack to have space for a member's record
-/// without metadata. An ack to an unverified address is never longer than its ping.
-const VALIDATION_PING_BASE_LEN: u16 = 100;
-
-/// Returns how long a validation ping must be for its ack to have space for the member's record,
-/// capped at `max_len`.
-fn validation_ping_len<A>(info: &NodeInfo<'_, A>, max_len: u16) -> u16 {
-    let metadata_len = u16::try_from(info.metadata.len()).unwrap_or(u16::MAX);
-    VALIDATION_PING_BASE_LEN.saturating_add(metadata_len).min(max_len)
-}
 
 impl<A: Address, S: Storage> Node<A, S> {
     /// Decides whether an update may set its member's address. If it may not, this node pings the
@@ -85,21 +75,18 @@ impl<A: Address, S: Storage> Node<A, S> {
         }
         let run = (update.id, info.generation);
         if let Some(result) = self.contacts.validations.cached_result(run, info.address, self.now) {
-            if is_first_hand {
+            let is_valid = result == ValidationResult::Valid;
+            if is_first_hand && !is_valid {
                 self.contacts.validations.set_source(update.id, context.from);
             }
-            return UpdateAdmission::accepted_if(result == ValidationResult::Valid);
+            return UpdateAdmission::accepted_if(is_valid);
         }
-        let validation_ping_len = validation_ping_len(&info, context.max_len);
-        if !self
-            .contacts
-            .new_member_limiter
-            .try_reserve_verification_bytes(validation_ping_len.saturating_mul(MAX_PINGS.into()))
-        {
+        let len = self.ping_len_for_record(&info).min(context.len);
+        let Some(allowance) = context.budget.take_pings(MAX_PINGS, len) else {
             self.stats.validations_full.inc();
             return UpdateAdmission::Rejected;
-        }
-        let has_begun = self.start_validation(update.id, &info, holder, context);
+        };
+        let has_begun = self.start_validation(update.id, &info, holder, allowance, context);
         if has_begun || is_first_hand {
             return UpdateAdmission::Rejected;
         }
@@ -134,6 +121,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         id: NodeId,
         info: &NodeInfo<'_, A>,
         holder: Option<A>,
+        ping_allowance: Allowance,
         context: &PacketContext<'_, A>,
     ) -> bool {
         let is_first_hand = id == context.packet.header.sender;
@@ -141,14 +129,11 @@ impl<A: Address, S: Storage> Node<A, S> {
             Some(Message::Join(join)) if is_first_hand => Some(join.seq),
             _ => None,
         };
-        let (observed, len) = if is_first_hand {
-            (context.from, context.max_len)
-        } else {
-            (info.address, validation_ping_len(info, context.max_len))
-        };
-        // The packet's source may still get a reply, so it has no budget yet. Any other address can
-        // use the bytes reserved for its pings, which are not sent if the ID is in use.
-        let reply_budget = if observed == context.from { 0 } else { len };
+        let observed = if is_first_hand { context.from } else { info.address };
+        // The packet's source may still get a reply. Any other address can use the allowance of its
+        // pings, which are not sent if the ID is in use.
+        let reply_allowance =
+            if observed == context.from { Allowance::NONE } else { ping_allowance };
         let advertisement = AddressAdvertisement {
             id,
             incarnation: info.incarnation,
@@ -156,8 +141,9 @@ impl<A: Address, S: Storage> Node<A, S> {
             advertised: info.address,
             observed,
             join,
-            len,
-            reply_budget,
+            ping_len: self.ping_len_for_record(info),
+            ping_allowance,
+            reply_allowance,
             is_first_hand,
         };
         let seq = self.random_seq();
@@ -180,8 +166,8 @@ impl<A: Address, S: Storage> Node<A, S> {
             && let Some(step) = self.contacts.validations.poll_action(interval, max_rtt, self.now)
         {
             match step {
-                ValidationAction::Ping { advertisement, target, seq } => {
-                    self.send_validation_ping(&advertisement, target, seq);
+                ValidationAction::Ping { advertisement, target, seq, payer } => {
+                    self.send_validation_ping(&advertisement, target, seq, payer);
                 }
                 ValidationAction::Failed(AddressAdvertisement {
                     id,
@@ -213,38 +199,25 @@ impl<A: Address, S: Storage> Node<A, S> {
         }
     }
 
-    /// Pings the advertised address, or the address of the member that currently holds the ID.
-    ///
-    /// A member includes its record in an ack only as a refutation. To obtain the record, the ping
-    /// deliberately claims that the target is suspect or has an outdated incarnation. A ping to the
-    /// current holder of the ID reports the advertised incarnation. A ping to the advertising node
-    /// reports the incarnation in the table, or an outdated incarnation if the table has none.
+    /// Requests the record of the node at the advertised address, or of the member that currently
+    /// holds the ID.
     fn send_validation_ping(
         &mut self,
         advertisement: &AddressAdvertisement<A>,
-        target: A,
+        to: A,
         seq: u32,
+        payer: Payer,
     ) {
-        let AddressAdvertisement { id, incarnation, advertised, len, .. } = *advertisement;
-        let known = self
-            .table
-            .find_record(id)
-            .and_then(|row| row.record_version())
-            .map(|it| it.incarnation);
-        let known_state = match known.filter(|known| known.serial_cmp(incarnation).is_ge()) {
-            _ if target != advertised => KnownTargetState { incarnation, status: Status::Suspect },
-            Some(incarnation) => KnownTargetState { incarnation, status: Status::Suspect },
-            None => {
-                let incarnation = Incarnation::new(incarnation.number().wrapping_sub(1));
-                KnownTargetState { incarnation, status: Status::Alive }
-            }
+        let AddressAdvertisement { id, incarnation, advertised, ping_len, .. } = *advertisement;
+        // Whichever of the two nodes acks must supersede the record of the other.
+        let supersede = if to == advertised {
+            let known = self.table.find_record(id).and_then(|row| row.record_version());
+            known.map(|it| it.incarnation).filter(|known| known.serial_cmp(incarnation).is_ge())
+        } else {
+            Some(incarnation)
         };
-        let ping = Ping { seq, target: id, known_state: Some(known_state), digest: None };
-        let outgoing = OutgoingPacket::new(target, Some(Message::Ping(ping)));
-        // The advertised address may belong to a third party, so send no more bytes than were
-        // received.
-        let max_len = if target == advertised { len } else { u16::MAX };
-        self.enqueue(OutgoingPacket { contents: PacketContentKind::NoGossip, max_len, ..outgoing });
+        let request = Message::RecordRequest(RecordRequest { seq, target: id, supersede });
+        self.enqueue(OutgoingPacket::new(to, Some(request)).padded_to(ping_len), payer);
     }
 
     /// Handles the ack to a validation ping. This runs before the record in the same packet is
@@ -276,7 +249,11 @@ impl<A: Address, S: Storage> Node<A, S> {
             return false;
         };
         if let Some(seq) = advertisement.join {
-            let context = PacketContext { max_len: advertisement.len, ..*context };
+            // The source address of the ack may be spoofed, unlike the address that was pinged.
+            let from = advertisement.advertised;
+            let len = advertisement.reply_allowance.max_len();
+            let budget = AmplificationBudget::for_deferred_reply(advertisement.reply_allowance);
+            let context = PacketContext { from, len, budget, ..*context };
             self.handle_join(Join { seq }, &context, false);
         }
         true
@@ -293,7 +270,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         if !self.contacts.validations.is_pending_or_failed(id, from) {
             return true;
         }
-        self.contacts.validations.grant_failure_reply_budget(id, from, context.max_len);
+        self.contacts.validations.defer_reply(id, from, context.budget.take_reply());
         self.send_validation_failure(id, from, Some(join.seq));
         false
     }
@@ -310,7 +287,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         observed: A,
         seq: Option<u32>,
     ) {
-        let Some((failure, max_len)) = self.contacts.validations.take_failure_reply(id, observed)
+        let Some((failure, allowance)) = self.contacts.validations.take_failure_reply(id, observed)
         else {
             return;
         };
@@ -323,12 +300,9 @@ impl<A: Address, S: Storage> Node<A, S> {
             Some(seq) => Some(Message::ObservedAddress(ObservedAddress { seq, address: observed })),
             None => None,
         };
-        self.enqueue(OutgoingPacket {
-            subject: is_id_in_use.then_some(id),
-            contents: PacketContentKind::NoGossip,
-            max_len,
-            ..OutgoingPacket::new(observed, message)
-        });
+        let subject = is_id_in_use.then_some(id);
+        let report = OutgoingPacket { subject, ..OutgoingPacket::new(observed, message) };
+        self.enqueue(report.without_gossip(), Payer::Datagram(allowance));
     }
 
     /// Handles a peer's report that it cannot reach the address that this node advertises.

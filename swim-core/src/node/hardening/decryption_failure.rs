@@ -2,6 +2,7 @@
 //! that shows the sender why decryption failed.
 
 use crate::address::Address;
+use crate::amplification::{AmplificationBudget, Payer};
 use crate::crypto::DecryptionError;
 use crate::crypto::key_mismatch::SenderTrustLevel;
 use crate::error::PacketError;
@@ -109,7 +110,9 @@ impl<A: Address, S: Storage> Node<A, S> {
             && self.crypto.mismatch.try_acquire_key_hint(sender, share, self.now)
         {
             self.stats.hints_sent.inc();
-            self.enqueue(hint);
+            let budget =
+                AmplificationBudget::new(u16::try_from(packet.len).unwrap_or(u16::MAX), false);
+            self.enqueue(hint, Payer::Datagram(budget.take_reply()));
         }
     }
 

@@ -2,9 +2,10 @@
 
 use crate::address::Address;
 use crate::address_predicate::AddressPredicate;
+use crate::amplification::Payer;
 use crate::config::MAX_INCARNATION_SKEW;
 use crate::detector::refutation_limits::MAX_JUMP;
-use crate::member::Status;
+use crate::member::{NodeId, Status};
 use crate::members::{Row, RowId};
 use crate::merge::NodeInfo;
 use crate::node::packets::receive::PacketContext;
@@ -25,12 +26,12 @@ pub(in crate::node) enum SourceTrust {
 }
 
 impl SourceTrust {
-    /// Returns the maximum length of a reply. A reply may be longer than the request only if the
-    /// source address is verified.
-    pub(in crate::node) fn max_reply_len<A>(self, context: &PacketContext<'_, A>) -> u16 {
+    /// Returns who pays for the reply to a packet. A reply may be longer than the packet only if
+    /// the source address is verified.
+    pub(in crate::node) fn charge_reply<A>(self, context: &PacketContext<'_, A>) -> Payer {
         match self {
-            Self::Verified => u16::MAX,
-            Self::Unknown | Self::Member => context.max_len,
+            Self::Verified => Payer::Local,
+            Self::Unknown | Self::Member => Payer::Datagram(context.budget.take_reply()),
         }
     }
 }
@@ -120,13 +121,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         let Some(info) = update.info else { return };
         let known_state =
             KnownTargetState { incarnation: update.state.incarnation, status: Status::Dead };
-        let max_len = self.source_trust(context).max_reply_len(context);
-        if self.local.lifecycle == Lifecycle::Alive
-            && self.contacts.new_member_limiter.try_reserve_verification_bytes(context.max_len)
-            && self.detector.refutation.replies.try_acquire(self.now)
-        {
-            self.send_reconnect_ping((update.id, info.address), Some(known_state), max_len);
-        }
+        self.ping_to_settle_dispute(update.id, info.address, known_state, context);
     }
 
     /// Pings a member whose incarnation in a peer's table is implausible, both at the locally known
@@ -139,24 +134,31 @@ impl<A: Address, S: Storage> Node<A, S> {
         listed: &Update<'_, A>,
         context: &PacketContext<'_, A>,
     ) {
-        if !self
-            .contacts
-            .new_member_limiter
-            .try_reserve_verification_bytes(context.max_len.saturating_mul(2))
-        {
-            return;
-        }
         let Some(row) = self.table.find_row(listed.id) else { return };
         let listed_address = listed.info.map(|info| info.address);
         let pings = [(row.address(), listed.state), (listed_address, row.state())];
-        let max_len = self.source_trust(context).max_reply_len(context);
         for (address, state) in pings {
-            if let Some(address) = address
-                && self.local.lifecycle == Lifecycle::Alive
-                && self.detector.refutation.replies.try_acquire(self.now)
-            {
-                self.send_reconnect_ping((listed.id, address), Some(state.into()), max_len);
+            if let Some(address) = address {
+                self.ping_to_settle_dispute(listed.id, address, state.into(), context);
             }
+        }
+    }
+
+    /// Tells a member of a `state` that a received packet contradicts, so that it supersedes both.
+    fn ping_to_settle_dispute(
+        &mut self,
+        target: NodeId,
+        address: A,
+        state: KnownTargetState,
+        context: &PacketContext<'_, A>,
+    ) {
+        let Some(allowance) = context.budget.take_pings(1, context.len) else { return };
+        let is_verified = self.source_trust(context) == SourceTrust::Verified;
+        let payer = if is_verified { Payer::Local } else { Payer::Datagram(allowance) };
+        if self.local.lifecycle == Lifecycle::Alive
+            && self.detector.refutation.replies.try_acquire(self.now)
+        {
+            self.send_reconnect_ping((target, address), Some(state), payer);
         }
     }
 
@@ -165,9 +167,9 @@ impl<A: Address, S: Storage> Node<A, S> {
     /// receiver. Another cluster may have reused a dead member's address, and contact with that
     /// address must not merge the two clusters.
     ///
-    /// Two groups with no member in common merge only if one group is a single node without seeds,
-    /// because such a node has no other way to find its cluster. A node with a partial view skips
-    /// this check, because it does not know most members.
+    /// Two groups with no member in common merge only if one group is a standalone node, which has
+    /// no other way to find its cluster. A node with a partial view skips this check, because it
+    /// does not know most members.
     pub(in crate::node) fn may_be_from_other_cluster(
         &self,
         context: &PacketContext<'_, A>,
@@ -178,23 +180,23 @@ impl<A: Address, S: Storage> Node<A, S> {
         if packet.bound_to.is_some()
             || knows(packet.header.sender)
             || self.has_partial_view()
-            || self.is_alone_without_seeds()
+            || self.is_standalone()
+            || packet.is_sender_standalone
         {
             return false;
         }
         let may_be_foreign = match packet.message {
-            Some(Message::Ping(ping)) => {
-                !knows(ping.target) && ping.digest.is_none_or(|digest| digest.members > 1)
-            }
             // See `introduce_to_sender`.
             None => context.find_update(packet.header.sender).is_some(),
-            _ => false,
+            // The sender has another ID, so the ping was meant for another node.
+            Some(Message::ConflictPing(_)) => true,
+            Some(message) => message.as_ping().is_some_and(|ping| !knows(ping.target)),
         };
         may_be_foreign && !packet.updates().any(|update| knows(update.id))
     }
 
     /// Returns whether this node is alone and has no seeds.
-    pub(in crate::node) fn is_alone_without_seeds(&self) -> bool {
+    pub(in crate::node) fn is_standalone(&self) -> bool {
         self.is_alone() && !self.contacts.seeds.has_or_expects_seeds()
     }
 

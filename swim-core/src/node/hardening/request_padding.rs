@@ -1,12 +1,12 @@
 //! Padding that makes a packet long enough for its reply to fit.
 //!
 //! To prevent amplification, a reply to an unverified address is never longer than the request (see
-//! [`SourceTrust`](crate::node::hardening::plausibility::SourceTrust)). A node therefore pads a
-//! request when it needs a longer reply.
+//! [`amplification`](crate::amplification)). A node therefore pads a request when it needs a longer
+//! reply.
 
-use crate::address::Address;
+use crate::address::{Address, MAX_ADDRESS_LEN};
 use crate::member::{Incarnation, NodeId, Status};
-use crate::merge::MemberState;
+use crate::merge::{MemberState, NodeInfo};
 use crate::node::Node;
 use crate::node::packets::outbox::OutgoingPacket;
 use crate::storage::Storage;
@@ -17,6 +17,10 @@ use crate::wire::{
 
 /// The length of a padded join request in bytes. A welcome of this length can list several members.
 const PADDED_JOIN_LEN: usize = 256;
+
+/// The maximum length of an ack that carries its sender's record, excluding the address and
+/// metadata.
+const MAX_ACK_BASE_LEN: usize = 55;
 
 /// How many bytes an encoded incarnation can grow by when it is raised.
 const MAX_INCARNATION_GROWTH: usize = 4;
@@ -34,11 +38,6 @@ impl<A: Address, S: Storage> Node<A, S> {
     ) {
         match outgoing.message {
             Some(Message::Join(_)) => writer.pad(PADDED_JOIN_LEN),
-            Some(Message::Ping(ping)) => {
-                let len = self.min_ping_len(&ping, writer);
-                let validated = self.contacts.validations.advertisement_packet_len(ping.seq);
-                writer.pad_to_at_least(len.max(validated.unwrap_or(0).into()));
-            }
             Some(Message::PingRequest(request)) => {
                 let len = self.min_ping_request_len(&request, writer);
                 writer.pad_to_at_least(len);
@@ -46,8 +45,20 @@ impl<A: Address, S: Storage> Node<A, S> {
             None if outgoing.subject == Some(self.id()) => {
                 writer.pad_to_at_least(len.saturating_add(MAX_RECORD_GROWTH));
             }
-            _ => {}
+            Some(message) => {
+                if let Some(ping) = message.as_ping() {
+                    let len = self.min_ping_len(&ping, writer);
+                    writer.pad_to_at_least(len);
+                }
+            }
+            None => {}
         }
+    }
+
+    /// Returns how long a ping must be for its ack to have space for this record.
+    pub(in crate::node) fn ping_len_for_record(&self, info: &NodeInfo<'_, A>) -> u16 {
+        let len = ack_len_with_record(info).saturating_add(self.crypto.packets.overhead_len());
+        u16::try_from(len).unwrap_or(u16::MAX)
     }
 
     /// Returns the minimum length of a ping, which must leave space in the ack for either a
@@ -104,7 +115,7 @@ impl<A: Address, S: Storage> Node<A, S> {
             Some(digest) => DigestComparison::Differs { digest, cookie: 0 },
             None => DigestComparison::NotCompared,
         };
-        let ack = Message::<A>::Ack(Ack { seq: 0, unknown_node: false, digest_result });
+        let ack = Message::<A>::Ack(Ack { digest_result, ..Ack::new(0) });
         header
             .encoded_len()
             .saturating_add(writer.measure_appended_len(|writer| writer.write_message(&ack)))
@@ -118,4 +129,12 @@ fn accusation_len<A: Address>(
 ) -> usize {
     let state = MemberState::new(incarnation, Status::Suspect);
     writer.measure_appended_len(|writer| writer.write_update(&Update::<A>::from_state(id, state)))
+}
+
+/// Returns the maximum length of a cleartext ack that carries this record.
+pub(in crate::node) fn ack_len_with_record<A: Address>(info: &NodeInfo<'_, A>) -> usize {
+    let mut buffer = [0; MAX_ADDRESS_LEN];
+    let address = postcard::to_slice(&info.address, &mut buffer);
+    let address_len = address.map_or(MAX_ADDRESS_LEN, |address| address.len());
+    MAX_ACK_BASE_LEN.saturating_add(address_len).saturating_add(info.metadata.len())
 }

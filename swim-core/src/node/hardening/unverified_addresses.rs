@@ -6,20 +6,17 @@
 //! is in the table, the whole cluster sends it probes, gossip and layer packets. The node therefore
 //! pings the address first, and merges the record that comes back in the ack (decision 10).
 
-use crate::address::{Address, MAX_ADDRESS_LEN};
-use crate::member::{Incarnation, NodeId, Status};
+use crate::address::Address;
+use crate::amplification::Payer;
+use crate::member::NodeId;
 use crate::members::RowId;
 use crate::merge::NodeInfo;
 use crate::node::hardening::plausibility::SourceTrust;
-use crate::node::packets::outbox::{OutgoingPacket, PacketContentKind};
+use crate::node::packets::outbox::OutgoingPacket;
 use crate::node::packets::receive::PacketContext;
 use crate::node::{Lifecycle, Node};
 use crate::storage::{Counter, List, Storage};
-use crate::wire::{KnownTargetState, Message, Ping, Update};
-
-/// The maximum length of an ack that carries its sender's record, excluding the address and
-/// metadata.
-const MAX_ACK_BASE_LEN: usize = 55;
+use crate::wire::{Message, RecordRequest, Update};
 
 /// The minimum number of probe intervals between two admissions of a new member without a ping.
 const PROBE_INTERVALS_PER_UNVERIFIED_ADMISSION: u32 = 10;
@@ -98,10 +95,10 @@ impl<A: Address, S: Storage> Node<A, S> {
             if info.address != context.from {
                 // Distance is symmetric, so a new neighbor probably wants to list this node too.
                 let subject = is_new_neighbor.then(|| self.id());
-                self.ping_unverified_address(update.id, &info, info.address, subject);
+                self.ping_unverified_address(update.id, &info, info.address, subject, context);
             }
-        } else if self.contacts.new_member_limiter.try_reserve_ping_bytes(context.max_len) {
-            self.ping_unverified_address(update.id, &info, context.from, None);
+        } else if context.budget.take_pings(1, context.len).is_some() {
+            self.ping_unverified_address(update.id, &info, context.from, None, context);
         }
         UpdateAdmission::Rejected
     }
@@ -180,39 +177,22 @@ impl<A: Address, S: Storage> Node<A, S> {
         info: &NodeInfo<'_, A>,
         to: A,
         subject: Option<NodeId>,
+        context: &PacketContext<'_, A>,
     ) {
         let has_capacity = self.outbox.can_fit(RESERVED_OUTBOX_SLOTS.saturating_add(1));
         if !has_capacity || self.local.lifecycle != Lifecycle::Alive {
             return self.stats.unverified_updates_dropped.inc();
         }
-        let len = ack_len_with_record(info).saturating_add(self.crypto.packets.overhead_len());
-        let max_len = u16::try_from(len).unwrap_or(u16::MAX);
+        let len = self.ping_len_for_record(info);
         // With short IDs and addresses, a ping is more than four times as long as the record that
         // triggers it, so the budget can run out.
-        if !self.contacts.new_member_limiter.try_reserve_ping_bytes(max_len) {
+        let Some(allowance) = context.budget.take_pings(1, len) else {
             return self.stats.unverified_updates_dropped.inc();
-        }
+        };
         self.stats.unverified_address_pings.inc();
-        // A member includes its record in the ack if the ping reports an outdated incarnation.
-        let incarnation = Incarnation::new(info.incarnation.number().wrapping_sub(1));
-        let known_state = Some(KnownTargetState { incarnation, status: Status::Alive });
         let seq = self.crypto.secret.address_cookie(info.address, self.now);
-        let ping = Ping { seq, target, known_state, digest: None };
-        let outgoing = OutgoingPacket::new(to, Some(Message::Ping(ping)));
-        self.enqueue(OutgoingPacket {
-            subject,
-            contents: PacketContentKind::Padded,
-            max_len,
-            ..outgoing
-        });
+        let request = Message::RecordRequest(RecordRequest { seq, target, supersede: None });
+        let outgoing = OutgoingPacket { subject, ..OutgoingPacket::new(to, Some(request)) };
+        self.enqueue(outgoing.padded_to(len), Payer::Datagram(allowance));
     }
-}
-
-/// Returns the length of an ack that carries this record. The ping must be padded to this length,
-/// because an ack is never longer than its ping.
-fn ack_len_with_record<A: Address>(info: &NodeInfo<'_, A>) -> usize {
-    let mut buffer = [0; MAX_ADDRESS_LEN];
-    let address = postcard::to_slice(&info.address, &mut buffer);
-    let address_len = address.map_or(MAX_ADDRESS_LEN, |address| address.len());
-    MAX_ACK_BASE_LEN.saturating_add(address_len).saturating_add(info.metadata.len())
 }

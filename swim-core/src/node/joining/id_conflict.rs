@@ -2,22 +2,20 @@
 //! taking part in the cluster.
 
 use crate::address::Address;
-use crate::contacts::id_conflict::{ContenderAck, WinnerCheckAction};
+use crate::amplification::Payer;
+use crate::contacts::id_conflict::{MAX_UNACKED_PINGS, WinnerCheckAction};
 use crate::contacts::id_conflict_vote::{
     ConflictVote, Contender, MAX_VOTERS, MIN_SCORE, VoteAction,
 };
 use crate::member::{Incarnation, Status};
 use crate::merge::NodeInfo;
-use crate::node::packets::outbox::{OutgoingPacket, PacketContentKind};
+use crate::node::hardening::request_padding::ack_len_with_record;
+use crate::node::packets::outbox::OutgoingPacket;
 use crate::node::packets::receive::PacketContext;
 use crate::node::{Lifecycle, Node};
 use crate::storage::{Counter, List, Storage};
 use crate::time::Instant;
-use crate::wire::{Ack, Message, Ping, Update};
-
-/// The smallest length limit for a ping to a conflicting node, in bytes. This is enough for a ping
-/// without metadata.
-const MIN_CONFLICT_PING_LEN: u16 = 96;
+use crate::wire::{Ack, IdClaim, Introduction, Message, PacketWriter, Ping, Update};
 
 impl<A: Address, S: Storage> Node<A, S> {
     /// Returns whether this node has lost its ID to another node.
@@ -39,59 +37,102 @@ impl<A: Address, S: Storage> Node<A, S> {
         info.generation != self.table.local_record().generation || info.address != self.address()
     }
 
-    /// Returns whether a packet is addressed to a conflicting node.
-    pub(in crate::node) fn is_for_conflicting_node(&self, outgoing: &OutgoingPacket<A>) -> bool {
-        outgoing.contents == PacketContentKind::IdConflict
-    }
-
     /// Returns when [`run_id_conflict_timers`](Self::run_id_conflict_timers) is next due.
     pub(in crate::node) fn id_conflict_deadline(&self) -> Instant {
         self.contacts.id_conflict.deadline()
     }
 
-    /// Pings an address at which another node reportedly uses the local ID. The address may belong
-    /// to a third party, so the ping is limited to `len`, the length of the packet that reported
-    /// the duplicate ID. Only one such ping is in flight at a time.
-    pub(in crate::node) fn ping_reported_duplicate(&mut self, opponent: (u16, A), len: u16) {
+    /// Pings the address in the packet's record about the local ID, if it has one.
+    pub(in crate::node) fn check_duplicate_in_packet(&mut self, context: &PacketContext<'_, A>) {
+        if let Some(info) = context.find_update(self.id()).and_then(|update| update.info) {
+            self.check_reported_duplicate((info.generation, info.address), context);
+        }
+    }
+
+    /// Pings an address at which another node reportedly uses the local ID. Only one such ping is
+    /// in flight at a time.
+    pub(in crate::node) fn check_reported_duplicate(
+        &mut self,
+        opponent: (u16, A),
+        context: &PacketContext<'_, A>,
+    ) {
         if !self.contacts.allowed.allows(&opponent.1) {
             return self.stats.ignored_forbidden.inc();
         }
-        if opponent.1 == self.address() {
-            return;
-        }
-        let (seq, soon) = (self.random_seq(), (self.now, self.response_timeout()));
-        if let Some(max_len) =
-            self.contacts.id_conflict.handle_conflict_report(opponent, len, seq, soon)
+        if opponent.1 != self.address()
+            && self.contacts.id_conflict.should_check_report(opponent, self.now)
         {
-            self.send_conflict_ping(opponent.1, seq, max_len.max(MIN_CONFLICT_PING_LEN));
+            self.ping_within_budget(opponent, context);
         }
     }
 
-    /// Pings a conflicting node from which this node has received a ping or an ack.
-    fn ping_conflicting_node(&mut self, opponent: (u16, A), max_len: u16) {
+    /// Pings a conflicting node, with as many retransmissions as the packet pays for.
+    fn ping_within_budget(&mut self, opponent: (u16, A), context: &PacketContext<'_, A>) {
+        let len = self.ping_len_for_record(&self.claim_info());
+        for count in (1..=MAX_UNACKED_PINGS).rev() {
+            if let Some(allowance) = context.budget.take_pings(count, len) {
+                return self.ping_conflicting_node(opponent, Payer::Datagram(allowance), count);
+            }
+        }
+    }
+
+    fn ping_conflicting_node(&mut self, opponent: (u16, A), payer: Payer, count: u8) {
         let seq = self.random_seq();
-        self.contacts.id_conflict.start_ping(
-            opponent,
-            seq,
-            self.now.saturating_add(self.response_timeout()),
-        );
-        self.send_conflict_ping(opponent.1, seq, max_len.max(MIN_CONFLICT_PING_LEN));
+        let timeout = self.now.saturating_add(self.response_timeout());
+        self.contacts.id_conflict.start_ping(opponent, seq, payer, count, timeout);
+        self.send_conflict_ping(opponent.1, seq, payer);
     }
 
-    fn send_conflict_ping(&mut self, opponent: A, seq: u32, max_len: u16) {
-        let ping = Ping { seq, target: self.id(), known_state: None, digest: None };
-        let (subject, contents) = (Some(self.id()), PacketContentKind::IdConflict);
-        let outgoing = OutgoingPacket::new(opponent, Some(Message::Ping(ping)));
-        self.enqueue(OutgoingPacket { subject, contents, max_len, ..outgoing });
+    fn send_conflict_ping(&mut self, opponent: A, seq: u32, payer: Payer) {
+        let ping = Message::ConflictPing(IdClaim { seq, score: self.conflict_score() });
+        self.enqueue(OutgoingPacket::new(opponent, Some(ping)), payer);
     }
 
-    /// Handles a ping from a node with the same ID, which is checking whether this node is alive.
-    /// If the sender has lost the ID to a third node, the packet also names that winner, which this
-    /// node may not know yet.
-    pub(in crate::node) fn handle_conflict_ping(&mut self, context: &PacketContext<'_, A>) {
-        if self.local.lifecycle != Lifecycle::Alive {
-            return;
+    /// Writes the records that follow a conflict ping or ack. Returns `None` if they do not fit.
+    pub(in crate::node) fn write_id_claim(
+        &mut self,
+        outgoing: &OutgoingPacket<A>,
+        writer: &mut PacketWriter<'_>,
+    ) -> Option<()> {
+        writer.write_update(&Update::alive(self.id(), self.claim_info())).then_some(())?;
+        self.stats.updates_sent.inc();
+        if !matches!(outgoing.message, Some(Message::ConflictPing(_))) {
+            return Some(());
         }
+        // The winner must learn of a third node with the ID, and of members that know only this
+        // node.
+        if self.contacts.id_conflict.winner_identity().is_some_and(|(_, at)| at == outgoing.to) {
+            self.write_id_conflict_winner(outgoing.to, writer);
+            self.write_member_sample(writer);
+        }
+        writer.pad_to_at_least(ack_len_with_record(&self.claim_info()));
+        Some(())
+    }
+
+    /// Returns the local record without its metadata, which a conflicting node does not need.
+    fn claim_info(&self) -> NodeInfo<'_, A> {
+        NodeInfo { metadata: b"", ..self.local_info() }
+    }
+
+    /// Handles the claim of a node with the same ID, and responds with this node's own.
+    pub(in crate::node) fn handle_conflict_ping(
+        &mut self,
+        claim: IdClaim,
+        context: &PacketContext<'_, A>,
+    ) {
+        if !self.is_from_conflicting_node(context) {
+            return self.stats.pings_misdirected.inc();
+        }
+        if self.local.lifecycle == Lifecycle::Alive {
+            self.contest_claim(claim.score, context);
+        }
+        let ack = Message::ConflictAck(IdClaim { score: self.conflict_score(), ..claim });
+        self.enqueue_reply(context.build_reply(Some(ack)), context);
+    }
+
+    /// Compares a conflicting node's score with the local one. If that node has lost the ID to a
+    /// third node, the packet also names that winner, which this node may not know yet.
+    fn contest_claim(&mut self, score: u16, context: &PacketContext<'_, A>) {
         let id = self.id();
         let infos =
             context.packet.updates().filter(|update| update.id == id).filter_map(|it| it.info);
@@ -100,19 +141,22 @@ impl<A: Address, S: Storage> Node<A, S> {
         if !self.contacts.allowed.allows(&identity.1) {
             return self.stats.ignored_forbidden.inc();
         }
-        let opponent = Contender { score: context.packet.header.period, identity };
-        match self.local_contender().wins(&opponent) {
+        match self.local_contender().wins(&Contender { score, identity }) {
             Some(true) => {
                 if self.contacts.id_conflict.record_win(identity.1, self.now) {
                     self.stats.conflicts.inc();
                 }
             }
-            // The conflicting node must prove its address before this node gives up the ID.
-            Some(false) => self.ping_conflicting_node(identity, context.max_len),
-            None => self.start_conflict_vote(identity),
+            None if self.contacts.id_conflict.has_acked(identity) => {
+                self.start_conflict_vote(identity)
+            }
+            // The conflicting node must prove its address before this node holds a vote or gives up
+            // the ID.
+            None => self.check_reported_duplicate(identity, context),
+            Some(false) => self.ping_within_budget(identity, context),
         }
         if let Some(third) = contenders.next() {
-            self.ping_reported_duplicate(third, context.max_len);
+            self.check_reported_duplicate(third, context);
         }
     }
 
@@ -123,7 +167,7 @@ impl<A: Address, S: Storage> Node<A, S> {
 
     /// Returns the score that this node reports to a conflicting node, to decide which of them
     /// keeps the ID. A leaving node reports the minimum, and so gives up its ID.
-    pub(in crate::node) fn conflict_score(&self) -> u16 {
+    fn conflict_score(&self) -> u16 {
         match self.local.lifecycle {
             Lifecycle::Alive => {
                 let is_alone = self.is_alone() || self.local.sleep.is_asleep();
@@ -150,7 +194,7 @@ impl<A: Address, S: Storage> Node<A, S> {
             match self.contacts.id_conflict.step_vote(interval, self.now) {
                 Some(VoteAction::PollVoters { seq, pending_voters }) => (seq, pending_voters),
                 Some(VoteAction::SendScore(opponent)) => {
-                    return self.ping_conflicting_node(opponent, MIN_CONFLICT_PING_LEN);
+                    return self.ping_conflicting_node(opponent, Payer::Local, MAX_UNACKED_PINGS);
                 }
                 None => return,
             };
@@ -164,7 +208,8 @@ impl<A: Address, S: Storage> Node<A, S> {
             {
                 let seq = first_seq.wrapping_add(voter as u32);
                 let ping = Ping { seq, target, known_state: None, digest: None };
-                self.send_local_record(to, Some(Message::Ping(ping)));
+                let outgoing = OutgoingPacket::new(to, Some(Message::Ping(ping)));
+                self.enqueue(outgoing.with_record(self.id()), Payer::Local);
             }
         }
     }
@@ -181,33 +226,40 @@ impl<A: Address, S: Storage> Node<A, S> {
             // again in the next round, after the refutation.
             Some(Update { info: None, .. }) => return,
             Some(Update { info: Some(info), .. }) => !self.may_describe_conflicting_node(&info),
-            None => !ack.unknown_node,
+            None => ack.introduction == Introduction::NotNeeded,
         };
         if let Some(vote) = &mut self.contacts.id_conflict.vote {
             vote.record_vote(ack.seq, is_for_local, self.now);
         }
     }
 
-    /// Handles an ack from a conflicting node. Returns `false` if the ack matches no conflict ping.
+    /// Handles the claim with which a conflicting node responds to a ping.
     pub(in crate::node) fn handle_conflict_ack(
         &mut self,
-        ack: &Ack,
+        claim: IdClaim,
         context: &PacketContext<'_, A>,
-    ) -> bool {
-        let theirs =
-            ContenderAck { score: context.packet.header.period, given_up: ack.unknown_node };
+    ) {
+        let IdClaim { seq, score } = claim;
+        if !self.is_from_conflicting_node(context) {
+            return self.stats.acks_unexpected.inc();
+        }
+        if self.has_lost_id() {
+            // A winner that has given up the ID too counts as gone.
+            if score != MIN_SCORE {
+                self.contacts.id_conflict.record_winner_ack(seq);
+            }
+            return;
+        }
         let local = self.local_contender();
-        let outcome = self.contacts.id_conflict.handle_ack(ack.seq, local, theirs, self.now);
-        match outcome {
+        match self.contacts.id_conflict.handle_ack(seq, local, score, self.now) {
             Some((_, Some(won))) => self.resolve_conflict(won),
             Some((opponent, None)) => self.start_conflict_vote(opponent),
-            None => return false,
+            None => self.stats.acks_unexpected.inc(),
         }
-        true
     }
 
     /// Resolves an ID conflict. Unless `won` is set, this node stops taking part in the cluster.
-    pub(in crate::node) fn resolve_conflict(&mut self, won: bool) {
+    fn resolve_conflict(&mut self, won: bool) {
         self.stats.conflicts.inc();
         if won {
             return;
@@ -231,48 +283,41 @@ impl<A: Address, S: Storage> Node<A, S> {
         // Members that know only this node must learn about the winner immediately.
         if let Some((_, opponent)) = self.contacts.id_conflict.winner_identity() {
             let seq = self.random_seq();
-            self.send_conflict_ping(opponent, seq, u16::MAX);
+            self.send_conflict_ping(opponent, seq, Payer::Local);
         }
     }
 
-    /// Replies to a message after this node has lost its ID. Nodes that use the same ID as this
-    /// node get a normal reply, because they need to know that this node exists. Other nodes are
-    /// sent the record of the node that won the ID, because they may know no other member.
-    pub(in crate::node) fn reply_after_id_loss(
+    /// Replies to a message after this node has lost its ID, with the record of the node that has
+    /// won it. The sender may know no other member.
+    pub(in crate::node) fn refer_to_conflict_winner(
         &mut self,
         message: Message<A>,
         context: &PacketContext<'_, A>,
     ) {
-        let is_conflicting = self.is_from_conflicting_node(context);
-        match message {
-            // The sender is responding to the winner's record that this node sent, so it already
-            // knows the winner.
-            Message::Ping(Ping { known_state: Some(known), .. })
-                if !is_conflicting
-                    && known.status == Status::Alive
-                    && known.incarnation.distance_ahead_of(self.incarnation()) > 0 => {}
-            Message::Ping(_) | Message::Join(_) if !is_conflicting => {
-                self.introduce_to_sender(context);
-            }
-            Message::Ping(ping) => self.handle_ping(ping, false, context),
-            // `unknown_node` would mean that the conflicting node has given up the ID too.
-            Message::Ack(ack) if is_conflicting && !ack.unknown_node => {
-                self.contacts.id_conflict.record_winner_ack(ack.seq)
-            }
-            _ => {}
+        let ping = message.as_ping();
+        // The sender is responding to the winner's record that this node sent.
+        let knows_winner = ping.and_then(|ping| ping.known_state).is_some_and(|known| {
+            known.status == Status::Alive
+                && known.incarnation.distance_ahead_of(self.incarnation()) > 0
+        });
+        if (ping.is_some() && !knows_winner) || matches!(message, Message::Join(_)) {
+            self.introduce_to_sender(context);
         }
     }
 
-    /// Returns the record of the node that won the ID, which this node sends to `to` after losing
-    /// the conflict. The record has the lowest incarnation, so it replaces no other record and only
-    /// prompts the recipient to contact the winner.
-    pub(in crate::node) fn conflict_winner_record(&self, to: A) -> Option<Update<'_, A>> {
-        let (generation, address) =
-            self.contacts.id_conflict.conflicting_node_excluding_address(to)?;
+    /// Writes the record of the node that won the ID, unless that node is the receiver `to`. The
+    /// record has the lowest incarnation, so it replaces no other record and only prompts the
+    /// receiver to contact the winner.
+    pub(in crate::node) fn write_id_conflict_winner(
+        &self,
+        to: A,
+        writer: &mut PacketWriter<'_>,
+    ) -> bool {
+        let winner = self.contacts.id_conflict.conflicting_node_excluding_address(to);
+        let Some((generation, address)) = winner else { return false };
         let incarnation = Incarnation::default();
-        let info =
-            NodeInfo { incarnation, generation, address, metadata: b"", ..self.local_info() };
-        Some(Update::alive(self.id(), info))
+        let info = NodeInfo { incarnation, generation, address, ..self.claim_info() };
+        writer.write_update(&Update::alive(self.id(), info))
     }
 
     /// Retransmits the ping to a conflicting node, or advances the vote. After losing the ID, pings
@@ -281,10 +326,10 @@ impl<A: Address, S: Storage> Node<A, S> {
         if self.id_conflict_deadline() > self.now {
             return;
         }
-        if let Some((opponent, seq)) =
+        if let Some((opponent, seq, payer)) =
             self.contacts.id_conflict.poll_retransmit(self.response_timeout(), self.now)
         {
-            self.send_conflict_ping(opponent, seq, MIN_CONFLICT_PING_LEN);
+            self.send_conflict_ping(opponent, seq, payer);
         }
         if self.local.lifecycle == Lifecycle::Alive {
             return self.advance_conflict_vote();
@@ -292,7 +337,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         let (seq, interval) = (self.random_seq(), self.config.reconnect_interval);
         match self.contacts.id_conflict.step_winner_check(seq, interval, self.now) {
             Some(WinnerCheckAction::Ping(opponent, seq)) => {
-                self.send_conflict_ping(opponent, seq, u16::MAX)
+                self.send_conflict_ping(opponent, seq, Payer::Local)
             }
             Some(WinnerCheckAction::Gone(opponent)) => {
                 self.rejoin(self.now);
@@ -301,4 +346,9 @@ impl<A: Address, S: Storage> Node<A, S> {
             None => {}
         }
     }
+}
+
+/// Returns whether a message is part of an exchange between two nodes with the same ID.
+pub(in crate::node) fn is_id_claim<A>(message: Option<Message<A>>) -> bool {
+    matches!(message, Some(Message::ConflictPing(_) | Message::ConflictAck(_)))
 }

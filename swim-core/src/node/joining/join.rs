@@ -1,6 +1,7 @@
 //! Both sides of the join handshake. A node can join through any member (SWIM section 3.2).
 
 use crate::address::Address;
+use crate::amplification::Payer;
 use crate::contacts::seeds::{JoinResponse, SeedContext, Seeds};
 use crate::node::decision::Decision;
 use crate::node::packets::outbox::OutgoingPacket;
@@ -26,7 +27,8 @@ impl<A: Address, S: Storage> Node<A, S> {
             && let Some((seed, seq)) = self.contacts.seeds.pop_request(self.now)
         {
             self.stats.joins_sent.inc();
-            self.send_local_record(seed, Some(Message::Join(Join { seq })));
+            let request = OutgoingPacket::new(seed, Some(Message::Join(Join { seq })));
+            self.enqueue(request.with_record(self.id()), Payer::Local);
         }
     }
 
@@ -59,10 +61,9 @@ impl<A: Address, S: Storage> Node<A, S> {
         let cookie = self.crypto.secret.address_cookie(context.from, self.now);
         let welcome = Welcome { seq: join.seq, members, cookie, table: self.table_coverage() };
         let subject = context.sender_id_if_needs_correction(known, is_superseded);
-        self.enqueue(OutgoingPacket {
-            subject,
-            ..context.build_reply(Some(Message::Welcome(welcome)))
-        });
+        let reply = context.build_reply(Some(Message::Welcome(welcome)));
+        // The length of the request also shows how long a packet the joining node can receive.
+        self.enqueue_reply(OutgoingPacket { subject, max_len: context.len, ..reply }, context);
     }
 
     pub(in crate::node) fn reject_join(
@@ -76,7 +77,10 @@ impl<A: Address, S: Storage> Node<A, S> {
         self.log_decision(|_| Decision::JoinRejected { joiner, from, reason });
         let reject = Message::JoinReject(JoinReject { seq: join.seq, reason });
         let subject = (reason == RejectReason::IdInUse).then_some(self.id());
-        self.enqueue(OutgoingPacket { subject, ..context.build_reply(Some(reject)) });
+        self.enqueue_reply(
+            OutgoingPacket { subject, ..context.build_reply(Some(reject)) },
+            context,
+        );
     }
 
     /// Handles a seed's welcome by fetching the seed's member table.
@@ -113,10 +117,8 @@ impl<A: Address, S: Storage> Node<A, S> {
             return false;
         }
         self.stats.join_rejects_received.inc();
-        if reason == RejectReason::IdInUse
-            && let Some(info) = context.find_update(self.id()).and_then(|update| update.info)
-        {
-            self.ping_reported_duplicate((info.generation, info.address), context.max_len);
+        if reason == RejectReason::IdInUse {
+            self.check_duplicate_in_packet(context);
         }
         true
     }

@@ -2,6 +2,7 @@
 //! previous run. This lets the two sides of a partition find each other again.
 
 use crate::address::Address;
+use crate::amplification::Payer;
 use crate::config::LOST_PEER_TIMEOUT;
 #[cfg(feature = "alloc")]
 use crate::contacts::snapshot::SavedPeers;
@@ -218,14 +219,14 @@ impl<A: Address, S: Storage> Node<A, S> {
         let last = last.filter(|&(_, address)| !lost.is_in_quiet_period(address, self.now));
         let Some((id, address)) = last else { return false };
         let known_state = self.table.find_row(id).map(|row| row.state().into());
-        self.send_reconnect_ping((id, address), known_state, u16::MAX);
+        self.send_reconnect_ping((id, address), known_state, Payer::Local);
         true
     }
 
     fn ping_lost_peer(&mut self) -> bool {
         let Some(peer) = self.contacts.lost_peers.next_ping_target(self.now) else { return false };
         let died = |incarnation| KnownTargetState { incarnation, status: Status::Dead };
-        self.send_reconnect_ping((peer.id, peer.address), peer.incarnation.map(died), u16::MAX);
+        self.send_reconnect_ping((peer.id, peer.address), peer.incarnation.map(died), Payer::Local);
         true
     }
 
@@ -244,7 +245,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         let Some(row) = dead.and_then(|row| self.table.row(row)) else { return false };
         let Some(address) = row.address() else { return false };
         let (id, state) = (row.id, row.state());
-        self.send_reconnect_ping((id, address), Some(state.into()), u16::MAX);
+        self.send_reconnect_ping((id, address), Some(state.into()), Payer::Local);
         true
     }
 
@@ -255,18 +256,14 @@ impl<A: Address, S: Storage> Node<A, S> {
         &mut self,
         (target, address): (NodeId, A),
         known_state: Option<KnownTargetState>,
-        max_len: u16,
+        payer: Payer,
     ) {
         self.stats.reconnects.inc();
         let seq = self.random_seq();
         self.contacts.reconnect.record_ping(seq);
-        // A digest of a single member would signal that this node is willing to join any cluster.
-        // See `may_be_from_other_cluster`.
-        let joins_through_seeds = self.is_alone() && !self.is_alone_without_seeds();
-        let digest = self.digest(seq).filter(|_| !joins_through_seeds);
-        let ping = Ping { seq, target, known_state, digest };
+        let ping = Ping { seq, target, known_state, digest: self.digest(seq) };
         let outgoing = OutgoingPacket::new(address, Some(Message::Ping(ping)));
-        self.enqueue(OutgoingPacket { max_len, subject: Some(self.id()), ..outgoing });
+        self.enqueue(outgoing.with_record(self.id()), payer);
     }
 
     /// Handles an ack that may respond to a reconnect attempt. Returns `true` if the ack matches a

@@ -9,17 +9,21 @@
 //! is processed before the updates in its packet are merged (`updates.rs`).
 
 use crate::address::Address;
+use crate::amplification::Payer;
 use crate::contacts::address_validation::{ValidationResult, ValidationStatus};
 use crate::detector::probe_state::{AckSource, MatchedProbeAck};
 use crate::member::Status;
 use crate::merge::MemberState;
 use crate::node::hardening::plausibility::SourceTrust;
-use crate::node::packets::outbox::{OutgoingPacket, PacketContentKind};
+use crate::node::packets::outbox::OutgoingPacket;
 use crate::node::packets::receive::PacketContext;
 use crate::node::swim::updates::UpdateOutcome;
 use crate::node::{Lifecycle, Node};
 use crate::storage::{Counter, Storage};
-use crate::wire::{Ack, DigestComparison, Join, KnownTargetState, Message, Nack, Ping, Update};
+use crate::wire::{
+    Ack, DigestComparison, Introduction, Join, KnownTargetState, Message, Nack, NackReason, Ping,
+    Update,
+};
 
 impl<A: Address, S: Storage> Node<A, S> {
     /// Dispatches the message in a packet, after the packet's updates have been applied.
@@ -30,29 +34,18 @@ impl<A: Address, S: Storage> Node<A, S> {
         outcome: UpdateOutcome,
     ) {
         let UpdateOutcome { learned, is_superseded, .. } = outcome;
-        let is_conflicting = self.is_from_conflicting_node(context);
-        // Do not reply, because the ping sent to the conflicting node has already used up the bytes
-        // that this packet may trigger.
-        if outcome.has_id_conflict
-            && !is_conflicting
-            && self.source_trust(context) < SourceTrust::Verified
-        {
-            return;
-        }
         let Some(message) = context.packet.message else {
             return self.handle_gossip_only_packet(context, outcome);
         };
-        if self.has_lost_id() {
-            // This node has lost its ID, and must not reply on behalf of the winner.
-            return self.reply_after_id_loss(message, context);
-        }
         match message {
+            // Two nodes with the same ID decide which of them keeps it.
+            Message::ConflictPing(claim) => self.handle_conflict_ping(claim, context),
+            Message::ConflictAck(claim) => self.handle_conflict_ack(claim, context),
+            // A node that has lost its ID must not reply on behalf of the winner.
+            _ if self.has_lost_id() => self.refer_to_conflict_winner(message, context),
             // SWIM 3.1: a direct probe.
-            Message::Ping(ping) => {
-                if is_conflicting {
-                    self.handle_conflict_ping(context);
-                }
-                self.handle_ping(ping, is_superseded, context);
+            Message::Ping(_) | Message::MonitorPing(_) | Message::RecordRequest(_) => {
+                self.handle_ping(&message, is_superseded, context);
             }
             Message::Ack(ack) => self.handle_ack(ack, context),
             // SWIM 3.1: an indirect probe (ping-req).
@@ -79,15 +72,20 @@ impl<A: Address, S: Storage> Node<A, S> {
 
     /// Responds to a ping with an ack (SWIM 3.1), which also reports whether the two tables'
     /// digests match. `is_superseded` comes from the packet's [`UpdateOutcome`].
-    pub(in crate::node) fn handle_ping(
+    #[cfg_attr(target_pointer_width = "32", inline(never))]
+    fn handle_ping(
         &mut self,
-        ping: Ping,
+        message: &Message<A>,
         is_superseded: bool,
         context: &PacketContext<'_, A>,
     ) {
+        let Some(ping) = message.as_ping() else { return };
         if ping.target != self.id() {
             self.stats.pings_misdirected.inc();
-            return self.handle_misdirected_ping(ping, context);
+            if let Message::Ping(_) = message {
+                self.handle_misdirected_ping(ping, context);
+            }
+            return;
         }
         let digest_result =
             match ping.digest.and_then(|theirs| Some((theirs, self.digest(ping.seq)?))) {
@@ -98,21 +96,26 @@ impl<A: Address, S: Storage> Node<A, S> {
                 },
                 None => DigestComparison::NotCompared,
             };
-        let ack = Ack { seq: ping.seq, unknown_node: false, digest_result };
+        let ack = Ack { digest_result, ..Ack::new(ping.seq) };
         let trust = self.source_trust(context);
-        if trust >= SourceTrust::Member
+        let mut reply = if trust >= SourceTrust::Member
             && !is_superseded
             && self.are_mutual_records_current(&ping, context)
         {
-            let max_len = trust.max_reply_len(context);
-            let mut reply =
-                OutgoingPacket { max_len, ..context.build_reply(Some(Message::Ack(ack))) };
-            self.omit_gossip_for_monitor(&ping, &mut reply);
-            self.enqueue(reply);
+            context.build_reply(Some(Message::Ack(ack)))
         } else {
             self.notify_sender_if_unreachable(&ping, context);
-            self.send_ack(ack, ping.known_state, is_superseded, trust, context);
+            self.build_correcting_ack(ack, ping.known_state, is_superseded, trust, context)
+        };
+        match message {
+            Message::MonitorPing(_) => self.omit_gossip_for_monitor(&mut reply),
+            Message::RecordRequest(request) => {
+                self.supersede_competing_record(request.supersede);
+                reply.subject = Some(self.id());
+            }
+            _ => {}
         }
+        self.enqueue(reply, trust.charge_reply(context));
         match ping.digest {
             Some(_) if digest_result == DigestComparison::Equal => {
                 self.handle_digest_match();
@@ -130,8 +133,8 @@ impl<A: Address, S: Storage> Node<A, S> {
     /// paused (R14).
     fn handle_misdirected_ping(&mut self, ping: Ping, context: &PacketContext<'_, A>) {
         if ping.known_state.is_some_and(|known| known.status.is_live()) {
-            let nack = Message::Nack(Nack { seq: ping.seq, port_unreachable: true });
-            self.enqueue(context.build_reply(Some(nack)));
+            let nack = Message::Nack(Nack { seq: ping.seq, reason: NackReason::WrongTarget });
+            self.enqueue_reply(context.build_reply(Some(nack)), context);
         } else if self.may_be_from_other_cluster(context) {
             self.introduce_to_sender(context);
         }
@@ -140,8 +143,8 @@ impl<A: Address, S: Storage> Node<A, S> {
     /// Replies with this node's own record to a packet that was meant for another node. The sender
     /// is unknown to this node, but may still know this node.
     pub(in crate::node) fn introduce_to_sender(&mut self, context: &PacketContext<'_, A>) {
-        let (subject, contents) = (Some(self.id()), PacketContentKind::NoGossip);
-        self.enqueue(OutgoingPacket { subject, contents, ..context.build_reply(None) });
+        let reply = context.build_reply(None).with_record(self.id()).without_gossip();
+        self.enqueue_reply(reply, context);
     }
 
     /// Returns whether the sender and this node have up-to-date records of each other, in which
@@ -169,18 +172,18 @@ impl<A: Address, S: Storage> Node<A, S> {
         }
     }
 
-    /// Sends an ack, together with a record that corrects the requester's table if necessary. If
+    /// Builds an ack, together with a record that corrects the requester's table if necessary. If
     /// the requester has outdated records of both this node and itself, the ack carries this node's
     /// record (the buddy system, Lifeguard IV-C). `known_state` is this node's state in the
     /// requester's table.
-    pub(in crate::node) fn send_ack(
+    pub(in crate::node) fn build_correcting_ack(
         &mut self,
         mut ack: Ack,
         known_state: Option<KnownTargetState>,
         is_superseded: bool,
         trust: SourceTrust,
         context: &PacketContext<'_, A>,
-    ) {
+    ) -> OutgoingPacket<A> {
         let reported = known_state.map(|known| MemberState::new(known.incarnation, known.status));
         let wrong =
             reported.filter(|known| known.cmp_precedence(&self.table.local_row().state()).is_ne());
@@ -189,41 +192,22 @@ impl<A: Address, S: Storage> Node<A, S> {
         }
         let is_alive = self.local.lifecycle == Lifecycle::Alive;
         let header = &context.packet.header;
-        let is_conflicting = self.is_from_conflicting_node(context);
         let known = self.sender_row(context).map(|row| row.state());
-        // To a conflicting node, this flag means that this node has given up the ID.
-        ack.unknown_node = if is_conflicting {
-            !is_alive
-        } else {
-            known.is_none_or(|known| header.incarnation.distance_ahead_of(known.incarnation) > 0)
-        };
         let outdated_sender = context.sender_id_if_needs_correction(known, is_superseded);
-        let subject = if wrong.is_some() || !is_alive || is_conflicting {
-            Some(self.id())
-        } else {
-            outdated_sender
-        };
-        let max_len = trust.max_reply_len(context);
-        if subject.is_some() && max_len < u16::MAX {
-            // Drop the digest, because the record matters more. If the record still does not fit,
-            // `unknown_node` makes the sender introduce itself in a longer packet, which allows a
-            // longer reply. A sender whose ID is known at another address must also introduce
-            // itself, or its digest would never be compared.
+        let subject = if wrong.is_some() || !is_alive { Some(self.id()) } else { outdated_sender };
+        if subject.is_some() && trust < SourceTrust::Verified {
+            // The ack is no longer than the ping, and the record matters more than the digest.
             ack.digest_result = DigestComparison::NotCompared;
-            ack.unknown_node |= !is_conflicting
-                && (outdated_sender.is_some() || self.is_sender_id_used_elsewhere(context));
+            // A sender whose ID is known at another address must also introduce itself, or its
+            // digest would never be compared.
+            if outdated_sender.is_some() || self.is_sender_id_used_elsewhere(context) {
+                ack.introduction = Introduction::DisputedSender;
+            }
         }
-        let contents = if is_conflicting {
-            PacketContentKind::IdConflict
-        } else {
-            PacketContentKind::WithGossip
-        };
-        self.enqueue(OutgoingPacket {
-            subject,
-            contents,
-            max_len,
-            ..context.build_reply(Some(Message::Ack(ack)))
-        });
+        if known.is_none_or(|known| header.incarnation.distance_ahead_of(known.incarnation) > 0) {
+            ack.introduction = Introduction::UnknownSender;
+        }
+        OutgoingPacket { subject, ..context.build_reply(Some(Message::Ack(ack))) }
     }
 
     /// Returns whether the sender's ID belongs to a live member at a different address.
@@ -258,18 +242,11 @@ impl<A: Address, S: Storage> Node<A, S> {
         if let Some(known) = known.filter(|_| is_outdated) {
             let seq = self.random_seq();
             let ping = Ping { seq, target, known_state: Some(known.into()), digest: None };
-            let max_len = self.source_trust(context).max_reply_len(context);
-            self.enqueue(OutgoingPacket {
-                max_len,
-                ..context.build_reply(Some(Message::Ping(ping)))
-            });
+            self.enqueue_reply(context.build_reply(Some(Message::Ping(ping))), context);
         } else {
             // The packet gets no reply now, so it can pay for the report of a failed validation.
-            self.contacts.validations.grant_failure_reply_budget(
-                target,
-                context.from,
-                context.max_len,
-            );
+            let allowance = context.budget.take_reply();
+            self.contacts.validations.defer_reply(target, context.from, allowance);
         }
     }
 
@@ -294,15 +271,19 @@ impl<A: Address, S: Storage> Node<A, S> {
         self.record_contact(context);
     }
 
+    /// Returns where to send the packets that an ack triggers: to its sender's address in the table.
+    /// The sequence number does not prove the ack's source address, which may be spoofed.
+    pub(in crate::node) fn follow_up_address(&self, context: &PacketContext<'_, A>) -> Option<A> {
+        self.table.find_record(context.packet.header.sender)?.address()
+    }
+
     /// Handles an ack to a ping that was not sent for failure detection.
     fn handle_non_probe_ack(&mut self, ack: Ack, context: &PacketContext<'_, A>) {
         let sender = context.packet.header.sender;
-        if self.is_from_conflicting_node(context) && self.handle_conflict_ack(&ack, context) {
-            return;
-        }
         if self.handle_reconnect_ack(ack.seq, sender) {
             if self.local.lifecycle == Lifecycle::Leaving {
-                return self.send_local_record(context.from, None);
+                return self
+                    .enqueue_reply(context.build_reply(None).with_record(self.id()), context);
             }
             self.record_contact(context);
             // After a partition, each side is missing the updates that the other side has seen.
@@ -344,13 +325,13 @@ impl<A: Address, S: Storage> Node<A, S> {
             // The welcome that responds to a join request lists some of the target's members.
             let is_exchange = self.poll_exchange(ack, target, context.from);
             let message = is_exchange.then_some(Message::Join(Join { seq: ack.seq }));
-            if (ack.unknown_node || is_exchange) && self.local.lifecycle == Lifecycle::Alive {
-                let subject = Some(self.id());
-                self.enqueue(OutgoingPacket {
-                    message,
-                    subject,
-                    ..OutgoingPacket::gossip(context.from, target)
-                });
+            let is_asked = ack.introduction != Introduction::NotNeeded;
+            if (is_asked || is_exchange)
+                && self.local.lifecycle == Lifecycle::Alive
+                && let Some(to) = self.follow_up_address(context)
+            {
+                let outgoing = OutgoingPacket::gossip(to, target).with_record(self.id());
+                self.enqueue(OutgoingPacket { message, ..outgoing }, Payer::Local);
             }
         }
         self.record_acked_probe(acked);

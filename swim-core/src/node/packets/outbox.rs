@@ -1,6 +1,11 @@
 //! Queued outgoing packets, which are encoded only when the driver polls for them.
 
+use crate::address::Address;
+use crate::amplification::Payer;
 use crate::member::NodeId;
+use crate::node::Node;
+use crate::node::packets::receive::PacketContext;
+use crate::storage::{Counter, List, Storage};
 use crate::wire::{KeyId, Message, PingRequest, ReceiverBinding};
 
 /// A datagram to send, which occupies the first `len` bytes of the caller's buffer.
@@ -26,6 +31,28 @@ impl<A> Transmit<A> {
     }
 }
 
+impl<A: Address, S: Storage> Node<A, S> {
+    /// Queues a packet, limited to the length that `payer` has paid for.
+    #[cfg_attr(target_pointer_width = "32", inline(never))]
+    pub(in crate::node) fn enqueue(&mut self, mut outgoing: OutgoingPacket<A>, payer: Payer) {
+        outgoing.max_len = outgoing.max_len.min(payer.max_len());
+        if self.outbox.push(outgoing).is_err() {
+            self.stats.outbox_full.inc();
+        }
+    }
+
+    /// Queues the reply to a received packet, and charges it to that packet unless the sender is
+    /// verified.
+    pub(in crate::node) fn enqueue_reply(
+        &mut self,
+        reply: OutgoingPacket<A>,
+        context: &PacketContext<'_, A>,
+    ) {
+        debug_assert!(reply.to == context.from);
+        self.enqueue(reply, self.source_trust(context).charge_reply(context));
+    }
+}
+
 /// An outgoing packet that has been queued but not yet encoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct OutgoingPacket<A> {
@@ -35,7 +62,8 @@ pub(crate) struct OutgoingPacket<A> {
     pub subject: Option<NodeId>,
     /// The only member that may accept the packet.
     pub receiver: ReceiverBinding,
-    /// An additional limit on the packet's length in bytes, on top of the configured datagram size.
+    /// A limit on the packet's length in bytes, on top of the configured datagram size. Queueing
+    /// the packet lowers it to what its [`Payer`] allows.
     pub max_len: u16,
     pub contents: PacketContentKind,
 }
@@ -52,8 +80,6 @@ pub(crate) enum PacketContentKind {
     /// Like `NoGossip`, but padded to the maximum length, because the reply may be no longer than
     /// this packet.
     Padded,
-    /// Like `NoGossip`, but addressed to a conflicting node. Dropped if the record does not fit.
-    IdConflict,
     /// The page of the member table that responds to the pull request in `message`.
     PullResponse,
     /// A key hint: an empty packet that reveals only its key and timestamp. See `send_key_hint`.
@@ -65,6 +91,21 @@ impl<A> OutgoingPacket<A> {
     pub(crate) const fn new(to: A, message: Option<Message<A>>) -> Self {
         let (receiver, contents) = (ReceiverBinding::NONE, PacketContentKind::WithGossip);
         Self { to, message, subject: None, receiver, max_len: u16::MAX, contents }
+    }
+
+    /// Returns the packet with the record of the member `id` ahead of any gossip.
+    pub(crate) fn with_record(self, id: NodeId) -> Self {
+        Self { subject: Some(id), ..self }
+    }
+
+    /// Returns the packet without piggybacked gossip.
+    pub(crate) fn without_gossip(self) -> Self {
+        Self { contents: PacketContentKind::NoGossip, ..self }
+    }
+
+    /// Returns the packet without gossip, padded to `len` bytes so that its reply can be that long.
+    pub(crate) fn padded_to(self, len: u16) -> Self {
+        Self { contents: PacketContentKind::Padded, max_len: len, ..self }
     }
 
     /// Creates a key hint, which is an empty packet encrypted with `key`.
@@ -91,9 +132,6 @@ impl<A> OutgoingPacket<A> {
 
     /// Returns whether the packet carries no gossip.
     pub(crate) fn omits_gossip(&self) -> bool {
-        matches!(
-            self.contents,
-            PacketContentKind::NoGossip | PacketContentKind::Padded | PacketContentKind::IdConflict
-        )
+        matches!(self.contents, PacketContentKind::NoGossip | PacketContentKind::Padded)
     }
 }

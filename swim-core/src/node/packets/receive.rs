@@ -2,18 +2,19 @@
 //! updates, and replies.
 
 use crate::address::Address;
+use crate::amplification::AmplificationBudget;
 use crate::config::Label;
-use crate::contacts::return_paths::ReturnPath;
 use crate::contacts::seeds::JoinResponse;
 use crate::crypto::DecryptedPacket;
 use crate::error::PacketError;
 use crate::member::{NodeId, Status};
 use crate::members::{Row, RowId};
 use crate::merge::MemberState;
-use crate::node::Node;
 use crate::node::hardening::decryption_failure::{UndecryptedPacket, is_cleartext_join};
+use crate::node::joining::id_conflict::is_id_claim;
 use crate::node::monitor_ping::AckId;
 use crate::node::packets::outbox::OutgoingPacket;
+use crate::node::{Lifecycle, Node};
 use crate::storage::{Counter, Storage};
 use crate::sync::session::SyncPeer;
 use crate::time::Instant;
@@ -50,17 +51,17 @@ impl<'b> AcceptedPacket<'b> {
 }
 
 /// A received packet, together with its source address and the other details needed to reply.
-#[derive(Clone, Copy)]
 pub(in crate::node) struct PacketContext<'p, A> {
     pub packet: &'p Packet<'p, A>,
     /// The source address, to which replies are sent.
     pub from: A,
     /// The sender's row index at the time the packet arrived. See [`Node::sender_row`].
     pub row: Option<RowId>,
-    /// The maximum length of a reply to an unverified address. It equals the length of the received
-    /// packet, so an attacker who spoofs the address gains no amplification. If the packet was
-    /// cleartext and the reply will be encrypted, the encryption overhead is added.
-    pub max_len: u16,
+    /// The length of the packet in bytes. If it was cleartext and the reply will be encrypted, the
+    /// encryption overhead is added.
+    pub len: u16,
+    /// What the packet may still trigger.
+    pub budget: AmplificationBudget,
     /// The packet number, or `None` if the packet was cleartext.
     pub packet_number: Option<PacketNumber>,
 }
@@ -96,12 +97,12 @@ impl<'p, A: Address> PacketContext<'p, A> {
         self.packet.updates().find(|update| update.id == id)
     }
 
-    /// Creates a reply to the sender that is no longer than the received packet.
+    /// Creates a packet to the source address.
     pub(in crate::node) const fn build_reply(
         &self,
         message: Option<Message<A>>,
     ) -> OutgoingPacket<A> {
-        OutgoingPacket { max_len: self.max_len, ..OutgoingPacket::new(self.from, message) }
+        OutgoingPacket::new(self.from, message)
     }
 
     /// Returns the sender as a sync peer. `cookie` is the cookie that the sender provided, or 0.
@@ -179,9 +180,9 @@ impl<A: Address, S: Storage> Node<A, S> {
         }
         self.check_sender(&context)?;
         self.record_received_packet(&context, len);
+        self.record_return_path(&context);
         let outcome = self.apply_updates(&context);
         self.dispatch_message(&context, outcome);
-        self.record_return_path(&context);
         let ack = match packet.message {
             Some(Message::Ack(ack)) => Some(ack.seq),
             _ => None,
@@ -198,12 +199,13 @@ impl<A: Address, S: Storage> Node<A, S> {
     ) -> PacketContext<'p, A> {
         let overhead_len =
             if packet_number.is_some() { 0 } else { self.crypto.packets.overhead_len() };
-        let max_len = u16::try_from(len.saturating_add(overhead_len)).unwrap_or(u16::MAX);
+        let len = u16::try_from(len.saturating_add(overhead_len)).unwrap_or(u16::MAX);
         PacketContext {
             packet,
             from,
             row: self.table.find_row_index(packet.header.sender),
-            max_len,
+            len,
+            budget: AmplificationBudget::new(len, packet_number.is_some()),
             packet_number,
         }
     }
@@ -221,14 +223,8 @@ impl<A: Address, S: Storage> Node<A, S> {
     fn record_received_packet(&mut self, context: &PacketContext<'_, A>, len: usize) {
         self.stats.packets_received.inc();
         self.stats.bytes_received.inc_by(len);
-        let header = &context.packet.header;
-        if self.is_from_conflicting_node(context) {
-            // The header of a packet from a conflicting node carries a conflict score instead of
-            // the protocol period.
-            return;
-        }
         let member = self.live_sender(context);
-        if !self.detector.prober.period_sync.observe(header.period, member) {
+        if !self.detector.prober.period_sync.observe(context.packet.header.period, member) {
             self.stats.period_jumps.inc();
         }
     }
@@ -239,12 +235,10 @@ impl<A: Address, S: Storage> Node<A, S> {
             && context.row.is_none()
             && self.has_partial_view()
         {
-            self.contacts.return_paths.record(ReturnPath {
-                id: context.packet.header.sender,
-                generation,
-                address: context.from,
-                budget: Some(context.max_len),
-            });
+            // A layer's packet has no message, so the node itself needs no reply.
+            let allowance = context.budget.take_reply();
+            let id = context.packet.header.sender;
+            self.contacts.return_paths.record(id, generation, context.from, allowance);
         }
     }
 
@@ -318,8 +312,8 @@ impl<A: Address, S: Storage> Node<A, S> {
         Ok(())
     }
 
-    /// Rejects packets from other clusters and packets sent under the local ID. Pings and acks from
-    /// a conflicting node are accepted, because they decide which node keeps the ID.
+    /// Rejects packets from other clusters and packets sent under the local ID. The claims of a
+    /// conflicting node are accepted, because they decide which node keeps the ID.
     fn check_sender(&mut self, context: &PacketContext<'_, A>) -> Result<(), PacketError> {
         let packet = context.packet;
         // If the packet is bound to a specific receiver, its label has already been checked
@@ -333,9 +327,7 @@ impl<A: Address, S: Storage> Node<A, S> {
             return Ok(());
         } else {
             let origin = self.classify_own_id_sender(packet);
-            if origin == OwnIdSender::ConflictingNode
-                && matches!(packet.message, Some(Message::Ping(_) | Message::Ack(_)))
-            {
+            if origin == OwnIdSender::ConflictingNode && is_id_claim(packet.message) {
                 return Ok(());
             }
             self.stats.rejected_local_id.inc();
@@ -343,6 +335,12 @@ impl<A: Address, S: Storage> Node<A, S> {
             // of the probe's target.
             if let Some(Message::Ping(ping)) = packet.message {
                 self.handle_reply_from_reused_address(ping.seq, self.id(), context.from);
+                // A conflicting node may know this address only as that of a lost peer.
+                if origin == OwnIdSender::ConflictingNode
+                    && self.local.lifecycle == Lifecycle::Alive
+                {
+                    self.check_duplicate_in_packet(context);
+                }
             }
             match origin {
                 OwnIdSender::ThisNode => (PacketError::SentBySelf, None),
@@ -363,11 +361,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     fn classify_own_id_sender(&self, packet: &Packet<'_, A>) -> OwnIdSender {
         // This node's own probes and joins can be echoed back after its address has changed. In
         // those packets, only a different generation reveals another process.
-        let compares_address = match packet.message {
-            Some(Message::Ping(ping)) => ping.target == self.id(),
-            Some(Message::Ack(_)) => true,
-            _ => false,
-        };
+        let compares_address = is_id_claim(packet.message);
         let mut origin = OwnIdSender::Unknown;
         for update in packet.updates() {
             if update.id != self.id() {

@@ -2,13 +2,15 @@
 //! the latest state.
 
 use crate::address::Address;
+use crate::amplification::Payer;
 use crate::member::{NodeId, Status};
 use crate::members::{LOCAL, RowId};
-use crate::merge::{Accusers, MemberState, NodeInfo};
+use crate::merge::{Accusers, MemberState};
+use crate::node::joining::id_conflict::is_id_claim;
 use crate::node::packets::outbox::{OutgoingPacket, PacketContentKind, Transmit};
 use crate::node::{Lifecycle, Node};
 use crate::storage::{Counter, List, Storage};
-use crate::time::{Duration, Instant};
+use crate::time::Instant;
 use crate::wire::{
     Ack, DigestComparison, Header, Message, PacketWriter, Page, Pull, ReceiverBinding, Sync,
     SyncReply, Update,
@@ -85,17 +87,17 @@ impl<A: Address, S: Storage> Node<A, S> {
         if self.local.lifecycle != Lifecycle::Alive || to == self.id() {
             return None;
         }
-        let (generation, address, budget) = match self.table.find_record(to) {
-            Some(row) if row.is_live() => (row.generation, row.address()?, u16::MAX),
+        let (generation, address, payer) = match self.table.find_record(to) {
+            Some(row) if row.is_live() => (row.generation, row.address()?, Payer::Local),
             Some(_) => return None,
             None => {
                 let path = self.contacts.return_paths.get(to)?;
-                (path.generation, path.address, path.budget.unwrap_or(u16::MAX))
+                (path.generation, path.address, path.payer)
             }
         };
         let receiver = ReceiverBinding::new(to, generation);
         let outgoing = OutgoingPacket::new(address, None);
-        let max_len = buffer.len().min(self.config.max_datagram_len.min(budget).into());
+        let max_len = buffer.len().min(self.config.max_datagram_len.min(payer.max_len()).into());
         let packet = buffer.get_mut(..max_len)?;
         let transmit = self.encode_and_encrypt(&outgoing, packet, now, |node, body| {
             let label = receiver.xor_into_label(node.config.label);
@@ -107,7 +109,7 @@ impl<A: Address, S: Storage> Node<A, S> {
             (!writer.frames().is_empty()).then(|| writer.finish())
         })?;
         if let Some(path) = self.contacts.return_paths.get_mut(to) {
-            path.budget = path.budget.map(|it| it.saturating_sub(transmit.len as u16));
+            path.payer.charge(transmit.len as u16);
         }
         Some(transmit)
     }
@@ -143,6 +145,9 @@ impl<A: Address, S: Storage> Node<A, S> {
         if outgoing.receiver != ReceiverBinding::NONE {
             writer.bind_to_member();
         }
+        if self.is_standalone() {
+            writer.mark_sender_standalone();
+        }
         match outgoing.message {
             None if outgoing.hint_key().is_some() => {
                 return writer.write_key_hint().then(|| writer.finish());
@@ -167,11 +172,13 @@ impl<A: Address, S: Storage> Node<A, S> {
             _ => {}
         }
         self.update_sleep_reference_time();
+        if is_id_claim(outgoing.message) {
+            self.write_id_claim(outgoing, &mut writer)?;
+            return Some(writer.finish());
+        }
         let has_record =
             outgoing.subject.is_some_and(|id| self.write_subject_record(id, outgoing, &mut writer));
-        if self.is_for_conflicting_node(outgoing) {
-            has_record.then(|| self.contacts.id_conflict.clear_ping_budget())?;
-        } else if self.has_lost_id() && !has_record {
+        if self.has_lost_id() && !has_record {
             return None;
         }
         self.write_payload(outgoing, &mut writer)?;
@@ -183,19 +190,13 @@ impl<A: Address, S: Storage> Node<A, S> {
         self.table.sleep_reference_time = self.now.saturating_add(self.config.sleep_margin);
     }
 
-    /// Builds the header of a packet. A packet to a conflicting node carries this node's [conflict
-    /// score](Self::conflict_score) instead of the protocol period.
     pub(in crate::node) fn header(&self, outgoing: &OutgoingPacket<A>) -> Header {
         let local = self.table.local_record();
-        let period = match self.is_for_conflicting_node(outgoing) {
-            true => self.conflict_score(),
-            false => self.detector.prober.period_sync.current,
-        };
         Header {
             label: outgoing.receiver.xor_into_label(self.config.label),
             sender: local.id,
             incarnation: local.incarnation,
-            period,
+            period: self.detector.prober.period_sync.current,
         }
     }
 
@@ -206,7 +207,6 @@ impl<A: Address, S: Storage> Node<A, S> {
         outgoing: &OutgoingPacket<A>,
         writer: &mut PacketWriter<'_>,
     ) -> Option<()> {
-        let has_lost_id = self.has_lost_id();
         match outgoing.message {
             Some(Message::Welcome(_) | Message::Busy(_)) => {
                 self.write_row(LOCAL, writer);
@@ -223,19 +223,16 @@ impl<A: Address, S: Storage> Node<A, S> {
             Some(Message::JoinReject(_) | Message::Cookie(_)) => {}
             // A seed that is down would use up the transmissions of the gossip.
             Some(Message::Join(_)) => self.pad_for_reply(outgoing, writer.len(), writer),
-            // Send the record of the node that won the ID conflict, because some members know only
-            // this node.
-            Some(Message::Ping(_)) if has_lost_id => {
-                self.write_id_conflict_winner(outgoing.to, writer);
-                self.write_member_sample(writer);
-            }
             _ if outgoing.contents == PacketContentKind::Padded => {
                 writer.pad_to_at_least(writer.capacity())
             }
             _ if outgoing.omits_gossip() && outgoing.subject.is_some() => {}
             _ => {
                 let len = writer.len();
-                if self.table.gossip_queue_len() > 0 && !outgoing.omits_gossip() && !has_lost_id {
+                if self.table.gossip_queue_len() > 0
+                    && !outgoing.omits_gossip()
+                    && !self.has_lost_id()
+                {
                     self.write_gossip(outgoing, writer);
                 }
                 self.pad_for_reply(outgoing, len, writer);
@@ -301,15 +298,14 @@ impl<A: Address, S: Storage> Node<A, S> {
     }
 
     /// Writes the record of the member `id`, which the packet is about. If space is short, omits
-    /// the accusers and, for a conflicting node, also the metadata and the sleep time. Returns
-    /// `false` if there is no such record or it does not fit.
+    /// the accusers. Returns `false` if there is no such record or it does not fit.
     fn write_subject_record(
         &mut self,
         id: NodeId,
         outgoing: &OutgoingPacket<A>,
         writer: &mut PacketWriter<'_>,
     ) -> bool {
-        if self.has_lost_id() && !self.is_for_conflicting_node(outgoing) {
+        if self.has_lost_id() {
             return id == self.id() && self.write_id_conflict_winner(outgoing.to, writer);
         }
         let Some(update) = self.table.find_row(id).and_then(|row| row.gossip_update()) else {
@@ -317,25 +313,15 @@ impl<A: Address, S: Storage> Node<A, S> {
         };
         // A node can refute an accusation without knowing the accusers.
         let state = MemberState { accusers: Accusers::NONE, ..update.state };
-        let unaccused = Update { state, ..update };
-        // A conflicting node needs only the generation and the address.
-        let info = update.info.map(|info| NodeInfo { metadata: b"", ..info });
-        let plain = Update { info, asleep: Duration::ZERO, ..unaccused };
-        let is_written = writer.write_update(&update)
-            || writer.write_update(&unaccused)
-            || (self.is_for_conflicting_node(outgoing) && writer.write_update(&plain));
+        let is_written =
+            writer.write_update(&update) || writer.write_update(&Update { state, ..update });
         self.stats.updates_sent.inc_if(is_written);
         is_written
     }
 
-    /// Writes the record of the node that won the conflict over this node's ID.
-    fn write_id_conflict_winner(&self, to: A, writer: &mut PacketWriter<'_>) -> bool {
-        self.conflict_winner_record(to).is_some_and(|referral| writer.write_update(&referral))
-    }
-
     /// Writes a random sample of members, so that a joining node can contact peers other than its
     /// seed.
-    fn write_member_sample(&mut self, writer: &mut PacketWriter<'_>) {
+    pub(in crate::node) fn write_member_sample(&mut self, writer: &mut PacketWriter<'_>) {
         const LEN: usize = WELCOME_SAMPLE_LEN;
         let rows = self.table.pick_random::<LEN>(LEN, false, &mut self.rng, |_| true);
         rows.iter().for_each(|&row| self.write_row(row, writer));

@@ -2,6 +2,7 @@
 //! sending nacks (Lifeguard section IV-A).
 
 use crate::address::Address;
+use crate::amplification::{Allowance, Payer};
 use crate::detector::relayed_probes::{RelayAction, RelayTiming, RelayedProbe};
 use crate::member::{NodeId, Status};
 use crate::node::Node;
@@ -10,10 +11,11 @@ use crate::node::packets::outbox::OutgoingPacket;
 use crate::node::packets::receive::PacketContext;
 use crate::storage::{Counter, List, Storage};
 use crate::time::Duration;
-use crate::wire::{Ack, DigestComparison, Message, Nack, Ping, PingRequest};
+use crate::wire::{Ack, Message, Nack, NackReason, Ping, PingRequest};
 
 impl<A: Address, S: Storage> Node<A, S> {
     /// Handles a ping-req from a member that could not reach the target itself.
+    #[cfg_attr(target_pointer_width = "32", inline(never))]
     pub(in crate::node) fn handle_ping_request(
         &mut self,
         request: PingRequest<A>,
@@ -21,10 +23,9 @@ impl<A: Address, S: Storage> Node<A, S> {
     ) {
         let PingRequest { seq, target, known_state, .. } = request;
         if target == self.id() {
-            let ack =
-                Ack { seq, unknown_node: false, digest_result: DigestComparison::NotCompared };
             let trust = self.source_trust(context);
-            return self.send_ack(ack, known_state, false, trust, context);
+            let ack = self.build_correcting_ack(Ack::new(seq), known_state, false, trust, context);
+            return self.enqueue(ack, trust.charge_reply(context));
         }
         if self.local.sleep.is_asleep() {
             return self.stats.relays_rejected.inc();
@@ -39,18 +40,14 @@ impl<A: Address, S: Storage> Node<A, S> {
         {
             return self.reply_with_record(target, context);
         }
-        let corrected = self.correct_outdated_requester(&request, context);
+        // A sleeping target would not ack, and the resulting nack would count as an accusation.
         if is_asleep {
-            // Do not ping a sleeping target. The target would not ack, and the resulting nack would
-            // count as an accusation.
-            if corrected.is_none() {
-                self.reply_with_record(target, context);
-            }
-            return;
+            return self.reply_with_record(target, context);
         }
+        let corrected = self.correct_outdated_requester(&request, context);
         // Every member verifies a suspect through relays (R8). If this node has never reached the
         // suspect either, more pings would only add to a possible reflection attack.
-        if request.nack_after_ms == 0 && may_be_fake {
+        if !request.wants_nack() && may_be_fake {
             return self.stats.relays_unverified.inc();
         }
         let address = corrected.unwrap_or(request.address);
@@ -58,8 +55,8 @@ impl<A: Address, S: Storage> Node<A, S> {
             self.stats.ignored_forbidden.inc();
             return self.stats.relays_rejected.inc();
         }
-        match self.max_relayed_ping_len(target, address, corrected.is_some(), context) {
-            Some(max_len) => self.start_relayed_probe(&request, address, max_len, context),
+        match self.charge_relayed_probe(target, address, context) {
+            Some(payer) => self.start_relayed_probe(&request, address, payer, context),
             None => self.stats.relays_rejected.inc(),
         }
     }
@@ -82,46 +79,45 @@ impl<A: Address, S: Storage> Node<A, S> {
         if !has_moved && incarnation.distance_ahead_of(known.incarnation) == 0 {
             return None;
         }
-        let max_len = self.source_trust(context).max_reply_len(context);
-        let subject = Some(request.target);
-        self.enqueue(OutgoingPacket { subject, max_len, ..context.build_reply(None) });
+        self.reply_with_record(request.target, context);
         Some(address)
     }
 
-    /// Returns the maximum length of a relayed ping, or `None` if the ping must not be sent. The
-    /// limit prevents amplification attacks: a ping-req from an unverified sender cannot make this
-    /// node send more bytes to an arbitrary address than it received.
-    fn max_relayed_ping_len(
+    /// Returns who pays for pinging the target and responding to the requester, or `None` if the
+    /// request must be ignored.
+    fn charge_relayed_probe(
         &self,
         target: NodeId,
         address: A,
-        is_corrected: bool,
         context: &PacketContext<'_, A>,
-    ) -> Option<u16> {
+    ) -> Option<Payer> {
         let is_known = self.table.is_at_address(target, address);
         match self.source_trust(context) {
-            SourceTrust::Verified => Some(u16::MAX),
-            SourceTrust::Member if is_known => Some(u16::MAX),
-            SourceTrust::Member => Some(context.max_len),
-            // An unknown requester may trigger only one packet, so do not ping if a corrected
-            // record has already been sent.
+            SourceTrust::Verified => return Some(Payer::Local),
+            // Even if the request is forged, all packets go to members.
+            SourceTrust::Member if is_known => return Some(Payer::Local),
+            SourceTrust::Member => {}
             SourceTrust::Unknown => {
                 // A multi-homed member sends from another address, and a partial view often lists
                 // neither the requester nor the target.
                 let may_be_member = context.row.is_some() || self.has_partial_view();
                 let may_ping = is_known || (may_be_member && address != context.from);
-                (may_ping && !is_corrected).then_some(context.max_len)
+                if !may_ping {
+                    return None;
+                }
             }
         }
+        let allowance = context.budget.take_reply();
+        // If a correction has used up the reply, the result could not be sent.
+        (allowance > Allowance::NONE).then_some(Payer::Datagram(allowance))
     }
 
-    /// Pings the target at `address` on behalf of the requester. No packet to the target or the
-    /// requester exceeds `max_len`.
+    /// Pings the target at `address` on behalf of the requester.
     fn start_relayed_probe(
         &mut self,
         request: &PingRequest<A>,
         address: A,
-        max_len: u16,
+        payer: Payer,
         context: &PacketContext<'_, A>,
     ) {
         let relay = RelayedProbe {
@@ -131,7 +127,7 @@ impl<A: Address, S: Storage> Node<A, S> {
             requester: context.from,
             request_seq: request.seq,
             known_state: request.known_state,
-            max_len,
+            payer,
             requester_lacks_icmp: self.sender_row(context).is_some_and(|row| !row.supports_icmp()),
         };
         if let Some(running) = self.detector.relays.find_duplicate(&relay) {
@@ -179,8 +175,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     fn send_relayed_ping(&mut self, relay: &RelayedProbe<A>) {
         let RelayedProbe { target, address, seq, known_state, .. } = *relay;
         let ping = Message::Ping(Ping { seq, target, known_state, digest: None });
-        let outgoing = OutgoingPacket::new(address, Some(ping));
-        self.enqueue(OutgoingPacket { max_len: relay.max_len, ..outgoing });
+        self.enqueue(OutgoingPacket::new(address, Some(ping)), relay.payer);
     }
 
     /// Retransmits relayed pings, and sends nacks for those that were not acked in time.
@@ -190,25 +185,20 @@ impl<A: Address, S: Storage> Node<A, S> {
         {
             match step {
                 RelayAction::PingAgain(relay) => self.send_relayed_ping(&relay),
-                RelayAction::Nack(relay) => self.send_nack(&relay, false),
+                RelayAction::Nack(relay) => self.send_nack(&relay, NackReason::Timeout),
             }
         }
     }
 
     /// Forwards the target's ack to the requester.
     pub(in crate::node) fn forward_ack(&mut self, relay: &RelayedProbe<A>) {
-        let ack = Ack {
-            seq: relay.request_seq,
-            unknown_node: false,
-            digest_result: DigestComparison::NotCompared,
-        };
-        self.reply_to_requester(relay, Message::Ack(ack));
+        self.reply_to_requester(relay, Message::Ack(Ack::new(relay.request_seq)));
     }
 
     /// Tells the requester that the target did not ack, or that its host reported "port
     /// unreachable".
-    pub(in crate::node) fn send_nack(&mut self, relay: &RelayedProbe<A>, port_unreachable: bool) {
-        let nack = Nack { seq: relay.request_seq, port_unreachable };
+    pub(in crate::node) fn send_nack(&mut self, relay: &RelayedProbe<A>, reason: NackReason) {
+        let nack = Nack { seq: relay.request_seq, reason };
         self.reply_to_requester(relay, Message::Nack(nack));
     }
 
@@ -222,23 +212,23 @@ impl<A: Address, S: Storage> Node<A, S> {
             .is_some_and(|(current, known)| current.distance_ahead_of(known.incarnation) > 0);
         let outgoing = OutgoingPacket::new(relay.requester, Some(message));
         let subject = is_outdated.then_some(relay.target);
-        self.enqueue(OutgoingPacket { max_len: relay.max_len, subject, ..outgoing });
+        self.enqueue(OutgoingPacket { subject, ..outgoing }, relay.payer);
     }
 
     /// Handles a nack for one of this node's probes. Either a relay is alive but got no ack from
     /// the target, or another node now has the target's address.
     pub(in crate::node) fn handle_nack(&mut self, nack: Nack, context: &PacketContext<'_, A>) {
         let sender = context.packet.header.sender;
-        let Nack { seq, port_unreachable } = nack;
+        let Nack { seq, reason } = nack;
+        if reason == NackReason::WrongTarget {
+            let is_expected = self.handle_reply_from_reused_address(seq, sender, context.from);
+            return self.stats.acks_unexpected.inc_if(!is_expected);
+        }
+        let port_unreachable = reason == NackReason::PortUnreachable;
         let is_port_closed = port_unreachable && !self.config.distrust_icmp;
         let Some(target) = self.detector.prober.handle_nack(seq, sender, is_port_closed, self.now)
         else {
-            let is_of_successor = port_unreachable
-                && self.handle_reply_from_reused_address(seq, sender, context.from);
-            if !is_of_successor {
-                self.stats.acks_unexpected.inc();
-            }
-            return;
+            return self.stats.acks_unexpected.inc();
         };
         // A relay that trusts ICMP errors nacks immediately, so the probe may finish before the
         // target's host responds to this node. Treat the relay's ICMP error as evidence that the
@@ -255,12 +245,12 @@ impl<A: Address, S: Storage> Node<A, S> {
         self.declare_dead_if_unreachable(target);
     }
 
-    /// Replies with a member's record, in a packet no longer than the one received.
+    /// Replies with a member's record.
     pub(in crate::node) fn reply_with_record(
         &mut self,
         id: NodeId,
         context: &PacketContext<'_, A>,
     ) {
-        self.enqueue(OutgoingPacket { subject: Some(id), ..context.build_reply(None) });
+        self.enqueue_reply(context.build_reply(None).with_record(id), context);
     }
 }

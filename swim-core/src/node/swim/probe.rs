@@ -2,6 +2,7 @@
 //! ack (SWIM section 3.1).
 
 use crate::address::Address;
+use crate::amplification::Payer;
 use crate::detector::probe_state::{
     Probe, ProbeAction, ProbeFailure, first_ping_seq, is_first_stage_seq,
 };
@@ -11,7 +12,7 @@ use crate::members::{Doubt, MemberRecord};
 use crate::merge::{Accusers, MemberState};
 use crate::node::Node;
 use crate::node::decision::Decision;
-use crate::node::packets::outbox::{OutgoingPacket, PacketContentKind};
+use crate::node::packets::outbox::OutgoingPacket;
 use crate::storage::{Counter, List, Storage};
 use crate::time::Duration;
 use crate::wire::{Message, Ping, PingRequest, Update};
@@ -65,7 +66,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         self.stats.probes.inc();
         let seq = first_ping_seq(probe_seq);
         let ping = Ping { seq, target, known_state, digest: self.digest(seq) };
-        self.send_message(address, Message::Ping(ping));
+        self.send_probe_ping(address, ping);
         self.ping_host_if_target_unstable(address, target, seq);
     }
 
@@ -87,9 +88,13 @@ impl<A: Address, S: Storage> Node<A, S> {
         self.stats.probes_unscheduled.inc();
         let seq = first_ping_seq(probe_seq);
         let ping = Ping { seq, target, known_state, digest: None };
-        self.send_message(address, Message::Ping(ping));
+        self.send_probe_ping(address, ping);
         self.ping_host_if_target_unstable(address, target, seq);
         true
+    }
+
+    fn send_probe_ping(&mut self, address: A, ping: Ping) {
+        self.enqueue(OutgoingPacket::new(address, Some(Message::Ping(ping))), Payer::Local);
     }
 
     /// Pings the host of an unstable member at the start of a probe (R15). A probe waits longer for
@@ -132,7 +137,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         let Some(row) = self.table.find_row(target) else { return };
         let Some(address) = row.address() else { return };
         let known_state = Some(row.state().into());
-        let ping = Message::Ping(Ping { seq, target, known_state, digest: None });
+        let ping = Ping { seq, target, known_state, digest: None };
         if self.detector.prober.postpone_probe_stage(
             seq,
             extra_wait_if_unstable(&row, &self.config),
@@ -140,7 +145,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         ) {
             // Ping again, because otherwise one lost packet would leave the target nothing to ack
             // during the extended wait.
-            return self.send_message(address, ping);
+            return self.send_probe_ping(address, ping);
         }
         let nack_after_ms = self.detector.nack_after_ms(&self.config);
         let request = PingRequest { seq, target, address, known_state, nack_after_ms };
@@ -149,7 +154,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         let wait = self.detector.stage_timeout(&row, &relays, &self.table, &self.config);
         let (has_host, is_local_address) =
             (row.accusers().has_host_response(), address == self.address());
-        self.send_message(address, ping);
+        self.send_probe_ping(address, ping);
         let Some(probe) = self.detector.prober.find_by_seq_mut(seq) else { return };
         probe.step_at = Some(self.now.saturating_add(wait));
         if is_local_address {
@@ -169,7 +174,7 @@ impl<A: Address, S: Storage> Node<A, S> {
                 && let Some(probe) = self.detector.prober.find_by_seq_mut(seq)
                 && probe.record_relay_request(relay.id.into(), relay.supports_icmp())
             {
-                self.enqueue(OutgoingPacket::ping_request(to, relay.id, request));
+                self.enqueue(OutgoingPacket::ping_request(to, relay.id, request), Payer::Local);
             }
         }
     }
@@ -183,7 +188,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         {
             let ping = Ping { seq, target, known_state: None, digest: None };
             let ping = OutgoingPacket::new(closed_port, Some(Message::Ping(ping)));
-            self.enqueue(OutgoingPacket { contents: PacketContentKind::NoGossip, ..ping });
+            self.enqueue(ping.without_gossip(), Payer::Local);
         }
     }
 
@@ -219,13 +224,13 @@ impl<A: Address, S: Storage> Node<A, S> {
         // R5: relays that could not reach the target count as accusers too.
         let mut accusers = Accusers::single(Accuser::from(self.id())).union(&failure.nackers);
         if failure.host_responded {
-            accusers.insert(Accuser::HOST_RESPONDED);
+            accusers.record_host_response();
         }
         let credit = self.detector.suspicion_timeout_reduction(&failure, &self.config);
         if let Some(address) = self.mark_suspect(target, accusers, credit) {
             // R7: notify the suspect directly.
-            let subject = Some(target.id);
-            self.enqueue(OutgoingPacket { subject, ..OutgoingPacket::gossip(address, target.id) });
+            let outgoing = OutgoingPacket::gossip(address, target.id).with_record(target.id);
+            self.enqueue(outgoing, Payer::Local);
         }
     }
 
@@ -248,7 +253,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         self.stats.suspicions_raised.inc_if(alive_since.is_some());
         let state =
             MemberState { incarnation: target.incarnation, status: Status::Suspect, accusers };
-        self.merge_update(&Update::from_state(target.id, state), self.address(), true);
+        self.merge_update(&Update::from_state(target.id, state), true);
         let row = self.find_suspect(target.id)?;
         let silent_since = self.now.saturating_sub(credit);
         self.table.modify_local_only_state(row, &|suspect| {

@@ -2,12 +2,13 @@
 //! (SWIM section 4.2).
 
 use crate::address::Address;
+use crate::amplification::Payer;
 use crate::config::MAX_INCARNATION_SKEW;
-use crate::member::Incarnation;
-use crate::merge::{Accusers, StateMergeAction};
+use crate::member::{Incarnation, Status};
+use crate::merge::{Accusers, MemberState, StateMergeAction};
 use crate::node::Node;
 use crate::node::decision::Decision;
-use crate::node::packets::outbox::{OutgoingPacket, PacketContentKind};
+use crate::node::packets::outbox::OutgoingPacket;
 use crate::node::packets::receive::PacketContext;
 use crate::storage::{Counter, Storage};
 use crate::wire::Update;
@@ -46,19 +47,14 @@ impl<A: Address, S: Storage> Node<A, S> {
         // however old the record is.
         let other = foreign.filter(|info| self.may_describe_conflicting_node(info));
         if let Some(info) = other.filter(|_| is_wrong || is_from_table) {
-            self.ping_reported_duplicate((info.generation, info.address), context.max_len);
+            self.check_reported_duplicate((info.generation, info.address), context);
         }
         if !is_wrong && needs_other_grace_period {
             self.raise_incarnation(self.incarnation());
         }
-        if !is_wrong || self.is_incarnation_too_far_ahead(received, is_from_table) {
+        if !is_wrong || !self.try_start_refutation(received, is_from_table) {
             return false;
         }
-        if !self.detector.refutation.rate_limiter.try_acquire(self.now) {
-            self.stats.refutations_deferred.inc();
-            return false;
-        }
-        self.stats.refutations.inc();
         self.record_refutation(update.state.status);
         self.raise_incarnation(received);
         self.send_refutation_to_accusers(&update.state.accusers);
@@ -70,6 +66,32 @@ impl<A: Address, S: Storage> Node<A, S> {
             accusers: node.accuser_ids(&update.state.accusers),
             by: sender,
         });
+        true
+    }
+
+    /// Raises this node's incarnation above that of a competing record, so that the requester of
+    /// this node's record replaces the other one.
+    pub(in crate::node) fn supersede_competing_record(&mut self, competing: Option<Incarnation>) {
+        let Some(competing) = competing else { return };
+        let local = self.table.local_row().state();
+        let is_needed = MemberState::new(competing, Status::Alive).cmp_precedence(&local).is_ge()
+            || competing.is_half_range_apart(local.incarnation);
+        if is_needed && self.try_start_refutation(competing, true) {
+            self.raise_incarnation(competing);
+        }
+    }
+
+    /// Returns whether this node may supersede the incarnation `received` now, and counts the
+    /// refutation if so.
+    fn try_start_refutation(&mut self, received: Incarnation, is_from_table: bool) -> bool {
+        if self.is_incarnation_too_far_ahead(received, is_from_table) {
+            return false;
+        }
+        if !self.detector.refutation.rate_limiter.try_acquire(self.now) {
+            self.stats.refutations_deferred.inc();
+            return false;
+        }
+        self.stats.refutations.inc();
         true
     }
 
@@ -112,8 +134,8 @@ impl<A: Address, S: Storage> Node<A, S> {
                 continue;
             }
             // Omit gossip, because the sender chose the accuser list and therefore the destination.
-            let (subject, contents) = (Some(self.id()), PacketContentKind::NoGossip);
-            self.enqueue(OutgoingPacket { subject, contents, ..OutgoingPacket::gossip(to, id) });
+            let outgoing = OutgoingPacket::gossip(to, id).with_record(self.id()).without_gossip();
+            self.enqueue(outgoing, Payer::Local);
         }
     }
 }

@@ -2,13 +2,14 @@
 //! section 4.2; Lifeguard section IV-B).
 
 use crate::address::Address;
+use crate::amplification::Payer;
 use crate::config::suspicion_timeouts::VERIFICATION_PINGS;
 use crate::detector::timeouts::{granted_grace_period, is_accuser};
 use crate::member::{NodeId, Status};
 use crate::members::{Doubt, Row, RowId};
 use crate::merge::MemberState;
 use crate::node::decision::Decision;
-use crate::node::packets::outbox::{OutgoingPacket, PacketContentKind};
+use crate::node::packets::outbox::OutgoingPacket;
 use crate::node::{Lifecycle, Node};
 use crate::storage::{Counter, Storage};
 use crate::time::{Duration, Instant};
@@ -183,8 +184,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     pub(in crate::node) fn ping_without_gossip(&mut self, request: &PingRequest<A>) {
         let PingRequest { seq, target, address, known_state, .. } = *request;
         let ping = Message::Ping(Ping { seq, target, known_state, digest: None });
-        let contents = PacketContentKind::NoGossip;
-        self.enqueue(OutgoingPacket { contents, ..OutgoingPacket::new(address, Some(ping)) });
+        self.enqueue(OutgoingPacket::new(address, Some(ping)).without_gossip(), Payer::Local);
     }
 
     /// Sends a ping-req to a random alive member.
@@ -199,7 +199,7 @@ impl<A: Address, S: Storage> Node<A, S> {
 
     pub(in crate::node) fn send_ping_request(&mut self, relay: NodeId, request: PingRequest<A>) {
         if let Some(address) = self.table.find_record(relay).and_then(|row| row.address()) {
-            self.enqueue(OutgoingPacket::ping_request(address, relay, request));
+            self.enqueue(OutgoingPacket::ping_request(address, relay, request), Payer::Local);
         }
     }
 
@@ -217,7 +217,7 @@ impl<A: Address, S: Storage> Node<A, S> {
             Decision::SuspicionExpired { member, after, pings, accusers }
         });
 
-        self.merge_update(&death, self.address(), true);
+        self.merge_update(&death, true);
     }
 
     /// Returns whether an ack from `sender` responds to a ping that it got as a suspect (R8, R16).

@@ -32,9 +32,6 @@ pub(in crate::node) struct UpdateOutcome {
     /// Whether the sender's own record is superseded by the record of its previous process, or of
     /// another node with the same ID.
     pub is_superseded: bool,
-    /// Whether the packet revealed an ID conflict. If so, no other reply may be sent, because the
-    /// ping to the conflicting node uses all the bytes allowed in response to the packet.
-    pub has_id_conflict: bool,
 }
 
 impl<A: Address, S: Storage> Node<A, S> {
@@ -74,12 +71,8 @@ impl<A: Address, S: Storage> Node<A, S> {
             Some(Message::Sync(sync)) => self.verify_source_by_cookie(sync.cookie, context),
             _ => false,
         };
-        // An encrypted packet gets an unlimited budget, because its sender has the key and could
-        // send to any address itself.
-        let verification_bytes = if context.is_encrypted() { u16::MAX } else { context.max_len };
         let is_foreign = self.may_be_from_other_cluster(context);
-        self.contacts.new_member_limiter.begin_packet(is_requested, is_foreign, verification_bytes);
-        let conflict_len = self.contacts.id_conflict.ping_budget(context.from);
+        self.contacts.new_member_limiter.begin_packet(is_requested, is_foreign);
         // Rows copied from a peer's table are gossiped only if there are few of them. Larger
         // batches spread through further anti-entropy.
         let is_gossiped =
@@ -99,8 +92,6 @@ impl<A: Address, S: Storage> Node<A, S> {
                 outcome.is_superseded |= self.is_sender_record_superseded(&update);
             }
         }
-        outcome.has_id_conflict =
-            self.contacts.id_conflict.ping_budget(context.from) > conflict_len;
         outcome
     }
 
@@ -172,7 +163,7 @@ impl<A: Address, S: Storage> Node<A, S> {
             self.log_decision(|_| Decision::DeathDowngraded { member, by: sender });
         }
         let before = self.status_for_log(update.id);
-        let is_new = self.merge_update_at_row(found, update, context.from, should_gossip);
+        let is_new = self.merge_update_at_row(found, update, should_gossip);
         if admission == UpdateAdmission::AcceptedUnverified {
             self.table.mark_unverified_source(update.id);
         }
@@ -222,20 +213,13 @@ impl<A: Address, S: Storage> Node<A, S> {
     }
 
     /// Merges an update about another member into the table and returns whether it was new.
-    /// `source` is the address that the update came from. A new update is gossiped if
-    /// `should_gossip` is set.
+    /// A new update is gossiped if `should_gossip` is set.
     pub(in crate::node) fn merge_update(
         &mut self,
         update: &Update<'_, A>,
-        source: A,
         should_gossip: bool,
     ) -> bool {
-        self.merge_update_at_row(
-            self.table.find_row_index(update.id),
-            update,
-            source,
-            should_gossip,
-        )
+        self.merge_update_at_row(self.table.find_row_index(update.id), update, should_gossip)
     }
 
     /// Like [`merge_update`](Self::merge_update), but with the member's row index already looked up
@@ -244,16 +228,15 @@ impl<A: Address, S: Storage> Node<A, S> {
         &mut self,
         found: Option<RowId>,
         update: &Update<'_, A>,
-        source: A,
         should_gossip: bool,
     ) -> bool {
-        match self.table.apply_update(found, update, source, self.now) {
+        match self.table.apply_update(found, update, self.now) {
             ApplyResult::Redundant => false,
             ApplyResult::UnknownMember => {
                 self.stats.ignored_unknown_members.inc();
                 false
             }
-            ApplyResult::TableFull => self.evict_and_insert_member(update, source, should_gossip),
+            ApplyResult::TableFull => self.evict_and_insert_member(update, should_gossip),
             ApplyResult::Changed(change) => {
                 self.handle_row_change(change, update.asleep, should_gossip)
             }
@@ -262,16 +245,11 @@ impl<A: Address, S: Storage> Node<A, S> {
 
     /// Adds a live member to a full table by evicting another member, if one can be evicted.
     #[cold]
-    fn evict_and_insert_member(
-        &mut self,
-        update: &Update<'_, A>,
-        source: A,
-        should_gossip: bool,
-    ) -> bool {
+    fn evict_and_insert_member(&mut self, update: &Update<'_, A>, should_gossip: bool) -> bool {
         if !self.try_evict_member(update) {
             return false;
         }
-        match self.table.apply_update(None, update, source, self.now) {
+        match self.table.apply_update(None, update, self.now) {
             ApplyResult::Changed(change) => {
                 self.table.mark_probed(change.row);
                 self.handle_row_change(change, update.asleep, should_gossip)

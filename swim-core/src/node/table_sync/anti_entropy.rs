@@ -2,6 +2,7 @@
 //! table (a pull) or exchanging only the differences (a reconciliation).
 
 use crate::address::Address;
+use crate::amplification::Payer;
 use crate::config::MIN_DATAGRAM_LEN;
 use crate::member::Status;
 use crate::members::MemberRecord;
@@ -104,7 +105,7 @@ impl<A: Address, S: Storage> Node<A, S> {
                 let max_len = self.max_response_len(&session);
                 let pull = Message::Pull(Pull { seq, cookie: peer.cookie, from, last, max_len });
                 let outgoing = OutgoingPacket::new(peer.address, Some(pull));
-                self.enqueue(OutgoingPacket { receiver: peer.receiver, ..outgoing });
+                self.enqueue(OutgoingPacket { receiver: peer.receiver, ..outgoing }, Payer::Local);
             }
             // This arm is never taken, but it lets the compiler remove reconciliation on embedded
             // targets.
@@ -123,11 +124,9 @@ impl<A: Address, S: Storage> Node<A, S> {
         let sync =
             Sync { seq, cookie: peer.cookie, step, max_len: self.max_response_len(&session) };
         let outgoing = OutgoingPacket::new(peer.address, Some(Message::Sync(sync)));
-        self.enqueue(OutgoingPacket {
-            receiver: peer.receiver,
-            max_len: session.max_len,
-            ..outgoing
-        });
+        let outgoing =
+            OutgoingPacket { receiver: peer.receiver, max_len: session.max_len, ..outgoing };
+        self.enqueue(outgoing, Payer::Local);
     }
 
     /// Returns the maximum length of a response in this session, in bytes.
@@ -148,17 +147,15 @@ impl<A: Address, S: Storage> Node<A, S> {
         self.stats.pages_sent.inc();
         let (contents, max_len) =
             (PacketContentKind::PullResponse, at_least_min_datagram_len(pull.max_len));
-        self.enqueue(OutgoingPacket {
-            contents,
-            max_len,
-            ..context.build_reply(Some(Message::Pull(pull)))
-        });
+        let reply = context.build_reply(Some(Message::Pull(pull)));
+        self.enqueue(OutgoingPacket { contents, max_len, ..reply }, Payer::Local);
     }
 
     /// Asks the requester to repeat its request with a cookie, which verifies its address.
     fn send_cookie_challenge(&mut self, seq: u32, context: &PacketContext<'_, A>) {
         let cookie = self.crypto.secret.address_cookie(context.from, self.now);
-        self.enqueue(context.build_reply(Some(Message::Cookie(Cookie { seq, cookie }))));
+        let reply = context.build_reply(Some(Message::Cookie(Cookie { seq, cookie })));
+        self.enqueue_reply(reply, context);
     }
 
     /// Declines a sync request and refers the requester to other members. This reply is not
@@ -166,10 +163,9 @@ impl<A: Address, S: Storage> Node<A, S> {
     fn send_busy(&mut self, seq: u32, max_len: u16, context: &PacketContext<'_, A>) {
         self.stats.busy_sent.inc();
         let busy = context.build_reply(Some(Message::Busy(Busy { seq })));
-        self.enqueue(OutgoingPacket {
-            max_len: at_least_min_datagram_len(max_len).min(context.max_len),
-            ..busy
-        });
+        let max_len = at_least_min_datagram_len(max_len);
+        let allowance = context.budget.take_reply();
+        self.enqueue(OutgoingPacket { max_len, ..busy }, Payer::Datagram(allowance));
     }
 
     /// Handles a page of a peer's table and requests the next page. `learned` is the number of rows
@@ -234,7 +230,8 @@ impl<A: Address, S: Storage> Node<A, S> {
             max_len: self.config.max_datagram_len,
         };
         let reply = context.build_reply(Some(Message::SyncReply(reply)));
-        self.enqueue(OutgoingPacket { max_len: at_least_min_datagram_len(max_len), ..reply });
+        let max_len = at_least_min_datagram_len(max_len);
+        self.enqueue(OutgoingPacket { max_len, ..reply }, Payer::Local);
     }
 
     fn apply_sync_entries(&mut self, seq: u32, packet: &Packet<'_, A>) {

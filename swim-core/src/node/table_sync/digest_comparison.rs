@@ -1,7 +1,8 @@
 //! Digest comparison, which detects that the local member table differs from a peer's.
 
 use crate::address::Address;
-use crate::member::Status;
+use crate::amplification::Payer;
+use crate::member::{NodeId, Status};
 use crate::node::layer_queries::Members;
 use crate::node::packets::outbox::OutgoingPacket;
 use crate::node::packets::receive::PacketContext;
@@ -48,8 +49,13 @@ impl<A: Address, S: Storage> Node<A, S> {
             DigestComparison::NotCompared => {}
             DigestComparison::Equal => self.handle_digest_match(),
             DigestComparison::Differs { digest, cookie } => {
-                self.compare_digest(digest, ack.seq, Some(context.sync_peer(cookie)));
-                self.regossip_tombstones_to_sender(context);
+                let Some(address) = self.follow_up_address(context) else { return };
+                self.compare_digest(
+                    digest,
+                    ack.seq,
+                    Some(SyncPeer { address, ..context.sync_peer(cookie) }),
+                );
+                self.regossip_tombstones(address, context.packet.header.sender);
             }
         }
     }
@@ -69,19 +75,19 @@ impl<A: Address, S: Storage> Node<A, S> {
 
     /// Gossips recent tombstones again to a peer whose digest differs. The peer may have missed a
     /// death or departure that is no longer being gossiped.
-    fn regossip_tombstones_to_sender(&mut self, context: &PacketContext<'_, A>) {
+    fn regossip_tombstones(&mut self, to: A, peer: NodeId) {
         let (now, window) =
             (self.now, self.config.probe_interval.saturating_mul(TOMBSTONE_REGOSSIP_INTERVALS));
         // Embedded nodes learn of deaths and departures only from gossip and their own probes.
         let can_reconcile = self.sync.reply.supports_reconciliation();
         let is_requeued = self.table.regossip_recent_tombstones(|row| {
-            let is_confirmed = row.status() == Status::Left || row.accusers().count() > 0;
+            let is_confirmed = row.status() == Status::Left || row.state().is_exit();
             (is_confirmed || !can_reconcile)
                 && !row.is_presumed_dead()
                 && now.duration_since(row.since) < window
         });
         if is_requeued {
-            self.enqueue(OutgoingPacket::gossip(context.from, context.packet.header.sender));
+            self.enqueue(OutgoingPacket::gossip(to, peer), Payer::Local);
         }
     }
 

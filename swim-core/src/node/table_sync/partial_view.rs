@@ -10,7 +10,7 @@ use crate::member::{NodeId, Status};
 use crate::members::{Newcomer, RowId};
 use crate::node::Node;
 use crate::storage::{Counter, Storage};
-use crate::wire::{Ack, DigestComparison, Update};
+use crate::wire::{Ack, DigestComparison, Introduction, Update};
 
 /// The number of acked probes between two exchanges once the table has stopped changing.
 const MAX_PROBES_PER_EXCHANGE: u8 = 16;
@@ -136,7 +136,8 @@ impl<A: Address, S: Storage> Node<A, S> {
         let is_partial = self.has_partial_view();
         // A member that does not list this node has nearer members, which this node may lack too.
         // A seed is not a neighbor, and would be asked by the whole cluster.
-        let is_one_sided = ack.unknown_node && !self.contacts.seeds.leads_to(sender, from);
+        let is_one_sided = ack.introduction == Introduction::UnknownSender
+            && !self.contacts.seeds.leads_to(sender, from);
         let state = &mut self.local.partial_view;
         if ack.digest_result == DigestComparison::Equal {
             state.has_partial_peers = false;

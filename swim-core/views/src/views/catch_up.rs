@@ -48,7 +48,7 @@ impl Views {
         }
         self.catch_up.next_fetch_at = self.now.saturating_add(self.tick_interval() / 2);
         let CatchUpState { loading, source, .. } = &self.catch_up;
-        let loading = loading.as_ref().map_or((0, 0), |it| (it.number, it.seats.len() as u16));
+        let loading = loading.as_ref().map(|it| (it.number, it.seats.len() as u16));
         // If the cookie is wrong, the peer responds with a hint that contains the right one.
         let cookie = source.filter(|&(peer, _)| peer == from).map_or(0, |(_, cookie)| cookie);
         self.catch_up.source = Some((from, cookie));
@@ -58,7 +58,12 @@ impl Views {
     /// Responds to a lagging member with the next view change that it missed, or with one page of
     /// the whole membership view. `parent` is the number of the requester's view, if that view has
     /// the same lineage as the local one.
-    pub(super) fn handle_fetch(&mut self, from: NodeId, parent: Option<u64>, loading: (u64, u16)) {
+    pub(super) fn handle_fetch(
+        &mut self,
+        from: NodeId,
+        parent: Option<u64>,
+        loading: Option<(u64, u16)>,
+    ) {
         if self.view().is_none() || parent >= Some(self.view.number) {
             return;
         }
@@ -68,8 +73,8 @@ impl Views {
             let (change, lease_age) = log.get(log.len().checked_sub(behind)?)?.clone();
             Some(FrameBody::Chosen { parent, change, lease_age })
         });
-        let (number, received) = loading;
-        let offset = if number == self.view.number { received } else { 0 };
+        let loading = loading.filter(|&(number, _)| number == self.view.number);
+        let offset = loading.map_or(0, |(_, received)| received);
         self.send(from, chosen.unwrap_or_else(|| FrameBody::Page(self.build_page(offset))));
     }
 
@@ -110,17 +115,24 @@ impl Views {
             self.replace_view(view);
         }
     }
+
+    pub(super) fn note_peer_view_number(&mut self, from: NodeId, number: u64) {
+        let CatchUpState { highest_peer_view_number, without_view_at, .. } = &mut self.catch_up;
+        *highest_peer_view_number = number.max(*highest_peer_view_number);
+        if *highest_peer_view_number > 0 {
+            return without_view_at.clear();
+        }
+        without_view_at.insert(from, self.now);
+        if without_view_at.len() > MAX_SEATS
+            && let Some((&oldest, _)) = without_view_at.iter().min_by_key(|(_, at)| **at)
+        {
+            without_view_at.remove(&oldest);
+            self.stats.frames_dropped += 1;
+        }
+    }
 }
 
 impl CatchUpState {
-    pub(super) fn note_peer_view_number(&mut self, from: NodeId, number: u64, now: Instant) {
-        self.highest_peer_view_number = self.highest_peer_view_number.max(number);
-        self.without_view_at.insert(from, now);
-        if self.highest_peer_view_number > 0 || self.without_view_at.len() > MAX_SEATS {
-            self.without_view_at.clear();
-        }
-    }
-
     /// Stores the cookie that is needed to fetch the membership view from a peer. While a fetch is
     /// outstanding, only the cookie of the member being fetched from is accepted.
     pub(super) fn store_fetch_cookie(&mut self, from: NodeId, cookie: u32, now: Instant) {

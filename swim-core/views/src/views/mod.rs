@@ -470,7 +470,7 @@ impl Views {
         let is_same_lineage = lineage == self.view.lineage;
         let is_current = is_same_lineage && number == self.view.number;
         if from != self.id {
-            self.catch_up.note_peer_view_number(from, number, self.now);
+            self.note_peer_view_number(from, number);
         }
         match body {
             FrameBody::Renew { timestamp, run, generation, intent } => {

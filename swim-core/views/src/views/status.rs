@@ -55,11 +55,17 @@ impl Views {
     }
 
     pub(super) fn handle_leading(&mut self, from: NodeId, tickets: Vec<u32>) {
-        if self.status.leading.len() >= MAX_SEATS {
-            self.status.leading.clear();
+        if tickets.len() > MAX_CANDIDACIES {
+            self.stats.frames_rejected += 1;
+            return;
         }
-        if tickets.len() <= MAX_CANDIDACIES {
-            self.status.leading.insert(from, (tickets, self.now));
+        let leading = &mut self.status.leading;
+        leading.insert(from, (tickets, self.now));
+        if leading.len() > MAX_SEATS
+            && let Some((&oldest, _)) = leading.iter().min_by_key(|(_, (_, at))| *at)
+        {
+            leading.remove(&oldest);
+            self.stats.frames_dropped += 1;
         }
     }
 

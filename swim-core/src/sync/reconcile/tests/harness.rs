@@ -132,8 +132,7 @@ impl<S: Storage> Side<S> {
     }
 
     fn apply(&mut self, update: &Update<'_, Ip>) {
-        let from = address_of(update.id);
-        self.table.apply_update(self.table.find_row_index(update.id), update, from, NOW);
+        self.table.apply_update(self.table.find_row_index(update.id), update, NOW);
     }
 
     /// Declares all suspects dead, as if none refuted.

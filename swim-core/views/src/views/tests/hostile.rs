@@ -59,7 +59,7 @@ fn invalid_changes_are_neither_accepted_nor_applied() {
 #[test]
 fn a_fetch_without_the_cookie_gets_only_a_short_response() {
     let mut member = established(30, 0);
-    let body = FrameBody::Fetch { cookie: 0, loading: (0, 0) };
+    let body = FrameBody::Fetch { cookie: 0, loading: None };
     let frame = Frame { lineage: 0, number: 0, body };
     member.handle_frame(&AllAlive, id(99), frame, false);
     assert!(matches!(member.sent()[..], [FrameBody::Hint { .. }]));
