@@ -189,7 +189,7 @@ fn suspicion_timeouts(time: AckTimeout, config: &ValidatedConfig) -> SuspicionTi
 /// Returns whether the node `id` suspects the member first-hand, either because its own probe
 /// failed or because it sent a nack as a relay (R5). A local flag is checked as well, because a
 /// suspicion stores only four accusers.
-pub(crate) fn is_accuser<A: Address>(id: NodeId, suspect: Row<'_, A>) -> bool {
+fn is_accuser<A: Address>(id: NodeId, suspect: Row<'_, A>) -> bool {
     let accusers = suspect.accusers();
     suspect.verification().is_accused_locally() || accusers.as_slice().contains(&Accuser::from(id))
 }

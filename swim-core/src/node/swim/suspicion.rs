@@ -3,7 +3,7 @@
 
 use crate::address::Address;
 use crate::config::suspicion_timeouts::VERIFICATION_PINGS;
-use crate::detector::timeouts::{granted_grace_period, is_accuser};
+use crate::detector::timeouts::granted_grace_period;
 use crate::member::{NodeId, Status};
 use crate::members::{Doubt, Row, RowId};
 use crate::merge::MemberState;
@@ -26,12 +26,11 @@ const MIN_UNREACHABLE_REPORTERS: usize = 2;
 impl<A: Address, S: Storage> Node<A, S> {
     /// Hides a suspicion that came from another member until this node has pinged the suspect
     /// itself (R16). The accuser may have been on the other side of a partition.
-    pub(in crate::node) fn require_confirmation(&mut self, row: RowId, was_death: bool) {
-        let Some(suspect) = self.table.row(row) else { return };
-        // A relay that is listed as an accuser has already pinged the suspect (R5). The accusers of
-        // a death may be much older, and name this node's previous process.
-        let has_pinged = is_accuser(self.id(), suspect) && !was_death;
-        if !has_pinged && !suspect.doubt().is_unconfirmed_suspicion() {
+    ///
+    /// This also applies if the suspicion names this node as an accuser (R5). As a relay, it may
+    /// have pinged an old address, or have received the ack just after it sent its nack.
+    pub(in crate::node) fn require_confirmation(&mut self, row: RowId) {
+        if self.table.row(row).is_some_and(|it| !it.doubt().is_unconfirmed_suspicion()) {
             self.schedule_confirmation_ping(row, self.now);
         }
     }

@@ -183,7 +183,7 @@ impl<A: Address, S: Storage> Node<A, S> {
             && let Some(row) = self.find_suspect(update.id)
         {
             if appeared_responsive {
-                self.require_confirmation(row, is_downgraded);
+                self.require_confirmation(row);
             }
             if is_downgraded {
                 self.shorten_suspicion(row);
