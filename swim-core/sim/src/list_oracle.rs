@@ -7,7 +7,7 @@
 use core::time::Duration;
 use std::collections::BTreeSet;
 
-use swim_protocol::{Event, Instant, NodeId, Status};
+use swim_protocol::{Event, Instant, NodeId, STABLE_AFTER_PROBES, Status};
 
 use super::cluster::Cluster;
 use super::oracle::Violation;
@@ -40,11 +40,16 @@ struct NodeHistory {
     moved_at: Option<Instant>,
     /// When a fault last began or ended on a link of this node, or at the other end of one.
     peers_changed_at: Instant,
+    /// When a peer last ended the node's isolation.
+    isolation_ended_at: Instant,
     /// How many peers the node cannot reach.
     lost_peers: usize,
-    /// How many faults have left the node without half of its peers, and when the last one ended.
+    /// How many recent faults have left the node without half of its peers, and when the last one
+    /// ended.
     outages: u32,
     outage_until: Instant,
+    /// Whether the latest outage makes the node refute more than once.
+    is_outage_recurring: bool,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -110,8 +115,16 @@ impl ListOracle {
         }
     }
 
-    fn count_outages(&mut self, until: Instant) {
+    /// Counts the outages of each node, and forgets them after `memory` without another one.
+    fn count_outages(&mut self, until: Instant, memory: Duration) {
         for (node, pairs) in self.nodes.iter_mut().zip(&self.pairs) {
+            let quiet_time = until.saturating_duration_since(node.outage_until);
+            if quiet_time > RECOVERY_TIME {
+                node.is_outage_recurring = false;
+            }
+            if quiet_time > memory {
+                node.outages = 0;
+            }
             let lost = pairs.iter().filter(|pair| pair.faulty_until == until).count();
             // This includes the pair of the node with itself.
             let unrecovered = pairs.iter().filter(|pair| pair.promise == Promise::None).count();
@@ -126,7 +139,8 @@ impl ListOracle {
                             .zip(theirs)
                             .any(|(ours, theirs)| is_lost(ours) && !is_lost(theirs))
                 });
-                node.outages += u32::from(lost > node.lost_peers || is_recurring);
+                node.is_outage_recurring |= is_recurring;
+                node.outages += u32::from(lost > node.lost_peers);
                 node.outage_until = until;
             }
             node.lost_peers = lost;
@@ -172,14 +186,16 @@ impl Cluster {
                 }
             }
         }
-        self.list_oracle.count_outages(until);
+        // Flap detection forgets a refutation after this many probes, not counting failed ones.
+        let memory = self.scenario.config.probe_interval * u32::from(STABLE_AFTER_PROBES);
+        self.list_oracle.count_outages(until, memory + MAX_DEATH_REPORT_TIME);
     }
 
     pub(super) fn check_all_lists(&mut self) {
         for observer in 0..self.len() {
             self.update_pairs(observer);
             let outcome = self
-                .check_bystanders(observer)
+                .check_bystanders(observer, false)
                 .and_then(|()| self.check_crashes_are_reported(observer))
                 .and_then(|()| self.check_isolation_is_noticed(observer));
             self.record_first_violation(observer, outcome);
@@ -201,13 +217,16 @@ impl Cluster {
                 self.list_oracle.pairs[observer][subject].promise = Promise::None;
             }
         }
+        if matches!(event, Event::IsolationEnded) && self.has_responsive_peer(observer) {
+            self.list_oracle.nodes[observer].isolation_ended_at = self.now;
+        }
         if let Event::MemberDead(id) = *event
             && let Some(subject) = (0..len).find(|&it| self.id(it) == id)
             && self.could_learn_of_leave(observer, subject)
         {
             return Err(Violation::WrongList { subject, expected: "a leave is not a death" });
         }
-        self.check_bystanders(observer)
+        self.check_bystanders(observer, true)
     }
 
     /// Returns the longest time for which a running member has been out of touch with another.
@@ -240,7 +259,7 @@ impl Cluster {
     /// Flap damping then removes it from all lists on purpose.
     fn is_flapping(&self, node: usize) -> bool {
         let history = &self.list_oracle.nodes[node];
-        history.outages >= 2
+        (history.outages >= 2 || history.is_outage_recurring)
             && self.time_since(history.outage_until) < RECOVERY_TIME
             && self.node(node).is_some_and(|node| node.local().is_unstable())
     }
@@ -284,13 +303,13 @@ impl Cluster {
         }
     }
 
-    fn check_bystanders(&self, observer: usize) -> Result<(), Violation> {
+    fn check_bystanders(&self, observer: usize, may_have_events: bool) -> Result<(), Violation> {
         let Some(node) = self.node(observer) else { return Ok(()) };
         let healthy: Vec<_> = node.healthy_members(|_| true).map(|member| member.id).collect();
         for (subject, pair) in self.list_oracle.pairs[observer].iter().enumerate() {
             let status = self.status_seen_by(observer, subject);
             // Other events can precede the report of an eviction.
-            if status.is_none() && node.has_partial_view() {
+            if may_have_events && status.is_none() && node.has_partial_view() {
                 continue;
             }
             // A restarted member may have yet to refute the leave of its previous process.
@@ -322,6 +341,9 @@ impl Cluster {
     fn check_crashes_are_reported(&self, observer: usize) -> Result<(), Violation> {
         for (subject, pair) in self.list_oracle.pairs[observer].iter().enumerate() {
             let Some(stale_since) = pair.stale_since else { continue };
+            if self.may_return_after_isolation(observer, subject) {
+                continue;
+            }
             let limit = match self.status_seen_by(observer, subject) {
                 Some(Status::Alive) => MAX_DETECTION_TIME,
                 _ => MAX_DEATH_REPORT_TIME,
@@ -336,9 +358,22 @@ impl Cluster {
         Ok(())
     }
 
+    /// Returns whether the observer's isolation has just ended, and it waits for a member that it
+    /// lost meanwhile. This can happen long after the last fault, if the observer did not know the
+    /// address of its only peer.
+    fn may_return_after_isolation(&self, observer: usize, subject: usize) -> bool {
+        let listed = self.node(observer).and_then(|node| node.member(self.id(subject)));
+        let ended_at = self.list_oracle.nodes[observer].isolation_ended_at;
+        listed.is_some_and(|it| it.withheld) && self.time_since(ended_at) <= MAX_DETECTION_TIME
+    }
+
+    fn has_responsive_peer(&self, observer: usize) -> bool {
+        self.list_oracle.pairs[observer].iter().any(|pair| pair.can_respond)
+    }
+
     fn check_isolation_is_noticed(&self, observer: usize) -> Result<(), Violation> {
         let Some(node) = self.node(observer) else { return Ok(()) };
-        let has_peer = self.list_oracle.pairs[observer].iter().any(|pair| pair.can_respond);
+        let has_peer = self.has_responsive_peer(observer);
         if has_peer || self.time_without_changes(observer) <= MAX_DETECTION_TIME {
             return Ok(());
         }

@@ -147,7 +147,8 @@ impl GuaranteeChecker<'_> {
         // The first response of a seed that has returned is followed by a sync.
         let joins =
             self.cluster.events().iter().filter(|it| matches!(it.event, Event::Joined { .. }));
-        let is_idle = after.repairs <= before.repairs + joins.count() as u64
+        let is_idle = after.repairs == before.repairs
+            && after.syncs <= before.syncs + joins.count() as u64
             && cluster_events(self.cluster).next().is_none();
         self.cluster.expect("an idle cluster repairs nothing and has no events", is_idle)
     }
@@ -392,8 +393,9 @@ impl GuaranteeChecker<'_> {
             probes_indirect: total(|stats| stats.probes_indirect),
             probes_failed: total(|stats| stats.probes_failed),
             repairs: total(|stats| {
-                stats.probes_indirect + stats.refutations + stats.digest_mismatches + stats.syncs
+                stats.probes_indirect + stats.refutations + stats.digest_mismatches
             }),
+            syncs: total(|stats| stats.syncs),
         }
     }
 }
@@ -405,9 +407,10 @@ struct StatTotals {
     probes_acked: u64,
     probes_indirect: u64,
     probes_failed: u64,
-    /// The number of indirect probes, refutations and anti-entropy repairs, which are only needed
-    /// after a fault.
+    /// The number of indirect probes, refutations and digest mismatches, which occur only after a
+    /// fault.
     repairs: u64,
+    syncs: u64,
 }
 
 /// Returns the events since the last check, except for two that can follow an earlier fault at any
