@@ -145,6 +145,10 @@ impl<A: Address, S: Storage> Node<A, S> {
     /// again or has left.
     pub(in crate::node) fn update_lost_peers(&mut self, change: &RowChange) {
         let Some(row) = self.table.record(change.row) else { return };
+        // An isolated node would otherwise look for its cluster at a member that has left.
+        if change.after == Status::Left {
+            self.contacts.reconnect.last_ack.take_if(|(id, _)| *id == row.id);
+        }
         if change.after != Status::Dead {
             return self.contacts.lost_peers.remove(row.id, row.address());
         }
