@@ -53,7 +53,8 @@ impl Cluster {
             self.oracle.forbid_new_false_deaths();
         }
         let start = self.now;
-        let may_be_quiet = self.longest_separation() + MAX_CONVERGENCE_TIME >= QUIET_PERIOD;
+        let may_be_quiet = self.longest_separation() + MAX_CONVERGENCE_TIME >= QUIET_PERIOD
+            || self.has_rejected_address();
         let limit = MAX_CONVERGENCE_TIME + if may_be_quiet { QUIET_PERIOD } else { Duration::ZERO };
         while !self.all_tables_agree() || !self.is_connected() {
             self.join_disconnected_groups();

@@ -63,6 +63,9 @@ struct PairHistory {
     promised_at: Instant,
     /// Since when the observer has listed the subject as live and awake, although it is down.
     stale_since: Option<Instant>,
+    /// Whether a fault has made the observer reject the subject's address, and the two have not
+    /// recovered since.
+    is_address_rejected: bool,
 }
 
 /// How an observer must keep listing a subject.
@@ -217,6 +220,15 @@ impl Cluster {
                 self.list_oracle.pairs[observer][subject].promise = Promise::None;
             }
         }
+        if let Event::MemberUnreachable { id, advertised, observed } = *event
+            && advertised != observed
+        {
+            for subject in (0..len).filter(|&it| self.processes[it].id == id) {
+                let pair = &mut self.list_oracle.pairs[observer][subject];
+                pair.is_address_rejected |=
+                    self.now < pair.faulty_until.saturating_add(RECOVERY_TIME);
+            }
+        }
         if matches!(event, Event::IsolationEnded) && self.has_responsive_peer(observer) {
             self.list_oracle.nodes[observer].isolation_ended_at = self.now;
         }
@@ -243,6 +255,15 @@ impl Cluster {
             }
         }
         longest
+    }
+
+    /// Returns whether a running member may leave the address of another one alone, because lost
+    /// validation pings look like a stale NAT flow.
+    pub(super) fn has_rejected_address(&self) -> bool {
+        self.list_oracle.pairs.iter().enumerate().any(|(observer, pairs)| {
+            let mut rejected = (0..pairs.len()).filter(|&it| pairs[it].is_address_rejected);
+            self.is_running_member(observer) && rejected.any(|it| self.is_running_member(it))
+        })
     }
 
     fn has_node_fault(&self, node: usize) -> bool {
@@ -296,6 +317,7 @@ impl Cluster {
                 if is_stale && !is_revived { pair.stale_since.or(Some(self.now)) } else { None };
             if has_recovered {
                 pair.promise = Promise::Healthy;
+                pair.is_address_rejected = false;
             }
             if is_unstable {
                 pair.promise = pair.promise.min(Promise::Live);

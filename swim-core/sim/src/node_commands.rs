@@ -225,7 +225,10 @@ impl Cluster {
     /// still pending.
     pub fn forget_member(&mut self, node: usize, other: usize) -> bool {
         let id = self.processes[other].id;
-        self.list_oracle.record_link_fault(node, other, self.now);
+        // The row may describe another process with the same ID.
+        for subject in (0..self.processes.len()).filter(|&it| self.processes[it].id == id) {
+            self.list_oracle.record_link_fault(node, subject, self.now);
+        }
         self.oracle.clear_observed_rows(node);
         self.with_node(node, |node, _| node.forget(id)) == Some(true)
     }
