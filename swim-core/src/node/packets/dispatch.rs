@@ -61,7 +61,14 @@ impl<A: Address, S: Storage> Node<A, S> {
             Message::Nack(nack) => self.handle_nack(nack, context),
             // SWIM 3.2: a node joins through any member.
             Message::Join(join) => self.handle_join(join, context, is_superseded),
-            Message::Welcome(welcome) => self.handle_welcome(welcome, context),
+            Message::Welcome(welcome) => {
+                // Partial views compare no digests, so a member that restarted unnoticed may have
+                // no other way to learn that it must supersede its previous process.
+                if is_superseded {
+                    self.reply_with_record(context.packet.header.sender, context);
+                }
+                self.handle_welcome(welcome, context);
+            }
             // An unsolicited rejection. `process_datagram` has already handled the expected ones.
             Message::JoinReject(_) => {}
             Message::ObservedAddress(observed) => self.handle_unreachable_report(observed),

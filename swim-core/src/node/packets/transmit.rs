@@ -227,7 +227,11 @@ impl<A: Address, S: Storage> Node<A, S> {
             // this node.
             Some(Message::Ping(_)) if has_lost_id => {
                 self.write_id_conflict_winner(outgoing.to, writer);
-                self.write_member_sample(writer);
+                // This table is no longer updated, and must not bring back forgotten members.
+                let age = self.now.duration_since(self.detector.last_contact_at);
+                if age < self.tombstone_timeout() {
+                    self.write_member_sample(writer);
+                }
             }
             _ if outgoing.contents == PacketContentKind::Padded => {
                 writer.pad_to_at_least(writer.capacity())
