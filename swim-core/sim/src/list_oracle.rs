@@ -109,6 +109,13 @@ impl ListOracle {
         }
     }
 
+    /// A member that takes over an address inherits its silence, and so any quiet period.
+    pub fn record_address_reuse(&mut self, node: usize, former: usize) {
+        for pairs in self.pairs.iter_mut().filter(|pairs| pairs.len() > node.max(former)) {
+            pairs[node].promised_at = pairs[node].promised_at.min(pairs[former].promised_at);
+        }
+    }
+
     fn limit_promises(&mut self, one: usize, other: usize, limit: Promise, until: Instant) {
         for (observer, subject) in [(one, other), (other, one)] {
             if let Some(pair) = self.pairs.get_mut(observer).and_then(|it| it.get_mut(subject)) {

@@ -142,6 +142,7 @@ impl Cluster {
         if node == former {
             return;
         }
+        self.list_oracle.record_address_reuse(node, former);
         let address = self.processes[former].address;
         self.processes[former].address = self.allocate_address(former);
         self.release_addresses(node);
