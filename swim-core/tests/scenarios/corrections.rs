@@ -25,6 +25,8 @@ fn verification(sent: &[Sent]) -> [Vec<(u64, u32)>; 2] {
 fn a_node_asks_another_member_with_each_verification_ping() {
     let mut world = alone_with(idle(), &others(5));
     world.gossip(A, &[accused(B, 0, &[A, D])]);
+    world.until(A, Event::MemberSuspected(id(B)));
+    world.sent();
     world.until(A, Event::MemberDead(id(B)));
     let sent = world.sent();
     let [pings, requests] = verification(&sent);

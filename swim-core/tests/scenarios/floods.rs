@@ -128,6 +128,8 @@ fn an_ack_before_its_ping_does_not_affect_the_round_trip_time() {
 fn a_verification_seq_extends_a_suspicion_once() {
     let mut world = alone_with(idle(), &others(5));
     world.gossip(A, &[accused(B, 0, &[A, C, D, E])]);
+    world.until(A, Event::MemberSuspected(id(B)));
+    world.sent();
     let first = next_verification(&mut world, B).ping().unwrap().seq;
     world.inject(A, C, ack(first), &[]).unwrap();
     world.inject(A, B, ack(first.wrapping_add(1)), &[]).unwrap();

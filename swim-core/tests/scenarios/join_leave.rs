@@ -110,8 +110,8 @@ fn a_crashed_member_is_suspected_first() {
     let died = world.until(A, Event::MemberDead(id(C)));
     assert_eq!(world.events(A), [Event::MemberSuspected(id(C)), Event::MemberDead(id(C))]);
     assert!(
-        died.saturating_duration_since(suspected) >= Duration::from_secs(2),
-        "the tolerance, less gossip"
+        died.saturating_duration_since(suspected) >= Duration::from_millis(1_800),
+        "the tolerance, less gossip and the confirmation"
     );
     assert_eq!(world.node(A).live_count(), 2);
 }

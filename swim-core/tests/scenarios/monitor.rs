@@ -232,6 +232,12 @@ fn a_ping_to_a_suspect_is_long_enough_for_the_refutation() {
     pair.subject.handle_datagram(C, &mut packet, pair.now).unwrap();
     drain(&mut pair.observer, A, pair.now);
     drain(&mut pair.subject, B, pair.now);
+    // The ping that would confirm the suspicion is lost too.
+    while pair.observer.member(id(B)).unwrap().status == Status::Alive {
+        pair.now = pair.now.saturating_add(Duration::from_millis(10));
+        pair.observer.handle_timeout(pair.now);
+        drain(&mut pair.observer, A, pair.now);
+    }
     assert_eq!(pair.observer.member(id(B)).unwrap().status, Status::Suspect);
     pair.observer.ping(id(B), pair.now, pair.now).unwrap();
     pair.exchange();

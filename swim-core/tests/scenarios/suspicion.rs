@@ -102,6 +102,8 @@ fn new_accusers_do_not_disturb_a_verification_in_progress() {
     let mut world = six_members();
     let start = world.now;
     world.gossip(A, &[accused(B, 0, &[A, C])]);
+    world.until(A, Event::MemberSuspected(id(B)));
+    world.sent();
     next_verification(&mut world, B);
     world.gossip(A, &[suspect(B, 0, D)]);
     world.run(500);
@@ -232,6 +234,8 @@ fn ten_pings_precede_a_death_and_the_last_one_can_be_acked() {
     let mut world = six_members();
     let start = world.now;
     world.gossip(A, &[accused(B, 0, &[A, C, D, E])]);
+    world.until(A, Event::MemberSuspected(id(B)));
+    world.sent();
     world.until(A, Event::MemberDead(id(B)));
     let sent = world.sent();
     let pings: Vec<_> = sent.iter().filter(|s| s.to == B && s.ping().is_some()).collect();
@@ -253,6 +257,8 @@ fn ten_pings_fit_into_a_short_suspicion() {
     let mut world = alone_with(config, &others(5));
     let start = world.now;
     world.gossip(A, &[accused(B, 0, &[A, C, D, E])]);
+    world.until(A, Event::MemberSuspected(id(B)));
+    world.sent();
     let died = world.until(A, Event::MemberDead(id(B)));
     assert_eq!(millis(start, died), 700);
     let sent = world.sent();
@@ -287,6 +293,8 @@ fn a_reported_death_of_a_member_that_just_acked_is_a_suspicion_for_three_seconds
     for (after, status) in [(0, Status::Suspect), (2_999, Status::Suspect), (3_000, Status::Dead)] {
         let mut world = six_members();
         world.gossip(A, &[accused(B, 0, &[A, C, D, E])]);
+        world.until(A, Event::MemberSuspected(id(B)));
+        world.sent();
         let ping = next_verification(&mut world, B);
         world.inject(A, B, ack(ping.ping().unwrap().seq), &[]).unwrap();
         world.run(after);
