@@ -142,6 +142,7 @@ impl Cluster {
         if node == former {
             return;
         }
+        self.list_oracle.record_address_reuse(node, former);
         let address = self.processes[former].address;
         self.processes[former].address = self.allocate_address(former);
         self.release_addresses(node);
@@ -225,7 +226,10 @@ impl Cluster {
     /// still pending.
     pub fn forget_member(&mut self, node: usize, other: usize) -> bool {
         let id = self.processes[other].id;
-        self.list_oracle.record_link_fault(node, other, self.now);
+        // The row may describe another process with the same ID.
+        for subject in (0..self.processes.len()).filter(|&it| self.processes[it].id == id) {
+            self.list_oracle.record_link_fault(node, subject, self.now);
+        }
         self.oracle.clear_observed_rows(node);
         self.with_node(node, |node, _| node.forget(id)) == Some(true)
     }

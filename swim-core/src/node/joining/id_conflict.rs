@@ -103,7 +103,10 @@ impl<A: Address, S: Storage> Node<A, S> {
         // node.
         if self.contacts.id_conflict.winner_identity().is_some_and(|(_, at)| at == outgoing.to) {
             self.write_id_conflict_winner(outgoing.to, writer);
-            self.write_member_sample(writer);
+            // This table is no longer updated, and must not bring back forgotten members.
+            if self.now.duration_since(self.detector.last_contact_at) < self.tombstone_timeout() {
+                self.write_member_sample(writer);
+            }
         }
         writer.pad_to_at_least(ack_len_with_record(&self.claim_info()));
         Some(())
