@@ -216,7 +216,8 @@ impl<M: Memory> MessagingCluster<M> {
         let Member { node, messages, next_number, sent_to, .. } = &mut self.members[from];
         let mut message = next_number.to_le_bytes().to_vec();
         message.resize(4 + len, 7);
-        let timeout = Duration::from_secs(3);
+        // A later message may time out before an earlier one.
+        let timeout = Duration::from_millis([3_000, 100, 30_000][len % 3]);
         if let Ok(receipt) =
             messages.send_to(node, id, (PayloadKind::Response, &message), timeout, now)
         {

@@ -245,7 +245,15 @@ impl<S: Storage> NodeDriver<S> {
         let packet = generator.random_packet(bytes, sender);
         let overhead_len = self.node.keys().map_or(0, |_| ENCRYPTION_OVERHEAD);
         self.spoofed_len += packet.len() + overhead_len;
+        let before = other_member_rows(&self.node);
         self.receive(VICTIM, &packet);
+        for (id, .., status, address) in before {
+            let member = self.node.member(id).filter(|_| status.is_live() && address.is_some());
+            assert!(
+                member.is_none_or(|it| it.address == address),
+                "a spoofed packet has moved {id}"
+            );
+        }
     }
 
     /// Adds many members at once to the node, the peer or both. Adding them one by one would
