@@ -348,7 +348,9 @@ impl Cluster {
             }
             let expected = match pair.promise {
                 Promise::Healthy
-                    if !healthy.contains(&self.id(subject)) && !self.is_flapping(subject) =>
+                    if !healthy.contains(&self.id(subject))
+                        && !self.is_flapping(subject)
+                        && !self.lists_sleep_of_previous_process(observer, subject) =>
                 {
                     "a bystander stays in the healthy list"
                 }
@@ -365,6 +367,15 @@ impl Cluster {
             return Err(Violation::WrongList { subject, expected });
         }
         Ok(())
+    }
+
+    /// Returns whether the subject has restarted, and the observer has yet to see it refute a sleep
+    /// that it announced before.
+    fn lists_sleep_of_previous_process(&self, observer: usize, subject: usize) -> bool {
+        let listed = self.node(observer).and_then(|node| node.member(self.id(subject)));
+        listed.zip(self.node(subject)).is_some_and(|(listed, actual)| {
+            listed.asleep && listed.generation != actual.local().generation
+        })
     }
 
     fn check_crashes_are_reported(&self, observer: usize) -> Result<(), Violation> {

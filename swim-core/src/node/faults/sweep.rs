@@ -22,13 +22,7 @@ const WITNESS_PINGS: usize = 2;
 
 impl<A: Address, S: Storage> Node<A, S> {
     /// Counts a failed probe, and starts a sweep if most probes fail.
-    pub(in crate::node) fn count_failed_probe(&mut self, target: NodeId) {
-        // Suspects are expected to fail. But if they are the majority, few probes reach the others.
-        let is_alive =
-            self.table.find_record(target).is_some_and(|row| row.status() == Status::Alive);
-        if !is_alive && !self.are_most_members_suspects() {
-            return;
-        }
+    pub(in crate::node) fn count_failed_probe(&mut self) {
         self.detector.excess_failures = self.detector.excess_failures.saturating_add(1);
         if self.detector.excess_failures >= MIN_EXCESS_FAILURES {
             self.start_sweep();
@@ -128,12 +122,6 @@ impl<A: Address, S: Storage> Node<A, S> {
         }
     }
 
-    fn are_most_members_suspects(&self) -> bool {
-        let live = self.table.live_count();
-        self.table.count_matching_live_peers(live, &|row| row.status() == Status::Suspect)
-            > live / 2
-    }
-
     fn is_sweep_target(&self, row: &Row<'_, A>) -> bool {
         // During an isolation, the much slower reconnect pings look for the members presumed dead.
         is_awaiting_sweep_ack(row) || (row.is_pinged_after_isolation() && !self.is_isolated())
@@ -208,7 +196,13 @@ impl<A: Address, S: Storage> Node<A, S> {
                     self.suspect_silent_members();
                 }
             }
-            SweepOutcome::Silent | SweepOutcome::Inconclusive => {}
+            SweepOutcome::Silent | SweepOutcome::Inconclusive => {
+                // The failures are still unexplained, and by now poor local health makes probes
+                // slow, so one more failure is enough for another sweep.
+                self.stop_sweep();
+                self.detector.excess_failures = MIN_EXCESS_FAILURES - 1;
+                return;
+            }
         }
         self.stop_sweep();
     }

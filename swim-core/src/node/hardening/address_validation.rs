@@ -81,6 +81,10 @@ impl<A: Address, S: Storage> Node<A, S> {
             }
             return UpdateAdmission::accepted_if(is_valid);
         }
+        // A node that has lost its ID sends no validation pings, so any address would fail.
+        if self.has_lost_id() {
+            return UpdateAdmission::Rejected;
+        }
         let len = self.ping_len_for_record(&info).min(context.len);
         let Some(allowance) = context.budget.take_pings(MAX_PINGS, len) else {
             self.stats.validations_full.inc();

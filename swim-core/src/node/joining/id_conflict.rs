@@ -248,8 +248,10 @@ impl<A: Address, S: Storage> Node<A, S> {
         }
         if self.has_lost_id() {
             // A winner that has given up the ID too counts as gone.
-            if score != MIN_SCORE {
-                self.contacts.id_conflict.record_winner_ack(seq);
+            if score != MIN_SCORE
+                && let Some(Update { info: Some(info), .. }) = context.find_update(self.id())
+            {
+                self.contacts.id_conflict.record_winner_ack(seq, info.generation);
             }
             return;
         }

@@ -207,7 +207,7 @@ impl<A: Address, S: Storage> Node<A, S> {
                 self.detector.flaps.record_bad_local_probe();
             }
         }
-        self.count_failed_probe(target.id);
+        self.count_failed_probe();
         let may_suspect = !relays_silent && !self.is_isolated();
         self.log_decision(|node| Decision::ProbeFailed {
             member: target.id,
