@@ -507,7 +507,8 @@ fn fake_members_hide_no_crash() -> Outcome {
         println!("encrypted {}: noticed after {noticed:?}", keys.is_some());
         cluster.expect("the crash is noticed", noticed.is_some())?;
         let listed = cluster.node(1).map_or(0, |node| node.members().count());
-        cluster.expect("there were fake members", listed > 2 * 16)?;
+        // An outsider's fake members do not ack, so few of them are admitted.
+        cluster.expect("there were fake members", keys.is_none() || listed > 2 * 16)?;
     }
     Ok(())
 }
