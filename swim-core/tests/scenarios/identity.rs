@@ -565,3 +565,30 @@ fn a_third_node_with_the_same_id_is_pinged_when_a_duplicate_names_it() {
     world.run(100);
     assert!(world.sent().iter().any(|sent| sent.to == 51));
 }
+
+/// A member that suspects the ID responds to the winner's record with another ping.
+#[test]
+fn the_loser_refers_to_the_winner_at_most_once_per_round_trip() {
+    let mut world = resolved_conflict();
+    let (_, loser) = winner_and_loser(&world);
+    world.run(5_000);
+    world.intercept();
+    for seq in 0..10 {
+        let bytes = forge_padded(&world.header(D), ping(seq, A));
+        world.inject_bytes(loser, D, &bytes).unwrap();
+    }
+    assert_eq!(world.intercept().len(), 1);
+}
+
+#[test]
+fn a_duplicate_is_resolved_even_if_the_metadata_of_the_holder_is_longer_than_a_join() {
+    let mut world = World::<16, 1_024>::empty(Config::lan());
+    world.start(C);
+    world.start_as(50, Identity { metadata: &[7; 400], ..Identity::new(id(A), 50) });
+    world.join(50, C);
+    world.run(15_000);
+    world.start_as(51, Identity::new(id(A), 51));
+    world.join(51, C);
+    world.run(30_000);
+    assert_eq!(world.node(51).lifecycle(), Lifecycle::IdLost);
+}

@@ -20,7 +20,7 @@ const PADDED_JOIN_LEN: usize = 256;
 
 /// The maximum length of an ack that carries its sender's record, excluding the address and
 /// metadata.
-const MAX_ACK_BASE_LEN: usize = 55;
+const MAX_ACK_BASE_LEN: usize = 57;
 
 /// How many bytes an encoded incarnation can grow by when it is raised.
 const MAX_INCARNATION_GROWTH: usize = 4;

@@ -7,7 +7,7 @@ use crate::contacts::id_conflict::{MAX_UNACKED_PINGS, WinnerCheckAction};
 use crate::contacts::id_conflict_vote::{
     ConflictVote, Contender, MAX_VOTERS, MIN_SCORE, VoteAction,
 };
-use crate::member::{Incarnation, Status};
+use crate::member::Incarnation;
 use crate::merge::NodeInfo;
 use crate::node::hardening::request_padding::ack_len_with_record;
 use crate::node::packets::outbox::OutgoingPacket;
@@ -150,7 +150,7 @@ impl<A: Address, S: Storage> Node<A, S> {
                     self.stats.conflicts.inc();
                 }
             }
-            None if self.contacts.id_conflict.has_acked(identity) => {
+            None if self.contacts.id_conflict.has_acked(identity, self.now) => {
                 self.start_conflict_vote(identity)
             }
             // The conflicting node must prove its address before this node holds a vote or gives up
@@ -299,13 +299,13 @@ impl<A: Address, S: Storage> Node<A, S> {
         message: Message<A>,
         context: &PacketContext<'_, A>,
     ) {
-        let ping = message.as_ping();
-        // The sender is responding to the winner's record that this node sent.
-        let knows_winner = ping.and_then(|ping| ping.known_state).is_some_and(|known| {
-            known.status == Status::Alive
-                && known.incarnation.distance_ahead_of(self.incarnation()) > 0
-        });
-        if (ping.is_some() && !knows_winner) || matches!(message, Message::Join(_)) {
+        let may_refer = match message.as_ping() {
+            Some(_) => {
+                self.contacts.id_conflict.try_start_referral(self.config.probe_timeout, self.now)
+            }
+            None => matches!(message, Message::Join(_)),
+        };
+        if may_refer {
             self.introduce_to_sender(context);
         }
     }

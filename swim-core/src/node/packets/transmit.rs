@@ -308,9 +308,13 @@ impl<A: Address, S: Storage> Node<A, S> {
         if self.has_lost_id() {
             return id == self.id() && self.write_id_conflict_winner(outgoing.to, writer);
         }
-        let Some(update) = self.table.find_row(id).and_then(|row| row.gossip_update()) else {
+        let Some(mut update) = self.table.find_row(id).and_then(|row| row.gossip_update()) else {
             return false;
         };
+        // A rejected node needs only the address of the ID's holder, whose metadata may not fit.
+        if let (Some(Message::JoinReject(_)), Some(info)) = (outgoing.message, &mut update.info) {
+            info.metadata = b"";
+        }
         // A node can refute an accusation without knowing the accusers.
         let state = MemberState { accusers: Accusers::NONE, ..update.state };
         let is_written =
