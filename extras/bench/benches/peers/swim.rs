@@ -117,8 +117,7 @@ impl LibraryAdapter for SwimAdapter {
         let Some(Message::Ping(Ping { seq, target, .. })) = packet.message else {
             panic!("not a ping: {packet:?}");
         };
-        let ack =
-            Message::Ack(Ack { digest_result: DigestComparison::Equal, ..Ack::new(seq) });
+        let ack = Message::Ack(Ack { digest_result: DigestComparison::Equal, ..Ack::new(seq) });
         self.handle_datagram(&encode_datagram((target, to), &ack, &[]));
     }
 

@@ -105,6 +105,9 @@ fn run(seed: u64, steps: &[(Operation, usize, u8)]) -> Result<(), Failure> {
     Ok(())
 }
 
+/// A member's generation, address and metadata.
+type VisibleRow = (u16, Option<SimAddress>, Vec<u8>);
+
 struct Model {
     cluster: Cluster,
     /// The seeds of node 0, which is never the subject of an operation.
@@ -113,8 +116,8 @@ struct Model {
 }
 
 impl Model {
-    /// Returns the generation, address and metadata of `node` in each table.
-    fn visible_rows(&self, node: usize) -> Vec<Option<(u16, Option<SimAddress>, Vec<u8>)>> {
+    /// Returns the row of `node` in each table.
+    fn visible_rows(&self, node: usize) -> Vec<Option<VisibleRow>> {
         let row = |viewer| {
             let member = self.cluster.node(viewer)?.member(self.cluster.id(node))?;
             Some((member.generation, member.address, member.metadata.to_vec()))

@@ -278,7 +278,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         self.record_contact(context);
     }
 
-    /// Returns where to send the packets that an ack triggers: to its sender's address in the table.
+    /// Returns where to send the packets that an ack triggers: its sender's address in the table.
     /// The sequence number does not prove the ack's source address, which may be spoofed.
     pub(in crate::node) fn follow_up_address(&self, context: &PacketContext<'_, A>) -> Option<A> {
         self.table.find_record(context.packet.header.sender)?.address()
