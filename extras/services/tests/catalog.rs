@@ -193,7 +193,7 @@ async fn a_flapping_member_leaves_all_lists_that_are_long_enough_until_it_has_re
 
 #[tokio::test(start_paused = true)]
 async fn heavy_loss_removes_a_quarter_of_the_addresses_of_a_service() {
-    let network = TestNetwork::new(4);
+    let network = TestNetwork::new(2);
     let mut servers = Vec::new();
     for number in 0..8 {
         let server = start(&network, &format!("web-{number}"), "web-0").await;

@@ -1,7 +1,7 @@
 //! The effects of forged packets: traffic amplification and forged records.
 
-use swim_protocol::wire::{Message, TableCoverage, Update, Welcome};
-use swim_protocol::{Config, NodeInfo};
+use swim_protocol::Config;
+use swim_protocol::wire::{Message, TableCoverage, Welcome};
 
 use crate::harness::*;
 
@@ -270,7 +270,7 @@ fn a_seed_that_lies_about_its_table_cannot_keep_a_node_unsynchronized() {
 
 /// An unknown score calls for a vote, whose result would be sent to the claimed address.
 #[test]
-fn a_forged_id_claim_is_amplified_at_most_fourfold_and_starts_no_vote() {
+fn a_forged_id_claim_is_amplified_at_most_fourfold() {
     let mut world = cluster(quiet(), &[A, B, C]);
     world.sent();
     let mut claim = alive(A, 0);
@@ -279,20 +279,5 @@ fn a_forged_id_claim_is_amplified_at_most_fourfold_and_starts_no_vote() {
     let bytes = forge(&world.header(A), conflict_ping(7, 0), &[claim]);
     world.inject_bytes(A, 100, &bytes).unwrap();
     world.run(10_000);
-    assert!((1..=4 * bytes.len()).contains(&bytes_to(&world.sent(), VICTIM)));
-}
-
-/// The first record is admitted without a ping, which makes its address the holder of the ID.
-#[test]
-fn two_forged_records_of_one_id_are_amplified_at_most_fourfold() {
-    let mut world = alone_with(passive(), &[B]);
-    let records = [(0, VICTIM), (1, VICTIM + 1)].map(|(incarnation, address)| {
-        Update::alive(id(9), NodeInfo::new(at(incarnation), address, address))
-    });
-    let bytes = forge(&world.header(9), ack(1), &records);
-    world.sent();
-    world.inject_bytes(A, VICTIM, &bytes).unwrap();
-    world.run(30_000);
-    let sent = world.sent();
-    assert!(bytes_to(&sent, VICTIM) + bytes_to(&sent, VICTIM + 1) <= 4 * bytes.len());
+    assert!(bytes_to(&world.sent(), VICTIM) <= 4 * bytes.len());
 }

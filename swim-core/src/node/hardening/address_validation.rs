@@ -52,7 +52,6 @@ impl<A: Address, S: Storage> Node<A, S> {
             }
             return self.admit_unverified_update(update, found, context);
         }
-        let may_be_fake = known.is_some_and(|row| row.may_be_spoofed());
         let known = known.and_then(|row| Some((row.status(), row.node_info()?)));
         let holder = known.map(|(_, known)| known.address).filter(|&at| at != info.address);
         let same_generation = known.filter(|(_, known)| known.generation == info.generation);
@@ -87,9 +86,7 @@ impl<A: Address, S: Storage> Node<A, S> {
             return UpdateAdmission::Rejected;
         }
         let len = self.ping_len_for_record(&info).min(context.len);
-        // The pings to the holder of the ID are free, unless its address may be forged too.
-        let count = if may_be_fake { 2 * MAX_PINGS } else { MAX_PINGS };
-        let Some(allowance) = context.budget.take_pings(count, len) else {
+        let Some(allowance) = context.budget.take_pings(MAX_PINGS, len) else {
             self.stats.validations_full.inc();
             return UpdateAdmission::Rejected;
         };

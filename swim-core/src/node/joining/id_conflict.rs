@@ -150,13 +150,15 @@ impl<A: Address, S: Storage> Node<A, S> {
                     self.stats.conflicts.inc();
                 }
             }
-            None if self.contacts.id_conflict.has_acked(identity, self.now) => {
-                self.start_conflict_vote(identity)
-            }
-            // The conflicting node must prove its address before this node holds a vote or gives up
-            // the ID.
-            None => self.check_reported_duplicate(identity, context),
+            // The conflicting node must prove its address before this node gives up the ID.
             Some(false) => self.ping_within_budget(identity, context),
+            None => {
+                // The packet pays for the pings that will carry the result of the vote.
+                let len = self.ping_len_for_record(&self.claim_info());
+                if context.budget.take_pings(MAX_UNACKED_PINGS, len).is_some() {
+                    self.start_conflict_vote(identity);
+                }
+            }
         }
         if let Some(third) = contenders.next() {
             self.check_reported_duplicate(third, context);
