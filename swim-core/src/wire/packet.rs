@@ -164,7 +164,7 @@ impl<'b> PacketWriter<'b> {
         self.set_flag(ADDRESSED);
     }
 
-    /// Marks the sender as [standalone](Packet::is_sender_standalone).
+    /// Marks the sender as standalone: it knows no other live member and has no seeds.
     pub fn mark_sender_standalone(&mut self) {
         self.set_flag(STANDALONE);
     }
