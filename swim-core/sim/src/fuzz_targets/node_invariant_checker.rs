@@ -194,8 +194,10 @@ fn has_incarnation_wrapped(before: LastObservedRow, after: LastObservedRow) -> b
 fn check_snapshot_round_trip<S: Storage>(node: &Node<u16, S>) {
     for record in node.snapshot() {
         check_round_trip(record);
-        if let SnapshotRecord::Member { id, .. } = record {
-            assert_ne!(node.member(id).map(|it| it.status), Some(Status::Left), "{id} is saved");
+        if let SnapshotRecord::Member { id, address } = record {
+            // A former address is kept for a while, because another member may have taken it.
+            let member = node.member(id).filter(|it| it.address.is_none_or(|at| at == address));
+            assert_ne!(member.map(|it| it.status), Some(Status::Left), "{id} is saved");
         }
     }
 }
