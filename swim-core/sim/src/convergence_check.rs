@@ -2,9 +2,11 @@
 //! must converge without intervention.
 
 use core::time::Duration;
+use std::collections::BTreeSet;
 
 use swim_protocol::SnapshotRecord;
 
+use super::MemberTableRow;
 use super::cluster::Cluster;
 use super::link::Link;
 use super::list_oracle::RECOVERY_TIME;
@@ -53,11 +55,16 @@ impl Cluster {
             self.oracle.forbid_new_false_deaths();
         }
         let start = self.now;
-        let may_be_quiet = self.longest_separation() + MAX_CONVERGENCE_TIME >= QUIET_PERIOD
-            || self.has_rejected_address();
-        let limit = MAX_CONVERGENCE_TIME + if may_be_quiet { QUIET_PERIOD } else { Duration::ZERO };
+        let quiet_pairs = self.quiet_pairs();
+        let mut limit = MAX_CONVERGENCE_TIME;
         while !self.all_tables_agree() || !self.is_connected() {
             self.join_disconnected_groups();
+            if limit == MAX_CONVERGENCE_TIME
+                && !quiet_pairs.is_empty()
+                && self.tables_agree_except_for(&quiet_pairs)
+            {
+                limit = MAX_CONVERGENCE_TIME + QUIET_PERIOD;
+            }
             let is_in_time = self.now.saturating_duration_since(start) < limit;
             self.expect("convergence: all member tables are equal in time", is_in_time)?;
             self.run_for(POLL_INTERVAL)?;
@@ -106,20 +113,57 @@ impl Cluster {
         })
     }
 
+    /// Returns the pairs of members, in both orders, that a quiet period may keep apart.
+    fn quiet_pairs(&self) -> BTreeSet<(usize, usize)> {
+        let pairs = self.live_nodes().flat_map(|one| self.live_nodes().map(move |it| (one, it)));
+        let may_be_quiet = |&(one, other): &(usize, usize)| {
+            self.separation(one, other) + MAX_CONVERGENCE_TIME >= QUIET_PERIOD
+                || self.has_rejected_address(one, other)
+        };
+        pairs.filter(|(one, other)| one != other).filter(may_be_quiet).collect()
+    }
+
+    /// Returns whether each member sees every other one as that one sees itself, unless the two
+    /// are a quiet pair, or connected only by such pairs.
+    fn tables_agree_except_for(&self, quiet_pairs: &BTreeSet<(usize, usize)>) -> bool {
+        let count = self.live_nodes().count();
+        self.live_nodes().all(|viewer| {
+            let mut seen = self.live_members_seen_by(viewer);
+            let unreached = self.unreached_from(viewer, quiet_pairs);
+            let are_rows_right = self.live_nodes().all(|subject| {
+                let is_subject = |row: &MemberTableRow| row.id == self.id(subject);
+                let row = seen.extract_if(.., |row| is_subject(row)).next();
+                unreached.contains(&subject)
+                    || quiet_pairs.contains(&(viewer, subject))
+                    || (row.is_none() && !self.table_can_hold(viewer, count))
+                    || row == self.live_members_seen_by(subject).into_iter().find(is_subject)
+            });
+            // Any remaining row lists a member that is not running.
+            are_rows_right && seen.is_empty()
+        })
+    }
+
     /// Finds the members that are not connected to the first member by any chain of known
     /// addresses, and makes one of them join through the first member.
     fn join_disconnected_groups(&mut self) {
-        let mut unreached: Vec<usize> = self.live_nodes().collect();
-        let first = unreached.remove(0);
+        let first = self.live_nodes().next().expect("a member is running");
+        if let Some(&node) = self.unreached_from(first, &BTreeSet::new()).first() {
+            self.join(node, first);
+        }
+    }
+
+    /// Returns the members to which no chain of known addresses leads from `first`, without a step
+    /// between the members of an `excluded` pair.
+    fn unreached_from(&self, first: usize, excluded: &BTreeSet<(usize, usize)>) -> Vec<usize> {
+        let mut unreached: Vec<usize> = self.live_nodes().filter(|&it| it != first).collect();
         let mut reached = vec![first];
         while let Some(node) = reached.pop() {
             reached.extend(unreached.extract_if(.., |&mut other| {
-                self.knows_address(node, other) || self.knows_address(other, node)
+                !excluded.contains(&(node, other))
+                    && (self.knows_address(node, other) || self.knows_address(other, node))
             }));
         }
-        if let Some(&node) = unreached.first() {
-            self.join(node, first);
-        }
+        unreached
     }
 
     /// Returns whether `node` knows the address of `other`, from its member table, a peer that it

@@ -59,7 +59,7 @@ struct PairHistory {
     /// Whether a request from the observer can get a response from the subject.
     can_respond: bool,
     promise: Promise,
-    /// When a promise last applied.
+    /// When a promise last applied, or else when the later of the two nodes was added.
     promised_at: Instant,
     /// Since when the observer has listed the subject as live and awake, although it is down.
     stale_since: Option<Instant>,
@@ -161,7 +161,8 @@ impl ListOracle {
         for node in self.nodes.len()..len {
             self.nodes.push(NodeHistory::default());
             self.pairs.push(Vec::new());
-            self.pairs.iter_mut().for_each(|pairs| pairs.resize(node + 1, PairHistory::default()));
+            let pair = PairHistory { promised_at: now, ..PairHistory::default() };
+            self.pairs.iter_mut().for_each(|pairs| pairs.resize(node + 1, pair.clone()));
             self.record_node_fault(node, now);
         }
     }
@@ -248,29 +249,17 @@ impl Cluster {
         self.check_bystanders(observer, true)
     }
 
-    /// Returns the longest time for which a running member has been out of touch with another.
-    pub(super) fn longest_separation(&self) -> Duration {
-        let mut longest = Duration::ZERO;
-        for (observer, pairs) in self.list_oracle.pairs.iter().enumerate() {
-            for (subject, pair) in pairs.iter().enumerate() {
-                if observer != subject
-                    && self.is_running_member(observer)
-                    && self.is_running_member(subject)
-                {
-                    longest = longest.max(self.time_since(pair.promised_at));
-                }
-            }
-        }
-        longest
+    /// Returns for how long either of two members has been out of touch with the other.
+    pub(super) fn separation(&self, one: usize, other: usize) -> Duration {
+        let pairs = &self.list_oracle.pairs;
+        self.time_since(pairs[one][other].promised_at.min(pairs[other][one].promised_at))
     }
 
-    /// Returns whether a running member may leave the address of another one alone, because lost
+    /// Returns whether either of two members may leave the other's address alone, because lost
     /// validation pings look like a stale NAT flow.
-    pub(super) fn has_rejected_address(&self) -> bool {
-        self.list_oracle.pairs.iter().enumerate().any(|(observer, pairs)| {
-            let mut rejected = (0..pairs.len()).filter(|&it| pairs[it].is_address_rejected);
-            self.is_running_member(observer) && rejected.any(|it| self.is_running_member(it))
-        })
+    pub(super) fn has_rejected_address(&self, one: usize, other: usize) -> bool {
+        let pairs = &self.list_oracle.pairs;
+        pairs[one][other].is_address_rejected || pairs[other][one].is_address_rejected
     }
 
     fn has_node_fault(&self, node: usize) -> bool {
