@@ -24,6 +24,7 @@ struct State {
 struct Process {
     views: Views,
     file: Vec<u8>,
+    grants_on_first_view: bool,
     /// The hash of everything that influences the process's votes.
     hash: u64,
 }
@@ -100,8 +101,7 @@ impl State {
 
         // Leases depend on this: once a view is chosen, no majority grants leases on its
         // predecessor.
-        let voters = next.voters.iter().map(|process| &process.views);
-        let granting = voters.filter(|it| it.view.number == 1 && it.vote.accepted.is_none());
+        let granting = next.voters.iter().filter(|process| process.grants_on_first_view);
         assert!(next.chosen.is_none() || granting.count() < 2);
         next
     }
@@ -116,8 +116,15 @@ impl State {
 impl Process {
     fn new(views: Views, file: Vec<u8>) -> Self {
         let hash = hash_of(&(views.run, &views.view, &views.vote, &views.round, &file));
-        Self { views, file, hash }
+        let grants_on_first_view = views.view.number == 1 && grants_lease(views.clone());
+        Self { views, file, grants_on_first_view, hash }
     }
+}
+
+fn grants_lease(mut voter: Views) -> bool {
+    let other = (voter.id.number() as usize + 1) % 3;
+    voter.receive(other, renew(MembershipIntent::Stay));
+    voter.sent().iter().any(|body| matches!(body, FrameBody::Grant { .. }))
 }
 
 fn hash_of(value: &impl Hash) -> u64 {
