@@ -1,13 +1,14 @@
 //! Catch-up for lagging members, which fetch the changes that they missed or load the whole view in
 //! pages.
 
-use alloc::collections::{BTreeMap, VecDeque};
+use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 use core::time::Duration;
 
 use swim_protocol::{Instant, NodeId};
 
 use super::Views;
+use super::recent_reports::RecentReports;
 use crate::frame::{FrameBody, LeaseAge, MAX_SEATS_LEN, ViewPage};
 use crate::membership_view::{MAX_SEATS, View, ViewChange};
 
@@ -30,8 +31,8 @@ pub(super) struct CatchUpState {
     source: Option<(NodeId, u32)>,
     /// The greatest view number seen in a frame from a peer.
     highest_peer_view_number: u64,
-    /// When each of up to [`MAX_SEATS`] peers last had no view. Empty once any peer has one.
-    without_view_at: BTreeMap<NodeId, Instant>,
+    /// When each peer last had no view. Empty once any peer has one.
+    without_view_at: RecentReports<()>,
 }
 
 impl Views {
@@ -122,11 +123,7 @@ impl Views {
         if *highest_peer_view_number > 0 {
             return without_view_at.clear();
         }
-        without_view_at.insert(from, self.now);
-        if without_view_at.len() > MAX_SEATS
-            && let Some((&oldest, _)) = without_view_at.iter().min_by_key(|(_, at)| **at)
-        {
-            without_view_at.remove(&oldest);
+        if without_view_at.insert(from, (), self.now) {
             self.stats.frames_dropped += 1;
         }
     }
@@ -153,7 +150,9 @@ impl CatchUpState {
     }
 
     pub(super) fn has_no_view(&self, id: NodeId, now: Instant) -> bool {
-        self.without_view_at.get(&id).is_some_and(|at| now < at.saturating_add(CONFIRMATION_TTL))
+        self.without_view_at
+            .get(id)
+            .is_some_and(|(_, at)| now < at.saturating_add(CONFIRMATION_TTL))
     }
 
     pub(super) fn record_change(&mut self, change: ViewChange, lease_age: LeaseAge) {

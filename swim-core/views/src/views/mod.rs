@@ -6,6 +6,7 @@ mod layer_impl;
 mod lease_renewal;
 mod leases;
 mod paxos;
+mod recent_reports;
 mod status;
 #[cfg(test)]
 mod tests;

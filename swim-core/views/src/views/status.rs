@@ -6,10 +6,10 @@ use alloc::vec::Vec;
 
 use swim_protocol::{Instant, NodeId};
 
+use super::recent_reports::RecentReports;
 use super::{MAX_CANDIDACIES, Views};
 use crate::frame::FrameBody;
 use crate::member_lookup::MemberLookup;
-use crate::membership_view::MAX_SEATS;
 
 /// Longer names are not remembered, which bounds the saved state.
 const MAX_NAME_LEN: usize = 128;
@@ -19,8 +19,8 @@ pub(super) struct StatusCache {
     /// The number of the view whose members and voters the maps describe.
     view_number: u64,
     pub names: BTreeMap<NodeId, String>,
-    /// The latest [`FrameBody::Leading`] from each member, and when it arrived.
-    leading: BTreeMap<NodeId, (Vec<u32>, Instant)>,
+    /// The latest [`FrameBody::Leading`] from each member.
+    leading: RecentReports<Vec<u32>>,
 }
 
 impl Views {
@@ -38,7 +38,7 @@ impl Views {
     /// responded to a [probe](Self::probe) since `since`. Use the result for display only.
     pub fn leader_holds_lease(&self, role: &str, since: Instant) -> Option<bool> {
         let leader = self.view.leader_seat(role)?;
-        let (tickets, at) = self.status.leading.get(&leader.id)?;
+        let (tickets, at) = self.status.leading.get(leader.id)?;
         (*at >= since).then(|| tickets.contains(&leader.ticket))
     }
 
@@ -51,7 +51,7 @@ impl Views {
     /// Returns whether a member has responded to a probe in one of the last two ticks.
     pub(super) fn is_responding(&self, id: NodeId) -> bool {
         let oldest = self.now.saturating_sub(2 * self.tick_interval());
-        id == self.id || self.status.leading.get(&id).is_some_and(|(_, at)| *at >= oldest)
+        id == self.id || self.status.leading.get(id).is_some_and(|(_, at)| *at >= oldest)
     }
 
     pub(super) fn handle_leading(&mut self, from: NodeId, tickets: Vec<u32>) {
@@ -59,12 +59,7 @@ impl Views {
             self.stats.frames_rejected += 1;
             return;
         }
-        let leading = &mut self.status.leading;
-        leading.insert(from, (tickets, self.now));
-        if leading.len() > MAX_SEATS
-            && let Some((&oldest, _)) = leading.iter().min_by_key(|(_, (_, at))| *at)
-        {
-            leading.remove(&oldest);
+        if self.status.leading.insert(from, tickets, self.now) {
             self.stats.frames_dropped += 1;
         }
     }
@@ -79,6 +74,6 @@ impl Views {
         };
         let names = self.view.members().chain(self.view.voters()).filter_map(with_name).collect();
         self.status =
-            StatusCache { view_number: self.view.number, names, leading: BTreeMap::new() };
+            StatusCache { view_number: self.view.number, names, leading: RecentReports::default() };
     }
 }
