@@ -129,8 +129,8 @@ async fn history(seed: u64) {
         log.push((number, action, delay));
         time::sleep(Duration::from_millis(delay)).await;
         let has_removed = told.follow().await;
-        let hears_nobody = slots.iter().flatten().all(|slot| slot.is_stopped);
-        assert!(!(was_isolated && hears_nobody && has_removed), "seed {seed}: {log:?}");
+        let hears_no_peer = slots.iter().flatten().all(|slot| slot.is_stopped);
+        assert!(!(was_isolated && hears_no_peer && has_removed), "seed {seed}: {log:?}");
         // More may have changed just now.
         for _ in 0..20 {
             if !told.equals_query() {

@@ -47,21 +47,27 @@ pub fn fuzz_messaging(bytes: &[u8]) {
         // With fewer logs than senders, logs are evicted and fetched again.
         let max_logs = if options & 4 == 0 { 16 } else { 2 };
         let memory = HeapMemory { max_logs, max_log_len: 400, max_store: 1_200 };
-        let mut cluster = MessagingCluster::new(memory, MessagesConfig::lan());
-        if max_logs < MEMBERS {
-            cluster.max_delay = MAX_DELAY_WITH_EVICTIONS;
-        }
-        cluster.run(input, is_hostile);
-        if !is_hostile && max_logs > MEMBERS {
-            cluster.check_bytes_received_or_missed();
-        }
+        let cluster = MessagingCluster::new(memory, MessagesConfig::lan());
+        run_and_check(cluster, input, is_hostile, max_logs < MEMBERS);
     } else {
-        let mut cluster =
-            MessagingCluster::new(FixedMemory::<16, 100, 400>, MessagesConfig::embedded());
-        cluster.run(input, is_hostile);
-        if !is_hostile {
-            cluster.check_bytes_received_or_missed();
-        }
+        let memory = FixedMemory::<16, 100, 400>;
+        let cluster = MessagingCluster::new(memory, MessagesConfig::embedded());
+        run_and_check(cluster, input, is_hostile, false);
+    }
+}
+
+fn run_and_check<M: Memory>(
+    mut cluster: MessagingCluster<M>,
+    input: FuzzInput<'_>,
+    is_hostile: bool,
+    evicts_logs: bool,
+) {
+    if evicts_logs {
+        cluster.max_delay = MAX_DELAY_WITH_EVICTIONS;
+    }
+    cluster.run(input, is_hostile);
+    if !is_hostile && !evicts_logs {
+        cluster.check_bytes_received_or_missed();
     }
 }
 

@@ -20,11 +20,18 @@ pub(super) struct InvariantChecker {
     /// A mirror of the member table without the local node, updated from `poll_change` as an
     /// application would do.
     table_copy: BTreeMap<NodeId, CopiedRow>,
-    /// Each member's generation and row, as an application has read them at its latest event.
-    read_at_event: BTreeMap<NodeId, (u16, CopiedRow)>,
+    read_at_event: BTreeMap<NodeId, ReadAtEvent>,
     rows_gone: u64,
     packets: u64,
     bytes: u64,
+}
+
+/// What an application has read about a member at its latest event.
+#[derive(Debug)]
+struct ReadAtEvent {
+    generation: u16,
+    address: Option<u16>,
+    metadata: Vec<u8>,
 }
 
 /// A member's status, incarnation, address and metadata, and whether it is asleep.
@@ -62,11 +69,12 @@ impl InvariantChecker {
         *reported =
             reported.state_after(event).unwrap_or_else(|| panic!("{event:?} after {reported:?}"));
         let Some(member) = node.member(id) else { return };
-        if let Some((generation, _)) =
-            self.read_at_event.insert(id, (member.generation, copy_row(member)))
+        let Member { generation, address, metadata, .. } = member;
+        let read = ReadAtEvent { generation, address, metadata: metadata.to_vec() };
+        if let Some(before) = self.read_at_event.insert(id, read)
             && matches!(event, Event::MemberRestarted(_))
         {
-            assert_ne!(generation, member.generation, "{event:?} without a new process");
+            assert_ne!(before.generation, generation, "{event:?} without a new process");
         }
     }
 
@@ -157,8 +165,8 @@ impl InvariantChecker {
     /// Checks that no live member's address or metadata has changed without an event.
     fn check_updates_have_events<S: Storage>(&self, node: &Node<u16, S>) {
         for member in node.members().filter(|it| it.status.is_live() && !it.withheld) {
-            if let Some((_, (_, _, address, metadata, _))) = self.read_at_event.get(&member.id) {
-                assert_eq!((*address, &metadata[..]), (member.address, member.metadata));
+            if let Some(read) = self.read_at_event.get(&member.id) {
+                assert_eq!((read.address, &read.metadata[..]), (member.address, member.metadata));
             }
         }
     }

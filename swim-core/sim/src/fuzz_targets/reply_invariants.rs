@@ -33,6 +33,8 @@ pub(super) struct RequestTracker {
     /// The addresses that have proved that they know the encryption key, or a sequence number or
     /// cookie sent by the node.
     verified: BTreeSet<u16>,
+    /// The longest reply that any packet from each address has paid for.
+    max_reply_lens: BTreeMap<u16, usize>,
     /// Whether the node may have outstanding requests that the driver has not seen.
     has_missed_packets: bool,
     /// Whether the fuzzer may have guessed sequence numbers or cookies that the node never sent.
@@ -61,7 +63,7 @@ impl RequestTracker {
             relayed: BTreeSet::new(),
             secrets: BTreeSet::new(),
             verified: BTreeSet::new(),
-
+            max_reply_lens: BTreeMap::new(),
             has_missed_packets: false,
             may_guess_secrets: false,
         }
@@ -82,6 +84,8 @@ impl RequestTracker {
     pub fn record_received(&mut self, inbound: &InboundPacket<'_>, has_keys: bool) {
         let &InboundPacket { from, len, is_encrypted, is_from_member, packet } = inbound;
         let max_len = if has_keys && !is_encrypted { len + ENCRYPTION_OVERHEAD } else { len };
+        let longest = self.max_reply_lens.entry(from).or_default();
+        *longest = max_len.max(*longest);
         let Some(message) = packet.message else { return };
         let message = message.as_ping().map_or(message, Message::Ping);
         let secret = match message {
@@ -181,9 +185,7 @@ impl RequestTracker {
             Message::PingRequest(it) if request.is_from_member && it.target != self.local => true,
             // A reply that waits for an address validation may be paid for by any packet from the
             // same source.
-            Message::Join(_) => {
-                self.requests.iter().any(|it| it.from == request.from && len <= it.max_len)
-            }
+            Message::Join(_) => len <= self.max_reply_lens[&request.from],
             _ => len <= request.max_len,
         });
         assert!(is_short, "amplification: {reply:?} in {len} bytes to the unverified address {to}");

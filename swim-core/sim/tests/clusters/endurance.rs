@@ -265,7 +265,7 @@ impl Model {
         let before = self.cluster.sum_stat(|it| it.suspected);
         self.cluster.run_for(duration)?;
         self.cluster
-            .expect("nobody is suspected", self.cluster.sum_stat(|it| it.suspected) == before)
+            .expect("no member is suspected", self.cluster.sum_stat(|it| it.suspected) == before)
     }
 }
 
