@@ -116,6 +116,12 @@ impl ListOracle {
         }
     }
 
+    /// Returns the histories of two nodes with each other, or none if lists are not being checked.
+    fn both_directions(&self, one: usize, other: usize) -> impl Iterator<Item = &PairHistory> {
+        let directions = [(one, other), (other, one)].into_iter();
+        directions.filter_map(|(observer, subject)| self.pairs.get(observer)?.get(subject))
+    }
+
     fn limit_promises(&mut self, one: usize, other: usize, limit: Promise, until: Instant) {
         for (observer, subject) in [(one, other), (other, one)] {
             if let Some(pair) = self.pairs.get_mut(observer).and_then(|it| it.get_mut(subject)) {
@@ -251,15 +257,14 @@ impl Cluster {
 
     /// Returns for how long either of two members has been out of touch with the other.
     pub(super) fn separation(&self, one: usize, other: usize) -> Duration {
-        let pairs = &self.list_oracle.pairs;
-        self.time_since(pairs[one][other].promised_at.min(pairs[other][one].promised_at))
+        let pairs = self.list_oracle.both_directions(one, other);
+        pairs.map(|pair| self.time_since(pair.promised_at)).max().unwrap_or_default()
     }
 
     /// Returns whether either of two members may leave the other's address alone, because lost
     /// validation pings look like a stale NAT flow.
     pub(super) fn has_rejected_address(&self, one: usize, other: usize) -> bool {
-        let pairs = &self.list_oracle.pairs;
-        pairs[one][other].is_address_rejected || pairs[other][one].is_address_rejected
+        self.list_oracle.both_directions(one, other).any(|pair| pair.is_address_rejected)
     }
 
     fn has_node_fault(&self, node: usize) -> bool {
