@@ -67,7 +67,8 @@ pub(crate) struct AmplificationBudget {
 
 impl AmplificationBudget {
     /// Creates the budget of a datagram of `len` bytes. The pings for an encrypted datagram are not
-    /// limited, because its sender has the key and could send to any address itself.
+    /// limited, because its author has the key and could send to any address itself. A replay can
+    /// repeat those pings, but only to the addresses that the author named.
     pub(crate) const fn new(len: u16, is_encrypted: bool) -> Self {
         let ping_bytes =
             if is_encrypted { u32::MAX } else { (len as u32).saturating_mul(MAX_AMPLIFICATION) };

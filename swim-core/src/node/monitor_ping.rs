@@ -11,7 +11,7 @@ use crate::storage::{Counter, EmbeddedLimits, List, Storage};
 use crate::time::Instant;
 use crate::wire::{Message, MonitorPing};
 
-use super::packets::outbox::{OutgoingPacket, PacketContentKind};
+use super::packets::outbox::{Filler, OutgoingPacket};
 use super::{Lifecycle, Node};
 
 /// A ping is queued only if the outbox has space for this many packets. Otherwise pings would fill
@@ -64,7 +64,7 @@ impl<A: Address, S: Storage> Node<A, S> {
             self.crypto.secret.keyed_hash(HashDomain::MonitorPing, round.as_micros(), &[0]) as u16;
         let seq = self.monitor_ping_seq(id, nonce);
         let ping = Message::MonitorPing(MonitorPing { seq, target: id });
-        let mut outgoing = OutgoingPacket::new(address, Some(ping)).without_gossip();
+        let mut outgoing = OutgoingPacket::new(address, ping).without_gossip();
         if member.status == Status::Suspect
             && let Some(info) = self.table.find_row(id).and_then(|row| row.node_info())
         {
@@ -84,7 +84,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     ///
     /// A pending refutation is still included, but does not count as a transmission.
     pub(super) fn omit_gossip_for_monitor(&self, ack: &mut OutgoingPacket<A>) {
-        ack.contents = PacketContentKind::NoGossip;
+        ack.filler = Filler::None;
         if ack.subject.is_none() && self.table.is_queued_for_gossip(LOCAL) {
             ack.subject = Some(self.id());
         }

@@ -183,6 +183,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     }
 
     fn finish_sweep(&mut self, outcome: SweepOutcome, started_at: Instant) {
+        let mut excess_failures = 0;
         match outcome {
             SweepOutcome::Witnessed => {
                 self.detector.record_local_network_healthy();
@@ -199,12 +200,11 @@ impl<A: Address, S: Storage> Node<A, S> {
             SweepOutcome::Silent | SweepOutcome::Inconclusive => {
                 // The failures are still unexplained, and by now poor local health makes probes
                 // slow, so one more failure is enough for another sweep.
-                self.stop_sweep();
-                self.detector.excess_failures = MIN_EXCESS_FAILURES - 1;
-                return;
+                excess_failures = MIN_EXCESS_FAILURES - 1;
             }
         }
         self.stop_sweep();
+        self.detector.excess_failures = excess_failures;
     }
 
     fn suspect_silent_members(&mut self) {

@@ -11,7 +11,7 @@ use crate::members::{Row, RowId};
 use crate::merge::NodeInfo;
 use crate::node::Node;
 use crate::node::hardening::unverified_addresses::UpdateAdmission;
-use crate::node::packets::outbox::OutgoingPacket;
+use crate::node::packets::outbox::{Body, OutgoingPacket};
 use crate::node::packets::receive::PacketContext;
 use crate::storage::{Counter, List, Storage};
 use crate::wire::{
@@ -85,7 +85,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         if self.has_lost_id() {
             return UpdateAdmission::Rejected;
         }
-        let len = self.ping_len_for_record(&info).min(context.len);
+        let len = self.ping_len_for_record(&info).min(context.max_reply_len);
         let Some(allowance) = context.budget.take_pings(MAX_PINGS, len) else {
             self.stats.validations_full.inc();
             return UpdateAdmission::Rejected;
@@ -115,7 +115,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     /// `None` if the node is unknown.
     pub fn advertised_address(&self, id: NodeId) -> Option<A> {
         let advertised = self.contacts.validations.pending_address(id);
-        advertised.or_else(|| self.table.find_record(id).and_then(|row| row.address()))
+        advertised.or_else(|| self.table.address_of(id))
     }
 
     /// Starts validating the address that a packet advertises for the node `id`. Returns `false` if
@@ -221,7 +221,7 @@ impl<A: Address, S: Storage> Node<A, S> {
             Some(incarnation)
         };
         let request = Message::RecordRequest(RecordRequest { seq, target: id, supersede });
-        self.enqueue(OutgoingPacket::new(to, Some(request)).padded_to(ping_len), payer);
+        self.enqueue(OutgoingPacket::new(to, request).padded_to(ping_len), payer);
     }
 
     /// Handles the ack to a validation ping. This runs before the record in the same packet is
@@ -255,9 +255,9 @@ impl<A: Address, S: Storage> Node<A, S> {
         if let Some(seq) = advertisement.join {
             // The source address of the ack may be spoofed, unlike the address that was pinged.
             let from = advertisement.advertised;
-            let len = advertisement.reply_allowance.max_len();
+            let max_reply_len = advertisement.reply_allowance.max_len();
             let budget = AmplificationBudget::for_deferred_reply(advertisement.reply_allowance);
-            let context = PacketContext { from, len, budget, ..*context };
+            let context = PacketContext { from, max_reply_len, budget, ..*context };
             self.handle_join(Join { seq }, &context, false);
         }
         true
@@ -296,16 +296,21 @@ impl<A: Address, S: Storage> Node<A, S> {
             return;
         };
         let is_id_in_use = failure == ValidationResult::IdInUse;
-        let message = match seq {
+        let body = match seq {
             Some(seq) if is_id_in_use => {
                 self.stats.join_rejects_sent.inc();
-                Some(Message::JoinReject(JoinReject { seq, reason: RejectReason::IdInUse }))
+                Body::Message(Message::JoinReject(JoinReject {
+                    seq,
+                    reason: RejectReason::IdInUse,
+                }))
             }
-            Some(seq) => Some(Message::ObservedAddress(ObservedAddress { seq, address: observed })),
-            None => None,
+            Some(seq) => {
+                Body::Message(Message::ObservedAddress(ObservedAddress { seq, address: observed }))
+            }
+            None => Body::Updates,
         };
         let subject = is_id_in_use.then_some(id);
-        let report = OutgoingPacket { subject, ..OutgoingPacket::new(observed, message) };
+        let report = OutgoingPacket { body, subject, ..OutgoingPacket::updates(observed) };
         self.enqueue(report.without_gossip(), Payer::Datagram(allowance));
     }
 

@@ -152,7 +152,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         state: KnownTargetState,
         context: &PacketContext<'_, A>,
     ) {
-        let Some(allowance) = context.budget.take_pings(1, context.len) else { return };
+        let Some(allowance) = context.budget.take_pings(1, context.max_reply_len) else { return };
         let is_verified = self.source_trust(context) == SourceTrust::Verified;
         let payer = if is_verified { Payer::Local } else { Payer::Datagram(allowance) };
         if self.local.lifecycle == Lifecycle::Alive

@@ -8,7 +8,7 @@ use crate::address::{Address, MAX_ADDRESS_LEN};
 use crate::member::{Incarnation, NodeId, Status};
 use crate::merge::{MemberState, NodeInfo};
 use crate::node::Node;
-use crate::node::packets::outbox::OutgoingPacket;
+use crate::node::packets::outbox::{Body, OutgoingPacket};
 use crate::storage::Storage;
 use crate::wire::{
     Ack, Digest, DigestComparison, Header, KnownTargetState, Message, PacketWriter, Ping,
@@ -36,22 +36,22 @@ impl<A: Address, S: Storage> Node<A, S> {
         len: usize,
         writer: &mut PacketWriter<'_>,
     ) {
-        match outgoing.message {
-            Some(Message::Join(_)) => writer.pad(PADDED_JOIN_LEN),
-            Some(Message::PingRequest(request)) => {
+        match outgoing.body {
+            Body::Message(Message::Join(_)) => writer.pad(PADDED_JOIN_LEN),
+            Body::Message(Message::PingRequest(request)) => {
                 let len = self.min_ping_request_len(&request, writer);
                 writer.pad_to_at_least(len);
             }
-            None if outgoing.subject == Some(self.id()) => {
+            Body::Updates if outgoing.subject == Some(self.id()) => {
                 writer.pad_to_at_least(len.saturating_add(MAX_RECORD_GROWTH));
             }
-            Some(message) => {
+            Body::Message(message) => {
                 if let Some(ping) = message.as_ping() {
                     let len = self.min_ping_len(&ping, writer);
                     writer.pad_to_at_least(len);
                 }
             }
-            None => {}
+            _ => {}
         }
     }
 
@@ -73,7 +73,7 @@ impl<A: Address, S: Storage> Node<A, S> {
             Some(info) => writer
                 .measure_appended_len(|writer| writer.write_update(&info))
                 .saturating_add(MAX_INCARNATION_GROWTH),
-            None => {
+            _ => {
                 // A `Left` record is one byte shorter than an accusation. Dropping seven bits from
                 // the target's varint-encoded ID accounts for that byte.
                 let id = self.id().max(NodeId::new(ping.target.number() >> 7));
@@ -113,7 +113,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         let header = Header { label: self.config.label, sender: target, incarnation, period: 0 };
         let digest_result = match digest {
             Some(digest) => DigestComparison::Differs { digest, cookie: 0 },
-            None => DigestComparison::NotCompared,
+            _ => DigestComparison::NotCompared,
         };
         let ack = Message::<A>::Ack(Ack { digest_result, ..Ack::new(0) });
         header

@@ -97,7 +97,7 @@ impl<A: Address, S: Storage> Node<A, S> {
                 let subject = is_new_neighbor.then(|| self.id());
                 self.ping_unverified_address(update.id, &info, info.address, subject, context);
             }
-        } else if context.budget.take_pings(1, context.len).is_some() {
+        } else if context.budget.take_pings(1, context.max_reply_len).is_some() {
             self.ping_unverified_address(update.id, &info, context.from, None, context);
         }
         UpdateAdmission::Rejected
@@ -192,7 +192,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         self.stats.unverified_address_pings.inc();
         let seq = self.crypto.secret.address_cookie(info.address, self.now);
         let request = Message::RecordRequest(RecordRequest { seq, target, supersede: None });
-        let outgoing = OutgoingPacket { subject, ..OutgoingPacket::new(to, Some(request)) };
+        let outgoing = OutgoingPacket { subject, ..OutgoingPacket::new(to, request) };
         self.enqueue(outgoing.padded_to(len), Payer::Datagram(allowance));
     }
 }

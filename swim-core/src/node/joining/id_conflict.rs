@@ -10,7 +10,7 @@ use crate::contacts::id_conflict_vote::{
 use crate::member::Incarnation;
 use crate::merge::NodeInfo;
 use crate::node::hardening::request_padding::ack_len_with_record;
-use crate::node::packets::outbox::OutgoingPacket;
+use crate::node::packets::outbox::{Body, OutgoingPacket};
 use crate::node::packets::receive::PacketContext;
 use crate::node::{Lifecycle, Node};
 use crate::storage::{Counter, List, Storage};
@@ -68,12 +68,16 @@ impl<A: Address, S: Storage> Node<A, S> {
 
     /// Pings a conflicting node, with as many retransmissions as the packet pays for.
     fn ping_within_budget(&mut self, opponent: (u16, A), context: &PacketContext<'_, A>) {
-        let len = self.ping_len_for_record(&self.claim_info());
+        let len = self.conflict_ping_len();
         for count in (1..=MAX_UNACKED_PINGS).rev() {
             if let Some(allowance) = context.budget.take_pings(count, len) {
                 return self.ping_conflicting_node(opponent, Payer::Datagram(allowance), count);
             }
         }
+    }
+
+    fn conflict_ping_len(&self) -> u16 {
+        self.ping_len_for_record(&self.claim_info())
     }
 
     fn ping_conflicting_node(&mut self, opponent: (u16, A), payer: Payer, count: u8) {
@@ -85,7 +89,7 @@ impl<A: Address, S: Storage> Node<A, S> {
 
     fn send_conflict_ping(&mut self, opponent: A, seq: u32, payer: Payer) {
         let ping = Message::ConflictPing(IdClaim { seq, score: self.conflict_score() });
-        self.enqueue(OutgoingPacket::new(opponent, Some(ping)), payer);
+        self.enqueue(OutgoingPacket::new(opponent, ping), payer);
     }
 
     /// Writes the records that follow a conflict ping or ack. Returns `None` if they do not fit.
@@ -96,7 +100,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     ) -> Option<()> {
         writer.write_update(&Update::alive(self.id(), self.claim_info())).then_some(())?;
         self.stats.updates_sent.inc();
-        if !matches!(outgoing.message, Some(Message::ConflictPing(_))) {
+        if !matches!(outgoing.body, Body::Message(Message::ConflictPing(_))) {
             return Some(());
         }
         // The winner must learn of a third node with the ID, and of members that know only this
@@ -130,7 +134,7 @@ impl<A: Address, S: Storage> Node<A, S> {
             self.contest_claim(claim.score, context);
         }
         let ack = Message::ConflictAck(IdClaim { score: self.conflict_score(), ..claim });
-        self.enqueue_reply(context.build_reply(Some(ack)), context);
+        self.enqueue_reply(context.build_reply(ack), context);
     }
 
     /// Compares a conflicting node's score with the local one. If that node has lost the ID to a
@@ -154,8 +158,8 @@ impl<A: Address, S: Storage> Node<A, S> {
             Some(false) => self.ping_within_budget(identity, context),
             None => {
                 // The packet pays for the pings that will carry the result of the vote.
-                let len = self.ping_len_for_record(&self.claim_info());
-                if context.budget.take_pings(MAX_UNACKED_PINGS, len).is_some() {
+                if context.budget.take_pings(MAX_UNACKED_PINGS, self.conflict_ping_len()).is_some()
+                {
                     self.start_conflict_vote(identity);
                 }
             }
@@ -213,7 +217,7 @@ impl<A: Address, S: Storage> Node<A, S> {
             {
                 let seq = first_seq.wrapping_add(voter as u32);
                 let ping = Ping { seq, target, known_state: None, digest: None };
-                let outgoing = OutgoingPacket::new(to, Some(Message::Ping(ping)));
+                let outgoing = OutgoingPacket::new(to, Message::Ping(ping));
                 self.enqueue(outgoing.with_record(self.id()), Payer::Local);
             }
         }

@@ -27,7 +27,7 @@ impl<A: Address, S: Storage> Node<A, S> {
             && let Some((seed, seq)) = self.contacts.seeds.pop_request(self.now)
         {
             self.stats.joins_sent.inc();
-            let request = OutgoingPacket::new(seed, Some(Message::Join(Join { seq })));
+            let request = OutgoingPacket::new(seed, Message::Join(Join { seq }));
             self.enqueue(request.with_record(self.id()), Payer::Local);
         }
     }
@@ -61,9 +61,12 @@ impl<A: Address, S: Storage> Node<A, S> {
         let cookie = self.crypto.secret.address_cookie(context.from, self.now);
         let welcome = Welcome { seq: join.seq, members, cookie, table: self.table_coverage() };
         let subject = context.sender_id_if_needs_correction(known, is_superseded);
-        let reply = context.build_reply(Some(Message::Welcome(welcome)));
+        let reply = context.build_reply(Message::Welcome(welcome));
         // The length of the request also shows how long a packet the joining node can receive.
-        self.enqueue_reply(OutgoingPacket { subject, max_len: context.len, ..reply }, context);
+        self.enqueue_reply(
+            OutgoingPacket { subject, max_len: context.max_reply_len, ..reply },
+            context,
+        );
     }
 
     pub(in crate::node) fn reject_join(
@@ -77,10 +80,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         self.log_decision(|_| Decision::JoinRejected { joiner, from, reason });
         let reject = Message::JoinReject(JoinReject { seq: join.seq, reason });
         let subject = (reason == RejectReason::IdInUse).then_some(self.id());
-        self.enqueue_reply(
-            OutgoingPacket { subject, ..context.build_reply(Some(reject)) },
-            context,
-        );
+        self.enqueue_reply(OutgoingPacket { subject, ..context.build_reply(reject) }, context);
     }
 
     /// Handles a seed's welcome by fetching the seed's member table.

@@ -266,7 +266,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         let seq = self.random_seq();
         self.contacts.reconnect.record_ping(seq);
         let ping = Ping { seq, target, known_state, digest: self.digest(seq) };
-        let outgoing = OutgoingPacket::new(address, Some(Message::Ping(ping)));
+        let outgoing = OutgoingPacket::new(address, Message::Ping(ping));
         self.enqueue(outgoing.with_record(self.id()), payer);
     }
 

@@ -15,7 +15,7 @@ use crate::detector::probe_state::{AckSource, MatchedProbeAck};
 use crate::member::Status;
 use crate::merge::MemberState;
 use crate::node::hardening::plausibility::SourceTrust;
-use crate::node::packets::outbox::OutgoingPacket;
+use crate::node::packets::outbox::{Body, OutgoingPacket};
 use crate::node::packets::receive::PacketContext;
 use crate::node::swim::updates::UpdateOutcome;
 use crate::node::{Lifecycle, Node};
@@ -109,7 +109,7 @@ impl<A: Address, S: Storage> Node<A, S> {
             && !is_superseded
             && self.are_mutual_records_current(&ping, context)
         {
-            context.build_reply(Some(Message::Ack(ack)))
+            context.build_reply(Message::Ack(ack))
         } else {
             self.notify_sender_if_unreachable(&ping, context);
             self.build_correcting_ack(ack, ping.known_state, is_superseded, trust, context)
@@ -141,7 +141,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     fn handle_misdirected_ping(&mut self, ping: Ping, context: &PacketContext<'_, A>) {
         if ping.known_state.is_some_and(|known| known.status.is_live()) {
             let nack = Message::Nack(Nack { seq: ping.seq, reason: NackReason::WrongTarget });
-            self.enqueue_reply(context.build_reply(Some(nack)), context);
+            self.enqueue_reply(context.build_reply(nack), context);
         } else if self.may_be_from_other_cluster(context) {
             self.introduce_to_sender(context);
         }
@@ -150,7 +150,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     /// Replies with this node's own record to a packet that was meant for another node. The sender
     /// is unknown to this node, but may still know this node.
     pub(in crate::node) fn introduce_to_sender(&mut self, context: &PacketContext<'_, A>) {
-        let reply = context.build_reply(None).with_record(self.id()).without_gossip();
+        let reply = OutgoingPacket::updates(context.from).with_record(self.id()).without_gossip();
         self.enqueue_reply(reply, context);
     }
 
@@ -214,7 +214,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         if known.is_none_or(|known| header.incarnation.distance_ahead_of(known.incarnation) > 0) {
             ack.introduction = Introduction::UnknownSender;
         }
-        OutgoingPacket { subject, ..context.build_reply(Some(Message::Ack(ack))) }
+        OutgoingPacket { subject, ..context.build_reply(Message::Ack(ack)) }
     }
 
     /// Returns whether the sender's ID belongs to a live member at a different address.
@@ -249,7 +249,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         if let Some(known) = known.filter(|_| is_outdated) {
             let seq = self.random_seq();
             let ping = Ping { seq, target, known_state: Some(known.into()), digest: None };
-            self.enqueue_reply(context.build_reply(Some(Message::Ping(ping))), context);
+            self.enqueue_reply(context.build_reply(Message::Ping(ping)), context);
         } else {
             // The packet gets no reply now, so it can pay for the report of a failed validation.
             let allowance = context.budget.take_reply();
@@ -281,7 +281,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     /// Returns where to send the packets that an ack triggers: its sender's address in the table.
     /// The sequence number does not prove the ack's source address, which may be spoofed.
     pub(in crate::node) fn follow_up_address(&self, context: &PacketContext<'_, A>) -> Option<A> {
-        self.table.find_record(context.packet.header.sender)?.address()
+        self.table.address_of(context.packet.header.sender)
     }
 
     /// Handles an ack to a ping that was not sent for failure detection.
@@ -289,8 +289,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         let sender = context.packet.header.sender;
         if self.handle_reconnect_ack(ack.seq, sender) {
             if self.local.lifecycle == Lifecycle::Leaving {
-                return self
-                    .enqueue_reply(context.build_reply(None).with_record(self.id()), context);
+                return self.reply_with_record(self.id(), context);
             }
             self.record_contact(context);
             // After a partition, each side is missing the updates that the other side has seen.
@@ -331,14 +330,15 @@ impl<A: Address, S: Storage> Node<A, S> {
             self.contacts.reconnect.last_ack = Some((target, context.from));
             // The welcome that responds to a join request lists some of the target's members.
             let is_exchange = self.poll_exchange(ack, target, context.from);
-            let message = is_exchange.then_some(Message::Join(Join { seq: ack.seq }));
+            let join = Body::Message(Message::Join(Join { seq: ack.seq }));
+            let body = if is_exchange { join } else { Body::Updates };
             let is_asked = ack.introduction != Introduction::NotNeeded;
             if (is_asked || is_exchange)
                 && self.local.lifecycle == Lifecycle::Alive
                 && let Some(to) = self.follow_up_address(context)
             {
                 let outgoing = OutgoingPacket::gossip(to, target).with_record(self.id());
-                self.enqueue(OutgoingPacket { message, ..outgoing }, Payer::Local);
+                self.enqueue(OutgoingPacket { body, ..outgoing }, Payer::Local);
             }
         }
         self.record_acked_probe(acked);

@@ -6,7 +6,7 @@ use crate::member::NodeId;
 use crate::node::Node;
 use crate::node::packets::receive::PacketContext;
 use crate::storage::{Counter, List, Storage};
-use crate::wire::{KeyId, Message, PingRequest, ReceiverBinding};
+use crate::wire::{KeyId, Message, PingRequest, Pull, ReceiverBinding};
 
 /// A datagram to send, which occupies the first `len` bytes of the caller's buffer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -57,7 +57,7 @@ impl<A: Address, S: Storage> Node<A, S> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct OutgoingPacket<A> {
     pub to: A,
-    pub message: Option<Message<A>>,
+    pub body: Body<A>,
     /// The member whose record is written into the packet ahead of any gossip.
     pub subject: Option<NodeId>,
     /// The only member that may accept the packet.
@@ -65,32 +65,42 @@ pub(crate) struct OutgoingPacket<A> {
     /// A limit on the packet's length in bytes, on top of the configured datagram size. Queueing
     /// the packet lowers it to what its [`Payer`] allows.
     pub max_len: u16,
-    pub contents: PacketContentKind,
+    pub filler: Filler,
 }
 
-/// Determines what an outgoing packet contains.
+/// What an outgoing packet is about.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum PacketContentKind {
-    /// The packet contains the message, the record of the member named in `subject`, and as much
-    /// gossip as fits.
-    WithGossip,
-    /// The packet contains only the message and the record of the member named in `subject`. No
-    /// gossip is piggybacked, because a peer chose the destination.
-    NoGossip,
-    /// Like `NoGossip`, but padded to the maximum length, because the reply may be no longer than
-    /// this packet.
-    Padded,
-    /// The page of the member table that responds to the pull request in `message`.
-    PullResponse,
-    /// A key hint: an empty packet that reveals only its key and timestamp. See `send_key_hint`.
+pub(crate) enum Body<A> {
+    /// Only records of members.
+    Updates,
+    Message(Message<A>),
+    /// The page of the member table that responds to this request.
+    TablePage(Pull),
+    /// An empty packet that reveals only its key and timestamp. See `send_key_hint`.
     KeyHint(KeyId),
 }
 
+/// What fills an outgoing packet after its message and the record of its subject.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Filler {
+    /// As much gossip as fits.
+    Gossip,
+    /// Nothing, because a peer chose the destination.
+    None,
+    /// Padding up to the maximum length, because the reply may be no longer than this packet.
+    Padding,
+}
+
 impl<A> OutgoingPacket<A> {
-    /// Creates a packet with gossip, no subject record and no additional length limit.
-    pub(crate) const fn new(to: A, message: Option<Message<A>>) -> Self {
-        let (receiver, contents) = (ReceiverBinding::NONE, PacketContentKind::WithGossip);
-        Self { to, message, subject: None, receiver, max_len: u16::MAX, contents }
+    /// Creates a packet with a message and gossip, and no subject record or length limit.
+    pub(crate) fn new(to: A, message: Message<A>) -> Self {
+        Self { body: Body::Message(message), ..Self::updates(to) }
+    }
+
+    /// Like [`new`](Self::new), but without a message.
+    pub(crate) const fn updates(to: A) -> Self {
+        let (receiver, filler) = (ReceiverBinding::NONE, Filler::Gossip);
+        Self { to, body: Body::Updates, subject: None, receiver, max_len: u16::MAX, filler }
     }
 
     /// Returns the packet with the record of the member `id` ahead of any gossip.
@@ -100,38 +110,38 @@ impl<A> OutgoingPacket<A> {
 
     /// Returns the packet without piggybacked gossip.
     pub(crate) fn without_gossip(self) -> Self {
-        Self { contents: PacketContentKind::NoGossip, ..self }
+        Self { filler: Filler::None, ..self }
     }
 
     /// Returns the packet without gossip, padded to `len` bytes so that its reply can be that long.
     pub(crate) fn padded_to(self, len: u16) -> Self {
-        Self { contents: PacketContentKind::Padded, max_len: len, ..self }
+        Self { filler: Filler::Padding, max_len: len, ..self }
     }
 
     /// Creates a key hint, which is an empty packet encrypted with `key`.
     pub(crate) fn new_key_hint(to: A, key: KeyId) -> Self {
-        Self { contents: PacketContentKind::KeyHint(key), ..Self::new(to, None) }
+        Self { body: Body::KeyHint(key), ..Self::updates(to) }
     }
 
     /// Returns the key of a key hint, or `None` for any other packet.
     pub(crate) fn hint_key(&self) -> Option<KeyId> {
-        if let PacketContentKind::KeyHint(key) = self.contents { Some(key) } else { None }
+        if let Body::KeyHint(key) = self.body { Some(key) } else { None }
     }
 
     /// Creates a gossip packet that only the member `id` accepts. Any other node at that address
     /// rejects it.
     pub(crate) fn gossip(to: A, id: NodeId) -> Self {
-        Self { receiver: ReceiverBinding::for_any_generation(id), ..Self::new(to, None) }
+        Self { receiver: ReceiverBinding::for_any_generation(id), ..Self::updates(to) }
     }
 
     /// Creates a ping-req bound to the member `relay`. If a different node now has the relay's
     /// address, it rejects the packet and does not learn of members from the piggybacked gossip.
     pub(crate) fn ping_request(to: A, relay: NodeId, request: PingRequest<A>) -> Self {
-        Self { message: Some(Message::PingRequest(request)), ..Self::gossip(to, relay) }
+        Self { body: Body::Message(Message::PingRequest(request)), ..Self::gossip(to, relay) }
     }
 
     /// Returns whether the packet carries no gossip.
     pub(crate) fn omits_gossip(&self) -> bool {
-        matches!(self.contents, PacketContentKind::NoGossip | PacketContentKind::Padded)
+        self.filler != Filler::Gossip
     }
 }

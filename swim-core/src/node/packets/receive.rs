@@ -57,9 +57,9 @@ pub(in crate::node) struct PacketContext<'p, A> {
     pub from: A,
     /// The sender's row index at the time the packet arrived. See [`Node::sender_row`].
     pub row: Option<RowId>,
-    /// The length of the packet in bytes. If it was cleartext and the reply will be encrypted, the
-    /// encryption overhead is added.
-    pub len: u16,
+    /// The maximum length of a packet that this one triggers, in bytes: its own length, plus the
+    /// encryption overhead if only the reply will be encrypted.
+    pub max_reply_len: u16,
     /// What the packet may still trigger.
     pub budget: AmplificationBudget,
     /// The packet number, or `None` if the packet was cleartext.
@@ -98,10 +98,7 @@ impl<'p, A: Address> PacketContext<'p, A> {
     }
 
     /// Creates a packet to the source address.
-    pub(in crate::node) const fn build_reply(
-        &self,
-        message: Option<Message<A>>,
-    ) -> OutgoingPacket<A> {
+    pub(in crate::node) fn build_reply(&self, message: Message<A>) -> OutgoingPacket<A> {
         OutgoingPacket::new(self.from, message)
     }
 
@@ -199,13 +196,13 @@ impl<A: Address, S: Storage> Node<A, S> {
     ) -> PacketContext<'p, A> {
         let overhead_len =
             if packet_number.is_some() { 0 } else { self.crypto.packets.overhead_len() };
-        let len = u16::try_from(len.saturating_add(overhead_len)).unwrap_or(u16::MAX);
+        let max_reply_len = u16::try_from(len.saturating_add(overhead_len)).unwrap_or(u16::MAX);
         PacketContext {
             packet,
             from,
             row: self.table.find_row_index(packet.header.sender),
-            len,
-            budget: AmplificationBudget::new(len, packet_number.is_some()),
+            max_reply_len,
+            budget: AmplificationBudget::new(max_reply_len, packet_number.is_some()),
             packet_number,
         }
     }

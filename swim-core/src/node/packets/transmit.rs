@@ -6,8 +6,7 @@ use crate::amplification::Payer;
 use crate::member::{NodeId, Status};
 use crate::members::{LOCAL, RowId};
 use crate::merge::{Accusers, MemberState};
-use crate::node::joining::id_conflict::is_id_claim;
-use crate::node::packets::outbox::{OutgoingPacket, PacketContentKind, Transmit};
+use crate::node::packets::outbox::{Body, Filler, OutgoingPacket, Transmit};
 use crate::node::{Lifecycle, Node};
 use crate::storage::{Counter, List, Storage};
 use crate::time::Instant;
@@ -96,7 +95,7 @@ impl<A: Address, S: Storage> Node<A, S> {
             }
         };
         let receiver = ReceiverBinding::new(to, generation);
-        let outgoing = OutgoingPacket::new(address, None);
+        let outgoing = OutgoingPacket::updates(address);
         let max_len = buffer.len().min(self.config.max_datagram_len.min(payer.max_len()).into());
         let packet = buffer.get_mut(..max_len)?;
         let transmit = self.encode_and_encrypt(&outgoing, packet, now, |node, body| {
@@ -132,7 +131,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         };
         self.stats.packets_sent.inc();
         self.stats.bytes_sent.inc_by(len);
-        let from_new_port = matches!(outgoing.message, Some(Message::Join(join))
+        let from_new_port = matches!(outgoing.body, Body::Message(Message::Join(join))
             if self.contacts.seeds.pending_request(join.seq).is_some_and(|it| it.uses_new_port()));
         Some(Transmit { to: outgoing.to, len, from_new_port })
     }
@@ -148,21 +147,17 @@ impl<A: Address, S: Storage> Node<A, S> {
         if self.is_standalone() {
             writer.mark_sender_standalone();
         }
-        match outgoing.message {
-            None if outgoing.hint_key().is_some() => {
-                return writer.write_key_hint().then(|| writer.finish());
-            }
-            Some(Message::Pull(pull)) if outgoing.contents == PacketContentKind::PullResponse => {
-                return self.write_table_page(pull, writer);
-            }
-            Some(message) if !writer.write_message(&message) => {
+        match outgoing.body {
+            Body::KeyHint(_) => return writer.write_key_hint().then(|| writer.finish()),
+            Body::TablePage(pull) => return self.write_table_page(pull, writer),
+            Body::Message(message) if !writer.write_message(&message) => {
                 // If an ack does not fit, retry without its digest.
                 let Message::Ack(ack) = message else { return None };
                 let ack = Ack { digest_result: DigestComparison::NotCompared, ..ack };
                 writer.write_message(&Message::<A>::Ack(ack)).then_some(())?;
             }
             // Fast path for the most common packet, an ack with nothing to piggyback.
-            Some(Message::Ack(_))
+            Body::Message(Message::Ack(_))
                 if outgoing.subject.is_none()
                     && self.table.gossip_queue_len() == 0
                     && !self.has_lost_id() =>
@@ -172,7 +167,7 @@ impl<A: Address, S: Storage> Node<A, S> {
             _ => {}
         }
         self.update_sleep_reference_time();
-        if is_id_claim(outgoing.message) {
+        if let Body::Message(Message::ConflictPing(_) | Message::ConflictAck(_)) = outgoing.body {
             self.write_id_claim(outgoing, &mut writer)?;
             return Some(writer.finish());
         }
@@ -207,25 +202,23 @@ impl<A: Address, S: Storage> Node<A, S> {
         outgoing: &OutgoingPacket<A>,
         writer: &mut PacketWriter<'_>,
     ) -> Option<()> {
-        match outgoing.message {
-            Some(Message::Welcome(_) | Message::Busy(_)) => {
+        match outgoing.body {
+            Body::Message(Message::Welcome(_) | Message::Busy(_)) => {
                 self.write_row(LOCAL, writer);
                 self.write_member_sample(writer);
             }
-            Some(Message::Sync(Sync { seq, step, .. })) => {
+            Body::Message(Message::Sync(Sync { seq, step, .. })) => {
                 let rows = self.write_reconciliation_step(seq, step, writer)?;
                 self.sync.sessions.record_transferred_rows(0, rows);
             }
-            Some(Message::SyncReply(SyncReply { seq, step, .. })) => {
+            Body::Message(Message::SyncReply(SyncReply { seq, step, .. })) => {
                 self.write_reconciliation_step(seq, step, writer)?;
             }
             // Send no gossip to a node of another cluster or to an unverified address.
-            Some(Message::JoinReject(_) | Message::Cookie(_)) => {}
+            Body::Message(Message::JoinReject(_) | Message::Cookie(_)) => {}
             // A seed that is down would use up the transmissions of the gossip.
-            Some(Message::Join(_)) => self.pad_for_reply(outgoing, writer.len(), writer),
-            _ if outgoing.contents == PacketContentKind::Padded => {
-                writer.pad_to_at_least(writer.capacity())
-            }
+            Body::Message(Message::Join(_)) => self.pad_for_reply(outgoing, writer.len(), writer),
+            _ if outgoing.filler == Filler::Padding => writer.pad_to_at_least(writer.capacity()),
             _ if outgoing.omits_gossip() && outgoing.subject.is_some() => {}
             _ => {
                 let len = writer.len();
@@ -312,7 +305,9 @@ impl<A: Address, S: Storage> Node<A, S> {
             return false;
         };
         // A rejected node needs only the address of the ID's holder, whose metadata may not fit.
-        if let (Some(Message::JoinReject(_)), Some(info)) = (outgoing.message, &mut update.info) {
+        if let (Body::Message(Message::JoinReject(_)), Some(info)) =
+            (outgoing.body, &mut update.info)
+        {
             info.metadata = b"";
         }
         // A node can refute an accusation without knowing the accusers.

@@ -7,7 +7,7 @@ use crate::config::{MAX_GOSSIP_NODES, SAFE_DATAGRAM_LEN};
 use crate::member::Status;
 use crate::members::LOCAL;
 use crate::node::Node;
-use crate::node::packets::outbox::OutgoingPacket;
+use crate::node::packets::outbox::{Body, OutgoingPacket};
 use crate::storage::{Counter, Storage};
 use crate::sync::gossip_timer::GossipRound;
 use crate::wire::PacketWriter;
@@ -86,7 +86,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         outgoing: &OutgoingPacket<A>,
         writer: &mut PacketWriter<'_>,
     ) {
-        let is_only_gossip = outgoing.message.is_none() && outgoing.subject.is_none();
+        let is_only_gossip = matches!(outgoing.body, Body::Updates) && outgoing.subject.is_none();
         if !is_only_gossip && !self.config.gossip_interval.is_zero() {
             let overhead_len = self.crypto.packets.overhead_len();
             let max_len = usize::from(SAFE_DATAGRAM_LEN).saturating_sub(overhead_len);

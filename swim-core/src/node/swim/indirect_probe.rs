@@ -175,7 +175,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     fn send_relayed_ping(&mut self, relay: &RelayedProbe<A>) {
         let RelayedProbe { target, address, seq, known_state, .. } = *relay;
         let ping = Message::Ping(Ping { seq, target, known_state, digest: None });
-        self.enqueue(OutgoingPacket::new(address, Some(ping)), relay.payer);
+        self.enqueue(OutgoingPacket::new(address, ping), relay.payer);
     }
 
     /// Retransmits relayed pings, and sends nacks for those that were not acked in time.
@@ -210,7 +210,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         let is_outdated = current
             .zip(relay.known_state)
             .is_some_and(|(current, known)| current.distance_ahead_of(known.incarnation) > 0);
-        let outgoing = OutgoingPacket::new(relay.requester, Some(message));
+        let outgoing = OutgoingPacket::new(relay.requester, message);
         let subject = is_outdated.then_some(relay.target);
         self.enqueue(OutgoingPacket { subject, ..outgoing }, relay.payer);
     }
@@ -251,6 +251,6 @@ impl<A: Address, S: Storage> Node<A, S> {
         id: NodeId,
         context: &PacketContext<'_, A>,
     ) {
-        self.enqueue_reply(context.build_reply(None).with_record(id), context);
+        self.enqueue_reply(OutgoingPacket::updates(context.from).with_record(id), context);
     }
 }

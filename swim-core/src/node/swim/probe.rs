@@ -94,7 +94,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     }
 
     fn send_probe_ping(&mut self, address: A, ping: Ping) {
-        self.enqueue(OutgoingPacket::new(address, Some(Message::Ping(ping))), Payer::Local);
+        self.enqueue(OutgoingPacket::new(address, Message::Ping(ping)), Payer::Local);
     }
 
     /// Pings the host of an unstable member at the start of a probe (R15). A probe waits longer for
@@ -187,7 +187,7 @@ impl<A: Address, S: Storage> Node<A, S> {
             && self.contacts.allowed.allows(&closed_port)
         {
             let ping = Ping { seq, target, known_state: None, digest: None };
-            let ping = OutgoingPacket::new(closed_port, Some(Message::Ping(ping)));
+            let ping = OutgoingPacket::new(closed_port, Message::Ping(ping));
             self.enqueue(ping.without_gossip(), Payer::Local);
         }
     }

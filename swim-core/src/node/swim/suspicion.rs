@@ -183,7 +183,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     pub(in crate::node) fn ping_without_gossip(&mut self, request: &PingRequest<A>) {
         let PingRequest { seq, target, address, known_state, .. } = *request;
         let ping = Message::Ping(Ping { seq, target, known_state, digest: None });
-        self.enqueue(OutgoingPacket::new(address, Some(ping)).without_gossip(), Payer::Local);
+        self.enqueue(OutgoingPacket::new(address, ping).without_gossip(), Payer::Local);
     }
 
     /// Sends a ping-req to a random alive member.
@@ -197,7 +197,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     }
 
     pub(in crate::node) fn send_ping_request(&mut self, relay: NodeId, request: PingRequest<A>) {
-        if let Some(address) = self.table.find_record(relay).and_then(|row| row.address()) {
+        if let Some(address) = self.table.address_of(relay) {
             self.enqueue(OutgoingPacket::ping_request(address, relay, request), Payer::Local);
         }
     }

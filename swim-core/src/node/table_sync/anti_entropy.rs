@@ -7,7 +7,7 @@ use crate::config::MIN_DATAGRAM_LEN;
 use crate::member::Status;
 use crate::members::MemberRecord;
 use crate::node::decision::Decision;
-use crate::node::packets::outbox::{OutgoingPacket, PacketContentKind};
+use crate::node::packets::outbox::{Body, OutgoingPacket};
 use crate::node::packets::receive::PacketContext;
 use crate::node::table_sync::digest_comparison::is_table_much_smaller;
 use crate::node::{Lifecycle, Node};
@@ -104,7 +104,7 @@ impl<A: Address, S: Storage> Node<A, S> {
             SyncKind::Pull { from, last, .. } => {
                 let max_len = self.max_response_len(&session);
                 let pull = Message::Pull(Pull { seq, cookie: peer.cookie, from, last, max_len });
-                let outgoing = OutgoingPacket::new(peer.address, Some(pull));
+                let outgoing = OutgoingPacket::new(peer.address, pull);
                 self.enqueue(OutgoingPacket { receiver: peer.receiver, ..outgoing }, Payer::Local);
             }
             // This arm is never taken, but it lets the compiler remove reconciliation on embedded
@@ -123,7 +123,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         let SyncSession { seq, peer, .. } = session;
         let sync =
             Sync { seq, cookie: peer.cookie, step, max_len: self.max_response_len(&session) };
-        let outgoing = OutgoingPacket::new(peer.address, Some(Message::Sync(sync)));
+        let outgoing = OutgoingPacket::new(peer.address, Message::Sync(sync));
         let outgoing =
             OutgoingPacket { receiver: peer.receiver, max_len: session.max_len, ..outgoing };
         self.enqueue(outgoing, Payer::Local);
@@ -145,16 +145,15 @@ impl<A: Address, S: Storage> Node<A, S> {
             return self.send_busy(pull.seq, pull.max_len, context);
         }
         self.stats.pages_sent.inc();
-        let (contents, max_len) =
-            (PacketContentKind::PullResponse, at_least_min_datagram_len(pull.max_len));
-        let reply = context.build_reply(Some(Message::Pull(pull)));
-        self.enqueue(OutgoingPacket { contents, max_len, ..reply }, Payer::Local);
+        let (body, max_len) = (Body::TablePage(pull), at_least_min_datagram_len(pull.max_len));
+        let reply = OutgoingPacket::updates(context.from);
+        self.enqueue(OutgoingPacket { body, max_len, ..reply }, Payer::Local);
     }
 
     /// Asks the requester to repeat its request with a cookie, which verifies its address.
     fn send_cookie_challenge(&mut self, seq: u32, context: &PacketContext<'_, A>) {
         let cookie = self.crypto.secret.address_cookie(context.from, self.now);
-        let reply = context.build_reply(Some(Message::Cookie(Cookie { seq, cookie })));
+        let reply = context.build_reply(Message::Cookie(Cookie { seq, cookie }));
         self.enqueue_reply(reply, context);
     }
 
@@ -162,7 +161,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     /// rate-limited, so it is never longer than the request.
     fn send_busy(&mut self, seq: u32, max_len: u16, context: &PacketContext<'_, A>) {
         self.stats.busy_sent.inc();
-        let busy = context.build_reply(Some(Message::Busy(Busy { seq })));
+        let busy = context.build_reply(Message::Busy(Busy { seq }));
         let max_len = at_least_min_datagram_len(max_len);
         let allowance = context.budget.take_reply();
         self.enqueue(OutgoingPacket { max_len, ..busy }, Payer::Datagram(allowance));
@@ -229,7 +228,7 @@ impl<A: Address, S: Storage> Node<A, S> {
             members: self.reported_live_count(),
             max_len: self.config.max_datagram_len,
         };
-        let reply = context.build_reply(Some(Message::SyncReply(reply)));
+        let reply = context.build_reply(Message::SyncReply(reply));
         let max_len = at_least_min_datagram_len(max_len);
         self.enqueue(OutgoingPacket { max_len, ..reply }, Payer::Local);
     }
