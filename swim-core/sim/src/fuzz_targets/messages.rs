@@ -180,7 +180,12 @@ impl<M: Memory> MessagingCluster<M> {
         let flight = input.read_below(self.in_flight.len().max(1));
         match input.read_below(10) {
             0 | 1 => self.broadcast(member, input.read_below(90)),
-            2 => self.send_direct(member, input.read_below(MEMBERS), input.read_below(90)),
+            2 => {
+                let (to, len) = (input.read_below(MEMBERS), input.read_below(90));
+                // Messages to one member share a log, so the fate of one can affect the others.
+                let burst_len = if len < 45 { 3 } else { 1 };
+                (len..len + burst_len).for_each(|len| self.send_direct(member, to, len));
+            }
             3 => drop(self.in_flight.remove(flight)),
             4 => {
                 if let Some(InFlightPacket { sent_at, from, to, bytes }) =

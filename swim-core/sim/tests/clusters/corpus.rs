@@ -62,6 +62,15 @@ proptest! {
     }
 
     #[test]
+    fn random_faults_break_no_guarantee_of_messages(
+        mut program in prop::collection::vec(any::<u8>(), 100..400),
+    ) {
+        // An odd first byte would make the members hostile, which suspends the guarantees.
+        program[0] &= !1;
+        fuzz_targets::fuzz_messaging(&program);
+    }
+
+    #[test]
     fn random_programs_violate_no_invariant(
         target in prop::sample::select(TARGETS),
         program in prop::collection::vec(any::<u8>(), 0..400),
