@@ -66,6 +66,8 @@ struct PairHistory {
     /// Whether a fault has made the observer reject the subject's address, and the two have not
     /// recovered since.
     is_address_rejected: bool,
+    /// The generation of the subject's process that the observer's events have last announced.
+    reported_generation: Option<u16>,
 }
 
 /// How an observer must keep listing a subject.
@@ -241,6 +243,21 @@ impl Cluster {
                 let pair = &mut self.list_oracle.pairs[observer][subject];
                 pair.is_address_rejected |=
                     self.now < pair.faulty_until.saturating_add(RECOVERY_TIME);
+            }
+        }
+        if let Event::MemberJoined(id) | Event::MemberRecovered(id) | Event::MemberRestarted(id) =
+            *event
+            && let Some(subject) = (0..len).find(|&it| self.processes[it].id == id)
+            && let Some(member) = self.node(observer).and_then(|node| node.member(id))
+        {
+            let generation = member.generation;
+            let before =
+                self.list_oracle.pairs[observer][subject].reported_generation.replace(generation);
+            if matches!(event, Event::MemberRestarted(_)) && before == Some(generation) {
+                return Err(Violation::WrongList {
+                    subject,
+                    expected: "a restart is reported once",
+                });
             }
         }
         if matches!(event, Event::IsolationEnded) && self.has_responsive_peer(observer) {

@@ -3,7 +3,7 @@
 use proptest::prelude::*;
 use swim_protocol::wire::{
     Busy, Cookie, Digest, Header, Join, Message, ObservedAddress, Page, Ping, Pull, Sync,
-    SyncReply, TableCoverage, VERSION, Welcome,
+    SyncReply, TableCoverage, Update, VERSION, Welcome,
 };
 use swim_protocol::{Config, Event, Identity, Instant, KeyId, Member, PacketError, Stats};
 
@@ -76,6 +76,22 @@ proptest! {
         let _ = reject(&mut world, &bytes);
         world.run(10);
         prop_assert!(world.node(A).members().len() <= 16);
+    }
+
+    /// A member at a wrong address would appear dead, so a new address must respond first.
+    #[test]
+    fn random_forged_records_move_no_live_member(
+        records in prop::collection::vec((0..4u32, 0..2u16, B..D + 2, B..D + 2, 0..3usize), 1..6),
+    ) {
+        let mut world = alone_with(passive(), &[B, C]);
+        for (incarnation, generation, sender, source, kind) in records {
+            let mut info = alive(C, incarnation).info.expect("a description");
+            (info.generation, info.address) = (info.generation.wrapping_add(generation), D);
+            let message = [None, ping(1, A), ack(2)][kind];
+            let bytes = forge(&world.header(sender), message, &[Update::alive(id(C), info)]);
+            let _ = world.inject_bytes(A, source, &bytes);
+            prop_assert_eq!(world.node(A).member(C).and_then(|it| it.address), Some(C));
+        }
     }
 
     /// Scenario 63 (DecodeCompound): a valid packet that is modified or truncated.
