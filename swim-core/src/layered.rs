@@ -4,7 +4,7 @@
 //! its packets are sent first, so layers never delay failure detection. The layers follow in the
 //! order of their tuple.
 
-use core::ops::{Deref, DerefMut};
+use core::ops::{Deref, DerefMut, RangeInclusive};
 
 use crate::address::Address;
 use crate::error::PacketError;
@@ -12,13 +12,21 @@ use crate::event::Event;
 use crate::member::NodeId;
 use crate::node::monitor_ping::{AckId, PingError};
 use crate::node::packets::outbox::Transmit;
-use crate::node::{AcceptedPacket, Lifecycle, Node};
+use crate::node::{AcceptedPacket, Discovery, Lifecycle, Node};
 use crate::storage::Storage;
 use crate::time::Instant;
 use crate::wire::PacketWriter;
 
-/// A [`Node`] combined with layers such as messaging and replicated state. It is driven through the
-/// same `handle_*` and `poll_*` methods as a bare node.
+/// The frame kinds that are reserved for an application's own [`Layer`]. No release uses them.
+pub const APPLICATION_FRAME_KINDS: RangeInclusive<u8> = 192..=255;
+
+/// The bit in [`Member::capabilities`](crate::Member::capabilities) that is reserved for an
+/// application's own [`Layer`].
+pub const APPLICATION_CAPABILITY: u8 = 1 << 5;
+
+/// A [`Node`] combined with layers such as messaging, replicated state and
+/// [monitors](crate::Monitor). It is driven through the same `handle_*` and `poll_*` methods as a
+/// bare node, and has one deadline for all of them.
 ///
 /// `L` is either a single [`Layer`] or a pair of layers, and pairs can be nested. Each layer has
 /// its own methods for commands and events; call them through [`layers`](Self::layers). The node's
@@ -38,24 +46,26 @@ use crate::wire::PacketWriter;
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
 ///
-/// `Layered` has no state other than its two fields, so a driver that stores the node and the
-/// layers separately can build a temporary `Layered` from references for each call.
+/// A driver that stores the node and the layers separately can build a temporary `Layered` from
+/// references for each call.
 #[derive(Debug)]
-pub struct Layered<N, L> {
+pub struct Layered<N: BaseNode, L> {
     /// The underlying node.
     pub node: N,
     /// The layers that run on top of the node.
     pub layers: L,
+    discovery: Option<Discovery<N::Address>>,
 }
 
 impl<N: BaseNode, L: Layer> Layered<N, L> {
-    /// Combines a node with its layers.
-    ///
-    /// The node must announce each layer in
-    /// [`Identity::capabilities`](crate::Identity::capabilities), or other members will not send it
-    /// that layer's packets.
-    pub const fn new(node: N, layers: L) -> Self {
-        Self { node, layers }
+    /// Combines a node with its layers, and announces their [capabilities](Layer::capabilities), so
+    /// that other members send this node their packets.
+    pub fn new(mut node: N, layers: L) -> Self {
+        let capabilities = layers.capabilities();
+        if capabilities != 0 && capabilities & !node.node().local().capabilities != 0 {
+            node.add_capabilities(capabilities);
+        }
+        Self { node, layers, discovery: None }
     }
 
     /// Handles a received datagram like [`Node::handle_datagram`], and passes the packet on to the
@@ -85,7 +95,9 @@ impl<N: BaseNode, L: Layer> Layered<N, L> {
         // Use the node's time, because `now` may be earlier than the latest packet and a layer's
         // clock must not go backward.
         let node = self.node.node();
-        self.layers.handle_timeout(node, node.now());
+        let now = node.now();
+        self.layers.handle_timeout(node, now);
+        self.layers.send_pings(&mut self.node, now);
     }
 
     /// Returns the next packet to send, like [`Node::poll_transmit`]. The node's packets come
@@ -96,7 +108,7 @@ impl<N: BaseNode, L: Layer> Layered<N, L> {
         now: Instant,
         buffer: &mut [u8],
     ) -> Option<Transmit<N::Address>> {
-        let Self { node, layers } = self;
+        let Self { node, layers, .. } = self;
         let transmit = node.poll_transmit(now, buffer);
         transmit.or_else(|| {
             layers
@@ -120,16 +132,17 @@ impl<N: BaseNode, L: Layer> Layered<N, L> {
     pub fn poll_timeout(&self) -> Option<Instant> {
         let node = self.node.node();
         let leave_deadline = node.pending_leave().map(|leave| leave.check_at);
-        let layer_deadline = earliest_deadline(self.layers.poll_timeout(), leave_deadline);
-        earliest_deadline(
-            node.poll_timeout(),
-            layer_deadline.map(|deadline| deadline.max(node.now())),
-        )
+        let discovery_deadline = self.discovery.as_ref().map(|it| it.poll_timeout(node));
+        let others = earliest_deadline(
+            earliest_deadline(self.layers.poll_timeout(), leave_deadline),
+            discovery_deadline.filter(|&deadline| deadline != Instant::MAX),
+        );
+        earliest_deadline(node.poll_timeout(), others.map(|deadline| deadline.max(node.now())))
     }
 
     /// Leaves the cluster like [`Node::leave`], but first flushes the layers' pending data, such as
     /// a recent broadcast or a value that no other member has stored yet. Each layer limits how
-    /// long its flush may take.
+    /// long its flush may take. Metadata that has just changed gets one probe interval to spread.
     ///
     /// Keep driving the node until it reports [`Event::LeftCluster`]. [`Node::rejoin`] cancels the
     /// leave.
@@ -137,7 +150,10 @@ impl<N: BaseNode, L: Layer> Layered<N, L> {
         let node = self.node.node();
         let requested_at = node.pending_leave().map_or(now, |leave| leave.requested_at);
         if node.lifecycle() == Lifecycle::Alive
-            && let Some(check_at) = self.layers.flush(node, requested_at, now)
+            && let Some(check_at) = earliest_deadline(
+                self.layers.flush(node, requested_at, now),
+                node.flush_metadata(requested_at, now),
+            )
         {
             return self.node.node_mut().postpone_leave(requested_at, check_at);
         }
@@ -145,7 +161,54 @@ impl<N: BaseNode, L: Layer> Layered<N, L> {
     }
 }
 
-impl<N, L> Deref for Layered<N, L> {
+/// # Optional inputs
+impl<A: Address, S: Storage, L: Layer> Layered<Node<A, S>, L> {
+    /// Passes an ICMP error to [`Node::handle_port_unreachable`], and then to the layers.
+    pub fn handle_port_unreachable(&mut self, address: A, now: Instant) {
+        self.node.handle_port_unreachable(address, now);
+        self.layers.handle_port_unreachable(&mut self.node, address, now);
+    }
+
+    /// Passes an ICMP error to [`Node::handle_quoted_port_unreachable`], and then to the layers.
+    /// Returns the result of the former.
+    pub fn handle_quoted_port_unreachable(
+        &mut self,
+        address: A,
+        quoted: &[u8],
+        now: Instant,
+    ) -> bool {
+        let result = self.node.handle_quoted_port_unreachable(address, quoted, now);
+        self.layers.handle_port_unreachable(&mut self.node, address, now);
+        result
+    }
+
+    /// Starts to look for a cluster by broadcast, as [`Discovery`] describes. From now on, pass
+    /// received broadcasts to [`handle_broadcast`](Self::handle_broadcast), and drain
+    /// [`poll_broadcast`](Self::poll_broadcast) together with the other outputs.
+    ///
+    /// A node that finds no cluster cannot tell whether it is the first. If it runs `swim-state`,
+    /// the first member of a new cluster must therefore call `Replica::bootstrap`.
+    pub fn start_discovery(&mut self, now: Instant) {
+        self.node.expect_seeds(true);
+        self.discovery.get_or_insert(Discovery::new(now));
+    }
+
+    /// Handles a datagram that was received as a broadcast. Ignores it unless discovery has been
+    /// [started](Self::start_discovery).
+    pub fn handle_broadcast(&mut self, datagram: &[u8], now: Instant) {
+        if let Some(discovery) = &mut self.discovery {
+            discovery.handle_datagram(&mut self.node, datagram, now);
+        }
+    }
+
+    /// Writes the next datagram for the broadcast address into `buffer`, and returns its length.
+    #[must_use]
+    pub fn poll_broadcast(&mut self, now: Instant, buffer: &mut [u8]) -> Option<usize> {
+        self.discovery.as_mut()?.poll_transmit(&mut self.node, now, buffer)
+    }
+}
+
+impl<N: BaseNode, L> Deref for Layered<N, L> {
     type Target = N;
 
     fn deref(&self) -> &N {
@@ -153,7 +216,7 @@ impl<N, L> Deref for Layered<N, L> {
     }
 }
 
-impl<N, L> DerefMut for Layered<N, L> {
+impl<N: BaseNode, L> DerefMut for Layered<N, L> {
     fn deref_mut(&mut self) -> &mut N {
         &mut self.node
     }
@@ -172,8 +235,64 @@ pub type WritePacket<'w, T> =
 ///
 /// This trait is also implemented for `()` (no layer), for `Option` (a layer that can be disabled),
 /// and for pairs of layers.
+///
+/// # Example
+///
+/// This layer sends numbers to other members, without retransmitting lost ones:
+///
+/// ```
+/// use std::collections::VecDeque;
+///
+/// use swim_protocol::storage::Storage;
+/// use swim_protocol::{APPLICATION_CAPABILITY, APPLICATION_FRAME_KINDS, Layer, WritePacket};
+/// use swim_protocol::{AcceptedPacket, Address, Instant, Node, NodeId};
+///
+/// const LOAD_REPORT: u8 = *APPLICATION_FRAME_KINDS.start();
+///
+/// #[derive(Default)]
+/// struct LoadReports {
+///     outgoing: VecDeque<(NodeId, u32)>,
+///     latest: Option<(NodeId, u32)>,
+/// }
+///
+/// impl Layer for LoadReports {
+///     fn capabilities(&self) -> u8 {
+///         APPLICATION_CAPABILITY
+///     }
+///
+///     fn handle_packet<A: Address, S: Storage>(
+///         &mut self,
+///         _: &mut Node<A, S>,
+///         received: &AcceptedPacket<'_>,
+///         _: Instant,
+///     ) {
+///         for frame in received.frames().filter(|frame| frame.kind == LOAD_REPORT) {
+///             if let Ok(load) = frame.read() {
+///                 self.latest = Some((received.sender, load));
+///             }
+///         }
+///     }
+///
+///     fn poll_transmit<T>(&mut self, _: Instant, write: &mut WritePacket<'_, T>) -> Option<T> {
+///         // Nothing is written for a recipient that is gone, so go on to the next one.
+///         while let Some((to, load)) = self.outgoing.pop_front() {
+///             let transmit = write(to, &mut |packet| _ = packet.write_frame(LOAD_REPORT, &load));
+///             if transmit.is_some() {
+///                 return transmit;
+///             }
+///         }
+///         None
+///     }
+/// }
+/// ```
 #[expect(unused_variables, reason = "the defaults do nothing")]
 pub trait Layer {
+    /// Returns the bits that the node announces in
+    /// [`Member::capabilities`](crate::Member::capabilities) while it runs this layer.
+    fn capabilities(&self) -> u8 {
+        0
+    }
+
     /// Handles the [frames](AcceptedPacket::frames) of a packet that the node has accepted.
     ///
     /// The node is passed mutably only so that the layer can call
@@ -193,8 +312,25 @@ pub trait Layer {
     /// Handles the layer's expired timers. This may also be called before the layer's deadline.
     fn handle_timeout<A: Address, S: Storage>(&mut self, node: &Node<A, S>, now: Instant) {}
 
+    /// Lets a [`Monitor`](crate::Monitor) queue its pings in the node, after each timeout.
+    #[doc(hidden)]
+    fn send_pings<N: BaseNode>(&mut self, node: &mut N, now: Instant) {}
+
+    /// Tells a [`Monitor`](crate::Monitor) of an ICMP error that the node has handled.
+    #[doc(hidden)]
+    fn handle_port_unreachable<N: BaseNode>(
+        &mut self,
+        node: &mut N,
+        address: N::Address,
+        now: Instant,
+    ) {
+    }
+
     /// Writes the layer's next packet by calling `write`, and returns the result of that call.
-    /// Returns `None` if there is nothing to send.
+    ///
+    /// Return `None` only if there is nothing left to send, because the driver then stops polling.
+    /// `write` also returns `None`, for example for a dead recipient. In that case, go on to the
+    /// next packet, as in the [example](Layer#example).
     fn poll_transmit<T>(&mut self, now: Instant, write: &mut WritePacket<'_, T>) -> Option<T> {
         None
     }
@@ -290,6 +426,11 @@ pub trait BaseNode {
         Node::poll_event(self.node_mut())
     }
 
+    /// Calls [`Node::add_capabilities`].
+    fn add_capabilities(&mut self, capabilities: u8) {
+        Node::add_capabilities(self.node_mut(), capabilities);
+    }
+
     /// Calls [`Node::leave`].
     fn leave(&mut self, now: Instant) {
         Node::leave(self.node_mut(), now);
@@ -339,6 +480,23 @@ impl<A: Address, S: Storage> BaseNode for &mut Node<A, S> {
 impl Layer for () {}
 
 impl<L: Layer> Layer for &mut L {
+    fn capabilities(&self) -> u8 {
+        L::capabilities(self)
+    }
+
+    fn send_pings<N: BaseNode>(&mut self, node: &mut N, now: Instant) {
+        L::send_pings(self, node, now);
+    }
+
+    fn handle_port_unreachable<N: BaseNode>(
+        &mut self,
+        node: &mut N,
+        address: N::Address,
+        now: Instant,
+    ) {
+        L::handle_port_unreachable(self, node, address, now);
+    }
+
     fn handle_packet<A: Address, S: Storage>(
         &mut self,
         node: &mut Node<A, S>,
@@ -375,6 +533,27 @@ impl<L: Layer> Layer for &mut L {
 }
 
 impl<L: Layer> Layer for Option<L> {
+    fn capabilities(&self) -> u8 {
+        self.as_ref().map_or(0, L::capabilities)
+    }
+
+    fn send_pings<N: BaseNode>(&mut self, node: &mut N, now: Instant) {
+        if let Some(layer) = self {
+            layer.send_pings(node, now);
+        }
+    }
+
+    fn handle_port_unreachable<N: BaseNode>(
+        &mut self,
+        node: &mut N,
+        address: N::Address,
+        now: Instant,
+    ) {
+        if let Some(layer) = self {
+            layer.handle_port_unreachable(node, address, now);
+        }
+    }
+
     fn handle_packet<A: Address, S: Storage>(
         &mut self,
         node: &mut Node<A, S>,
@@ -417,6 +596,25 @@ impl<L: Layer> Layer for Option<L> {
 }
 
 impl<First: Layer, Second: Layer> Layer for (First, Second) {
+    fn capabilities(&self) -> u8 {
+        self.0.capabilities() | self.1.capabilities()
+    }
+
+    fn send_pings<N: BaseNode>(&mut self, node: &mut N, now: Instant) {
+        self.0.send_pings(node, now);
+        self.1.send_pings(node, now);
+    }
+
+    fn handle_port_unreachable<N: BaseNode>(
+        &mut self,
+        node: &mut N,
+        address: N::Address,
+        now: Instant,
+    ) {
+        self.0.handle_port_unreachable(node, address, now);
+        self.1.handle_port_unreachable(node, address, now);
+    }
+
     fn handle_packet<A: Address, S: Storage>(
         &mut self,
         node: &mut Node<A, S>,

@@ -6,10 +6,12 @@ use core::time::Duration;
 
 use thiserror::Error;
 
-use crate::layered::BaseNode;
+use crate::address::Address;
+use crate::layered::{BaseNode, Layer};
 use crate::member::NodeId;
-use crate::node::AcceptedPacket;
 use crate::node::monitor_ping::{AckId, PingError};
+use crate::node::{AcceptedPacket, Node};
+use crate::storage::Storage;
 use crate::time::{self, Instant};
 
 /// The number of pings per interval while waiting for an ack. Each unanswered ping should raise φ
@@ -44,25 +46,18 @@ const MIN_ICMP_PROBE_INTERVAL: time::Duration = time::Duration::from_secs(1);
 /// ```
 /// use core::time::Duration;
 /// use swim_protocol::storage::Fixed;
-/// use swim_protocol::{Config, Identity, Instant, Monitor, Node, NodeId, Phi};
+/// use swim_protocol::{Config, Identity, Instant, Layered, Monitor, Node, NodeId, Phi};
 ///
-/// # fn receive() -> Option<(u16, &'static mut [u8])> { None }
 /// let now = Instant::ZERO;
 /// let identity = Identity::new(NodeId::from_name("db-2"), 2u16);
-/// let mut node = Node::new(identity, Config::lan(), Fixed::<32, 16>::new(), 42, now)?;
-/// let mut primary = Monitor::new(NodeId::from_name("db-1"), Duration::from_millis(100), now)?;
+/// let node = Node::new(identity, Config::lan(), Fixed::<32, 16>::new(), 42, now)?;
+/// let primary = Monitor::new(NodeId::from_name("db-1"), Duration::from_millis(100), now)?;
 ///
-/// // In each iteration of the driver's loop:
-/// while let Some((from, datagram)) = receive() {
-///     if let Ok(received) = node.handle_datagram(from, datagram, now) {
-///         primary.handle_packet(&received, now);
-///     }
-/// }
-/// node.handle_timeout(now);
-/// primary.handle_timeout(&mut node, now);
-/// // Then drain the node as usual, and wait no longer than `primary.poll_timeout()`.
-///
-/// assert!(primary.phi(now) >= Phi::new(8)); // this node has not joined, so db-1 is unknown
+/// // A monitor is a layer, so the usual event loop drives it. To start or replace it later, make
+/// // the layer an `Option<Monitor>`.
+/// let mut member = Layered::new(node, primary);
+/// member.handle_timeout(now);
+/// assert!(member.layers.phi(now) >= Phi::new(8)); // this node has not joined, so db-1 is unknown
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
 ///
@@ -196,8 +191,8 @@ impl Monitor {
 
     /// Queues a ping in `node` if one is due, and returns whether one was due.
     ///
-    /// Call this after handling all queued datagrams, and drain the node's outputs afterward. With
-    /// a [`Layered`](crate::Layered), pass its `node` field.
+    /// Call this after handling all queued datagrams, and drain the node's outputs afterward. A
+    /// [`Layered`](crate::Layered) calls this and the other input methods of its monitors itself.
     pub fn handle_timeout(&mut self, node: &mut impl BaseNode, now: Instant) -> bool {
         if now < self.next_ping_at {
             return false;
@@ -320,6 +315,34 @@ impl Monitor {
         // of outliers.
         let change = (rtt / 16).max(self.interval / 1_024);
         self.rtt = Some(silence.max(rtt.saturating_sub(change)).min(rtt.saturating_add(change)));
+    }
+}
+
+impl Layer for Monitor {
+    fn handle_packet<A: Address, S: Storage>(
+        &mut self,
+        _: &mut Node<A, S>,
+        received: &AcceptedPacket<'_>,
+        now: Instant,
+    ) {
+        Self::handle_packet(self, received, now);
+    }
+
+    fn send_pings<N: BaseNode>(&mut self, node: &mut N, now: Instant) {
+        Self::handle_timeout(self, node, now);
+    }
+
+    fn handle_port_unreachable<N: BaseNode>(
+        &mut self,
+        node: &mut N,
+        address: N::Address,
+        now: Instant,
+    ) {
+        Self::handle_port_unreachable(self, node, address, now);
+    }
+
+    fn poll_timeout(&self) -> Option<Instant> {
+        Some(self.next_ping_at)
     }
 }
 

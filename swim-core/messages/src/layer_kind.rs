@@ -24,8 +24,8 @@ const FRAME_KINDS_PER_LAYER: u8 = 8;
 
 impl LayerKind {
     /// Returns the bit for this layer in
-    /// [`Member::capabilities`](swim_protocol::Member::capabilities). A node that runs the layer
-    /// must set the bit in [`Identity::capabilities`](swim_protocol::Identity::capabilities).
+    /// [`Member::capabilities`](swim_protocol::Member::capabilities).
+    /// [`Layered::new`](swim_protocol::Layered::new) sets it for the local node.
     pub const fn capability(self) -> u8 {
         match self {
             Self::Messages => 1,

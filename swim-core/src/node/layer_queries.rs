@@ -10,8 +10,8 @@ use crate::members::RingPosition;
 use crate::storage::Storage;
 use crate::time::Instant;
 
-use super::Node;
 use super::local_state::DeferredLeave;
+use super::{Lifecycle, Node};
 
 /// The maximum number of members to skip when searching for one that runs a given layer.
 const MAX_SKIPPED_MEMBERS: usize = 1_024;
@@ -162,9 +162,31 @@ impl<A: Address, S: Storage> Node<A, S> {
     }
 
     /// Returns whether [`Layered::leave`](crate::Layered::leave) has been called and is still
-    /// waiting for the layers to flush. A layer should accept no new work during that time.
+    /// waiting for the layers to flush.
     pub const fn is_leave_pending(&self) -> bool {
         self.local.pending_leave.is_some()
+    }
+
+    /// Returns whether this node is a member and has not been asked to leave. Otherwise a layer
+    /// should accept no new work, because other members may never receive it.
+    pub fn is_active(&self) -> bool {
+        self.local.lifecycle == Lifecycle::Alive && !self.is_leave_pending()
+    }
+
+    /// Announces that this node runs further layers. [`Layered::new`](crate::Layered::new) calls
+    /// this method.
+    #[doc(hidden)]
+    pub fn add_capabilities(&mut self, capabilities: u8) {
+        self.table.add_local_capabilities(capabilities);
+        self.raise_incarnation(self.incarnation());
+    }
+
+    /// Returns until when a leave should wait for new metadata to spread. The announcement of the
+    /// leave supersedes the metadata's update, and does not repeat it.
+    pub(crate) fn flush_metadata(&self, requested_at: Instant, now: Instant) -> Option<Instant> {
+        let changed_at = self.local.metadata_changed_at?.min(requested_at);
+        let until = changed_at.saturating_add(self.config.probe_interval);
+        (now < until && !self.is_alone()).then_some(until)
     }
 
     pub(super) fn record_valid_cookie(&mut self, id: NodeId) {

@@ -31,7 +31,8 @@ pub struct Identity<'a, A> {
     /// zero.
     pub grace_period: Duration,
     /// A bit set with one bit for each layer that the node runs, and one for a driver that reads
-    /// ICMP errors. See [`Member::capabilities`].
+    /// ICMP errors. See [`Member::capabilities`]. [`Layered::new`](crate::Layered::new) adds the
+    /// bits of its layers.
     ///
     /// [`Member::capabilities`]: crate::Member::capabilities
     pub capabilities: u8,
@@ -78,6 +79,7 @@ pub(crate) struct DeferredLeave {
 pub(super) struct LocalNodeState {
     pub lifecycle: Lifecycle,
     pub pending_leave: Option<DeferredLeave>,
+    pub metadata_changed_at: Option<Instant>,
     /// When a leaving node stops waiting for its departure to be gossiped.
     pub leave_deadline: Instant,
     /// The deadline for responses to outstanding requests. A node that knows no other member waits
@@ -97,6 +99,7 @@ impl LocalNodeState {
         Self {
             lifecycle: Lifecycle::Alive,
             pending_leave: None,
+            metadata_changed_at: None,
             leave_deadline: now,
             response_deadline: now,
             has_leave_event: false,

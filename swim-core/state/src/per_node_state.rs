@@ -205,8 +205,9 @@ impl State {
         }
         self.apply_received_records(now);
         if self.sweep_at <= now {
-            self.sweep_at = now.saturating_add(SWEEP_INTERVAL);
-            self.remove_departed_member_entries(members);
+            self.remove_departed_member_entries(members, now);
+            let expiries = self.remote.values().filter_map(RemoteEntries::expires_at);
+            self.sweep_at = expiries.fold(now.saturating_add(SWEEP_INTERVAL), Instant::min);
         }
     }
 
@@ -460,7 +461,7 @@ impl State {
     /// Drops the entries of members that are no longer in the member table, and entries from
     /// previous processes. If a member's entries were rejected as too large but may fit now, clears
     /// the rejection so that they are fetched again.
-    fn remove_departed_member_entries(&mut self, members: &dyn Members) {
+    fn remove_departed_member_entries(&mut self, members: &dyn Members, now: Instant) {
         self.ackable.retain(|writer| self.remote.contains_key(writer));
         self.rejected_members.retain(|member, _| members.peer(*member).is_some());
         let mut free = self.max_memory.saturating_sub(self.memory_usage);
@@ -469,7 +470,7 @@ impl State {
             let on_change = |changed| changes.push_back(Change::for_member(member)(changed));
             let mut is_valid = members
                 .peer(member)
-                .is_some_and(|peer| copy.drop_if_outdated(peer.generation, on_change));
+                .is_some_and(|peer| copy.drop_if_outdated(peer.generation, now, on_change));
             if let Some(rest) =
                 copy.memory_needed_to_reload().and_then(|needed| free.checked_sub(needed))
             {
@@ -539,6 +540,11 @@ impl State {
             let end = is_stored(self, writer).then_some(end);
             self.acks.finish_pending_request(writer, end);
         }
+    }
+
+    /// Makes the next timeout look for the entries of processes that are gone.
+    pub(crate) const fn schedule_sweep(&mut self) {
+        self.sweep_at = Instant::ZERO;
     }
 
     pub(crate) fn set_has_unreplicated_values(&mut self, has_unreplicated: bool) {

@@ -1,9 +1,16 @@
 //! The local copy of a remote member's state entries, built from the records in that member's log.
 
 use alloc::sync::Arc;
+use core::time::Duration;
+
+use swim_protocol::Instant;
 
 use crate::entry_map::{EntryMap, EntrySizeTotals, KeyChange};
 use crate::record_codec::{REPLICA_PREFIX, decode_record};
+
+/// How long the entries of a member's previous process are kept. A new process that sets its
+/// entries within about two seconds replaces them without a gap.
+const RESTART_GRACE_PERIOD: Duration = Duration::from_secs(3);
 
 /// The state entries received so far from one remote member.
 #[derive(Debug, Default)]
@@ -23,8 +30,8 @@ pub(crate) struct RemoteEntries {
     is_loading: bool,
     /// Whether the entries were written by a previous process of the member.
     is_from_previous_process: bool,
-    /// Whether the member table listed a different generation for this member at the last check.
-    is_outdated: bool,
+    /// When to drop the entries, if the member table lists a different generation for this member.
+    expires_at: Option<Instant>,
     /// Whether the entries were dropped because the member table lists a different process
     /// (generation) of the member.
     is_dropped: bool,
@@ -70,7 +77,7 @@ impl RemoteEntries {
         let is_new_generation = self.generation != Some(record.generation);
         if is_new_generation {
             self.generation = Some(record.generation);
-            self.is_outdated = false;
+            self.expires_at = None;
             self.is_dropped = false;
             self.is_from_previous_process = !self.entries.is_empty();
             self.rejection = None;
@@ -208,23 +215,30 @@ impl RemoteEntries {
     }
 
     /// Compares the entries with the `generation` that the member table lists. Drops the entries if
-    /// they belong to a different generation and no new entries have arrived since the previous
-    /// call.
+    /// they belong to a different generation and no new entries have arrived for
+    /// [`RESTART_GRACE_PERIOD`].
     ///
     /// Returns `false` if the process whose entries were dropped has come back, in which case its
     /// state must be loaded again.
     pub(crate) fn drop_if_outdated(
         &mut self,
         generation: u16,
+        now: Instant,
         on_change: impl FnMut(KeyChange),
     ) -> bool {
         let is_outdated = self.generation.is_some_and(|stored| stored != generation);
-        let was_outdated = core::mem::replace(&mut self.is_outdated, is_outdated);
-        if is_outdated && was_outdated && !self.is_dropped {
+        let expires_at = self.expires_at.unwrap_or(now.saturating_add(RESTART_GRACE_PERIOD));
+        self.expires_at = (is_outdated && !self.is_dropped).then_some(expires_at);
+        if self.expires_at.take_if(|at| *at <= now).is_some() {
             self.is_dropped = true;
             self.entries.remove_written_up_to(u64::MAX, on_change);
         }
         is_outdated || !self.is_dropped
+    }
+
+    /// Returns when [`drop_if_outdated`](Self::drop_if_outdated) will drop the entries.
+    pub(crate) const fn expires_at(&self) -> Option<Instant> {
+        self.expires_at
     }
 
     /// Returns the entries, or `None` while the log is still loading and its replica entries must

@@ -1,8 +1,13 @@
 //! Packets for layers, which are protocols built on top of membership.
 
+use std::time::Duration;
+
 use swim_protocol::storage::Fixed;
 use swim_protocol::wire::MIN_LAYER_KIND;
-use swim_protocol::{Config, Identity, Instant, Node, NodeId, PacketError};
+use swim_protocol::{
+    APPLICATION_CAPABILITY, APPLICATION_FRAME_KINDS, Config, Identity, Instant, Layer, Layered,
+    Monitor, Node, NodeId, PacketError, Phi, WritePacket,
+};
 
 type Device = Node<u16, Fixed<32, 16>>;
 
@@ -81,4 +86,89 @@ fn packets_that_are_rejected_have_no_frames_for_layers() {
     let [mut sender, _] = members();
     let mut foreign = [1, 0, 9, 9, 9, 9, 1, 0, 0, 0, 1, 40, 5];
     assert_eq!(sender.handle_datagram(2, &mut foreign, NOW).err(), Some(PacketError::OtherCluster));
+}
+
+/// Sends a number to each queued recipient, as in the documentation of [`Layer`].
+#[derive(Default)]
+struct Outbox(Vec<NodeId>);
+
+impl Layer for Outbox {
+    fn capabilities(&self) -> u8 {
+        APPLICATION_CAPABILITY
+    }
+
+    fn poll_transmit<T>(&mut self, _: Instant, write: &mut WritePacket<'_, T>) -> Option<T> {
+        let kind = *APPLICATION_FRAME_KINDS.start();
+        let mut recipients = std::iter::from_fn(|| self.0.pop());
+        recipients.find_map(|to| write(to, &mut |packet| _ = packet.write_frame(kind, &7_u8)))
+    }
+}
+
+/// Drives members with the addresses 1, 2 and so on, as a hand-written loop would, for `duration`.
+fn drive<L: Layer>(members: &mut [Layered<Device, L>], start: Instant, duration: Duration) {
+    let (mut now, mut buffer) = (start, [0; 1_400]);
+    while now < start + duration {
+        for from in 0..members.len() {
+            members[from].handle_timeout(now);
+            while members[from].poll_event().is_some() {}
+            while let Some(transmit) = members[from].poll_transmit(now, &mut buffer) {
+                if let Some(to) = members.get_mut(usize::from(transmit.to) - 1) {
+                    let _ = to.handle_datagram(from as u16 + 1, &mut buffer[..transmit.len], now);
+                }
+            }
+            while let Some(len) = members[from].poll_broadcast(now, &mut buffer) {
+                members.iter_mut().for_each(|to| to.handle_broadcast(&buffer[..len], now));
+            }
+        }
+        now += Duration::from_millis(5);
+    }
+}
+
+#[test]
+fn a_recipient_that_is_gone_does_not_stall_the_layer() {
+    let [sender, receiver] = members();
+    let recipients = vec![receiver.id(), NodeId::new(8), NodeId::new(9)];
+    let mut sender = Layered::new(sender, Outbox(recipients));
+    while sender.poll_transmit(NOW, &mut [0; 1_400]).is_some() {}
+    assert_eq!(sender.layers.0, []);
+}
+
+#[test]
+fn adding_a_layer_announces_its_capability_even_after_the_join() {
+    let mut members = members().map(|node| Layered::new(node, ((), Some(Outbox::default()))));
+    drive(&mut members, NOW, Duration::from_secs(1));
+    let peer = members[0].member(NodeId::new(2)).unwrap();
+    assert_eq!(peer.capabilities, 0b100 | APPLICATION_CAPABILITY);
+}
+
+#[test]
+fn one_object_drives_discovery_and_a_monitor() {
+    let mut members = [1, 2].map(|address: u16| {
+        let identity = Identity::new(NodeId::new(address.into()), address);
+        let node = Node::new(identity, Config::lan(), Fixed::new(), address.into(), NOW).unwrap();
+        let other = NodeId::new((3 - address).into());
+        let monitor = Monitor::new(other, Duration::from_millis(100), NOW).unwrap();
+        let mut member = Layered::new(node, monitor);
+        member.start_discovery(NOW);
+        member
+    });
+    let crashed_at = NOW + Duration::from_secs(10);
+    drive(&mut members, NOW, crashed_at - NOW);
+    assert_eq!(members[0].live_count(), 2);
+    assert!(members[0].layers.phi(crashed_at) < Phi::new(1));
+    assert!(members[0].poll_timeout() <= Some(members[0].layers.poll_timeout()));
+
+    let silence = Duration::from_millis(500);
+    drive(&mut members[..1], crashed_at, silence);
+    assert!(members[0].layers.phi(crashed_at + silence) >= Phi::new(8));
+}
+
+#[test]
+fn the_deadline_of_a_layered_node_includes_discovery() {
+    let [node, _] = members();
+    let mut member = Layered::new(node, ());
+    drive(std::slice::from_mut(&mut member), NOW, Duration::from_millis(1));
+    assert!(member.poll_timeout() > Some(NOW));
+    member.start_discovery(NOW);
+    assert_eq!(member.poll_timeout(), Some(NOW));
 }

@@ -95,4 +95,5 @@ calls! {
     JoinName = join_name<'a>(name: &'a str) at now -> Result<(), JoinError>;
     CancelJoinName = cancel_join_name<'a>(name: &'a str) -> bool;
     MarkVerified = mark_verified(id: NodeId);
+    AddCapabilities = add_capabilities(capabilities: u8);
 }

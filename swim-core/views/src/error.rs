@@ -16,9 +16,6 @@ pub enum StartError {
          give the member a key and require encryption"
     )]
     EncryptionRequired,
-    /// The node does not announce [`CAPABILITY`](crate::CAPABILITY).
-    #[error("the node does not announce the views layer; add `CAPABILITY` to its identity")]
-    MissingCapability,
     /// The node's maximum datagram length is too small to carry a change to the membership view.
     #[error("views need datagrams of {MIN_DATAGRAM_LEN} bytes; raise `max_datagram_len`")]
     DatagramTooShort,

@@ -56,11 +56,10 @@
 //! use swim_protocol::storage::Growable;
 //! use swim_protocol::{Config, EncryptionMode, Identity, Instant, Key, KeyRing, Layered};
 //! use swim_protocol::{Node, NodeId, NonceParams};
-//! use swim_views::{BootstrapMode, CAPABILITY, ViewsConfig, Views};
+//! use swim_views::{BootstrapMode, ViewsConfig, Views};
 //!
 //! let (mut now, unix_time) = (Instant::ZERO, Duration::from_secs(1_800_000_000));
 //! let identity = Identity::new(NodeId::from_name("db-1"), 1u16);
-//! let identity = Identity { capabilities: CAPABILITY, ..identity };
 //! let mut node = Node::new(identity, Config::lan(), Growable::default(), 42, now)?;
 //! let (keys, nonces) = (KeyRing::new(Key::new([7; 32])), NonceParams { salt: 9, seconds: 0 });
 //! node.set_keys(keys, EncryptionMode::Require, nonces, now)?;

@@ -9,6 +9,7 @@ use core::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use swim_protocol::NodeId;
+use swim_protocol::ownership::KeyHash;
 
 /// The maximum number of voters.
 pub const MAX_VOTERS: usize = 5;
@@ -157,9 +158,9 @@ impl View {
     }
 
     pub(crate) fn key_owner_seat(&self, role: &str, key: &[u8]) -> Option<&Seat> {
-        let hash = fnv1a(key);
+        let key = KeyHash::new(key);
         let candidates = self.seats.iter().filter(|seat| seat.role == role);
-        candidates.max_by_key(|seat| (rendezvous_score(seat.id, hash), Reverse(seat.ticket)))
+        candidates.max_by_key(|seat| (key.score(seat.id), Reverse(seat.ticket)))
     }
 
     pub(crate) fn quorum_size(&self) -> usize {
@@ -274,23 +275,4 @@ impl Seat {
 pub(crate) fn is_valid_role(role: &str) -> bool {
     let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-_./".contains(&byte);
     (1..=MAX_ROLE_LEN).contains(&role.len()) && role.bytes().all(is_allowed)
-}
-
-/// Returns a member's rendezvous score for a hashed key, as in `swim_tokio::MemberWatch::owner`.
-/// The formula is part of the protocol, because members that computed different scores could own
-/// the same key.
-pub(crate) fn rendezvous_score(id: NodeId, hash: u64) -> u64 {
-    splitmix64_finalize(hash ^ splitmix64_finalize(id.number()))
-}
-
-pub(crate) fn fnv1a(key: &[u8]) -> u64 {
-    let step = |hash: u64, byte: &u8| (hash ^ u64::from(*byte)).wrapping_mul(0x100_0000_01b3);
-    key.iter().fold(0xcbf2_9ce4_8422_2325, step)
-}
-
-/// The finalizer of SplitMix64.
-pub(crate) fn splitmix64_finalize(mut value: u64) -> u64 {
-    value = (value ^ (value >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-    value = (value ^ (value >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-    value ^ (value >> 31)
 }

@@ -102,6 +102,10 @@ impl<L: DerivedList> WatchSource<L::Item> for DerivedWatchSource<L> {
 }
 
 impl<L: DerivedList> ChangeTracker<L::Item> for DerivedChangeTracker<L> {
+    fn items(&self) -> Arc<[L::Item]> {
+        Arc::clone(&self.last_list)
+    }
+
     fn catch_up(&mut self) {
         let current = self.source.list();
         if Arc::ptr_eq(&current, &self.last_list) {

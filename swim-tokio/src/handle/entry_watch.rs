@@ -138,10 +138,7 @@ impl EntryWatchFilter {
 
 impl WatchSource<Entry> for EntryWatchSource {
     fn list(&self) -> Arc<[Entry]> {
-        self.list.refreshed_list(
-            || EntryChangeTracker::new(self.selection.clone()),
-            EntryChangeTracker::items,
-        )
+        self.list.refreshed_list(|| EntryChangeTracker::new(self.selection.clone()))
     }
 
     fn new_change_tracker(&self) -> Box<dyn ChangeTracker<Entry>> {
@@ -168,11 +165,6 @@ impl EntryChangeTracker {
         tracker
     }
 
-    fn items(&self) -> Arc<[Entry]> {
-        let entries = self.entries.current.clone().into_iter();
-        entries.map(|((member, key), value)| Entry { member, key, value }).collect()
-    }
-
     /// Returns the members that have state entries, either in this watch's copy or in the local
     /// replica.
     fn members_with_entries(&self) -> BTreeSet<NodeId> {
@@ -186,6 +178,11 @@ impl EntryChangeTracker {
 }
 
 impl ChangeTracker<Entry> for EntryChangeTracker {
+    fn items(&self) -> Arc<[Entry]> {
+        let entries = self.entries.current.clone().into_iter();
+        entries.map(|((member, key), value)| Entry { member, key, value }).collect()
+    }
+
     fn catch_up(&mut self) {
         self.apply_pending_changes();
         for member in self.health.recompute_exclusions() {

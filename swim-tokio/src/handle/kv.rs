@@ -347,8 +347,7 @@ impl Value {
 
 impl WatchSource<Value> for KvWatchSource {
     fn list(&self) -> Arc<[Value]> {
-        self.list
-            .refreshed_list(|| KvChangeTracker::new(self.selection.clone()), KvChangeTracker::items)
+        self.list.refreshed_list(|| KvChangeTracker::new(self.selection.clone()))
     }
 
     fn new_change_tracker(&self) -> Box<dyn ChangeTracker<Value>> {
@@ -370,13 +369,13 @@ impl KvChangeTracker {
     fn new(selection: KvWatchFilter) -> Self {
         Self { selection, values: ChangeTrackingMap::new(Value::is_same), revision: 0 }
     }
-
-    fn items(&self) -> Arc<[Value]> {
-        self.values.current.values().cloned().collect()
-    }
 }
 
 impl ChangeTracker<Value> for KvChangeTracker {
+    fn items(&self) -> Arc<[Value]> {
+        self.values.current.values().cloned().collect()
+    }
+
     /// Copies all selected values under a single lock, so that a watch never sees a partial update.
     fn catch_up(&mut self) {
         let Some(replica) = self.selection.table.lock_replica() else { return };

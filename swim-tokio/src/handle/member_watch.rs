@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use swim_protocol::ownership::KeyHash;
 use swim_protocol::{MemberHealth, NodeId};
 use tokio::sync::broadcast::Receiver;
 use tokio::sync::watch;
@@ -49,13 +50,13 @@ impl MemberWatch {
     /// forward it a second time. An owner that returns after an outage has missed the writes made
     /// in the meantime.
     ///
-    /// The result is the same on every platform and in every release. The owner is the member with
-    /// the highest `mix(fnv(key) ^ mix(id))`, where `fnv` is 64-bit FNV-1a, `id` is
-    /// [`NodeId::number`], and `mix` is the SplitMix64 finalizer. A call takes a few nanoseconds
-    /// per member.
+    /// The result is that of [`ownership::owner`] for the [list](Self::list), so it is the same
+    /// under every driver and in every release. A call takes a few nanoseconds per member.
+    ///
+    /// [`ownership::owner`]: swim_protocol::ownership::owner
     pub fn owner(&self, key: impl AsRef<[u8]>) -> Option<MemberInfo> {
-        let hash = fnv1a(key.as_ref());
-        self.list().iter().max_by_key(|member| rendezvous_score(hash, member.id)).cloned()
+        let key = KeyHash::new(key.as_ref());
+        self.list().iter().max_by_key(|member| key.score(member.id)).cloned()
     }
 
     /// Returns up to `count` members for `key` in rendezvous order: first its [owner](Self::owner),
@@ -63,10 +64,10 @@ impl MemberWatch {
     /// choose replicas or fallbacks. If a member does not respond, call
     /// [`Swim::probe_now`](crate::Swim::probe_now) so that it is removed from watches sooner.
     pub fn owners(&self, key: impl AsRef<[u8]>, count: usize) -> Vec<MemberInfo> {
-        let hash = fnv1a(key.as_ref());
+        let key = KeyHash::new(key.as_ref());
         let list = self.list();
         let mut members: Vec<_> = list.iter().collect();
-        members.sort_unstable_by_key(|member| Reverse(rendezvous_score(hash, member.id)));
+        members.sort_unstable_by_key(|member| Reverse(key.score(member.id)));
         members.into_iter().take(count).cloned().collect()
     }
 
@@ -96,27 +97,6 @@ impl MemberWatch {
         let selection = MemberWatchFilter { table, filter, scope: RequiredHealth::Healthy };
         Self::new(MemberWatchSource { selection, list: SharedListCache::new() })
     }
-}
-
-fn rendezvous_score(hash: u64, member: NodeId) -> u64 {
-    splitmix64_finalize(hash ^ splitmix64_finalize(member.number()))
-}
-
-/// Computes the 64-bit FNV-1a hash. This function and `splitmix64_finalize` deliberately duplicate
-/// those in the protocol crate, so that key ownership stays the same if the protocol's hashes
-/// change.
-fn fnv1a(bytes: &[u8]) -> u64 {
-    let mut hash: u64 = 0xcbf2_9ce4_8422_2325;
-    for byte in bytes {
-        hash = (hash ^ u64::from(*byte)).wrapping_mul(0x100_0000_01b3);
-    }
-    hash
-}
-
-fn splitmix64_finalize(mut value: u64) -> u64 {
-    value = (value ^ (value >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-    value = (value ^ (value >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-    value ^ (value >> 31)
 }
 
 /// The criteria that select the members of a watch.
@@ -155,10 +135,7 @@ impl MemberWatchFilter {
 
 impl WatchSource<MemberInfo> for MemberWatchSource {
     fn list(&self) -> Arc<[MemberInfo]> {
-        self.list.refreshed_list(
-            || MemberChangeTracker::new(self.selection.clone()),
-            MemberChangeTracker::items,
-        )
+        self.list.refreshed_list(|| MemberChangeTracker::new(self.selection.clone()))
     }
 
     fn new_change_tracker(&self) -> Box<dyn ChangeTracker<MemberInfo>> {
@@ -185,13 +162,13 @@ impl MemberChangeTracker {
         tracker.apply_change(None);
         tracker
     }
-
-    fn items(&self) -> Arc<[MemberInfo]> {
-        self.members.current.values().cloned().collect()
-    }
 }
 
 impl ChangeTracker<MemberInfo> for MemberChangeTracker {
+    fn items(&self) -> Arc<[MemberInfo]> {
+        self.members.current.values().cloned().collect()
+    }
+
     fn catch_up(&mut self) {
         self.apply_pending_changes();
         for id in self.health.recompute_exclusions() {
@@ -251,13 +228,9 @@ mod tests {
     }
 
     /// The expected values were computed in Python from the formula in the documentation of
-    /// `owner`.
+    /// `KeyHash::score`.
     #[test]
     fn the_owners_of_a_key_never_change() {
-        assert_eq!(
-            rendezvous_score(fnv1a(b"user/4711"), NodeId::new(1)),
-            2_036_919_072_320_813_946
-        );
         let owners = caches(1..=5).owners("user/4711", 3);
         assert_eq!(
             owners.iter().map(|it| it.name().unwrap()).collect::<Vec<_>>(),
@@ -369,9 +342,21 @@ mod tests {
         fail_in_turn(table, [0, 1].into_iter().chain(10..20));
         // A canceled wait loses neither the changes nor their timing.
         assert!(tokio::time::timeout(2 * SECOND, watch.changed()).await.is_err());
-        assert_eq!(watch.len(), 8, "the list itself is not delayed");
+        assert_eq!(watch.len(), 10, "the list is the one that was reported");
         assert_eq!(numbers(&watch.changed().await.unwrap().removed), [0, 1]);
-        assert_eq!(start.elapsed().as_secs(), 3);
+        assert_eq!((start.elapsed().as_secs(), watch.len()), (3, 8));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_clone_that_only_reads_follows_the_reports_of_a_batched_watch() {
+        let (table, mut watch) = batching();
+        let (reader, mut reporter) = (watch.clone(), watch.clone());
+        assert_eq!(reporter.take_changes().added.len(), 10);
+        set(&table, 0, Status::Dead, false);
+        assert_eq!(reader.wait_for(|list| list.len() == 9).await.unwrap().len(), 9);
+        assert_eq!(reader.len(), 10);
+        watch.changed().await.unwrap();
+        assert_eq!([watch.len(), reader.len(), reporter.len()], [9, 9, 10]);
     }
 
     #[tokio::test(start_paused = true)]

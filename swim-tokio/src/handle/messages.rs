@@ -38,7 +38,8 @@ impl Swim {
     ///
     /// Returns [`SendError::TooLong`] if the message is longer than 4 MiB, or [`SendError::Full`]
     /// if too much was broadcast in the last 5 s. Both limits are set in
-    /// [`MessageOptions`](crate::MessageOptions).
+    /// [`MessageOptions`](crate::MessageOptions). Returns [`SendError::Leaving`] after a call to
+    /// [`leave`](Self::leave).
     pub async fn broadcast(&self, message: impl Into<Vec<u8>>) -> Result<(), SendError> {
         self.call_runner(|reply| Command::Broadcast(PayloadKind::Message, message.into(), reply))
             .await?
@@ -251,21 +252,22 @@ impl Swim {
 }
 
 impl IncomingQuery {
-    /// Sends a response and waits until it has been delivered. Only the first response from each
-    /// member counts.
+    /// Sends a response. Returns once it is queued, so that a sender that has crashed does not delay
+    /// a loop that serves other members. Only the first response from each member counts.
     ///
     /// The sender of a query waits for every member that matches its filter, so respond promptly,
     /// with an empty payload if there is nothing to report.
     ///
     /// # Errors
     ///
-    /// Returns the same errors as [`Swim::send`](crate::Swim::send).
+    /// Returns the same errors as [`Swim::send`](crate::Swim::send), except for
+    /// [`SendError::TimedOut`]. Nothing is then sent.
     pub async fn reply(&self, response: impl AsRef<[u8]>) -> Result<(), SendError> {
         let commands = self.commands.upgrade().ok_or(SendError::Closed)?;
         let (to, payload) = (self.from.id, response.as_ref());
         let response = QueryResponse { seq: self.seq, payload };
         let message = encode_message_body(payload.len(), |buffer| response.write(buffer));
-        send(&commands, to, PayloadKind::Response, message, None).await
+        call_runner(&commands, |reply| Command::Respond(to, message, reply)).await?
     }
 }
 

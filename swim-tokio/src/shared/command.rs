@@ -76,6 +76,9 @@ pub(crate) enum Command {
         timeout: Option<Duration>,
         reply: Reply<Result<Delivery, SendError>>,
     },
+    /// Queues the encoded response to a query, without waiting for its delivery.
+    #[cfg(feature = "messages")]
+    Respond(NodeId, Vec<u8>, Reply<Result<(), SendError>>),
     /// Sends a query with sequence number `seq` to all members that match the filter.
     #[cfg(feature = "messages")]
     Query {

@@ -42,6 +42,10 @@ pub enum SendError {
     /// The recipient has [messaging](crate::Options::messages) disabled.
     #[error("{}", swim_messages::SendError::NotSupported)]
     NotSupported,
+    /// This member is leaving, has left or has lost its ID, so no other member would receive the
+    /// message.
+    #[error("{}", swim_messages::SendError::Leaving)]
+    Leaving,
     /// This member has [messaging](crate::Options::messages) disabled.
     #[error("messaging is disabled on this member")]
     Disabled,

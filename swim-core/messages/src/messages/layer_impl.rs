@@ -12,6 +12,10 @@ use crate::storage_backends::Memory;
 const MAX_LINGER_FACTOR: u32 = 10;
 
 impl<M: Memory> Layer for Messages<M> {
+    fn capabilities(&self) -> u8 {
+        self.config.layer.capability()
+    }
+
     fn handle_packet<A: Address, S: Storage>(
         &mut self,
         node: &mut Node<A, S>,

@@ -29,10 +29,12 @@ const OFFER_DELAY_DIVISOR: u32 = 2;
 /// member as usual. Each cluster keeps sending one request every four probe intervals, so clusters
 /// that formed at the same time eventually merge.
 ///
-/// The driver passes received broadcasts to [`handle_datagram`](Self::handle_datagram), and sends
-/// the output of [`poll_transmit`](Self::poll_transmit) to the broadcast address. The driver must
-/// never pass a broadcast to the [`Node`] itself. Also call [`Node::expect_seeds`], because a lone
-/// node otherwise joins any cluster that pings its address.
+/// In your own event loop, call [`Layered::start_discovery`](crate::Layered::start_discovery). A
+/// driver that uses this type directly passes received broadcasts to
+/// [`handle_datagram`](Self::handle_datagram), and sends the output of
+/// [`poll_transmit`](Self::poll_transmit) to the broadcast address. It also calls
+/// [`Node::expect_seeds`], because a lone node otherwise joins any cluster that pings its address.
+/// Never pass a broadcast to the [`Node`] itself.
 ///
 /// An offered address is used as a seed for a few seconds, so discovery needs one free slot in the
 /// node's seed list. Clusters that are larger than their member tables can take minutes to merge.

@@ -17,6 +17,10 @@ const MAX_LEAVE_WAIT: Duration = Duration::from_secs(10);
 const LEAVE_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
 impl Layer for Views {
+    fn capabilities(&self) -> u8 {
+        crate::CAPABILITY
+    }
+
     fn handle_packet<A: Address, S: Storage>(
         &mut self,
         node: &mut Node<A, S>,

@@ -13,15 +13,14 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use core::time::Duration;
 
+use swim_protocol::ownership::KeyHash;
 use swim_protocol::{Instant, NodeId};
 
 use super::Views;
 use crate::error::CampaignError;
 use crate::frame::{CandidacyRequest, LeaseAge};
 use crate::member_lookup::MemberLookup;
-use crate::membership_view::{
-    ALL_MEMBERS, MAX_SEATS, MAX_VOTERS, Seat, ViewChange, fnv1a, is_valid_role, rendezvous_score,
-};
+use crate::membership_view::{ALL_MEMBERS, MAX_SEATS, MAX_VOTERS, Seat, ViewChange, is_valid_role};
 
 /// The maximum number of candidacies that one member can have at a time.
 pub const MAX_CANDIDACIES: usize = 16;
@@ -141,10 +140,9 @@ impl Views {
     /// currently hold it. Runs in time linear in the size of the view.
     pub fn ownership(&self, candidacy: Candidacy, key: &[u8], now: Instant) -> Option<Lease> {
         let owner = self.view.key_owner_seat(self.lease_name_of(candidacy)?, key)?;
-        let hash = fnv1a(key);
-        let local_score = rendezvous_score(self.id, hash);
+        let key = KeyHash::new(key);
         self.lease_if_held(candidacy, owner, now, |predecessor| {
-            rendezvous_score(predecessor.id, hash) >= local_score
+            key.score(predecessor.id) >= key.score(self.id)
         })
     }
 

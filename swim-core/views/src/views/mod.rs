@@ -25,7 +25,6 @@ use crate::frame::{AcceptorState, Frame, FrameBody, LeaseAge};
 use crate::member_lookup::MemberLookup;
 use crate::membership_view::{
     ALL_MEMBERS, DiskId, LEASE_MILLIS, MAX_SEATS, Seat, View, ViewChange, Voter,
-    splitmix64_finalize,
 };
 use crate::voter_persistence::{
     DiskStatus, RestoreOutcome, SaveTracker, SavedStateIdentity, SavedVoterState,
@@ -188,9 +187,6 @@ impl Views {
         else {
             return Err(StartError::EncryptionRequired);
         };
-        if node.local().capabilities & CAPABILITY == 0 {
-            return Err(StartError::MissingCapability);
-        }
         if config.max_datagram_len < MIN_DATAGRAM_LEN {
             return Err(StartError::DatagramTooShort);
         }
@@ -649,8 +645,9 @@ impl Views {
 
     /// Returns the next number from a SplitMix64 generator.
     fn next_random(&mut self) -> u64 {
+        let random = swim_protocol::mix(self.rng);
         self.rng = self.rng.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        splitmix64_finalize(self.rng)
+        random
     }
 }
 

@@ -11,7 +11,7 @@ use crate::daemon::stats::{STATS_QUERY, StatsRecorder};
 use crate::daemon::{Agent, Handlers, KEYS_QUERY, Responder};
 use crate::print::payload_to_string;
 
-/// Limits the number of responses in flight. Queries beyond this limit get no response.
+/// Limits the number of responses being prepared. Queries beyond this limit get no response.
 static RESPONSE_PERMITS: Semaphore = Semaphore::const_new(256);
 
 /// Receives messages from other members.
@@ -92,12 +92,12 @@ impl MessageDispatcher {
     }
 }
 
-/// Sends a response in the background, without waiting for its delivery.
+/// Prepares and sends a response in the background.
 pub fn spawn_reply(query: IncomingQuery, response: impl Future<Output = Vec<u8>> + Send + 'static) {
     let Ok(permit) = RESPONSE_PERMITS.try_acquire() else { return };
     tokio::spawn(async move {
         if let Err(error) = query.reply(response.await).await {
-            tracing::info!("cannot deliver a response to {}: {error}", query.from);
+            tracing::info!("cannot send a response to {}: {error}", query.from);
         }
         drop(permit);
     });

@@ -75,7 +75,7 @@ fn spawn_reply(query: IncomingQuery, response: String) {
     tokio::spawn(async move {
         if let Err(error) = query.reply(response.into_bytes()).await {
             let to = &query.from;
-            tracing::info!("cannot deliver a query response to {to}: {error}");
+            tracing::info!("cannot send a query response to {to}: {error}");
         }
         drop(permit);
     });

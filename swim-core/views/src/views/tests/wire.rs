@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::frame::MAX_SEATS_LEN;
-use crate::membership_view::{MAX_ROLE_LEN, MAX_VOTERS, fnv1a, rendezvous_score};
+use crate::membership_view::{MAX_ROLE_LEN, MAX_VOTERS};
 
 /// Encryption, the longest header, and the length and kind of the frame.
 const MAX_PACKET_OVERHEAD: usize = 64;
@@ -39,7 +39,10 @@ fn the_examples_of_the_specification_are_right() {
         assert!(include_str!("../../../WIRE.md").contains(&example), "{example}");
     }
     // The same value as in the test of `swim_tokio::MemberWatch::owner`.
-    assert_eq!(rendezvous_score(id(1), fnv1a(b"user/4711")), 2_036_919_072_320_813_946);
+    assert_eq!(
+        swim_protocol::ownership::KeyHash::new(b"user/4711").score(id(1)),
+        2_036_919_072_320_813_946
+    );
 }
 
 #[test]

@@ -1,0 +1,107 @@
+//! What an application sees around a restart, a leave or a shutdown, in virtual time.
+
+use std::time::Duration;
+
+use swim_tokio::testing::TestNetwork;
+use swim_tokio::{Message, SendError, Swim};
+use tokio::time::{sleep, timeout};
+
+const SECOND: Duration = Duration::from_secs(1);
+
+/// Starts a cluster whose members are called `n0`, `n1` and so on.
+async fn start(count: usize) -> (TestNetwork, Vec<Swim>) {
+    let network = TestNetwork::new(1);
+    let mut members = Vec::new();
+    for number in 0..count {
+        members.push(network.builder(&format!("n{number}")).join("n0").start().await.unwrap());
+    }
+    sleep(15 * SECOND).await;
+    (network, members)
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_owner_in_a_batched_watch_changes_only_with_a_report() {
+    let (network, members) = start(5).await;
+    let mut watch = members[0].watch(|_| true).batched(2 * SECOND, 10 * SECOND);
+    watch.changed().await.unwrap();
+    let owner = members[1].id();
+    let mut keys = (0..1_000).map(|number| number.to_string());
+    let key = keys.find(|key| watch.owner(key).unwrap().id == owner).unwrap();
+
+    network.partition(["n1"]);
+    members[0].watch(|_| true).wait_for(|list| list.len() == 4).await.unwrap();
+    assert_eq!(watch.owner(&key).unwrap().id, owner);
+    timeout(60 * SECOND, watch.changed()).await.unwrap().unwrap();
+    assert_ne!(watch.owner(&key).unwrap().id, owner);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_broadcast_after_leave_is_rejected() {
+    let (_network, members) = start(3).await;
+    members[1].leave().await.unwrap();
+    assert_eq!(members[1].broadcast("goodbye").await, Err(SendError::Leaving));
+    assert_eq!(members[1].send(members[0].id(), "goodbye", "").await, Err(SendError::Leaving));
+    assert_eq!(members[1].query("", "version", "").await.err(), Some(SendError::Leaving));
+    members[1].rejoin().await.unwrap();
+    assert_eq!(members[1].broadcast("hello").await, Ok(()));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_restarted_member_is_not_listed_with_its_old_entries() {
+    // The readers' periodic sweeps must not matter.
+    for uptime in 15..20 {
+        let network = TestNetwork::new(1);
+        let router = network.builder("router").start().await.unwrap();
+        let old = network.builder("db").entry("ready", "yes").join("router").start().await.unwrap();
+        sleep(uptime * SECOND).await;
+        assert_eq!(router.entries().members_with("ready").len(), 1);
+
+        old.shutdown().await;
+        let _new = network.builder("db").join("router").start().await.unwrap();
+        sleep(5 * SECOND).await;
+        assert!(router.entries().members_with("ready").is_empty(), "after {uptime} s");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_crashed_client_does_not_delay_other_clients() {
+    let (_network, members) = start(4).await;
+    let (server, mut messages) = (members[0].id(), members[0].messages());
+    tokio::spawn(async move {
+        while let Some(message) = messages.next().await {
+            if let Message::Query(query) = message {
+                let _ = query.reply("v2").await;
+            }
+        }
+    });
+    let _ = members[1].request_within(server, "version", "", Duration::from_millis(1)).await;
+    members[1].shutdown().await;
+    sleep(Duration::from_millis(10)).await;
+    members[2].request_within(server, "version", "", SECOND).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stopped_member_owns_no_keys() {
+    let (_network, members) = start(3).await;
+    let mut watch = members[1].watch(|_| true);
+    watch.changed().await.unwrap();
+    members[1].shutdown().await;
+    assert!(watch.iter().all(|member| member.id != members[1].id()));
+    assert_eq!(watch.changed().await.unwrap().removed[0].id, members[1].id());
+    assert!(watch.changed().await.is_err());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_tag_that_is_set_just_before_a_leave_arrives() {
+    for count in [2, 20] {
+        let (_network, members) = start(count).await;
+        let leaver = &members[1];
+        leaver.set_tag("state", "draining").await.unwrap();
+        leaver.set_tag("state", "decommissioned").await.unwrap();
+        leaver.leave().await.unwrap();
+        sleep(15 * SECOND).await;
+        for member in &members {
+            assert_eq!(member.member(leaver.id()).unwrap().tag("state"), Some("decommissioned"));
+        }
+    }
+}
