@@ -18,9 +18,9 @@ LIBRARIES = ["swim_protocol", "swim_messages", "swim_state", "swim_trace", "swim
              "swim_embassy", "swim_services", "swim_views"]
 # The crates whose types may appear in the public API of `swim-tokio`. Exposing any other crate
 # would make upgrading it a breaking change. `swim_state` is here for its error type, and
-# `swim_trace` for replays.
+# `swim_trace` for replays. `futures_core` has the `Stream` trait.
 ALLOWED = {"alloc", "core", "std", "tokio", "swim_tokio", "swim_protocol", "swim_state",
-           "swim_trace", "swim_views"}
+           "swim_trace", "swim_views", "futures_core"}
 # Blanket implementations come last on a page, and are the same for all types.
 BLANKET = '<h2 id="blanket-implementations"'
 SIGNATURE = r'<pre class="rust item-decl">(.*?)</pre>|<h([34]) class="code-header">(.*?)</h\2>'

@@ -8,23 +8,19 @@ cd "$(dirname "$0")/../.."
 
 readonly LIBRARIES=(swim-protocol swim-messages swim-state swim-trace swim-views swim-tokio
     swim-services)
-readonly CRATES=("${LIBRARIES[@]}" swim-serf)
 target=$(realpath "${CARGO_TARGET_DIR:-target}")/published
 readonly target archives=$target/package
 project=$(mktemp -d)
-# Cargo records the temporary patches of `package_serf` in the lock file, so restore it afterwards.
-cp extras/Cargo.lock "$project/extras.lock"
-trap 'cp "$project/extras.lock" extras/Cargo.lock; rm -rf "$project"' EXIT
+trap 'rm -rf "$project"' EXIT
 
 main() {
     # Cargo reuses the sources and build of a version, even if its archive has changed.
     rm -rf "$archives" "$target"/debug/.fingerprint/swim-* \
         "${CARGO_HOME:-$HOME/.cargo}"/registry/src/-*
     cargo publish --workspace --dry-run --target-dir "$target" "$@"
-    package_serf "$@"
     mkdir -p "$project/src/bin"
     write_manifest >"$project/Cargo.toml"
-    for library in "${CRATES[@]}"; do
+    for library in "${LIBRARIES[@]}"; do
         [ "$library" != swim-views ] || continue # its README has no example
         example=$project/src/bin/$library.rs
         first_example "$(echo "$archives/$library"-[0-9]*/README.md)" >"$example"
@@ -32,16 +28,6 @@ main() {
     done
     cargo check --manifest-path "$project/Cargo.toml" --target-dir "$target/outside"
     check_versions
-}
-
-# The extras workspace depends on crates from this one, which may not be published yet.
-package_serf() {
-    local name patches=()
-    for name in swim-{builtin-queries,messages,protocol,state,tokio,trace}; do
-        patches+=(--config "patch.crates-io.$name.path='$(echo "$archives/$name"-*/)'")
-    done
-    cargo package --manifest-path extras/Cargo.toml --target-dir "$target" \
-        --package swim-serf --package swim-serf-agent "${patches[@]}" "$@"
 }
 
 # Compares the API with the latest release, if there is one.
@@ -52,7 +38,6 @@ check_versions() {
     fi
     cargo semver-checks --version || cargo install cargo-semver-checks --locked
     cargo semver-checks "${LIBRARIES[@]/#/--package=}"
-    cargo semver-checks --manifest-path extras/Cargo.toml --package swim-serf
 }
 
 # Patches crates.io with the local archives.
@@ -61,11 +46,10 @@ write_manifest() {
     echo '[workspace]'
     echo '[dependencies]'
     echo 'tokio = { version = "1", features = ["macros", "rt-multi-thread"] }'
-    printf '%s.version = "*"\n' "${CRATES[@]}"
-    echo 'swim-serf.features = ["tokio"]'
+    printf '%s.version = "*"\n' "${LIBRARIES[@]}"
     echo 'swim-state.features = ["alloc"]'
     echo '[patch.crates-io]'
-    for library in "${CRATES[@]}"; do
+    for library in "${LIBRARIES[@]}"; do
         echo "$library = { path = \"$(echo "$archives/$library"-[0-9]*/)\" }"
     done
 }

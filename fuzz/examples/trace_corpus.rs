@@ -9,11 +9,10 @@ use std::path::Path;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use swim_protocol::driver::AddressPredicate;
+use swim_protocol::encryption::{EncryptionMode, KEY_LEN, Key, KeyRing, NonceParams};
 use swim_protocol::storage::Growable;
-use swim_protocol::{
-    AddressPredicate, Config, EncryptionMode, Identity, Instant, KEY_LEN, Key, KeyRing, NodeId,
-    NonceParams,
-};
+use swim_protocol::{Config, Identity, Instant, NodeId};
 use swim_trace::{AddressKind, NodeRecorder, Trace, Traced, encode_header};
 
 const CORPUS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/corpus/trace");

@@ -18,11 +18,10 @@ use std::{env, fs, thread};
 
 use mio::net::UdpSocket;
 use mio::{Events, Interest, Poll, Token, Waker};
+use swim_protocol::driver::{ICMP_CAPABILITY, MAX_QUOTE_LEN};
+use swim_protocol::encryption::{EncryptionMode, KeyRing, NonceParams};
 use swim_protocol::storage::Growable;
-use swim_protocol::{
-    Config, EncryptionMode, Event, ICMP_CAPABILITY, Identity, KeyRing, MAX_QUOTE_LEN, Node, NodeId,
-    NonceParams, TagsBuf,
-};
+use swim_protocol::{Config, Event, Identity, Node, NodeId, TagsBuf};
 
 use system::now;
 
@@ -84,12 +83,10 @@ fn new_node(socket: &UdpSocket) -> Result<Node<SocketAddr, Growable>, Box<dyn Er
     let tags = TagsBuf::<512>::new(&name)?.with("loop", "mio")?;
     // Peers ask this node to confirm that a process has exited only if it can read ICMP errors.
     let reads_icmp = system::enable_icmp_errors(socket);
-    let identity = Identity {
-        metadata: tags.as_bytes(),
-        capabilities: if reads_icmp { ICMP_CAPABILITY } else { 0 },
-        ..Identity::new(NodeId::from_name(&name), address)
-    };
-    let config = Config { host_pings: reads_icmp, ..Config::lan() };
+    let identity = Identity::new(NodeId::from_name(&name), address)
+        .with_metadata(tags.as_bytes())
+        .with_capabilities(if reads_icmp { ICMP_CAPABILITY } else { 0 });
+    let config = Config::lan().with_host_pings(reads_icmp);
     let secret = u128::from(getrandom::u64()?) << 64 | u128::from(getrandom::u64()?);
     let mut node = Node::new(identity, config, Growable::default(), secret, now())?;
     if let Some(path) = env::var_os("SWIM_KEY_FILE") {

@@ -12,7 +12,8 @@ use crate::time::{Duration, Instant};
 ///
 /// ```
 /// use core::time::Duration;
-/// use swim_protocol::{ChangeDebouncer, Instant};
+/// use swim_protocol::health::ChangeDebouncer;
+/// use swim_protocol::Instant;
 ///
 /// let mut batch = ChangeDebouncer::new(Duration::from_secs(2), Duration::from_secs(10));
 /// batch.record_change(Instant::from_secs(5));

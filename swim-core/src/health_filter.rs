@@ -68,8 +68,9 @@ impl MemberHealth {
 /// list changes.
 ///
 /// ```
-/// use swim_protocol::MemberHealth::{Healthy, Unstable};
-/// use swim_protocol::{HealthFilter, NodeId};
+/// use swim_protocol::health::MemberHealth::{Healthy, Unstable};
+/// use swim_protocol::health::HealthFilter;
+/// use swim_protocol::NodeId;
 ///
 /// let members = [(1, Unstable), (2, Healthy), (3, Unstable), (4, Healthy)];
 /// let members = members.map(|(id, health)| (NodeId::new(id), health));

@@ -25,8 +25,8 @@ pub const APPLICATION_FRAME_KINDS: RangeInclusive<u8> = 192..=255;
 pub const APPLICATION_CAPABILITY: u8 = 1 << 5;
 
 /// A [`Node`] combined with layers such as messaging, replicated state and
-/// [monitors](crate::Monitor). It is driven through the same `handle_*` and `poll_*` methods as a
-/// bare node, and has one deadline for all of them.
+/// [monitors](crate::health::Monitor). It is driven through the same `handle_*` and `poll_*`
+/// methods as a bare node, and has one deadline for all of them.
 ///
 /// `L` is either a single [`Layer`] or a pair of layers, and pairs can be nested. Each layer has
 /// its own methods for commands and events; call them through [`layers`](Self::layers). The node's
@@ -60,12 +60,10 @@ pub struct Layered<N: BaseNode, L> {
 impl<N: BaseNode, L: Layer> Layered<N, L> {
     /// Combines a node with its layers, and announces their [capabilities](Layer::capabilities), so
     /// that other members send this node their packets.
-    pub fn new(mut node: N, layers: L) -> Self {
-        let capabilities = layers.capabilities();
-        if capabilities != 0 && capabilities & !node.node().local().capabilities != 0 {
-            node.add_capabilities(capabilities);
-        }
-        Self { node, layers, discovery: None }
+    pub fn new(node: N, layers: L) -> Self {
+        let mut layered = Self { node, layers, discovery: None };
+        layered.announce_capabilities();
+        layered
     }
 
     /// Handles a received datagram like [`Node::handle_datagram`], and passes the packet on to the
@@ -87,6 +85,8 @@ impl<N: BaseNode, L: Layer> Layered<N, L> {
 
     /// Handles the expired timers of the node and of all layers. See [`Node::handle_timeout`].
     pub fn handle_timeout(&mut self, now: Instant) {
+        // The application may have enabled an optional layer since.
+        self.announce_capabilities();
         let pending = self.node.node().pending_leave();
         if pending.is_some_and(|leave| leave.check_at <= now) {
             self.leave(now);
@@ -158,6 +158,14 @@ impl<N: BaseNode, L: Layer> Layered<N, L> {
             return self.node.node_mut().postpone_leave(requested_at, check_at);
         }
         self.node.leave(now);
+    }
+
+    fn announce_capabilities(&mut self) {
+        let capabilities = self.layers.capabilities();
+        // The first test lets the compiler remove this method for a node without layers.
+        if capabilities != 0 && capabilities & !self.node.node().local().capabilities != 0 {
+            self.node.add_capabilities(capabilities);
+        }
     }
 }
 
@@ -244,7 +252,7 @@ pub type WritePacket<'w, T> =
 /// use std::collections::VecDeque;
 ///
 /// use swim_protocol::storage::Storage;
-/// use swim_protocol::{APPLICATION_CAPABILITY, APPLICATION_FRAME_KINDS, Layer, WritePacket};
+/// use swim_protocol::layer::{APPLICATION_CAPABILITY, APPLICATION_FRAME_KINDS, Layer, WritePacket};
 /// use swim_protocol::{AcceptedPacket, Address, Instant, Node, NodeId};
 ///
 /// const LOAD_REPORT: u8 = *APPLICATION_FRAME_KINDS.start();
@@ -296,8 +304,8 @@ pub trait Layer {
     /// Handles the [frames](AcceptedPacket::frames) of a packet that the node has accepted.
     ///
     /// The node is passed mutably only so that the layer can call
-    /// [`Members::check_cookie`](crate::Members::check_cookie). A layer must leave all other inputs
-    /// and commands to the driver.
+    /// [`Members::check_cookie`](crate::layer::Members::check_cookie). A layer must leave all other
+    /// inputs and commands to the driver.
     fn handle_packet<A: Address, S: Storage>(
         &mut self,
         node: &mut Node<A, S>,
@@ -312,11 +320,11 @@ pub trait Layer {
     /// Handles the layer's expired timers. This may also be called before the layer's deadline.
     fn handle_timeout<A: Address, S: Storage>(&mut self, node: &Node<A, S>, now: Instant) {}
 
-    /// Lets a [`Monitor`](crate::Monitor) queue its pings in the node, after each timeout.
+    /// Lets a [`Monitor`](crate::health::Monitor) queue its pings in the node, after each timeout.
     #[doc(hidden)]
     fn send_pings<N: BaseNode>(&mut self, node: &mut N, now: Instant) {}
 
-    /// Tells a [`Monitor`](crate::Monitor) of an ICMP error that the node has handled.
+    /// Tells a [`Monitor`](crate::health::Monitor) of an ICMP error that the node has handled.
     #[doc(hidden)]
     fn handle_port_unreachable<N: BaseNode>(
         &mut self,

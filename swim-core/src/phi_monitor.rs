@@ -4,9 +4,8 @@
 use core::fmt;
 use core::time::Duration;
 
-use thiserror::Error;
-
 use crate::address::Address;
+use crate::error::InvalidInterval;
 use crate::layered::{BaseNode, Layer};
 use crate::member::NodeId;
 use crate::node::monitor_ping::{AckId, PingError};
@@ -46,7 +45,8 @@ const MIN_ICMP_PROBE_INTERVAL: time::Duration = time::Duration::from_secs(1);
 /// ```
 /// use core::time::Duration;
 /// use swim_protocol::storage::Fixed;
-/// use swim_protocol::{Config, Identity, Instant, Layered, Monitor, Node, NodeId, Phi};
+/// use swim_protocol::health::{Monitor, Phi};
+/// use swim_protocol::{Config, Identity, Instant, Layered, Node, NodeId};
 ///
 /// let now = Instant::ZERO;
 /// let identity = Identity::new(NodeId::from_name("db-2"), 2u16);
@@ -184,7 +184,7 @@ impl Monitor {
         Duration::from_micros(delay.saturating_add(self.rtt.unwrap_or(INITIAL_RTT)).into())
     }
 
-    /// Returns the time at which [`handle_timeout`](Self::handle_timeout) should be called next.
+    /// Returns the time at which the next ping is due.
     pub const fn poll_timeout(&self) -> Instant {
         self.next_ping_at
     }
@@ -193,6 +193,7 @@ impl Monitor {
     ///
     /// Call this after handling all queued datagrams, and drain the node's outputs afterward. A
     /// [`Layered`](crate::Layered) calls this and the other input methods of its monitors itself.
+    #[doc(hidden)]
     pub fn handle_timeout(&mut self, node: &mut impl BaseNode, now: Instant) -> bool {
         if now < self.next_ping_at {
             return false;
@@ -237,12 +238,14 @@ impl Monitor {
 
     /// Handles a packet that the node has accepted. Returns whether it contained the ack that this
     /// monitor was waiting for.
+    #[doc(hidden)]
     pub fn handle_packet(&mut self, received: &AcceptedPacket<'_>, now: Instant) -> bool {
         received.ack_id().is_some_and(|ack| self.handle_ack(ack, now))
     }
 
     /// Like [`handle_packet`](Self::handle_packet), but takes only the ack's ID, for a driver that
     /// cannot hold on to the packet.
+    #[doc(hidden)]
     pub fn handle_ack(&mut self, ack: AckId, now: Instant) -> bool {
         if self.awaited_ack() != Some(ack) {
             return false;
@@ -259,6 +262,7 @@ impl Monitor {
     }
 
     /// Returns the ID of the ack that would reset φ, or `None` if no ping is outstanding.
+    #[doc(hidden)]
     pub fn awaited_ack(&self) -> Option<AckId> {
         self.round.map(|round| round.ack)
     }
@@ -270,6 +274,7 @@ impl Monitor {
     /// monitor's pings would use up the errors that the node's next probe needs, which would delay
     /// the detection of a killed process by seconds. The first error therefore starts that probe
     /// immediately. This method does not change φ.
+    #[doc(hidden)]
     pub fn handle_port_unreachable<N: BaseNode>(
         &mut self,
         node: &mut N,
@@ -382,12 +387,6 @@ impl fmt::Display for Phi {
         write!(f, "{}.{:02}", self.0 / 100, self.0 % 100)
     }
 }
-
-/// The error returned when the interval of a [`Monitor`] is out of range.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
-#[cfg_attr(feature = "defmt", derive(defmt::Format))]
-#[error("the monitor interval must be between 20 ms and 60 s")]
-pub struct InvalidInterval;
 
 fn saturating_micros(duration: time::Duration) -> u32 {
     u32::try_from(duration.as_micros()).unwrap_or(u32::MAX)

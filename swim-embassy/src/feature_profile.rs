@@ -6,8 +6,9 @@ use core::future;
 use core::mem::MaybeUninit;
 
 use swim_messages::{CAPABILITY, FixedMemory, Memory, Messages, MessagesConfig};
+use swim_protocol::layer::{Layer, WritePacket};
 use swim_protocol::storage::Storage;
-use swim_protocol::{AcceptedPacket, Address, Instant, Layer, WritePacket};
+use swim_protocol::{AcceptedPacket, Address, Instant};
 
 use crate::clock;
 use crate::shared_state::Node;

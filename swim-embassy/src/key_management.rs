@@ -1,9 +1,9 @@
 //! The key management methods of [`Swim`]. The keys themselves are stored in the core's `KeyRing`.
 
 use heapless::Vec;
-use swim_protocol::{
-    Address, EncryptionMode, KeyId, KeyRing, MAX_KEYS, MetadataTooLong, NonceParams,
-};
+use swim_protocol::Address;
+use swim_protocol::encryption::{EncryptionMode, KeyId, KeyRing, MAX_KEYS, NonceParams};
+use swim_protocol::error::MetadataTooLong;
 
 use crate::clock;
 use crate::feature_profile::Profile;
@@ -56,7 +56,7 @@ impl<const MEMBERS: usize, const METADATA: usize, M: Profile, A: Address>
     /// `None` if no keys are set.
     ///
     /// ```no_run
-    /// # use swim_embassy::{Swim, swim_protocol::{Key, KeyError}};
+    /// # use swim_embassy::{Swim, swim_protocol::encryption::{Key, KeyError}};
     /// # fn change(swim: Swim<'_, 32, 16>, new: Key) -> Option<Result<(), KeyError>> {
     /// swim.change_keys(|keys| keys.add(new))
     /// # }

@@ -10,7 +10,9 @@ use core::time::Duration;
 use embassy_futures::select::select;
 use embassy_sync::blocking_mutex::raw::NoopRawMutex;
 use embassy_sync::signal::Signal;
-use swim_protocol::{AckId, Address, Endpoint, NodeId, Phi};
+use swim_protocol::__private::AckId;
+use swim_protocol::health::Phi;
+use swim_protocol::{Address, Endpoint, NodeId};
 
 use crate::clock;
 use crate::error::MonitorError;
@@ -27,7 +29,8 @@ impl<'d, const MEMBERS: usize, const METADATA: usize, M: Profile, A: Address>
     ///
     /// ```no_run
     /// use core::time::Duration;
-    /// use swim_embassy::swim_protocol::{NodeId, Phi};
+    /// use swim_embassy::swim_protocol::health::Phi;
+    /// use swim_embassy::swim_protocol::NodeId;
     /// use swim_embassy::{MonitorError, Swim};
     ///
     /// async fn watchdog(swim: Swim<'_, 32, 16>, controller: NodeId) -> Result<(), MonitorError> {
@@ -50,7 +53,7 @@ impl<'d, const MEMBERS: usize, const METADATA: usize, M: Profile, A: Address>
         id: NodeId,
         interval: Duration,
     ) -> Result<Monitor<'d, MEMBERS, METADATA, A>, MonitorError> {
-        let state = swim_protocol::Monitor::new(id, interval, clock::now())?;
+        let state = swim_protocol::health::Monitor::new(id, interval, clock::now())?;
         if id == self.id() {
             return Err(MonitorError::LocalId);
         }
@@ -73,12 +76,12 @@ impl<'d, const MEMBERS: usize, const METADATA: usize, M: Profile, A: Address>
 /// is asleep or is unknown.
 ///
 /// φ underestimates the probability that the monitored process has merely paused. See
-/// [`swim_protocol::Monitor`] for the statistical model, its source and its limitations.
+/// [`swim_protocol::health::Monitor`] for the statistical model, its source and its limitations.
 #[must_use = "a monitor pings only while it is awaited"]
 pub struct Monitor<'d, const MEMBERS: usize, const METADATA: usize, A: Address = Endpoint> {
     shared: SharedNodeState<'d, MEMBERS, METADATA, A>,
     slot: &'d AwaitedAckSlot,
-    state: swim_protocol::Monitor,
+    state: swim_protocol::health::Monitor,
 }
 
 impl<const MEMBERS: usize, const METADATA: usize, A: Address> Monitor<'_, MEMBERS, METADATA, A> {

@@ -6,8 +6,9 @@ use embassy_sync::blocking_mutex::raw::NoopRawMutex;
 use embassy_sync::signal::Signal;
 use embassy_sync::watch::Watch;
 use embassy_time::{Duration, Timer};
+use swim_protocol::driver::Discovery;
 use swim_protocol::storage::Fixed;
-use swim_protocol::{Address, Discovery, Event, Instant, Layered};
+use swim_protocol::{Address, Event, Instant, Layered};
 
 use crate::event_subscription::EventChannel;
 use crate::feature_profile::MessagingHandle;

@@ -5,10 +5,12 @@ use core::time::Duration;
 
 use embassy_futures::select::select;
 use heapless::Vec;
+use swim_protocol::driver::Discovery;
+use swim_protocol::error::{InvalidAddress, MetadataTooLong, SleepError, TagsError};
+use swim_protocol::health::{HealthFilter, MemberHealth};
 use swim_protocol::{
-    Address, Discovery, DisplayName, Endpoint, HealthFilter, Incarnation, Instant, InvalidAddress,
-    Layered, Lifecycle, Member, MemberHealth, MetadataTooLong, NodeId, SleepError, Stats, Status,
-    Tags, TagsBuf, TagsError,
+    Address, DisplayName, Endpoint, Incarnation, Instant, Layered, Lifecycle, Member, NodeId,
+    Stats, Status, Tags, TagsBuf,
 };
 
 use crate::clock;
@@ -138,7 +140,7 @@ impl<'d, const MEMBERS: usize, const METADATA: usize, M: Profile, A: Address>
     /// left. The call then has no effect.
     pub fn start_discovery(self) -> Result<(), JoinError> {
         if self.lifecycle() != Lifecycle::Alive {
-            return Err(JoinError::Node(swim_protocol::JoinError::NotAlive));
+            return Err(JoinError::Node(swim_protocol::error::JoinError::NotAlive));
         }
         if !self.shared.signals.supports_broadcast {
             return Err(JoinError::BroadcastUnsupported);

@@ -13,7 +13,8 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 use std::{env, error::Error, time::Duration};
 
-use swim_tokio::{MemberWatch, Message, Swim};
+use swim_tokio::messages::Message;
+use swim_tokio::{MemberWatch, Swim};
 use tokio::io::{AsyncBufReadExt, BufReader, stdin};
 
 /// How long to wait for a response from another cache.

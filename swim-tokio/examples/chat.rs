@@ -7,7 +7,8 @@
 
 use std::{env, error::Error};
 
-use swim_tokio::{Message, Swim};
+use swim_tokio::Swim;
+use swim_tokio::messages::Message;
 use tokio::io::{AsyncBufReadExt, BufReader, stdin};
 
 #[tokio::main]

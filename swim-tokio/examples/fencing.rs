@@ -7,9 +7,9 @@
 use std::error::Error;
 use std::time::Duration;
 
+use swim_tokio::encryption::{Key, KeyRing};
 use swim_tokio::testing::TestNetwork;
 use swim_tokio::views::{BootstrapMode, Voting};
-use swim_tokio::{Key, KeyRing};
 
 /// A fenced store. The SQL equivalent is `UPDATE config SET value = $1, token = $2 WHERE token <=
 /// $2`.

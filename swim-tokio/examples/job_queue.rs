@@ -1,6 +1,7 @@
 //! A job queue that retries a job on another worker if its worker dies.
 use std::{env, error::Error, time::Duration};
-use swim_tokio::{Message, Swim};
+use swim_tokio::Swim;
+use swim_tokio::messages::Message;
 use tokio::io::{AsyncBufReadExt, BufReader, stdin};
 
 /// `job_queue ADDRESS` runs the queue, which reads one job per line from standard input.

@@ -10,7 +10,9 @@ use std::error::Error;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use swim_tokio::{BindError, NodeId, Seed, Swim};
+use swim_tokio::error::BindError;
+use swim_tokio::net::Seed;
+use swim_tokio::{NodeId, Swim};
 use tokio::time;
 
 const HEALTHY: &[u8] = b"ok";

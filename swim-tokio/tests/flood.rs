@@ -9,9 +9,11 @@ mod skip;
 use std::net::{SocketAddr, UdpSocket};
 use std::time::{Duration, Instant};
 
-use common::{Peer, completes, eventually, options};
-use swim_tokio::swim_protocol::KEY_LEN;
-use swim_tokio::{Config, Encryption, Event, Events, Key, KeyId, KeyRing, NodeId, Options, Update};
+use common::{Peer, WithOptions, completes, eventually, options};
+use swim_tokio::config::Encryption;
+use swim_tokio::encryption::{Key, KeyId, KeyRing};
+use swim_tokio::swim_protocol::encryption::KEY_LEN;
+use swim_tokio::{Config, Event, Events, NodeId, Update};
 use tokio::sync::Mutex;
 use tokio::time;
 
@@ -127,11 +129,9 @@ async fn lan(count: usize, key: Option<&Key>) -> Vec<Peer> {
     for number in 0..count {
         let name = format!("peer-{number}");
         peers.push(
-            Peer::start(Options {
-                config: Config::lan(),
-                encryption: key.cloned().map(KeyRing::new).map(Encryption::new).unwrap_or_default(),
-                ..options(&name)
-            })
+            Peer::start(options(&name).with_config(Config::lan()).with_encryption(
+                key.cloned().map(KeyRing::new).map(Encryption::new).unwrap_or_default(),
+            ))
             .await,
         );
     }

@@ -4,7 +4,8 @@ use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use fastrand::Rng;
-use swim_tokio::{EntryError, Swim};
+use swim_tokio::Swim;
+use swim_tokio::state::EntryError;
 
 use crate::instance::Instance;
 use crate::registration_rules::ServiceAllowList;

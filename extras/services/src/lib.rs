@@ -19,8 +19,8 @@
 //! # }
 //! ```
 //!
-//! Each instance is one of the [state entries](swim_tokio::Entries) of the member that registered
-//! it, encoded as a [`ServiceEntry`]. The catalog indexes these entries by service name.
+//! Each instance is one of the [state entries](swim_tokio::state::Entries) of the member that
+//! registered it, encoded as a [`ServiceEntry`]. The catalog indexes these entries by service name.
 #![forbid(unsafe_code)]
 #![warn(unreachable_pub)]
 

@@ -8,7 +8,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use swim_tokio::{ChangedMembers, NodeId, Swim};
+use swim_tokio::__private::ChangedMembers;
+use swim_tokio::{NodeId, Swim};
 
 use crate::service_entry::ServiceEntry;
 

@@ -6,7 +6,8 @@ use std::ops::{Deref, DerefMut};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use swim_tokio::{DerivedList, NodeId, Watch};
+use swim_tokio::__private::DerivedList;
+use swim_tokio::{NodeId, Watch};
 
 use crate::catalog::Catalog;
 use crate::instance::{Instance, RankedEndpoint};
@@ -22,6 +23,8 @@ use crate::instance::{Instance, RankedEndpoint};
 #[derive(Clone, Debug)]
 pub struct ServiceWatch {
     watch: Watch<Instance>,
+    /// The same without batching.
+    current: Watch<Instance>,
     selection: InstanceSelector,
     /// The quiet period and maximum delay that were passed to [`batched`](Self::batched).
     batching: Option<(Duration, Duration)>,
@@ -70,13 +73,14 @@ impl ServiceWatch {
     fn new(selection: InstanceSelector) -> Self {
         let instances =
             WatchedInstanceList { selection: selection.clone(), filtered: Default::default() };
-        Self { watch: selection.catalog.swim().watch_derived(instances), selection, batching: None }
+        let watch = selection.catalog.swim().watch_derived(instances);
+        Self { current: watch.clone(), watch, selection, batching: None }
     }
 
     /// Returns a watch that also lists the instances on suspected and sleeping members.
     #[must_use]
     pub fn with_suspected(self) -> Self {
-        Self { watch: self.watch.with_suspected(), ..self }
+        Self { watch: self.watch.with_suspected(), current: self.current.with_suspected(), ..self }
     }
 
     /// Returns a watch that lists all instances on live members, including unhealthy instances and
@@ -90,7 +94,8 @@ impl ServiceWatch {
         }
     }
 
-    /// Returns a watch that reports changes in batches. See [`Watch::batched`].
+    /// Returns a watch that reports changes in batches. See [`Watch::batched`]. Batching does not
+    /// delay [`addresses`](Self::addresses).
     #[must_use]
     pub fn batched(self, quiet_period: Duration, max_delay: Duration) -> Self {
         let watch = self.watch.batched(quiet_period, max_delay);
@@ -112,7 +117,7 @@ impl ServiceWatch {
         // Start from the unfiltered instances. This watch and
         // `RankedEndpoint::from_usable_instances` each exclude up to a third of the instances for
         // being on unstable members, and that filter must not be applied twice.
-        let listed = self.list();
+        let listed = self.current.list();
         let all = self.selection.catalog.instances(self.selection.name.as_deref());
         let services = all.chunk_by(|one, next| one.service == next.service).filter(|instances| {
             listed.binary_search_by_key(&&instances[0].service, |it| &it.service).is_ok()

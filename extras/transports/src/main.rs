@@ -11,7 +11,8 @@ mod quic;
 use std::error::Error;
 use std::net::SocketAddr;
 
-use swim_tokio::{Config, Inbox, Swim, Transport};
+use swim_tokio::net::{Inbox, Transport};
+use swim_tokio::{Config, Swim};
 use tokio::io::{AsyncBufReadExt, BufReader, stdin};
 
 use quic::QuicTransport;
@@ -29,7 +30,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let (swim, runner) = Swim::builder(name)
         .bind(address)
         .transport(Transport::new(inbox, move |packet, to| quic.send(packet, to)))
-        .config(Config { max_datagram_len: quic::MAX_PACKET_LEN, ..Config::wan() })
+        .config(Config::wan().with_max_datagram_len(quic::MAX_PACKET_LEN))
         .data_dir("members")
         .join_all(seeds)
         .build()

@@ -7,7 +7,8 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
-use swim_tokio::{Inbox, Swim, Transport};
+use swim_tokio::Swim;
+use swim_tokio::net::{Inbox, Transport};
 use tokio::time::sleep;
 use turmoil::net::UdpSocket;
 

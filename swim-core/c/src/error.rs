@@ -2,7 +2,7 @@
 
 use core::ffi::{CStr, c_int};
 
-use swim_protocol::{InitError, JoinError};
+use swim_protocol::error::{InitError, JoinError};
 
 #[derive(Clone, Copy)]
 pub enum Error {

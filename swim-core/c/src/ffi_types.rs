@@ -2,7 +2,8 @@
 
 use core::net::{Ipv6Addr, SocketAddr, SocketAddrV6};
 
-use swim_protocol::{MAX_NAME_LEN, NodeId, Status};
+use swim_protocol::limits::MAX_NAME_LEN;
+use swim_protocol::{NodeId, Status};
 
 use crate::string_output;
 

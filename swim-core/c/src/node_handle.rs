@@ -4,10 +4,8 @@ use core::ffi::c_char;
 use core::mem::MaybeUninit;
 use core::{ptr, slice};
 
-use swim_protocol::{
-    Config, Event, ICMP_CAPABILITY, Identity, Instant, Label, Node, NodeId, Setup, TagsBuf,
-    ValidatedConfig,
-};
+use swim_protocol::driver::{ICMP_CAPABILITY, Setup, ValidatedConfig};
+use swim_protocol::{Config, Event, Identity, Instant, Label, Node, NodeId, TagsBuf};
 
 use crate::bump_storage::{BYTES_PER_GROUP, BumpStorage, MAX_METADATA_LEN};
 use crate::error::Error;
@@ -73,11 +71,10 @@ impl NodeHandle {
         // SAFETY: the caller passes NULL or a NUL-terminated string as `cluster`.
         let protocol = unsafe { settings.protocol_config() }?;
         let tags = TagsBuf::<MAX_METADATA_LEN>::new(name).map_err(|_| Error::InvalidTag)?;
-        let identity = Identity {
-            metadata: tags.as_bytes(),
-            capabilities: if settings.has_flag(READS_ICMP) { ICMP_CAPABILITY } else { 0 },
-            ..Identity::new(NodeId::from_name(name), to_peer_address(Some(&settings.address))?)
-        };
+        let identity =
+            Identity::new(NodeId::from_name(name), to_peer_address(Some(&settings.address))?)
+                .with_metadata(tags.as_bytes())
+                .with_capabilities(if settings.has_flag(READS_ICMP) { ICMP_CAPABILITY } else { 0 });
         let max_datagram_len = protocol.max_datagram_len();
         let setup = Setup::new(identity, protocol, BumpStorage::new(tables))?;
         // SAFETY: the handle is aligned and lies within the `size` bytes. No field is read, and the

@@ -2,7 +2,7 @@
 
 use core::time::Duration;
 
-use swim_protocol::micros;
+use swim_protocol::__private::Duration as CompactDuration;
 
 use crate::layer_kind::LayerKind;
 use crate::timestamp::MAX_AGE;
@@ -10,9 +10,9 @@ use crate::timestamp::MAX_AGE;
 /// Configures when messages are sent and how long they are retained. The members of a cluster do
 /// not need to use the same configuration.
 ///
-/// Always build a configuration with struct update syntax, as in `MessagesConfig { retention,
-/// ..MessagesConfig::lan() }`, because later releases may add fields.
+/// Change individual fields as in `MessagesConfig::lan().with_retention(retention)`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct MessagesConfig {
     /// Minimum interval between announcements of new broadcast messages. The first message is
     /// announced immediately, and further messages within the interval are batched. Default: 10 ms.
@@ -39,6 +39,19 @@ pub struct MessagesConfig {
     /// Whether this instance replicates messages or per-node state. Default:
     /// [`LayerKind::Messages`].
     pub layer: LayerKind,
+}
+
+impl MessagesConfig {
+    swim_protocol::setters! {
+        with_announce_interval(announce_interval: Duration);
+        with_max_push(max_push: usize);
+        with_window(window: u32);
+        with_retry_timeout(retry_timeout: Duration);
+        with_min_retention(min_retention: Duration);
+        with_linger(linger: Duration);
+        with_retention(retention: Duration);
+        with_layer(layer: LayerKind);
+    }
 }
 
 impl MessagesConfig {
@@ -72,13 +85,13 @@ impl MessagesConfig {
 /// A [`MessagesConfig`] with its values clamped to their valid ranges and its durations in compact
 /// form.
 pub(crate) struct ClampedConfig {
-    pub announce_interval: micros::Duration,
+    pub announce_interval: CompactDuration,
     pub max_push: usize,
     pub window: u32,
-    pub retry_timeout: micros::Duration,
-    pub min_retention: micros::Duration,
-    pub linger: micros::Duration,
-    pub retention: micros::Duration,
+    pub retry_timeout: CompactDuration,
+    pub min_retention: CompactDuration,
+    pub linger: CompactDuration,
+    pub retention: CompactDuration,
     pub layer: LayerKind,
 }
 
@@ -100,7 +113,7 @@ impl From<MessagesConfig> for ClampedConfig {
 /// Upper bound of [`MessagesConfig::retention`]. Timestamps wrap around, so retention is limited to
 /// half their range. This leaves enough margin to compute a message's age even if it was queued for
 /// a long time.
-const MAX_RETENTION: micros::Duration = micros::Duration::from_micros(MAX_AGE.as_micros() / 2);
+const MAX_RETENTION: CompactDuration = CompactDuration::from_micros(MAX_AGE.as_micros() / 2);
 /// Lower bound of [`MessagesConfig::window`], in bytes.
 const MIN_WINDOW: u32 = 64;
-const MIN_RETRY_TIMEOUT: micros::Duration = micros::Duration::from_millis(1);
+const MIN_RETRY_TIMEOUT: CompactDuration = CompactDuration::from_millis(1);

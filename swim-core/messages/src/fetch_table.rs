@@ -1,6 +1,6 @@
 //! Tracks log downloads in progress: the missing byte ranges and the peers that can supply them.
 
-use swim_protocol::micros::Duration;
+use swim_protocol::__private::Duration;
 use swim_protocol::storage::List;
 use swim_protocol::{Instant, NodeId};
 

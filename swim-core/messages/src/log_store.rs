@@ -3,7 +3,7 @@
 
 mod eviction;
 
-use swim_protocol::micros::Duration;
+use swim_protocol::__private::Duration;
 use swim_protocol::storage::List;
 use swim_protocol::{Instant, NodeId};
 
@@ -55,6 +55,9 @@ pub(crate) struct LogStore<M: Memory> {
     /// When this node starts reading a log, it skips messages written before this time. The node
     /// has either delivered those messages already or was not running yet.
     delivery_cutoff: Instant,
+    /// The same for direct logs, or `None` if none has been evicted. Other evictions do not count,
+    /// because a direct message that is skipped makes its sender wait.
+    direct_cutoff: Option<Instant>,
     retention: Duration,
     /// Whether a log that contained messages has ever been evicted.
     pub has_evicted: bool,
@@ -77,6 +80,7 @@ impl<M: Memory> LogStore<M> {
             remote: memory.new_log_list(),
             memory,
             delivery_cutoff: now,
+            direct_cutoff: None,
             retention,
             has_evicted: false,
             evicted_ids: [0; MAX_EVICTED_IDS],

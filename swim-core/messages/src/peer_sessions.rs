@@ -2,15 +2,17 @@
 //!
 //! Each encrypted packet is accepted only once, as in WireGuard and DTLS (RFC 9147, section 4.5.1).
 
-use swim_protocol::micros::Duration;
+use swim_protocol::__private::Duration;
+use swim_protocol::__private::PacketNumber;
+use swim_protocol::encryption::KeyId;
 use swim_protocol::storage::List;
-use swim_protocol::{Instant, KeyId, NodeId, PacketNumber};
+use swim_protocol::{Instant, NodeId};
 
 use crate::frame::Cookie;
 use crate::storage_backends::Memory;
 
 /// How long a peer's packet numbers are remembered. The node itself rejects older packets: see
-/// `swim_protocol::REPLAY_WINDOW`.
+/// `swim_protocol::__private::REPLAY_WINDOW`.
 const MAX_PACKET_AGE: Duration = Duration::from_secs(130);
 /// Upper bound of a response-time sample, so that a forged response cannot delay requests for long.
 const MAX_RESPONSE_TIME: Duration = Duration::from_secs(1);

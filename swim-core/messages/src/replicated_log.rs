@@ -4,7 +4,7 @@ mod expiry;
 mod state_hash;
 
 use core::ops::Range;
-use swim_protocol::micros::Duration;
+use swim_protocol::__private::Duration;
 
 use crate::advertisement_comparison::LogReadMode;
 use crate::frame::LogExtent;
@@ -41,6 +41,8 @@ pub(crate) struct Log<B: ?Sized> {
     timing: LogTiming,
     /// Whether the log is included in anti-entropy digests.
     pub is_in_digest: bool,
+    /// Whether this copy has never received a complete record.
+    pub is_new: bool,
     /// The content hash, which is only used for state logs.
     state_hash: StateHash,
     bytes: B,
@@ -58,6 +60,7 @@ impl<B: Buffer> Log<B> {
             stage: LogReadMode::Advertised,
             timing: LogTiming::default(),
             is_in_digest: true,
+            is_new: true,
             state_hash: StateHash::default(),
             bytes,
         }
@@ -324,6 +327,7 @@ impl<B: Buffer + ?Sized> Log<B> {
         if next > self.next_position {
             self.next_position = next;
             self.advance_past_complete_records();
+            self.is_new &= self.complete_position == self.first_position;
             self.timing.on_write(self.timing.owner_time(now));
         }
     }

@@ -97,6 +97,7 @@ mod heap {
 
     /// Heap storage for servers, which grows on demand up to the configured limits.
     #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+    #[non_exhaustive]
     pub struct HeapMemory {
         /// Maximum number of remote logs. A member needs one log if it has sent a broadcast, and
         /// another if it has sent a direct message to this node. When the limit is exceeded, the
@@ -111,10 +112,23 @@ mod heap {
         pub max_store: usize,
     }
 
+    impl HeapMemory {
+        /// Returns the defaults.
+        pub const fn new() -> Self {
+            Self { max_logs: 1 << 14, max_log_len: 4 << 20, max_store: 16 << 20 }
+        }
+
+        swim_protocol::setters! {
+            with_max_logs(max_logs: usize);
+            with_max_log_len(max_log_len: usize);
+            with_max_store(max_store: usize);
+        }
+    }
+
     impl Default for HeapMemory {
         /// Returns limits of 16 384 logs, 4 MiB per log and 16 MiB in total.
         fn default() -> Self {
-            Self { max_logs: 1 << 14, max_log_len: 4 << 20, max_store: 16 << 20 }
+            Self::new()
         }
     }
 

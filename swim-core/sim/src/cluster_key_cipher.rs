@@ -1,9 +1,10 @@
 //! The simulator's copy of the cluster's encryption keys, used to decrypt packets for the oracle
 //! and to encrypt the packets of faulty members.
 
+use swim_protocol::Instant;
+use swim_protocol::encryption::{EncryptionMode, KeyRing, NonceParams};
 use swim_protocol::internals::PacketCrypto;
 use swim_protocol::wire::ENCRYPTION_OVERHEAD;
-use swim_protocol::{EncryptionMode, Instant, KeyRing, NonceParams};
 
 /// The Unix time at the start of each simulation, in seconds.
 const START_UNIX_SECS: u32 = 1_750_000_000;

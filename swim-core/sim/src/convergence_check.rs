@@ -4,9 +4,8 @@
 use core::time::Duration;
 use std::collections::BTreeSet;
 
-use swim_protocol::SnapshotRecord;
+use swim_protocol::driver::SnapshotRecord;
 
-use super::MemberTableRow;
 use super::cluster::Cluster;
 use super::link::Link;
 use super::list_oracle::RECOVERY_TIME;
@@ -56,15 +55,15 @@ impl Cluster {
         }
         let start = self.now;
         let quiet_pairs = self.quiet_pairs();
-        let mut limit = MAX_CONVERGENCE_TIME;
+        let mut awaits_only_quiet_pairs = false;
         while !self.all_tables_agree() || !self.is_connected() {
             self.join_disconnected_groups();
-            if limit == MAX_CONVERGENCE_TIME
-                && !quiet_pairs.is_empty()
-                && self.tables_agree_except_for(&quiet_pairs)
-            {
-                limit = MAX_CONVERGENCE_TIME + QUIET_PERIOD;
+            // This is not checked again, because the end of a quiet period disturbs the others too.
+            if !awaits_only_quiet_pairs && !quiet_pairs.is_empty() {
+                awaits_only_quiet_pairs = self.tables_agree_except_for(&quiet_pairs);
             }
+            let extra_time = if awaits_only_quiet_pairs { QUIET_PERIOD } else { Duration::ZERO };
+            let limit = MAX_CONVERGENCE_TIME + extra_time;
             let is_in_time = self.now.saturating_duration_since(start) < limit;
             self.expect("convergence: all member tables are equal in time", is_in_time)?;
             self.run_for(POLL_INTERVAL)?;
@@ -126,21 +125,24 @@ impl Cluster {
     /// Returns whether each member sees every other one as that one sees itself, unless the two
     /// are a quiet pair, or connected only by such pairs.
     fn tables_agree_except_for(&self, quiet_pairs: &BTreeSet<(usize, usize)>) -> bool {
-        let count = self.live_nodes().count();
         self.live_nodes().all(|viewer| {
-            let mut seen = self.live_members_seen_by(viewer);
-            let unreached = self.unreached_from(viewer, quiet_pairs);
-            let are_rows_right = self.live_nodes().all(|subject| {
-                let is_subject = |row: &MemberTableRow| row.id == self.id(subject);
-                let row = seen.extract_if(.., |row| is_subject(row)).next();
-                unreached.contains(&subject)
-                    || quiet_pairs.contains(&(viewer, subject))
-                    || (row.is_none() && !self.table_can_hold(viewer, count))
-                    || row == self.live_members_seen_by(subject).into_iter().find(is_subject)
-            });
-            // Any remaining row lists a member that is not running.
-            are_rows_right && seen.is_empty()
+            let mut exempt = self.unreached_from(viewer, quiet_pairs);
+            exempt.extend(self.live_nodes().filter(|&it| quiet_pairs.contains(&(viewer, it))));
+            self.is_table_right_except_for(viewer, &exempt)
         })
+    }
+
+    fn is_table_right_except_for(&self, viewer: usize, exempt: &[usize]) -> bool {
+        let mut seen = self.live_members_seen_by(viewer);
+        seen.retain(|row| !exempt.iter().any(|&it| self.id(it) == row.id));
+        let mut expected = Vec::new();
+        for subject in self.live_nodes().filter(|it| !exempt.contains(it)) {
+            let own_table = self.live_members_seen_by(subject);
+            expected.extend(own_table.into_iter().find(|row| row.id == self.id(subject)));
+        }
+        let must_list_all = self.table_can_hold(viewer, self.live_nodes().count());
+        seen.iter().all(|row| expected.contains(row))
+            && (!must_list_all || seen.len() == expected.len())
     }
 
     /// Finds the members that are not connected to the first member by any chain of known

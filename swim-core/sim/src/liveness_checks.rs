@@ -7,9 +7,8 @@
 use core::time::Duration;
 use std::collections::BTreeSet;
 
-use swim_protocol::{
-    Config, Event, Lifecycle, MAX_TRANSMITS, Node, STABLE_AFTER_PROBES, Stats, Status,
-};
+use swim_protocol::__private::{MAX_TRANSMITS, STABLE_AFTER_PROBES};
+use swim_protocol::{Config, Event, Lifecycle, Node, Stats, Status};
 
 use super::cluster::Cluster;
 use super::convergence_check::MAX_CONVERGENCE_TIME;

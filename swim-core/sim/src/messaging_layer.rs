@@ -6,8 +6,9 @@ use swim_messages::{
     Event, FixedMemory, HeapMemory, Members, Messages, PayloadKind, Queries, Receipt, SendError,
     Stats,
 };
+use swim_protocol::layer::{Layer, WritePacket};
 use swim_protocol::storage::Storage;
-use swim_protocol::{AcceptedPacket, Address, Instant, Layer, Node, NodeId, WritePacket};
+use swim_protocol::{AcceptedPacket, Address, Instant, Node, NodeId};
 
 /// A [`Messages`] with either kind of memory.
 #[derive(Debug)]

@@ -315,7 +315,7 @@ impl Cluster {
 
     pub(super) fn start_with_identity(&mut self, index: usize, identity: Identity<'_, SimAddress>) {
         let capabilities = capability_bits(&self.scenario);
-        let identity = Identity { capabilities, ..identity };
+        let identity = identity.with_capabilities(capabilities);
         let drift_range = self.scenario.max_drift_ppm as usize * 2 + 1;
         let drift_ppm = self.rng.below(drift_range) as i32 - self.scenario.max_drift_ppm as i32;
         let clock = DriftingClock::new(self.rng.next_u64() >> (64 - EPOCH_BITS), drift_ppm);
@@ -343,7 +343,7 @@ impl Cluster {
                             }
                         });
                     let replica = self.scenario.state.map(|limits| {
-                        let config = ReplicaConfig { limits, ..ReplicaConfig::default() };
+                        let config = ReplicaConfig::default().with_limits(limits);
                         let unix_time =
                             START_UNIX_TIME + self.now.saturating_duration_since(Instant::ZERO);
                         Replica::new(&node, config, self.rng.next_u64(), unix_time, now)

@@ -2,7 +2,8 @@
 
 use core::net::{Ipv4Addr, SocketAddrV4};
 
-use swim_protocol::{Config, EncryptionMode, KeyRing};
+use swim_protocol::Config;
+use swim_protocol::encryption::{EncryptionMode, KeyRing};
 
 use swim_state::Limits;
 

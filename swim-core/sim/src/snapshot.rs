@@ -1,8 +1,7 @@
 //! Saves snapshots of simulated nodes, and restarts nodes from them.
 
-use swim_protocol::{
-    Address, Identity, Incarnation, MAX_SNAPSHOT_RECORD_LEN, NodeId, SavedPeers, SnapshotRecord,
-};
+use swim_protocol::driver::{MAX_SNAPSHOT_RECORD_LEN, SavedPeers, SnapshotRecord};
+use swim_protocol::{Address, Identity, Incarnation, NodeId};
 
 use super::cluster::Cluster;
 use super::scenario::SimAddress;

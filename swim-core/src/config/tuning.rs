@@ -109,11 +109,13 @@ impl Config {
 
     /// Returns the delay after each of the first nine attempts to join through a seed. The delay
     /// has ±50% jitter, and doubles with each later attempt.
+    #[doc(hidden)]
     pub const fn min_join_retry(&self) -> Duration {
         self.tuning.0.min_join_retry
     }
 
     /// Returns the maximum delay between join attempts.
+    #[doc(hidden)]
     pub const fn max_join_retry(&self) -> Duration {
         self.tuning.0.max_join_retry
     }

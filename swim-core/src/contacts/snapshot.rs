@@ -41,10 +41,10 @@ pub enum SnapshotRecord<A> {
 
 /// A queue of members from a previous run that the node has not pinged yet.
 ///
-/// A node pings at most [`MAX_LOST_PEERS`](crate::MAX_LOST_PEERS) lost peers at a time, so keep
-/// passing this list to [`Node::add_saved_peers`](crate::Node::add_saved_peers) until it is empty.
-/// Include the remaining members in every new snapshot. Otherwise they are lost if the node crashes
-/// before it has found its cluster.
+/// A node pings at most [`MAX_LOST_PEERS`](crate::storage::MAX_LOST_PEERS) lost peers at a time, so
+/// keep passing this list to [`Node::add_saved_peers`](crate::Node::add_saved_peers) until it is
+/// empty. Include the remaining members in every new snapshot. Otherwise they are lost if the node
+/// crashes before it has found its cluster.
 #[cfg(feature = "alloc")]
 #[derive(Clone, Debug)]
 pub struct SavedPeers<A> {

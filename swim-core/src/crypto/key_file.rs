@@ -16,7 +16,7 @@ impl KeyRing {
     /// Zeroize `text` once you no longer need it.
     ///
     /// ```
-    /// use swim_protocol::{Key, KeyRing, KeyTextError};
+    /// use swim_protocol::encryption::{Key, KeyRing, KeyTextError};
     ///
     /// let keys = KeyRing::from_text("BwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwc=  # prod\n")?;
     /// assert_eq!(keys.primary_id(), Key::new([7; 32]).id());
@@ -26,7 +26,7 @@ impl KeyRing {
     /// # Errors
     ///
     /// Returns [`KeyTextError`] if a line is not a valid key, or if `text` contains no keys or more
-    /// than [`MAX_KEYS`](crate::MAX_KEYS).
+    /// than [`MAX_KEYS`](crate::encryption::MAX_KEYS).
     pub fn from_text(text: &str) -> Result<Self, KeyTextError> {
         let mut ring: Option<Self> = None;
         for (line, content) in (1..=usize::MAX).zip(text.lines()) {

@@ -17,7 +17,7 @@ pub const MAX_KEYS: usize = 4;
 /// member can decrypt every packet throughout the rotation.
 ///
 /// ```
-/// use swim_protocol::{Key, KeyError, KeyRing};
+/// use swim_protocol::encryption::{Key, KeyError, KeyRing};
 ///
 /// let (old, new) = (Key::new([7; 32]), Key::new([8; 32]));
 /// let (old_id, new_id) = (old.id(), new.id());

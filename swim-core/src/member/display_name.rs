@@ -33,7 +33,7 @@ const SEPARATOR: char = '@';
 /// let other = DisplayName::new(NodeId::new(5), tags.as_bytes());
 /// assert_eq!(format!("{real} {other}"), "db-1 db-1@5");
 /// assert_eq!(DisplayName::parse_id("db-1@5"), NodeId::new(5));
-/// # Ok::<(), swim_protocol::TagsError>(())
+/// # Ok::<(), swim_protocol::error::TagsError>(())
 /// ```
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DisplayName<'a> {

@@ -60,20 +60,22 @@ pub trait Members {
     /// An unverified member may be fake, because any node can announce one.
     fn is_verified(&self, id: NodeId) -> bool;
 
-    /// Returns whether this [`cookie`](crate::PacketWriter::cookie) was issued for the member's
-    /// current address and has not expired, which takes one to two minutes. If so, the member is
-    /// [verified](Self::is_verified) from then on.
+    /// Returns whether this [`cookie`](crate::layer::PacketWriter::cookie) was issued for the
+    /// member's current address and has not expired, which takes one to two minutes. If so, the
+    /// member is [verified](Self::is_verified) from then on.
     ///
     /// A layer may send a response that is longer than the request only after this check succeeds.
     /// Otherwise a spoofed request could be used to flood the address.
     fn check_cookie(&mut self, id: NodeId, cookie: u32, now: Instant) -> bool;
 
     /// Returns a member's position in the ring, or `None` if its address is unknown.
+    #[doc(hidden)]
     fn ring_position(&self, id: NodeId) -> Option<RingPosition>;
 
     /// Returns the first live member after `position` in the ring that has `capability`.
     /// `is_verified` selects whether to search the [verified](Self::is_verified) or the unverified
     /// members.
+    #[doc(hidden)]
     fn next_in_ring(
         &self,
         position: RingPosition,
@@ -157,12 +159,14 @@ impl<A: Address, S: Storage> Members for Node<A, S> {
 impl<A: Address, S: Storage> Node<A, S> {
     /// Returns a 64-bit secret for use by a layer, such as the messaging layer. The value reveals
     /// nothing about the node's own secret.
+    #[doc(hidden)]
     pub fn layer_secret(&self) -> u64 {
         self.crypto.secret.keyed_hash(HashDomain::LayerSecret, 0, &[])
     }
 
     /// Returns whether [`Layered::leave`](crate::Layered::leave) has been called and is still
     /// waiting for the layers to flush.
+    #[doc(hidden)]
     pub const fn is_leave_pending(&self) -> bool {
         self.local.pending_leave.is_some()
     }

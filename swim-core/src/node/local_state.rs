@@ -12,9 +12,9 @@ use super::table_sync::partial_view::PartialViewState;
 
 /// The information that a node announces about itself to the other members.
 ///
-/// Construct it as `Identity { metadata, ..Identity::new(id, address) }`. Always include the `..`,
-/// because later releases may add fields.
+/// Construct it as `Identity::new(id, address).with_metadata(metadata)`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct Identity<'a, A> {
     /// The node's ID, which must be unique among the live members.
     pub id: NodeId,
@@ -36,6 +36,15 @@ pub struct Identity<'a, A> {
     ///
     /// [`Member::capabilities`]: crate::Member::capabilities
     pub capabilities: u8,
+}
+
+impl<'a, A> Identity<'a, A> {
+    crate::setters! {
+        with_metadata(metadata: &'a [u8]);
+        with_incarnation(incarnation: Incarnation);
+        with_grace_period(grace_period: Duration);
+        with_capabilities(capabilities: u8);
+    }
 }
 
 impl<A> Identity<'_, A> {

@@ -1,4 +1,5 @@
-//! Pings that a [`Monitor`](crate::Monitor) sends outside of failure detection, and their acks.
+//! Pings that a [`Monitor`](crate::health::Monitor) sends outside of failure detection, and their
+//! acks.
 
 use thiserror::Error;
 
@@ -40,7 +41,7 @@ pub enum PingError {
 
 impl<A: Address, S: Storage> Node<A, S> {
     /// Pings a member directly. Unlike with [`probe_now`](Self::probe_now), a missing ack has no
-    /// consequences. [`Monitor`](crate::Monitor) is built on this method.
+    /// consequences. [`Monitor`](crate::health::Monitor) is built on this method.
     ///
     /// Returns the value that [`AcceptedPacket::ack_id`](crate::AcceptedPacket::ack_id) will return
     /// for the matching ack. The value depends on `id` and `round`, so pass `now` as `round` for a
@@ -50,6 +51,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     /// # Errors
     ///
     /// Returns a [`PingError`] if the target or this node is not a live, awake member.
+    #[doc(hidden)]
     pub fn ping(&mut self, id: NodeId, round: Instant, now: Instant) -> Result<AckId, PingError> {
         self.advance_clock(now);
         if self.local.lifecycle != Lifecycle::Alive || self.local.sleep.is_asleep() {

@@ -47,21 +47,25 @@ pub const MAX_SUBNETS: usize = 32;
 pub trait Limits {
     /// A short list with a capacity of `EMBEDDED` items on microcontrollers, and `SERVER` items on
     /// servers.
+    #[doc(hidden)]
     type List<T, const EMBEDDED: usize, const SERVER: usize>: List<T>;
     /// The list of differences that a reconciliation has found between two member tables: either
     /// `L`, or a list with zero capacity. With zero capacity, the node pulls its peers' tables in
     /// full, and responds to a reconciliation with only some of its members.
+    #[doc(hidden)]
     type Differences<T, L: List<T>>: List<T>;
     /// The integer type of the counters in [`Stats`](crate::Stats).
     type Counter: Counter;
 
     /// Creates an empty short list.
+    #[doc(hidden)]
     fn new_short_list<T, const EMBEDDED: usize, const SERVER: usize>(
         &self,
     ) -> Self::List<T, EMBEDDED, SERVER>;
 
     /// Creates an empty list of differences. The `list` closure must create an empty list with the
     /// capacity of the member table.
+    #[doc(hidden)]
     fn new_differences_list<T, L: List<T>>(
         &self,
         list: impl FnOnce() -> L,
@@ -129,6 +133,7 @@ impl Limits for EmbeddedLimits {
 }
 
 /// An unsigned counter that wraps around on overflow.
+#[doc(hidden)]
 pub trait Counter: Copy + Default + Into<u64> {
     /// Increments the counter by `amount`.
     fn inc_by(&mut self, amount: usize);

@@ -135,6 +135,7 @@ pub struct PacketWriter<'b> {
 impl<'b> PacketWriter<'b> {
     /// Starts a packet by writing `header` to `buffer`. Returns `None` if the header does not fit.
     #[inline]
+    #[doc(hidden)]
     pub fn new(buffer: &'b mut [u8], header: &Header) -> Option<Self> {
         let header_len = header.write(buffer)?;
         Some(Self { buffer, header_len, len: header_len, reserved: 0, cookie: 0 })
@@ -143,6 +144,7 @@ impl<'b> PacketWriter<'b> {
     /// Marks the packet as valid only for one specific process (generation) of the receiver.
     /// `cookie` is the address verification cookie for the receiver's address.
     #[must_use]
+    #[doc(hidden)]
     pub fn bind_to_generation(mut self, cookie: u32) -> Self {
         self.cookie = cookie;
         self.set_flag(BOUND);
@@ -160,11 +162,13 @@ impl<'b> PacketWriter<'b> {
 
     /// Marks the packet as valid only for the member with the receiver's ID, even if that member
     /// has restarted.
+    #[doc(hidden)]
     pub fn bind_to_member(&mut self) {
         self.set_flag(ADDRESSED);
     }
 
     /// Marks the sender as standalone: it knows no other live member and has no seeds.
+    #[doc(hidden)]
     pub fn mark_sender_standalone(&mut self) {
         self.set_flag(STANDALONE);
     }
@@ -177,23 +181,26 @@ impl<'b> PacketWriter<'b> {
 
     /// Returns the address verification cookie for the destination of a layer's packet. The cookie
     /// is never 0. The receiver echoes the cookie to prove that it receives packets at that
-    /// address; see [`Members::check_cookie`](crate::Members::check_cookie).
+    /// address; see [`Members::check_cookie`](crate::layer::Members::check_cookie).
     pub fn cookie(&self) -> u32 {
         self.cookie
     }
 
     /// Appends a message. Returns `false` and writes nothing if the message does not fit.
+    #[doc(hidden)]
     pub fn write_message<A: Address>(&mut self, message: &Message<A>) -> bool {
         self.append(|free| message.write(free))
     }
 
     /// Appends an update. Returns `false` and writes nothing if the update does not fit.
+    #[doc(hidden)]
     pub fn write_update<A: Address>(&mut self, update: &Update<'_, A>) -> bool {
         self.append(|free| update.write(free))
     }
 
     /// Appends a reconciliation entry. Returns `false` and writes nothing if the entry does not
     /// fit.
+    #[doc(hidden)]
     pub fn write_sync_entry(&mut self, entry: SyncRangeEntry<'_>) -> bool {
         self.append(|free| entry.write(free))
     }
@@ -206,6 +213,7 @@ impl<'b> PacketWriter<'b> {
 
     /// Appends frames that are already encoded, for example when a trace is replayed. Returns
     /// `false` and writes nothing if the frames do not fit.
+    #[doc(hidden)]
     pub fn write_encoded_frames(&mut self, frames: &[u8]) -> bool {
         self.append(|free| {
             free.get_mut(..frames.len())?.copy_from_slice(frames);
@@ -220,6 +228,7 @@ impl<'b> PacketWriter<'b> {
 
     /// Pads the packet to `len` bytes, or to the end of the buffer if that is shorter. A gap of
     /// exactly 1 or 130 bytes cannot be filled, because no padding frame has that length.
+    #[doc(hidden)]
     pub fn pad(&mut self, len: usize) {
         let missing = len.min(self.buffer.len()).saturating_sub(self.len);
         // The header of a padding frame takes two bytes for up to 127 zeros, and three bytes for
@@ -279,6 +288,7 @@ impl<'b> PacketWriter<'b> {
 
     /// Reserves `len` bytes for frames that must come last. Returns `None` if fewer than `len`
     /// bytes are free.
+    #[doc(hidden)]
     pub fn reserve(&mut self, len: usize) -> Option<()> {
         self.buffer.len().checked_sub(self.len)?.checked_sub(len)?;
         self.reserved = len;
@@ -286,11 +296,13 @@ impl<'b> PacketWriter<'b> {
     }
 
     /// Makes the bytes held back by [`reserve`](Self::reserve) available again.
+    #[doc(hidden)]
     pub fn release_reserved(&mut self) {
         self.reserved = 0;
     }
 
     /// Finishes the packet and returns its length, in bytes.
+    #[doc(hidden)]
     pub fn finish(self) -> usize {
         self.len
     }

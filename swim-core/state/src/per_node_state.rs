@@ -6,8 +6,9 @@ use alloc::sync::Arc;
 use core::time::Duration;
 
 use swim_messages::{Event, HeapMemory, LayerKind, Members, Messages, MessagesConfig, Stats};
-use swim_protocol::PacketWriter;
-use swim_protocol::{AcceptedPacket, Instant, NodeId, SeedCount};
+use swim_protocol::driver::SeedCount;
+use swim_protocol::layer::PacketWriter;
+use swim_protocol::{AcceptedPacket, Instant, NodeId};
 
 use crate::bootstrap::{BootstrapTimer, ClusterSyncStatus};
 use crate::entry_map::{EntryMap, KeyChange, MAX_REPLICA_ENTRIES_LEN};
@@ -25,9 +26,9 @@ const LOG_MARGIN: usize = 64 << 10;
 
 /// The size limits for state entries, in bytes.
 ///
-/// Always construct it with struct update syntax, as in
-/// `Limits { max_local_len, ..Limits::default() }`, because later releases may add fields.
+/// Change individual fields as in `Limits::default().with_max_local_len(max_local_len)`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct Limits {
     /// The maximum size of the local node's entries, counting each key, its value and 8 bytes of
     /// overhead. Default: 1 MiB.
@@ -47,9 +48,21 @@ pub struct Limits {
     pub max_remote_len: usize,
 }
 
+impl Limits {
+    /// Returns the defaults.
+    pub const fn new() -> Self {
+        Self { max_local_len: 1 << 20, max_remote_len: 64 << 20 }
+    }
+
+    swim_protocol::setters! {
+        with_max_local_len(max_local_len: usize);
+        with_max_remote_len(max_remote_len: usize);
+    }
+}
+
 impl Default for Limits {
     fn default() -> Self {
-        Self { max_local_len: 1 << 20, max_remote_len: 64 << 20 }
+        Self::new()
     }
 }
 
@@ -116,15 +129,16 @@ impl State {
     /// [`Node::local`](swim_protocol::Node::local). `secret` must be 64 random bits, generated anew
     /// each time the process starts.
     pub fn new(limits: Limits, run: (NodeId, u16), secret: u64, now: Instant) -> Self {
-        let config = MessagesConfig { layer: LayerKind::State, ..MessagesConfig::lan() };
+        let config = MessagesConfig::lan().with_layer(LayerKind::State);
         // A node with a low limit for its local entries must still accept default-sized states from
         // its peers.
         let max_member_len = limits.max_local_len.max(Limits::default().max_local_len);
         let max_entries_len = max_member_len.saturating_add(MAX_REPLICA_ENTRIES_LEN);
         let max_log_len =
             max_entries_len.saturating_mul(MAX_LOG_GROWTH_FACTOR).saturating_add(LOG_MARGIN);
-        let memory =
-            HeapMemory { max_log_len, max_store: limits.max_remote_len, ..HeapMemory::default() };
+        let memory = HeapMemory::default()
+            .with_max_log_len(max_log_len)
+            .with_max_store(limits.max_remote_len);
         Self {
             id: run.0,
             messages: Messages::new(config, memory, run, secret, now),

@@ -227,10 +227,10 @@ impl RemoteEntries {
         on_change: impl FnMut(KeyChange),
     ) -> bool {
         let is_outdated = self.generation.is_some_and(|stored| stored != generation);
-        let expires_at = self.expires_at.unwrap_or(now.saturating_add(RESTART_GRACE_PERIOD));
-        self.expires_at = (is_outdated && !self.is_dropped).then_some(expires_at);
-        if self.expires_at.take_if(|at| *at <= now).is_some() {
-            self.is_dropped = true;
+        if !is_outdated || self.is_dropped {
+            self.expires_at = None;
+        } else if *self.expires_at.get_or_insert(now.saturating_add(RESTART_GRACE_PERIOD)) <= now {
+            (self.expires_at, self.is_dropped) = (None, true);
             self.entries.remove_written_up_to(u64::MAX, on_change);
         }
         is_outdated || !self.is_dropped

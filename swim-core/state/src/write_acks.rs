@@ -10,7 +10,9 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use swim_protocol::{AcceptedPacket, Instant, MIN_LAYER_KIND, Members, NodeId, PacketWriter};
+use swim_protocol::__private::MIN_LAYER_KIND;
+use swim_protocol::layer::{Members, PacketWriter};
+use swim_protocol::{AcceptedPacket, Instant, NodeId};
 
 /// The bit in [`Identity::capabilities`](swim_protocol::Identity::capabilities) that marks members
 /// running a [`KvStore`](crate::KvStore). Only those members are asked to acknowledge writes.

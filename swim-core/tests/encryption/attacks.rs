@@ -3,8 +3,10 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
+use swim_protocol::encryption::EncryptionMode;
+use swim_protocol::error::PacketError;
 use swim_protocol::wire::{EncryptionHeader, OuterHeader};
-use swim_protocol::{Config, EncryptionMode, Event, NodeId, PacketError};
+use swim_protocol::{Config, Event, NodeId};
 use swim_test_node::TestNode;
 
 use crate::harness::{Sent, World, id, key, ring};
@@ -185,7 +187,7 @@ fn a_key_change_loses_no_member_with_a_wrong_clock() {
             node.set_keys(ring(&[1]), EncryptionMode::Require, nonces(seconds), now).unwrap();
         }
         world.join_all();
-        let mut step = |change: fn(&mut swim_protocol::KeyRing)| {
+        let mut step = |change: fn(&mut swim_protocol::encryption::KeyRing)| {
             for member in order {
                 change(world.node(member).keys_mut().unwrap());
                 world.run(7);
@@ -207,7 +209,8 @@ fn a_key_change_loses_no_member_with_a_wrong_clock() {
 #[test]
 fn packets_replayed_from_the_former_key_lock_out_no_member() {
     for key_hints_to_unknown_nodes in [true, false] {
-        let mut world = World::with(Config { key_hints_to_unknown_nodes, ..Config::lan() });
+        let mut world =
+            World::with(Config::lan().with_key_hints_to_unknown_nodes(key_hints_to_unknown_nodes));
         (1..=3).for_each(|member| world.start_encrypted(member, &[1], 1_000_000));
         world.join_all();
         let recording = world.recorded.last().unwrap().clone();
@@ -375,7 +378,7 @@ fn forged_port_unreachable_messages_evict_no_responsive_member() {
 fn forged_errors_evict_a_paused_member_unless_icmp_is_distrusted() {
     const PAUSED: u16 = 5;
     for distrust_icmp in [false, true] {
-        let mut world = World::encrypted_with(Config { distrust_icmp, ..Config::lan() }, 5);
+        let mut world = World::encrypted_with(Config::lan().with_distrust_icmp(distrust_icmp), 5);
         let paused = world.nodes.remove(&PAUSED).unwrap();
         world.clear_traffic();
         assert!(run_with_forged_icmp(&mut world, PAUSED, 1_500) > 0);
@@ -390,7 +393,7 @@ fn forged_errors_evict_a_paused_member_unless_icmp_is_distrusted() {
 fn forged_errors_evict_a_member_under_loss_unless_icmp_is_distrusted() {
     const DISTANT: u16 = 5;
     for distrust_icmp in [false, true] {
-        let mut world = World::encrypted_with(Config { distrust_icmp, ..Config::lan() }, 5);
+        let mut world = World::encrypted_with(Config::lan().with_distrust_icmp(distrust_icmp), 5);
         world.far = Some(DISTANT);
         world.loss_percent = 30;
         world.clear_traffic();

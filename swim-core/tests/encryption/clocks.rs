@@ -1,6 +1,8 @@
 //! Encryption between members whose clocks differ or that have no clock.
 
-use swim_protocol::{EncryptionMode, Event, PacketError};
+use swim_protocol::Event;
+use swim_protocol::encryption::EncryptionMode;
+use swim_protocol::error::PacketError;
 
 use crate::harness::{World, cleartext_packet, id, ring};
 use crate::nonces;

@@ -3,12 +3,11 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
+use swim_protocol::encryption::{EncryptionMode, Key, KeyRing, NonceParams};
+use swim_protocol::error::PacketError;
 use swim_protocol::storage::Growable;
 use swim_protocol::wire::{Header, PacketWriter};
-use swim_protocol::{
-    Config, EncryptionMode, Event, Identity, Instant, Key, KeyRing, Node, NodeId, NonceParams,
-    PacketError, Stats,
-};
+use swim_protocol::{Config, Event, Identity, Instant, Node, NodeId, Stats};
 use swim_test_node::TestNode;
 
 /// The latency of the only slow path.

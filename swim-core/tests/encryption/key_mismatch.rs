@@ -1,7 +1,9 @@
 //! The events that both sides report when members have different keys.
 
+use swim_protocol::encryption::EncryptionMode;
+use swim_protocol::error::PacketError;
 use swim_protocol::wire::{ENCRYPTION_OVERHEAD, Message, Ping};
-use swim_protocol::{Config, EncryptionMode, Event, PacketError};
+use swim_protocol::{Config, Event};
 
 use crate::harness::{World, cleartext_packet, id, key, ring};
 use crate::nonces;
@@ -177,7 +179,7 @@ fn replies_to_cleartext_are_longer_by_the_encryption_overhead_at_most() {
 /// rotation does.
 #[test]
 fn without_hints_to_unknown_nodes_only_members_learn_which_key_they_lack() {
-    let mut world = World::with(Config { key_hints_to_unknown_nodes: false, ..Config::lan() });
+    let mut world = World::with(Config::lan().with_key_hints_to_unknown_nodes(false));
     (1..=3).for_each(|member| world.start_encrypted(member, &[1], 1_000_000));
     world.join_all();
     let hints_sent =

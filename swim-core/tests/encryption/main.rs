@@ -11,8 +11,11 @@ mod replays;
 use std::collections::HashSet;
 use std::time::Duration;
 
+use swim_protocol::__private::REPLAY_WINDOW;
+use swim_protocol::encryption::{EncryptionMode, NonceParams};
+use swim_protocol::error::PacketError;
 use swim_protocol::wire::{ENCRYPTION_OVERHEAD, OuterHeader, Packet};
-use swim_protocol::{Config, EncryptionMode, Event, NonceParams, PacketError, REPLAY_WINDOW};
+use swim_protocol::{Config, Event};
 
 use harness::{Sent, World, id, key, ring};
 
@@ -349,7 +352,7 @@ fn a_member_whose_clock_is_ahead_moves_the_time_of_the_cluster() {
 
 #[test]
 fn metadata_that_leaves_no_space_for_the_encryption_overhead_is_rejected() {
-    let config = Config { max_datagram_len: 127, ..Config::lan() };
+    let config = Config::lan().with_max_datagram_len(127);
     let mut world = World::with(config);
     let now = world.now;
     let node = world.start(1);
@@ -366,7 +369,7 @@ fn metadata_that_leaves_no_space_for_the_encryption_overhead_is_rejected() {
 
 #[test]
 fn a_cluster_works_with_short_encrypted_datagrams() {
-    let config = Config { max_datagram_len: 127, ..Config::lan() };
+    let config = Config::lan().with_max_datagram_len(127);
     let mut world = World::with(config);
     (1..=20).for_each(|member| world.start_encrypted(member, &[1], 0));
     for member in 2..=20 {

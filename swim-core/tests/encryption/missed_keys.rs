@@ -3,11 +3,9 @@
 
 use std::time::Duration;
 
+use swim_protocol::encryption::{EncryptionMode, KEY_LEN, Key, KeyId, KeyRing, NonceParams};
 use swim_protocol::storage::Growable;
-use swim_protocol::{
-    Config, EncryptionMode, Event, Identity, Instant, KEY_LEN, Key, KeyId, KeyRing, Node, NodeId,
-    NonceParams,
-};
+use swim_protocol::{Config, Event, Identity, Instant, Node, NodeId};
 use swim_test_node::TestNode;
 
 fn member(number: u16, key: u8, now: Instant) -> TestNode {

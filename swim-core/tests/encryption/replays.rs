@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use swim_protocol::{Config, PacketError, Status};
+use swim_protocol::error::PacketError;
+use swim_protocol::{Config, Status};
 use swim_test_node::TestNode;
 
 use crate::harness::{Sent, World, id, key};
@@ -10,7 +11,7 @@ use crate::harness::{Sent, World, id, key};
 /// Tombstones must outlast the replay window.
 #[test]
 fn a_replayed_packet_does_not_bring_back_a_member_that_left() {
-    let config = Config { tombstone_timeout: Duration::from_secs(10), ..Config::lan() };
+    let config = Config::lan().with_tombstone_timeout(Duration::from_secs(10));
     let mut world = World::with(config);
     (1..=3).for_each(|member| world.start_encrypted(member, &[1], 1_000_000));
     world.join_all();
@@ -30,7 +31,7 @@ fn a_replayed_packet_does_not_bring_back_a_member_that_left() {
 /// `Config::local` keeps tombstones for 120 s, and the minimum is lower.
 #[test]
 fn a_replayed_packet_does_not_revive_a_dead_member() {
-    let config = Config { tombstone_timeout: Duration::from_secs(10), ..Config::lan() };
+    let config = Config::lan().with_tombstone_timeout(Duration::from_secs(10));
     let mut world = World::with(config);
     (1..=4).for_each(|member| world.start_encrypted(member, &[1], 1_000_000));
     world.join_all();

@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
+use swim_protocol::error::{JoinError, PacketError};
 use swim_protocol::wire::{
     Busy, Cookie, Digest, Header, Join, JoinReject, KnownTargetState, Message, Ping, Pull, Sync,
     SyncReply, TableCoverage, Update, Welcome,
 };
-use swim_protocol::{Config, Event, JoinError, PacketError, RejectReason, Status};
+use swim_protocol::{Config, Event, RejectReason, Status};
 
 use crate::harness::*;
 
@@ -127,7 +128,7 @@ fn a_wrong_incarnation_is_refuted_at_any_distance() {
 #[test]
 fn refutations_are_rate_limited() {
     let mut world = alone_with(passive(), &[B]);
-    let max = swim_protocol::MAX_REFUTATIONS_PER_SECOND.into();
+    let max = swim_protocol::__private::MAX_REFUTATIONS_PER_SECOND.into();
     for _ in 0..1_000 {
         let incarnation = world.node(A).incarnation();
         world.gossip(A, &[suspect(A, incarnation, C)]);
@@ -353,7 +354,8 @@ fn a_relay_pings_only_known_addresses_for_unknown_requesters() {
 #[test]
 fn a_suspect_is_notified_within_the_length_of_its_ping() {
     for anti_entropy in [false, true] {
-        let config = Config { gossip_interval: Duration::ZERO, ..Config::lan() }
+        let config = Config::lan()
+            .with_gossip_interval(Duration::ZERO)
             .with_tuning(|tuning| tuning.anti_entropy = anti_entropy);
         let mut world = cluster(config, &[A, B]);
         world.run(3_000);
@@ -368,7 +370,7 @@ fn a_suspect_is_notified_within_the_length_of_its_ping() {
 /// leave space for the refutation.
 #[test]
 fn a_ping_to_a_suspect_is_long_enough_for_its_refutation() {
-    let mut world = world(Config { gossip_interval: Duration::ZERO, ..Config::lan() });
+    let mut world = world(Config::lan().with_gossip_interval(Duration::ZERO));
     [A, B].iter().for_each(|&member| world.start(member));
     world.act(B, |twin, now| twin.set_metadata(&[7; 30], now)).unwrap();
     world.fill_tables(&[A, B]);
@@ -430,14 +432,13 @@ fn new_members_reported_by_established_members_are_not_limited() {
 
 #[test]
 fn replies_to_fake_accusers_are_rate_limited_and_short() {
-    let mut world =
-        alone_with(Config { gossip_interval: Duration::ZERO, ..Config::lan() }, &[B, C, D, E]);
+    let mut world = alone_with(Config::lan().with_gossip_interval(Duration::ZERO), &[B, C, D, E]);
     world.sent();
     for _ in 0..20 {
         let incarnation = world.node(A).incarnation();
         world.gossip(A, &[accused(A, incarnation, &[B, C, D, E]), alive(F, incarnation)]);
     }
-    let max = u64::from(swim_protocol::MAX_ACCUSERS_PER_SECOND);
+    let max = u64::from(swim_protocol::__private::MAX_ACCUSERS_PER_SECOND);
     let replies = world.sent();
     assert_eq!((replies.len() as u64, world.stats(A).direct_refutations_skipped), (max, 80 - max));
     for reply in replies {

@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
+use swim_protocol::error::InitError;
 use swim_protocol::wire::Introduction;
 use swim_protocol::wire::RejectReason;
-use swim_protocol::{Config, Event, Identity, InitError, Instant, Status};
+use swim_protocol::{Config, Event, Identity, Instant, Status};
 
 use crate::harness::*;
 
@@ -133,7 +134,7 @@ fn every_setting_out_of_range_is_named_with_its_rule() {
     let base = Config::lan();
     let ms = Duration::from_millis;
     let (hour, day) = (Duration::from_secs(3_600), Duration::from_secs(86_400));
-    let long = |config: Config| Config { probe_interval: hour, ..config };
+    let long = |config: Config| config.with_probe_interval(hour);
     let (less, more) = ("is less than its minimum", "is more than its maximum");
     let (short, longer) = ("is shorter than its minimum", "is longer than its maximum");
     let timeout = "must be above 0 and below probe_interval";
@@ -141,13 +142,13 @@ fn every_setting_out_of_range_is_named_with_its_rule() {
     let tick = ms(1);
     let max_sync_delay = base.tuning_values().max_sync_delay;
     let cases = [
-        ("probe_interval", short, Config { probe_interval: Duration::from_micros(999), ..base }),
-        ("probe_interval", longer, Config { probe_interval: hour + tick, ..base }),
-        ("probe_timeout", timeout, Config { probe_timeout: Duration::ZERO, ..base }),
-        ("probe_timeout", timeout, Config { probe_timeout: base.probe_interval, ..base }),
+        ("probe_interval", short, base.with_probe_interval(Duration::from_micros(999))),
+        ("probe_interval", longer, base.with_probe_interval(hour + tick)),
+        ("probe_timeout", timeout, base.with_probe_timeout(Duration::ZERO)),
+        ("probe_timeout", timeout, base.with_probe_timeout(base.probe_interval)),
         ("indirect_probes", more, base.with_tuning(|tuning| tuning.indirect_probes = 9)),
-        ("pause_tolerance", short, Config { pause_tolerance: Duration::ZERO, ..base }),
-        ("pause_tolerance", longer, Config { pause_tolerance: hour + tick, ..base }),
+        ("pause_tolerance", short, base.with_pause_tolerance(Duration::ZERO)),
+        ("pause_tolerance", longer, base.with_pause_tolerance(hour + tick)),
         (
             "min_probe_timeout",
             short,
@@ -163,10 +164,10 @@ fn every_setting_out_of_range_is_named_with_its_rule() {
             longer,
             base.with_tuning(|tuning| tuning.max_grace_period = hour + tick),
         ),
-        ("gossip_interval", short, Config { gossip_interval: Duration::from_micros(999), ..base }),
-        ("gossip_interval", longer, Config { gossip_interval: hour + tick, ..base }),
-        ("gossip_nodes", less, Config { gossip_nodes: 0, ..base }),
-        ("gossip_nodes", more, Config { gossip_nodes: 9, ..base }),
+        ("gossip_interval", short, base.with_gossip_interval(Duration::from_micros(999))),
+        ("gossip_interval", longer, base.with_gossip_interval(hour + tick)),
+        ("gossip_nodes", less, base.with_gossip_nodes(0)),
+        ("gossip_nodes", more, base.with_gossip_nodes(9)),
         (
             "gossip_to_dead_time",
             longer,
@@ -195,8 +196,8 @@ fn every_setting_out_of_range_is_named_with_its_rule() {
         ),
         ("sync_timeout", short, base.with_tuning(|tuning| tuning.sync_timeout = Duration::ZERO)),
         ("sync_timeout", longer, base.with_tuning(|tuning| tuning.sync_timeout = hour + tick)),
-        ("tombstone_timeout", short, Config { tombstone_timeout: ms(999), ..base }),
-        ("tombstone_timeout", longer, Config { tombstone_timeout: day * 30 + tick, ..base }),
+        ("tombstone_timeout", short, base.with_tombstone_timeout(ms(999))),
+        ("tombstone_timeout", longer, base.with_tombstone_timeout(day * 30 + tick)),
         (
             "max_join_retry",
             short,
@@ -215,8 +216,8 @@ fn every_setting_out_of_range_is_named_with_its_rule() {
         ),
         ("leave_timeout", short, base.with_tuning(|tuning| tuning.leave_timeout = Duration::ZERO)),
         ("leave_timeout", longer, base.with_tuning(|tuning| tuning.leave_timeout = hour + tick)),
-        ("max_datagram_len", length, Config { max_datagram_len: 126, ..base }),
-        ("max_datagram_len", length, Config { max_datagram_len: 65_508, ..base }),
+        ("max_datagram_len", length, base.with_max_datagram_len(126)),
+        ("max_datagram_len", length, base.with_max_datagram_len(65_508)),
     ];
     for (field, rule, config) in cases {
         let error = config.validate().expect_err(field);
@@ -231,17 +232,17 @@ fn every_setting_out_of_range_is_named_with_its_rule() {
 #[test]
 fn metadata_that_is_too_long_is_rejected_without_effect() {
     let now = Instant::from_secs(5);
-    let identity = Identity { metadata: &[1; 33], ..Identity::new(id(A), A) };
+    let identity = Identity::new(id(A), A).with_metadata(&[1; 33]);
     let made = Twin::<16, 32>::new(identity, passive(), 1, now);
     let Err(InitError::Metadata(too_long)) = made else { panic!("{:?}", made.err()) };
     assert_eq!((too_long.len, too_long.max_len), (33, 32));
-    let identity = Identity { metadata: &[1; 32], ..Identity::new(id(A), A) };
+    let identity = Identity::new(id(A), A).with_metadata(&[1; 32]);
     let mut twin = Twin::<16, 32>::new(identity, passive(), 1, now).unwrap();
     assert_eq!(twin.set_metadata(&[2; 33], now), Err(too_long));
     assert_eq!((twin.local().metadata, twin.incarnation()), (&[1; 32][..], 0));
     // Metadata that would not fit in a datagram is also rejected.
-    let config = Config { max_datagram_len: 127, ..passive() };
-    let identity = Identity { metadata: &[1; 42], ..Identity::new(id(A), A) };
+    let config = passive().with_max_datagram_len(127);
+    let identity = Identity::new(id(A), A).with_metadata(&[1; 42]);
     let made = Twin::<16, 64>::new(identity, config, 1, now);
     let Err(InitError::Metadata(too_long)) = made else { panic!("{:?}", made.err()) };
     assert_eq!((too_long.len, too_long.max_len), (42, 39));

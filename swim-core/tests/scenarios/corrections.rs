@@ -184,7 +184,7 @@ fn a_relay_without_newer_state_pings_the_requested_address() {
 #[test]
 fn a_member_that_moved_is_found_through_the_relays() {
     let mut world = cluster(exact(), &first(5));
-    let elsewhere = Identity { incarnation: at(1), ..Identity::new(id(F), NEW_ADDRESS) };
+    let elsewhere = Identity::new(id(F), NEW_ADDRESS).with_incarnation(at(1));
     world.start_as(NEW_ADDRESS, elsewhere);
     world.fill_tables(&[B, C, D, E, NEW_ADDRESS]);
     world.introduce(A, &[F]);

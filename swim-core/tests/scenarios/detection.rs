@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
+use swim_protocol::storage::MAX_RELAYS;
 use swim_protocol::wire::{Introduction, KnownTargetState, Message, Ping};
-use swim_protocol::{Config, Event, MAX_RELAYS, Status};
+use swim_protocol::{Event, Status};
 
 use crate::harness::*;
 use crate::probe_fixtures::*;
@@ -28,7 +29,7 @@ fn a_live_member_is_probed_with_one_seq_and_stays_alive() {
 /// Scenario 14 (ProbeNode_Buddy)
 #[test]
 fn a_ping_carries_the_suspicion_and_its_ack_the_refutation() {
-    let mut world = cluster(Config { gossip_interval: Duration::ZERO, ..quiet() }, &[A, B]);
+    let mut world = cluster(quiet().with_gossip_interval(Duration::ZERO), &[A, B]);
     world.gossip(A, &[suspect(B, 0, C)]);
     let ping = world.next(|sent| sent.from == A && sent.ping().is_some());
     let known_state = KnownTargetState { incarnation: at(0), status: Status::Suspect };
@@ -45,7 +46,7 @@ fn a_ping_carries_the_suspicion_and_its_ack_the_refutation() {
 /// Scenario 14 (ProbeNode_Buddy): relays also forward the suspicion.
 #[test]
 fn a_relay_forwards_the_suspicion() {
-    let config = Config { gossip_interval: Duration::ZERO, ..quiet() };
+    let config = quiet().with_gossip_interval(Duration::ZERO);
     let mut world = cluster(config, &[A, B, C]);
     world.lose(|sent| (sent.from, sent.to) == (A, B));
     world.gossip(A, &[suspect(B, 0, D)]);
@@ -115,7 +116,7 @@ fn an_ack_after_the_end_of_a_probe_does_not_undo_it() {
 /// Scenario 32 without a ping to the suspect: a node notifies the suspect in an ack.
 #[test]
 fn an_ack_notifies_a_suspected_prober() {
-    let mut world = cluster(Config { gossip_interval: Duration::ZERO, ..quiet() }, &[A, B]);
+    let mut world = cluster(quiet().with_gossip_interval(Duration::ZERO), &[A, B]);
     world.gossip(B, &[suspect(A, 0, C)]);
     while !world.poll_gossip(B).updates().is_empty() {}
     let ping = forge_padded(&world.header(A), ping(9, B));
@@ -182,7 +183,7 @@ fn an_ack_after_the_nack_is_still_forwarded() {
 
 #[test]
 fn relay_slots_expire() {
-    let config = Config { probe_interval: Duration::from_secs(1), ..passive() };
+    let config = passive().with_probe_interval(Duration::from_secs(1));
     let mut world = alone_with(config, &[B, C, D, E]);
     fill_relay_slots(&mut world);
     world.run(1_000);

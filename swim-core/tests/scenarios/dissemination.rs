@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use swim_protocol::{Config, Event, Status};
+use swim_protocol::{Event, Status};
 
 use crate::harness::*;
 
@@ -26,9 +26,10 @@ fn a_new_member_becomes_known_by_gossip_alone() {
 /// Scenario 40 (GossipToDead)
 #[test]
 fn gossip_goes_to_members_that_died_recently() {
-    let config =
-        Config { gossip_interval: Duration::from_millis(10), gossip_nodes: 8, ..passive() }
-            .with_tuning(|tuning| tuning.gossip_to_dead_time = Duration::from_millis(100));
+    let config = passive()
+        .with_gossip_interval(Duration::from_millis(10))
+        .with_gossip_nodes(8)
+        .with_tuning(|tuning| tuning.gossip_to_dead_time = Duration::from_millis(100));
     let mut world = alone_with(config, &[B, C, D, E]);
     world.gossip(A, &[suspect(C, 0, E)]);
     world.report_dead(A, &[B]);
@@ -64,7 +65,8 @@ fn a_node_falsely_declared_dead_is_notified_and_returns() {
 /// Scenario 41 (PushPull)
 #[test]
 fn anti_entropy_repairs_lost_gossip() {
-    let config = Config { gossip_interval: Duration::ZERO, ..quiet() }
+    let config = quiet()
+        .with_gossip_interval(Duration::ZERO)
         .with_tuning(|tuning| tuning.anti_entropy = true);
     let mut world = cluster(config, &[A, B]);
     [C, D, E, F].iter().for_each(|&member| world.add_stub(member));
@@ -98,7 +100,7 @@ fn transmissions(world: &mut World, node: u16) -> BTreeMap<u64, usize> {
 #[test]
 fn each_update_is_sent_lambda_log_n_times() {
     for (members, times) in [(2, 8), (9, 8), (14, 8)] {
-        let config = Config { gossip_interval: Duration::from_millis(200), ..passive() };
+        let config = passive().with_gossip_interval(Duration::from_millis(200));
         let others: Vec<u16> = (100..100 + members).collect();
         let mut world = alone_with(config, &others);
         // The death of an unknown node does not change the number of live members.
@@ -128,7 +130,7 @@ fn the_newest_updates_are_sent_first() {
 /// Scenario 43 (TransmitLimited): the byte limit.
 #[test]
 fn packets_respect_the_maximum_length_without_losing_updates() {
-    let config = Config { max_datagram_len: 127, ..passive() };
+    let config = passive().with_max_datagram_len(127);
     let members: Vec<u16> = (100..114).collect();
     let mut world = world(config);
     world.start(A);
@@ -187,7 +189,7 @@ fn a_new_address_is_gossiped_and_used() {
 /// SWIM, section 3.2: dissemination by piggybacking alone.
 #[test]
 fn without_gossip_packets_updates_spread_by_probes() {
-    let config = Config { gossip_interval: Duration::ZERO, ..quiet() };
+    let config = quiet().with_gossip_interval(Duration::ZERO);
     let members = [A, B, C, D, E];
     let mut world = cluster(config, &members);
     world.gossip(A, &[alive(F, 0)]);

@@ -350,7 +350,8 @@ fn timers_that_are_never_handled_cause_no_suspicion() {
 /// Probes that outlast the probe interval run concurrently, up to a limit.
 #[test]
 fn a_period_is_skipped_while_too_many_probes_are_in_flight() {
-    let config = swim_protocol::Config { probe_timeout: Duration::from_millis(900), ..exact() }
+    let config = exact()
+        .with_probe_timeout(Duration::from_millis(900))
         .with_tuning(|tuning| tuning.min_probe_timeout = Duration::from_millis(900));
     let mut world = alone_with(config, &others(12));
     world.run(10_000);
@@ -451,7 +452,7 @@ fn apply_step(world: &mut World, history: &mut [Sent], step: Step) {
         Step::Pause(node, millis) => world.pause(node, millis.into()),
         Step::Restart(node) => {
             let incarnation = Incarnation::new(world.node(node).incarnation());
-            world.start_as(node, Identity { incarnation, ..Identity::new(id(node), node) });
+            world.start_as(node, Identity::new(id(node), node).with_incarnation(incarnation));
             world.join(node, if node == A { B } else { A });
         }
         Step::Forge { to, from, period, kind, number, about } => {

@@ -7,12 +7,16 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
+use swim_protocol::driver::{AddressPredicate, SnapshotRecord};
+use swim_protocol::error::{
+    InitError, JoinError, MetadataTooLong, PacketError, RemoveError, SleepError,
+};
+use swim_protocol::storage::MAX_OUTBOX_LEN;
 use swim_protocol::storage::{Fixed, Growable, ServerLimits, WithLimits};
 use swim_protocol::wire::{Header, KnownTargetState, Message, Ping, Update};
 use swim_protocol::{
-    AddressPredicate, Config, Event, Identity, InitError, Instant, JoinError, Lifecycle,
-    MAX_OUTBOX_LEN, Member, MetadataTooLong, Node, NodeId, NodeInfo, PacketError, RemoveError,
-    SleepError, SnapshotRecord, Stats, Status, Transmit,
+    Config, Event, Identity, Instant, Lifecycle, Member, Node, NodeId, NodeInfo, Stats, Status,
+    Transmit,
 };
 use swim_test_node::TestNode;
 
@@ -33,13 +37,11 @@ pub fn quiet() -> Config {
 /// Returns a configuration with one probe per hour, gossip only in responses, and no ping to a
 /// suspect for half a minute.
 pub fn passive() -> Config {
-    Config {
-        pause_tolerance: Duration::from_secs(60),
-        probe_interval: Duration::from_secs(3_600),
-        probe_timeout: Config::lan().tuning_values().min_probe_timeout,
-        gossip_interval: Duration::ZERO,
-        ..quiet()
-    }
+    quiet()
+        .with_probe_interval(Duration::from_secs(3_600))
+        .with_pause_tolerance(Duration::from_secs(60))
+        .with_probe_timeout(Config::lan().tuning_values().min_probe_timeout)
+        .with_gossip_interval(Duration::ZERO)
 }
 
 /// Calls a method on both nodes of a twin and asserts that the results are equal.

@@ -1,11 +1,13 @@
 //! Invalid packets and calls.
 
 use proptest::prelude::*;
+use swim_protocol::encryption::KeyId;
+use swim_protocol::error::PacketError;
 use swim_protocol::wire::{
     Busy, Cookie, Digest, Header, Join, Message, ObservedAddress, Page, Ping, Pull, Sync,
     SyncReply, TableCoverage, Update, VERSION, Welcome,
 };
-use swim_protocol::{Config, Event, Identity, Instant, KeyId, Member, PacketError, Stats};
+use swim_protocol::{Config, Event, Identity, Instant, Member, Stats};
 
 use crate::harness::*;
 use crate::random_cases::random_cases;

@@ -1,6 +1,7 @@
 //! R11 in clusters where only some members can read ICMP port unreachable messages.
 
-use swim_protocol::{Config, Event, ICMP_CAPABILITY, Identity, Status};
+use swim_protocol::driver::ICMP_CAPABILITY;
+use swim_protocol::{Config, Event, Identity, Status};
 
 use crate::harness::*;
 
@@ -9,7 +10,7 @@ fn mixed(config: Config, readers: &[u16], others: &[u16]) -> World {
     let mut world = world(config);
     for &member in readers {
         let identity = Identity::new(id(member), member);
-        world.start_as(member, Identity { capabilities: ICMP_CAPABILITY, ..identity });
+        world.start_as(member, identity.with_capabilities(ICMP_CAPABILITY));
     }
     for &member in others {
         world.start(member);
@@ -70,6 +71,6 @@ fn a_death_is_not_immediate_unless_enough_readers_confirm_it() {
 
 #[test]
 fn a_node_that_distrusts_errors_does_not_announce_that_it_reads_them() {
-    let world = mixed(Config { distrust_icmp: true, ..quiet() }, &[A], &[]);
+    let world = mixed(quiet().with_distrust_icmp(true), &[A], &[]);
     assert_eq!(world.node(A).local().capabilities, 0);
 }

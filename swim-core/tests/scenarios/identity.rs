@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
+use swim_protocol::__private::MAX_INCARNATION_SKEW;
+use swim_protocol::error::PacketError;
 use swim_protocol::wire::{
     Join, JoinReject, Message, Page, Pull, RejectReason, TableCoverage, Update, Welcome,
 };
-use swim_protocol::{
-    Config, Event, Identity, Label, Lifecycle, MAX_INCARNATION_SKEW, NodeInfo, PacketError, Status,
-};
+use swim_protocol::{Config, Event, Identity, Label, Lifecycle, NodeInfo, Status};
 
 use crate::harness::*;
 
@@ -355,7 +355,7 @@ fn the_loser_that_returns_too_early_loses_again() {
 fn a_refutation_wraps_around_at_the_largest_incarnation() {
     let mut world = world(quiet());
     let incarnation = at(u32::MAX - 10);
-    world.start_as(A, Identity { incarnation, ..Identity::new(id(A), A) });
+    world.start_as(A, Identity::new(id(A), A).with_incarnation(incarnation));
     world.start(B);
     world.join(B, A);
     world.run(1_000);
@@ -489,7 +489,7 @@ fn an_address_change_cancels_the_ping_to_a_conflicting_node() {
 
 #[test]
 fn a_suspect_that_moves_is_pinged_at_its_new_address() {
-    let mut world = alone_with(Config { gossip_interval: Duration::ZERO, ..quiet() }, &[B]);
+    let mut world = alone_with(quiet().with_gossip_interval(Duration::ZERO), &[B]);
     world.gossip(A, &[suspect(B, 0, C)]);
     let mut moved = alive(B, 1);
     moved.info.as_mut().unwrap().address = 77;
@@ -584,7 +584,7 @@ fn the_loser_refers_to_the_winner_at_most_once_per_round_trip() {
 fn a_duplicate_is_resolved_even_if_the_metadata_of_the_holder_is_longer_than_a_join() {
     let mut world = World::<16, 1_024>::empty(Config::lan());
     world.start(C);
-    world.start_as(50, Identity { metadata: &[7; 400], ..Identity::new(id(A), 50) });
+    world.start_as(50, Identity::new(id(A), 50).with_metadata(&[7; 400]));
     world.join(50, C);
     world.run(15_000);
     world.start_as(51, Identity::new(id(A), 51));

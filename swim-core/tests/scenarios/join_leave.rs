@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
+use swim_protocol::error::{JoinError, RemoveError};
+use swim_protocol::storage::MAX_SEEDS;
 use swim_protocol::wire::{Join, Message, RejectReason};
-use swim_protocol::{
-    Config, Event, Identity, JoinError, Label, Lifecycle, MAX_SEEDS, RemoveError, Status,
-};
+use swim_protocol::{Config, Event, Identity, Label, Lifecycle, Status};
 
 use crate::harness::*;
 
@@ -53,7 +53,7 @@ fn two_nodes_see_each_other_after_one_round_trip() {
 fn a_join_from_another_cluster_is_rejected_with_the_reason() {
     let label = Label::new("prod");
     for other in [Label::new("test"), Label::new("")] {
-        let mut world = world(Config { label, ..quiet() });
+        let mut world = world(quiet().with_label(label));
         world.start(A);
         world.config.label = other;
         world.start(B);
@@ -67,7 +67,7 @@ fn a_join_from_another_cluster_is_rejected_with_the_reason() {
         assert_eq!(world.events(B), [], "reported once, although the join is retried");
         assert!(world.stats(B).joins_sent > 5);
     }
-    let mut world = world(Config { label, ..quiet() });
+    let mut world = world(quiet().with_label(label));
     world.start(A);
     world.start(B);
     world.join(B, A);
@@ -350,7 +350,7 @@ fn a_rejoin_cancels_a_leave_in_progress() {
 
 #[test]
 fn a_node_that_is_alone_contacts_its_seeds_again() {
-    let mut world = world(Config { reconnect_interval: Duration::ZERO, ..quiet() });
+    let mut world = world(quiet().with_reconnect_interval(Duration::ZERO));
     world.start(A);
     world.start(B);
     world.join(B, A);

@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
+use swim_protocol::error::InitError;
+use swim_protocol::limits::{MAX_ADDRESS_LEN, MIN_DATAGRAM_LEN};
 use swim_protocol::storage::Growable;
-use swim_protocol::{
-    Address, Config, Identity, InitError, Instant, MAX_ADDRESS_LEN, MIN_DATAGRAM_LEN, Node, NodeId,
-};
+use swim_protocol::{Address, Config, Identity, Instant, Node, NodeId};
 
 /// A 32-byte key, padded to the maximum address length.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -20,8 +20,8 @@ fn key(number: u8) -> Key {
 
 fn node(number: u8, metadata: &[u8]) -> Result<Node<Key, Growable>, InitError> {
     let id = NodeId::new(u64::MAX - u64::from(number));
-    let identity = Identity { metadata, ..Identity::new(id, key(number)) };
-    let config = Config { max_datagram_len: MIN_DATAGRAM_LEN as u16, ..Config::lan() };
+    let identity = Identity::new(id, key(number)).with_metadata(metadata);
+    let config = Config::lan().with_max_datagram_len(MIN_DATAGRAM_LEN as u16);
     Node::new(identity, config, Growable::new(16, 64), number.into(), Instant::ZERO)
 }
 

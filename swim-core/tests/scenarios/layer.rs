@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
+use swim_protocol::error::PacketError;
+use swim_protocol::health::{Monitor, Phi};
+use swim_protocol::layer::{APPLICATION_CAPABILITY, APPLICATION_FRAME_KINDS, Layer, WritePacket};
 use swim_protocol::storage::Fixed;
 use swim_protocol::wire::MIN_LAYER_KIND;
-use swim_protocol::{
-    APPLICATION_CAPABILITY, APPLICATION_FRAME_KINDS, Config, Identity, Instant, Layer, Layered,
-    Monitor, Node, NodeId, PacketError, Phi, WritePacket,
-};
+use swim_protocol::{Config, Identity, Instant, Layered, Node, NodeId};
 
 type Device = Node<u16, Fixed<32, 16>>;
 
@@ -17,7 +17,7 @@ const NOW: Instant = Instant::from_secs(1);
 fn members() -> [Device; 2] {
     let mut members = [1, 2].map(|address| {
         let id = NodeId::new(address.into());
-        let identity = Identity { capabilities: 0b100, ..Identity::new(id, address) };
+        let identity = Identity::new(id, address).with_capabilities(0b100);
         Node::new(identity, Config::lan(), Fixed::new(), address.into(), NOW).unwrap()
     });
     members[0].join(2, NOW).unwrap();
@@ -135,7 +135,8 @@ fn a_recipient_that_is_gone_does_not_stall_the_layer() {
 
 #[test]
 fn adding_a_layer_announces_its_capability_even_after_the_join() {
-    let mut members = members().map(|node| Layered::new(node, ((), Some(Outbox::default()))));
+    let mut members = members().map(|node| Layered::new(node, ((), None)));
+    members[1].layers.1 = Some(Outbox::default());
     drive(&mut members, NOW, Duration::from_secs(1));
     let peer = members[0].member(NodeId::new(2)).unwrap();
     assert_eq!(peer.capabilities, 0b100 | APPLICATION_CAPABILITY);

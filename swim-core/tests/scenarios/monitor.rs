@@ -4,9 +4,12 @@
 use std::time::Duration;
 
 use proptest::prelude::*;
+use swim_protocol::__private::PingError;
+use swim_protocol::error::InvalidInterval;
+use swim_protocol::health::{Monitor, Phi};
 use swim_protocol::storage::Growable;
 use swim_protocol::wire::{Header, Message, Update};
-use swim_protocol::{Identity, Instant, InvalidInterval, Monitor, Node, Phi, PingError, Status};
+use swim_protocol::{Identity, Instant, Node, Status};
 use swim_test_node::TestNode;
 
 use crate::harness::*;
@@ -335,7 +338,7 @@ impl Pair {
     /// Creates the pair and runs it until just after an ack.
     fn new() -> Self {
         let now = Instant::from_secs(1_000);
-        let config = swim_protocol::Config { gossip_interval: INTERVAL, ..passive() };
+        let config = passive().with_gossip_interval(INTERVAL);
         let [observer, subject] = [A, B].map(|member| {
             let identity = Identity::new(id(member), member);
             Node::new(identity, config, Growable::new(4, 0), member.into(), now).unwrap()

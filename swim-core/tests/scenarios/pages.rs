@@ -10,7 +10,8 @@ use crate::harness::*;
 const METADATA: [u8; 32] = [9; 32];
 
 fn config(max_datagram_len: u16) -> Config {
-    Config { max_datagram_len, ..passive() }
+    passive()
+        .with_max_datagram_len(max_datagram_len)
         .with_tuning(|tuning| tuning.sync_timeout = Duration::from_millis(100))
 }
 

@@ -11,12 +11,12 @@ use crate::harness::*;
 /// timeout is always 200 ms, so the minimum suspicion timeout equals the pause tolerance of 2.5 s.
 pub fn exact() -> Config {
     let probe_timeout = Config::lan().tuning_values().min_probe_timeout;
-    Config { probe_timeout, reconnect_interval: Duration::ZERO, ..quiet() }
+    quiet().with_probe_timeout(probe_timeout).with_reconnect_interval(Duration::ZERO)
 }
 
 /// Like `exact`, but with one probe per hour, so that only suspicions and gossip are active.
 pub fn idle() -> Config {
-    Config { probe_interval: Duration::from_secs(3_600), ..exact() }
+    exact().with_probe_interval(Duration::from_secs(3_600))
 }
 
 /// Returns `count` members other than `A`.

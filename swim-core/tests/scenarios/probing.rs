@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use swim_protocol::wire::{Ack, Digest, DigestComparison, Introduction, Message, Nack, NackReason};
-use swim_protocol::{Config, Event, Identity, Incarnation, Status};
+use swim_protocol::{Event, Identity, Incarnation, Status};
 
 use crate::harness::*;
 use crate::probe_fixtures::*;
@@ -123,7 +123,7 @@ fn a_restarted_node_adopts_the_period_of_the_others() {
     world.run(30_000);
     let before = periods(&world.sent()).into_keys().max().unwrap();
     world.kill(B);
-    let again = Identity { incarnation: Incarnation::new(1), ..Identity::new(id(B), B) };
+    let again = Identity::new(id(B), B).with_incarnation(Incarnation::new(1));
     world.start_as(B, again);
     world.join(B, A);
     let ping = world.next(|sent| sent.from == B && sent.ping().is_some());
@@ -213,11 +213,9 @@ fn a_node_follows_the_probe_order_once_its_table_is_complete() {
 
 /// Returns the probe timeout of `A` after four acks with an RTT of `rtt` milliseconds.
 fn timeout_after(rtt: u64) -> u128 {
-    let config = Config {
-        probe_interval: Duration::from_secs(60),
-        probe_timeout: Duration::from_millis(500),
-        ..exact()
-    };
+    let config = exact()
+        .with_probe_interval(Duration::from_secs(60))
+        .with_probe_timeout(Duration::from_millis(500));
     let mut world = alone_with(config, &[B, C, D]);
     for _ in 0..4 {
         let ping = next_probe(&mut world);
@@ -377,7 +375,7 @@ fn without_a_nack_no_member_is_suspected_and_local_health_gets_worse() {
 /// R4: until it is isolated, the node suspects no member, and its health score is capped at 8.
 #[test]
 fn a_node_that_receives_no_responses_suspects_no_member() {
-    let config = Config { pause_tolerance: Duration::from_secs(200), ..exact() };
+    let config = exact().with_pause_tolerance(Duration::from_secs(200));
     let mut world = alone_with(config, &others(12));
     world.run(600_000);
     assert_eq!(world.events(A), [Event::AllProbesFailing; 2], "one every five minutes");
@@ -625,7 +623,7 @@ fn a_process_that_restarts_between_two_probes_is_not_declared_dead() {
     world.run(10_000);
     world.kill(B);
     world.close_port(B);
-    let again = Identity { incarnation: Incarnation::new(1), ..Identity::new(id(B), B) };
+    let again = Identity::new(id(B), B).with_incarnation(Incarnation::new(1));
     let ping = world.next(|sent| sent.to == B && sent.ping().is_some());
     world.intercept();
     world.unreachable(ping.from, B);

@@ -2,11 +2,12 @@
 
 use std::collections::BTreeSet;
 
+use swim_protocol::driver::JoinStatus;
+use swim_protocol::error::JoinError;
+use swim_protocol::limits::MAX_SEED_NAMES;
 use swim_protocol::storage::Fixed;
 use swim_protocol::wire::{Header, JoinReject, Message, Packet, TableCoverage, Welcome};
-use swim_protocol::{
-    Config, Event, Identity, Instant, JoinError, JoinStatus, MAX_SEED_NAMES, Node, RejectReason,
-};
+use swim_protocol::{Config, Event, Identity, Instant, Node, RejectReason};
 
 use crate::harness::{alive, at, forge, id, passive};
 

@@ -5,8 +5,9 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
 
+use swim_protocol::limits::MIN_DATAGRAM_LEN;
 use swim_protocol::storage::Fixed;
-use swim_protocol::{Config, Event, Identity, Instant, MIN_DATAGRAM_LEN, Node, NodeId};
+use swim_protocol::{Config, Event, Identity, Instant, Node, NodeId};
 
 type Device = Node<u16, Fixed<32, 16>>;
 

@@ -2,8 +2,10 @@
 
 use std::time::Duration;
 
+use swim_protocol::error::SleepError;
+use swim_protocol::limits::MAX_SLEEP;
 use swim_protocol::wire::{KnownTargetState, Message, PingRequest};
-use swim_protocol::{Config, Event, Identity, Instant, Lifecycle, MAX_SLEEP, SleepError, Status};
+use swim_protocol::{Event, Identity, Instant, Lifecycle, Status};
 
 use crate::harness::*;
 use crate::probe_fixtures::*;
@@ -111,8 +113,7 @@ fn a_sleeping_node_only_sends_responses() {
 
 #[test]
 fn a_sleep_is_accepted_up_to_the_receivers_maximum() {
-    let mut world =
-        alone_with(Config { probe_interval: Duration::from_secs(600), ..exact() }, &[B]);
+    let mut world = alone_with(exact().with_probe_interval(Duration::from_secs(600)), &[B]);
     [B, C].iter().for_each(|&member| world.add_stub(member));
     world.gossip(A, &[alive(C, 1).with_remaining_sleep(MAX_SLEEP * 2)]);
     assert_eq!((world.stats(A).sleeps_received, asleep(&world, A, C)), (1, Some(true)));
@@ -176,7 +177,7 @@ fn a_node_that_is_alone_sleeps_at_once() {
     world.start(A);
     world.act(A, |twin, now| twin.sleep(SLEEP_TIME, now)).expect("a sleep");
     assert_eq!(world.events(A), [Event::Asleep]);
-    let mut world = cluster(Config { gossip_interval: Duration::ZERO, ..passive() }, &[A, B]);
+    let mut world = cluster(passive().with_gossip_interval(Duration::ZERO), &[A, B]);
     let began = world.now;
     world.act(A, |twin, now| twin.sleep(SLEEP_TIME, now)).expect("a sleep");
     let asleep_at = world.until(A, Event::Asleep);

@@ -222,7 +222,7 @@ fn a_saved_grace_period_survives_a_restart_up_to_the_maximum() {
     for (kept, asked) in [(0, 0), (7_000, 7_000), (7_010, 7_100), (u64::MAX, 15_000)] {
         let mut world = world(exact());
         let grace_period = Duration::from_millis(kept);
-        world.start_as(A, Identity { grace_period, ..Identity::new(id(A), A) });
+        world.start_as(A, Identity::new(id(A), A).with_grace_period(grace_period));
         world.introduce(A, &[B]);
         assert_eq!(world.node(A).grace_period().as_millis(), asked);
         world.gossip(A, &[suspect(A, 0, B)]);

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use swim_protocol::wire::{KnownTargetState, Message, Nack, NackReason};
-use swim_protocol::{Accuser, Config, Event, Status};
+use swim_protocol::{Accuser, Event, Status};
 
 use crate::harness::*;
 use crate::probe_fixtures::*;
@@ -37,7 +37,7 @@ fn suspicion_duration(world: &mut World, accusers: &[u16]) -> u128 {
 /// R6
 #[test]
 fn more_accusers_shorten_a_suspicion_from_four_times_the_minimum() {
-    let config = Config { pause_tolerance: Duration::from_millis(1_600), ..idle() };
+    let config = idle().with_pause_tolerance(Duration::from_millis(1_600));
     for (confirmations, wait) in [6_400, 4_000, 2_600, 1_600].into_iter().enumerate() {
         let mut world = alone_with(config, &others(5));
         let accusers = &[A, C, D, E][..=confirmations];
@@ -167,7 +167,7 @@ fn a_suspicion_at_a_later_incarnation_starts_anew() {
 /// its own minimum.
 #[test]
 fn a_high_rtt_lengthens_every_suspicion() {
-    let config = Config { probe_timeout: Duration::from_millis(500), ..idle() };
+    let config = idle().with_probe_timeout(Duration::from_millis(500));
     let mut world = alone_with(config, &others(5));
     assert_eq!(suspicion_duration(&mut world, &[A, C, D, E]), MIN_TIMEOUT + 3 * 300);
 }
@@ -253,7 +253,7 @@ fn ten_pings_precede_a_death_and_the_last_one_can_be_acked() {
 /// R8: with a short tolerance, the pings are closer together.
 #[test]
 fn ten_pings_fit_into_a_short_suspicion() {
-    let config = Config { pause_tolerance: Duration::from_millis(700), ..idle() };
+    let config = idle().with_pause_tolerance(Duration::from_millis(700));
     let mut world = alone_with(config, &others(5));
     let start = world.now;
     world.gossip(A, &[accused(B, 0, &[A, C, D, E])]);
@@ -499,7 +499,7 @@ fn a_death_in_a_received_table_is_verified_even_if_several_members_confirm_it() 
 #[test]
 fn a_node_that_distrusts_icmp_waits_although_others_report_the_death() {
     for message in [None, last_page(9)] {
-        let mut world = alone_with(Config { distrust_icmp: true, ..idle() }, &others(5));
+        let mut world = alone_with(idle().with_distrust_icmp(true), &others(5));
         world.run(NEW_MEMBER_WINDOW);
         for _ in 0..10 {
             world.inject(A, C, message, &[reported_dead(B, 0, &[C, D, E])]).unwrap();
@@ -514,7 +514,7 @@ fn a_node_that_distrusts_icmp_waits_although_others_report_the_death() {
 /// R11: the relays trust ICMP errors, but this node does not.
 #[test]
 fn a_node_that_distrusts_icmp_waits_although_its_relays_report_port_unreachable() {
-    let mut world = alone_with(Config { distrust_icmp: true, ..idle() }, &others(5));
+    let mut world = alone_with(idle().with_distrust_icmp(true), &others(5));
     let target = next_probe(&mut world).to;
     world.unreachable(A, target);
     let requests = next_stage(&mut world);

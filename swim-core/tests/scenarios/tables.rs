@@ -20,8 +20,9 @@ fn has_digest<const MEMBERS: usize>(world: &mut World<MEMBERS, 0>) -> bool {
 #[test]
 fn a_node_with_a_full_table_synchronizes_again_once_it_has_space() {
     let tombstone_timeout = Duration::from_secs(86_400);
-    let config =
-        Config { reconnect_interval: Duration::ZERO, tombstone_timeout, ..with_anti_entropy() };
+    let config = with_anti_entropy()
+        .with_reconnect_interval(Duration::ZERO)
+        .with_tombstone_timeout(tombstone_timeout);
     let mut world = World::<8, 0>::empty(config);
     world.start(A);
     world.introduce(A, &[2, 3, 4, 5, 6, 7, 8, 9]);
@@ -37,7 +38,8 @@ fn a_node_with_a_full_table_synchronizes_again_once_it_has_space() {
 #[test]
 fn deaths_are_sent_although_pages_have_live_members_only() {
     let reconnect_interval = Duration::ZERO;
-    let config = Config { gossip_interval: Duration::ZERO, reconnect_interval, ..quiet() };
+    let config =
+        quiet().with_gossip_interval(Duration::ZERO).with_reconnect_interval(reconnect_interval);
     let mut world = world(config.with_tuning(|tuning| tuning.anti_entropy = true));
     let others: Vec<u16> = (10..16).collect();
     others.iter().for_each(|&member| world.add_stub(member));
@@ -56,7 +58,7 @@ fn deaths_are_sent_although_pages_have_live_members_only() {
 
 #[test]
 fn a_node_that_left_requests_no_more_pages() {
-    let mut world = World::<16, 32>::empty(Config { max_datagram_len: 127, ..with_anti_entropy() });
+    let mut world = World::<16, 32>::empty(with_anti_entropy().with_max_datagram_len(127));
     world.start(A);
     let rows: Vec<_> = (100..114).map(|member| alive_with(member, 1, &[9; 32])).collect();
     world.inject(A, UNKNOWN_NODE, last_page(0), &rows).unwrap();

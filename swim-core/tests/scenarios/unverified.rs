@@ -1,8 +1,9 @@
 //! Unverified addresses, which a cleartext packet assigns to members but which have not responded
 //! yet.
 
+use swim_protocol::storage::MAX_VALIDATIONS;
 use swim_protocol::wire::{Ack, Join, Message, Update};
-use swim_protocol::{Config, MAX_VALIDATIONS, NodeInfo, Status};
+use swim_protocol::{Config, NodeInfo, Status};
 
 use crate::harness::*;
 
@@ -128,7 +129,7 @@ fn an_unknown_node_cannot_revive_a_dead_member_that_never_acked() {
 #[test]
 fn an_unverified_member_admitted_while_catching_up_does_not_become_a_lost_peer() {
     let mut world =
-        cluster(Config { isolation_timeout: std::time::Duration::ZERO, ..Config::lan() }, &[A, B]);
+        cluster(Config::lan().with_isolation_timeout(std::time::Duration::ZERO), &[A, B]);
     world.kill(B);
     forge_gossip(&mut world, UNKNOWN_NODE, &[alive(C, 0)]);
     assert_eq!(world.known(A, C), Some((Status::Alive, 0)));

@@ -2,14 +2,15 @@
 
 use std::net::SocketAddr;
 
+use swim_protocol::driver::Discovery;
 use swim_protocol::storage::Growable;
-use swim_protocol::{Config, Discovery, Identity, Instant, Label, Node, NodeId};
+use swim_protocol::{Config, Identity, Instant, Label, Node, NodeId};
 
 use crate::specification::vectors;
 
 fn node(number: u8) -> Node<SocketAddr, Growable> {
     let identity = Identity::new(NodeId::new(number.into()), ([10, 0, 0, number], 7_946).into());
-    let config = Config { label: Label::new("prod"), ..Config::lan() };
+    let config = Config::lan().with_label(Label::new("prod"));
     Node::new(identity, config, Growable::new(2, 0), 1, Instant::ZERO).unwrap()
 }
 

@@ -5,12 +5,11 @@ use std::net::SocketAddr;
 
 use chacha20poly1305::aead::inout::InOutBuf;
 use chacha20poly1305::{AeadInOut, KeyInit, XChaCha20Poly1305};
+use swim_protocol::encryption::{EncryptionMode, Key, KeyId, KeyRing, NonceParams};
+use swim_protocol::error::PacketError;
 use swim_protocol::storage::Growable;
 use swim_protocol::wire::Packet;
-use swim_protocol::{
-    Config, EncryptionMode, Identity, Instant, Key, KeyId, KeyRing, Label, Node, NodeId,
-    NonceParams, PacketError,
-};
+use swim_protocol::{Config, Identity, Instant, Label, Node, NodeId};
 
 use super::specification::{hex, table_rows, text_of, vectors};
 use super::vectors::v4;
@@ -98,7 +97,7 @@ fn decrypted(encrypted: &[u8]) -> Option<Vec<u8>> {
 
 fn node(byte: u8) -> Node<SocketAddr, Growable> {
     let identity = Identity::new(NodeId::from_name("reader"), v4());
-    let config = Config { label: Label::new("prod"), ..Config::lan() };
+    let config = Config::lan().with_label(Label::new("prod"));
     let mut node = Node::new(identity, config, Growable::default(), 1, Instant::ZERO).unwrap();
     let keys = KeyRing::new(Key::new(key().map(|key| key ^ byte)));
     let nonces = NonceParams { salt: SALT, seconds: 0x6553_f100 };

@@ -3,15 +3,15 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
+use swim_protocol::__private::MAX_ACCUSERS;
+use swim_protocol::limits::MIN_DATAGRAM_LEN;
 use swim_protocol::storage::Growable;
 use swim_protocol::wire::{
     Ack, Busy, Cookie, Digest, DigestComparison, Join, JoinReject, KnownTargetState,
     MAX_ENTRY_VALUES, Message, Nack, NackReason, ObservedAddress, Page, Ping, PingRequest, Pull,
     RejectReason, Sync, SyncReply, TableCoverage, Welcome,
 };
-use swim_protocol::{
-    Config, Identity, Incarnation, Instant, MAX_ACCUSERS, MIN_DATAGRAM_LEN, Node, NodeId, Status,
-};
+use swim_protocol::{Config, Identity, Incarnation, Instant, Node, NodeId, Status};
 
 use super::draft::{
     Draft, OwnedEntry, OwnedUpdate, alive, differing, fingerprints, hashes, header, longest_header,
@@ -281,7 +281,7 @@ fn the_list_of_differing_subranges_is_short_for_every_range() {
 fn the_longest_metadata_fits_a_page_with_the_largest_messages() {
     let id = longest_header().sender;
     for max_datagram_len in [127, 1_232, 9_000] {
-        let config = Config { max_datagram_len, ..Config::lan() };
+        let config = Config::lan().with_max_datagram_len(max_datagram_len);
         let storage = Growable::new(1, usize::from(max_datagram_len));
         let identity = Identity::new(id, v6());
         let mut node = Node::new(identity, config, storage, 1, Instant::ZERO).expect("a node");

@@ -5,11 +5,11 @@ use core::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use swim_protocol::__private::{AckId, PingError};
+use swim_protocol::encryption::EncryptionMode;
+use swim_protocol::error::{InvalidAddress, JoinError, MetadataTooLong, RemoveError, SleepError};
 use swim_protocol::storage::Storage;
-use swim_protocol::{
-    AckId, Address, EncryptionMode, Instant, InvalidAddress, JoinError, MetadataTooLong, Node,
-    NodeId, PingError, RemoveError, SleepError,
-};
+use swim_protocol::{Address, Instant, Node, NodeId};
 
 use super::entry::{Input, bytes, scoped_address};
 use super::traced::Traced;

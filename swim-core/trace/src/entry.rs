@@ -6,11 +6,10 @@ use std::vec::Vec;
 
 use serde::{Deserialize, Serialize};
 
+use swim_protocol::encryption::{EncryptionMode, NonceParams};
 use swim_protocol::internals::fnv1a;
 use swim_protocol::wire::KeyId;
-use swim_protocol::{
-    Address, Config, EncryptionMode, Event, Incarnation, Instant, NodeId, NonceParams, Transmit,
-};
+use swim_protocol::{Address, Config, Event, Incarnation, Instant, NodeId, Transmit};
 
 use super::call::Call;
 

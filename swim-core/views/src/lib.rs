@@ -43,8 +43,8 @@
 //!
 //! # Driving the layer
 //!
-//! [`Views`] is a [`Layer`](swim_protocol::Layer), so a [`Layered`](swim_protocol::Layered) node
-//! handles its packets and timers. The driver has two more duties:
+//! [`Views`] is a [`Layer`](swim_protocol::layer::Layer), so a [`Layered`](swim_protocol::Layered)
+//! node handles its packets and timers. The driver has two more duties:
 //!
 //! - After each input, write the state that [`Views::poll_save`] returns to disk, and report the
 //!   result. The write may be asynchronous, because the layer holds back votes that depend on it.
@@ -54,8 +54,10 @@
 //! ```
 //! use core::time::Duration;
 //! use swim_protocol::storage::Growable;
-//! use swim_protocol::{Config, EncryptionMode, Identity, Instant, Key, KeyRing, Layered};
-//! use swim_protocol::{Node, NodeId, NonceParams};
+//! use swim_protocol::encryption::{EncryptionMode, Key, KeyRing};
+//! use swim_protocol::{Config, Identity, Instant, Layered};
+//! use swim_protocol::encryption::NonceParams;
+//! use swim_protocol::{Node, NodeId};
 //! use swim_views::{BootstrapMode, ViewsConfig, Views};
 //!
 //! let (mut now, unix_time) = (Instant::ZERO, Duration::from_secs(1_800_000_000));

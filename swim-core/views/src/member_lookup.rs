@@ -1,7 +1,8 @@
 //! The interface through which the views layer reads the node's member table.
 
+use swim_protocol::layer::Members;
 use swim_protocol::storage::Storage;
-use swim_protocol::{Address, Members, Node, NodeId, Status};
+use swim_protocol::{Address, Node, NodeId, Status};
 
 use crate::CAPABILITY;
 

@@ -6,7 +6,8 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use swim_protocol::{Instant, KeyId, Label, NodeId};
+use swim_protocol::encryption::KeyId;
+use swim_protocol::{Instant, Label, NodeId};
 
 use crate::frame::AcceptorState;
 use crate::membership_view::{View, Voter};

@@ -30,7 +30,7 @@ pub async fn print_incoming(swim: Swim) {
             }
             Message::Query(query) => {
                 console_println!("message from={} query={}", query.from, query.name);
-                print_send_result("responded", swim.reply(&query, QUERY_RESPONSE));
+                print_send_result("responded", swim.reply(&query, QUERY_RESPONSE).await);
             }
             Message::Missed { from, bytes } => {
                 console_println!("missed from={from} bytes={bytes:?}")

@@ -91,7 +91,7 @@ pub fn start_node(
     let identity = Identity::new(id, Endpoint::new(arguments.ip, arguments.port));
     let tags = arguments.name.map(TagsBuf::<MAX_METADATA_LEN>::new).transpose();
     let tags = tags.map_err(|error| StartError::Init(InitError::Name(error)))?;
-    let identity = Identity { metadata: tags.as_ref().map_or(&[], TagsBuf::as_bytes), ..identity };
+    let identity = identity.with_metadata(tags.as_ref().map_or(&[], TagsBuf::as_bytes));
     let socket = socket.bind(stack, arguments.port);
     let (swim, runner) =
         swim_embassy::new(RESOURCES.take(), socket, identity, OPTIONS, rng_seed(arguments).into())

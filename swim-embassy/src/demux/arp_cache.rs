@@ -3,8 +3,8 @@
 use core::net::Ipv4Addr;
 
 use heapless::VecView;
+use swim_protocol::__private::Duration;
 use swim_protocol::Instant;
-use swim_protocol::micros::Duration;
 
 use super::ethernet_frames::Mac;
 

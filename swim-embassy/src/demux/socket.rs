@@ -12,7 +12,7 @@ use embassy_net::driver::{Driver, TxToken};
 use embassy_net::{Ipv4Cidr, Stack};
 use embassy_sync::waitqueue::WakerRegistration;
 use heapless::Vec;
-use swim_protocol::micros::Duration;
+use swim_protocol::__private::Duration;
 use swim_protocol::{Endpoint, Instant};
 
 use super::arp_cache::{ArpCache, ArpEntry};

@@ -11,7 +11,8 @@ use std::process::{self, Child, Command, Stdio};
 use std::time::{Duration, Instant};
 use std::{env, fs, thread};
 
-use swim_embassy::swim_protocol::{Config, Key, NodeId};
+use swim_embassy::swim_protocol::encryption::Key;
+use swim_embassy::swim_protocol::{Config, NodeId};
 use tokio::runtime::Runtime;
 
 use crate::emulator::firmware::{self, QEMU};

@@ -1,7 +1,8 @@
 //! Encryption and key rotation.
 
 use swim_embassy::Options;
-use swim_embassy::swim_protocol::{EncryptionMode, Event, Key, KeyRing, NonceParams};
+use swim_embassy::swim_protocol::Event;
+use swim_embassy::swim_protocol::encryption::{EncryptionMode, Key, KeyRing, NonceParams};
 
 use crate::world::{Board, World, endpoint, id, secs};
 

@@ -4,7 +4,8 @@ use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::Duration;
 
-use swim_embassy::swim_protocol::{Phi, Status};
+use swim_embassy::swim_protocol::Status;
+use swim_embassy::swim_protocol::health::Phi;
 use swim_embassy::{MAX_MONITORS, MonitorError, Options};
 
 use crate::world::{Board, World, id, now, secs};

@@ -5,7 +5,8 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use swim_embassy::Options;
-use swim_embassy::swim_protocol::{Event, Lifecycle, SleepError, Status};
+use swim_embassy::swim_protocol::error::SleepError;
+use swim_embassy::swim_protocol::{Event, Lifecycle, Status};
 
 use crate::world::{Board, World, id, now, secs};
 

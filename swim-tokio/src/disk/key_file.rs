@@ -16,7 +16,7 @@ use std::path::Path;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use swim_protocol::{KeyRing, KeyTextError};
+use swim_protocol::encryption::{KeyRing, KeyTextError};
 use thiserror::Error;
 use zeroize::Zeroizing;
 
@@ -204,7 +204,7 @@ pub enum KeyFileError {
 
 #[cfg(test)]
 mod tests {
-    use swim_protocol::{KeyError, KeyId};
+    use swim_protocol::encryption::{KeyError, KeyId};
 
     use super::*;
 
@@ -251,7 +251,8 @@ mod tests {
 
     #[test]
     fn more_keys_than_a_ring_holds_are_rejected() {
-        let text: String = (0..=swim_protocol::MAX_KEYS).map(|number| key(number).1).collect();
+        let text: String =
+            (0..=swim_protocol::encryption::MAX_KEYS).map(|number| key(number).1).collect();
         let error = parse_key_ring(&text).unwrap_err();
         assert!(
             matches!(

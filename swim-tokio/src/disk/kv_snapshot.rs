@@ -16,7 +16,8 @@ use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
-use swim_protocol::{KeyId, Label};
+use swim_protocol::Label;
+use swim_protocol::encryption::KeyId;
 
 use super::private_file;
 use super::state_file::{UNKNOWN_FORMAT, WRONG_CHECKSUM};

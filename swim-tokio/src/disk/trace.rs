@@ -27,9 +27,9 @@
 //! A background thread writes the file, so the protocol never waits for the disk. Recording stops
 //! if more than 4 MiB are queued, if the disk is full, or if the trace reaches its [maximum
 //! length](crate::Options::max_trace_len). The member keeps running, and
-//! [`Diagnostics::trace_progress`](crate::Diagnostics::trace_progress) reports why recording
-//! stopped. If the process is killed, the buffered entries are lost: up to 8 KiB, or the last
-//! 100 ms.
+//! [`Diagnostics::trace_progress`](crate::diagnostics::Diagnostics::trace_progress) reports why
+//! recording stopped. If the process is killed, the buffered entries are lost: up to 8 KiB, or the
+//! last 100 ms.
 //!
 //! Invalid packets are recorded too, so a packet flood can fill up the trace.
 
@@ -43,7 +43,7 @@ use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
 use std::thread;
 use std::time::Duration;
 
-use swim_protocol::Key;
+use swim_protocol::encryption::Key;
 use swim_protocol::storage::Growable;
 use swim_trace::{AddressKind, ReplayOptions, Trace, Traced};
 
@@ -64,6 +64,7 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Returns the options for replaying a trace that this crate recorded. `keys` are the member's
 /// encryption keys, if it had any.
+#[doc(hidden)]
 pub fn replay_options(keys: Vec<Key>) -> ReplayOptions<SocketAddr, Growable> {
     let address_filter = |name: &str| IpAllowList::from_trace_string(name)?.predicate();
     ReplayOptions { storage: Growable::new, keys, address_filter }

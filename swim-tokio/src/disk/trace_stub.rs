@@ -5,8 +5,11 @@ use std::io;
 use std::net::SocketAddr;
 use std::ops::{Deref, DerefMut};
 
+use swim_protocol::__private::BaseNode;
+use swim_protocol::driver::{AddressPredicate, Discovery};
+use swim_protocol::error::InitError;
 use swim_protocol::storage::Growable;
-use swim_protocol::{AddressPredicate, BaseNode, Config, Discovery, Identity, InitError, Instant};
+use swim_protocol::{Config, Identity, Instant};
 
 use crate::options::{BindError, Options};
 

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use swim_protocol::MemberHealth;
+use swim_protocol::health::MemberHealth;
 use tokio::sync::watch::Receiver;
 
 use super::Swim;
@@ -52,6 +52,7 @@ struct DerivedChangeTracker<L: DerivedList> {
 impl Swim {
     /// Returns a watch over an application-defined list. The watch rereads the list whenever a
     /// member, a state entry or a KV value changes.
+    #[doc(hidden)]
     pub fn watch_derived<L: DerivedList>(&self, list: L) -> Watch<L::Item> {
         let notifier = Arc::clone(&self.shared.table.notifier);
         Watch::new(DerivedWatchSource {
@@ -63,13 +64,15 @@ impl Swim {
 
     /// Classifies a member's health, for use in a derived list. To select the same members as a
     /// built-in [`Watch`], pass the health of every member in your list to a
-    /// [`HealthFilter`](crate::HealthFilter).
+    /// [`HealthFilter`](crate::__private::HealthFilter).
+    #[doc(hidden)]
     pub fn member_health(&self, member: &MemberInfo) -> MemberHealth {
         member.health()
     }
 
     /// Returns a version number that changes whenever a member or its [health](Self::member_health)
     /// changes. RTT updates do not count. Use the number to invalidate a cache.
+    #[doc(hidden)]
     pub fn members_version(&self) -> u64 {
         self.shared.table.version()
     }

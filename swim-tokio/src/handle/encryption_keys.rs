@@ -1,6 +1,6 @@
 //! Changing the encryption keys of a running member.
 
-use swim_protocol::{EncryptionMode, KeyRing};
+use swim_protocol::encryption::{EncryptionMode, KeyRing};
 
 use crate::random::new_nonce_params;
 use crate::shared::{CallError, Command, SetKeysError};

@@ -6,7 +6,8 @@ use std::time::Duration;
 use swim_protocol::NodeId;
 use tokio::time;
 
-use crate::shared::{Command, EntryError, MemberInfo};
+use crate::shared::MemberInfo;
+use crate::shared::replica::{EntryError, StateCommand};
 
 use super::Swim;
 use super::entry_watch::{ChangedMembers, EntryWatch, EntryWatchFilter};
@@ -56,7 +57,7 @@ impl Entries {
     ///
     /// Returns [`EntryError::Update`] if the key is empty, is longer than 255 bytes or starts with
     /// `=`, or if this member's entries would exceed
-    /// [`max_local_len`](crate::EntryOptions::max_local_len). On error, nothing is changed.
+    /// [`max_local_len`](crate::config::EntryOptions::max_local_len). On error, nothing is changed.
     pub async fn set(&self, key: &str, value: impl AsRef<[u8]>) -> Result<(), EntryError> {
         self.update([(key, Some(value))]).await
     }
@@ -69,7 +70,7 @@ impl Entries {
     ///
     /// ```no_run
     /// # use std::time::Duration;
-    /// # async fn run(swim: swim_tokio::Swim) -> Result<(), swim_tokio::EntryError> {
+    /// # async fn run(swim: swim_tokio::Swim) -> Result<(), swim_tokio::state::EntryError> {
     /// swim.entries().set_with_ttl("draining", "until 12:30", Duration::from_secs(600)).await?;
     /// # Ok(())
     /// # }
@@ -101,7 +102,8 @@ impl Entries {
     /// of the changes or none of them. A value of `None` removes the entry.
     ///
     /// ```no_run
-    /// # async fn run(entries: swim_tokio::Entries) -> Result<(), swim_tokio::EntryError> {
+    /// # use swim_tokio::state::{Entries, EntryError};
+    /// # async fn run(entries: Entries) -> Result<(), EntryError> {
     /// entries.update([("primary", Some("db-2")), ("election", None)]).await?;
     /// entries.update([("a", None::<&str>), ("b", None)]).await?; // only removals: name the type
     /// # Ok(())
@@ -127,7 +129,7 @@ impl Entries {
             (key.as_ref().to_owned(), value.map(|value| value.as_ref().to_vec()))
         };
         let changes: Vec<_> = changes.into_iter().map(owned).collect();
-        self.0.call_runner(|reply| Command::UpdateEntries { changes, ttl, reply }).await?
+        self.0.call_runner(|reply| StateCommand::UpdateEntries { changes, ttl, reply }).await?
     }
 
     /// Returns the value of a member's entry from the local copy.
@@ -163,7 +165,7 @@ impl Entries {
     /// [healthy](crate::Watch) members, including the local member.
     ///
     /// ```no_run
-    /// # async fn watch(swim: swim_tokio::Swim) -> Result<(), swim_tokio::Closed> {
+    /// # async fn watch(swim: swim_tokio::Swim) -> Result<(), swim_tokio::error::Closed> {
     /// let mut shards = swim.entries().watch("shard/");
     /// loop {
     ///     let changes = shards.changed().await?; // the first call reports all entries
@@ -205,6 +207,7 @@ impl Entries {
     /// Returns a tracker that reports which members have changed an entry under `prefix`. Unlike a
     /// [watch](Self::watch), the tracker does not copy the entries, so it suits an index that has
     /// its own memory budget.
+    #[doc(hidden)]
     pub fn changed_members(&self, prefix: &str) -> ChangedMembers {
         ChangedMembers::new(Arc::clone(&self.0.shared.table), prefix)
     }
@@ -219,7 +222,7 @@ impl Entries {
     /// - All of its seeds are among those members.
     /// - A majority of its seeds has been among those members for 20 s.
     /// - It has no seed other than itself, and has been running for [3
-    ///   s](crate::EntryOptions::bootstrap_delay). Members saved in
+    ///   s](crate::config::EntryOptions::bootstrap_delay). Members saved in
     ///   [`Options::data_dir`](crate::Options::data_dir) by the previous run get 30 s to respond,
     ///   or 4 s if none of them was alive when that run stopped.
     ///
@@ -245,7 +248,7 @@ impl Entries {
         if self.0.shared.table.lock_replica().is_none() {
             return Err(EntryError::Disabled);
         }
-        while !self.0.call_runner(Command::AwaitSynchronization).await? {
+        while !self.0.call_runner(StateCommand::AwaitSynchronization).await? {
             time::sleep(SYNC_POLL_INTERVAL).await;
         }
         Ok(())
@@ -254,14 +257,16 @@ impl Entries {
     /// Returns `true` if this member has not completed its initial state sync and has no peer to
     /// sync from: it is alone, or no live peer is synchronized either. In that state, this member
     /// has already received the entries of all live members. Does not wait.
+    #[doc(hidden)]
     pub fn awaits_bootstrap(&self) -> bool {
         let replica = self.0.shared.table.lock_replica();
         replica.is_some_and(|replica| replica.awaits_bootstrap())
     }
 
     /// Returns the members whose entries are not stored locally because they exceed the [size
-    /// limits](crate::EntryOptions). Each member comes with the size of its entries in bytes, as
-    /// far as the size is known.
+    /// limits](crate::config::EntryOptions). Each member comes with the size of its entries in
+    /// bytes, as far as the size is known.
+    #[doc(hidden)]
     pub fn rejected_members(&self) -> Vec<(NodeId, u64)> {
         let replica = self.0.shared.table.lock_replica();
         replica.map_or_else(Vec::new, |replica| replica.state().rejected_members().collect())

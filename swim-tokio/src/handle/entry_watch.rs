@@ -4,14 +4,16 @@ use std::collections::BTreeSet;
 use std::ops::Bound;
 use std::sync::Arc;
 
-use swim_protocol::{MemberHealth, NodeId};
+use swim_protocol::NodeId;
+use swim_protocol::health::MemberHealth;
 use tokio::sync::broadcast::Receiver;
 use tokio::sync::watch;
 
 use super::change_tracking::{ChangeSubscriber, ChangeTrackingMap, Changes};
 use super::member_health_filter::WatchHealthTracker;
 use super::watch::{ChangeTracker, RequiredHealth, SharedListCache, Watch, WatchSource};
-use crate::shared::{ChangedEntry, Replica, SharedMemberTable};
+use crate::shared::SharedMemberTable;
+use crate::shared::replica::{ChangedEntry, Replica};
 
 /// A key-value entry in a member's per-node state.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -26,13 +28,13 @@ pub struct Entry {
 }
 
 /// A watch over the entries of healthy members whose keys start with a given prefix. Created by
-/// [`Entries::watch`](crate::Entries::watch).
+/// [`Entries::watch`](crate::state::Entries::watch).
 ///
-/// All changes from a single [`update`](crate::Entries::update) are reported together.
+/// All changes from a single [`update`](crate::state::Entries::update) are reported together.
 pub type EntryWatch = Watch<Entry>;
 
 /// Tracks which members' entries may have changed. Created by
-/// [`Entries::changed_members`](crate::Entries::changed_members).
+/// [`Entries::changed_members`](crate::state::Entries::changed_members).
 #[derive(Debug)]
 pub struct ChangedMembers {
     table: Arc<SharedMemberTable>,
@@ -86,7 +88,7 @@ impl ChangedMembers {
 
     /// Returns the members whose entries or health may have changed since the previous call. The
     /// first call returns every member that has entries. Use
-    /// [`Entries::for_each`](crate::Entries::for_each) to read their entries. Does not wait.
+    /// [`Entries::for_each`](crate::state::Entries::for_each) to read their entries. Does not wait.
     pub fn take(&mut self) -> BTreeSet<NodeId> {
         self.apply_pending_changes();
         self.known.extend(&self.changed);

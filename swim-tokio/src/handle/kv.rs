@@ -12,9 +12,10 @@ use tokio::time::timeout;
 use super::Swim;
 use super::change_tracking::{ChangeTrackingMap, Changes};
 use super::watch::{ChangeTracker, RequiredHealth, SharedListCache, Watch, WatchSource};
+use crate::disk::data_error::DataError;
 use crate::disk::kv_snapshot::KvSnapshot;
-use crate::disk::state_file::DataError;
-use crate::shared::{Command, EntryError, KvError, SharedMemberTable};
+use crate::shared::SharedMemberTable;
+use crate::shared::replica::{EntryError, KvError, StateCommand};
 
 /// How long a write waits for this member to receive the cluster's existing KV data. It is longer
 /// than the delay before a new cluster bootstraps.
@@ -110,8 +111,8 @@ impl Swim {
     }
 
     /// Bootstraps the cluster by declaring that the currently live members are its only members.
-    /// This member becomes [synchronized](crate::Entries::wait_synchronized) with the data it
-    /// already has, and its writes no longer wait for members that are currently dead.
+    /// This member becomes [synchronized](crate::state::Entries::wait_synchronized) with the data
+    /// it already has, and its writes no longer wait for members that are currently dead.
     ///
     /// Only call this method at an operator's request. If the missing members are only partitioned,
     /// the two KV stores merge when the partition heals, and writes made here in the meantime
@@ -122,7 +123,7 @@ impl Swim {
     /// Returns [`KvError::Disabled`] if entries are disabled, or [`KvError::Closed`] if this member
     /// has stopped.
     pub async fn bootstrap(&self) -> Result<(), KvError> {
-        self.call_runner(Command::Bootstrap).await?
+        self.call_runner(StateCommand::Bootstrap).await?
     }
 }
 
@@ -172,7 +173,7 @@ impl KvStore {
     /// other writes are resolved separately for each key.
     ///
     /// ```no_run
-    /// # async fn run(kv: swim_tokio::KvStore) -> Result<(), swim_tokio::KvError> {
+    /// # async fn run(kv: swim_tokio::state::KvStore) -> Result<(), swim_tokio::state::KvError> {
     /// kv.update([("db/primary", Some("db-2")), ("db/maintenance", None)]).await?;
     /// # Ok(())
     /// # }
@@ -191,7 +192,7 @@ impl KvStore {
             synchronized.map_err(|_| KvError::NotSynchronized)??;
         }
         let write =
-            self.0.call_runner(|reply| Command::UpdateKvDurably { changes, reply }).await??;
+            self.0.call_runner(|reply| StateCommand::UpdateKvDurably { changes, reply }).await??;
         let replica =
             self.0.shared.table.lock_replica().map(|replica| replica.subscribe_durable_writes());
         let mut durable = replica.ok_or(KvError::Disabled)?;
@@ -218,7 +219,7 @@ impl KvStore {
         changes: impl IntoIterator<Item = (K, Option<V>)>,
     ) -> Result<(), KvError> {
         let changes = to_owned_changes(changes);
-        self.0.call_runner(|reply| Command::UpdateKv { changes, reply }).await?
+        self.0.call_runner(|reply| StateCommand::UpdateKv { changes, reply }).await?
     }
 
     /// Returns the value of `key` from the local copy of the store.
@@ -228,6 +229,7 @@ impl KvStore {
 
     /// Returns when and by which member `key` was deleted. Returns `None` if the key has a value,
     /// or if the local copy of the store has no tombstone for it.
+    #[doc(hidden)]
     pub fn tombstone(&self, key: &str) -> Option<Tombstone> {
         let replica = self.0.shared.table.lock_replica()?;
         let version = replica.kv().get(key).filter(|version| version.value.is_none())?;
@@ -248,7 +250,7 @@ impl KvStore {
     /// Returns a watch over the values whose keys start with `prefix`.
     ///
     /// ```no_run
-    /// # async fn watch(swim: swim_tokio::Swim) -> Result<(), swim_tokio::Closed> {
+    /// # async fn watch(swim: swim_tokio::Swim) -> Result<(), swim_tokio::error::Closed> {
     /// let mut flags = swim.kv().watch("flags/");
     /// loop {
     ///     let changes = flags.changed().await?; // the first call reports all flags
@@ -268,7 +270,7 @@ impl KvStore {
     }
 
     /// Waits until this member has received the values that the cluster had when it joined. Like
-    /// [`Entries::wait_synchronized`](crate::Entries::wait_synchronized), this method waits
+    /// [`Entries::wait_synchronized`](crate::state::Entries::wait_synchronized), this method waits
     /// indefinitely if no seed responds. Values saved by the previous run can be read in the
     /// meantime. Cancel safe.
     ///
@@ -292,12 +294,14 @@ impl KvStore {
 
     /// Returns `true` if this member has restored values from its data directory. The restored
     /// values may be stale until the member [is synchronized](Self::is_synchronized).
+    #[doc(hidden)]
     pub fn has_saved_values(&self) -> bool {
         self.0.shared.table.lock_replica().is_some_and(|replica| replica.has_saved_values)
     }
 
     /// After [`Swim::leave`], returns the number of local writes that no other member acknowledged
     /// in time. These writes may be lost.
+    #[doc(hidden)]
     pub fn unconfirmed_at_leave(&self) -> usize {
         self.0.shared.table.lock_replica().map_or(0, |replica| replica.unconfirmed_at_leave())
     }
@@ -322,6 +326,7 @@ impl Value {
     /// # Errors
     ///
     /// Returns [`CorruptSnapshot`] if the bytes are not a snapshot or are corrupt.
+    #[doc(hidden)]
     pub fn decode_snapshot(file: &[u8]) -> Result<Vec<Self>, CorruptSnapshot> {
         let saved = KvSnapshot::decode(file).map_err(|_| CorruptSnapshot)?;
         let versions = swim_state::decode_kv_snapshot(&saved.bytes)?;

@@ -3,7 +3,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use swim_protocol::{HealthFilter, MemberHealth, NodeId};
+use swim_protocol::NodeId;
+use swim_protocol::health::{HealthFilter, MemberHealth};
 
 /// The health of the members that pass a watch's filter. A watch may omit only a fraction of its
 /// members for flapping, so a change in one member's health can add or remove another member.

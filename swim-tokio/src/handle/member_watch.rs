@@ -5,8 +5,9 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use swim_protocol::NodeId;
+use swim_protocol::health::MemberHealth;
 use swim_protocol::ownership::KeyHash;
-use swim_protocol::{MemberHealth, NodeId};
 use tokio::sync::broadcast::Receiver;
 use tokio::sync::watch;
 
@@ -82,7 +83,7 @@ impl MemberWatch {
     ///     MemberInfo::named("cache-2", &[("http", "10.0.0.2:80")])?,
     /// ]);
     /// assert_eq!(caches.owners("user/4711", 5).len(), 2);
-    /// # Ok::<(), swim_tokio::TagsError>(())
+    /// # Ok::<(), swim_tokio::error::TagsError>(())
     /// ```
     pub fn fixed(members: impl IntoIterator<Item = MemberInfo>) -> Self {
         let table = SharedMemberTable::new(Clock::start(None));
@@ -357,6 +358,9 @@ mod tests {
         assert_eq!(reader.len(), 10);
         watch.changed().await.unwrap();
         assert_eq!([watch.len(), reader.len(), reporter.len()], [9, 9, 10]);
+        set(&table, 1, Status::Dead, false);
+        drop(watch);
+        assert_eq!(reader.len(), 8);
     }
 
     #[tokio::test(start_paused = true)]

@@ -1,15 +1,20 @@
 //! Messaging between members: broadcasts, direct messages, requests and queries.
 
+use std::future::poll_fn;
+use std::pin::Pin;
 use std::sync::Arc;
+use std::task::{Context, Poll};
 use std::time::Duration;
 
+use futures_core::Stream;
 use swim_messages::{Filter, NamedEvent, PayloadKind, QueryResponse};
 use swim_protocol::NodeId;
 use tokio::sync::mpsc;
 
-use crate::shared::{
-    Command, IncomingQuery, Message, Query, SendError, call_runner, mailbox::Receiver,
-};
+use crate::shared::mailbox::Receiver;
+use crate::shared::message::{IncomingQuery, Message, MessageCommand, SendError};
+use crate::shared::query::Query;
+use crate::shared::{Command, call_runner};
 
 use super::Swim;
 
@@ -24,7 +29,7 @@ impl Swim {
     /// without waiting for delivery.
     ///
     /// ```no_run
-    /// # async fn invalidate(swim: swim_tokio::Swim) -> Result<(), swim_tokio::SendError> {
+    /// # async fn run(swim: swim_tokio::Swim) -> Result<(), swim_tokio::messages::SendError> {
     /// swim.broadcast("user/4711 has changed").await?;
     /// # Ok(())
     /// # }
@@ -32,17 +37,19 @@ impl Swim {
     ///
     /// Members that join later do not receive the message. A member that is partitioned for less
     /// than two minutes receives the message when the partition heals. After a longer partition, it
-    /// receives [`Message::Missed`](crate::Message::Missed) instead.
+    /// receives [`Message::Missed`](crate::messages::Message::Missed) instead.
     ///
     /// # Errors
     ///
     /// Returns [`SendError::TooLong`] if the message is longer than 4 MiB, or [`SendError::Full`]
     /// if too much was broadcast in the last 5 s. Both limits are set in
-    /// [`MessageOptions`](crate::MessageOptions). Returns [`SendError::Leaving`] after a call to
-    /// [`leave`](Self::leave).
+    /// [`MessageOptions`](crate::config::MessageOptions). Returns [`SendError::Leaving`] after a
+    /// call to [`leave`](Self::leave).
     pub async fn broadcast(&self, message: impl Into<Vec<u8>>) -> Result<(), SendError> {
-        self.call_runner(|reply| Command::Broadcast(PayloadKind::Message, message.into(), reply))
-            .await?
+        self.call_runner(|reply| {
+            MessageCommand::Broadcast(PayloadKind::Message, message.into(), reply)
+        })
+        .await?
     }
 
     /// Sends a named event to all other members, which receive it from [`messages`](Self::messages)
@@ -50,7 +57,7 @@ impl Swim {
     /// [`broadcast`](Self::broadcast), and are ordered with respect to broadcasts.
     ///
     /// ```no_run
-    /// # async fn deploy(swim: swim_tokio::Swim) -> Result<(), swim_tokio::SendError> {
+    /// # async fn deploy(swim: swim_tokio::Swim) -> Result<(), swim_tokio::messages::SendError> {
     /// swim.broadcast_event("deploy", "v2").await?;
     /// # Ok(())
     /// # }
@@ -65,15 +72,17 @@ impl Swim {
         payload: impl AsRef<[u8]>,
     ) -> Result<(), SendError> {
         let event = encode_named_event(name, payload.as_ref());
-        self.call_runner(|reply| Command::Broadcast(PayloadKind::Event, event, reply)).await?
+        self.call_runner(|reply| MessageCommand::Broadcast(PayloadKind::Event, event, reply))
+            .await?
     }
 
     /// Sends a named message to one other member, and waits until it has been delivered. The
-    /// recipient receives it as a [`Message::Direct`](crate::Message::Direct). Messages to the same
-    /// member arrive in the order they were sent.
+    /// recipient receives it as a [`Message::Direct`](crate::messages::Message::Direct). Messages
+    /// to the same member arrive in the order they were sent.
     ///
     /// ```no_run
-    /// # use swim_tokio::{NodeId, SendError};
+    /// # use swim_tokio::messages::SendError;
+    /// # use swim_tokio::NodeId;
     /// # async fn assign(swim: swim_tokio::Swim) -> Result<(), SendError> {
     /// let cache = NodeId::from_name("cache-1");
     /// match swim.send(cache, "forget", "user/4711").await {
@@ -92,9 +101,9 @@ impl Swim {
     /// # Errors
     ///
     /// Returns [`SendError::TimedOut`] if the recipient has died or has not acknowledged the
-    /// message within [`MessageOptions::timeout`](crate::MessageOptions::timeout). The message may
-    /// still have been delivered, unless it exceeds the recipient's memory limit. Any other error
-    /// except [`SendError::Closed`] means that nothing was sent.
+    /// message within [`MessageOptions::timeout`](crate::config::MessageOptions::timeout). The
+    /// message may still have been delivered, unless it exceeds the recipient's memory limit. Any
+    /// other error except [`SendError::Closed`] means that nothing was sent.
     pub async fn send(
         &self,
         to: NodeId,
@@ -112,11 +121,11 @@ impl Swim {
     }
 
     /// Sends a request to one other member and returns its response. The recipient receives an
-    /// [`IncomingQuery`](crate::IncomingQuery). To use a timeout other than the default, call
-    /// [`request_within`](Self::request_within).
+    /// [`IncomingQuery`](crate::messages::IncomingQuery). To use a timeout other than the default,
+    /// call [`request_within`](Self::request_within).
     ///
     /// ```no_run
-    /// # async fn run(swim: swim_tokio::Swim) -> Result<(), swim_tokio::SendError> {
+    /// # async fn run(swim: swim_tokio::Swim) -> Result<(), swim_tokio::messages::SendError> {
     /// let worker = swim_tokio::NodeId::from_name("worker-1");
     /// let result = swim.request(worker, "job", "resize 7.png").await?;
     /// println!("{}", String::from_utf8_lossy(&result));
@@ -129,24 +138,25 @@ impl Swim {
     /// # Errors
     ///
     /// Returns [`SendError::TimedOut`] if the recipient has died or has not responded within
-    /// [`MessageOptions::timeout`](crate::MessageOptions::timeout). The request may still have been
-    /// delivered. Any other error except [`SendError::Closed`] means that nothing was sent.
+    /// [`MessageOptions::timeout`](crate::config::MessageOptions::timeout). The request may still
+    /// have been delivered. Any other error except [`SendError::Closed`] means that nothing was
+    /// sent.
     pub async fn request(
         &self,
         to: NodeId,
         name: &str,
         payload: impl AsRef<[u8]>,
     ) -> Result<Arc<[u8]>, SendError> {
-        self.request_within(to, name, payload, self.shared.message_timeout).await
+        self.request_within(to, name, payload, self.shared.messaging.timeout).await
     }
 
     /// Like [`request`](Self::request), but uses `timeout` instead of
-    /// [`MessageOptions::timeout`](crate::MessageOptions::timeout). Use a short timeout to fail
-    /// over to another member quickly, or a long one for long-running work.
+    /// [`MessageOptions::timeout`](crate::config::MessageOptions::timeout). Use a short timeout to
+    /// fail over to another member quickly, or a long one for long-running work.
     ///
     /// ```no_run
     /// # use std::time::Duration;
-    /// # async fn run(swim: swim_tokio::Swim) -> Result<(), swim_tokio::SendError> {
+    /// # async fn run(swim: swim_tokio::Swim) -> Result<(), swim_tokio::messages::SendError> {
     /// let worker = swim_tokio::NodeId::from_name("worker-1");
     /// let film = swim.request_within(worker, "encode", "7.mov", Duration::from_secs(600)).await?;
     /// println!("{}", String::from_utf8_lossy(&film));
@@ -176,13 +186,13 @@ impl Swim {
     }
 
     /// Sends a query to all other members whose tags match `filter`, and returns a stream of their
-    /// responses. Each recipient receives an [`IncomingQuery`](crate::IncomingQuery).
+    /// responses. Each recipient receives an [`IncomingQuery`](crate::messages::IncomingQuery).
     ///
     /// The filter is a list of tags, such as `"role=cache,zone=eu"`. An empty filter selects all
     /// members, and `"name=cache-1"` selects a single member by name.
     ///
     /// ```no_run
-    /// # async fn versions(swim: swim_tokio::Swim) -> Result<(), swim_tokio::SendError> {
+    /// # async fn versions(swim: swim_tokio::Swim) -> Result<(), swim_tokio::messages::SendError> {
     /// let mut responses = swim.query("role=cache", "version", "").await?;
     /// while let Some(response) = responses.next().await {
     ///     println!("{}: {}", response.from, String::from_utf8_lossy(&response.payload));
@@ -199,7 +209,7 @@ impl Swim {
     ///
     /// A member only responds if its application reads [messages](Self::messages). Otherwise, the
     /// query waits for that member until
-    /// [`MessageOptions::timeout`](crate::MessageOptions::timeout) expires.
+    /// [`MessageOptions::timeout`](crate::config::MessageOptions::timeout) expires.
     ///
     /// # Errors
     ///
@@ -213,16 +223,17 @@ impl Swim {
     ) -> Result<Query, SendError> {
         let (seq, request) = self.encode_query(filter, name, payload.as_ref());
         let filter = filter.to_owned();
-        self.call_runner(|reply| Command::Query { seq, filter, request, reply }).await?
+        self.call_runner(|reply| MessageCommand::Query { seq, filter, request, reply }).await?
     }
 
     /// Subscribes to future messages from other members. Each subscriber gets its own copy of the
-    /// messages, and receives [`Message::Lagged`](crate::Message::Lagged) if it falls behind.
+    /// messages, and receives [`Message::Lagged`](crate::messages::Message::Lagged) if it falls
+    /// behind.
     ///
     /// ```no_run
-    /// use swim_tokio::Message;
+    /// use swim_tokio::messages::Message;
     ///
-    /// # async fn read(swim: swim_tokio::Swim) -> Result<(), swim_tokio::SendError> {
+    /// # async fn read(swim: swim_tokio::Swim) -> Result<(), swim_tokio::messages::SendError> {
     /// let mut messages = swim.messages();
     /// while let Some(message) = messages.next().await {
     ///     match message {
@@ -238,7 +249,7 @@ impl Swim {
     /// # }
     /// ```
     pub fn messages(&self) -> Messages {
-        Messages(self.shared.subscribers.subscribe())
+        Messages(self.shared.messaging.subscribers.subscribe())
     }
 
     /// Encodes a query and returns it with its sequence number. The number is random, so that
@@ -252,8 +263,11 @@ impl Swim {
 }
 
 impl IncomingQuery {
-    /// Sends a response. Returns once it is queued, so that a sender that has crashed does not delay
-    /// a loop that serves other members. Only the first response from each member counts.
+    /// Sends a response. Only the first response from each member counts.
+    ///
+    /// This method returns once the response is queued, so that a sender that has crashed does not
+    /// delay a loop that serves other members. It waits only while the send buffer is full. Before
+    /// the process exits, call [`Swim::leave`], which gives queued responses half a second.
     ///
     /// The sender of a query waits for every member that matches its filter, so respond promptly,
     /// with an empty payload if there is nothing to report.
@@ -267,11 +281,11 @@ impl IncomingQuery {
         let (to, payload) = (self.from.id, response.as_ref());
         let response = QueryResponse { seq: self.seq, payload };
         let message = encode_message_body(payload.len(), |buffer| response.write(buffer));
-        call_runner(&commands, |reply| Command::Respond(to, message, reply)).await?
+        call_runner(&commands, |reply| MessageCommand::Respond(to, message, reply)).await?
     }
 }
 
-/// A subscription to messages from other members. Created by
+/// A [`Stream`] of messages from other members. Created by
 /// [`Swim::messages`](crate::Swim::messages).
 ///
 /// A slow subscriber does not delay other subscribers. It misses the oldest messages if its queue
@@ -284,13 +298,21 @@ impl Messages {
     /// Waits for the next message. Returns `None` once the member has stopped and all messages have
     /// been read, or if [messaging](crate::Options::messages) is disabled. Cancel safe.
     pub async fn next(&mut self) -> Option<Message> {
-        let next = self.0.next().await?;
-        Some(next.unwrap_or_else(|missed| Message::Lagged { missed }))
+        poll_fn(|context| Pin::new(&mut *self).poll_next(context)).await
+    }
+}
+
+impl Stream for Messages {
+    type Item = Message;
+
+    fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Message>> {
+        let lagged = |missed| Message::Lagged { missed };
+        self.0.poll_next(context).map(|next| Some(next?.unwrap_or_else(lagged)))
     }
 }
 
 /// The counters of the messaging layer. Returned by
-/// [`Diagnostics::message_stats`](crate::Diagnostics::message_stats).
+/// [`Diagnostics::message_stats`](crate::diagnostics::Diagnostics::message_stats).
 #[derive(Clone, Copy, Debug)]
 pub struct MessageStats(pub(crate) swim_messages::Stats);
 
@@ -312,7 +334,7 @@ async fn send(
     message: Vec<u8>,
     timeout: Option<Duration>,
 ) -> Result<(), SendError> {
-    let send = |reply| Command::Send { to, kind, message, timeout, reply };
+    let send = |reply| MessageCommand::Send { to, kind, message, timeout, reply };
     let delivery = call_runner(commands, send).await??;
     delivery.await.map_err(|_| SendError::Closed)?
 }

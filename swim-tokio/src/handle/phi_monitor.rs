@@ -3,7 +3,8 @@
 
 use std::time::Duration;
 
-use swim_protocol::{NodeId, Phi};
+use swim_protocol::NodeId;
+use swim_protocol::health::Phi;
 use thiserror::Error;
 use tokio::sync::watch;
 
@@ -40,8 +41,8 @@ impl Swim {
     /// # Errors
     ///
     /// Returns an error if the interval is out of range, `id` is the local member,
-    /// [`MAX_MONITORS`](crate::MAX_MONITORS) monitors are already running, or this member has
-    /// stopped.
+    /// 32 monitors are already running, or this
+    /// member has stopped.
     pub async fn monitor(
         &self,
         id: NodeId,
@@ -60,11 +61,11 @@ impl Swim {
 /// With φ as the threshold, about one in 10<sup>φ</sup> pings to a healthy member raises a false
 /// alarm (Hayashibara et al., "The φ Accrual Failure Detector", SRDS 2004, section 4). **φ
 /// underestimates the likelihood of process pauses**, so only use it to trigger actions that are
-/// cheap to undo. [`swim_protocol::Monitor`] describes the model and its limits, and explains why φ
-/// is not computed for every member.
+/// cheap to undo. [`swim_protocol::health::Monitor`] describes the model and its limits, and
+/// explains why φ is not computed for every member.
 #[derive(Clone, Debug)]
 pub struct Monitor {
-    state: watch::Receiver<swim_protocol::Monitor>,
+    state: watch::Receiver<swim_protocol::health::Monitor>,
     clock: Clock,
 }
 

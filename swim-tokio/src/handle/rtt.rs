@@ -26,7 +26,7 @@ impl Swim {
     /// excluded, and members without an RTT estimate come last.
     ///
     /// ```no_run
-    /// # async fn nearest(swim: &swim_tokio::Swim) -> Result<(), swim_tokio::Closed> {
+    /// # async fn nearest(swim: &swim_tokio::Swim) -> Result<(), swim_tokio::error::Closed> {
     /// for cache in swim.nearest(3, |member| member.tag("role") == Some("cache")).await? {
     ///     println!("{cache}");
     /// }

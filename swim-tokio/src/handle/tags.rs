@@ -1,6 +1,6 @@
 //! Changing the local member's tags and metadata.
 
-use swim_protocol::{MetadataTooLong, TagsError};
+use swim_protocol::error::{MetadataTooLong, TagsError};
 
 use crate::shared::{CallError, Command};
 

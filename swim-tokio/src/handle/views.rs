@@ -190,6 +190,7 @@ impl Views {
 
     /// Returns whether this member can save its votes to disk. A member that cannot save its votes
     /// does not vote.
+    #[doc(hidden)]
     pub fn disk_status(&self) -> DiskStatus {
         self.shared.with_state(|state, now| state.layer.disk_status(now))
     }
@@ -200,6 +201,7 @@ impl Views {
     }
 
     /// Returns whether the votes saved by the previous run could be restored.
+    #[doc(hidden)]
     pub fn restore_outcome(&self) -> RestoreOutcome {
         self.shared.lock().layer.restore_outcome()
     }

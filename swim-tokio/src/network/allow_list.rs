@@ -4,7 +4,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use ipnet::{IpNet, Ipv4Net};
-use swim_protocol::AddressPredicate;
+use swim_protocol::driver::AddressPredicate;
 
 use super::{Network, normalize_address};
 

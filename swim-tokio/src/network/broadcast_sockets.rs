@@ -15,7 +15,7 @@ pub enum DiscoveryError {
     /// Broadcast discovery is supported only on Linux.
     #[error("broadcast discovery is only supported on Linux; use the address of a member")]
     Unsupported,
-    /// The member uses a custom [`Transport`](crate::Transport), which cannot broadcast.
+    /// The member uses a custom [`Transport`](crate::net::Transport), which cannot broadcast.
     #[error("a custom transport cannot broadcast; use the address of a member")]
     Transport,
     /// Another socket, such as that of another member, is bound to this port on the wildcard

@@ -28,7 +28,8 @@ type SendFn = dyn Fn(&[u8], SocketAddr) -> io::Result<()> + Send + Sync;
 ///
 /// ```no_run
 /// use std::sync::Arc;
-/// use swim_tokio::{Inbox, Swim, Transport};
+/// use swim_tokio::net::{Inbox, Transport};
+/// use swim_tokio::Swim;
 ///
 /// # async fn start() -> Result<(), Box<dyn std::error::Error>> {
 /// let socket = Arc::new(tokio::net::UdpSocket::bind("10.0.0.1:7946").await?);
@@ -107,7 +108,7 @@ impl Transport {
     /// `send` is called from the member's task, so it must not block. If there is no connection to
     /// the destination yet, `send` should connect in the background and either queue or drop the
     /// packet, since the protocol retries. If `send` returns an error, the packet is dropped and
-    /// counted in [`SocketStats`](crate::SocketStats).
+    /// counted in [`SocketStats`](crate::diagnostics::SocketStats).
     pub fn new(
         inbox: Inbox,
         send: impl Fn(&[u8], SocketAddr) -> io::Result<()> + Send + Sync + 'static,

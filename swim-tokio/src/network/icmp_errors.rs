@@ -26,7 +26,8 @@ mod system {
         ControlMessageOwned, MsgFlags, SockaddrStorage, recvmsg, setsockopt, sockopt,
     };
     use socket2::Socket;
-    use swim_protocol::{Address, MAX_QUOTE_LEN};
+    use swim_protocol::Address;
+    use swim_protocol::driver::MAX_QUOTE_LEN;
     use tokio::io::Interest;
 
     use super::PortUnreachable;

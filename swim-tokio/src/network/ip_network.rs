@@ -11,8 +11,8 @@ use ipnet::IpNet;
 /// that address.
 ///
 /// ```
-/// let network: swim_tokio::Network = "10.0.0.0/8".parse()?;
-/// # Ok::<(), swim_tokio::ParseNetworkError>(())
+/// let network: swim_tokio::net::Network = "10.0.0.0/8".parse()?;
+/// # Ok::<(), swim_tokio::net::ParseNetworkError>(())
 /// ```
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Network(pub(super) IpNet);

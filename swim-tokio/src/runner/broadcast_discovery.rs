@@ -1,9 +1,10 @@
-//! Runs broadcast [`Discovery`](swim_protocol::Discovery) while one of the seeds is a broadcast
-//! address.
+//! Runs broadcast [`Discovery`](swim_protocol::driver::Discovery) while one of the seeds is a
+//! broadcast address.
 
 use std::net::SocketAddr;
 
-use swim_protocol::{Instant, JoinStatus};
+use swim_protocol::Instant;
+use swim_protocol::driver::JoinStatus;
 
 use crate::network::{BroadcastSockets, DiscoveryError};
 use crate::seeds::{JoinFailure, KeepRetryingFlag, Seed};

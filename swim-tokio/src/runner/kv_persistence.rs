@@ -8,10 +8,12 @@ use swim_protocol::Instant;
 use swim_state::{WriteId, decode_kv_snapshot};
 
 use crate::blocking;
+use crate::disk::data_error::DataError;
 use crate::disk::kv_snapshot::{ClusterIdentity, KvSnapshot};
 use crate::disk::private_file;
-use crate::disk::state_file::{DataError, move_aside};
-use crate::shared::{Node, Replica, Shared};
+use crate::disk::state_file::{SavedMember, move_aside};
+use crate::shared::replica::Replica;
+use crate::shared::{Node, Shared};
 
 /// How often the snapshot is rewritten even if nothing has changed. Rewriting refreshes the
 /// timestamp in the snapshot, because a snapshot that is a month old is not trusted immediately at
@@ -46,6 +48,17 @@ pub(super) struct KvSaveJob {
 }
 
 impl KvPersistence {
+    /// Tells the replica which members the previous run knew, for a bootstrap after an outage.
+    pub(super) fn set_saved_members(shared: &Shared, members: &[SavedMember]) {
+        if let Some(mut replica) = shared.table.lock_replica() {
+            replica.modify(|it| it.set_saved_members(members.iter().map(|member| member.id)));
+        }
+    }
+
+    pub(super) fn is_synchronized(shared: &Shared) -> bool {
+        shared.table.lock_replica().is_some_and(|it| it.is_synchronized())
+    }
+
     /// Restores the KV snapshot into the replica if it belongs to this member's cluster. A corrupt
     /// file is moved aside and reported in the returned [`DataError`]. `state_path` is the path of
     /// the state file.

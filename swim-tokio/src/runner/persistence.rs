@@ -7,16 +7,16 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use swim_protocol::{Event, Instant, NodeId};
+use swim_protocol::{Event, Identity, Instant, NodeId};
 use tokio::task::JoinSet;
 use tokio::time;
 
-#[cfg(feature = "state")]
 use super::kv_persistence::{KvPersistence, KvSaveJob};
 use super::saved_peers::SavedPeerReconnector;
 use crate::blocking;
+use crate::disk::data_error::DataError;
 use crate::disk::private_file;
-use crate::disk::state_file::{DataError, MAX_SAVED_MEMBERS, SavedLocalState, SavedState};
+use crate::disk::state_file::{MAX_SAVED_MEMBERS, SavedLocalState, SavedState};
 use crate::options::{BindError, Options};
 use crate::shared::{Node, Shared};
 
@@ -55,9 +55,13 @@ impl LoadedStateFile {
         Ok(Some(Self { path, contents }))
     }
 
-    /// Returns the saved state of the local node, if there is any.
-    pub(crate) fn local_state(&self) -> Option<SavedLocalState> {
-        self.contents.as_ref()?.as_ref().ok().map(|state| state.local)
+    /// Continues the incarnation and the grace period of the previous run, if they were saved.
+    pub(crate) fn restore<'a>(
+        &self,
+        identity: Identity<'a, SocketAddr>,
+    ) -> Identity<'a, SocketAddr> {
+        let Some(Ok(SavedState { local, .. })) = &self.contents else { return identity };
+        identity.with_incarnation(local.incarnation.next()).with_grace_period(local.grace_period)
     }
 }
 
@@ -67,7 +71,6 @@ pub(crate) struct DataDirWriter {
     path: PathBuf,
     interval: Duration,
     pub former_members: SavedPeerReconnector,
-    #[cfg(feature = "state")]
     kv_file: KvPersistence,
     /// When to save the KV store ahead of the regular interval, because of a local write.
     save_kv_at: Option<Instant>,
@@ -112,7 +115,6 @@ impl DataDirWriter {
         };
         let previous_address = previous_address.filter(|address| *address != node.address());
         let former_members = SavedPeerReconnector::new(&members, previous_address, now);
-        #[cfg(feature = "state")]
         let (kv_file, ignored) = match KvPersistence::restore(&path, node, &shared).await {
             // Only one error can be reported, and losing KV data is worse than losing peer
             // addresses.
@@ -124,15 +126,13 @@ impl DataDirWriter {
         };
         // Members that never had the values, or have lost them, must wait for those that do.
         let was_synchronized = was_synchronized && ignored.is_none();
-        #[cfg(feature = "state")]
-        if was_synchronized && let Some(mut replica) = shared.table.lock_replica() {
-            replica.modify(|it| it.set_saved_members(members.iter().map(|member| member.id)));
+        if was_synchronized {
+            KvPersistence::set_saved_members(&shared, &members);
         }
         let mut writer = Self {
             path,
             interval: options.data_interval,
             former_members,
-            #[cfg(feature = "state")]
             kv_file,
             save_kv_at: None,
             local: capture_local_state(node, was_synchronized),
@@ -152,7 +152,6 @@ impl DataDirWriter {
             Some(Err(error)) => writer.handle_write_result(Err(error)),
             _ => {
                 writer.has_written = true;
-                #[cfg(feature = "state")]
                 writer.kv_file.handle_save_result(true, &writer.shared);
             }
         }
@@ -184,7 +183,6 @@ impl DataDirWriter {
     /// Starts a write if one is due. Call this after every change to the node.
     pub(crate) fn write_if_due(&mut self, node: &mut Node, now: Instant) {
         self.is_dirty |= self.former_members.contact_saved_members(node, now);
-        #[cfg(feature = "state")]
         self.save_kv_if_due(node, now);
         self.is_dirty |= self.has_unsaved_changes(node);
         if self.is_dirty && self.next_write_at <= now && self.running.is_empty() {
@@ -207,7 +205,6 @@ impl DataDirWriter {
         self.kv_file.reconcile_startup_snapshot(node, &self.shared, true);
     }
 
-    #[cfg(feature = "state")]
     fn save_kv_if_due(&mut self, node: &Node, now: Instant) {
         self.kv_file.reconcile_startup_snapshot(node, &self.shared, false);
         if self.kv_file.update_cluster_identity(node) {
@@ -247,18 +244,12 @@ impl DataDirWriter {
     /// Returns `true` if the local node or the KV store has unsaved changes. No event reports such
     /// changes.
     fn has_unsaved_changes(&self, node: &Node) -> bool {
-        #[cfg(feature = "state")]
-        if self.kv_file.needs_save(&self.shared) {
-            return true;
-        }
-        self.local_state(node) != self.local
+        self.kv_file.needs_save(&self.shared) || self.local_state(node) != self.local
     }
 
     fn local_state(&self, node: &Node) -> SavedLocalState {
-        let was_synchronized = self.local.was_synchronized;
-        #[cfg(feature = "state")]
-        let was_synchronized = was_synchronized
-            || self.shared.table.lock_replica().is_some_and(|it| it.is_synchronized());
+        let was_synchronized =
+            self.local.was_synchronized || KvPersistence::is_synchronized(&self.shared);
         capture_local_state(node, was_synchronized)
     }
 
@@ -270,7 +261,6 @@ impl DataDirWriter {
         (self.local, self.is_dirty) = (self.local_state(node), false);
         let state = SavedState { local: self.local, members };
         let (path, has_written) = (self.path.clone(), self.has_written);
-        #[cfg(feature = "state")]
         let kv = self.kv_file.next_save_job(&self.shared);
         self.running.spawn(blocking::run_on_thread(move || {
             if !has_written {
@@ -279,7 +269,6 @@ impl DataDirWriter {
             // Try both files even if one fails, because the smaller one may still fit on a nearly
             // full disk.
             let written = private_file::replace(&path, state.encode());
-            #[cfg(feature = "state")]
             kv.map_or(Ok(()), KvSaveJob::write_blocking)?;
             written
         }));
@@ -300,7 +289,6 @@ impl DataDirWriter {
     }
 
     fn handle_write_result(&mut self, written: io::Result<()>) {
-        #[cfg(feature = "state")]
         self.kv_file.handle_save_result(written.is_ok(), &self.shared);
         match written {
             Ok(()) => {

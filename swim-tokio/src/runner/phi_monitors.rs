@@ -3,7 +3,8 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use swim_protocol::{AcceptedPacket, Instant, Monitor, NodeId};
+use swim_protocol::health::Monitor;
+use swim_protocol::{AcceptedPacket, Instant, NodeId};
 use tokio::sync::watch;
 
 use crate::shared::{MAX_MONITORS, MonitorError, Node};

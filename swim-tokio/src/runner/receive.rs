@@ -2,7 +2,8 @@
 
 use std::net::SocketAddr;
 
-use swim_protocol::{Discovery, Instant};
+use swim_protocol::Instant;
+use swim_protocol::driver::Discovery;
 use tokio::task;
 
 use crate::network::{DatagramInfo, PortUnreachable};

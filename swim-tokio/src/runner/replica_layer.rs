@@ -4,11 +4,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use swim_protocol::driver::SeedCount;
+use swim_protocol::layer::{Layer, WritePacket};
 use swim_protocol::storage::Storage;
-use swim_protocol::{AcceptedPacket, Address, Event, Instant, Layer, Node, SeedCount, WritePacket};
+use swim_protocol::{AcceptedPacket, Address, Event, Instant, Node};
 use swim_state::{KvUpdateError, WriteId};
 
-use crate::shared::{KvError, SharedMemberTable};
+use crate::shared::SharedMemberTable;
+use crate::shared::replica::{EntryError, KvError, StateCommand};
 
 use super::Runner;
 
@@ -20,9 +23,32 @@ const SAVE_DELAY: Duration = Duration::from_millis(90);
 pub(super) struct ReplicaLayer(pub Arc<SharedMemberTable>);
 
 impl Runner {
+    pub(super) fn handle_state_command(&mut self, command: StateCommand) {
+        let now = self.clock.now();
+        match command {
+            StateCommand::UpdateEntries { changes, ttl, reply } => {
+                self.run_and_reply(reply, |it| {
+                    let mut replica = it.shared.table.lock_replica().ok_or(EntryError::Disabled)?;
+                    replica.update_entries(&changes, ttl, now).map_err(EntryError::Update)
+                })
+            }
+            StateCommand::UpdateKv { changes, reply } => {
+                self.run_and_reply(reply, |it| it.update_kv(&changes));
+            }
+            StateCommand::UpdateKvDurably { changes, reply } => self.run_and_reply(reply, |it| {
+                it.update_kv(&changes)?;
+                it.start_making_writes_durable()
+            }),
+            StateCommand::AwaitSynchronization(reply) => {
+                self.run_and_reply(reply, Self::mark_sync_awaited)
+            }
+            StateCommand::Bootstrap(reply) => self.run_and_reply(reply, Self::force_kv_bootstrap),
+        }
+    }
+
     /// Records that the application is waiting for synchronization, and returns whether this member
     /// is already synchronized.
-    pub(super) fn mark_sync_awaited(&mut self) -> bool {
+    fn mark_sync_awaited(&mut self) -> bool {
         self.is_synchronization_awaited = true;
         self.bootstrap_if_due();
         self.shared.table.lock_replica().is_none_or(|replica| replica.is_synchronized())
@@ -50,7 +76,7 @@ impl Runner {
 
     /// Bootstraps the KV store on an operator's command, without waiting for a synchronized member
     /// or for dead members.
-    pub(super) fn force_kv_bootstrap(&mut self) -> Result<(), KvError> {
+    fn force_kv_bootstrap(&mut self) -> Result<(), KvError> {
         if !self.shared.table.lock_replica().ok_or(KvError::Disabled)?.state().is_synchronized() {
             self.handle_new_cluster();
         }
@@ -59,10 +85,7 @@ impl Runner {
         Ok(())
     }
 
-    pub(super) fn update_kv(
-        &mut self,
-        changes: &[(String, Option<Vec<u8>>)],
-    ) -> Result<(), KvError> {
+    fn update_kv(&mut self, changes: &[(String, Option<Vec<u8>>)]) -> Result<(), KvError> {
         let mut replica = self.shared.table.lock_replica().ok_or(KvError::Disabled)?;
         replica.update_kv(&self.node, changes, self.clock.now()).map_err(|error| match error {
             KvUpdateError::Leaving => KvError::Leaving,
@@ -77,7 +100,7 @@ impl Runner {
 
     /// Starts making all previous writes durable, either through a peer's acknowledgment or by
     /// saving them to disk.
-    pub(super) fn start_making_writes_durable(&mut self) -> Result<WriteId, KvError> {
+    fn start_making_writes_durable(&mut self) -> Result<WriteId, KvError> {
         let now = self.clock.now();
         let node = &*self.node.node;
         let mut replica = self.shared.table.lock_replica().ok_or(KvError::Disabled)?;

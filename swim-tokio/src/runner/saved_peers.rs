@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use swim_protocol::{Instant, Member, NodeId, SavedPeers, SnapshotRecord, Status};
+use swim_protocol::driver::{SavedPeers, SnapshotRecord};
+use swim_protocol::{Instant, Member, NodeId, Status};
 
 use crate::disk::state_file::{SavedMember, SavedMemberStatus};
 use crate::random::random_u64;

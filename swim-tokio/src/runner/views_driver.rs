@@ -5,8 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 use std::{future, io};
 
+use swim_protocol::layer::{Layer, WritePacket};
 use swim_protocol::storage::Storage;
-use swim_protocol::{AcceptedPacket, Address, Instant, Layer, Node, WritePacket};
+use swim_protocol::{AcceptedPacket, Address, Instant, Node};
 use swim_views::{BootstrapError, BootstrapMode, DiskStatus, StartError, Views};
 use tokio::sync::oneshot::{self, error::TryRecvError};
 use tokio::time;

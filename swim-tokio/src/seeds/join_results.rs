@@ -5,7 +5,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use swim_protocol::{KeyId, NodeId, RejectReason};
+use swim_protocol::encryption::KeyId;
+use swim_protocol::{NodeId, RejectReason};
 use thiserror::Error;
 
 use crate::network::DiscoveryError;

@@ -34,14 +34,16 @@ type ResolveFuture = Pin<Box<dyn Future<Output = io::Result<Vec<SocketAddr>>> + 
 ///
 /// ```
 /// use std::net::SocketAddr;
-/// use swim_tokio::{Options, Resolver};
+/// use swim_tokio::net::Resolver;
+/// use swim_tokio::Options;
 ///
 /// let bind: SocketAddr = "0.0.0.0:7946".parse().unwrap();
 /// let resolver = Resolver::new(|host, port| async move {
 ///     let found = ask_the_registry(&host).await?;
 ///     Ok(found.into_iter().map(|ip| SocketAddr::new(ip, port)).collect())
 /// });
-/// let options = Options { resolver, ..Options::new(bind) };
+/// let mut options = Options::new(bind);
+/// options.resolver = resolver;
 /// # async fn ask_the_registry(_: &str) -> std::io::Result<Vec<std::net::IpAddr>> { Ok(vec![]) }
 /// ```
 #[derive(Clone)]

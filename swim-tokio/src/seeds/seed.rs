@@ -19,11 +19,11 @@ pub const DEFAULT_PORT: u16 = 7946;
 /// `10.0.0.255` starts [discovery](crate::Swim::join).
 ///
 /// Methods that take seeds also accept strings and socket addresses, and report a malformed seed as
-/// [`JoinFailure::Malformed`](crate::JoinFailure::Malformed). To validate a seed up front, parse it
-/// (with clap, use `value_parser = str::parse::<Seed>`):
+/// [`JoinFailure::Malformed`](crate::net::JoinFailure::Malformed). To validate a seed up front,
+/// parse it (with clap, use `value_parser = str::parse::<Seed>`):
 ///
 /// ```
-/// use swim_tokio::Seed;
+/// use swim_tokio::net::Seed;
 ///
 /// assert!("db.example.org".parse::<Seed>().is_ok());
 /// assert!("db.example.org:http".parse::<Seed>().is_err());

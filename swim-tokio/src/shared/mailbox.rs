@@ -1,9 +1,9 @@
 //! A bounded single-consumer queue that drops its oldest items instead of blocking the sender.
 
 use std::collections::VecDeque;
-use std::sync::Arc;
-
-use tokio::sync::Notify;
+use std::future::poll_fn;
+use std::sync::{Arc, MutexGuard};
+use std::task::{Context, Poll, Waker};
 
 use crate::lock::NonPoisoningMutex;
 
@@ -12,19 +12,20 @@ pub const MAX_BYTES: usize = 16 << 20;
 
 /// Creates a queue that holds at most `max_items` items and [`MAX_BYTES`] bytes.
 pub fn mailbox<T>(max_items: usize) -> (Sender<T>, Receiver<T>) {
-    let state = MailboxState { items: VecDeque::new(), bytes: 0, missed: 0, is_closed: false };
-    let mailbox = Arc::new(Mailbox {
-        state: NonPoisoningMutex::new(state),
-        changed: Notify::new(),
-        max_items,
-    });
+    let state = MailboxState {
+        items: VecDeque::new(),
+        bytes: 0,
+        missed: 0,
+        is_closed: false,
+        receiver: None,
+    };
+    let mailbox = Arc::new(Mailbox { state: NonPoisoningMutex::new(state), max_items });
     (Sender(Arc::clone(&mailbox)), Receiver(mailbox))
 }
 
 #[derive(Debug)]
 struct Mailbox<T> {
     state: NonPoisoningMutex<MailboxState<T>>,
-    changed: Notify,
     max_items: usize,
 }
 
@@ -36,6 +37,8 @@ struct MailboxState<T> {
     /// The number of dropped items that have not been reported to the receiver yet.
     missed: u64,
     is_closed: bool,
+    /// The task that is waiting for an item.
+    receiver: Option<Waker>,
 }
 
 /// The sending half of a mailbox. After it is dropped, the receiver gets the remaining items and
@@ -53,8 +56,7 @@ impl<T> Sender<T> {
         }
         state.items.push_back((item, len));
         state.bytes = state.bytes.saturating_add(len);
-        drop(state);
-        self.0.changed.notify_one();
+        wake_receiver(state);
     }
 
     /// Returns `true` if an item of `len` bytes can be [pushed](Self::push) without dropping an
@@ -71,8 +73,18 @@ impl<T> Sender<T> {
 
 impl<T> Drop for Sender<T> {
     fn drop(&mut self) {
-        self.0.state.lock().is_closed = true;
-        self.0.changed.notify_one();
+        let mut state = self.0.state.lock();
+        state.is_closed = true;
+        wake_receiver(state);
+    }
+}
+
+/// Releases the lock first, because a waker may poll the receiver.
+fn wake_receiver<T>(mut state: MutexGuard<'_, MailboxState<T>>) {
+    let receiver = state.receiver.take();
+    drop(state);
+    if let Some(receiver) = receiver {
+        receiver.wake();
     }
 }
 
@@ -96,21 +108,21 @@ impl<T> Receiver<T> {
     /// Waits for the next item. If items were dropped, first returns their number as an `Err`.
     /// Returns `None` once the sender has been dropped and the queue is empty. Cancel safe.
     pub async fn next(&mut self) -> Option<Result<T, u64>> {
-        loop {
-            {
-                let mut state = self.0.state.lock();
-                if state.missed > 0 {
-                    return Some(Err(std::mem::take(&mut state.missed)));
-                }
-                if let Some(item) = state.pop() {
-                    return Some(Ok(item));
-                }
-                if state.is_closed {
-                    return None;
-                }
+        poll_fn(|context| self.poll_next(context)).await
+    }
+
+    /// Polls for the result of [`next`](Self::next).
+    pub fn poll_next(&mut self, context: &mut Context<'_>) -> Poll<Option<Result<T, u64>>> {
+        let mut state = self.0.state.lock();
+        if state.missed > 0 {
+            return Poll::Ready(Some(Err(std::mem::take(&mut state.missed))));
+        }
+        match state.pop() {
+            None if !state.is_closed => {
+                state.receiver = Some(context.waker().clone());
+                Poll::Pending
             }
-            // `Notify` stores a permit, so a push after the lock was released is not missed.
-            self.0.changed.notified().await;
+            item => Poll::Ready(item.map(Ok)),
         }
     }
 }

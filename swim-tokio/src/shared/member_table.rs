@@ -10,10 +10,11 @@ use swim_protocol::NodeId;
 use super::{BroadcastChannel, ChangeNotifier, Clock, MemberInfo};
 #[cfg(feature = "state")]
 use {
-    super::{ChangedEntry, Replica},
+    super::replica::{ChangedEntry, Replica},
     crate::lock::NonPoisoningMutex,
     std::sync::MutexGuard,
-    swim_protocol::{MemberHealth, Status},
+    swim_protocol::Status,
+    swim_protocol::health::MemberHealth,
     tokio::sync::broadcast,
 };
 

@@ -1,12 +1,19 @@
-//! Incoming messages, and their delivery to subscribers.
+//! The types of messaging that handles share with the runner.
 
 use std::sync::Arc;
+use std::time::Duration;
 
-use tokio::sync::mpsc;
+use swim_messages::{PayloadKind, Queries};
+use swim_protocol::NodeId;
+use thiserror::Error;
+use tokio::sync::{mpsc, oneshot};
 
 use crate::lock::NonPoisoningMutex;
+use crate::options::Options;
 
-use super::{Command, MemberInfo, mailbox, mailbox::Receiver, mailbox::Sender};
+use super::mailbox::{self, Receiver, Sender};
+use super::query::{Query, Response};
+use super::{Closed, Command, MemberInfo, Reply};
 
 /// A message from another member, or a notification that messages were lost. All subscribers share
 /// the same payload allocation.
@@ -47,7 +54,7 @@ pub enum Message {
     /// [respond](IncomingQuery::reply).
     Query(IncomingQuery),
     /// Messages from another member were lost, because this member was partitioned for too long or
-    /// the messages exceed its [memory limit](crate::MessageOptions::max_local_len).
+    /// the messages exceed its [memory limit](crate::config::MessageOptions::max_local_len).
     Missed {
         /// The sender.
         from: MemberInfo,
@@ -77,6 +84,132 @@ pub struct IncomingQuery {
     pub(crate) commands: mpsc::WeakSender<Command>,
 }
 
+/// The error returned when a message was not sent or not acknowledged.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
+#[non_exhaustive]
+pub enum SendError {
+    /// The recipient did not acknowledge the message in time. The message may have arrived, or may
+    /// still arrive.
+    #[error("the recipient did not acknowledge the message in time")]
+    TimedOut,
+    /// The message is too long.
+    #[error("the message is {len} bytes long, but the maximum is {max_len}")]
+    TooLong {
+        /// The length of the message including its name, in bytes.
+        len: usize,
+        /// The maximum length, in bytes.
+        max_len: usize,
+    },
+    /// The broadcast buffer is full of recent messages that may not have reached all members yet.
+    /// Try again in a few seconds, or raise
+    /// [`MessageOptions::max_local_len`](crate::config::MessageOptions::max_local_len).
+    #[error("{}", swim_messages::SendError::Full)]
+    Full,
+    /// Too many direct messages, or too many bytes of them, are awaiting an acknowledgment, or too
+    /// many queries are awaiting responses. Send fewer concurrently.
+    #[error("{}", swim_messages::SendError::TooManyOpen)]
+    TooManyOpen,
+    /// No other live member has this ID.
+    #[error("{}", swim_messages::SendError::NoSuchMember)]
+    NoSuchMember,
+    /// The recipient has [messaging](crate::Options::messages) disabled.
+    #[error("{}", swim_messages::SendError::NotSupported)]
+    NotSupported,
+    /// This member is leaving, has left or has lost its ID, so no other member would receive the
+    /// message.
+    #[error("{}", swim_messages::SendError::Leaving)]
+    Leaving,
+    /// This member has [messaging](crate::Options::messages) disabled.
+    #[error("messaging is disabled on this member")]
+    Disabled,
+    /// This member has stopped.
+    #[error("this member has stopped")]
+    Closed,
+}
+
+impl From<Closed> for SendError {
+    fn from(Closed: Closed) -> Self {
+        Self::Closed
+    }
+}
+
+impl SendError {
+    pub(crate) fn from_layer_error(error: swim_messages::SendError) -> Self {
+        match error {
+            swim_messages::SendError::TooLong { len, max_len } => Self::TooLong { len, max_len },
+            swim_messages::SendError::Full => Self::Full,
+            swim_messages::SendError::TooManyOpen => Self::TooManyOpen,
+            swim_messages::SendError::NoSuchMember => Self::NoSuchMember,
+            swim_messages::SendError::Leaving => Self::Leaving,
+            // Also covers any variant that a later release of `swim-messages` adds.
+            _ => Self::NotSupported,
+        }
+    }
+}
+
+#[derive(Debug)]
+pub(crate) enum MessageCommand {
+    Broadcast(PayloadKind, Vec<u8>, Reply<Result<(), SendError>>),
+    Send {
+        to: NodeId,
+        kind: PayloadKind,
+        message: Vec<u8>,
+        /// Overrides [`MessageOptions::timeout`](crate::config::MessageOptions::timeout) for this
+        /// message.
+        timeout: Option<Duration>,
+        reply: Reply<Result<Delivery, SendError>>,
+    },
+    /// Queues the encoded response to a query, without waiting for its delivery.
+    Respond(NodeId, Vec<u8>, Reply<Result<(), SendError>>),
+    /// Sends a query with sequence number `seq` to all members that match the filter.
+    Query {
+        seq: u32,
+        filter: String,
+        request: Vec<u8>,
+        reply: Reply<Result<Query, SendError>>,
+    },
+    MessageStats(Reply<Result<swim_messages::Stats, SendError>>),
+}
+
+impl From<MessageCommand> for Command {
+    fn from(command: MessageCommand) -> Self {
+        Self::Messages(command)
+    }
+}
+
+/// Receives the delivery result of a direct message. Dropping the receiver early cancels the
+/// message.
+pub(crate) type Delivery = oneshot::Receiver<Result<(), SendError>>;
+
+/// The messaging state that handles access without a command.
+#[derive(Debug)]
+pub(crate) struct SharedMessaging {
+    pub subscribers: MessageSubscribers,
+    /// The command channel that incoming queries use to send their responses.
+    pub commands: mpsc::WeakSender<Command>,
+    /// How long to wait for message acknowledgments and query responses.
+    pub timeout: Duration,
+    pub queries: NonPoisoningMutex<Queries<Sender<Response>>>,
+}
+
+impl SharedMessaging {
+    pub(crate) fn new(options: &Options, commands: &mpsc::Sender<Command>) -> Self {
+        let capacity = options.clamped_subscriber_capacity();
+        Self {
+            subscribers: MessageSubscribers::new(capacity, options.messages.is_some()),
+            commands: commands.downgrade(),
+            timeout: options.messages.unwrap_or_default().timeout,
+            queries: NonPoisoningMutex::default(),
+        }
+    }
+
+    /// Ends all subscriptions and queries.
+    pub(crate) fn close(&self) {
+        self.subscribers.close();
+        self.queries.lock().close_all();
+    }
+}
+
 /// The local subscribers to incoming messages.
 #[derive(Debug)]
 pub(crate) struct MessageSubscribers {
@@ -86,7 +219,7 @@ pub(crate) struct MessageSubscribers {
 }
 
 impl MessageSubscribers {
-    pub(crate) fn new(max_items: usize, is_open: bool) -> Self {
+    fn new(max_items: usize, is_open: bool) -> Self {
         let inboxes = NonPoisoningMutex::new(is_open.then(Vec::new));
         Self { inboxes, max_items }
     }
@@ -114,8 +247,7 @@ impl MessageSubscribers {
         }
     }
 
-    /// Closes all subscriptions.
-    pub(crate) fn close(&self) {
+    fn close(&self) {
         *self.inboxes.lock() = None;
     }
 }

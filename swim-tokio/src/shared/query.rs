@@ -1,12 +1,18 @@
 //! Outgoing queries and their responses.
 
 use std::collections::BTreeSet;
+use std::future::poll_fn;
+use std::pin::Pin;
 use std::sync::Arc;
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
+use futures_core::Stream;
 use swim_protocol::NodeId;
 
-use super::{MemberInfo, SendError, Shared, mailbox, mailbox::Receiver, mailbox::Sender};
+use super::mailbox::{self, Receiver, Sender};
+use super::message::SendError;
+use super::{MemberInfo, Shared};
 
 /// The messaging layer's record of a query that is in progress.
 type OpenQuery = swim_messages::Query<Sender<Response>>;
@@ -42,22 +48,17 @@ impl Query {
         shared: &Arc<Shared>,
     ) -> Result<Self, SendError> {
         let (sender, responses) = mailbox::mailbox(members.len());
-        let mut queries = shared.queries.lock();
+        let mut queries = shared.messaging.queries.lock();
         queries.check_capacity().map_err(SendError::from_layer_error)?;
         queries.open(seq, members, timeout, sender, shared.clock.now());
         Ok(Self { responses, seq, unsupported, shared: Arc::clone(shared) })
     }
 
     /// Waits for the next response. Returns `None` once every member has responded, died or left,
-    /// or when [`MessageOptions::timeout`](crate::MessageOptions::timeout) expires. Cancel safe.
+    /// or when [`MessageOptions::timeout`](crate::config::MessageOptions::timeout) expires. Cancel
+    /// safe.
     pub async fn next(&mut self) -> Option<Response> {
-        loop {
-            // The runner rejects responses that do not fit in the mailbox, so the mailbox never
-            // drops one.
-            if let Ok(response) = self.responses.next().await? {
-                return Some(response);
-            }
-        }
+        poll_fn(|context| Pin::new(&mut *self).poll_next(context)).await
     }
 
     /// Returns the live members that have not responded. A response is ignored if 16 MiB of unread
@@ -78,7 +79,7 @@ impl Query {
     }
 
     fn select_member_ids(&self, list: fn(&OpenQuery) -> &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
-        self.shared.queries.lock().get(self.seq).map(list).cloned().unwrap_or_default()
+        self.shared.messaging.queries.lock().get(self.seq).map(list).cloned().unwrap_or_default()
     }
 
     fn look_up_members<'i>(&self, ids: impl IntoIterator<Item = &'i NodeId>) -> Vec<MemberInfo> {
@@ -86,8 +87,19 @@ impl Query {
     }
 }
 
+impl Stream for Query {
+    type Item = Response;
+
+    fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Response>> {
+        // The runner rejects responses that do not fit in the mailbox, so none is ever missed.
+        let next = ready!(self.responses.poll_next(context));
+        debug_assert!(!matches!(next, Some(Err(_))));
+        Poll::Ready(next.and_then(Result::ok))
+    }
+}
+
 impl Drop for Query {
     fn drop(&mut self) {
-        self.shared.queries.lock().remove(self.seq);
+        self.shared.messaging.queries.lock().remove(self.seq);
     }
 }

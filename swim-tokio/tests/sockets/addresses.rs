@@ -3,10 +3,11 @@
 use std::error::Error;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, UdpSocket};
 
-use swim_tokio::swim_protocol::InitError;
-use swim_tokio::{BindError, Config, Options, Status};
+use swim_tokio::error::BindError;
+use swim_tokio::swim_protocol::error::InitError;
+use swim_tokio::{Config, Status};
 
-use crate::common::{Peer, completes, eventually, free_address, options};
+use crate::common::{Peer, WithOptions, completes, eventually, free_address, options};
 
 #[tokio::test]
 async fn a_member_occupies_one_udp_port_and_no_tcp_port() {
@@ -20,7 +21,7 @@ async fn a_member_occupies_one_udp_port_and_no_tcp_port() {
 async fn a_port_in_use_is_named() {
     let peer = Peer::named("first").await;
     let bind = peer.swim.local_addr();
-    let error = swim_tokio::bind(Options { bind, ..options("second") }).await.expect_err("in use");
+    let error = swim_tokio::bind(options("second").with_bind(bind)).await.expect_err("in use");
     assert!(matches!(error, BindError::PortInUse { address, .. } if address == bind), "{error:?}");
     assert!(error.to_string().contains(&bind.to_string()), "{error}");
 }
@@ -28,7 +29,7 @@ async fn a_port_in_use_is_named() {
 #[tokio::test]
 async fn an_address_of_another_machine_cannot_be_bound() {
     let bind = "198.51.100.7:0".parse().expect("an address");
-    let error = swim_tokio::bind(Options { bind, ..options("lost") }).await.expect_err("not here");
+    let error = swim_tokio::bind(options("lost").with_bind(bind)).await.expect_err("not here");
     assert!(matches!(error, BindError::Socket { address, .. } if address == bind), "{error:?}");
     assert!(error.source().is_some(), "the system's reason is kept");
 }
@@ -36,20 +37,20 @@ async fn an_address_of_another_machine_cannot_be_bound() {
 #[tokio::test]
 async fn an_invalid_config_starts_no_member_and_releases_the_port() {
     let bind = free_address();
-    let config = Config { gossip_nodes: 0, ..Config::lan() };
-    let error = swim_tokio::bind(Options { bind, config, ..options("bad") }).await;
+    let config = Config::lan().with_gossip_nodes(0);
+    let error = swim_tokio::bind(options("bad").with_bind(bind).with_config(config)).await;
     let error = error.expect_err("gossip_nodes is 0");
     assert!(matches!(error, BindError::Node(InitError::Config(_))), "{error:?}");
-    Peer::start(Options { bind, ..options("good") }).await;
+    Peer::start(options("good").with_bind(bind)).await;
 }
 
 #[tokio::test]
 async fn a_member_bound_to_all_addresses_advertises_one_of_them() {
     let bind = "0.0.0.0:0".parse().expect("an address");
-    let peer = Peer::start(Options { bind, ..options("everywhere") }).await;
+    let peer = Peer::start(options("everywhere").with_bind(bind)).await;
     assert!(!peer.addr().ip().is_unspecified(), "{}", peer.addr());
     assert_eq!(peer.addr().port(), peer.swim.local_addr().port());
-    let other = Peer::start(Options { bind, ..options("other") }).await;
+    let other = Peer::start(options("other").with_bind(bind)).await;
     other.join(&peer).await;
 }
 
@@ -59,7 +60,7 @@ async fn a_running_member_can_be_given_another_address_to_advertise() {
     let (first, other) = (Peer::named("first").await, Peer::named("other").await);
     let bind = SocketAddr::from(([0, 0, 0, 0], 0));
     let advertise = Some(SocketAddr::from(([127, 0, 0, 2], 0)));
-    let moved = Peer::start(Options { bind, advertise, ..options("moved") }).await;
+    let moved = Peer::start(options("moved").with_bind(bind).with_advertise(advertise)).await;
     for peer in [&other, &moved] {
         peer.join(&first).await;
     }
@@ -77,7 +78,8 @@ async fn a_running_member_can_be_given_another_address_to_advertise() {
 async fn what_is_advertised_need_not_be_what_is_bound() {
     let bind = SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0));
     let advertise = Some(SocketAddr::from(([127, 0, 0, 2], 0)));
-    let peer = Peer::start(Options { bind, advertise, ..options("two-addresses") }).await;
+    let peer =
+        Peer::start(options("two-addresses").with_bind(bind).with_advertise(advertise)).await;
     let port = peer.swim.local_addr().port();
     assert_eq!(peer.addr(), SocketAddr::from(([127, 0, 0, 2], port)));
     let other = Peer::named("other").await;
@@ -94,8 +96,8 @@ async fn members_join_over_ipv6() {
         return;
     }
     let bind = SocketAddr::from((Ipv6Addr::LOCALHOST, 0));
-    let first = Peer::start(Options { bind, ..options("first") }).await;
-    let second = Peer::start(Options { bind, ..options("second") }).await;
+    let first = Peer::start(options("first").with_bind(bind)).await;
+    let second = Peer::start(options("second").with_bind(bind)).await;
     second.join(&first).await;
     assert_eq!(first.swim.member(second.id()).and_then(|it| it.address), Some(second.addr()));
 }
@@ -106,13 +108,13 @@ async fn a_dual_stack_member_joins_both_families() {
         return;
     }
     let bind = SocketAddr::from((Ipv6Addr::UNSPECIFIED, 0));
-    let both = Peer::start(Options { bind, ..options("both") }).await;
+    let both = Peer::start(options("both").with_bind(bind)).await;
     let port = both.swim.local_addr().port();
     let over_v4 = Peer::named("over-v4").await;
     let admissions = over_v4.swim.join(&[SocketAddr::from(([127, 0, 0, 1], port))]).await;
     assert_eq!(admissions.first().map(|(_, result)| result.clone()), Some(Ok(both.id())));
     let bind = SocketAddr::from((Ipv6Addr::LOCALHOST, 0));
-    let over_v6 = Peer::start(Options { bind, ..options("over-v6") }).await;
+    let over_v6 = Peer::start(options("over-v6").with_bind(bind)).await;
     let admissions = over_v6.swim.join(&[SocketAddr::from((Ipv6Addr::LOCALHOST, port))]).await;
     assert_eq!(admissions.first().map(|(_, result)| result.clone()), Some(Ok(both.id())));
 
@@ -123,7 +125,7 @@ async fn a_dual_stack_member_joins_both_families() {
     }
     // A dual-stack member can also initiate the join, by sending to an IPv4 seed.
     let bind = SocketAddr::from((Ipv6Addr::UNSPECIFIED, 0));
-    let newcomer = Peer::start(Options { bind, ..options("newcomer") }).await;
+    let newcomer = Peer::start(options("newcomer").with_bind(bind)).await;
     let admissions = newcomer.swim.join(&[over_v4.addr()]).await;
     assert_eq!(admissions, [(over_v4.addr().into(), Ok(over_v4.id()))]);
 }

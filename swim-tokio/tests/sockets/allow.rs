@@ -2,16 +2,18 @@
 
 use std::net::SocketAddr;
 
-use swim_tokio::{BindError, JoinFailure, Network, Options};
+use swim_tokio::Options;
+use swim_tokio::error::BindError;
+use swim_tokio::net::{JoinFailure, Network};
 
-use crate::common::{Peer, completes, eventually, options};
+use crate::common::{Peer, WithOptions, completes, eventually, options};
 
 fn networks(texts: &[&str]) -> Option<Vec<Network>> {
     Some(texts.iter().map(|text| text.parse().expect("a network")).collect())
 }
 
 fn allowing(name: &str, texts: &[&str]) -> Options {
-    Options { allow: networks(texts), ..options(name) }
+    options(name).with_allow(networks(texts))
 }
 
 #[tokio::test]
@@ -42,7 +44,7 @@ async fn packets_from_other_networks_are_dropped() {
 async fn a_member_that_is_not_on_the_list_is_not_admitted() {
     let peer = Peer::start(allowing("peer", &["127.0.0.1/32"])).await;
     let bind = "127.0.0.2:0".parse().expect("an address");
-    let unknown_node = Peer::start(Options { bind, ..options("unknown") }).await;
+    let unknown_node = Peer::start(options("unknown").with_bind(bind)).await;
     unknown_node.swim.join_in_background([peer.addr()]).await;
     eventually("denied", || peer.swim.diagnostics().socket_stats().datagrams_denied > 0).await;
     assert_eq!(peer.swim.members().len(), 1);
@@ -53,7 +55,7 @@ async fn a_member_that_is_not_on_the_list_is_not_admitted() {
 #[tokio::test]
 async fn a_member_in_another_network_is_not_learned_by_gossip() {
     let bind = "127.0.0.2:0".parse().expect("an address");
-    let unknown_node = Peer::start(Options { bind, ..options("unknown") }).await;
+    let unknown_node = Peer::start(options("unknown").with_bind(bind)).await;
     let liberal = Peer::named("liberal").await;
     unknown_node.join(&liberal).await;
     let strict = Peer::start(allowing("strict", &["127.0.0.1/32"])).await;
@@ -81,7 +83,7 @@ async fn a_member_the_others_may_not_reach_is_not_started() {
     let BindError::NotAllowed { advertised } = error else { panic!("{error}") };
     assert_eq!(advertised.ip(), SocketAddr::from(([127, 0, 0, 1], 0)).ip());
     let advertise = Some("10.0.0.1:7946".parse().expect("an address"));
-    let _ = swim_tokio::bind(Options { advertise, ..allowing("inside", &["10.0.0.0/8"]) })
+    let _ = swim_tokio::bind(allowing("inside", &["10.0.0.0/8"]).with_advertise(advertise))
         .await
         .expect("what it advertises counts");
 }

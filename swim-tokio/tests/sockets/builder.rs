@@ -1,8 +1,9 @@
 //! Members started by the builder, with names and tags.
 
-use swim_tokio::{BindError, CallError, Options, Swim, TagsError};
+use swim_tokio::Swim;
+use swim_tokio::error::{BindError, CallError, TagsError};
 
-use crate::common::{Peer, completes, eventually, fast, member_address, options};
+use crate::common::{Peer, WithOptions, completes, eventually, fast, member_address, options};
 
 fn builder(name: &str) -> swim_tokio::Builder {
     Swim::builder(name).bind(member_address()).config(fast())
@@ -57,7 +58,7 @@ async fn a_runner_can_be_run_by_hand_and_no_event_is_missed() {
 
 #[tokio::test]
 async fn metadata_of_another_form_has_no_tags_to_set() {
-    let options = Options { metadata: b"{}".to_vec(), ..options("a") };
+    let options = options("a").with_metadata(b"{}".to_vec());
     let peer = Peer::start(options).await;
     assert_eq!(peer.swim.set_tag("a", "b").await, Err(CallError::Rejected(TagsError::NoName)));
 }

@@ -4,17 +4,16 @@ use std::fs::{self, File};
 use std::path::Path;
 use std::sync::Arc;
 
-use swim_tokio::{Config, Event, Label, Options, Status, Update};
+use swim_tokio::{Event, Label, Status, Update};
 
-use crate::common::{Peer, completes, event, eventually, fast, options};
+use crate::common::{Peer, WithOptions, completes, event, eventually, fast, options};
 
 const MAX_UPDATES: usize = 4;
 const CHANGES: u8 = 12;
 
 /// A member with a small buffer, and another that keeps changing its metadata.
 async fn pair() -> (Peer, Peer) {
-    let watcher =
-        Peer::start(Options { subscriber_capacity: MAX_UPDATES, ..options("watcher") }).await;
+    let watcher = Peer::start(options("watcher").with_subscriber_capacity(MAX_UPDATES)).await;
     let restless = Peer::named("restless").await;
     restless.join(&watcher).await;
     (watcher, restless)
@@ -86,8 +85,8 @@ async fn events_are_logged_and_problems_are_warnings() {
     // The subscriber is global, so the log also contains lines from other tests.
     tracing::subscriber::set_global_default(log).expect("the first");
 
-    let config = Config { label: Label::new("other"), ..fast() };
-    let other = Peer::start(Options { config, ..options("other") }).await;
+    let config = fast().with_label(Label::new("other"));
+    let other = Peer::start(options("other").with_config(config)).await;
     let [first, second] = [Peer::named("first").await, Peer::named("second").await];
     second.join(&first).await;
     completes("join", first.swim.join(&[other.addr()])).await;

@@ -7,7 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use fastrand::Rng;
-use swim_tokio::{Changes, Config, EntryWatch, MemberInfo, MemberWatch, NodeId};
+use swim_tokio::state::EntryWatch;
+use swim_tokio::{Changes, Config, MemberInfo, MemberWatch, NodeId};
 use tokio::time;
 
 use crate::isolation::{Server, follow};

@@ -2,14 +2,15 @@
 
 use std::time::Duration;
 
-use swim_tokio::{Config, Event, JoinFailure, Label, Options, RejectReason, Seed, Status, Update};
+use swim_tokio::net::{JoinFailure, RejectReason, Seed};
+use swim_tokio::{Config, Event, Label, Options, Status, Update};
 use tokio::net::UdpSocket;
 use tokio::time;
 
-use crate::common::{Peer, completes, event, eventually, fast, free_address, options};
+use crate::common::{Peer, WithOptions, completes, event, eventually, fast, free_address, options};
 
 fn with_short_deadline(name: &str) -> Options {
-    Options { join_timeout: Duration::from_millis(600), ..options(name) }
+    options(name).with_join_timeout(Duration::from_millis(600))
 }
 
 #[tokio::test]
@@ -30,7 +31,7 @@ async fn a_silent_seed_is_reported_and_contacted_again() {
     assert_eq!(admissions, [(address.into(), Err(JoinFailure::NoResponse))]);
 
     drop(silent);
-    let late = Peer::start(Options { bind: address, ..options("late") }).await;
+    let late = Peer::start(options("late").with_bind(address)).await;
     event(&mut events, Event::Joined { seed: address, by: late.id() }).await;
 }
 
@@ -48,14 +49,14 @@ async fn an_unresponsive_seed_is_reported_once_until_it_responds() {
     let next = time::timeout(Duration::from_secs(3), events.next()).await;
     assert!(next.is_err(), "{next:?}");
 
-    let late = Peer::start(Options { bind: address, ..options("late") }).await;
+    let late = Peer::start(options("late").with_bind(address)).await;
     event(&mut events, Event::Joined { seed: address, by: late.id() }).await;
 }
 
 #[tokio::test]
 async fn a_seed_of_another_cluster_rejects_the_join() {
-    let config = Config { label: Label::new("other"), ..fast() };
-    let other = Peer::start(Options { config, ..options("other") }).await;
+    let config = fast().with_label(Label::new("other"));
+    let other = Peer::start(options("other").with_config(config)).await;
     let joiner = Peer::named("joiner").await;
     let admissions = completes("join", joiner.swim.join(&[other.addr()])).await;
     let refused = JoinFailure::Rejected(RejectReason::OtherCluster);
@@ -119,7 +120,7 @@ async fn a_background_join_needs_no_waiting_call() {
     let joiner = Peer::named("joiner").await;
     assert_eq!(joiner.swim.join_in_background(&[address]).await, []);
     drop(silent);
-    let late = Peer::start(Options { bind: address, ..options("late") }).await;
+    let late = Peer::start(options("late").with_bind(address)).await;
     eventually("joined", || joiner.sees(late.id(), Status::Alive)).await;
 }
 

@@ -4,13 +4,16 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
-use swim_tokio::swim_protocol::KEY_LEN;
-use swim_tokio::{
-    Config, DataError, Encryption, EntryError, Key, KeyRing, KvError, KvUpdateError, Label,
-    Options, Status, UpdateError, Value,
-};
+use swim_tokio::config::Encryption;
+use swim_tokio::encryption::{Key, KeyRing};
+use swim_tokio::error::DataError;
+use swim_tokio::state::{EntryError, KvError, KvUpdateError, UpdateError, Value};
+use swim_tokio::swim_protocol::encryption::KEY_LEN;
+use swim_tokio::{Label, Status};
 
-use crate::common::{Peer, cluster, completes, eventually, options, remove_while_in_use};
+use crate::common::{
+    Peer, WithOptions, cluster, completes, eventually, options, remove_while_in_use,
+};
 
 fn value(peer: &Peer, key: &str) -> Option<String> {
     peer.swim.kv().get(key).map(|it| String::from_utf8_lossy(&it.value).into_owned())
@@ -23,8 +26,10 @@ fn directory(test: &str) -> PathBuf {
 /// Starts a member that writes its files only at startup and at shutdown.
 async fn saving(name: &str, directory: &Path) -> Peer {
     let data_dir = Some(directory.to_owned());
-    Peer::start(Options { data_dir, data_interval: Duration::from_secs(3_600), ..options(name) })
-        .await
+    Peer::start(
+        options(name).with_data_dir(data_dir).with_data_interval(Duration::from_secs(3_600)),
+    )
+    .await
 }
 
 async fn stop(peer: Peer) {
@@ -93,7 +98,7 @@ async fn invalid_changes_are_rejected_with_the_reason() {
     assert!(error.to_string().ends_with("the maximum is 1048576"), "{error}");
     let reserved = Err(EntryError::Update(UpdateError::ReservedKey));
     assert_eq!(peer.swim.entries().set("=flag", "on").await, reserved);
-    let values = Peer::start(Options { entries: None, ..options("b") }).await.swim.kv();
+    let values = Peer::start(options("b").with_entries(None)).await.swim.kv();
     assert_eq!(values.set("flag", "on").await, Err(KvError::Disabled));
     assert_eq!(values.wait_synchronized().await, Err(KvError::Disabled));
     assert!(values.watch("").is_empty());
@@ -145,7 +150,7 @@ async fn a_corrupt_kv_snapshot_is_moved_aside() {
     // A member without entries leaves the file as it is.
     fs::write(&path, &good).unwrap();
     let data_dir = Some(directory.clone());
-    stop(Peer::start(Options { data_dir, entries: None, ..options("a") }).await).await;
+    stop(Peer::start(options("a").with_data_dir(data_dir).with_entries(None)).await).await;
     assert_eq!(fs::read(&path).unwrap(), good);
     fs::remove_dir_all(directory).unwrap();
 }
@@ -179,14 +184,14 @@ async fn a_member_that_leaves_replicates_its_changes_and_accepts_no_more() {
     values.set("long", vec![1; 300_000]).await.unwrap();
     peers[0].swim.leave().await.unwrap();
     assert!(peers[1].swim.kv().get("long").is_some() || values.unconfirmed_at_leave() > 0);
-    assert_eq!(values.set("late", "1").await, Err(swim_tokio::KvError::Leaving));
+    assert_eq!(values.set("late", "1").await, Err(swim_tokio::state::KvError::Leaving));
 }
 
 /// A member with this key. It saves its values if it has a directory.
 async fn with_key(key: u8, name: &str, directory: Option<&Path>) -> Peer {
     let encryption = Encryption::new(KeyRing::new(Key::new([key; KEY_LEN])));
     let data_dir = directory.map(|directory| directory.join(name));
-    Peer::start(Options { data_dir, encryption, ..options(name) }).await
+    Peer::start(options(name).with_data_dir(data_dir).with_encryption(encryption)).await
 }
 
 #[tokio::test]
@@ -335,9 +340,9 @@ async fn saved_values_with_another_label_do_not_enter_a_new_cluster() {
     let a = saving("a", &directory).await;
     a.swim.kv().set("db", "staging").await.unwrap();
     stop(a).await;
-    let config = Config { label: Label::new("production"), ..options("a").config };
+    let config = options("a").config.with_label(Label::new("production"));
     let a =
-        Peer::start(Options { data_dir: Some(directory.clone()), config, ..options("a") }).await;
+        Peer::start(options("a").with_data_dir(Some(directory.clone())).with_config(config)).await;
     a.swim.bootstrap().await.unwrap();
     assert_eq!(value(&a, "db"), None);
     assert!(matches!(a.swim.diagnostics().data_error(), Some(DataError::ForeignKvSnapshot { .. })));

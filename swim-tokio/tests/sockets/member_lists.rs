@@ -4,8 +4,10 @@
 use std::ops::Range;
 use std::time::Duration;
 
+use futures_util::StreamExt;
+use swim_tokio::net::JoinFailure;
 use swim_tokio::testing::TestNetwork;
-use swim_tokio::{Config, JoinFailure, MemberInfo, MemberWatch, Swim};
+use swim_tokio::{Config, MemberInfo, MemberWatch, Swim};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
@@ -70,7 +72,7 @@ fn is_in_majority(member: &MemberInfo) -> bool {
 #[tokio::test(start_paused = true)]
 async fn the_list_survives_the_end_of_isolation() {
     for seed in seeds() {
-        let config = Config { isolation_timeout: Duration::MAX, ..Config::lan() };
+        let config = Config::lan().with_isolation_timeout(Duration::MAX);
         let (network, members) = start(seed, 10, config).await;
         network.partition(["n3"]);
         sleep(240 * SECOND).await;
@@ -84,7 +86,7 @@ async fn the_list_survives_the_end_of_isolation() {
 #[tokio::test(start_paused = true)]
 async fn a_lone_survivor_with_a_zero_timeout_takes_over_within_20_s() {
     for seed in seeds() {
-        let config = Config { isolation_timeout: Duration::ZERO, ..Config::lan() };
+        let config = Config::lan().with_isolation_timeout(Duration::ZERO);
         let (_network, members) = start(seed, 6, config).await;
         members[1].kv().set("old", "kept").await.unwrap();
         sleep(SECOND).await;
@@ -158,4 +160,19 @@ async fn a_join_that_is_admitted_but_lacks_the_list_has_an_error_of_its_own() {
     assert_eq!(tool.join(["n0"]).await[0].1, Err(JoinFailure::SyncTimedOut));
     tool.wait_synchronized().await.unwrap();
     assert_eq!(tool.live_count(), 21);
+}
+
+#[tokio::test(start_paused = true)]
+async fn events_messages_and_responses_are_streams() {
+    let (_network, members) = start(1, 3, Config::lan()).await;
+    let events = members[0].events().map(|update| update.to_string());
+    let messages = members[0].messages();
+    members[1].broadcast("one").await.unwrap();
+    members[1].broadcast("two").await.unwrap();
+    // No member responds, so the stream ends at the timeout.
+    assert_eq!(members[0].query("", "version", "").await.unwrap().count().await, 0);
+    members[2].leave().await.unwrap();
+    members[0].shutdown().await;
+    assert_eq!(messages.count().await, 2);
+    assert!(events.collect::<Vec<_>>().await.iter().any(|line| line.contains("left")));
 }

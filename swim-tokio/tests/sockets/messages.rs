@@ -8,24 +8,24 @@ use std::net::SocketAddr;
 use std::sync::mpsc::Receiver;
 use std::time::Duration;
 
-use swim_tokio::swim_protocol::KEY_LEN;
-use swim_tokio::{
-    Config, Encryption, Key, KeyRing, MemberInfo, Message, MessageOptions, Messages, NodeId,
-    Options, Query, SendError, Status,
-};
+use swim_tokio::config::{Encryption, MessageOptions};
+use swim_tokio::encryption::{Key, KeyRing};
+use swim_tokio::messages::{Message, Messages, Query, SendError};
+use swim_tokio::swim_protocol::encryption::KEY_LEN;
+use swim_tokio::{MemberInfo, NodeId, Options, Status};
 use tokio::runtime::Builder;
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 use tokio::time;
 
-use crate::common::{Peer, cluster, completes, eventually, member_address, options};
+use crate::common::{Peer, WithOptions, cluster, completes, eventually, member_address, options};
 
 const LONG: usize = 1 << 20;
 /// A timeout that no test ever reaches.
 const NEVER: Duration = Duration::from_secs(3_600);
 
 fn with_timeout(timeout: Duration, options: Options) -> Options {
-    Options { messages: Some(MessageOptions { timeout, ..MessageOptions::default() }), ..options }
+    options.with_messages(Some(MessageOptions::default().with_timeout(timeout)))
 }
 
 async fn next(messages: &mut Messages) -> Message {
@@ -96,8 +96,8 @@ async fn messages_of_all_members_at_once_reach_all() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn messages_are_encrypted_like_all_packets() {
     let encryption = || Encryption::new(KeyRing::new(Key::new([3; KEY_LEN])));
-    let first = Peer::start(Options { encryption: encryption(), ..options("first") }).await;
-    let second = join(&first, Options { encryption: encryption(), ..options("second") }).await;
+    let first = Peer::start(options("first").with_encryption(encryption())).await;
+    let second = join(&first, options("second").with_encryption(encryption())).await;
     let mut messages = second.swim.messages();
     first.swim.broadcast("secret").await.expect("capacity");
     assert_eq!(bytes(&mut messages).await.1, b"secret");
@@ -109,7 +109,7 @@ async fn messages_are_encrypted_like_all_packets() {
 async fn a_message_to_one_member_is_confirmed_or_rejected() {
     let first = Peer::start(with_timeout(NEVER, options("first"))).await;
     let second = join(&first, options("second")).await;
-    let off = join(&first, Options { messages: None, ..options("off") }).await;
+    let off = join(&first, options("off").with_messages(None)).await;
     let mut messages = second.swim.messages();
     for number in 0..3 {
         completes("a send", first.swim.send(second.id(), "count", [number]))
@@ -291,7 +291,7 @@ async fn a_query_names_the_members_that_have_not_responded() {
 
 #[tokio::test]
 async fn a_slow_subscriber_learns_how_many_messages_it_has_missed() {
-    let reader = Peer::start(Options { subscriber_capacity: 4, ..options("reader") }).await;
+    let reader = Peer::start(options("reader").with_subscriber_capacity(4)).await;
     let sender = join(&reader, options("sender")).await;
     let (mut slow, mut fast) = (reader.swim.messages(), reader.swim.messages());
     for number in 0..10 {
@@ -309,8 +309,8 @@ async fn a_slow_subscriber_learns_how_many_messages_it_has_missed() {
 #[tokio::test]
 async fn a_member_learns_that_it_has_missed_a_message_too_long_for_its_memory() {
     let sender = Peer::named("sender").await;
-    let messages = Some(MessageOptions { max_local_len: 10_000, ..MessageOptions::default() });
-    let reader = join(&sender, Options { messages, ..options("reader") }).await;
+    let messages = Some(MessageOptions::default().with_max_local_len(10_000));
+    let reader = join(&sender, options("reader").with_messages(messages)).await;
     let mut messages = reader.swim.messages();
     for len in [5_000, 20_000, 6_000] {
         sender.swim.broadcast(vec![0; len]).await.expect("capacity");
@@ -393,10 +393,10 @@ mod traces {
     async fn a_trace_of_encrypted_packets_contains_no_messages() {
         let directory = directory("traces-with-secret-messages");
         let key = || Key::new([7; KEY_LEN]);
-        let traced = |name: &str| Options {
-            trace: Some(directory.join(name)),
-            encryption: Encryption::new(KeyRing::new(key())),
-            ..options(name)
+        let traced = |name: &str| {
+            options(name)
+                .with_trace(Some(directory.join(name)))
+                .with_encryption(Encryption::new(KeyRing::new(key())))
         };
         let first = Peer::start(traced("first")).await;
         let second = join(&first, traced("second")).await;
@@ -417,10 +417,10 @@ mod traces {
     #[tokio::test]
     async fn messages_are_in_traces_and_a_member_without_messages_sends_none() {
         let directory = directory("traces-with-messages");
-        let traced = |name: &str| Options { trace: Some(directory.join(name)), ..options(name) };
+        let traced = |name: &str| options(name).with_trace(Some(directory.join(name)));
         let first = Peer::start(traced("first")).await;
         let second = join(&first, traced("second")).await;
-        let off = join(&first, Options { messages: None, entries: None, ..traced("off") }).await;
+        let off = join(&first, traced("off").with_messages(None).with_entries(None)).await;
         all_know_all(&[&first, &second, &off]).await;
         let mut messages = second.swim.messages();
         first.swim.broadcast(vec![1; 10_000]).await.expect("capacity");
@@ -464,8 +464,8 @@ fn run_stalled_member(
 /// Returns options under which a stall of several seconds is not mistaken for a crash.
 fn patient(name: &str) -> Options {
     let options = options(name);
-    let config = Config { pause_tolerance: Duration::from_secs(20), ..options.config };
-    Options { config, ..options }
+    let config = options.config.with_pause_tolerance(Duration::from_secs(20));
+    options.with_config(config)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

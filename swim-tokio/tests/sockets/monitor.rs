@@ -2,8 +2,10 @@
 
 use std::time::Duration;
 
+use swim_tokio::__private::MAX_MONITORS;
+use swim_tokio::error::{CallError, InvalidThreshold, MonitorError};
 use swim_tokio::testing::TestNetwork;
-use swim_tokio::{CallError, InvalidThreshold, MAX_MONITORS, MonitorError, NodeId, Status, Swim};
+use swim_tokio::{NodeId, Status, Swim};
 use tokio::time::{Instant, sleep, timeout};
 
 const INTERVAL: Duration = Duration::from_millis(100);

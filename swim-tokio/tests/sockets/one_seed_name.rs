@@ -2,8 +2,10 @@
 
 use std::time::Duration;
 
+use swim_tokio::encryption::{Key, KeyRing};
+use swim_tokio::net::JoinFailure;
 use swim_tokio::testing::TestNetwork;
-use swim_tokio::{Builder, Config, JoinFailure, Key, KeyRing, Label, Swim};
+use swim_tokio::{Builder, Config, Label, Swim};
 use tokio::time::sleep;
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -39,7 +41,7 @@ async fn groups_that_saw_different_records_at_startup_merge() {
 #[tokio::test(start_paused = true)]
 async fn groups_with_different_labels_or_keys_stay_apart() {
     let configurations: [fn(Builder, usize) -> Builder; 2] = [
-        |builder, pair| builder.config(Config { label: Label(pair as u32), ..Config::lan() }),
+        |builder, pair| builder.config(Config::lan().with_label(Label(pair as u32))),
         |builder, pair| builder.keys(KeyRing::new(Key::new([pair as u8 + 1; 32]))),
     ];
     for configure in configurations {

@@ -3,10 +3,10 @@
 
 use std::time::Duration;
 
-use swim_tokio::{Config, Options, Status};
+use swim_tokio::{Config, Status};
 use tokio::time;
 
-use crate::common::{Peer, cluster, completes, eventually, options};
+use crate::common::{Peer, WithOptions, cluster, completes, eventually, options};
 
 #[tokio::test]
 async fn a_crash_on_a_live_host_is_reported_by_icmp() {
@@ -34,10 +34,10 @@ async fn a_crash_on_a_live_host_is_reported_by_icmp() {
 /// The members probe each other once an hour.
 #[tokio::test]
 async fn an_application_that_cannot_reach_a_member_can_probe_it_at_once() {
-    let config = Config { probe_interval: Duration::from_secs(3_600), ..Config::local() };
+    let config = Config::local().with_probe_interval(Duration::from_secs(3_600));
     let mut peers = Vec::new();
     for name in ["a", "b", "c", "d"] {
-        let peer = Peer::start(Options { config, ..options(name) }).await;
+        let peer = Peer::start(options(name).with_config(config)).await;
         if let Some(seed) = peers.first() {
             peer.join(seed).await;
         }
@@ -59,7 +59,8 @@ async fn an_application_that_cannot_reach_a_member_can_probe_it_at_once() {
 async fn a_dual_stack_member_learns_it_too() {
     let bind = "[::]:0".parse().expect("an address");
     let advertise = "127.0.0.1:0".parse().ok();
-    let Ok((swim, runner)) = swim_tokio::bind(Options { bind, advertise, ..options("both") }).await
+    let Ok((swim, runner)) =
+        swim_tokio::bind(options("both").with_bind(bind).with_advertise(advertise)).await
     else {
         return crate::skip::skip("IPv6");
     };

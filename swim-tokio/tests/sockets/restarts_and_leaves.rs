@@ -2,8 +2,10 @@
 
 use std::time::Duration;
 
+use swim_tokio::Swim;
+use swim_tokio::messages::{Message, SendError};
 use swim_tokio::testing::TestNetwork;
-use swim_tokio::{Message, SendError, Swim};
+use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -49,17 +51,20 @@ async fn a_broadcast_after_leave_is_rejected() {
 #[tokio::test(start_paused = true)]
 async fn a_restarted_member_is_not_listed_with_its_old_entries() {
     // The readers' periodic sweeps must not matter.
-    for uptime in 15..20 {
+    for uptime in 15..25 {
         let network = TestNetwork::new(1);
         let router = network.builder("router").start().await.unwrap();
         let old = network.builder("db").entry("ready", "yes").join("router").start().await.unwrap();
         sleep(uptime * SECOND).await;
         assert_eq!(router.entries().members_with("ready").len(), 1);
 
+        if uptime % 2 == 0 {
+            old.leave().await.unwrap();
+        }
         old.shutdown().await;
         let _new = network.builder("db").join("router").start().await.unwrap();
         sleep(5 * SECOND).await;
-        assert!(router.entries().members_with("ready").is_empty(), "after {uptime} s");
+        assert_eq!(router.entries().get(old.id(), "ready"), None, "after {uptime} s");
     }
 }
 
@@ -78,6 +83,22 @@ async fn a_crashed_client_does_not_delay_other_clients() {
     members[1].shutdown().await;
     sleep(Duration::from_millis(10)).await;
     members[2].request_within(server, "version", "", SECOND).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn responses_that_exceed_the_send_buffer_together_all_arrive() {
+    let (_network, members) = start(2).await;
+    let (server, mut messages) = (members[0].id(), members[0].messages());
+    tokio::spawn(async move {
+        while let Some(Message::Query(query)) = messages.next().await {
+            query.reply(vec![7; 1 << 20]).await.unwrap();
+        }
+    });
+    let mut requests = JoinSet::new();
+    for client in vec![members[1].clone(); 6] {
+        requests.spawn(async move { client.request(server, "blob", "").await.map(|it| it.len()) });
+    }
+    assert_eq!(requests.join_all().await, [Ok(1 << 20); 6]);
 }
 
 #[tokio::test(start_paused = true)]

@@ -6,10 +6,13 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use swim_tokio::{BindError, DataError, Options};
+use swim_tokio::Options;
+use swim_tokio::error::{BindError, DataError};
 use tokio::time;
 
-use crate::common::{Peer, completes, eventually, member_address, options, remove_while_in_use};
+use crate::common::{
+    Peer, WithOptions, completes, eventually, member_address, options, remove_while_in_use,
+};
 
 /// An empty directory that no other test uses.
 fn directory(test: &str) -> PathBuf {
@@ -20,7 +23,7 @@ fn directory(test: &str) -> PathBuf {
 
 fn options_with_data_dir(name: &str, directory: &Path) -> Options {
     let data_interval = Duration::from_millis(200);
-    Options { data_dir: Some(directory.to_owned()), data_interval, ..options(name) }
+    options(name).with_data_dir(Some(directory.to_owned())).with_data_interval(data_interval)
 }
 
 async fn start(name: &str, directory: &Path) -> Peer {
@@ -91,7 +94,8 @@ async fn a_busy_member_writes_no_more_often_than_it_may() {
     let started = Instant::now();
     let data_interval = Duration::from_secs(1);
     let peer =
-        Peer::start(Options { data_interval, ..options_with_data_dir("busy", &directory) }).await;
+        Peer::start(options_with_data_dir("busy", &directory).with_data_interval(data_interval))
+            .await;
     for number in 0..200 {
         change(&peer, &number.to_string()).await;
     }
@@ -198,7 +202,7 @@ async fn an_unusable_file_that_cannot_be_moved_is_reported_too() {
 #[tokio::test]
 async fn a_member_without_a_stable_id_cannot_save_state() {
     let directory = directory("nameless");
-    let nameless = Options { name: None, ..options_with_data_dir("", &directory) };
+    let nameless = options_with_data_dir("", &directory).with_name(None);
     let error = swim_tokio::bind(nameless).await.expect_err("another member every time");
     let reason = error.source().expect("a reason").to_string();
     assert!(reason.contains("a name or an id"), "{reason}");
@@ -224,7 +228,7 @@ async fn a_member_whose_disk_fails_keeps_running_and_reports_the_error() {
 
 /// Restarts a member with its saved state and its previous address.
 async fn restart_at(name: &str, address: SocketAddr, directory: &Path) -> Peer {
-    Peer::start(Options { bind: address, ..options_with_data_dir(name, directory) }).await
+    Peer::start(options_with_data_dir(name, directory).with_bind(address)).await
 }
 
 #[tokio::test]
@@ -422,11 +426,8 @@ async fn after_a_planned_stop_of_all_a_member_synchronizes_with_or_without_the_o
     let addresses = [first.addr(), last.addr()];
     let again = async |index: usize| {
         let name = ["first", "last"][index];
-        Peer::start(Options {
-            bind: addresses[index],
-            ..options_with_data_dir(name, &directories[index])
-        })
-        .await
+        Peer::start(options_with_data_dir(name, &directories[index]).with_bind(addresses[index]))
+            .await
     };
     for returns in [true, false] {
         for peer in [first, last] {

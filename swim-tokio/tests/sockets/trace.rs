@@ -6,14 +6,16 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use swim_tokio::swim_protocol::KEY_LEN;
-use swim_tokio::{
-    BindError, Encryption, EncryptionMode, Key, KeyRing, Network, Options, Status, trace,
-};
+use swim_tokio::config::Encryption;
+use swim_tokio::encryption::{EncryptionMode, Key, KeyRing};
+use swim_tokio::error::BindError;
+use swim_tokio::net::Network;
+use swim_tokio::swim_protocol::encryption::KEY_LEN;
+use swim_tokio::{Options, Status, trace};
 use swim_trace::{Reader, Replay, ReplayCounts, ReplayError, StepOutput, StopReason};
 use tokio::time;
 
-use crate::common::{Peer, completes, eventually, options};
+use crate::common::{Peer, WithOptions, completes, eventually, options};
 
 fn key(number: u8) -> Key {
     Key::new([number; KEY_LEN])
@@ -32,7 +34,7 @@ fn file(directory: &Path, member: &str) -> PathBuf {
 }
 
 async fn traced(directory: &Path, name: &str, options: Options) -> Peer {
-    Peer::start(Options { trace: Some(file(directory, name)), ..options }).await
+    Peer::start(options.with_trace(Some(file(directory, name)))).await
 }
 
 /// Replays a whole file. Also returns whether the trace reached its size limit.
@@ -85,7 +87,7 @@ async fn a_live_trace_replays_to_the_same_packets() {
     let mut peers = Vec::new();
     for name in NAMES {
         let (data_dir, allow) = (data_dir.clone(), Some(allow.clone()));
-        let options = Options { data_dir, allow, ..options(name) };
+        let options = options(name).with_data_dir(data_dir).with_allow(allow);
         peers.push(traced(&directory, name, options).await);
     }
     live_and_die(peers).await;
@@ -95,7 +97,7 @@ async fn a_live_trace_replays_to_the_same_packets() {
         assert!(counts.packets >= 20 && counts.events > 2 && !is_full, "{name}: {counts:?}");
     }
     // After its restart, it begins with the members that it knew.
-    let again = Options { data_dir, allow: Some(allow), ..options("a") };
+    let again = options("a").with_data_dir(data_dir).with_allow(Some(allow));
     let a = traced(&directory, "a-again", again).await;
     completes("a packet", sends(&a, 1)).await;
     completes("a shutdown", a.swim.shutdown()).await;
@@ -108,7 +110,7 @@ async fn an_encrypted_trace_replays_with_the_keys_alone() {
     let mut peers = Vec::new();
     for name in NAMES {
         let encryption = Encryption::new(KeyRing::new(key(1)));
-        peers.push(traced(&directory, name, Options { encryption, ..options(name) }).await);
+        peers.push(traced(&directory, name, options(name).with_encryption(encryption)).await);
     }
     let mut both = KeyRing::new(key(1));
     both.add(key(2)).expect("space for a key");
@@ -130,7 +132,7 @@ async fn an_encrypted_trace_replays_with_the_keys_alone() {
 #[tokio::test]
 async fn a_full_trace_is_reported_and_the_member_keeps_running() {
     let directory = directory("traces-full");
-    let options = Options { max_trace_len: 4_000, ..options("full") };
+    let options = options("full").with_max_trace_len(4_000);
     let full = traced(&directory, "full", options).await;
     let other = Peer::named("other").await;
     full.join(&other).await;
@@ -159,7 +161,7 @@ async fn a_trace_is_for_its_owner_and_replaces_no_file() {
         let mode = fs::metadata(&path).expect("a file").permissions().mode();
         assert_eq!(mode & 0o777, 0o600);
     }
-    let again = Options { trace: Some(path), ..options("new") };
+    let again = options("new").with_trace(Some(path));
     let refused = swim_tokio::bind(again).await.map(drop);
     assert!(matches!(refused, Err(BindError::Trace { .. })), "{refused:?}");
 }

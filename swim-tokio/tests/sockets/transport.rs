@@ -5,8 +5,10 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use swim_tokio::error::BindError;
+use swim_tokio::net::{Inbox, Resolver, Transport};
 use swim_tokio::testing::TestNetwork;
-use swim_tokio::{BindError, Inbox, Resolver, Swim, Transport, Update};
+use swim_tokio::{Swim, Update};
 use tokio::time::{self, Instant};
 
 const NAMES: [&str; 5] = ["a", "b", "c", "d", "e"];

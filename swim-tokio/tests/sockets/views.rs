@@ -4,12 +4,14 @@ use std::fs;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use swim_tokio::encryption::{Key, KeyRing};
+use swim_tokio::error::{BindError, Closed};
 use swim_tokio::testing::TestNetwork;
 use swim_tokio::views::{
     BootstrapError, BootstrapFailure, BootstrapMode, Candidate, DiskStatus, Lease, RestoreOutcome,
     StartError, ViewsConfig, ViewsDisabled, Voting,
 };
-use swim_tokio::{BindError, Builder, Closed, Key, KeyRing, NodeId, Swim};
+use swim_tokio::{Builder, NodeId, Swim};
 use tokio::time::{Instant, sleep, timeout};
 
 const LEASE_DURATION: Duration = Duration::from_secs(8);
@@ -309,7 +311,7 @@ async fn a_forced_bootstrap_shortens_the_lease_after_waiting_for_the_old_one() {
     let _candidates = leader_and_successor(&a, &b).await;
     c.shutdown().await;
     let lease_duration = Duration::from_secs(1);
-    let config = ViewsConfig { lease_duration, ..ViewsConfig::default() };
+    let config = ViewsConfig::default().with_lease_duration(lease_duration);
     let c = cluster.voter("c").options(|it| it.views = Some(config)).start().await.unwrap();
     sleep(LEASE_DURATION).await;
     c.views().unwrap().bootstrap(BootstrapMode::Force).await.unwrap();

@@ -10,7 +10,8 @@ use std::pin::pin;
 use std::task::Poll;
 
 use cache_router::CacheShard;
-use swim_tokio::{Closed, MemberWatch, NodeId, Swim};
+use swim_tokio::error::Closed;
+use swim_tokio::{MemberWatch, NodeId, Swim};
 
 use crate::common::{completes, eventually, fast, member_address};
 

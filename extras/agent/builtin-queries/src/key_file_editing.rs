@@ -7,9 +7,9 @@ use std::path::Path;
 use base64ct::{Base64, Encoding};
 #[cfg(unix)]
 use nix::fcntl::{Flock, FlockArg};
-use swim_protocol::{KEY_LEN, Key, KeyError, KeyId, KeyRing, KeyTextError};
+use swim_protocol::encryption::{KEY_LEN, Key, KeyError, KeyId, KeyRing, KeyTextError};
+use swim_tokio::__private::private_file;
 use swim_tokio::key_file::{KeyFileError, read_secret};
-use swim_tokio::private_file;
 use thiserror::Error;
 use zeroize::Zeroizing;
 
@@ -229,7 +229,7 @@ pub enum KeyChangeError {
 
 #[cfg(test)]
 mod tests {
-    use swim_protocol::MAX_KEYS;
+    use swim_protocol::encryption::MAX_KEYS;
 
     use super::*;
 

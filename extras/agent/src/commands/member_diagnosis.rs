@@ -3,7 +3,8 @@
 use std::net::SocketAddr;
 
 use serde::{Deserialize, Serialize};
-use swim_tokio::{Decision, MemberInfo, Status};
+use swim_tokio::diagnostics::Decision;
+use swim_tokio::{MemberInfo, Status};
 
 use crate::daemon::{HistoryEntry, HistoryEvent};
 use crate::print::unreachable_address_advice;
@@ -283,7 +284,8 @@ fn was_previously_dead(entries: &[HistoryEntry]) -> bool {
 mod tests {
     use std::time::Duration;
 
-    use swim_tokio::{Key, NodeId};
+    use swim_tokio::NodeId;
+    use swim_tokio::encryption::Key;
 
     use super::*;
 

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use swim_protocol::Instant;
-use swim_tokio::CallError;
+use swim_tokio::error::CallError;
 use swim_tokio::views::{CampaignError, Candidate, Lease, Views};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{sleep, timeout};

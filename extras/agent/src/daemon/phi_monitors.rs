@@ -16,7 +16,7 @@ use crate::print::to_member_record;
 
 /// The maximum number of `--monitor` options. This is half of the library's limit, which leaves the
 /// other half for `swim phi`.
-const MAX_MONITORS: usize = swim_tokio::MAX_MONITORS / 2;
+const MAX_MONITORS: usize = swim_tokio::__private::MAX_MONITORS / 2;
 
 /// Options for φ-accrual monitors.
 #[derive(clap::Args)]
@@ -144,6 +144,6 @@ impl PhiThresholdReporter {
 fn parse_interval(text: &str) -> Result<Duration, String> {
     parse_in_range(
         text,
-        swim_protocol::Monitor::MIN_INTERVAL..=swim_protocol::Monitor::MAX_INTERVAL,
+        swim_protocol::health::Monitor::MIN_INTERVAL..=swim_protocol::health::Monitor::MAX_INTERVAL,
     )
 }

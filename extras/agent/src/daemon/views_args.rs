@@ -58,11 +58,11 @@ impl ViewsArgs {
 
     pub fn to_config(&self) -> Option<ViewsConfig> {
         let defaults = ViewsConfig::default();
-        Some(ViewsConfig {
-            may_vote: self.views? == VotingMode::Voter,
-            lease_duration: self.lease_duration.unwrap_or(defaults.lease_duration),
-            ..defaults
-        })
+        Some(
+            defaults
+                .with_may_vote(self.views? == VotingMode::Voter)
+                .with_lease_duration(self.lease_duration.unwrap_or(defaults.lease_duration)),
+        )
     }
 }
 

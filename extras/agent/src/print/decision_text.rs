@@ -2,7 +2,8 @@
 
 use std::fmt::{Debug, Display};
 
-use swim_tokio::{AccuserIds, Decision, NodeId, Status, Swim};
+use swim_tokio::diagnostics::{AccuserIds, Decision};
+use swim_tokio::{NodeId, Status, Swim};
 
 use super::event_conversion::{fallback_name, member_name};
 

@@ -16,7 +16,8 @@
 use std::borrow::Cow;
 use std::net::SocketAddr;
 
-use swim_tokio::{EncryptionMode, Status};
+use swim_tokio::Status;
+use swim_tokio::encryption::EncryptionMode;
 
 use crate::agent_event::{AgentEvent, MemberRecord};
 use crate::terminal::needs_escaping;

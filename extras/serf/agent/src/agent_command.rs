@@ -10,7 +10,9 @@ use std::time::Duration;
 use swim_builtin_queries::format_error_chain;
 use swim_serf::socket::Socket;
 use swim_serf::{Event, JoinError, Key, Serf, Settings, SettingsError};
-use swim_tokio::{Seed, key_file, private_file};
+use swim_tokio::__private::private_file;
+use swim_tokio::key_file;
+use swim_tokio::net::Seed;
 use tokio::sync::mpsc;
 
 use crate::cli_error::CliError;

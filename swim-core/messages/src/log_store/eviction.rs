@@ -1,11 +1,15 @@
 //! Admission, expiry and eviction of stored logs and messages.
 
-use swim_protocol::micros::Duration;
+use swim_protocol::__private::Duration;
 use swim_protocol::storage::List;
 use swim_protocol::{Instant, NodeId};
 
 use super::{LogStore, MAX_EVICTED_IDS, TIMESTAMP_MARGIN};
-use crate::log_id::LogId;
+use crate::advertisement_comparison::LogReadMode;
+use crate::frame::Data;
+use crate::log_buffer::Buffer;
+use crate::log_id::{LogId, LogKind};
+use crate::log_record::RecordInfo;
 use crate::replicated_log::Log;
 use crate::storage_backends::Memory;
 use crate::timestamp::{MAX_AGE, Timestamp};
@@ -57,6 +61,35 @@ impl<M: Memory> LogStore<M> {
         }
         let Err(position) = self.index_of(id) else { return true };
         self.remote.insert(position, Log::new(id, self.memory.new_buffer())).is_ok()
+    }
+
+    /// Returns whether `data` would begin a new copy of a log with a message that an evicted copy
+    /// may have delivered.
+    pub(crate) fn may_have_delivered(
+        &self,
+        log: &Log<dyn Buffer>,
+        data: &Data<'_>,
+        now: Instant,
+    ) -> bool {
+        let cutoff = match log.id.kind {
+            LogKind::Direct(_) => self.direct_cutoff,
+            LogKind::Broadcast => self.has_evicted.then_some(self.delivery_cutoff),
+            _ => None,
+        };
+        let Some(cutoff) = cutoff.filter(|_| log.is_new) else { return false };
+        // Without a known start, a direct log is read from any position, and a broadcast log from
+        // 0.
+        let start = match log.stage {
+            LogReadMode::Reading => log.first_position(),
+            _ if log.id.kind.is_direct() => data.position,
+            _ => 0,
+        };
+        let offset = start.checked_sub(data.position).and_then(|it| usize::try_from(it).ok());
+        let first = offset.and_then(|offset| RecordInfo::read(data.bytes.get(offset..)?, start));
+        first.is_some_and(|first| {
+            let written_at = now.saturating_sub(first.timestamp.age(data.now));
+            written_at.saturating_add(TIMESTAMP_MARGIN) < cutoff
+        })
     }
 
     fn remove(&mut self, id: LogId) {
@@ -144,6 +177,9 @@ impl<M: Memory> LogStore<M> {
         if idlest.has_received_data() {
             self.delivery_cutoff = self.delivery_cutoff.max(last_write);
             self.has_evicted = true;
+            if idlest.id.kind.is_direct() {
+                self.direct_cutoff = self.direct_cutoff.max(Some(last_write));
+            }
         }
         let id = idlest.id;
         self.remove(id);

@@ -9,8 +9,9 @@
 
 use core::mem;
 
+use swim_protocol::layer::Members;
 use swim_protocol::storage::{Counter, List};
-use swim_protocol::{Instant, Members, NodeId};
+use swim_protocol::{Instant, NodeId};
 
 use crate::frame::FrameFlags;
 use crate::log_id::{LogId, LogKind};

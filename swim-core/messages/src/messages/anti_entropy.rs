@@ -2,9 +2,11 @@
 //! that announcements missed during a partition, under heavy packet loss, or because a burst
 //! overflowed the queues of an embedded target.
 
-use swim_protocol::micros::Duration;
+use swim_protocol::__private::Duration;
+use swim_protocol::__private::RateLimiter;
+use swim_protocol::layer::Members;
 use swim_protocol::storage::Counter;
-use swim_protocol::{AcceptedPacket, Members, NodeId, RateLimiter};
+use swim_protocol::{AcceptedPacket, NodeId};
 
 use crate::frame::{
     self, BucketSummary, Digest, DigestBucket, Have, PullRequestId, ResponseHeader, SUB_BUCKETS,

@@ -2,8 +2,9 @@
 
 use core::ops::Range;
 use core::time::Duration;
+use swim_protocol::layer::Members;
 use swim_protocol::storage::List;
-use swim_protocol::{Instant, Members, NodeId};
+use swim_protocol::{Instant, NodeId};
 
 use crate::event::{Event, Receipt, SendError};
 use crate::frame::FrameFlags;

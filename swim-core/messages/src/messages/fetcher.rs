@@ -1,7 +1,8 @@
 //! The reader's side of log replication: requests missing bytes and handles the responses.
 
+use swim_protocol::NodeId;
+use swim_protocol::layer::Members;
 use swim_protocol::storage::Counter;
-use swim_protocol::{Members, NodeId};
 
 use crate::advertisement_comparison::{LogReadMode, PeerAdvertisement};
 use crate::fetch_policy::{

@@ -1,8 +1,9 @@
 //! Decodes received frames and dispatches them to their handlers.
 
-use swim_protocol::micros::Duration;
+use swim_protocol::__private::Duration;
+use swim_protocol::layer::{Frame, Members};
 use swim_protocol::storage::Counter;
-use swim_protocol::{AcceptedPacket, Frame, Instant, Members, NodeId};
+use swim_protocol::{AcceptedPacket, Instant, NodeId};
 
 use crate::advertisement_comparison::{
     AdvertisementAction, LocalCopySummary, LogReadMode, PeerAdvertisement, compare_advertisement,
@@ -297,9 +298,20 @@ impl<M: Memory> Messages<M> {
         if stage == LogReadMode::Oversized {
             return;
         }
+        let is_repeated = self.logs.may_have_delivered(log, data, self.now);
         self.logs.update_remote_log(id, |log| {
             log.update_clock_offset(data.now, now, (from == id.owner, end))
         });
+        if is_repeated {
+            self.stats.ignored.inc();
+            // A direct message is then not confirmed either, and times out at its sender.
+            if id.kind.is_direct() {
+                return;
+            }
+            // Start over as with an unknown log, and ask where the messages after the cutoff begin.
+            self.logs.update_remote_log(id, |log| log.set_advertised_end(0));
+            return self.start_fetch(members, id, FetchSource { member: from, next: end });
+        }
         // An announcement from the owner always ends on a record boundary.
         let is_announcement = from == id.owner && data.reply.request_id == PullRequestId::default();
         if stage == LogReadMode::Advertised && !self.try_start_log_from_data(id, data) {

@@ -1,8 +1,9 @@
 //! Implements [`Layer`] for [`Messages`], so that it can run in a
 //! [`Layered`](swim_protocol::Layered) node.
 
+use swim_protocol::layer::{Layer, WritePacket};
 use swim_protocol::storage::{List, Storage};
-use swim_protocol::{AcceptedPacket, Address, Instant, Layer, Node, WritePacket};
+use swim_protocol::{AcceptedPacket, Address, Instant, Node};
 
 use super::Messages;
 use crate::storage_backends::Memory;

@@ -3,7 +3,8 @@
 //! Any packet can be forged or delayed, so only the owner's response to a request may change data
 //! that was already read.
 
-use swim_protocol::{Members, NodeId};
+use swim_protocol::NodeId;
+use swim_protocol::layer::Members;
 
 use crate::advertisement_comparison::LogReadMode;
 use crate::event::Event;

@@ -1,9 +1,10 @@
 //! The parts that are specific to per-node state: publishing the local state, the initial sync of
 //! all other members' states, and the memory limits for those states.
 
-use swim_protocol::micros::Duration;
+use swim_protocol::__private::Duration;
+use swim_protocol::layer::Members;
 use swim_protocol::storage::List;
-use swim_protocol::{Instant, Members, NodeId};
+use swim_protocol::{Instant, NodeId};
 
 use crate::event::{Event, SendError};
 use crate::frame::{Complete, DigestBucket, FrameFlags, ResponseHeader};

@@ -1,6 +1,7 @@
 //! Responds to pull requests for the bytes of a log.
 
-use swim_protocol::{Members, NodeId};
+use swim_protocol::NodeId;
+use swim_protocol::layer::Members;
 
 use crate::fetch_window;
 use crate::frame::{FrameFlags, MissingRanges, Pull, PullRequestId, WantedBytes};

@@ -1,8 +1,9 @@
 //! Encodes queued frames into outgoing packets.
 
 use serde::Serialize;
+use swim_protocol::layer::PacketWriter;
 use swim_protocol::storage::{Counter, List};
-use swim_protocol::{Instant, NodeId, PacketWriter};
+use swim_protocol::{Instant, NodeId};
 
 use crate::advertisement_comparison::LogReadMode;
 use crate::fetch_table::{ByteRange, LogFetch, PendingPull};

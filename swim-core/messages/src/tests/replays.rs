@@ -87,7 +87,7 @@ fn reordered_packets_are_all_accepted() {
 #[test]
 fn a_replayed_request_gets_no_response_after_a_key_rotation() {
     let mut cluster = TestCluster::new(true, 4);
-    let identity = Identity { capabilities: CAPABILITY, ..Identity::new(id(5), 5) };
+    let identity = Identity::new(id(5), 5).with_capabilities(CAPABILITY);
     let mut node =
         Node::new(identity, Config::lan(), Growable::new(64, 64), 5 << 70, cluster.now).unwrap();
     let seconds =

@@ -3,7 +3,8 @@
 use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};
 
-use swim_protocol::{ChangeDebouncer, Event, Instant};
+use swim_protocol::health::ChangeDebouncer;
+use swim_protocol::{Event, Instant};
 use swim_sim::{Failure, Link, NodeEvent};
 
 use crate::common_options::{ExperimentDefaults, parse_duration};

@@ -122,15 +122,13 @@ impl CommonOptions {
             Profile::Radio => Config::radio(),
         };
         let profile = self.probe_interval.map_or(profile, |it| profile.with_probe_interval(it));
-        let config = Config {
-            pause_tolerance: self.pause_tolerance.unwrap_or(profile.pause_tolerance),
-            paused_process_timeout: self
-                .paused_process_timeout
-                .unwrap_or(profile.paused_process_timeout),
-            gossip_interval: self.gossip_interval.unwrap_or(profile.gossip_interval),
-            isolation_timeout: self.isolation_timeout.unwrap_or(profile.isolation_timeout),
-            ..profile
-        };
+        let config = profile
+            .with_pause_tolerance(self.pause_tolerance.unwrap_or(profile.pause_tolerance))
+            .with_paused_process_timeout(
+                self.paused_process_timeout.unwrap_or(profile.paused_process_timeout),
+            )
+            .with_gossip_interval(self.gossip_interval.unwrap_or(profile.gossip_interval))
+            .with_isolation_timeout(self.isolation_timeout.unwrap_or(profile.isolation_timeout));
         config.validate().map(|_| config).map_err(|error| error.to_string())
     }
 }

@@ -3,8 +3,9 @@
 use core::time::Duration;
 
 use swim_messages::{HeapMemory, MessagesConfig, PayloadKind, Queries};
+use swim_protocol::Event;
+use swim_protocol::encryption::{EncryptionMode, Key, KeyRing};
 use swim_protocol::internals::fnv1a;
-use swim_protocol::{EncryptionMode, Event, Key, KeyRing};
 use swim_sim::{Failure, Link, MessageEventKind, OverlayGraph, storage};
 
 use crate::common_options::{ExperimentDefaults, parse_duration};

@@ -4,8 +4,9 @@
 use core::f64::consts::TAU;
 use core::time::Duration;
 
+use swim_protocol::Instant;
+use swim_protocol::health::Monitor;
 use swim_protocol::internals::Rng;
-use swim_protocol::{Instant, Monitor};
 use swim_sim::{Failure, Link};
 
 use crate::common_options::{ExperimentDefaults, parse_duration};
@@ -135,7 +136,7 @@ impl PhiAccrualExperiment {
 fn parse_ping_interval(text: &str) -> Result<Duration, String> {
     let interval = parse_duration(text)?;
     if !(Monitor::MIN_INTERVAL..=Monitor::MAX_INTERVAL).contains(&interval) {
-        return Err(swim_protocol::InvalidInterval.to_string());
+        return Err(swim_protocol::error::InvalidInterval.to_string());
     }
     Ok(interval)
 }

@@ -3,7 +3,8 @@
 use core::time::Duration;
 use std::collections::BTreeSet;
 
-use swim_protocol::{EncryptionMode, Event, KEY_LEN, Key, KeyRing, Lifecycle};
+use swim_protocol::encryption::{EncryptionMode, KEY_LEN, Key, KeyRing};
+use swim_protocol::{Event, Lifecycle};
 use swim_sim::{Cluster, Failure, LeaseTarget, Link, NodeEvent, Scenario, ViewScenario};
 use swim_views::BootstrapMode;
 

@@ -13,8 +13,9 @@ mod reflection;
 
 use core::time::Duration;
 
+use swim_protocol::encryption::EncryptionMode;
 use swim_protocol::internals::Rng;
-use swim_protocol::{EncryptionMode, Incarnation, Member, Node, NodeId};
+use swim_protocol::{Incarnation, Member, Node, NodeId};
 
 use super::cluster::Cluster;
 use super::event_queue::ScheduledEvent;

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use crate::scenario::{SimAddress, address};
+use swim_protocol::__private::{MAX_ACCUSERS, MAX_INCARNATION_SKEW};
 use swim_protocol::internals::Rng;
 use swim_protocol::wire::{
     Ack, Busy, Cookie, Digest, DigestComparison, ENCRYPTION_OVERHEAD, Header, IdClaim,
@@ -11,8 +12,7 @@ use swim_protocol::wire::{
     Sync, SyncReply, TableCoverage, Update, Welcome,
 };
 use swim_protocol::{
-    Accuser, Accusers, Config, Incarnation, Label, MAX_ACCUSERS, MAX_INCARNATION_SKEW, MemberState,
-    NodeId, NodeInfo, Status,
+    Accuser, Accusers, Config, Incarnation, Label, MemberState, NodeId, NodeInfo, Status,
 };
 
 use super::KnownMember;

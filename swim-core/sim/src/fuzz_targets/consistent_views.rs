@@ -4,11 +4,9 @@
 use core::time::Duration;
 use std::collections::BTreeMap;
 
+use swim_protocol::encryption::{EncryptionMode, KEY_LEN, Key, KeyRing, NonceParams};
 use swim_protocol::storage::Growable;
-use swim_protocol::{
-    Config, EncryptionMode, Identity, Instant, KEY_LEN, Key, KeyRing, Layered, Node, NodeId,
-    NonceParams,
-};
+use swim_protocol::{Config, Identity, Instant, Layered, Node, NodeId};
 use swim_test_node::TestNode;
 use swim_views::{
     BootstrapMode, CAPABILITY, Candidacy, FRAME_KIND, MAX_SEATS, RestoreOutcome, View, Views,
@@ -91,7 +89,7 @@ impl ViewsCluster {
         let now = Instant::ZERO;
         let nodes = [0, 1, 2].map(|address: u16| {
             let identity = Identity::new(NodeId::new(address.into()), address);
-            let identity = Identity { capabilities: CAPABILITY, ..identity };
+            let identity = identity.with_capabilities(CAPABILITY);
             let node = Node::new(identity, Config::lan(), Growable::new(8, 0), address.into(), now);
             let mut node = node.expect("valid settings");
             let keys = KeyRing::new(Key::new([7; KEY_LEN]));
@@ -163,8 +161,9 @@ impl ViewsCluster {
         frame.push(FRAME_KIND);
         frame.extend(body);
         let (mut buffer, id) = ([0; 1_400], self.nodes[to].id());
-        let write =
-            |writer: &mut swim_protocol::PacketWriter<'_>| _ = writer.write_encoded_frames(&frame);
+        let write = |writer: &mut swim_protocol::layer::PacketWriter<'_>| {
+            _ = writer.write_encoded_frames(&frame)
+        };
         if let Some(sent) = self.nodes[from].write_layer_packet(id, self.now, &mut buffer, write) {
             let mut member = Layered::new(&mut self.nodes[to], &mut self.layers[to]);
             _ = member.handle_datagram(from as u16, &mut buffer[..sent.len], self.now);
@@ -242,11 +241,9 @@ impl ViewsCluster {
 }
 
 fn new_views_layer(node: &TestNode, saved: Option<&[u8]>, seed: u64, now: Instant) -> Views {
-    let settings = ViewsConfig {
-        lease_duration: Duration::from_millis(800),
-        quiet_period: Duration::ZERO,
-        probation: Duration::ZERO,
-        ..ViewsConfig::default()
-    };
+    let settings = ViewsConfig::default()
+        .with_lease_duration(Duration::from_millis(800))
+        .with_quiet_period(Duration::ZERO)
+        .with_probation(Duration::ZERO);
     Views::new(node, settings, saved, seed, now).expect("the node has keys")
 }

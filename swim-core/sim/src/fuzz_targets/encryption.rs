@@ -2,14 +2,13 @@
 
 use core::time::Duration;
 
+use swim_protocol::__private::REPLAY_WINDOW;
+use swim_protocol::encryption::{EncryptionMode, KeyError, KeyRing, MAX_KEYS, NonceParams};
 use swim_protocol::internals::{DecryptedPacket, DecryptionError, PacketCrypto};
 use swim_protocol::wire::{
     ENCRYPTION_OVERHEAD, EncryptionHeader, Header, KeyId, OuterHeader, PacketWriter,
 };
-use swim_protocol::{
-    EncryptionMode, Incarnation, Instant, KeyError, KeyRing, Label, MAX_KEYS, NodeId, NonceParams,
-    REPLAY_WINDOW,
-};
+use swim_protocol::{Incarnation, Instant, Label, NodeId};
 
 use super::FuzzInput;
 use super::key_fixtures::{KEY_COUNT, test_key};

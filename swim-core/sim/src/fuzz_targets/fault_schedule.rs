@@ -3,7 +3,8 @@
 use core::time::Duration;
 
 use crate::{Cluster, ClusterAction, Failure, Link, Scenario};
-use swim_protocol::{Config, EncryptionMode, KEY_LEN, Key, KeyRing, Stats};
+use swim_protocol::encryption::{EncryptionMode, KEY_LEN, Key, KeyRing};
+use swim_protocol::{Config, Stats};
 
 use super::FuzzInput;
 use crate::storage::{self, SimStorage};

@@ -2,8 +2,10 @@
 
 use std::collections::VecDeque;
 
+use swim_protocol::encryption::EncryptionMode;
+use swim_protocol::limits::MAX_DATAGRAM_LEN;
 use swim_protocol::storage::Growable;
-use swim_protocol::{Config, EncryptionMode, Identity, Instant, MAX_DATAGRAM_LEN, Node, NodeId};
+use swim_protocol::{Config, Identity, Instant, Node, NodeId};
 use swim_test_node::TestNode;
 
 use super::key_fixtures::enable_encryption;

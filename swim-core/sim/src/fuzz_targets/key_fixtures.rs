@@ -1,10 +1,9 @@
 //! The encryption keys that the fuzz targets use.
 
+use swim_protocol::encryption::{EncryptionMode, KEY_LEN, Key, KeyRing, MAX_KEYS, NonceParams};
 use swim_protocol::internals::PacketCrypto;
 use swim_protocol::storage::Storage;
-use swim_protocol::{
-    EncryptionMode, Instant, KEY_LEN, Key, KeyRing, MAX_KEYS, Node, NodeId, NonceParams,
-};
+use swim_protocol::{Instant, Node, NodeId};
 
 /// The number of distinct keys. The fuzzer's input selects them by index.
 pub(super) const KEY_COUNT: usize = 6;

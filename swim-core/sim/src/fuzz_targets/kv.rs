@@ -4,8 +4,9 @@
 use core::time::Duration;
 
 use swim_messages::{HeapMemory, LayerKind, Messages, MessagesConfig};
+use swim_protocol::__private::MIN_LAYER_KIND;
 use swim_protocol::storage::Growable;
-use swim_protocol::{Config, Identity, Instant, Layered, MIN_LAYER_KIND, Node, NodeId};
+use swim_protocol::{Config, Identity, Instant, Layered, Node, NodeId};
 use swim_state::{
     EntryUpdate, KvStore, Replica, ReplicaConfig, ReplicaEvent, Version, WriteId, encode_record,
 };
@@ -110,7 +111,7 @@ impl KvCluster {
             let is_attacker = usize::from(address) == ATTACKER;
             let capabilities =
                 if is_attacker { LayerKind::State.capability() } else { Replica::CAPABILITIES };
-            let identity = Identity { capabilities, ..identity };
+            let identity = identity.with_capabilities(capabilities);
             let node = Node::new(identity, Config::lan(), Growable::new(8, 0), address.into(), now);
             let mut node = node.expect("valid settings");
             if address > 0 {
@@ -118,7 +119,7 @@ impl KvCluster {
             }
             node
         });
-        let settings = MessagesConfig { layer: LayerKind::State, ..MessagesConfig::lan() };
+        let settings = MessagesConfig::lan().with_layer(LayerKind::State);
         let run = (nodes[ATTACKER].id(), nodes[ATTACKER].local().generation);
         let attacker = Messages::new(settings, HeapMemory::default(), run, 2, now);
         let replicas = [new_replica(&nodes[0], now), new_replica(&nodes[1], now)];

@@ -46,7 +46,10 @@ pub fn fuzz_messaging(bytes: &[u8]) {
     if options & 2 == 0 {
         // With fewer logs than senders, logs are evicted and fetched again.
         let max_logs = if options & 4 == 0 { 16 } else { 2 };
-        let memory = HeapMemory { max_logs, max_log_len: 400, max_store: 1_200 };
+        let memory = HeapMemory::default()
+            .with_max_logs(max_logs)
+            .with_max_log_len(400)
+            .with_max_store(1_200);
         let cluster = MessagingCluster::new(memory, MessagesConfig::lan());
         run_and_check(cluster, input, is_hostile, max_logs < MEMBERS);
     } else {
@@ -122,7 +125,7 @@ impl<M: Memory> MessagingCluster<M> {
         let member = |number: usize| {
             let address = number as u16 + 1;
             let id = NodeId::new(address.into());
-            let identity = Identity { capabilities: CAPABILITY, ..Identity::new(id, address) };
+            let identity = Identity::new(id, address).with_capabilities(CAPABILITY);
             let secret = u128::from(address);
             let node = Node::new(identity, Config::lan(), Growable::new(8, 0), secret, now);
             let node = node.expect("the settings are valid");

@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 
 use crate::EventImpliedState;
 use crate::oracle::{LastObservedRow, check_no_regression, check_table_counts};
+use swim_protocol::driver::SnapshotRecord;
 use swim_protocol::storage::Storage;
 use swim_protocol::wire::Packet;
-use swim_protocol::{Event, Incarnation, Member, Node, NodeId, SnapshotRecord, Status, Transmit};
+use swim_protocol::{Event, Incarnation, Member, Node, NodeId, Status, Transmit};
 
 use super::parsers::canonical_encoding;
 use super::random_config::is_address_allowed;

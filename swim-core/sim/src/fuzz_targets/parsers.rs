@@ -2,11 +2,12 @@
 
 use core::net::SocketAddr;
 
+use swim_protocol::driver::Discovery;
+use swim_protocol::encryption::{KeyRing, KeyTextError, MAX_KEYS};
 use swim_protocol::storage::Growable;
 use swim_protocol::wire::{Packet, reencode};
 use swim_protocol::{
-    Address, Config, Discovery, DisplayName, Endpoint, Identity, Instant, KeyRing, KeyTextError,
-    MAX_KEYS, Node, NodeId, Tags, TagsBuf,
+    Address, Config, DisplayName, Endpoint, Identity, Instant, Node, NodeId, Tags, TagsBuf,
 };
 
 /// A metadata limit that is larger than any fuzzer input.

@@ -2,9 +2,10 @@
 
 use core::time::Duration;
 
+use swim_protocol::health::{Monitor, Phi};
 use swim_protocol::storage::Storage;
 use swim_protocol::wire::{Message, Packet};
-use swim_protocol::{AcceptedPacket, Instant, Lifecycle, Monitor, Node, NodeId, Phi};
+use swim_protocol::{AcceptedPacket, Instant, Lifecycle, Node, NodeId};
 
 use super::reply_invariants::RequestTracker;
 

@@ -2,7 +2,8 @@
 
 use core::time::Duration;
 
-use swim_protocol::{Config, EncryptionMode};
+use swim_protocol::Config;
+use swim_protocol::encryption::EncryptionMode;
 
 use super::FuzzInput;
 
@@ -33,25 +34,23 @@ pub fn random_config(bytes: &mut FuzzInput<'_>) -> Config {
     let switches = bytes.read_u8();
     let is_set = |bit: u8| switches >> bit & 1 == 1;
     let pick = |bit: u8, left: Duration, right: Duration| if is_set(bit) { right } else { left };
-    Config {
-        pause_tolerance,
-        distrust_icmp: is_set(1) && is_set(2),
-        isolation_timeout: pick(
+    preset
+        .with_pause_tolerance(pause_tolerance)
+        .with_distrust_icmp(is_set(1) && is_set(2))
+        .with_isolation_timeout(pick(
             1,
             pick(2, preset.isolation_timeout, Duration::MAX),
             Duration::ZERO,
-        ),
-        key_hints_to_unknown_nodes: true,
-        reconnect_interval: pick(3, preset.reconnect_interval, Duration::ZERO),
-        gossip_interval: pick(4, preset.gossip_interval, Duration::ZERO),
-        tombstone_timeout: pick(5, preset.tombstone_timeout, Duration::from_secs(1)),
-        max_datagram_len: if is_set(6) { 127 } else { preset.max_datagram_len },
-        ..preset
-    }
-    .with_tuning(|tuning| {
-        tuning.anti_entropy = !is_set(0);
-        if is_set(7) {
-            tuning.max_pages_per_second = 1;
-        }
-    })
+        ))
+        .with_key_hints_to_unknown_nodes(true)
+        .with_reconnect_interval(pick(3, preset.reconnect_interval, Duration::ZERO))
+        .with_gossip_interval(pick(4, preset.gossip_interval, Duration::ZERO))
+        .with_tombstone_timeout(pick(5, preset.tombstone_timeout, Duration::from_secs(1)))
+        .with_max_datagram_len(if is_set(6) { 127 } else { preset.max_datagram_len })
+        .with_tuning(|tuning| {
+            tuning.anti_entropy = !is_set(0);
+            if is_set(7) {
+                tuning.max_pages_per_second = 1;
+            }
+        })
 }

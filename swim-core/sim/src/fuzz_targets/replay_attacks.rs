@@ -6,11 +6,9 @@ use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use swim_messages::{CAPABILITY, Event, HeapMemory, Messages, MessagesConfig, PayloadKind};
+use swim_protocol::encryption::{EncryptionMode, Key, KeyRing, NonceParams};
 use swim_protocol::storage::Growable;
-use swim_protocol::{
-    Config, EncryptionMode, Identity, Instant, Key, KeyRing, Layered, Node, NodeId, NonceParams,
-    Transmit,
-};
+use swim_protocol::{Config, Identity, Instant, Layered, Node, NodeId, Transmit};
 use swim_test_node::TestNode;
 
 use super::input_reader::FuzzInput;
@@ -104,10 +102,8 @@ impl ReplayAttackCluster {
     fn start_member(&mut self, index: usize) -> Member {
         self.starts += 1;
         let (now, address) = (self.now, index as u16 + 1);
-        let identity = Identity {
-            capabilities: CAPABILITY,
-            ..Identity::new(NodeId::new(address.into()), address)
-        };
+        let identity =
+            Identity::new(NodeId::new(address.into()), address).with_capabilities(CAPABILITY);
         let (storage, secret) = (Growable::new(16, 0), u128::from(self.starts) << 64 | 1);
         let node = Node::new(identity, Config::lan(), storage, secret, now);
         let mut node = node.expect("the settings are valid");

@@ -2,8 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use swim_protocol::encryption::ENCRYPTION_OVERHEAD;
 use swim_protocol::wire::{Ack, DigestComparison, Message, Packet};
-use swim_protocol::{ENCRYPTION_OVERHEAD, NodeId, Stats};
+use swim_protocol::{NodeId, Stats};
 
 /// All pings that belong to the same probe have sequence numbers that differ only in these bits.
 const PING_BITS: u32 = 0b11;

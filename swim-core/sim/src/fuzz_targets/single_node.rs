@@ -2,13 +2,16 @@
 
 use core::time::Duration;
 
+use swim_protocol::__private::MAX_INCARNATION_SKEW;
+use swim_protocol::driver::{AddressPredicate, Decision, SavedPeers};
+use swim_protocol::encryption::{ENCRYPTION_OVERHEAD, EncryptionMode, MAX_KEYS};
+use swim_protocol::error::PacketError;
 use swim_protocol::internals::PacketCrypto;
+use swim_protocol::limits::MAX_DATAGRAM_LEN;
 use swim_protocol::storage::{Fixed, Storage};
 use swim_protocol::wire::{Message, Packet};
 use swim_protocol::{
-    AddressPredicate, Decision, ENCRYPTION_OVERHEAD, EncryptionMode, Event, Identity, Incarnation,
-    Instant, Lifecycle, MAX_DATAGRAM_LEN, MAX_INCARNATION_SKEW, MAX_KEYS, Node, NodeId,
-    PacketError, SavedPeers, Stats, Status, Transmit,
+    Event, Identity, Incarnation, Instant, Lifecycle, Node, NodeId, Stats, Status, Transmit,
 };
 
 use super::FuzzInput;

@@ -4,11 +4,10 @@ use core::net::SocketAddr;
 use std::collections::BTreeSet;
 
 use crate::snapshot::decode_records;
+use swim_protocol::driver::{MAX_SNAPSHOT_RECORD_LEN, SavedPeers, SnapshotRecord};
 use swim_protocol::storage::Growable;
-use swim_protocol::{
-    Address, Config, Identity, Instant, MAX_LOST_PEERS, MAX_SNAPSHOT_RECORD_LEN, Node, NodeId,
-    SavedPeers, SnapshotRecord,
-};
+use swim_protocol::storage::MAX_LOST_PEERS;
+use swim_protocol::{Address, Config, Identity, Instant, Node, NodeId};
 
 /// The maximum number of calls to `add_saved_peers` that a node needs to contact all saved peers.
 const MAX_INPUTS: usize = 8;

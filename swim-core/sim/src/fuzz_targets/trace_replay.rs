@@ -2,8 +2,9 @@
 
 use std::io::Read;
 
+use swim_protocol::driver::AddressPredicate;
+use swim_protocol::encryption::{KEY_LEN, Key};
 use swim_protocol::storage::Growable;
-use swim_protocol::{AddressPredicate, KEY_LEN, Key};
 use swim_trace::{AddressKind, Reader, Replay, ReplayOptions, encode_header};
 
 /// Decodes `bytes` as the entries of a trace and replays them up to the first error. The replay

@@ -1,6 +1,7 @@
 //! Groups the nodes into connected components, and compares the member tables within each group.
 
-use swim_protocol::{Node, SnapshotRecord, Status};
+use swim_protocol::driver::SnapshotRecord;
+use swim_protocol::{Node, Status};
 
 use super::super::cluster::{Cluster, MemberTableRow};
 

@@ -3,8 +3,9 @@
 
 use core::time::Duration;
 
+use swim_protocol::Lifecycle;
+use swim_protocol::encryption::{EncryptionMode, KEY_LEN, Key, KeyRing};
 use swim_protocol::internals::Rng;
-use swim_protocol::{EncryptionMode, KEY_LEN, Key, KeyRing, Lifecycle};
 use swim_views::{BootstrapMode, ViewsConfig};
 
 use super::availability::AvailabilityCheck;
@@ -74,13 +75,11 @@ impl FaultHistoryRunner {
     fn start(name: &'static str, seed: u64) -> Result<Self, Failure> {
         let mut rng = Rng::new(seed ^ RNG_STREAM);
         let mut millis = |choices: &[u64]| Duration::from_millis(choose(&mut rng, choices));
-        let config = ViewsConfig {
-            // A quiet period of zero causes the voters to make competing view proposals.
-            quiet_period: millis(&[0, 0, 100, 1_000]),
-            probation: millis(&[0, 0, 5_000]),
-            lease_duration: millis(&[1_000, 2_000, 4_000]),
-            ..ViewsConfig::default()
-        };
+        // A quiet period of zero causes the voters to make competing view proposals.
+        let config = ViewsConfig::default()
+            .with_quiet_period(millis(&[0, 0, 100, 1_000]))
+            .with_probation(millis(&[0, 0, 5_000]))
+            .with_lease_duration(millis(&[1_000, 2_000, 4_000]));
         let availability = seed.is_multiple_of(2).then(AvailabilityCheck::default);
         let config = if availability.is_some() { ViewsConfig::default() } else { config };
         let max_save_time = millis(&[1, 10, 10, 300]);

@@ -200,7 +200,7 @@ impl Cluster {
         now: Instant,
     ) -> Option<Views> {
         let ViewScenario { config, voting_nodes, .. } = self.scenario.views?;
-        let config = ViewsConfig { may_vote: index < voting_nodes, ..config };
+        let config = config.with_may_vote(index < voting_nodes);
         let host = &mut self.processes[index].view_host;
         host.start_count += 1;
         host.candidacy = None;

@@ -4,7 +4,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use swim_protocol::{Config, EncryptionMode, Event, KEY_LEN, Key, KeyRing, Lifecycle};
+use swim_protocol::encryption::{EncryptionMode, KEY_LEN, Key, KeyRing};
+use swim_protocol::{Config, Event, Lifecycle};
 use swim_sim::{
     CheckLevel, Cluster, Failure, IncarnationSkew, Insider, InsiderAttack, Link,
     MissingMemberTracker, NodeEvent, Outsider, OutsiderAttack, Scenario, SimStorage,

@@ -41,7 +41,7 @@ fn deaths(cluster: &Cluster, start: Instant) -> Vec<(Duration, NodeId)> {
 
 /// Crashes one node and returns the times until the first and the last member report its death.
 fn measure_crash_detection(name: &'static str, seed: u64) -> Result<(Duration, Duration), Failure> {
-    let config = Config { pause_tolerance: Duration::from_millis(1_500), ..Config::lan() };
+    let config = Config::lan().with_pause_tolerance(Duration::from_millis(1_500));
     let link = Link::lan().with_loss(10);
     let scenario = Scenario { config, link, ..Scenario::new(name, seed, TABLE) };
     let mut cluster = settled(scenario, 64)?;

@@ -44,8 +44,7 @@ fn a_paused_process_is_dead_only_after_its_timeout() {
 #[test]
 fn fast_settings_wait_for_the_measured_rtt_and_jitter() -> Result<(), Failure> {
     let millis = Duration::from_millis;
-    let config =
-        Config { pause_tolerance: millis(250), ..Config::lan() }.with_probe_interval(millis(100));
+    let config = Config::lan().with_pause_tolerance(millis(250)).with_probe_interval(millis(100));
     let link = Link { min_latency: millis(5), max_latency: millis(35), ..Link::lan() };
     let mut cluster = Cluster::new(Scenario {
         config,

@@ -2,11 +2,9 @@
 
 use std::time::Duration;
 
+use swim_protocol::encryption::{EncryptionMode, Key, KeyRing, NonceParams};
 use swim_protocol::wire::{Header, PacketWriter, TAG_LEN, Update};
-use swim_protocol::{
-    Config, EncryptionMode, Identity, Incarnation, Instant, Key, KeyRing, Label, Node, NodeId,
-    NodeInfo, NonceParams,
-};
+use swim_protocol::{Config, Identity, Incarnation, Instant, Label, Node, NodeId, NodeInfo};
 use swim_sim::{
     CheckLevel, Cluster, Failure, Link, Scenario, SimAddress, SimStorage, address, storage,
 };

@@ -6,8 +6,9 @@ use std::time::Duration;
 
 use proptest::prelude::*;
 use swim_messages::{HeapMemory, MessagesConfig, PayloadKind, SendError};
+use swim_protocol::Status;
+use swim_protocol::encryption::{EncryptionMode, KEY_LEN, Key, KeyRing};
 use swim_protocol::storage::EmbeddedLimits;
-use swim_protocol::{EncryptionMode, KEY_LEN, Key, KeyRing, Status};
 use swim_sim::{Cluster, Failure, MessageEventKind, Scenario, SimAddress, address, storage};
 
 use crate::random_cases::random_cases;

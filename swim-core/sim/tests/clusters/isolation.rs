@@ -28,7 +28,7 @@ fn scenario(name: &'static str, seed: u64) -> Scenario {
 }
 
 fn without_timeout(config: Config) -> Config {
-    Config { isolation_timeout: Duration::MAX, ..config }
+    config.with_isolation_timeout(Duration::MAX)
 }
 
 /// Creates a converged cluster in which each member has one state entry.
@@ -293,7 +293,7 @@ fn a_full_table_replaces_withheld_members_with_those_of_a_new_cluster() -> Outco
 fn a_new_member_gets_the_values_that_only_lost_members_replicated() -> Outcome {
     let name = "a_new_member_gets_the_values_that_only_lost_members_replicated";
     for isolation_timeout in [Duration::ZERO, Duration::MAX] {
-        let config = Config { isolation_timeout, ..Config::lan() };
+        let config = Config::lan().with_isolation_timeout(isolation_timeout);
         let mut cluster = start(Scenario { config, ..scenario(name, 0) }, 5)?;
         let keys = Vec::from_iter((0..20).map(|number| number.to_string()));
         let values = Vec::from_iter(keys.iter().map(|key| EntryUpdate { key, value: Some(b"on") }));

@@ -46,7 +46,7 @@ fn two_nodes_join_with_small_datagrams() -> Outcome {
     let name = "two_nodes_join_with_small_datagrams";
     for seed in test_rng_seeds(1..4) {
         for (nodes, max_datagram_len) in [(2, 1_400), (2, 127), (33, 127)] {
-            let config = Config { max_datagram_len, ..Config::lan() };
+            let config = Config::lan().with_max_datagram_len(max_datagram_len);
             let scenario = Scenario::new(name, seed, storage::server(64, 0));
             let mut cluster = Cluster::new(Scenario { config, ..scenario });
             cluster.add_nodes(nodes);
@@ -107,7 +107,7 @@ fn halves_merge_after_their_tombstones_expired() -> Outcome {
     let name = "halves_merge_after_their_tombstones_expired";
     for seed in test_rng_seeds(1..3) {
         for minority in [20, 4] {
-            let config = Config { tombstone_timeout: seconds(30), ..Config::lan() };
+            let config = Config::lan().with_tombstone_timeout(seconds(30));
             let scenario = Scenario::new(name, seed, storage::server(64, 0));
             let checks = CheckLevel::Light;
             let mut cluster = Cluster::new(Scenario { config, checks, ..scenario });

@@ -4,7 +4,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use swim_protocol::{EncryptionMode, KEY_LEN, Key, KeyRing, Lifecycle};
+use swim_protocol::Lifecycle;
+use swim_protocol::encryption::{EncryptionMode, KEY_LEN, Key, KeyRing};
 use swim_sim::{
     Cluster, DiskFault, Failure, LeaseTarget, Link, Scenario, ViewScenario, run_view_history,
     storage, test_rng_seeds,

@@ -216,8 +216,7 @@ fn a_message_reaches_the_small_half_of_a_new_partition_at_once() {
 #[test]
 fn a_full_log_rejects_messages_and_the_accepted_ones_reach_all_members() {
     let small = |_| {
-        let memory =
-            HeapMemory { max_log_len: 64 << 10, max_store: 64 << 10, ..HeapMemory::default() };
+        let memory = HeapMemory::default().with_max_log_len(64 << 10).with_max_store(64 << 10);
         (MessagesConfig::lan(), memory)
     };
     let mut cluster = cluster_with(NODES, 300, 6, small);
@@ -235,8 +234,7 @@ fn a_full_log_rejects_messages_and_the_accepted_ones_reach_all_members() {
 #[test]
 fn messages_lost_in_a_long_partition_are_reported_to_the_byte() {
     let small = |_| {
-        let memory =
-            HeapMemory { max_log_len: 64 << 10, max_store: 64 << 10, ..HeapMemory::default() };
+        let memory = HeapMemory::default().with_max_log_len(64 << 10).with_max_store(64 << 10);
         (MessagesConfig::lan(), memory)
     };
     let mut cluster = cluster_with(20, 10, 7, small);
@@ -299,12 +297,12 @@ fn a_direct_message_is_confirmed_once_or_times_out() {
 /// Memory limits of an embedded device: 16 remote logs of 72 bytes each, and 512 bytes for local
 /// messages.
 const EMBEDDED_MEMORY: HeapMemory =
-    HeapMemory { max_logs: 16, max_log_len: 512, max_store: 16 * 72 };
+    HeapMemory::new().with_max_logs(16).with_max_log_len(512).with_max_store(16 * 72);
 
 #[test]
 fn devices_with_small_datagrams_get_every_message_at_twenty_percent_loss() {
     let scenario = Scenario::new("messages", 9, storage::server(32, 0));
-    let config = Config { max_datagram_len: 127, ..Config::lan() };
+    let config = Config::lan().with_max_datagram_len(127);
     let messaging: swim_sim::MessagingConfigFn = |_| (MessagesConfig::embedded(), EMBEDDED_MEMORY);
     let link = Link::lan().with_loss(200);
     let mut cluster =
@@ -325,7 +323,7 @@ fn devices_with_small_datagrams_get_every_message_at_twenty_percent_loss() {
 #[test]
 fn embedded_devices_among_servers_get_every_message() {
     let messaging = |node| match node % 5 {
-        0 => (MessagesConfig::embedded(), HeapMemory { max_logs: 64, ..EMBEDDED_MEMORY }),
+        0 => (MessagesConfig::embedded(), EMBEDDED_MEMORY.with_max_logs(64)),
         _ => (MessagesConfig::lan(), HeapMemory::default()),
     };
     let mut cluster = cluster_with(50, 300, 10, messaging);
@@ -389,7 +387,7 @@ fn a_query_collects_all_responses_and_reports_dead_and_silent_members() {
 #[test]
 fn a_message_too_large_for_its_receiver_times_out_and_later_ones_arrive() {
     let messaging = |node| match node {
-        1 => (MessagesConfig::lan(), HeapMemory { max_log_len: 5_000, ..HeapMemory::default() }),
+        1 => (MessagesConfig::lan(), HeapMemory::default().with_max_log_len(5_000)),
         _ => (MessagesConfig::lan(), HeapMemory::default()),
     };
     let mut cluster = cluster_with(5, 10, 12, messaging);

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use swim_protocol::{EncryptionMode, Key, KeyRing, Status};
+use swim_protocol::Status;
+use swim_protocol::encryption::{EncryptionMode, Key, KeyRing};
 use swim_sim::{Cluster, Failure, Link, Scenario, storage, test_rng_seeds};
 
 type Outcome = Result<(), Failure>;

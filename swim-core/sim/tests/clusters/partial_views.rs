@@ -5,8 +5,9 @@ use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 
 use swim_messages::{HeapMemory, MessagesConfig};
+use swim_protocol::encryption::{EncryptionMode, Key, KeyRing};
 use swim_protocol::internals::Rng;
-use swim_protocol::{Config, EncryptionMode, Key, KeyRing, Node};
+use swim_protocol::{Config, Node};
 use swim_sim::{
     CheckLevel, Cluster, Failure, Link, MessageEventKind, Scenario, storage, test_rng_seeds,
 };
@@ -249,7 +250,7 @@ fn with_small_datagrams(
     has_key: bool,
 ) -> Result<Cluster, Failure> {
     let mut scenario = Scenario::new(name, seed, storage::embedded(rows, 16));
-    scenario.config = Config { max_datagram_len: 127, ..Config::lan() };
+    scenario.config = Config::lan().with_max_datagram_len(127);
     if has_key {
         scenario.keys = Some(|_| (KeyRing::new(Key::new([7; 32])), EncryptionMode::Require));
     }

@@ -3,10 +3,10 @@
 
 use std::time::Duration;
 
+use swim_protocol::encryption::{EncryptionMode, Key, KeyRing, NonceParams};
 use swim_protocol::wire::{Header, PacketWriter, Update};
 use swim_protocol::{
-    Address, Config, EncryptionMode, Event, Identity, Incarnation, Instant, Key, KeyRing, Label,
-    Node, NodeId, NodeInfo, NonceParams, Status,
+    Address, Config, Event, Identity, Incarnation, Instant, Label, Node, NodeId, NodeInfo, Status,
 };
 use swim_sim::{
     CheckLevel, Cluster, Failure, Link, Scenario, SimAddress, SimStorage, address, storage,
@@ -35,7 +35,7 @@ fn keys(_node: usize) -> (KeyRing, EncryptionMode) {
 }
 
 fn distrust_icmp_config() -> Config {
-    Config { distrust_icmp: true, ..Config::lan() }
+    Config::lan().with_distrust_icmp(true)
 }
 
 fn settle(members: usize, scenario: Scenario) -> Result<Cluster, Failure> {

@@ -4,7 +4,8 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use swim_protocol::{Config, Event, LOST_PEER_TIMEOUT, Node, NodeId, Status};
+use swim_protocol::__private::LOST_PEER_TIMEOUT;
+use swim_protocol::{Config, Event, Node, NodeId, Status};
 use swim_sim::{
     CheckLevel, Cluster, Failure, NodeEvent, Scenario, SimStorage, storage, test_rng_seeds,
 };

@@ -7,10 +7,10 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use swim_protocol::driver::Decision;
+use swim_protocol::encryption::{EncryptionMode, Key, KeyRing};
 use swim_protocol::storage::Fixed;
-use swim_protocol::{
-    Config, Decision, EncryptionMode, Event, Identity, Instant, Key, KeyRing, NodeId, Status,
-};
+use swim_protocol::{Config, Event, Identity, Instant, NodeId, Status};
 use swim_sim::{Cluster, ClusterAction, Failure, Link, Scenario, SimStorage, storage};
 use swim_trace::{
     AddressKind, NodeRecorder, ReadError, Reader, Replay, ReplayCounts, ReplayError, ReplayOptions,

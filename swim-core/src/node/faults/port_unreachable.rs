@@ -25,8 +25,9 @@ impl<A: Address, S: Storage> Node<A, S> {
     /// counted and otherwise ignored, as are all reports if
     /// [`distrust_icmp`](crate::Config::distrust_icmp) is set.
     ///
-    /// A driver that calls this method should also set [`ICMP_CAPABILITY`](crate::ICMP_CAPABILITY).
-    /// If only one relay has that capability, that relay's error is enough.
+    /// A driver that calls this method should also set
+    /// [`ICMP_CAPABILITY`](crate::driver::ICMP_CAPABILITY). If only one relay has that capability,
+    /// that relay's error is enough.
     ///
     /// `now` must be the time at which the driver read the error, even if it has read other packets
     /// since, because the error says nothing about a probe that started later.
@@ -82,8 +83,8 @@ impl<A: Address, S: Storage> Node<A, S> {
     }
 
     /// Like [`handle_port_unreachable`](Self::handle_port_unreachable), but for an ICMP error that
-    /// quotes the original packet, or at least its first [`MAX_QUOTE_LEN`](crate::MAX_QUOTE_LEN)
-    /// bytes.
+    /// quotes the original packet, or at least its first
+    /// [`MAX_QUOTE_LEN`](crate::driver::MAX_QUOTE_LEN) bytes.
     ///
     /// ICMP errors are easy to forge, so the error is accepted only if it quotes a ping from this
     /// node that has not been acked yet. Returns whether the error was accepted.

@@ -73,7 +73,7 @@ impl<A: Address, S: Storage> Node<A, S> {
             Some(info) => writer
                 .measure_appended_len(|writer| writer.write_update(&info))
                 .saturating_add(MAX_INCARNATION_GROWTH),
-            _ => {
+            None => {
                 // A `Left` record is one byte shorter than an accusation. Dropping seven bits from
                 // the target's varint-encoded ID accounts for that byte.
                 let id = self.id().max(NodeId::new(ping.target.number() >> 7));
@@ -113,7 +113,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         let header = Header { label: self.config.label, sender: target, incarnation, period: 0 };
         let digest_result = match digest {
             Some(digest) => DigestComparison::Differs { digest, cookie: 0 },
-            _ => DigestComparison::NotCompared,
+            None => DigestComparison::NotCompared,
         };
         let ack = Message::<A>::Ack(Ack { digest_result, ..Ack::new(0) });
         header

@@ -41,7 +41,8 @@ const OFFER_DELAY_DIVISOR: u32 = 2;
 ///
 /// ```
 /// use swim_protocol::storage::Fixed;
-/// use swim_protocol::{Config, Discovery, Identity, Instant, Node, NodeId};
+/// use swim_protocol::driver::Discovery;
+/// use swim_protocol::{Config, Identity, Instant, Node, NodeId};
 ///
 /// let now = Instant::ZERO;
 /// let [mut a, mut b] = [1_u16, 2].map(|address| {

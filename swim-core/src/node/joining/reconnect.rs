@@ -32,7 +32,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     /// ```
     /// use swim_protocol::storage::Fixed;
     /// use swim_protocol::{Config, Identity, Instant, Node, NodeId};
-    /// use swim_protocol::{MAX_SNAPSHOT_RECORD_LEN, SnapshotRecord};
+    /// use swim_protocol::driver::{MAX_SNAPSHOT_RECORD_LEN, SnapshotRecord};
     ///
     /// type SmallNode = Node<u16, Fixed<32, 16>>;
     ///
@@ -52,7 +52,9 @@ impl<A: Address, S: Storage> Node<A, S> {
     ///         return None;
     ///     };
     ///     let incarnation = incarnation.next();
-    ///     let identity = Identity { incarnation, grace_period, ..Identity::new(id, address) };
+    ///     let identity = Identity::new(id, address)
+    ///         .with_incarnation(incarnation)
+    ///         .with_grace_period(grace_period);
     ///     let mut node = Node::new(identity, Config::radio(), Fixed::new(), secret, now).ok()?;
     ///     file = rest;
     ///     while let Ok((record, rest)) = postcard::take_from_bytes(file) {
@@ -95,8 +97,8 @@ impl<A: Address, S: Storage> Node<A, S> {
     ///
     /// Returns `false` if the member is known to be alive or to have left, is this node itself, or
     /// has a disallowed address. Also returns `false` if the list already holds
-    /// [`MAX_LOST_PEERS`](crate::MAX_LOST_PEERS) entries. In that case, try again later, at least
-    /// while this node [is alone](Self::is_alone).
+    /// [`MAX_LOST_PEERS`](crate::storage::MAX_LOST_PEERS) entries. In that case, try again later,
+    /// at least while this node [is alone](Self::is_alone).
     #[must_use = "false if the member was not added"]
     pub fn add_lost_peer(&mut self, id: NodeId, address: A, now: Instant) -> bool {
         let now = self.advance_clock(now);

@@ -39,8 +39,8 @@ impl<A: Address, S: Storage> Node<A, S> {
     /// # Errors
     ///
     /// Returns a [`JoinError`] if the node is not alive, or if it already has
-    /// [`MAX_SEED_NAMES`](crate::MAX_SEED_NAMES) names and none of them has admitted it. The node
-    /// is unchanged.
+    /// [`MAX_SEED_NAMES`](crate::limits::MAX_SEED_NAMES) names and none of them has admitted it.
+    /// The node is unchanged.
     pub fn join_name(&mut self, name: &str, now: Instant) -> Result<(), JoinError> {
         let now = self.advance_clock(now);
         if self.local.lifecycle != Lifecycle::Alive {
@@ -87,7 +87,8 @@ impl<A: Address, S: Storage> Node<A, S> {
     ///
     /// Each address of a name is a seed, but several addresses of one member count once. A name
     /// that has not resolved counts as one missing seed. So do [expected](Self::expect_seeds) ones,
-    /// unless another seed is a member. [Discovered](crate::Discovery) addresses do not count.
+    /// unless another seed is a member. [Discovered](crate::driver::Discovery) addresses do not
+    /// count.
     pub fn seed_count(&self) -> SeedCount {
         self.contacts.seeds.count(&self.table)
     }

@@ -30,6 +30,7 @@ pub struct AcceptedPacket<'b> {
     pub sender: NodeId,
     /// The packet number, if the packet was encrypted. A layer that needs replay protection should
     /// remember each sender's most recent numbers.
+    #[doc(hidden)]
     pub packet_number: Option<PacketNumber>,
     /// The sequence number of the ack in the packet, if any.
     ack: Option<u32>,
@@ -45,6 +46,7 @@ impl<'b> AcceptedPacket<'b> {
     }
 
     /// Returns the ack in the packet, if any. Compare it with the result of [`Node::ping`].
+    #[doc(hidden)]
     pub fn ack_id(&self) -> Option<AckId> {
         self.ack.map(|seq| AckId { sender: self.sender, seq })
     }

@@ -61,19 +61,19 @@ impl<A: Address, S: Storage> Node<A, S> {
 
     /// Writes a layer's datagram for the member `to` into `buffer`.
     ///
-    /// `fill` adds the frames, whose kinds must be [`MIN_LAYER_KIND`] or above. The packet carries
-    /// this node's header and is encrypted like any other packet. The receiver gets the frames
-    /// through [`AcceptedPacket`](crate::AcceptedPacket). Other members reject the packet, and so
-    /// does the receiver if it has restarted since.
+    /// `fill` adds the frames, whose kinds should be [`APPLICATION_FRAME_KINDS`]. The packet
+    /// carries this node's header and is encrypted like any other packet. The receiver gets the
+    /// frames through [`AcceptedPacket`](crate::AcceptedPacket). Other members reject the packet,
+    /// and so does the receiver if it has restarted since.
     ///
     /// A node with a [partial view](Self::has_partial_view) can also respond to an unlisted member
     /// that has just sent it a layer's packet. The response is limited to the bytes received,
-    /// unless the request had a valid [cookie](crate::Members::check_cookie).
+    /// unless the request had a valid [cookie](crate::layer::Members::check_cookie).
     ///
     /// Returns `None` if `to` is not another live member, if this node is leaving, has left or has
     /// lost its ID, or if `fill` added no frames. There is then nothing to send.
     ///
-    /// [`MIN_LAYER_KIND`]: crate::MIN_LAYER_KIND
+    /// [`APPLICATION_FRAME_KINDS`]: crate::layer::APPLICATION_FRAME_KINDS
     #[must_use]
     pub fn write_layer_packet(
         &mut self,

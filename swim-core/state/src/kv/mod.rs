@@ -16,7 +16,8 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use swim_messages::{LayerKind, Members};
-use swim_protocol::{Instant, NodeId, RateLimiter};
+use swim_protocol::__private::RateLimiter;
+use swim_protocol::{Instant, NodeId};
 
 use crate::per_node_state::{Change, State};
 use crate::record_codec::{EntryUpdate, REPLICA_PREFIX};

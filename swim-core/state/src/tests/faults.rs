@@ -134,7 +134,12 @@ fn a_process_that_returns_after_another_one_with_its_id_has_its_entries() {
 fn members_that_return_soon_after_they_were_forgotten_have_their_entries() {
     let (tombstone_timeout, reconnect_interval) =
         (Duration::from_secs(20), Duration::from_millis(200));
-    let mut net = Net::with(Config { tombstone_timeout, reconnect_interval, ..Config::lan() }, 3);
+    let mut net = Net::with(
+        Config::lan()
+            .with_tombstone_timeout(tombstone_timeout)
+            .with_reconnect_interval(reconnect_interval),
+        3,
+    );
     net.update(2, &[("load", Some(b"1"))]);
     net.pass(10_000);
     net.partitioned.insert(2);
@@ -276,7 +281,7 @@ fn a_member_with_a_small_table_has_the_entries_of_the_members_in_it() {
 #[test]
 fn an_embedded_node_is_not_stuck_after_a_state_that_is_too_long() {
     let now = Instant::from_secs(9);
-    let settings = MessagesConfig { layer: LayerKind::State, ..MessagesConfig::embedded() };
+    let settings = MessagesConfig::embedded().with_layer(LayerKind::State);
     let mut messages = Messages::new(settings, FixedMemory::<4, 200, 200>, (id(1), 1), 4, now);
     let mut published = StatePublisher::default();
     let mut replace = |len| {

@@ -16,7 +16,7 @@ type Honest = (TestNode, State);
 
 fn identity(address: u16) -> Identity<'static, u16> {
     let capabilities = LayerKind::State.capability();
-    Identity { capabilities, ..Identity::new(NodeId::new(address.into()), address) }
+    Identity::new(NodeId::new(address.into()), address).with_capabilities(capabilities)
 }
 
 /// Advances virtual time, and returns the real time that the honest member spent.
@@ -75,7 +75,7 @@ fn advancing_the_log_start_costs_no_more_than_the_bytes_received() {
     let mut now = Instant::from_secs(9);
     let node = Node::new(identity(1), Config::lan(), Growable::new(9, 16), 1, now).unwrap();
     let run = (node.id(), node.local().generation);
-    let settings = MessagesConfig { layer: LayerKind::State, ..MessagesConfig::lan() };
+    let settings = MessagesConfig::lan().with_layer(LayerKind::State);
     let mut evil = (node, Messages::new(settings, HeapMemory::default(), run, 3, now));
     let mut node = Node::new(identity(2), Config::lan(), Growable::new(9, 16), 2, now).unwrap();
     node.join(1, now).unwrap();

@@ -93,7 +93,7 @@ impl Net {
     pub fn start_with_seeds(&mut self, address: u16, limits: Limits, rows: usize, seeds: &[u16]) {
         self.starts += 1;
         let capabilities = LayerKind::State.capability() | KV_CAPABILITY;
-        let identity = Identity { capabilities, ..Identity::new(id(address), address) };
+        let identity = Identity::new(id(address), address).with_capabilities(capabilities);
         let secret = u128::from(self.starts) << 64 | 5;
         let storage = Growable::new(rows, 64);
         let mut node = Node::new(identity, self.config, storage, secret, self.now).unwrap();

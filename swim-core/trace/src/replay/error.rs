@@ -4,8 +4,10 @@ use core::fmt;
 use std::boxed::Box;
 use std::string::{String, ToString};
 
+use swim_protocol::encryption::KeyError;
+use swim_protocol::error::InitError;
 use swim_protocol::wire::KeyId;
-use swim_protocol::{Address, Event, InitError, KeyError};
+use swim_protocol::{Address, Event};
 
 use super::MAX_NODES;
 use crate::entry::SentPacket;

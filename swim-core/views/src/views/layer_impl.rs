@@ -3,10 +3,10 @@
 
 use core::time::Duration;
 
+use swim_protocol::encryption::EncryptionMode;
+use swim_protocol::layer::{Layer, Members, WritePacket};
 use swim_protocol::storage::Storage;
-use swim_protocol::{
-    AcceptedPacket, Address, EncryptionMode, Instant, Layer, Lifecycle, Members, Node, WritePacket,
-};
+use swim_protocol::{AcceptedPacket, Address, Instant, Lifecycle, Node};
 
 use super::Views;
 use crate::frame::{FRAME_KIND, Frame, FrameBody};

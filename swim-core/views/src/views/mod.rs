@@ -16,8 +16,9 @@ use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 use core::time::Duration;
 
+use swim_protocol::encryption::{EncryptionMode, KeyId};
 use swim_protocol::storage::Storage;
-use swim_protocol::{Address, EncryptionMode, Instant, KeyId, Label, Node, NodeId, Status};
+use swim_protocol::{Address, Instant, Label, Node, NodeId, Status};
 
 use crate::CAPABILITY;
 use crate::error::{BootstrapError, StartError};
@@ -55,9 +56,9 @@ const MIN_BOOTSTRAP_GAP: u64 = 1_000_000;
 
 /// The configuration of the views layer on one member.
 ///
-/// Always construct it with struct update syntax, as in `ViewsConfig { may_vote: false,
-/// ..ViewsConfig::default() }`, because later releases may add fields.
+/// Change individual fields as in `ViewsConfig::default().with_may_vote(false)`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[non_exhaustive]
 pub struct ViewsConfig {
     /// Whether this member may become a voter, which requires a disk. To spread the voters across
     /// zones, allow only three or five members to vote. Default: `true`.
@@ -78,14 +79,28 @@ pub struct ViewsConfig {
     pub probation: Duration,
 }
 
-impl Default for ViewsConfig {
-    fn default() -> Self {
+impl ViewsConfig {
+    /// Returns the defaults.
+    pub const fn new() -> Self {
         Self {
             may_vote: true,
             lease_duration: Duration::from_secs(8),
             quiet_period: Duration::from_secs(1),
             probation: Duration::from_secs(30),
         }
+    }
+
+    swim_protocol::setters! {
+        with_may_vote(may_vote: bool);
+        with_lease_duration(lease_duration: Duration);
+        with_quiet_period(quiet_period: Duration);
+        with_probation(probation: Duration);
+    }
+}
+
+impl Default for ViewsConfig {
+    fn default() -> Self {
+        Self::new()
     }
 }
 
@@ -645,7 +660,7 @@ impl Views {
 
     /// Returns the next number from a SplitMix64 generator.
     fn next_random(&mut self) -> u64 {
-        let random = swim_protocol::mix(self.rng);
+        let random = swim_protocol::__private::mix(self.rng);
         self.rng = self.rng.wrapping_add(0x9e37_79b9_7f4a_7c15);
         random
     }

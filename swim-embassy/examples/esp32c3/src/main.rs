@@ -16,7 +16,8 @@ use esp_radio::wifi::sta::StationConfig;
 use esp_radio::wifi::{self, AuthenticationMethodConfig, Interface, WifiController};
 use static_cell::{ConstStaticCell, StaticCell};
 use swim_embassy::demux::{self, Demux};
-use swim_embassy::swim_protocol::{Config, EncryptionMode, KeyRing, NonceParams};
+use swim_embassy::swim_protocol::Config;
+use swim_embassy::swim_protocol::encryption::{EncryptionMode, KeyRing, NonceParams};
 use swim_embassy::{Endpoint, Options, Resources, Swim};
 
 const NETWORK: &str = "my-network";

@@ -17,7 +17,8 @@ use embassy_stm32::usart::UartTx;
 use embassy_stm32::{bind_interrupts, rcc};
 use static_cell::{ConstStaticCell, StaticCell};
 use swim_embassy::demux::{self, Demux};
-use swim_embassy::swim_protocol::{Config, EncryptionMode, KeyRing, NonceParams};
+use swim_embassy::swim_protocol::Config;
+use swim_embassy::swim_protocol::encryption::{EncryptionMode, KeyRing, NonceParams};
 use swim_embassy::{Endpoint, Options, Resources, Swim};
 
 /// The address of any cluster member, such as `swim agent` on a server or another microcontroller.

@@ -11,8 +11,10 @@ use core::time::Duration;
 // Provides the `critical-section` implementation.
 use cortex_m as _;
 use static_cell::StaticCell;
+use swim_protocol::driver::{Setup, ValidatedConfig};
+use swim_protocol::error::InitError;
 use swim_protocol::storage::Fixed;
-use swim_protocol::{Config, Identity, InitError, Instant, Node, NodeId, Setup, ValidatedConfig};
+use swim_protocol::{Config, Identity, Instant, Node, NodeId};
 
 type SmallNode = Node<u16, Fixed<32, 0>>;
 
@@ -82,7 +84,7 @@ fn call_command_methods(node: &mut SmallNode) {
 /// Calls the key management methods with keys that are opaque to the optimizer.
 #[cfg(feature = "crypto")]
 fn call_key_methods(node: &mut SmallNode) {
-    use swim_protocol::{EncryptionMode, Key, KeyRing, NonceParams};
+    use swim_protocol::encryption::{EncryptionMode, Key, KeyRing, NonceParams};
 
     let key = || Key::new(black_box([1; 32]));
     let nonces = NonceParams { salt: black_box(1), seconds: black_box(0) };

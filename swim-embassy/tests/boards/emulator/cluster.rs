@@ -50,7 +50,7 @@ impl Cluster {
             let seeds = [at(FIRST_SERVER)];
             let seeds = if number == 0 { &[] } else { &seeds[..] };
             // Loopback responds for a board that has lost power, which would make it look paused.
-            let config = Config { host_pings: false, ..Config::local() };
+            let config = Config::local().with_host_pings(false);
             Server::start(&runtime, name, at(FIRST_SERVER + number), (config, None), seeds)
         };
         let servers = (0..).zip(servers).map(start_server).collect();

@@ -5,8 +5,11 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use swim_embassy::swim_protocol::{Config, Key, KeyRing, NodeId};
-use swim_tokio::{Encryption, Event, Events, Message, Messages, Options, Swim, Update};
+use swim_embassy::swim_protocol::encryption::{Key, KeyRing};
+use swim_embassy::swim_protocol::{Config, NodeId};
+use swim_tokio::config::Encryption;
+use swim_tokio::messages::{Message, Messages};
+use swim_tokio::{Event, Events, Options, Swim, Update};
 use tokio::runtime::Runtime;
 
 use super::board::View;
@@ -38,8 +41,10 @@ impl Server {
         seeds: &[SocketAddrV4],
     ) -> Self {
         let encryption = key.map(|key| Encryption::new(KeyRing::new(key))).unwrap_or_default();
-        let options =
-            Options { name: Some(name.into()), config, encryption, ..Options::new(address.into()) };
+        let mut options = Options::new(address.into());
+        options.name = Some(name.into());
+        options.config = config;
+        options.encryption = encryption;
         let (swim, runner) =
             runtime.block_on(swim_tokio::bind(options)).expect("an address that was free");
         let heard = Arc::default();

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use clap::ValueEnum;
-use swim_protocol::{MAX_DATAGRAM_LEN, MIN_DATAGRAM_LEN};
+use swim_protocol::limits::{MAX_DATAGRAM_LEN, MIN_DATAGRAM_LEN};
 use swim_tokio::{Config, Label};
 
 use crate::configuration::DerivedDefault;
@@ -88,21 +88,19 @@ impl ProtocolArgs {
             Some(interval) => preset.with_probe_interval(interval),
             None => preset,
         };
-        Config {
-            label: Label::new(&self.label),
-            pause_tolerance: self.pause_tolerance.unwrap_or(preset.pause_tolerance),
-            paused_process_timeout: self
-                .paused_process_timeout
-                .unwrap_or(preset.paused_process_timeout),
-            gossip_interval: self.gossip_interval.unwrap_or(preset.gossip_interval),
-            tombstone_timeout: self.tombstone_timeout.unwrap_or(preset.tombstone_timeout),
-            reconnect_interval: self.reconnect_interval.unwrap_or(preset.reconnect_interval),
-            host_pings: preset.host_pings && !self.no_host_pings,
-            distrust_icmp: self.distrust_icmp,
-            isolation_timeout: self.isolation_timeout.unwrap_or(Duration::MAX),
-            max_datagram_len: self.packet_size.unwrap_or(preset.max_datagram_len),
-            ..preset
-        }
+        preset
+            .with_label(Label::new(&self.label))
+            .with_pause_tolerance(self.pause_tolerance.unwrap_or(preset.pause_tolerance))
+            .with_paused_process_timeout(
+                self.paused_process_timeout.unwrap_or(preset.paused_process_timeout),
+            )
+            .with_gossip_interval(self.gossip_interval.unwrap_or(preset.gossip_interval))
+            .with_tombstone_timeout(self.tombstone_timeout.unwrap_or(preset.tombstone_timeout))
+            .with_reconnect_interval(self.reconnect_interval.unwrap_or(preset.reconnect_interval))
+            .with_host_pings(preset.host_pings && !self.no_host_pings)
+            .with_distrust_icmp(self.distrust_icmp)
+            .with_isolation_timeout(self.isolation_timeout.unwrap_or(Duration::MAX))
+            .with_max_datagram_len(self.packet_size.unwrap_or(preset.max_datagram_len))
     }
 
     /// Returns the effective values of the options whose defaults come from the profile.
@@ -176,7 +174,7 @@ mod tests {
 
     #[test]
     fn the_default_is_a_lan_without_a_limit_on_isolation() {
-        assert_eq!(config(&[]), Config { isolation_timeout: Duration::MAX, ..Config::lan() });
+        assert_eq!(config(&[]), Config::lan().with_isolation_timeout(Duration::MAX));
         assert_eq!(config(&["--isolation-timeout", "30s"]), Config::lan());
     }
 
@@ -187,7 +185,7 @@ mod tests {
         for (text, millis) in [("2.5s", 2_500), ("500ms", 500), ("1m", 60_000), ("1h", 3_600_000)] {
             let own = config(&["--profile", "lan-fast", "--pause-tolerance", text]);
             let pause_tolerance = std::time::Duration::from_millis(millis);
-            assert_eq!(own, Config { pause_tolerance, ..fast }, "{text}");
+            assert_eq!(own, fast.with_pause_tolerance(pause_tolerance), "{text}");
         }
     }
 
@@ -202,11 +200,9 @@ mod tests {
     #[test]
     fn tombstone_timeout_and_reconnect_interval_can_be_set_within_their_ranges() {
         let own = config(&["--tombstone-timeout", "5s", "--reconnect-interval", "500ms"]);
-        let expected = Config {
-            tombstone_timeout: std::time::Duration::from_secs(5),
-            reconnect_interval: std::time::Duration::from_millis(500),
-            ..config(&[])
-        };
+        let expected = config(&[])
+            .with_tombstone_timeout(std::time::Duration::from_secs(5))
+            .with_reconnect_interval(std::time::Duration::from_millis(500));
         assert_eq!(own, expected);
         for wrong in [["--tombstone-timeout", "999ms"], ["--reconnect-interval", "0s"]] {
             assert!(Cli::try_parse_from(["swim"].iter().chain(&wrong)).is_err(), "{wrong:?}");
@@ -217,7 +213,7 @@ mod tests {
     fn the_packet_size_can_be_set_within_its_range() {
         for (text, max_datagram_len) in [("127", 127), ("548", 548), ("65507", 65_507)] {
             let own = config(&["--packet-size", text]);
-            assert_eq!(own, Config { max_datagram_len, ..config(&[]) });
+            assert_eq!(own, config(&[]).with_max_datagram_len(max_datagram_len));
             assert_eq!(own.validate().err(), None);
         }
         for wrong in ["126", "65508"] {
@@ -237,7 +233,7 @@ mod tests {
 
     #[test]
     fn icmp_errors_can_be_distrusted() {
-        assert_eq!(config(&["--distrust-icmp"]), Config { distrust_icmp: true, ..config(&[]) });
+        assert_eq!(config(&["--distrust-icmp"]), config(&[]).with_distrust_icmp(true));
     }
 
     #[test]

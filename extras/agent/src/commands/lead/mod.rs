@@ -20,7 +20,7 @@ use std::time::Duration;
 use axum::Json;
 use axum::extract::State;
 use serde::{Deserialize, Serialize};
-use swim_tokio::CallError;
+use swim_tokio::error::CallError;
 use swim_tokio::views::CampaignError;
 
 use super::views::require_views_enabled;

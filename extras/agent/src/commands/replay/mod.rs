@@ -11,7 +11,8 @@ use std::net::{SocketAddr, SocketAddrV4};
 use std::path::{Path, PathBuf};
 
 use swim_protocol::storage::Growable;
-use swim_tokio::{Key, swim_protocol, trace};
+use swim_tokio::encryption::Key;
+use swim_tokio::{swim_protocol, trace};
 use swim_trace::{AddressKind, Reader, ReplayOptions};
 
 use crate::cli_error::CliError;

@@ -5,7 +5,8 @@
 
 use std::time::Duration;
 
-use swim_tokio::{JoinFailure, Swim};
+use swim_tokio::Swim;
+use swim_tokio::net::JoinFailure;
 use tokio::sync::SetOnce;
 use tokio::time::sleep;
 

@@ -3,7 +3,9 @@
 use std::collections::VecDeque;
 use std::net::SocketAddr;
 
-use swim_tokio::{Decision, Event, KeyId, NodeId, Status, Update};
+use swim_tokio::diagnostics::Decision;
+use swim_tokio::encryption::KeyId;
+use swim_tokio::{Event, NodeId, Status, Update};
 
 use crate::unix_time::now_unix_ms;
 

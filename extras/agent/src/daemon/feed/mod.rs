@@ -9,8 +9,10 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
-use swim_tokio::mailbox::{Receiver, Sender, mailbox};
-use swim_tokio::{Changes, Decision, Entry, Event, NodeId, Swim, Update};
+use swim_tokio::__private::mailbox::{Receiver, Sender, mailbox};
+use swim_tokio::diagnostics::Decision;
+use swim_tokio::state::Entry;
+use swim_tokio::{Changes, Event, NodeId, Swim, Update};
 
 use super::lock;
 use crate::agent_event::{AgentEvent, TimestampedEvent, json_len};

@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use swim_tokio::{Changes, KvWatch, NodeId, Swim, Value};
+use swim_tokio::state::{KvWatch, Value};
+use swim_tokio::{Changes, NodeId, Swim};
 
 use super::change_backlog::{ChangeBacklog, EntryChange};
 use super::event_encoding::HandlerEvent;

@@ -20,8 +20,9 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use swim_services::Catalog;
-use swim_tokio::mailbox::{Sender, mailbox};
-use swim_tokio::{IncomingQuery, MemberInfo, Swim};
+use swim_tokio::__private::mailbox::{Sender, mailbox};
+use swim_tokio::messages::IncomingQuery;
+use swim_tokio::{MemberInfo, Swim};
 use tokio::sync::{self, mpsc};
 use tokio::task::JoinSet;
 use tokio::time::timeout;

@@ -7,7 +7,8 @@ use std::sync::Arc;
 use std::task::Poll;
 
 use swim_services::{Catalog, Instance, ServiceEntry, ServiceWatch};
-use swim_tokio::{Changes, Entry, EntryWatch, NodeId};
+use swim_tokio::state::{Entry, EntryWatch};
+use swim_tokio::{Changes, NodeId};
 
 use super::change_backlog::{ChangeBacklog, EntryChange};
 use super::event_encoding::HandlerEvent;

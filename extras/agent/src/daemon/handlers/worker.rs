@@ -4,7 +4,7 @@ use std::future::ready;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use swim_tokio::mailbox::Receiver;
+use swim_tokio::__private::mailbox::Receiver;
 use swim_tokio::{MemberInfo, Swim};
 use tokio::sync::{self, mpsc};
 use tokio::time::timeout;

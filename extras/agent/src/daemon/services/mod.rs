@@ -22,7 +22,8 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use swim_services::{Catalog, CheckStatus, ServiceAllowList, ServiceEntry};
-use swim_tokio::{EntryError, Swim};
+use swim_tokio::Swim;
+use swim_tokio::state::EntryError;
 use tokio::sync::{Mutex, MutexGuard};
 use tokio::time::{Instant, sleep};
 

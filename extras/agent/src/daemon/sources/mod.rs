@@ -9,7 +9,9 @@ mod status_poller;
 
 use std::time::Duration;
 
-use swim_tokio::{Closed, Event, Events, Seed, Update};
+use swim_tokio::error::Closed;
+use swim_tokio::net::Seed;
+use swim_tokio::{Event, Events, Update};
 use tokio::sync::mpsc;
 use tokio::time::{Interval, MissedTickBehavior, interval};
 

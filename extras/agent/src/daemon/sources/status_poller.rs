@@ -5,7 +5,10 @@ use std::collections::{BTreeMap, VecDeque};
 use std::mem::replace;
 use std::net::SocketAddr;
 
-use swim_tokio::{DataError, JoinFailure, Seed, Stats, Swim};
+use swim_tokio::Swim;
+use swim_tokio::diagnostics::Stats;
+use swim_tokio::error::DataError;
+use swim_tokio::net::{JoinFailure, Seed};
 use swim_trace::StopReason;
 use tokio::time::Interval;
 
@@ -174,7 +177,8 @@ fn seed_failure_event(seed: &Seed, error: &JoinFailure) -> Option<AgentEvent> {
 
 #[cfg(test)]
 mod tests {
-    use swim_tokio::{KeyId, RejectReason, ResolveError};
+    use swim_tokio::encryption::KeyId;
+    use swim_tokio::net::{RejectReason, ResolveError};
 
     use super::*;
 

@@ -1,4 +1,5 @@
-use swim_tokio::{Event, NodeId, RejectReason, Update};
+use swim_tokio::net::RejectReason;
+use swim_tokio::{Event, NodeId, Update};
 
 use super::*;
 use crate::print::event_conversion::to_agent_events;

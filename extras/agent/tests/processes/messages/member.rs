@@ -4,7 +4,9 @@ use std::env;
 use std::time::{Duration, UNIX_EPOCH};
 
 use fastrand::Rng;
-use swim_tokio::{Message, MessageOptions, SendError, Swim};
+use swim_tokio::Swim;
+use swim_tokio::config::MessageOptions;
+use swim_tokio::messages::{Message, SendError};
 use tokio::io::{AsyncBufReadExt, BufReader, stdin};
 
 /// The environment variable that holds the member's own address and the address of a seed.
@@ -30,7 +32,7 @@ fn program() {
 }
 
 async fn run(local_address: &str, seed: &str) {
-    let messages = Some(MessageOptions { max_local_len: MEMORY, ..MessageOptions::default() });
+    let messages = Some(MessageOptions::default().with_max_local_len(MEMORY));
     let builder = Swim::builder(local_address).bind(local_address).join(seed);
     let builder = builder.options(|options| options.messages = messages);
     let swim = builder.start().await.expect("it starts");

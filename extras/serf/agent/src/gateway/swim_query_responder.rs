@@ -5,12 +5,14 @@ use std::path::PathBuf;
 use swim_builtin_queries::{
     KEYS_QUERY, KeyStore, Responder, UNKNOWN_QUERY_RESPONSE, fetch_missed_keys_on_rejoin,
 };
-use swim_tokio::{EncryptionMode, IncomingQuery, KeyRing, Message, Swim};
+use swim_tokio::Swim;
+use swim_tokio::encryption::{EncryptionMode, KeyRing};
+use swim_tokio::messages::{IncomingQuery, Message};
 use tokio::sync::Semaphore;
 
 use crate::stderr_output;
 
-/// Limits the number of responses in flight. While the limit is reached, queries get no response.
+/// Limits the number of responses that wait to be queued. Further queries get no response.
 static RESPONSE_PERMITS: Semaphore = Semaphore::const_new(256);
 
 /// Responds to queries from members of the swim cluster.
@@ -69,7 +71,7 @@ impl SwimQueryResponder {
     }
 }
 
-/// Sends a response in a background task, without waiting for its delivery.
+/// Sends a response in a background task, because the send buffer may be full.
 fn spawn_reply(query: IncomingQuery, response: String) {
     let Ok(permit) = RESPONSE_PERMITS.try_acquire() else { return };
     tokio::spawn(async move {

@@ -3,8 +3,9 @@
 use std::collections::BTreeSet;
 
 use swim_messages::{HeapMemory, MessagesConfig};
+use swim_protocol::NodeId;
+use swim_protocol::encryption::{EncryptionMode, Key, KeyRing};
 use swim_protocol::internals::fnv1a;
-use swim_protocol::{EncryptionMode, Key, KeyRing, NodeId};
 use swim_sim::{Insider, InsiderAttack, MessageEventKind, storage};
 
 use super::*;

@@ -27,7 +27,7 @@ struct NodePair {
 
 fn identity(address: u16) -> Identity<'static, u16> {
     let capabilities = LayerKind::State.capability();
-    Identity { capabilities, ..Identity::new(NodeId::new(address.into()), address) }
+    Identity::new(NodeId::new(address.into()), address).with_capabilities(capabilities)
 }
 
 impl NodePair {
@@ -40,7 +40,7 @@ impl NodePair {
         let mut node = Node::new(identity(DEVICE), Config::lan(), Fixed::new(), 2, now).unwrap();
         node.join(SERVER, now).unwrap();
         let run = (node.id(), node.local().generation);
-        let settings = MessagesConfig { layer: LayerKind::State, ..MessagesConfig::embedded() };
+        let settings = MessagesConfig::embedded().with_layer(LayerKind::State);
         let device = (node, Messages::new(settings, FixedMemory, run, 4, now));
         Self { now, server, device, read: Vec::new(), missed: 0 }
     }

@@ -24,7 +24,7 @@ fn run_history(seed: u64) {
     let mut rng = Rng::new(seed);
     let scenario = Scenario::new("memory_exhaustion", seed, storage::server(100, 0));
     let link = Link::lan().with_loss(rng.below(50) as u16);
-    let state = Some(Limits { max_remote_len: CAPACITY, ..Limits::default() });
+    let state = Some(Limits::default().with_max_remote_len(CAPACITY));
     let mut cluster = Cluster::new(Scenario { link, checks: CheckLevel::Light, state, ..scenario });
     cluster.add_nodes(NODES);
     cluster.join_all(0);

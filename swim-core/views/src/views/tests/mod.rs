@@ -7,7 +7,8 @@ mod lease_age;
 mod safety;
 mod wire;
 
-use swim_protocol::{Key, Status};
+use swim_protocol::Status;
+use swim_protocol::encryption::Key;
 
 use super::*;
 use crate::frame::{CandidacyRequest, MembershipIntent, PaxosMessage};
