@@ -11,25 +11,80 @@ permissions:
   contents: read
 
 jobs:
-  # Runs in a container, because the tests need root to create network namespaces and install Debian
-  # packages.
-  linux:
+  # The checks of the libraries, which need no root.
+  libraries:
+    if: github.event_name != 'schedule'
+    strategy:
+      fail-fast: false
+      matrix:
+        steps: [libraries, results, format lint, docs, systems msrv supply_chain, fuzz]
     runs-on: ubuntu-latest
-    timeout-minutes: 360
-    container:
-      image: rust:1-bookworm
-      options: --privileged --init
+    timeout-minutes: 45
     steps:
       - uses: actions/checkout@v5
+      - uses: dtolnay/rust-toolchain@stable
+        with:
+          components: clippy, rustfmt
+      - uses: Swatinem/rust-cache@v2
+        with:
+          key: ${{ matrix.steps }}
       - uses: mamba-org/setup-micromamba@v2
         with:
           micromamba-binary-path: /usr/local/bin/micromamba
           init-shell: none
+      - run: .ci/run ${{ matrix.steps }}
+
+  # These run in a container, because they need root to create network namespaces and to install
+  # Debian packages.
+  system:
+    if: github.event_name != 'schedule'
+    strategy:
+      fail-fast: false
+      matrix:
+        steps: [tests slow, serf ui nginx consul, thumb boards c]
+    runs-on: ubuntu-latest
+    timeout-minutes: 45
+    container: &privileged
+      image: rust:1-bookworm
+      options: --privileged --init
+    steps: &run_steps
+      - uses: actions/checkout@v5
       - run: rustup component add clippy rustfmt
-      - if: github.event_name != 'schedule'
-        run: .ci/run
-      - if: github.event_name == 'schedule'
-        run: .ci/run hours
+      - uses: Swatinem/rust-cache@v2
+        with:
+          key: ${{ matrix.steps }}
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          micromamba-binary-path: /usr/local/bin/micromamba
+          init-shell: none
+      - run: .ci/run ${{ matrix.steps }}
+
+  nightly:
+    if: github.event_name == 'schedule'
+    strategy:
+      fail-fast: false
+      matrix:
+        steps:
+          - long_clusters
+          - long_properties
+          - long_fuzz
+          - long_processes
+          - long_sockets
+          - long_kv
+          - long_views
+          - long_results
+          - long_consul
+          - long_lead
+          - long_soak
+          - long_serf serf_clusters
+          - benches raft transports
+          - examples sizes chips
+          - platforms msrv_rest
+          - packages dist
+    runs-on: ubuntu-latest
+    timeout-minutes: 360
+    container: *privileged
+    steps: *run_steps
 
   test:
     strategy:

@@ -3,8 +3,6 @@
 
 #[path = "sockets/common.rs"]
 mod common;
-#[path = "sockets/skip.rs"]
-mod skip;
 
 use std::net::{SocketAddr, UdpSocket};
 use std::time::{Duration, Instant};
@@ -47,11 +45,13 @@ async fn forged_packets_at_one_member_kill_no_member() {
 /// For `.ci/run hours`.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "twenty seconds at full load"]
-async fn junk_at_one_member_for_long_kills_no_member() {
+async fn nightly_junk_at_one_member_for_long_kills_no_member() {
     for key in [None, Some(Key::new([7; KEY_LEN]))] {
         let rate = withstand(key, Duration::from_secs(10)).await;
         if rate < MIN_PACKETS_PER_SECOND {
-            skip::skip(&format!("{MIN_PACKETS_PER_SECOND} packets a second, and got {rate:.0}"));
+            swim_test_support::skip(&format!(
+                "{MIN_PACKETS_PER_SECOND} packets a second, and got {rate:.0}"
+            ));
         }
     }
 }

@@ -1,15 +1,14 @@
 //! Measures the cost of handling one packet or timer in clusters of 100 to 100 000 members. This
-//! crate, foca and kinship do the same work in the same run.
+//! crate and foca do the same work in the same run.
 //!
 //! ```text
 //! cargo bench --bench packets                 full run: a few minutes
 //! cargo bench --bench packets -- --quick      fewer rounds, up to 10 000 members
 //! ```
 //!
-//! All three libraries run without encryption, with LAN timings and IPv4 addresses. Each uses its
-//! native member identity: 56-bit IDs in this crate, bare addresses in foca, and seven-character
-//! names in kinship. The libraries are measured in alternating rounds, so that load on the machine
-//! affects them equally.
+//! Both libraries run without encryption, with LAN timings and IPv4 addresses. Each uses its native
+//! member identity: 56-bit IDs in this crate, and bare addresses in foca. The libraries are
+//! measured in alternating rounds, so that load on the machine affects them equally.
 
 mod peers;
 
@@ -20,9 +19,8 @@ const QUICK_SIZE_COUNT: usize = 3;
 const ROUNDS: usize = 15;
 const QUICK_ROUNDS: usize = 5;
 
-const HEADER: &str = "\
-one call                        members |  swim ns    foca ns kinship ns |  foca x kinsh x | \
-allocs   foca  kinsh";
+const HEADER: &str =
+    "one call                        members |  swim ns    foca ns |  foca x | allocs   foca";
 
 fn main() {
     let quick = std::env::args().any(|argument| argument == "--quick");
@@ -64,21 +62,18 @@ fn measure_case(
 }
 
 fn print_row(case: BenchmarkCase, members: usize, samples: &[Option<Samples>]) {
-    let [Some(swim), foca, kinship] = samples else { panic!("swim runs every case") };
+    let [Some(swim), foca] = samples else { panic!("swim runs every case") };
     let nanos = swim.median_nanos();
     let times = |peer: &Option<Samples>| format_cell(peer, |peer| peer.median_nanos() / nanos, 1);
     let median = |peer: &Option<Samples>| format_cell(peer, Samples::median_nanos, 0);
     let allocations = |peer: &Option<Samples>| format_cell(peer, Samples::allocations_per_call, 1);
     println!(
-        "{:<31} {members:>7} | {nanos:>8.0} {:>10} {:>10} | {:>7} {:>7} | {:>6} {:>6} {:>6}",
+        "{:<31} {members:>7} | {nanos:>8.0} {:>10} | {:>7} | {:>6} {:>6}",
         case.name(),
         median(foca),
-        median(kinship),
         times(foca),
-        times(kinship),
         swim.allocations,
         allocations(foca),
-        allocations(kinship),
     );
     assert_eq!(swim.allocations, 0, "swim allocated");
 }

@@ -2,9 +2,6 @@
 //! memory usage.
 #![no_main]
 
-#[path = "../../serf/tests/fuzzed/serf_tcp.rs"]
-mod driver;
-
 use peak_alloc::PeakAlloc;
 
 #[global_allocator]
@@ -17,7 +14,7 @@ const MAX_MEMORY: usize = 16 << 20;
 libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
     let before = MEMORY.current_usage();
     MEMORY.reset_peak_usage();
-    driver::serf_tcp(bytes);
+    swim_serf::fuzzing::serf_tcp(bytes);
     let peak = MEMORY.peak_usage().saturating_sub(before);
     assert!(peak < MAX_MEMORY, "{peak} bytes");
 });

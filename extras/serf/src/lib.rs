@@ -55,6 +55,9 @@
     )
 )]
 
+#[cfg(feature = "fuzzing")]
+#[doc(hidden)]
+pub mod fuzzing;
 mod lamport_clock;
 mod serf;
 mod settings_error;

@@ -173,6 +173,7 @@ static void isolate_the_first_of_four(uint64_t timeout) {
     EXPECT(swim_node_is_synchronized(nodes[3].node), false);
     run(10);
     EXPECT(swim_node_is_synchronized(nodes[3].node), true);
+    EXPECT(swim_node_key_score("user/4711", 9, 1), 2036919072320813946);
     for (int i = 1; i < count; i++) nodes[i].process = PAUSED;
 }
 

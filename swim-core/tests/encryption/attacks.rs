@@ -92,7 +92,7 @@ fn copies_of_running_members_never_reuse_a_nonce() {
 
 #[test]
 #[ignore = "takes minutes"]
-fn a_million_packets_of_copied_members_have_distinct_nonces() {
+fn nightly_a_million_packets_of_copied_members_have_distinct_nonces() {
     let mut packets = 0;
     while packets < 1_000_000 {
         packets += check_nonces_of_cloned_clusters(20_000);

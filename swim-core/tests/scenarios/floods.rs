@@ -8,7 +8,7 @@ use swim_protocol::{Event, Identity, Incarnation, Instant, Lifecycle, Member, St
 
 use crate::harness::*;
 use crate::probe_fixtures::*;
-use crate::random_cases::random_cases;
+use swim_test_support::random_cases;
 
 /// Returns the state that harmless input must not change.
 fn state(world: &World) -> (Vec<String>, u32, Option<Instant>, u8, u128) {

@@ -10,7 +10,7 @@ use swim_protocol::wire::{
 use swim_protocol::{Config, Event, Identity, Instant, Member, Stats};
 
 use crate::harness::*;
-use crate::random_cases::random_cases;
+use swim_test_support::random_cases;
 
 const FAILURES: &str =
     concat!(env!("CARGO_MANIFEST_DIR"), "/../../proptest-regressions/scenarios.txt");

@@ -138,8 +138,6 @@ mod pages;
 mod partial_views;
 mod probe_fixtures;
 mod probing;
-#[path = "../random_cases.rs"]
-mod random_cases;
 mod reconnecting;
 mod restarts;
 mod seeds;

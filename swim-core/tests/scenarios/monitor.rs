@@ -13,7 +13,7 @@ use swim_protocol::{Identity, Instant, Node, Status};
 use swim_test_node::TestNode;
 
 use crate::harness::*;
-use crate::random_cases::random_cases;
+use swim_test_support::random_cases;
 
 const INTERVAL: Duration = Duration::from_millis(100);
 const EIGHT: Phi = Phi::new(8);

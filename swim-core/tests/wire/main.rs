@@ -11,6 +11,3 @@ mod sizes;
 mod specification;
 mod split;
 mod vectors;
-
-#[path = "../random_cases.rs"]
-mod random_cases;

@@ -18,8 +18,8 @@ use super::draft::{
     Draft, OwnedEntry, OwnedInfo, OwnedUpdate, accusers_of, differing, fingerprints,
     grace_period_of, hashes, header, reencoded, tenths_of, wanted,
 };
-use super::random_cases::random_cases;
 use super::split::{HEADER_FIXED_LEN, PERIOD_LEN, SplitPacket, longer_varints};
+use swim_test_support::random_cases;
 
 /// The kinds in the specification.
 const MESSAGE_KINDS: RangeInclusive<u8> = 1..=14;

@@ -103,7 +103,8 @@ impl Swim {
     /// Returns [`SendError::TimedOut`] if the recipient has died or has not acknowledged the
     /// message within [`MessageOptions::timeout`](crate::config::MessageOptions::timeout). The
     /// message may still have been delivered, unless it exceeds the recipient's memory limit. Any
-    /// other error except [`SendError::Closed`] means that nothing was sent.
+    /// other error except [`SendError::Closed`], such as [`SendError::Leaving`], means that nothing
+    /// was sent.
     pub async fn send(
         &self,
         to: NodeId,

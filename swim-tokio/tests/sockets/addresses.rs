@@ -3,11 +3,12 @@
 use std::error::Error;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, UdpSocket};
 
+use swim_test_support::free_address;
 use swim_tokio::error::BindError;
 use swim_tokio::swim_protocol::error::InitError;
 use swim_tokio::{Config, Status};
 
-use crate::common::{Peer, WithOptions, completes, eventually, free_address, options};
+use crate::common::{Peer, WithOptions, completes, eventually, options};
 
 #[tokio::test]
 async fn a_member_occupies_one_udp_port_and_no_tcp_port() {
@@ -133,7 +134,7 @@ async fn a_dual_stack_member_joins_both_families() {
 fn lacks_ipv6() -> bool {
     let lacks = UdpSocket::bind((IpAddr::from(Ipv6Addr::LOCALHOST), 0)).is_err();
     if lacks {
-        crate::skip::skip("IPv6 on the loopback interface");
+        swim_test_support::skip("IPv6 on the loopback interface");
     }
     lacks
 }

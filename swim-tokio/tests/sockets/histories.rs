@@ -167,7 +167,7 @@ async fn reports_add_up_after_many_histories() {
 
 #[tokio::test(start_paused = true)]
 #[ignore = "four minutes"]
-async fn reports_add_up_after_the_other_histories() {
+async fn nightly_reports_add_up_after_the_other_histories() {
     for seed in 25..100 {
         history(seed).await;
     }

@@ -2,12 +2,13 @@
 
 use std::time::Duration;
 
+use swim_test_support::free_address;
 use swim_tokio::net::{JoinFailure, RejectReason, Seed};
 use swim_tokio::{Config, Event, Label, Options, Status, Update};
 use tokio::net::UdpSocket;
 use tokio::time;
 
-use crate::common::{Peer, WithOptions, completes, event, eventually, fast, free_address, options};
+use crate::common::{Peer, WithOptions, completes, event, eventually, fast, options};
 
 fn with_short_deadline(name: &str) -> Options {
     options(name).with_join_timeout(Duration::from_millis(600))

@@ -62,7 +62,7 @@ async fn a_dual_stack_member_learns_it_too() {
     let Ok((swim, runner)) =
         swim_tokio::bind(options("both").with_bind(bind).with_advertise(advertise)).await
     else {
-        return crate::skip::skip("IPv6");
+        return swim_test_support::skip("IPv6");
     };
     let both = Peer { swim, task: tokio::spawn(runner.run()) };
     let victim = Peer::named("victim").await;

@@ -345,8 +345,8 @@ async fn what_a_watch_was_told_adds_up_after_many_histories() {
 
 /// In many clusters at once, because a history mostly waits.
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "takes an hour: .ci/run hours"]
-async fn what_a_watch_was_told_adds_up_after_ten_thousand_histories() {
+#[ignore = "takes an hour"]
+async fn nightly_what_a_watch_was_told_adds_up_after_ten_thousand_histories() {
     const CLUSTERS: u64 = 20;
     const EACH: u64 = 500;
     let begin = |cluster| tokio::spawn(histories(cluster * EACH..(cluster + 1) * EACH));

@@ -15,9 +15,8 @@ mod blocking_query_limit;
 mod catalog;
 mod catalog_api;
 mod change_index;
-#[cfg(test)]
-#[path = "tests/fuzzed.rs"]
-mod fuzzed;
+#[cfg(any(test, feature = "fuzzing"))]
+pub mod fuzzed;
 mod json_types;
 mod kv_api;
 mod registration;

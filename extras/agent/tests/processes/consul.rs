@@ -314,7 +314,7 @@ fn web_pages_get_nothing_and_other_users_register_nothing() {
         as_nobody(register, "");
         kill_process(Pid::from_child(&machine.agents[0]), Signal::CONT).unwrap();
     } else {
-        crate::skip::skip("root to send requests as another user");
+        swim_test_support::skip("root to send requests as another user");
     }
     // List requests block for two seconds after startup, so the agent has read that request by
     // then.

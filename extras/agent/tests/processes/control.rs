@@ -308,7 +308,7 @@ fn a_command_does_not_connect_to_the_agent_of_another_user() {
     const OWNER: u32 = 60_001;
     const OTHER: u32 = 60_002;
     if !rustix::process::geteuid().is_root() {
-        return crate::skip::skip("root to run programs as other users");
+        return swim_test_support::skip("root to run programs as other users");
     }
     let mut machine = Machine::new("owner");
     fs::set_permissions(&machine.runtime, fs::Permissions::from_mode(0o777)).unwrap();

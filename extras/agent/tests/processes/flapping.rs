@@ -12,7 +12,7 @@ use crate::machine::Machine;
 
 #[test]
 #[ignore = "takes six minutes"]
-fn an_agent_that_stops_for_two_seconds_in_five_changes_dns_at_most_four_times() {
+fn nightly_an_agent_that_stops_for_two_seconds_in_five_changes_dns_at_most_four_times() {
     let mut machine = Machine::new("flapping");
     let server = free_address();
     let seed = machine.start("dns", &["--dns", &server.to_string()]);

@@ -390,7 +390,7 @@ fn an_agent_that_is_process_1_of_a_container_leaves_no_zombies() {
     let container =
         ["--user", "--map-root-user", "--pid", "--fork", "--kill-child", "--mount-proc"];
     if !Command::new("unshare").args(container).arg("true").status().is_ok_and(|it| it.success()) {
-        crate::skip::skip("unshare, and the right to make namespaces");
+        swim_test_support::skip("unshare, and the right to make namespaces");
         return;
     }
     let mut machine = Machine::new("zombies");

@@ -19,7 +19,7 @@ fn a_joining_agent_with_a_seed_in_each_merges_two_clusters() {
 
 #[test]
 #[ignore = "takes minutes, and checks times"]
-fn a_joining_agent_merges_two_clusters_of_any_age_in_time() {
+fn nightly_a_joining_agent_merges_two_clusters_of_any_age_in_time() {
     for age in [0, 3, 14, 60].map(Duration::from_secs) {
         let taken = thread::scope(|scope| {
             let clusters =

@@ -8,10 +8,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::Value;
 
-pub use free_address::{free_address, member_address};
-
-#[path = "../../../../swim-tokio/tests/sockets/free_address.rs"]
-mod free_address;
+pub use swim_test_support::{free_address, member_address};
 
 /// Far longer than any step of a test takes, so that only a hang reaches it.
 pub const TIMEOUT: Duration = Duration::from_secs(120);

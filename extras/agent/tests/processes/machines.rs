@@ -51,7 +51,7 @@ fn agents_on_several_machines_reach_each_other_or_report_the_reason() {
 
 #[test]
 #[ignore = "takes more than a minute"]
-fn agents_on_several_machines_report_few_events_in_a_minute() {
+fn nightly_agents_on_several_machines_report_few_events_in_a_minute() {
     run_in_parallel(Duration::from_secs(60));
 }
 
@@ -367,7 +367,7 @@ fn a_replacement_keeps_its_name_when_the_isolated_agent_returns(network: &Networ
 
 #[test]
 #[ignore = "takes minutes, and checks times"]
-fn fifty_replacements_keep_their_names_after_partitions_of_any_length() {
+fn nightly_fifty_replacements_keep_their_names_after_partitions_of_any_length() {
     let run = |delay| Network::new().map_or(Duration::ZERO, |it| replace_isolated(&it, delay));
     for delay in [0, 1, 4, 8, 20].map(Duration::from_secs) {
         let taken = thread::scope(|scope| {

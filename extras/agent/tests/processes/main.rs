@@ -5,9 +5,6 @@ mod launch;
 mod machine;
 #[cfg(target_os = "linux")]
 mod network;
-#[cfg(unix)]
-#[path = "../../../../swim-tokio/tests/sockets/skip.rs"]
-mod skip;
 
 mod broadcast;
 mod command;

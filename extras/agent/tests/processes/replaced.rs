@@ -19,7 +19,7 @@ fn a_replacement_keeps_its_name_when_the_paused_agent_continues() {
 
 #[test]
 #[ignore = "takes minutes, and checks times"]
-fn fifty_replacements_keep_their_names_after_pauses_of_any_length() {
+fn nightly_fifty_replacements_keep_their_names_after_pauses_of_any_length() {
     for pause in [0, 1, 4, 8, 20].map(Duration::from_secs) {
         let taken = thread::scope(|scope| {
             let runs = [(); 10].map(|()| scope.spawn(move || replace(pause)));

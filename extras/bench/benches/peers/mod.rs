@@ -1,7 +1,6 @@
 //! The libraries under test, and the interface through which the benchmark drives them.
 
 mod foca;
-mod kinship;
 mod swim;
 pub mod workload;
 
@@ -57,11 +56,7 @@ pub struct Datagram {
 
 /// Creates one node per library, starting with this crate. Each node knows `members` members.
 pub fn create_library_nodes(members: usize) -> Vec<Box<dyn LibraryAdapter>> {
-    vec![
-        Box::new(swim::SwimAdapter::new(members)),
-        Box::new(foca::FocaAdapter::new(members)),
-        Box::new(kinship::KinshipAdapter::new(members)),
-    ]
+    vec![Box::new(swim::SwimAdapter::new(members)), Box::new(foca::FocaAdapter::new(members))]
 }
 
 /// Returns the address of a simulated member.

@@ -275,8 +275,8 @@ fn without_encryption_replayed_packets_have_no_lasting_effect() -> Outcome {
 
 #[test]
 #[ignore = "takes a minute"]
-fn without_encryption_modified_packets_have_no_lasting_effect() -> Outcome {
-    let name = "without_encryption_modified_packets_have_no_lasting_effect";
+fn nightly_without_encryption_modified_packets_have_no_lasting_effect() -> Outcome {
+    let name = "nightly_without_encryption_modified_packets_have_no_lasting_effect";
     expect_no_permanent_effect(name, OutsiderAttack::Mangle, seconds(600))
 }
 
@@ -483,11 +483,11 @@ fn fake_members_are_eventually_removed() -> Outcome {
 
 /// Fake relays send no nacks, so failure detection is slower for a while.
 #[test]
-#[ignore = "a minute: cargo test -p swim-clusters -- --ignored"]
-fn fake_members_hide_no_crash() -> Outcome {
+#[ignore = "a minute"]
+fn nightly_fake_members_hide_no_crash() -> Outcome {
     const MAX_DETECTION_TIME: Duration = seconds(45);
     for (seed, keys) in test_rng_seeds(1..4).flat_map(|seed| KEYS.map(|keys| (seed, keys))) {
-        let scenario = Scenario { keys, ..scenario("fake_members_hide_no_crash", seed) };
+        let scenario = Scenario { keys, ..scenario("nightly_fake_members_hide_no_crash", seed) };
         let mut cluster = settled(scenario, 16)?;
         match keys {
             None => {
@@ -593,8 +593,8 @@ fn one_faulty_member_of_64_evicts_others_only_until_their_refutation() -> Outcom
 
 #[test]
 #[ignore = "takes minutes"]
-fn one_faulty_member_of_64_evicts_no_member_in_ten_minutes() -> Outcome {
-    let name = "one_faulty_member_of_64_evicts_no_member_in_ten_minutes";
+fn nightly_one_faulty_member_of_64_evicts_no_member_in_ten_minutes() -> Outcome {
+    let name = "nightly_one_faulty_member_of_64_evicts_no_member_in_ten_minutes";
     let trial = Trial::new(name, InsiderAttack::Accuse(IncarnationSkew::Mixed));
     let trial = Trial { packets_per_second: 5, duration: seconds(600), ..trial };
     accuse_64(trial, &[IncarnationSkew::AtLimit, IncarnationSkew::Mixed])
@@ -602,8 +602,8 @@ fn one_faulty_member_of_64_evicts_no_member_in_ten_minutes() -> Outcome {
 
 #[test]
 #[ignore = "takes a minute"]
-fn one_faulty_member_of_64_evicts_no_member_at_a_hundred_packets_a_second() -> Outcome {
-    let name = "one_faulty_member_of_64_evicts_no_member_at_a_hundred_packets_a_second";
+fn nightly_one_faulty_member_of_64_evicts_no_member_at_a_hundred_packets_a_second() -> Outcome {
+    let name = "nightly_one_faulty_member_of_64_evicts_no_member_at_a_hundred_packets_a_second";
     let trial = Trial::new(name, InsiderAttack::Accuse(IncarnationSkew::Mixed));
     accuse_64(Trial { packets_per_second: 100, ..trial }, &SKEWS)
 }

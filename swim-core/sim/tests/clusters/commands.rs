@@ -7,7 +7,7 @@ use proptest::prelude::*;
 use swim_protocol::{Event, Lifecycle, Status};
 use swim_sim::{Cluster, ClusterAction, Failure, Scenario, SimStorage, storage};
 
-use crate::random_cases::random_cases;
+use swim_test_support::random_cases;
 
 const SECOND: Duration = Duration::from_secs(1);
 const MEMBERS: u8 = 4;

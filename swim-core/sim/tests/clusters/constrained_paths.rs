@@ -92,9 +92,9 @@ fn two_sites_become_one_cluster_over_a_tunnel() -> Outcome {
 /// A third of the members change their metadata every second, so there is always more gossip than
 /// fits in a small packet.
 #[test]
-#[ignore = "a minute: cargo test -p swim-clusters -- --ignored"]
-fn a_member_behind_a_tunnel_survives_ten_minutes_of_metadata_changes() -> Outcome {
-    let name = "a_member_behind_a_tunnel_survives_ten_minutes_of_metadata_changes";
+#[ignore = "a minute"]
+fn nightly_a_member_behind_a_tunnel_survives_ten_minutes_of_metadata_changes() -> Outcome {
+    let name = "nightly_a_member_behind_a_tunnel_survives_ten_minutes_of_metadata_changes";
     for seed in test_rng_seeds(1..2) {
         let mut cluster = with_unjoined_node(name, seed)?;
         cluster.network.add_tunnel(&[MEMBERS], 600);

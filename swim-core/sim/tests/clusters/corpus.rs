@@ -10,7 +10,7 @@ use proptest::prelude::*;
 use swim_protocol::Stats;
 use swim_sim::fuzz_targets::{self, TARGETS};
 
-use crate::random_cases::random_cases;
+use swim_test_support::random_cases;
 
 /// Counters that no input to the `node` and `cluster` fuzz targets can increment.
 const UNREACHABLE_COUNTERS: [&str; 1] = [

@@ -11,7 +11,7 @@ use swim_protocol::encryption::{EncryptionMode, KEY_LEN, Key, KeyRing};
 use swim_protocol::storage::EmbeddedLimits;
 use swim_sim::{Cluster, Failure, MessageEventKind, Scenario, SimAddress, address, storage};
 
-use crate::random_cases::random_cases;
+use swim_test_support::random_cases;
 
 const SECOND: Duration = Duration::from_secs(1);
 const MEMBERS: usize = 4;

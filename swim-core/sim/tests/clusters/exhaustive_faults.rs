@@ -47,7 +47,7 @@ fn no_pair_of_nearby_faults_violates_an_invariant() {
 
 #[test]
 #[ignore = "takes a quarter of an hour"]
-fn no_pair_of_faults_violates_an_invariant() {
+fn nightly_no_pair_of_faults_violates_an_invariant() {
     try_all(usize::MAX);
 }
 

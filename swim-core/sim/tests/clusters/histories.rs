@@ -21,7 +21,7 @@ fn member_tables_converge_after_any_history() {
 
 #[test]
 #[ignore = "takes minutes"]
-fn member_tables_converge_after_ten_thousand_histories() {
+fn nightly_member_tables_converge_after_ten_thousand_histories() {
     run_all(1..10_001);
 }
 

@@ -79,8 +79,8 @@ fn joining_nodes_merge_many_clusters() -> Outcome {
 
 #[test]
 #[ignore = "takes minutes"]
-fn two_clusters_with_a_thousand_members_merge() -> Outcome {
-    let name = "two_clusters_with_a_thousand_members_merge";
+fn nightly_two_clusters_with_a_thousand_members_merge() -> Outcome {
+    let name = "nightly_two_clusters_with_a_thousand_members_merge";
     for seed in test_rng_seeds(1..6) {
         for age in [0, 3, 14, 60].map(Duration::from_secs) {
             SeparateClusters { sizes: &[500, 500], joining_nodes: 1, age }.merge(name, seed)?;

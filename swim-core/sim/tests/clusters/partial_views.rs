@@ -70,8 +70,8 @@ fn all_tables_stay_correct_under_churn() -> Outcome {
 
 #[test]
 #[ignore = "half a minute for each seed"]
-fn twenty_devices_among_a_thousand_members_stay_correct_for_half_an_hour() -> Outcome {
-    let name = "twenty_devices_among_a_thousand_members_stay_correct_for_half_an_hour";
+fn nightly_twenty_devices_among_a_thousand_members_stay_correct_for_half_an_hour() -> Outcome {
+    let name = "nightly_twenty_devices_among_a_thousand_members_stay_correct_for_half_an_hour";
     check_devices_under_churn(name, (980, 20, 30), 60)
 }
 

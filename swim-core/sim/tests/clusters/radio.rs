@@ -115,8 +115,8 @@ fn devices_have_no_false_death_in_an_hour_at_thirty_percent_loss() -> Outcome {
 
 #[test]
 #[ignore = "a thousand hours take a few minutes"]
-fn devices_have_no_false_death_in_a_thousand_hours() -> Outcome {
-    let name = "devices_have_no_false_death_in_a_thousand_hours";
+fn nightly_devices_have_no_false_death_in_a_thousand_hours() -> Outcome {
+    let name = "nightly_devices_have_no_false_death_in_a_thousand_hours";
     test_rng_seeds(1..501).try_for_each(|seed| run_an_hour(name, seed, 200))?;
     test_rng_seeds(1..501).try_for_each(|seed| run_an_hour(name, seed, 300))
 }

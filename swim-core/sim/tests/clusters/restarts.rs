@@ -39,7 +39,7 @@ struct Restarts {
 
 impl Restarts {
     fn settled(seed: u64, nodes: usize, loss_permille: u16, port: Port) -> Outcome<Self> {
-        let name = "no_running_process_is_declared_dead_after_a_quick_restart";
+        let name = "nightly_no_running_process_is_declared_dead_after_a_quick_restart";
         let link = Link::lan().with_loss(loss_permille);
         let scenario = Scenario::new(name, seed, storage::server(64, 0));
         let (config, checks) = (Config::lan(), CheckLevel::Light);
@@ -140,13 +140,13 @@ fn expect_no_false_deaths(seeds: Range<u64>) -> Outcome {
 }
 
 #[test]
-#[ignore = "a minute: cargo test -p swim-clusters -- --ignored"]
-fn no_running_process_is_declared_dead_after_a_quick_restart() -> Outcome {
+#[ignore = "a minute"]
+fn nightly_no_running_process_is_declared_dead_after_a_quick_restart() -> Outcome {
     expect_no_false_deaths(test_rng_seeds(1..2))
 }
 
 #[test]
-#[ignore = "takes minutes: .ci/run hours"]
-fn no_running_process_is_declared_dead_in_forty_thousand_quick_restarts() -> Outcome {
+#[ignore = "takes minutes"]
+fn nightly_no_running_process_is_declared_dead_in_forty_thousand_quick_restarts() -> Outcome {
     expect_no_false_deaths(test_rng_seeds(2..22))
 }

@@ -6,7 +6,7 @@ use proptest::prelude::*;
 use swim_sim::{CheckLevel, Cluster, Failure, Scenario, SimAddress, VIRTUAL_ADDRESS, storage};
 use swim_state::Limits;
 
-use crate::random_cases::random_cases;
+use swim_test_support::random_cases;
 
 type Outcome = Result<(), Failure>;
 

@@ -55,8 +55,8 @@ fn crashes_are_detected_in_clusters_of_each_size() {
 }
 
 #[test]
-#[ignore = "a minute: cargo test -p swim-clusters -- --ignored"]
-fn crashes_are_detected_with_bursts_of_loss() {
+#[ignore = "a minute"]
+fn nightly_crashes_are_detected_with_bursts_of_loss() {
     assert_crashes_are_detected("--nodes 128 --burst 10", 1..101);
 }
 
@@ -102,9 +102,9 @@ fn no_member_is_suspected_in_a_quiet_cluster() -> Outcome {
 
 /// Covers 640 member-hours for each loss model.
 #[test]
-#[ignore = "a minute: cargo test -p swim-clusters -- --ignored"]
-fn no_member_is_suspected_in_a_quiet_cluster_in_ten_hours() -> Outcome {
-    let name = "no_member_is_suspected_in_a_quiet_cluster_in_ten_hours";
+#[ignore = "a minute"]
+fn nightly_no_member_is_suspected_in_a_quiet_cluster_in_ten_hours() -> Outcome {
+    let name = "nightly_no_member_is_suspected_in_a_quiet_cluster_in_ten_hours";
     check_idle_clusters(name, seconds(1_800), test_rng_seeds(301..321))
 }
 
@@ -174,8 +174,8 @@ fn no_member_is_suspected_when_routes_become_longer() -> Outcome {
 /// The adaptations for distant members must not affect a LAN, where the `lan` profile detects a
 /// crash after 3.9 s and declares 15 % of the members that pause for 3.5 s dead.
 #[test]
-#[ignore = "a minute: cargo test -p swim-clusters -- --ignored"]
-fn lan_detection_is_unaffected_by_wan_support() {
+#[ignore = "a minute"]
+fn nightly_lan_detection_is_unaffected_by_wan_support() {
     let crashes = run_experiment("crash", 1..101);
     assert!(metric(&crashes[0], "first_detection_p50_s") <= 4.1);
     let pauses = run_experiment("pauses --pause 3.5s --nodes 64", 1..129);

@@ -4,9 +4,8 @@
 //! The server responds immediately from the agent's local state, and its records have a TTL of
 //! zero. It is not a recursive resolver: another resolver must forward the swim domain to it.
 
-#[cfg(test)]
-#[path = "tests/fuzzed.rs"]
-mod fuzzed;
+#[cfg(any(test, feature = "fuzzing"))]
+pub mod fuzzed;
 mod rate_limit;
 mod resolver;
 mod server;

@@ -10,7 +10,7 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use super::{Network, POLL_INTERVAL};
-use crate::skip::skip;
+use swim_test_support::skip;
 
 /// A link between the switches of two networks, which joins them into one network.
 pub struct DelayedLink {

@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 use serde_json::Value;
 
-use crate::skip::skip;
+use swim_test_support::skip;
 
 /// Maximum lifetime of a machine in seconds. Longer than any test.
 const LIFETIME_SECS: &str = "600";

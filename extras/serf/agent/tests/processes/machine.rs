@@ -13,10 +13,7 @@ use serde_json::Value;
 use simple_dns::rdata::RData;
 use simple_dns::{CLASS, Name, Packet, Question, TYPE};
 
-pub use free_address::{free_address, member_address};
-
-#[path = "../../../../../swim-tokio/tests/sockets/free_address.rs"]
-mod free_address;
+pub use swim_test_support::{free_address, member_address};
 
 /// Far longer than any step of a test takes, so that only a hang reaches it.
 pub const TIMEOUT: Duration = Duration::from_secs(120);

@@ -16,7 +16,7 @@ fn greedy_members_do_not_evict_the_services_of_others() {
 
 #[test]
 #[ignore = "a thousand histories"]
-fn greedy_members_evict_no_service_in_a_thousand_histories() {
+fn nightly_greedy_members_evict_no_service_in_a_thousand_histories() {
     test_rng_seeds(0..1_000).for_each(run_history);
 }
 

@@ -3,7 +3,5 @@
 mod costs;
 mod harness;
 mod hostile;
-#[path = "../../../../tests/random_cases.rs"]
-mod random_cases;
 mod replies;
 mod termination;

@@ -5,10 +5,10 @@ use std::thread;
 use proptest::prelude::*;
 
 use super::harness::{Pair, Record, SessionEnd, Side, id_of_sort_key, random_ids, shuffle};
-use super::random_cases::random_cases;
 use crate::member::{NodeId, Status};
 use crate::rng::Rng;
 use crate::storage::{Fixed, Growable, ServerLimits, Storage, WithLimits};
+use swim_test_support::random_cases;
 
 /// Maximum metadata length of a `Small` table, in bytes.
 const SMALL_METADATA: usize = 8;

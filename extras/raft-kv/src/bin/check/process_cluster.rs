@@ -49,7 +49,7 @@ impl ProcessCluster {
 
     /// Starts or restarts a node, keeping any data that it has on disk.
     pub fn start_node(&mut self, node: usize) {
-        let kv = env::current_exe().expect("this program has a path").with_file_name("kv");
+        let kv = env::current_exe().expect("this program has a path").with_file_name("raft-kv");
         let directory = format!("{}/{node}", self.directory);
         fs::create_dir_all(&directory).expect("the directory can be created");
         // A node that is added later uses all earlier nodes as seeds, because the initial nodes may

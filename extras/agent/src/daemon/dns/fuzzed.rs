@@ -1,4 +1,4 @@
-//! Handles arbitrary bytes as DNS queries. The `dns` fuzz target also compiles this file.
+//! Handles arbitrary bytes as DNS queries. The `dns` fuzz target calls this module.
 
 use std::net::SocketAddr;
 use std::sync::Arc;

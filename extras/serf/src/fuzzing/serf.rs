@@ -4,7 +4,8 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use swim_protocol::Instant;
-use swim_serf::{Event, MAX_PACKET_LEN, Serf, Settings};
+
+use crate::{Event, MAX_PACKET_LEN, Serf, Settings};
 
 /// Each packet in the input is preceded by one byte for its kind and two bytes for its length.
 ///

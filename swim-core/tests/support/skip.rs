@@ -1,4 +1,4 @@
-//! Reports tests that cannot run on this machine. The tests of the agent include this file too.
+//! Reports tests that cannot run on this machine.
 
 use std::io::Write;
 

@@ -1,12 +1,11 @@
 //! Runs the fuzz target drivers on the corpus and on random bytes, so that every test run covers
 //! the fuzzer's findings.
 
-mod serf;
-mod serf_tcp;
-
 use std::fs;
 use std::panic::catch_unwind;
 use std::path::Path;
+
+use swim_serf::fuzzing;
 
 /// Maximum number of files and total bytes for each target, to keep the repository small.
 const MAX_FILES: usize = 300;
@@ -14,7 +13,7 @@ const MAX_BYTES: usize = 200_000;
 
 type Driver = fn(&[u8]);
 
-const TARGETS: [(&str, Driver); 2] = [("serf", serf::serf), ("serf_tcp", serf_tcp::serf_tcp)];
+const TARGETS: [(&str, Driver); 2] = [("serf", fuzzing::serf), ("serf_tcp", fuzzing::serf_tcp)];
 
 #[test]
 fn the_fuzz_corpus_passes_for_every_target() {

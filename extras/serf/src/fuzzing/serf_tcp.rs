@@ -4,7 +4,8 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use swim_protocol::Instant;
-use swim_serf::{ReceiveBuffer, Serf, Settings, StreamAction};
+
+use crate::{ReceiveBuffer, Serf, Settings, StreamAction};
 
 /// The maximum length of a request or response in bytes. Members accept eight times as much, but
 /// that would be too slow to fuzz.
@@ -42,7 +43,7 @@ pub fn serf_tcp(input: &[u8]) {
             }
         }
         serf.handle_timeout(now);
-        while serf.poll_transmit(&mut [0; swim_serf::MAX_PACKET_LEN]).is_some() {}
+        while serf.poll_transmit(&mut [0; crate::MAX_PACKET_LEN]).is_some() {}
         while serf.poll_event().is_some() {}
     }
 }

@@ -1,4 +1,4 @@
-//! Parses arbitrary bytes as registrations. The `registration` fuzz target also compiles this file.
+//! Parses arbitrary bytes as registrations. The `registration` fuzz target calls this module.
 
 use swim_services::{CheckStatus, ServiceEntry};
 

@@ -1,0 +1,140 @@
+//! `swim`: cluster membership from the command line.
+//!
+//! `swim agent` runs one member in the foreground. `swim keygen` generates a key. `swim demo` runs
+//! a cluster and shows how it detects a crash, a restart and a leave. `swim replay` replays a trace
+//! recorded by an agent or by the simulator. `swim members` and the other commands query a running
+//! agent. Results go to standard output, as text or JSON. Logs and error messages go to standard
+//! error.
+//!
+//! The exit status is 0 on success, 1 on a runtime error, and 2 on a usage error. A demo that is
+//! interrupted by Ctrl-C or SIGTERM exits with 130 or 143, respectively.
+
+#![forbid(unsafe_code)]
+
+mod agent_event;
+mod cli_error;
+mod client;
+mod commands;
+mod configuration;
+mod consul;
+mod control;
+mod daemon;
+mod duration;
+mod log;
+mod nonblocking_writer;
+mod print;
+mod runtime;
+mod signals;
+mod stderr;
+mod terminal;
+mod ui;
+mod unix_time;
+
+use std::process::ExitCode;
+
+use clap::{ArgAction, CommandFactory, FromArgMatches, Parser, Subcommand};
+
+use cli_error::CliError;
+use commands::{completions_and_man, demo, keygen, replay, serf};
+use configuration::MergedCommandLine;
+
+/// Cluster membership and failure detection with SWIM.
+#[derive(Parser)]
+#[command(name = "swim", version, max_term_width = 100)]
+#[command(after_help = "\
+Examples:
+  swim demo                                    watch five agents handle a crash, restart and leave
+  swim agent                                   run an agent on port 7946
+  swim agent --bind 127.0.0.1:7947 --name b --join 127.0.0.1:7946
+  swim agent --join db-1:7946 --json | jq .    print events as JSON
+  swim members                                 list the members known to the local agent
+  swim event deploy v2                         broadcast an event to all members
+  swim why db-2                                explain why a member is dead, and what to do
+  swim keygen --out swim.keys                  generate a key for --key-file
+  swim replay db-1.trace --member db-2         show why db-2 was declared dead
+
+Exit status: 0 success, 1 failure (the reason is on standard error), 2 usage error.")]
+struct Cli {
+    #[command(subcommand)]
+    command: Command,
+
+    /// Increase logging on standard error: -v logs progress, -vv also logs protocol decisions and
+    /// their reasons. RUST_LOG overrides this option, globally (`debug`) or per target
+    /// (`info,swim_tokio=debug`).
+    #[arg(short, long, global = true, display_order = 100, action = ArgAction::Count)]
+    verbose: u8,
+}
+
+#[derive(Subcommand)]
+enum Command {
+    Agent(Box<commands::agent::Args>),
+    Demo(demo::Args),
+    Keygen(keygen::Args),
+    Replay(replay::Args),
+    #[command(flatten)]
+    Control(Box<commands::Command>),
+    Serf(serf::Args),
+    Completions(completions_and_man::CompletionsArgs),
+    Man(completions_and_man::ManArgs),
+    #[cfg(target_os = "linux")]
+    #[command(name = commands::lead::supervisor::PROCESS_NAME, hide = true)]
+    LeadSupervisor(commands::lead::supervisor::Args),
+}
+
+/// The checks that the fuzz targets run.
+#[cfg(feature = "fuzzing")]
+pub mod fuzzing {
+    pub use crate::consul::fuzzed::check as check_registration;
+    pub use crate::daemon::dns::fuzzed::check as check_dns_query;
+}
+
+/// Runs the command line of this process.
+pub fn main() -> ExitCode {
+    signals::block_sighup();
+    let outcome = MergedCommandLine::from_process_args(Cli::command()).and_then(run);
+    let status = match outcome {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(failure) => {
+            if !matches!(failure, CliError::BrokenPipe | CliError::ChildExit(_)) {
+                stderr::print_message(&failure.to_string());
+            }
+            failure.exit_code()
+        }
+    };
+    stderr::flush_before_exit();
+    status
+}
+
+fn run(line: MergedCommandLine) -> Result<(), CliError> {
+    let cli = Cli::from_arg_matches(&line.matches).unwrap_or_else(|error| error.exit());
+    if !matches!(cli.command, Command::Agent(_)) {
+        signals::unblock_sighup();
+    }
+    // Skip logging setup for `swim serf`. `swim-serf` reads RUST_LOG itself, so an invalid value
+    // would be reported twice.
+    if !matches!(cli.command, Command::Serf(_)) {
+        log::init(cli.verbose);
+    }
+    match cli.command {
+        Command::Agent(args) => commands::agent::run(*args, line),
+        Command::Demo(demo::Args) => demo::run(),
+        Command::Keygen(args) => keygen::run(args),
+        Command::Replay(args) => replay::run(args),
+        Command::Control(command) => commands::run(*command),
+        Command::Serf(_) => serf::run(),
+        Command::Completions(args) => completions_and_man::print_completions(&args, Cli::command()),
+        Command::Man(args) => completions_and_man::write_man_pages(args, Cli::command()),
+        #[cfg(target_os = "linux")]
+        Command::LeadSupervisor(args) => commands::lead::supervisor::run(&args),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_command_line_is_consistent() {
+        Cli::command().debug_assert();
+    }
+}

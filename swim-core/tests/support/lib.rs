@@ -1,0 +1,9 @@
+//! Code that the tests of several crates share.
+
+mod free_address;
+mod random_cases;
+mod skip;
+
+pub use free_address::{free_address, member_address};
+pub use random_cases::random_cases;
+pub use skip::skip;
