@@ -8,8 +8,8 @@
 //! use swim_protocol::{Address, Node, NodeId, ownership};
 //!
 //! fn owner_of<A: Address, S: Storage>(node: &Node<A, S>, key: &str) -> Option<NodeId> {
-//!     let live = node.members().filter(|member| member.status.is_live());
-//!     ownership::owner(key.as_bytes(), live.map(|member| member.id))
+//!     let healthy = node.healthy_members(|_| true); // the list that `swim-tokio` uses
+//!     ownership::owner(key.as_bytes(), healthy.map(|member| member.id))
 //! }
 //! ```
 //!

@@ -206,7 +206,8 @@ impl<'b> PacketWriter<'b> {
     }
 
     /// Appends a layer's frame. Returns `false` and writes nothing if the frame does not fit or
-    /// `kind` is below [`MIN_LAYER_KIND`].
+    /// `kind` belongs to the membership protocol. Applications use
+    /// [`APPLICATION_FRAME_KINDS`](crate::layer::APPLICATION_FRAME_KINDS).
     pub fn write_frame(&mut self, kind: u8, body: &impl Serialize) -> bool {
         kind >= MIN_LAYER_KIND && self.append(|free| write_frame(free, kind, body))
     }

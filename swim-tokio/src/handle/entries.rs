@@ -132,7 +132,8 @@ impl Entries {
         self.0.call_runner(|reply| StateCommand::UpdateEntries { changes, ttl, reply }).await?
     }
 
-    /// Returns the value of a member's entry from the local copy.
+    /// Returns the value of a member's entry from the local copy. Unlike a watch, this also returns
+    /// the entries of a dead member, and for up to 3 s those of a member's previous process.
     pub fn get(&self, member: NodeId, key: &str) -> Option<Arc<[u8]>> {
         self.0.shared.table.lock_replica()?.state().get(member, key).cloned()
     }

@@ -14,7 +14,7 @@ use tokio::sync::broadcast::error::RecvError;
 
 use crate::shared::{Shared, Update};
 
-/// A [`Stream`] of membership events. Created by [`Swim::events`](crate::Swim::events).
+/// A `Stream` of membership events. Created by [`Swim::events`](crate::Swim::events).
 ///
 /// A slow subscriber does not delay other subscribers. It misses the oldest events if more than
 /// [`Options::subscriber_capacity`](crate::Options::subscriber_capacity) events are queued.

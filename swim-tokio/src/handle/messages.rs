@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use futures_core::Stream;
 use swim_messages::{Filter, NamedEvent, PayloadKind, QueryResponse};
-use swim_protocol::NodeId;
+use swim_protocol::{NodeId, Status};
 use tokio::sync::mpsc;
 
 use crate::shared::mailbox::Receiver;
@@ -134,11 +134,13 @@ impl Swim {
     /// # }
     /// ```
     ///
-    /// Dropping the future cancels the request, unless part of it has already been sent.
+    /// Dropping the future cancels the request, unless part of it has already been sent. A member
+    /// cannot send to itself, so handle the keys that it [owns](crate::Watch::owner) locally.
     ///
     /// # Errors
     ///
-    /// Returns [`SendError::TimedOut`] if the recipient has died or has not responded within
+    /// Returns [`SendError::TimedOut`] if either member has left, or the recipient has died or
+    /// has not responded within
     /// [`MessageOptions::timeout`](crate::config::MessageOptions::timeout). The request may still
     /// have been delivered. Any other error except [`SendError::Closed`] means that nothing was
     /// sent.
@@ -179,7 +181,11 @@ impl Swim {
         let mut query = Query::open(seq, vec![to], Vec::new(), timeout, &self.shared)?;
         tokio::select! {
             biased;
-            response = query.next() => response.map(|it| it.payload).ok_or(SendError::TimedOut),
+            response = query.next() => match response {
+                Some(response) => Ok(response.payload),
+                None if self.has_stopped() => Err(SendError::Closed),
+                None => Err(SendError::TimedOut),
+            },
             Err(error) = send(&self.commands, to, PayloadKind::Query, request, Some(timeout)) => {
                 Err(error)
             }
@@ -253,6 +259,11 @@ impl Swim {
         Messages(self.shared.messaging.subscribers.subscribe())
     }
 
+    /// The runner marks its own row as dead before it closes the open queries.
+    fn has_stopped(&self) -> bool {
+        self.member(self.id()).is_some_and(|local| local.status == Status::Dead)
+    }
+
     /// Encodes a query and returns it with its sequence number. The number is random, so that
     /// responses meant for a previous run of this member do not match.
     fn encode_query(&self, filter: &str, name: &str, payload: &[u8]) -> (u32, Vec<u8>) {
@@ -267,8 +278,9 @@ impl IncomingQuery {
     /// Sends a response. Only the first response from each member counts.
     ///
     /// This method returns once the response is queued, so that a sender that has crashed does not
-    /// delay a loop that serves other members. It waits only while the send buffer is full. Before
-    /// the process exits, call [`Swim::leave`], which gives queued responses half a second.
+    /// delay a loop that serves other members. It waits only while 16 MiB of responses do not fit
+    /// in the send buffer. Before the process exits, call [`Swim::leave`], which gives queued
+    /// responses half a second.
     ///
     /// The sender of a query waits for every member that matches its filter, so respond promptly,
     /// with an empty payload if there is nothing to report.
@@ -276,7 +288,8 @@ impl IncomingQuery {
     /// # Errors
     ///
     /// Returns the same errors as [`Swim::send`](crate::Swim::send), except for
-    /// [`SendError::TimedOut`]. Nothing is then sent.
+    /// [`SendError::TimedOut`]. Nothing is then sent, so after [`SendError::TooLong`], send a short
+    /// response that spares the sender its timeout.
     pub async fn reply(&self, response: impl AsRef<[u8]>) -> Result<(), SendError> {
         let commands = self.commands.upgrade().ok_or(SendError::Closed)?;
         let (to, payload) = (self.from.id, response.as_ref());
@@ -286,7 +299,7 @@ impl IncomingQuery {
     }
 }
 
-/// A [`Stream`] of messages from other members. Created by
+/// A `Stream` of messages from other members. Created by
 /// [`Swim::messages`](crate::Swim::messages).
 ///
 /// A slow subscriber does not delay other subscribers. It misses the oldest messages if its queue

@@ -49,6 +49,21 @@ async fn a_broadcast_after_leave_is_rejected() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_request_ends_when_its_sender_leaves_or_stops() {
+    let (_network, members) = start(3).await;
+    let server = members[0].id();
+    let [leaving, stopping] = [1, 2].map(|client| {
+        let client = members[client].clone();
+        tokio::spawn(async move { client.request_within(server, "job", "", 600 * SECOND).await })
+    });
+    sleep(SECOND).await;
+    members[1].leave().await.unwrap();
+    members[2].shutdown().await;
+    assert_eq!(timeout(SECOND, leaving).await.unwrap().unwrap(), Err(SendError::TimedOut));
+    assert_eq!(timeout(SECOND, stopping).await.unwrap().unwrap(), Err(SendError::Closed));
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_restarted_member_is_not_listed_with_its_old_entries() {
     // The readers' periodic sweeps must not matter.
     for uptime in 15..25 {
@@ -70,16 +85,20 @@ async fn a_restarted_member_is_not_listed_with_its_old_entries() {
 
 #[tokio::test(start_paused = true)]
 async fn a_crashed_client_does_not_delay_other_clients() {
-    let (_network, members) = start(4).await;
+    let (network, members) = start(4).await;
     let (server, mut messages) = (members[0].id(), members[0].messages());
     tokio::spawn(async move {
         while let Some(message) = messages.next().await {
             if let Message::Query(query) = message {
-                let _ = query.reply("v2").await;
+                let len = if &*query.name == "dump" { 1_500_000 } else { 2 };
+                let _ = query.reply(vec![7; len]).await;
             }
         }
     });
-    let _ = members[1].request_within(server, "version", "", Duration::from_millis(1)).await;
+    network.block("n0", "n1");
+    for _ in 0..4 {
+        let _ = members[1].request_within(server, "dump", "", Duration::from_millis(20)).await;
+    }
     members[1].shutdown().await;
     sleep(Duration::from_millis(10)).await;
     members[2].request_within(server, "version", "", SECOND).await.unwrap();
