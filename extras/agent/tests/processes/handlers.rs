@@ -274,7 +274,8 @@ fn an_agent_handles_its_own_leave_and_exits_despite_a_hung_handler() {
         ("member-join", "echo $$ >pid; exec sleep 600"),
         ("user", concat!(env!("CARGO_BIN_EXE_swim"), " leave")),
     ];
-    let seed = machine.start_with("a", &["--handler-timeout", "500ms"], &handlers);
+    // The timeout also applies to `swim leave`, which can take half a second on a busy machine.
+    let seed = machine.start_with("a", &["--handler-timeout", "3s"], &handlers);
     machine.start("b", &["--join", &seed]);
     machine.wait_for_members("b", 2);
     machine.output(&["event", "x", "--agent", "b"]);
