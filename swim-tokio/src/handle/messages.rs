@@ -279,8 +279,9 @@ impl IncomingQuery {
     ///
     /// This method returns once the response is queued, so that a sender that has crashed does not
     /// delay a loop that serves other members. It waits only while 16 MiB of responses do not fit
-    /// in the send buffer. Before the process exits, call [`Swim::leave`], which gives queued
-    /// responses half a second.
+    /// in the send buffer. `Ok` is no confirmation: a response that cannot be delivered is dropped.
+    /// Before the process exits, call [`Swim::leave`], which gives the responses in the send buffer
+    /// half a second. It does not wait for those that do not fit.
     ///
     /// The sender of a query waits for every member that matches its filter, so respond promptly,
     /// with an empty payload if there is nothing to report.
