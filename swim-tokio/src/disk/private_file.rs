@@ -114,14 +114,14 @@ fn write_and_fsync(path: &Path, content: &[u8]) -> io::Result<()> {
 
 /// Syncs the parent directory of `path`, so that a rename survives a power failure.
 #[cfg(unix)]
-pub(super) fn sync_parent_directory(path: &Path) -> io::Result<()> {
+pub(crate) fn sync_parent_directory(path: &Path) -> io::Result<()> {
     let directory = path.parent().filter(|path| !path.as_os_str().is_empty());
     File::open(directory.unwrap_or(Path::new(".")))?.sync_all()
 }
 
 /// Does nothing, because only Unix can open a directory in order to sync it.
 #[cfg(not(unix))]
-pub(super) fn sync_parent_directory(_path: &Path) -> io::Result<()> {
+pub(crate) fn sync_parent_directory(_path: &Path) -> io::Result<()> {
     Ok(())
 }
 

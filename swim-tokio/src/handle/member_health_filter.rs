@@ -9,7 +9,7 @@ use swim_protocol::health::{HealthFilter, MemberHealth};
 /// The health of the members that pass a watch's filter. A watch may omit only a fraction of its
 /// members for flapping, so a change in one member's health can add or remove another member.
 #[derive(Debug, Default)]
-pub(super) struct WatchHealthTracker {
+pub(crate) struct WatchHealthTracker {
     members: BTreeMap<NodeId, MemberHealth>,
     unstable: BTreeSet<NodeId>,
     filter: HealthFilter,
@@ -21,7 +21,7 @@ impl WatchHealthTracker {
     /// Records a member's health, and returns `true` if the member belongs in the list. For an
     /// unstable member, the result is provisional until the next
     /// [`recompute_exclusions`](Self::recompute_exclusions).
-    pub(super) fn record_member_health(&mut self, id: NodeId, health: MemberHealth) -> bool {
+    pub(crate) fn record_member_health(&mut self, id: NodeId, health: MemberHealth) -> bool {
         let previous = match health {
             MemberHealth::Unavailable => self.members.remove(&id),
             _ => self.members.insert(id, health),
@@ -36,13 +36,13 @@ impl WatchHealthTracker {
     }
 
     /// Returns all tracked members. Unavailable members are not tracked.
-    pub(super) fn tracked_members(&self) -> impl Iterator<Item = NodeId> {
+    pub(crate) fn tracked_members(&self) -> impl Iterator<Item = NodeId> {
         self.members.keys().copied()
     }
 
     /// Recomputes which flapping members the watch omits, and returns the members that were added
     /// to or removed from the watch as a result.
-    pub(super) fn recompute_exclusions(&mut self) -> Vec<NodeId> {
+    pub(crate) fn recompute_exclusions(&mut self) -> Vec<NodeId> {
         if self.unstable.is_empty() || !self.is_stale {
             return Vec::new();
         }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use swim_protocol::NodeId;
 use swim_protocol::health::MemberHealth;
-use swim_protocol::ownership::KeyHash;
+use swim_protocol::ownership::{self, KeyHash};
 use tokio::sync::broadcast::Receiver;
 use tokio::sync::watch;
 
@@ -53,11 +53,10 @@ impl MemberWatch {
     ///
     /// The result is that of [`ownership::owner`] for the [list](Self::list), so it is the same
     /// under every driver and in every release. A call takes a few nanoseconds per member.
-    ///
-    /// [`ownership::owner`]: swim_protocol::ownership::owner
     pub fn owner(&self, key: impl AsRef<[u8]>) -> Option<MemberInfo> {
-        let key = KeyHash::new(key.as_ref());
-        self.list().iter().max_by_key(|member| key.score(member.id)).cloned()
+        let list = self.list();
+        let owner = ownership::owner(key.as_ref(), list.iter().map(|member| member.id))?;
+        list.iter().find(|member| member.id == owner).cloned()
     }
 
     /// Returns up to `count` members for `key` in rendezvous order: first its [owner](Self::owner),

@@ -48,5 +48,7 @@ swim_protocol::counters! {
         pub layer_bytes_sent,
         /// φ-accrual monitors that were not started because too many were already running.
         pub monitors_rejected,
+        /// Responses to queries that did not fit in the send buffer and were never sent.
+        pub responses_dropped,
     }
 }

@@ -13,7 +13,7 @@ use super::{Runner, member_table_writer};
 impl Runner {
     /// Sends the node's pending packets and publishes its pending events. Call this after every
     /// input. Layer packets are sent separately, at the end of the event loop iteration.
-    pub(super) fn flush_node_output(&mut self) {
+    pub(crate) fn flush_node_output(&mut self) {
         let now = self.clock.now();
         while let Some(transmit) = self.node.node.poll_transmit(now, &mut self.send_buffer) {
             self.send_packet(&transmit);

@@ -117,7 +117,6 @@ impl Runner {
         self.flush_node_output();
         // Deliver messages after membership events, because an event may concern the sender of a
         // message.
-        #[cfg(feature = "messages")]
         self.deliver_messages();
     }
 

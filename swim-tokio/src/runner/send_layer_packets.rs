@@ -38,7 +38,6 @@ impl LayerSendStatus {
 impl Runner {
     /// Sends one batch of layer packets. Call this at the end of each iteration of the event loop.
     pub(super) fn send_layer_packets(&mut self) {
-        #[cfg(feature = "messages")]
         self.deliver_messages();
         self.backlog = self.send_layer_batch();
     }

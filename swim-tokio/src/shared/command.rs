@@ -10,7 +10,10 @@ use swim_protocol::health::Monitor;
 use swim_protocol::{NodeId, Stats};
 use tokio::sync::{mpsc, oneshot, watch};
 
+use crate::messages::MessageCommand;
 use crate::seeds::{PendingJoin, Seed};
+use crate::state::StateCommand;
+use crate::views::ViewsCommand;
 
 use super::{Closed, MonitorError};
 
@@ -58,12 +61,27 @@ pub(crate) enum Command {
     Stats(Reply<Stats>),
     RecordDecisions(Reply<()>),
 
-    #[cfg(feature = "messages")]
-    Messages(super::message::MessageCommand),
-    #[cfg(feature = "state")]
-    State(super::replica::StateCommand),
-    #[cfg(feature = "views")]
-    BootstrapViews(swim_views::BootstrapMode, Reply<Result<u64, swim_views::BootstrapError>>),
+    Messages(MessageCommand),
+    State(StateCommand),
+    Views(ViewsCommand),
+}
+
+impl From<MessageCommand> for Command {
+    fn from(command: MessageCommand) -> Self {
+        Self::Messages(command)
+    }
+}
+
+impl From<StateCommand> for Command {
+    fn from(command: StateCommand) -> Self {
+        Self::State(command)
+    }
+}
+
+impl From<ViewsCommand> for Command {
+    fn from(command: ViewsCommand) -> Self {
+        Self::Views(command)
+    }
 }
 
 /// Sends a command to the runner and waits for its result.

@@ -3,20 +3,14 @@
 use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use std::sync::{Arc, MutexGuard, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use swim_protocol::NodeId;
+use swim_protocol::health::MemberHealth;
 
 use super::{BroadcastChannel, ChangeNotifier, Clock, MemberInfo};
-#[cfg(feature = "state")]
-use {
-    super::replica::{ChangedEntry, Replica},
-    crate::lock::NonPoisoningMutex,
-    std::sync::MutexGuard,
-    swim_protocol::Status,
-    swim_protocol::health::MemberHealth,
-    tokio::sync::broadcast,
-};
+use crate::lock::NonPoisoningMutex;
+use crate::state::Replica;
 
 /// The number of members to copy, or to look up RTTs for, in one batch. A batch takes well under a
 /// millisecond.
@@ -28,7 +22,6 @@ pub(crate) const PAGE_LEN: usize = 512;
 pub(crate) struct SharedMemberTable {
     pub clock: Clock,
     rows: RwLock<BTreeMap<NodeId, MemberInfo>>,
-    #[cfg(feature = "state")]
     replica: Option<NonPoisoningMutex<Replica>>,
     /// A channel that announces the ID of each member whose state has changed.
     pub changes: BroadcastChannel<NodeId>,
@@ -45,7 +38,6 @@ impl SharedMemberTable {
         Self {
             clock,
             rows: RwLock::default(),
-            #[cfg(feature = "state")]
             replica: None,
             changes: BroadcastChannel::default(),
             notifier: Arc::default(),
@@ -57,10 +49,8 @@ impl SharedMemberTable {
     }
 
     /// Attaches the replica that holds the state entries and the KV store.
-    #[cfg(feature = "state")]
-    pub(crate) fn with_replica(self, replica: swim_state::Replica) -> Self {
-        let replica = Replica::new(replica, self.clock, Arc::clone(&self.notifier));
-        Self { replica: Some(NonPoisoningMutex::new(replica)), ..self }
+    pub(crate) fn with_replica(self, replica: Option<Replica>) -> Self {
+        Self { replica: replica.map(NonPoisoningMutex::new), ..self }
     }
 
     /// Returns all members. They are copied in small batches, so that the runner never waits long
@@ -83,14 +73,6 @@ impl SharedMemberTable {
         self.read_members().get(&id).cloned()
     }
 
-    /// Returns the member, or a dead placeholder if it has been removed from the table.
-    #[cfg(feature = "messages")]
-    pub(crate) fn member_or_placeholder(&self, id: NodeId) -> MemberInfo {
-        let unknown =
-            || MemberInfo { since: self.clock.system_time(), ..MemberInfo::placeholder(id) };
-        self.member(id).unwrap_or_else(unknown)
-    }
-
     pub(crate) fn live_count(&self) -> usize {
         self.live_count.load(Ordering::Relaxed)
     }
@@ -101,29 +83,12 @@ impl SharedMemberTable {
         self.version.load(Ordering::Acquire)
     }
 
-    /// Subscribes to future entry changes. The receiver is already closed if entries are disabled.
-    #[cfg(feature = "state")]
-    pub(crate) fn subscribe_entry_changes(&self) -> broadcast::Receiver<ChangedEntry> {
-        match self.lock_replica() {
-            Some(replica) => replica.changes.subscribe(),
-            None => broadcast::channel(1).1,
-        }
-    }
-
     /// Locks and returns the state replica, or returns `None` if entries are disabled.
-    #[cfg(feature = "state")]
     pub(crate) fn lock_replica(&self) -> Option<MutexGuard<'_, Replica>> {
         self.replica.as_ref().map(NonPoisoningMutex::lock)
     }
 
-    /// Returns a member's status without cloning its `MemberInfo`.
-    #[cfg(feature = "state")]
-    pub(crate) fn status(&self, id: NodeId) -> Option<Status> {
-        self.read_members().get(&id).map(|member| member.status)
-    }
-
     /// Returns a member's health without cloning its `MemberInfo`.
-    #[cfg(feature = "state")]
     pub(crate) fn health_by_id(&self, id: NodeId) -> MemberHealth {
         self.read_members().get(&id).map_or(MemberHealth::Unavailable, MemberInfo::health)
     }
@@ -133,14 +98,12 @@ impl SharedMemberTable {
         let is_live = member.as_ref().is_some_and(|member| member.status.is_live());
         // Hold the replica lock, so that no watch reads entries before the row is updated and the
         // change is published.
-        #[cfg(feature = "state")]
         let replica = self.lock_replica();
         let previous = match member {
             Some(member) => self.write_members().insert(id, member),
             None => self.write_members().remove(&id),
         };
         let was_live = previous.as_ref().is_some_and(|previous| previous.status.is_live());
-        #[cfg(feature = "state")]
         if let Some(replica) = replica {
             let previous_health = previous.map_or(MemberHealth::Unavailable, |it| it.health());
             if was_live != is_live || previous_health != self.health_by_id(id) {

@@ -1,6 +1,9 @@
 //! Persists a member's state to its data directory in the background, and reconnects to the peers
 //! saved by the previous run.
 
+mod saved_peers;
+pub(crate) mod state_file;
+
 use std::io;
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -11,14 +14,15 @@ use swim_protocol::{Event, Identity, Instant, NodeId};
 use tokio::task::JoinSet;
 use tokio::time;
 
-use super::kv_persistence::{KvPersistence, KvSaveJob};
-use super::saved_peers::SavedPeerReconnector;
 use crate::blocking;
 use crate::disk::data_error::DataError;
 use crate::disk::private_file;
-use crate::disk::state_file::{MAX_SAVED_MEMBERS, SavedLocalState, SavedState};
 use crate::options::{BindError, Options};
 use crate::shared::{Node, Shared};
+use crate::state::{KvPersistence, KvSaveJob};
+
+use saved_peers::SavedPeerReconnector;
+use state_file::{MAX_SAVED_MEMBERS, SavedLocalState, SavedState};
 
 /// The extra delay between writes of the state file for each member in it, so that larger files are
 /// written less often.
@@ -71,9 +75,7 @@ pub(crate) struct DataDirWriter {
     path: PathBuf,
     interval: Duration,
     pub former_members: SavedPeerReconnector,
-    kv_file: KvPersistence,
-    /// When to save the KV store ahead of the regular interval, because of a local write.
-    save_kv_at: Option<Instant>,
+    pub kv_file: KvPersistence,
     /// The state of the local node as of the last write.
     local: SavedLocalState,
     /// Whether there are changes that have not been written yet.
@@ -127,14 +129,13 @@ impl DataDirWriter {
         // Members that never had the values, or have lost them, must wait for those that do.
         let was_synchronized = was_synchronized && ignored.is_none();
         if was_synchronized {
-            KvPersistence::set_saved_members(&shared, &members);
+            KvPersistence::set_saved_members(&shared, members.iter().map(|member| member.id));
         }
         let mut writer = Self {
             path,
             interval: options.data_interval,
             former_members,
             kv_file,
-            save_kv_at: None,
             local: capture_local_state(node, was_synchronized),
             is_dirty: false,
             next_write_at: now,
@@ -192,25 +193,12 @@ impl DataDirWriter {
         }
     }
 
-    /// Schedules a save of the KV store at `at` or earlier.
-    #[cfg(feature = "state")]
-    pub(crate) fn schedule_kv_save(&mut self, at: Instant) {
-        self.save_kv_at = Some(self.save_kv_at.map_or(at, |scheduled| scheduled.min(at)));
-    }
-
-    /// Handles the discovery that the cluster is new, meaning that no member has synchronized
-    /// state. A KV snapshot that was saved under earlier encryption keys can then be restored.
-    #[cfg(feature = "state")]
-    pub(crate) fn handle_new_cluster(&mut self, node: &Node) {
-        self.kv_file.reconcile_startup_snapshot(node, &self.shared, true);
-    }
-
     fn save_kv_if_due(&mut self, node: &Node, now: Instant) {
         self.kv_file.reconcile_startup_snapshot(node, &self.shared, false);
         if self.kv_file.update_cluster_identity(node) {
             self.next_write_at = now;
         }
-        if self.running.is_empty() && self.save_kv_at.take_if(|at| *at <= now).is_some() {
+        if self.running.is_empty() && self.kv_file.take_due_save(now) {
             if !self.has_written {
                 // Do a full write, because the data directory may not exist yet.
                 self.start_write(node);
@@ -223,7 +211,7 @@ impl DataDirWriter {
     /// Returns when [`write_if_due`](Self::write_if_due) must be called next.
     pub(crate) fn deadline(&self) -> Option<Instant> {
         let write_at = self.is_dirty.then_some(self.next_write_at).into_iter();
-        let write_at = write_at.chain(self.save_kv_at).filter(|_| self.running.is_empty());
+        let write_at = write_at.chain(self.kv_file.deadline()).filter(|_| self.running.is_empty());
         write_at.chain(self.former_members.contact_left_at).min()
     }
 

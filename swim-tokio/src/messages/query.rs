@@ -10,9 +10,9 @@ use std::time::Duration;
 use futures_core::Stream;
 use swim_protocol::NodeId;
 
-use super::mailbox::{self, Receiver, Sender};
 use super::message::SendError;
-use super::{MemberInfo, Shared};
+use crate::shared::mailbox::{self, Receiver, Sender};
+use crate::shared::{MemberInfo, Shared};
 
 /// The messaging layer's record of a query that is in progress.
 type OpenQuery = swim_messages::Query<Sender<Response>>;

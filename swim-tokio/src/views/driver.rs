@@ -12,16 +12,27 @@ use swim_views::{BootstrapError, BootstrapMode, DiskStatus, StartError, Views};
 use tokio::sync::oneshot::{self, error::TryRecvError};
 use tokio::time;
 
-use super::Runner;
+use super::SharedViews;
+use super::voter_file::VoterFile;
 use crate::blocking;
-use crate::disk::voter_file::VoterFile;
 use crate::options::{BindError, Options};
 use crate::random::RandomSource;
+use crate::runner::Runner;
 use crate::seeds::JoinFailure;
-use crate::shared::{Clock, SharedViews};
+use crate::shared::{Clock, Reply};
 
 /// How long shutdown waits for a save in progress, which holds the lock on the voter file.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
+
+#[derive(Debug)]
+pub(crate) enum ViewsCommand {
+    Bootstrap(BootstrapMode, Reply<Result<u64, BootstrapError>>),
+}
+
+/// Returns the capability bits of a member with these options.
+pub(crate) fn capabilities(options: &Options) -> u8 {
+    options.views.map_or(0, |_| swim_views::CAPABILITY)
+}
 
 /// The runner's side of the views layer. Each call locks the state that is shared with the handles.
 pub(crate) struct ViewsDriver {
@@ -88,7 +99,7 @@ impl ViewsDriver {
 
     /// Closes the handles and waits for any save in progress, so that the member can be restarted
     /// immediately.
-    pub(super) async fn close(&mut self) {
+    pub(crate) async fn close(&mut self) {
         self.close_and_revoke_leases();
         if let Some(saving) = self.saving.take() {
             // No packet that was sent depends on this save, so its result does not matter.
@@ -185,7 +196,7 @@ impl Drop for ViewsDriver {
 }
 
 /// Waits until a handle or a completed save has work for the runner. Cancel safe.
-pub(super) async fn wait_for_wakeup(views: Option<Arc<SharedViews>>) {
+pub(crate) async fn wait_for_wakeup(views: Option<Arc<SharedViews>>) {
     match views {
         Some(views) => views.wake_runner.notified().await,
         None => future::pending().await,
@@ -196,7 +207,7 @@ impl Runner {
     /// Drives the consistent views layer, and starts leaving the cluster if a leave was waiting for
     /// leases that are no longer in use. Call this after handling input and before sending layer
     /// packets.
-    pub(super) fn drive_views(&mut self) {
+    pub(crate) fn drive_views(&mut self) {
         let Some(views) = &mut self.node.layers.0 else { return };
         views.refresh_leases_and_save_votes(&self.node.node);
         if views.is_leave_deferred && self.revoke_leases_for_leave() {
@@ -205,10 +216,12 @@ impl Runner {
         }
     }
 
-    pub(super) fn bootstrap_views(
-        &mut self,
-        purpose: BootstrapMode,
-    ) -> Result<u64, BootstrapError> {
+    pub(crate) fn handle_views_command(&mut self, command: ViewsCommand) {
+        let ViewsCommand::Bootstrap(purpose, reply) = command;
+        self.run_and_reply(reply, |it| it.bootstrap_views(purpose));
+    }
+
+    fn bootstrap_views(&mut self, purpose: BootstrapMode) -> Result<u64, BootstrapError> {
         let views = self.shared.views.as_ref().ok_or(BootstrapError::NotAVoter)?;
         let unix_time = self.clock.unix_time();
         let has_missing_seeds = self.has_missing_seeds();
@@ -219,7 +232,7 @@ impl Runner {
 
     /// Revokes all leases in preparation for a leave. Returns `true` if the node can leave now;
     /// otherwise the leave is deferred to a later iteration.
-    pub(super) fn revoke_leases_for_leave(&mut self) -> bool {
+    pub(crate) fn revoke_leases_for_leave(&mut self) -> bool {
         let Some(views) = &mut self.node.layers.0 else { return true };
         let is_released = views.shared.with_state(|state, now| {
             state.is_leaving = true;
@@ -241,7 +254,7 @@ impl Runner {
 
     /// Resumes granting leases after a rejoin. A leave that was waiting for leases is treated as
     /// complete.
-    pub(super) fn resume_leases_on_rejoin(&mut self) {
+    pub(crate) fn resume_leases_on_rejoin(&mut self) {
         let Some(views) = &mut self.node.layers.0 else { return };
         views.shared.lock().is_leaving = false;
         if std::mem::take(&mut views.is_leave_deferred) {

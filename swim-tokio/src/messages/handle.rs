@@ -8,15 +8,15 @@ use std::time::Duration;
 
 use futures_core::Stream;
 use swim_messages::{Filter, NamedEvent, PayloadKind, QueryResponse};
-use swim_protocol::{NodeId, Status};
+use swim_protocol::NodeId;
 use tokio::sync::mpsc;
 
+use super::message::{IncomingQuery, Message, MessageCommand, SendError};
+use super::query::Query;
+use crate::handle::Swim;
+use crate::handle::diagnostics::Diagnostics;
 use crate::shared::mailbox::Receiver;
-use crate::shared::message::{IncomingQuery, Message, MessageCommand, SendError};
-use crate::shared::query::Query;
 use crate::shared::{Command, call_runner};
-
-use super::Swim;
 
 /// The maximum number of bytes that the [`swim_messages`] encoding adds to the name, payload and
 /// filter.
@@ -139,11 +139,10 @@ impl Swim {
     ///
     /// # Errors
     ///
-    /// Returns [`SendError::TimedOut`] if either member has left, or the recipient has died or
-    /// has not responded within
-    /// [`MessageOptions::timeout`](crate::config::MessageOptions::timeout). The request may still
-    /// have been delivered. Any other error except [`SendError::Closed`] means that nothing was
-    /// sent.
+    /// Returns [`SendError::TimedOut`] if either member has left, or the recipient has died or has
+    /// not responded within [`MessageOptions::timeout`](crate::config::MessageOptions::timeout).
+    /// The request may still have been delivered. Any other error except [`SendError::Closed`]
+    /// means that nothing was sent.
     pub async fn request(
         &self,
         to: NodeId,
@@ -183,7 +182,7 @@ impl Swim {
             biased;
             response = query.next() => match response {
                 Some(response) => Ok(response.payload),
-                None if self.has_stopped() => Err(SendError::Closed),
+                None if self.shared.messaging.is_closed() => Err(SendError::Closed),
                 None => Err(SendError::TimedOut),
             },
             Err(error) = send(&self.commands, to, PayloadKind::Query, request, Some(timeout)) => {
@@ -259,18 +258,26 @@ impl Swim {
         Messages(self.shared.messaging.subscribers.subscribe())
     }
 
-    /// The runner marks its own row as dead before it closes the open queries.
-    fn has_stopped(&self) -> bool {
-        self.member(self.id()).is_some_and(|local| local.status == Status::Dead)
-    }
-
     /// Encodes a query and returns it with its sequence number. The number is random, so that
     /// responses meant for a previous run of this member do not match.
     fn encode_query(&self, filter: &str, name: &str, payload: &[u8]) -> (u32, Vec<u8>) {
-        let seq = self.shared.random.next_u64() as u32;
+        let seq = self.shared.messaging.random.next_u64() as u32;
         let request = swim_messages::QueryRequest { seq, filter: Filter(filter), name, payload };
         let len = filter.len().saturating_add(name.len()).saturating_add(payload.len());
         (seq, encode_message_body(len, |buffer| request.write(buffer)))
+    }
+}
+
+/// # Messages
+impl Diagnostics<'_> {
+    /// Returns the counters of the messaging layer.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`SendError::Disabled`] if messaging is disabled, or [`SendError::Closed`] if this
+    /// member has stopped.
+    pub async fn message_stats(&self) -> Result<MessageStats, SendError> {
+        Ok(MessageStats(self.0.call_runner(MessageCommand::MessageStats).await??))
     }
 }
 
@@ -279,9 +286,9 @@ impl IncomingQuery {
     ///
     /// This method returns once the response is queued, so that a sender that has crashed does not
     /// delay a loop that serves other members. It waits only while 16 MiB of responses do not fit
-    /// in the send buffer. `Ok` is no confirmation: a response that cannot be delivered is dropped.
-    /// Before the process exits, call [`Swim::leave`], which gives the responses in the send buffer
-    /// half a second. It does not wait for those that do not fit.
+    /// in the send buffer. `Ok` is no confirmation: a response that cannot be delivered is dropped
+    /// and counted. Before the process exits, call [`Swim::leave`], which gives the queued
+    /// responses half a second.
     ///
     /// The sender of a query waits for every member that matches its filter, so respond promptly,
     /// with an empty payload if there is nothing to report.

@@ -4,15 +4,15 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use swim_protocol::Instant;
+use swim_protocol::{Instant, NodeId};
 use swim_state::{WriteId, decode_kv_snapshot};
 
+use super::kv_snapshot::{ClusterIdentity, KvSnapshot};
+use super::replica::Replica;
 use crate::blocking;
+use crate::data_dir::state_file::move_aside;
 use crate::disk::data_error::DataError;
-use crate::disk::kv_snapshot::{ClusterIdentity, KvSnapshot};
 use crate::disk::private_file;
-use crate::disk::state_file::{SavedMember, move_aside};
-use crate::shared::replica::Replica;
 use crate::shared::{Node, Shared};
 
 /// How often the snapshot is rewritten even if nothing has changed. Rewriting refreshes the
@@ -23,7 +23,7 @@ const REFRESH_INTERVAL: Duration = Duration::from_secs(24 * 3_600);
 /// Tracks the KV snapshot file, `ID.values`. A member that has never stored a value has no such
 /// file.
 #[derive(Debug)]
-pub(super) struct KvPersistence {
+pub(crate) struct KvPersistence {
     path: PathBuf,
     /// The KV store revision that is on disk, or `None` to force a rewrite.
     revision: Option<u64>,
@@ -38,10 +38,12 @@ pub(super) struct KvPersistence {
     backup: Option<(PathBuf, Vec<u8>)>,
     /// The ID of the latest local KV write in the snapshot that is currently being saved.
     saving: Option<WriteId>,
+    /// When to save ahead of the regular interval, because of a local write.
+    save_at: Option<Instant>,
 }
 
 /// The file writes that make up one save of the KV store.
-pub(super) struct KvSaveJob {
+pub(crate) struct KvSaveJob {
     backup: Option<(PathBuf, Vec<u8>)>,
     path: PathBuf,
     snapshot: KvSnapshot,
@@ -49,13 +51,13 @@ pub(super) struct KvSaveJob {
 
 impl KvPersistence {
     /// Tells the replica which members the previous run knew, for a bootstrap after an outage.
-    pub(super) fn set_saved_members(shared: &Shared, members: &[SavedMember]) {
+    pub(crate) fn set_saved_members(shared: &Shared, members: impl Iterator<Item = NodeId>) {
         if let Some(mut replica) = shared.table.lock_replica() {
-            replica.modify(|it| it.set_saved_members(members.iter().map(|member| member.id)));
+            replica.modify(|it| it.set_saved_members(members));
         }
     }
 
-    pub(super) fn is_synchronized(shared: &Shared) -> bool {
+    pub(crate) fn is_synchronized(shared: &Shared) -> bool {
         shared.table.lock_replica().is_some_and(|it| it.is_synchronized())
     }
 
@@ -66,7 +68,7 @@ impl KvPersistence {
     /// # Errors
     ///
     /// Returns an error if the file cannot be opened, for example because permission is denied.
-    pub(super) async fn restore(
+    pub(crate) async fn restore(
         state_path: &Path,
         node: &Node,
         shared: &Shared,
@@ -79,6 +81,7 @@ impl KvPersistence {
             startup_snapshot: None,
             backup: None,
             saving: None,
+            save_at: None,
         };
         // Leave the file untouched, because a later run may have per-node state enabled.
         if shared.table.lock_replica().is_none() {
@@ -109,7 +112,7 @@ impl KvPersistence {
     /// Decides whether the startup snapshot must be restored, backed up or discarded. Does nothing
     /// until this member is synchronized, or has found that no member is synchronized
     /// (`is_cluster_new`).
-    pub(super) fn reconcile_startup_snapshot(
+    pub(crate) fn reconcile_startup_snapshot(
         &mut self,
         node: &Node,
         shared: &Shared,
@@ -141,7 +144,7 @@ impl KvPersistence {
     /// Updates the cluster identity from the node's encryption keys, and returns `true` if the file
     /// must be rewritten immediately. With outdated key IDs, the file would appear to belong to
     /// another cluster after a crash.
-    pub(super) fn update_cluster_identity(&mut self, node: &Node) -> bool {
+    pub(crate) fn update_cluster_identity(&mut self, node: &Node) -> bool {
         let origin = cluster_identity(node);
         let is_outdated = self.origin != origin && self.revision != Some(0);
         self.origin = origin;
@@ -151,7 +154,21 @@ impl KvPersistence {
         is_outdated
     }
 
-    pub(super) fn needs_save(&self, shared: &Shared) -> bool {
+    /// Schedules a save at `at` or earlier.
+    pub(super) fn schedule_save(&mut self, at: Instant) {
+        self.save_at = Some(self.save_at.map_or(at, |scheduled| scheduled.min(at)));
+    }
+
+    pub(crate) fn deadline(&self) -> Option<Instant> {
+        self.save_at
+    }
+
+    /// Returns `true` once for each scheduled save, when it is due.
+    pub(crate) fn take_due_save(&mut self, now: Instant) -> bool {
+        self.save_at.take_if(|at| *at <= now).is_some()
+    }
+
+    pub(crate) fn needs_save(&self, shared: &Shared) -> bool {
         let Some(replica) = shared.table.lock_replica() else { return false };
         if replica.has_foreign_snapshot {
             return false;
@@ -176,7 +193,7 @@ impl KvPersistence {
 
     /// Returns the next save to run, or `None` if the file is up to date. Report the outcome with
     /// [`handle_save_result`](Self::handle_save_result).
-    pub(super) fn next_save_job(&mut self, shared: &Shared) -> Option<KvSaveJob> {
+    pub(crate) fn next_save_job(&mut self, shared: &Shared) -> Option<KvSaveJob> {
         if !self.needs_save(shared) {
             return None;
         }
@@ -189,7 +206,7 @@ impl KvPersistence {
         Some(KvSaveJob { backup: self.backup.clone(), path: self.path.clone(), snapshot })
     }
 
-    pub(super) fn handle_save_result(&mut self, is_saved: bool, shared: &Shared) {
+    pub(crate) fn handle_save_result(&mut self, is_saved: bool, shared: &Shared) {
         let Some(write) = self.saving.take() else { return };
         if !is_saved {
             self.revision = None;
@@ -294,7 +311,7 @@ impl KvPersistence {
 
 impl KvSaveJob {
     /// Writes the backup, if any, and then the snapshot. Blocks the thread.
-    pub(super) fn write_blocking(self) -> io::Result<()> {
+    pub(crate) fn write_blocking(self) -> io::Result<()> {
         if let Some((path, bytes)) = self.backup {
             replace_file(&path, &bytes)?;
         }

@@ -40,13 +40,22 @@
 //! forgotten a vote can elect a second leader. See `docs/consensus.md` in the repository for
 //! operations, and [`swim_views`] for the protocol and its guarantees.
 
+mod driver;
+mod handle;
+mod lease;
+mod shared;
+mod voter_file;
+
 pub use swim_views::{
     BootstrapError, BootstrapMode, CampaignError, DiskStatus, RestoreOutcome, StartError, Stats,
     View, ViewsConfig,
 };
 
-pub use crate::handle::lease::{Candidate, Lease};
-pub use crate::handle::views::{BootstrapFailure, ProbeReport, ViewWatch, Views, ViewsDisabled};
+pub use handle::{BootstrapFailure, ProbeReport, ViewWatch, Views, ViewsDisabled};
+pub use lease::{Candidate, Lease};
+
+pub(crate) use driver::{ViewsCommand, ViewsDriver, capabilities, wait_for_wakeup};
+pub(crate) use shared::SharedViews;
 
 /// Whether a member is eligible to vote. Passed to [`Builder::views`](crate::Builder::views).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use swim_protocol::NodeId;
 
-use super::private_file;
+use crate::disk::private_file;
 use crate::options::BindError;
 
 /// The maximum size of a voter file. It leaves ample space for the largest membership view. A

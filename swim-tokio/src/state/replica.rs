@@ -6,12 +6,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use swim_protocol::{Instant, NodeId, Status};
-use swim_state::{CorruptSnapshot, EntryUpdate, KvUpdateError, ReplicaEvent, UpdateError, WriteId};
+use swim_state::{
+    CorruptSnapshot, EntryUpdate, KvUpdateError, Limits, ReplicaConfig, ReplicaEvent, UpdateError,
+    WriteId,
+};
 use thiserror::Error;
-use tokio::sync::watch;
+use tokio::sync::{broadcast, watch};
 
-use super::{BroadcastChannel, ChangeNotifier, Clock, Node, SharedMemberTable};
-use super::{Closed, Command, Reply};
+use crate::options::{BindError, Options};
+use crate::random::RandomSource;
+use crate::shared::{
+    BroadcastChannel, ChangeNotifier, Clock, Closed, Node, Reply, SharedMemberTable,
+};
 
 /// The member and key of an entry that may have changed. A key of `None` means that any of the
 /// member's entries may have changed.
@@ -37,20 +43,39 @@ pub(crate) struct Replica {
 }
 
 impl Replica {
+    /// Creates the replica whose changes `table` announces. Returns `None` if entries are disabled.
     pub(crate) fn new(
-        replica: swim_state::Replica,
-        clock: Clock,
-        notifier: Arc<ChangeNotifier>,
-    ) -> Self {
-        Self {
-            replica,
+        options: &Options,
+        node: &Node,
+        random: &RandomSource,
+        table: &SharedMemberTable,
+    ) -> Option<Self> {
+        let entries = options.entries?;
+        let limits = Limits::default()
+            .with_max_local_len(entries.max_local_len)
+            .with_max_remote_len(entries.max_remote_len);
+        let config = ReplicaConfig::default()
+            .with_limits(limits)
+            .with_bootstrap_delay(entries.bootstrap_delay)
+            .with_auto_bootstrap(false);
+        let (clock, seed) = (table.clock, random.next_u64());
+        Some(Self {
+            replica: swim_state::Replica::new(node, config, seed, clock.unix_time(), clock.now()),
             clock,
             durable: watch::Sender::default(),
             has_saved_values: false,
             has_foreign_snapshot: false,
             changes: BroadcastChannel::default(),
-            notifier,
-        }
+            notifier: Arc::clone(&table.notifier),
+        })
+    }
+
+    /// Sets the entries that were passed to the builder.
+    pub(crate) fn set_initial_entries(
+        &mut self,
+        entries: &[(String, Option<Vec<u8>>)],
+    ) -> Result<(), BindError> {
+        self.update_entries(entries, None, self.clock.now()).map_err(BindError::Entry)
     }
 
     /// Modifies the replica, then notifies the watches and any writers that are waiting for an ack.
@@ -124,9 +149,24 @@ impl Replica {
     }
 
     /// Notifies the watches of a changed entry.
-    pub(super) fn notify_watches(&self, change: ChangedEntry) {
+    pub(crate) fn notify_watches(&self, change: ChangedEntry) {
         self.changes.send(change);
         self.notifier.notify();
+    }
+}
+
+impl SharedMemberTable {
+    /// Subscribes to future entry changes. The receiver is already closed if entries are disabled.
+    pub(super) fn subscribe_entry_changes(&self) -> broadcast::Receiver<ChangedEntry> {
+        match self.lock_replica() {
+            Some(replica) => replica.changes.subscribe(),
+            None => broadcast::channel(1).1,
+        }
+    }
+
+    /// Returns a member's status without cloning its `MemberInfo`.
+    pub(super) fn status(&self, id: NodeId) -> Option<Status> {
+        self.read_members().get(&id).map(|member| member.status)
     }
 }
 
@@ -235,10 +275,4 @@ pub(crate) enum StateCommand {
     /// sync is already complete.
     AwaitSynchronization(Reply<bool>),
     Bootstrap(Reply<Result<(), KvError>>),
-}
-
-impl From<StateCommand> for Command {
-    fn from(command: StateCommand) -> Self {
-        Self::State(command)
-    }
 }

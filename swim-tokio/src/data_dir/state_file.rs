@@ -26,8 +26,8 @@ const FORMAT_HEADER: &str = "swim-data 1";
 /// of the cluster.
 pub(crate) const MAX_SAVED_MEMBERS: usize = 100_000;
 /// Error messages that explain why a file cannot be decoded.
-pub(super) const UNKNOWN_FORMAT: &str = "the format is unknown";
-pub(super) const WRONG_CHECKSUM: &str = "the checksum is wrong";
+pub(crate) const UNKNOWN_FORMAT: &str = "the format is unknown";
+pub(crate) const WRONG_CHECKSUM: &str = "the checksum is wrong";
 /// The maximum size of a valid state file.
 const MAX_FILE_LEN: u64 = 8 << 20;
 

@@ -9,9 +9,10 @@ use swim_views::{BootstrapMode, CampaignError, DiskStatus, RestoreOutcome, Stats
 use thiserror::Error;
 use tokio::time;
 
-use super::Swim;
 use super::lease::Candidate;
-use crate::shared::{CallError, Closed, Command, SharedViews};
+use super::{SharedViews, ViewsCommand};
+use crate::handle::Swim;
+use crate::shared::{CallError, Closed};
 
 /// How long to wait for the peers and the disk to be ready when bootstrapping the first membership
 /// view.
@@ -136,7 +137,7 @@ impl Views {
 
         let deadline = time::Instant::now() + BOOTSTRAP_TIMEOUT;
         let number = loop {
-            match self.swim.call_runner(|reply| Command::BootstrapViews(purpose, reply)).await? {
+            match self.swim.call_runner(|reply| ViewsCommand::Bootstrap(purpose, reply)).await? {
                 Err(PeersUnknown | Unconfirmed { .. } | DiskUnavailable)
                     if time::Instant::now() < deadline =>
                 {

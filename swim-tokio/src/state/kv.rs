@@ -9,13 +9,13 @@ use swim_state::{CorruptSnapshot, KvStats, Version};
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-use super::Swim;
-use super::change_tracking::{ChangeTrackingMap, Changes};
-use super::watch::{ChangeTracker, RequiredHealth, SharedListCache, Watch, WatchSource};
+use super::kv_snapshot::KvSnapshot;
+use super::replica::{EntryError, KvError, StateCommand};
 use crate::disk::data_error::DataError;
-use crate::disk::kv_snapshot::KvSnapshot;
+use crate::handle::Swim;
+use crate::handle::change_tracking::{ChangeTrackingMap, Changes};
+use crate::handle::watch::{ChangeTracker, RequiredHealth, SharedListCache, Watch, WatchSource};
 use crate::shared::SharedMemberTable;
-use crate::shared::replica::{EntryError, KvError, StateCommand};
 
 /// How long a write waits for this member to receive the cluster's existing KV data. It is longer
 /// than the delay before a new cluster bootstraps.

@@ -6,12 +6,11 @@ use std::time::Duration;
 use swim_protocol::NodeId;
 use tokio::time;
 
-use crate::shared::MemberInfo;
-use crate::shared::replica::{EntryError, StateCommand};
-
-use super::Swim;
 use super::entry_watch::{ChangedMembers, EntryWatch, EntryWatchFilter};
-use super::watch::RequiredHealth;
+use super::replica::{EntryError, StateCommand};
+use crate::handle::Swim;
+use crate::handle::watch::RequiredHealth;
+use crate::shared::MemberInfo;
 
 /// How often to check whether this member has received the cluster's existing state entries.
 const SYNC_POLL_INTERVAL: Duration = Duration::from_millis(10);

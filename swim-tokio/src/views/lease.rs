@@ -6,10 +6,11 @@ use std::time::Duration;
 use swim_protocol::Instant;
 use swim_views::Candidacy;
 
-use crate::shared::{Closed, GuardId, SharedViews};
+use super::shared::{GuardId, SharedViews};
+use crate::shared::Closed;
 
 /// This member's candidacy for a role. Created by
-/// [`Views::campaign`](super::views::Views::campaign).
+/// [`Views::campaign`](super::Views::campaign).
 ///
 /// This member stops being a candidate once this handle is dropped and all of its [`Lease`]s are
 /// dropped or expired. A successor can then take over without waiting for a full lease duration.
@@ -126,7 +127,7 @@ impl Lease {
     }
 
     /// Returns the deadline by which all work under the lease must have stopped, on the clock of
-    /// [`Views::now`](super::views::Views::now). Each renewal extends the deadline. The deadline
+    /// [`Views::now`](super::Views::now). Each renewal extends the deadline. The deadline
     /// can still be in the future after the lease is lost, for example while the member is leaving.
     ///
     /// The clock is monotonic. On Linux, it keeps running while the machine is suspended. Other

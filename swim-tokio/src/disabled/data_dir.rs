@@ -1,4 +1,4 @@
-//! Stands in for the data directory without the `data-dir` feature. Its types have no values.
+//! Stands in for the `data_dir` module without its feature.
 
 use std::io;
 use std::net::SocketAddr;

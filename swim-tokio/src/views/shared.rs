@@ -7,8 +7,8 @@ use swim_protocol::Instant;
 use swim_views::{Candidacy, Lease, View, Views};
 use tokio::sync::{Notify, watch};
 
-use super::{Clock, Closed};
 use crate::lock::NonPoisoningMutex;
+use crate::shared::{Clock, Closed};
 
 /// The views state that the runner shares with the handles. No I/O is performed while its lock is
 /// held.

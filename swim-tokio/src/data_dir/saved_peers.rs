@@ -7,7 +7,7 @@ use std::time::Duration;
 use swim_protocol::driver::{SavedPeers, SnapshotRecord};
 use swim_protocol::{Instant, Member, NodeId, Status};
 
-use crate::disk::state_file::{SavedMember, SavedMemberStatus};
+use super::state_file::{SavedMember, SavedMemberStatus};
 use crate::random::random_u64;
 use crate::shared::Node;
 

@@ -14,12 +14,11 @@ use swim_protocol::storage::Storage;
 use swim_protocol::{AcceptedPacket, Address, Instant, Lifecycle, Member, NodeId};
 use tokio::sync::oneshot;
 
-use crate::options::MessageOptions;
-use crate::shared::message::{self, Delivery, Message, MessageCommand, SendError};
-use crate::shared::query::{self, Query};
+use super::message::{self, Delivery, Message, MessageCommand, SendError};
+use super::query::{self, Query};
+use crate::options::Options;
+use crate::runner::Runner;
 use crate::shared::{MemberInfo, Node, Shared};
-
-use super::Runner;
 
 /// The channel that tells a waiting caller whether its message was delivered.
 type DeliveryNotifier = oneshot::Sender<Result<(), SendError>>;
@@ -37,6 +36,19 @@ struct PendingResponse {
     caller: Option<DeliveryNotifier>,
 }
 
+/// The responses that did not fit in the send buffer, oldest first.
+#[derive(Default)]
+struct WaitingResponses {
+    responses: Vec<PendingResponse>,
+    /// The total length of the responses, in bytes.
+    len: usize,
+}
+
+/// Returns the capability bits of a member with these options.
+pub(crate) fn capabilities(options: &Options) -> u8 {
+    options.messages.map_or(0, |_| CAPABILITY)
+}
+
 /// The message layer of a running member, together with the calls that wait for delivery.
 pub(crate) struct MessageDriver {
     /// The sans-IO message layer. After receiving a packet, call [`Runner::deliver_messages`]
@@ -45,35 +57,26 @@ pub(crate) struct MessageDriver {
     messages: swim_messages::Messages<HeapMemory>,
     /// Direct messages whose delivery has not been confirmed yet.
     unconfirmed: BTreeMap<Receipt, DeliveryNotifier>,
-    /// The responses that did not fit in the send buffer, oldest first.
-    waiting: Vec<PendingResponse>,
+    waiting: WaitingResponses,
     shared: Arc<Shared>,
 }
 
 impl MessageDriver {
-    pub(crate) fn new(
-        options: MessageOptions,
-        node: &Node,
-        shared: Arc<Shared>,
-        now: Instant,
-    ) -> Self {
+    /// Creates the message layer. Returns `None` if messaging is disabled.
+    pub(crate) fn new(options: &Options, node: &Node, shared: &Arc<Shared>) -> Option<Self> {
+        let options = options.messages?;
         let settings = MessagesConfig::lan().with_retention(options.retention);
         let memory = HeapMemory::default()
             .with_max_log_len(options.max_local_len)
             .with_max_store(options.max_remote_len);
         let run = (node.id(), node.local().generation);
-        Self {
-            messages: swim_messages::Messages::new(
-                settings,
-                memory,
-                run,
-                shared.random.next_u64(),
-                now,
-            ),
+        let (seed, now) = (shared.messaging.random.next_u64(), shared.clock.now());
+        Some(Self {
+            messages: swim_messages::Messages::new(settings, memory, run, seed, now),
             unconfirmed: BTreeMap::new(),
-            waiting: Vec::new(),
-            shared,
-        }
+            waiting: WaitingResponses::default(),
+            shared: Arc::clone(shared),
+        })
     }
 
     /// Dispatches received messages to subscribers, and delivery confirmations and responses to the
@@ -112,7 +115,7 @@ impl MessageDriver {
         }
         if has_freed_capacity {
             let now = self.shared.clock.now();
-            for response in std::mem::take(&mut self.waiting) {
+            for response in std::mem::take(&mut self.waiting).responses {
                 if !response.caller.as_ref().is_some_and(DeliveryNotifier::is_closed) {
                     self.respond(node, response, now);
                 }
@@ -142,15 +145,24 @@ impl MessageDriver {
     fn respond(&mut self, node: &Node, mut response: PendingResponse, now: Instant) {
         let message = (PayloadKind::Response, &response.bytes[..]);
         match self.enqueue(node, response.to, message, self.shared.messaging.timeout, now) {
-            Err(SendError::TooManyOpen) if self.waiting.len() < MAX_WAITING_RESPONSES => {
-                let waiting_bytes: usize = self.waiting.iter().map(|it| it.bytes.len()).sum();
-                if waiting_bytes < MAX_WAITING_RESPONSE_BYTES {
+            Ok(_) => notify_delivery_result(response.caller, Ok(())),
+            Err(SendError::TooManyOpen) if self.waiting.responses.len() < MAX_WAITING_RESPONSES => {
+                if self.waiting.len < MAX_WAITING_RESPONSE_BYTES {
                     notify_delivery_result(response.caller.take(), Ok(()));
                 }
-                self.waiting.push(response);
+                self.waiting.len += response.bytes.len();
+                self.waiting.responses.push(response);
             }
-            result => notify_delivery_result(response.caller, result.map(drop)),
+            Err(error) if error == SendError::TooManyOpen || response.caller.is_none() => {
+                self.drop_response(response, error);
+            }
+            Err(error) => notify_delivery_result(response.caller, Err(error)),
         }
+    }
+
+    fn drop_response(&self, response: PendingResponse, error: SendError) {
+        self.shared.counters.lock().responses_dropped += 1;
+        notify_delivery_result(response.caller, Err(error));
     }
 
     fn enqueue(
@@ -207,7 +219,7 @@ impl MessageDriver {
 }
 
 impl Runner {
-    pub(super) fn handle_message_command(&mut self, command: MessageCommand) {
+    pub(crate) fn handle_message_command(&mut self, command: MessageCommand) {
         let now = self.clock.now();
         match command {
             MessageCommand::Broadcast(kind, message, reply) => self.run_and_reply(reply, |it| {
@@ -233,7 +245,8 @@ impl Runner {
                     let response = PendingResponse { to, bytes, caller: Some(caller) };
                     messaging.respond(node, response, now);
                 }
-                _ => notify_delivery_result(Some(caller), Err(SendError::Leaving)),
+                Ok(_) => notify_delivery_result(Some(caller), Err(SendError::Leaving)),
+                Err(error) => notify_delivery_result(Some(caller), Err(error)),
             },
             MessageCommand::MessageStats(reply) => {
                 self.run_and_reply(reply, |it| Ok(*it.messaging()?.0.messages.stats()));
@@ -241,7 +254,7 @@ impl Runner {
         }
     }
 
-    pub(super) fn deliver_messages(&mut self) {
+    pub(crate) fn deliver_messages(&mut self) {
         if let Some(messaging) = &mut self.node.layers.1.0 {
             messaging.dispatch_received(&self.node.node);
         }
@@ -281,6 +294,9 @@ impl Layer for MessageDriver {
         } else if *event == LeftCluster {
             // Other members send nothing to one that has left.
             self.shared.messaging.queries.lock().close_all();
+            for response in std::mem::take(&mut self.waiting).responses {
+                self.drop_response(response, SendError::Leaving);
+            }
         }
     }
 

@@ -19,8 +19,8 @@ use std::time::SystemTime;
 use swim_protocol::Label;
 use swim_protocol::encryption::KeyId;
 
-use super::private_file;
-use super::state_file::{UNKNOWN_FORMAT, WRONG_CHECKSUM};
+use crate::data_dir::state_file::{UNKNOWN_FORMAT, WRONG_CHECKSUM};
+use crate::disk::private_file;
 
 /// The first line of the file, which includes the format version.
 const FORMAT_HEADER: &[u8] = b"swim-values 2\n";

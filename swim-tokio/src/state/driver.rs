@@ -10,20 +10,29 @@ use swim_protocol::storage::Storage;
 use swim_protocol::{AcceptedPacket, Address, Event, Instant, Node};
 use swim_state::{KvUpdateError, WriteId};
 
+use super::replica::{EntryError, KvError, StateCommand};
+use crate::options::Options;
+use crate::runner::Runner;
 use crate::shared::SharedMemberTable;
-use crate::shared::replica::{EntryError, KvError, StateCommand};
-
-use super::Runner;
 
 /// How long a local write waits for further writes to share its save. This leaves a margin to the
 /// documented 100 ms.
 const SAVE_DELAY: Duration = Duration::from_millis(90);
 
 /// Exposes the shared replica as a [`Layer`] of the node. Each call locks the replica.
-pub(super) struct ReplicaLayer(pub Arc<SharedMemberTable>);
+pub(crate) struct StateDriver {
+    table: Arc<SharedMemberTable>,
+    /// Whether the application has ever waited for this member's initial state sync.
+    is_synchronization_awaited: bool,
+}
+
+/// Returns the capability bits of a member with these options.
+pub(crate) fn capabilities(options: &Options) -> u8 {
+    options.entries.map_or(0, |_| swim_state::Replica::CAPABILITIES)
+}
 
 impl Runner {
-    pub(super) fn handle_state_command(&mut self, command: StateCommand) {
+    pub(crate) fn handle_state_command(&mut self, command: StateCommand) {
         let now = self.clock.now();
         match command {
             StateCommand::UpdateEntries { changes, ttl, reply } => {
@@ -49,14 +58,14 @@ impl Runner {
     /// Records that the application is waiting for synchronization, and returns whether this member
     /// is already synchronized.
     fn mark_sync_awaited(&mut self) -> bool {
-        self.is_synchronization_awaited = true;
+        self.node.layers.1.1.is_synchronization_awaited = true;
         self.bootstrap_if_due();
         self.shared.table.lock_replica().is_none_or(|replica| replica.is_synchronized())
     }
 
     /// Bootstraps the replicated state of a new cluster when due, based on which seeds have joined
     /// and which are still missing. The runner decides this, because it knows the data directory.
-    pub(super) fn bootstrap_if_due(&mut self) {
+    pub(crate) fn bootstrap_if_due(&mut self) {
         let now = self.clock.now();
         let shared = Arc::clone(&self.shared);
         let Some(mut replica) = shared.table.lock_replica() else { return };
@@ -93,7 +102,7 @@ impl Runner {
         })?;
         // A peer's acknowledgment does not replace the save, because both may lose power at once.
         if let Some(data_writer) = &mut self.data_writer {
-            data_writer.schedule_kv_save(self.clock.now().saturating_add(SAVE_DELAY));
+            data_writer.kv_file.schedule_save(self.clock.now().saturating_add(SAVE_DELAY));
         }
         Ok(())
     }
@@ -107,7 +116,7 @@ impl Runner {
         let write = replica.modify(|it| it.request_ack(node, now));
         if let Some(data_writer) = &mut self.data_writer {
             if !replica.has_live_kv_peer(node) {
-                data_writer.schedule_kv_save(now);
+                data_writer.kv_file.schedule_save(now);
             }
         } else if replica.is_only_replica(node) {
             replica.mark_durable(write);
@@ -122,28 +131,35 @@ impl Runner {
             .data_writer
             .as_ref()
             .is_some_and(|it| it.former_members.is_awaiting_saved_members(now));
-        if self.node.is_alone() && (!self.is_synchronization_awaited || awaits_former) {
+        let is_awaited = self.node.layers.1.1.is_synchronization_awaited;
+        if self.node.is_alone() && (!is_awaited || awaits_former) {
             return None;
         }
         // The seeds that the node expects just after startup must not delay a seedless bootstrap.
         Some(if self.seeds.is_empty() { SeedCount::default() } else { self.node.seed_count() })
     }
 
+    /// Handles the discovery that no member has synchronized state. A KV snapshot that was saved
+    /// under earlier encryption keys can then be restored.
     fn handle_new_cluster(&mut self) {
         if let Some(data_writer) = &mut self.data_writer {
-            data_writer.handle_new_cluster(&self.node);
+            data_writer.kv_file.reconcile_startup_snapshot(&self.node, &self.shared, true);
         }
     }
 }
 
-impl ReplicaLayer {
+impl StateDriver {
+    pub(crate) fn new(table: Arc<SharedMemberTable>) -> Self {
+        Self { table, is_synchronization_awaited: false }
+    }
+
     /// Calls `change` with the locked replica. Returns `None` if per-node state is disabled.
     fn modify<R>(&self, change: impl FnOnce(&mut swim_state::Replica) -> R) -> Option<R> {
-        Some(self.0.lock_replica()?.modify(change))
+        Some(self.table.lock_replica()?.modify(change))
     }
 }
 
-impl Layer for ReplicaLayer {
+impl Layer for StateDriver {
     fn handle_packet<A: Address, S: Storage>(
         &mut self,
         node: &mut Node<A, S>,
@@ -166,7 +182,7 @@ impl Layer for ReplicaLayer {
     }
 
     fn poll_timeout(&self) -> Option<Instant> {
-        self.0.lock_replica()?.poll_timeout()
+        self.table.lock_replica()?.poll_timeout()
     }
 
     fn flush<A: Address, S: Storage>(

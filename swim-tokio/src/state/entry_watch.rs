@@ -9,11 +9,11 @@ use swim_protocol::health::MemberHealth;
 use tokio::sync::broadcast::Receiver;
 use tokio::sync::watch;
 
-use super::change_tracking::{ChangeSubscriber, ChangeTrackingMap, Changes};
-use super::member_health_filter::WatchHealthTracker;
-use super::watch::{ChangeTracker, RequiredHealth, SharedListCache, Watch, WatchSource};
+use super::replica::{ChangedEntry, Replica};
+use crate::handle::change_tracking::{ChangeSubscriber, ChangeTrackingMap, Changes};
+use crate::handle::member_health_filter::WatchHealthTracker;
+use crate::handle::watch::{ChangeTracker, RequiredHealth, SharedListCache, Watch, WatchSource};
 use crate::shared::SharedMemberTable;
-use crate::shared::replica::{ChangedEntry, Replica};
 
 /// A key-value entry in a member's per-node state.
 #[derive(Clone, Debug, PartialEq, Eq)]

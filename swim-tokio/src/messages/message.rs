@@ -8,12 +8,12 @@ use swim_protocol::NodeId;
 use thiserror::Error;
 use tokio::sync::{mpsc, oneshot};
 
+use super::query::{Query, Response};
 use crate::lock::NonPoisoningMutex;
 use crate::options::Options;
-
-use super::mailbox::{self, Receiver, Sender};
-use super::query::{Query, Response};
-use super::{Closed, Command, MemberInfo, Reply};
+use crate::random::RandomSource;
+use crate::shared::mailbox::{self, Receiver, Sender};
+use crate::shared::{Closed, Command, MemberInfo, Reply, SharedMemberTable};
 
 /// A message from another member, or a notification that messages were lost. All subscribers share
 /// the same payload allocation.
@@ -171,12 +171,6 @@ pub(crate) enum MessageCommand {
     MessageStats(Reply<Result<swim_messages::Stats, SendError>>),
 }
 
-impl From<MessageCommand> for Command {
-    fn from(command: MessageCommand) -> Self {
-        Self::Messages(command)
-    }
-}
-
 /// Receives the delivery result of a direct message. Dropping the receiver early cancels the
 /// message.
 pub(crate) type Delivery = oneshot::Receiver<Result<(), SendError>>;
@@ -190,20 +184,31 @@ pub(crate) struct SharedMessaging {
     /// How long to wait for message acknowledgments and query responses.
     pub timeout: Duration,
     pub queries: NonPoisoningMutex<Queries<Sender<Response>>>,
+    pub random: RandomSource,
 }
 
 impl SharedMessaging {
-    pub(crate) fn new(options: &Options, commands: &mpsc::Sender<Command>) -> Self {
+    pub(crate) fn new(
+        options: &Options,
+        commands: &mpsc::Sender<Command>,
+        random: RandomSource,
+    ) -> Self {
         let capacity = options.clamped_subscriber_capacity();
         Self {
             subscribers: MessageSubscribers::new(capacity, options.messages.is_some()),
             commands: commands.downgrade(),
             timeout: options.messages.unwrap_or_default().timeout,
             queries: NonPoisoningMutex::default(),
+            random,
         }
     }
 
-    /// Ends all subscriptions and queries.
+    /// Returns `true` if messaging is disabled or the member has stopped.
+    pub(super) fn is_closed(&self) -> bool {
+        self.subscribers.inboxes.lock().is_none()
+    }
+
+    /// Ends all subscriptions and then all queries, whose callers check `is_closed`.
     pub(crate) fn close(&self) {
         self.subscribers.close();
         self.queries.lock().close_all();
@@ -249,5 +254,14 @@ impl MessageSubscribers {
 
     fn close(&self) {
         *self.inboxes.lock() = None;
+    }
+}
+
+impl SharedMemberTable {
+    /// Returns the member, or a dead placeholder if it has been removed from the table.
+    pub(super) fn member_or_placeholder(&self, id: NodeId) -> MemberInfo {
+        let unknown =
+            || MemberInfo { since: self.clock.system_time(), ..MemberInfo::placeholder(id) };
+        self.member(id).unwrap_or_else(unknown)
     }
 }
