@@ -263,18 +263,23 @@ def watchdog():
         agents[agents.index(agent)] = others[others.index(agent)] = fresh
         all_see(agents, agent.name, 'alive', 60)
 
-    def measure(kills):
+    def measure(kills, is_watched=lambda agent: True):
         times = []
         for _ in range(kills):
             agent = random.choice(others)
+            wait(f'the watchdog watches {agent.name}', lambda: is_watched(agent), 3)
             times.append(kill(agent))
             restart(agent)
         return ' '.join(f'{time:.2f}' for time in sorted(times))
 
+    def is_watched(agent):
+        events = [it['event'] for it in watchdog.events() if it.get('name') == agent.name]
+        return events[-1:] == ['member-join']
+
     print(f'{len(agents)} agents, without a watchdog: {measure(max(1, arguments.kills // 10))} s')
     watchdog = Swim('watchdog', 200, 'watchdog', *join)
     all_see(agents, 'watchdog', 'alive')
-    print(f'{len(agents)} agents, with a watchdog: {measure(arguments.kills)} s')
+    print(f'{len(agents)} agents, with a watchdog: {measure(arguments.kills, is_watched)} s')
 
     def reported_since(offsets):
         """Returns the members that have failed, except those that a Serf agent timed out itself."""
@@ -370,7 +375,8 @@ def gateway():
     assert (tags['role'], tags['address']) == ('web', f'127.0.0.21:{PORT}'), tags
     for agent in agents:
         wait(f'swim sees {agent.name}', lambda: seen_by_swim(f'serf-{agent.name}') == 'alive')
-    assert 'Successfully contacted all' in agents[0].run('reachability').stdout
+    reachability = agents[0].run('reachability').stdout
+    assert 'Successfully contacted all' in reachability, reachability
 
     echoed = [name for name in agents[0].members() if name.startswith('swim-serf-')]
     assert not echoed, f'one gateway mirrors the members that the other one mirrors: {echoed}'

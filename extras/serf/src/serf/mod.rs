@@ -234,7 +234,7 @@ impl Serf {
             _ => return,
         };
         if is_new {
-            self.broadcasts.push(subject, wrap_in_user_message(bytes));
+            self.forward(subject, wrap_in_user_message(bytes));
         }
     }
 

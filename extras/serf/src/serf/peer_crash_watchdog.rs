@@ -7,6 +7,9 @@
 //! reported. A firewall between the watchdog and a member does not block the indirect probe, so it
 //! causes no false report.
 //!
+//! Gossip can miss the news of a restart, and the watchdog would then not watch the new process. It
+//! therefore keeps pinging a failed member for a while, and syncs with one that acks.
+//!
 //! Consul and Nomad servers are not watched; see [`MemberRow::is_monitored_by_watchdog`].
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -16,7 +19,7 @@ use std::time::Duration;
 use swim_protocol::Instant;
 
 use super::member_table::MemberRow;
-use super::{Serf, encode_memberlist_message};
+use super::{Serf, Status, encode_memberlist_message};
 use crate::wire::memberlist::Message;
 
 /// The minimum interval at which the watchdog pings all members.
@@ -71,8 +74,7 @@ impl PeerCrashWatchdog {
         self.pings.clear();
     }
 
-    /// Stops tracking a ping, because the member acked it (directly or through a relay) or its host
-    /// did not refuse the connection.
+    /// Stops tracking a ping that can no longer lead to a report.
     pub(super) fn cancel_ping(&mut self, sequence: u32) {
         self.pings.remove(&sequence);
     }
@@ -80,14 +82,14 @@ impl PeerCrashWatchdog {
 
 impl MemberRow {
     /// Returns whether the crash watchdog monitors this member. It only monitors members that have
-    /// a verified address and are not Raft servers.
+    /// a verified address, are live or have just failed, and are not Raft servers.
     ///
     /// Consul's leader may remove a server from the Raft peers while gossip lists that server as
     /// failed. Restarting another server could then lose quorum. The watchdog therefore leaves
     /// servers to the slower, normal failure detection, which gives them time to restart. Raft
     /// itself detects a dead server sooner than gossip does.
-    fn is_monitored_by_watchdog(&self) -> bool {
-        self.is_verified && !self.is_raft_server()
+    fn is_monitored_by_watchdog(&self, now: Instant) -> bool {
+        self.is_verified && self.is_gossip_target(now) && !self.is_raft_server()
     }
 }
 
@@ -109,17 +111,14 @@ impl Serf {
 
     fn ping_watched_members(&mut self, now: Instant) {
         let Some(watchdog) = self.watchdog.as_mut().filter(|it| now >= it.ping_at) else { return };
-        let live: Vec<_> = self
-            .members
-            .live_remote_members()
-            .filter(|row| row.is_monitored_by_watchdog())
-            .collect();
-        let interval = INTERVAL_PER_MEMBER.saturating_mul(live.len() as u32).max(MIN_INTERVAL);
+        let watched: Vec<_> =
+            self.members.remote_members().filter(|row| row.is_monitored_by_watchdog(now)).collect();
+        let interval = INTERVAL_PER_MEMBER.saturating_mul(watched.len() as u32).max(MIN_INTERVAL);
         watchdog.ping_at = now.saturating_add(interval);
         let silent: BTreeSet<_> = watchdog.pings.values().map(|it| &it.name).collect();
-        let live = live.into_iter().filter(|row| !silent.contains(&row.name));
-        let live: Vec<_> = live.map(|row| (Arc::clone(&row.name), row.address)).collect();
-        for (name, address) in live {
+        let due = watched.into_iter().filter(|row| !silent.contains(&row.name));
+        let due: Vec<_> = due.map(|row| (Arc::clone(&row.name), row.address)).collect();
+        for (name, address) in due {
             let sequence = self.random.u32(..);
             let ping = encode_memberlist_message(&Message::Ping(self.build_ping(sequence, &name)));
             self.send(address, &[ping]);
@@ -127,6 +126,15 @@ impl Serf {
                 let pending = PendingPing { name, pinged_at: now, last_evidence: None };
                 watchdog.pings.insert(sequence, pending);
             }
+        }
+    }
+
+    /// Handles an ack, which may have come through a relay.
+    pub(super) fn handle_watchdog_ack(&mut self, sequence: u32) {
+        let ping = self.watchdog.as_mut().and_then(|it| it.pings.remove(&sequence));
+        let row = ping.and_then(|ping| self.members.get(&ping.name));
+        if let Some(restarted) = row.filter(|row| row.status() == Status::Failed) {
+            self.start_push_pull(restarted.address, false);
         }
     }
 
@@ -143,6 +151,9 @@ impl Serf {
         let Some(watchdog) = &mut self.watchdog else { return };
         let Some(pending) = watchdog.pings.get_mut(&sequence) else { return };
         let name = Arc::clone(&pending.name);
+        if !self.members.get(&name).is_some_and(MemberRow::is_live) {
+            return watchdog.cancel_ping(sequence);
+        }
         match (pending.last_evidence.replace(evidence), evidence) {
             (None, CrashEvidence::PingTimeout)
             | (Some(CrashEvidence::ConnectionRefused), CrashEvidence::Nack) => {

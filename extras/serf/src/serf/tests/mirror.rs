@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::cluster::{Cluster, address, name};
-use crate::serf::{Serf, Settings, Status};
+use crate::serf::{Event, Serf, Settings, Status};
 
 const MIRRORED: &str = "swim-a";
 
@@ -38,6 +38,25 @@ fn a_briefly_absent_member_is_mirrored_again_immediately() {
         cluster.processes[3].serf.mirror(MIRRORED, &[], now).unwrap();
         cluster.run(seconds(2));
         assert_eq!(statuses(&cluster), [Status::Alive; 4]);
+    }
+}
+
+#[test]
+fn mirrored_members_do_not_absorb_the_gossip_of_the_others() {
+    const EVENTS: usize = 100;
+    let mut cluster = Cluster::new(9, |_, _| {});
+    let now = cluster.now;
+    for number in 0..80 {
+        cluster.processes[8].serf.mirror(&format!("swim-{number}"), &[], now).unwrap();
+    }
+    cluster.run(seconds(30));
+    for number in 0..EVENTS {
+        cluster.processes[0].serf.send_event("deploy", &number.to_be_bytes()).unwrap();
+        cluster.run(seconds(1));
+    }
+    for process in &cluster.processes {
+        let received = process.events.iter().filter(|it| matches!(it, Event::User(_)));
+        assert_eq!(received.count(), EVENTS, "{}", process.address);
     }
 }
 

@@ -65,6 +65,28 @@ fn a_watchdog_reports_each_crash_of_a_crash_loop_within_a_second() {
 }
 
 #[test]
+fn a_watchdog_that_misses_the_gossip_about_a_restart_reports_the_next_crash() {
+    let mut cluster = Cluster::new(8, |number, settings| settings.is_watchdog = number == 0);
+    cluster.kill(3);
+    cluster.run(seconds(5));
+    cluster.partition_at = 1;
+    cluster.start(Settings::new(name(3), address(3)));
+    let now = cluster.now;
+    cluster.processes[3].serf.join(address(1), now);
+    cluster.run(Duration::from_millis(100));
+    // Otherwise it would announce itself to the watchdog directly, which a Serf agent does not do.
+    cluster.processes[3].serf.mark_verified(address(0), now);
+    cluster.run(seconds(2));
+    assert_eq!(cluster.statuses(3)[..2], [Status::Failed, Status::Alive]);
+
+    cluster.partition_at = 0;
+    cluster.run(Duration::from_millis(400));
+    cluster.kill(3);
+    cluster.run(Duration::from_millis(1_100));
+    assert_eq!(cluster.statuses(3), [Status::Failed; 7]);
+}
+
+#[test]
 fn a_watchdog_reports_neither_a_pause_nor_a_firewall_nor_its_own_isolation() {
     let mut cluster = Cluster::new(6, |number, settings| settings.is_watchdog = number == 0);
     cluster.processes[3].is_running = false;
