@@ -6,6 +6,7 @@
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 
+# Not swim-embassy, whose example needs a network driver.
 readonly LIBRARIES=(swim-protocol swim-messages swim-state swim-trace swim-views swim-tokio
     swim-services)
 target=$(realpath "${CARGO_TARGET_DIR:-target}")/published
@@ -37,7 +38,7 @@ check_versions() {
         return
     fi
     cargo semver-checks --version || cargo install cargo-semver-checks --locked
-    cargo semver-checks "${LIBRARIES[@]/#/--package=}"
+    cargo semver-checks "${LIBRARIES[@]/#/--package=}" --package=swim-embassy
 }
 
 # Patches crates.io with the local archives.

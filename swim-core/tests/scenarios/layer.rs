@@ -165,6 +165,23 @@ fn one_object_drives_discovery_and_a_monitor() {
 }
 
 #[test]
+fn an_icmp_error_reaches_a_monitor_among_other_layers() {
+    let mut members = members().map(|node| {
+        let other = NodeId::new(3 - node.id().number());
+        let monitor = Monitor::new(other, Duration::from_millis(100), NOW).unwrap();
+        Layered::new(node, ((), Some(monitor)))
+    });
+    let killed_at = NOW + Duration::from_secs(10);
+    drive(&mut members, NOW, killed_at - NOW);
+    let silence = Duration::from_millis(110);
+    drive(&mut members[..1], killed_at, silence);
+
+    let probes = members[0].stats().probes_unscheduled;
+    members[0].handle_port_unreachable(2, killed_at + silence);
+    assert_eq!(members[0].stats().probes_unscheduled, probes + 1);
+}
+
+#[test]
 fn the_deadline_of_a_layered_node_includes_discovery() {
     let [node, _] = members();
     let mut member = Layered::new(node, ());

@@ -30,12 +30,8 @@ pub fn next_alarm() -> Option<u64> {
 pub fn advance(moment: u64) {
     assert!(moment >= now());
     NOW.set(moment);
-    let due = ALARMS.with_borrow_mut(|alarms| {
-        let (due, later) = alarms.drain(..).partition(|&(at, _)| at <= moment);
-        *alarms = later;
-        due
-    });
-    let due: Vec<(u64, Waker)> = due;
+    let due: Vec<_> =
+        ALARMS.with_borrow_mut(|alarms| alarms.extract_if(.., |(at, _)| *at <= moment).collect());
     due.into_iter().for_each(|(_, waker)| waker.wake());
 }
 

@@ -1,9 +1,9 @@
 //! A round-robin executor, like the one on a microcontroller.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
 use std::pin::Pin;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
 use std::task::{Context, Wake, Waker};
 
 /// If tasks need more rounds than this at one instant of virtual time, one of them must be
@@ -12,33 +12,42 @@ const MAX_TURNS: usize = 10_000;
 
 #[derive(Default)]
 pub struct Executor {
-    tasks: Vec<Task>,
+    /// The tasks, by the order in which they were spawned.
+    tasks: BTreeMap<usize, Task>,
+    spawned: usize,
+    woken: Arc<Mutex<BTreeSet<usize>>>,
 }
 
 struct Task {
     /// The board that owns the task. Tasks of a halted board do not run.
     board: u8,
     future: Option<Pin<Box<dyn Future<Output = ()>>>>,
-    flag: Arc<Flag>,
+    waker: Waker,
 }
 
-struct Flag(AtomicBool);
+struct TaskWaker {
+    number: usize,
+    woken: Arc<Mutex<BTreeSet<usize>>>,
+}
 
-impl Wake for Flag {
+impl Wake for TaskWaker {
     fn wake(self: Arc<Self>) {
-        self.0.store(true, Ordering::Relaxed);
+        self.woken.lock().unwrap().insert(self.number);
     }
 }
 
 impl Executor {
     pub fn spawn(&mut self, board: u8, future: impl Future<Output = ()> + 'static) {
-        let flag = Arc::new(Flag(AtomicBool::new(true)));
-        self.tasks.push(Task { board, future: Some(Box::pin(future)), flag });
+        let (number, woken) = (self.spawned, Arc::clone(&self.woken));
+        self.spawned += 1;
+        let waker = Waker::from(Arc::new(TaskWaker { number, woken }));
+        waker.wake_by_ref();
+        self.tasks.insert(number, Task { board, future: Some(Box::pin(future)), waker });
     }
 
     /// Drops all tasks of a board.
     pub fn kill(&mut self, board: u8) {
-        self.tasks.retain(|task| task.board != board);
+        self.tasks.retain(|_, task| task.board != board);
     }
 
     /// Polls the tasks of all running boards until every task is waiting.
@@ -54,23 +63,26 @@ impl Executor {
     /// Polls each woken task once, and returns `false` if there was none. The newest tasks go
     /// first, so that a member cannot rely on its network stack being polled before it.
     fn turn(&mut self, runs: impl Fn(u8) -> bool) -> bool {
-        let awake: Vec<usize> = (0..self.tasks.len())
-            .rev()
-            .filter(|&number| runs(self.tasks[number].board))
-            .filter(|&number| self.tasks[number].flag.0.swap(false, Ordering::Relaxed))
-            .collect();
-        for &number in &awake {
-            self.tasks[number].poll();
+        let mut has_polled = false;
+        let woken = std::mem::take(&mut *self.woken.lock().unwrap());
+        for number in woken.into_iter().rev() {
+            match self.tasks.get_mut(&number) {
+                Some(task) if runs(task.board) => {
+                    task.poll();
+                    has_polled = true;
+                }
+                Some(halted) => halted.waker.wake_by_ref(),
+                None => {}
+            }
         }
-        !awake.is_empty()
+        has_polled
     }
 }
 
 impl Task {
     fn poll(&mut self) {
-        let waker = Waker::from(Arc::clone(&self.flag));
         let Some(future) = &mut self.future else { return };
-        if future.as_mut().poll(&mut Context::from_waker(&waker)).is_ready() {
+        if future.as_mut().poll(&mut Context::from_waker(&self.waker)).is_ready() {
             self.future = None;
         }
     }

@@ -52,8 +52,8 @@ pub struct ControlServerArgs {
     no_control: bool,
 
     /// Also serve the control interface over TCP, as unencrypted HTTP. Without --http-token-file,
-    /// the address must be a loopback address, and clients can only read members, metrics and
-    /// health probes.
+    /// the address must be a loopback address, and clients can only read members, services, views,
+    /// metrics and health probes, and open the web UI.
     #[arg(long, value_name = "IP:PORT")]
     http: Option<SocketAddr>,
 

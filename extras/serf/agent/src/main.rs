@@ -33,7 +33,7 @@ struct Cli {
     #[command(subcommand)]
     command: Command,
 
-    /// Log more to standard error: query responses that a gateway could not deliver. RUST_LOG
+    /// Log more to standard error: query responses that a gateway could not send. RUST_LOG
     /// overrides this option, for all targets or for specific ones: `info`,
     /// `info,swim_tokio=debug`.
     #[arg(short, long, global = true, display_order = 100, action = ArgAction::Count)]

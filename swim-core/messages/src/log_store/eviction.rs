@@ -78,7 +78,7 @@ impl<M: Memory> LogStore<M> {
         };
         let Some(cutoff) = cutoff.filter(|_| log.is_new) else { return false };
         // Without a known start, a direct log is read from any position, and a broadcast log from
-        // 0.
+        // its beginning.
         let start = match log.stage {
             LogReadMode::Reading => log.first_position(),
             _ if log.id.kind.is_direct() => data.position,

@@ -70,7 +70,7 @@ pub struct ProtocolArgs {
 
     /// Never treat an ICMP error as proof that a member is dead. Use this on all members if
     /// attackers can observe the traffic, because they can forge such errors even without the key.
-    /// Detecting a killed process then takes about 11s instead of 0.6s.
+    /// Detecting a killed process then takes about 11s instead of 0.5s.
     #[arg(long)]
     distrust_icmp: bool,
 
