@@ -1,6 +1,6 @@
 //! The part of the runner that drives the message layer, [`swim_messages`].
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -32,6 +32,8 @@ const MAX_WAITING_RESPONSE_BYTES: usize = 16 << 20;
 struct PendingResponse {
     to: NodeId,
     bytes: Vec<u8>,
+    /// When to give up, including the time spent waiting for capacity.
+    deadline: Instant,
     /// `None` once the caller has been told that the response is queued.
     caller: Option<DeliveryNotifier>,
 }
@@ -114,11 +116,26 @@ impl MessageDriver {
             }
         }
         if has_freed_capacity {
-            let now = self.shared.clock.now();
-            for response in std::mem::take(&mut self.waiting).responses {
-                if !response.caller.as_ref().is_some_and(DeliveryNotifier::is_closed) {
-                    self.respond(node, response, now);
-                }
+            self.retry_waiting_responses(node);
+        }
+    }
+
+    fn retry_waiting_responses(&mut self, node: &Node) {
+        let now = self.shared.clock.now();
+        // A recipient's later responses keep their order, and are not tried in vain.
+        let mut blocked = BTreeSet::new();
+        for response in std::mem::take(&mut self.waiting).responses {
+            let to = response.to;
+            if response.caller.as_ref().is_some_and(DeliveryNotifier::is_closed) {
+                continue;
+            }
+            if response.deadline <= now {
+                self.drop_response(response, SendError::TooManyOpen);
+            } else if blocked.contains(&to) {
+                self.wait_for_capacity(response);
+            } else if let Some(response) = self.try_respond(node, response, now) {
+                blocked.insert(to);
+                self.wait_for_capacity(response);
             }
         }
     }
@@ -140,24 +157,34 @@ impl MessageDriver {
         Ok(outcome)
     }
 
-    /// Sends the response to a query, or keeps it until earlier messages have been delivered or
-    /// have timed out. One recipient's full send buffer thus does not block the caller's loop.
-    fn respond(&mut self, node: &Node, mut response: PendingResponse, now: Instant) {
+    /// Sends the response to a query. Returns it if it does not fit in the send buffer.
+    fn try_respond(
+        &mut self,
+        node: &Node,
+        response: PendingResponse,
+        now: Instant,
+    ) -> Option<PendingResponse> {
         let message = (PayloadKind::Response, &response.bytes[..]);
-        match self.enqueue(node, response.to, message, self.shared.messaging.timeout, now) {
-            Ok(_) => notify_delivery_result(response.caller, Ok(())),
-            Err(SendError::TooManyOpen) if self.waiting.responses.len() < MAX_WAITING_RESPONSES => {
-                if self.waiting.len < MAX_WAITING_RESPONSE_BYTES {
-                    notify_delivery_result(response.caller.take(), Ok(()));
-                }
-                self.waiting.len += response.bytes.len();
-                self.waiting.responses.push(response);
-            }
-            Err(error) if error == SendError::TooManyOpen || response.caller.is_none() => {
-                self.drop_response(response, error);
-            }
-            Err(error) => notify_delivery_result(response.caller, Err(error)),
+        let timeout = response.deadline.saturating_duration_since(now);
+        match self.enqueue(node, response.to, message, timeout, now) {
+            Err(SendError::TooManyOpen) => return Some(response),
+            Err(error) if response.caller.is_none() => self.drop_response(response, error),
+            result => notify_delivery_result(response.caller, result.map(drop)),
         }
+        None
+    }
+
+    /// Keeps a response until earlier messages have been delivered or have timed out. One
+    /// recipient's full send buffer thus does not block the caller's loop.
+    fn wait_for_capacity(&mut self, mut response: PendingResponse) {
+        if self.waiting.responses.len() >= MAX_WAITING_RESPONSES {
+            return self.drop_response(response, SendError::TooManyOpen);
+        }
+        if self.waiting.len < MAX_WAITING_RESPONSE_BYTES {
+            notify_delivery_result(response.caller.take(), Ok(()));
+        }
+        self.waiting.len += response.bytes.len();
+        self.waiting.responses.push(response);
     }
 
     fn drop_response(&self, response: PendingResponse, error: SendError) {
@@ -242,8 +269,11 @@ impl Runner {
             MessageCommand::Respond(to, bytes, caller) => match self.messaging() {
                 // While a leave waits for the layers, responses are still flushed.
                 Ok((messaging, node)) if node.lifecycle() == Lifecycle::Alive => {
-                    let response = PendingResponse { to, bytes, caller: Some(caller) };
-                    messaging.respond(node, response, now);
+                    let deadline = now.saturating_add(messaging.shared.messaging.timeout);
+                    let response = PendingResponse { to, bytes, deadline, caller: Some(caller) };
+                    if let Some(response) = messaging.try_respond(node, response, now) {
+                        messaging.wait_for_capacity(response);
+                    }
                 }
                 Ok(_) => notify_delivery_result(Some(caller), Err(SendError::Leaving)),
                 Err(error) => notify_delivery_result(Some(caller), Err(error)),

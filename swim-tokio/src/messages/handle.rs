@@ -287,8 +287,8 @@ impl IncomingQuery {
     /// This method returns once the response is queued, so that a sender that has crashed does not
     /// delay a loop that serves other members. It waits only while 16 MiB of responses do not fit
     /// in the send buffer. `Ok` is no confirmation: a response that cannot be delivered is dropped
-    /// and counted. Before the process exits, call [`Swim::leave`], which gives the queued
-    /// responses half a second.
+    /// after [`MessageOptions::timeout`](crate::config::MessageOptions::timeout). Before the
+    /// process exits, call [`Swim::leave`], which gives the queued responses half a second.
     ///
     /// The sender of a query waits for every member that matches its filter, so respond promptly,
     /// with an empty payload if there is nothing to report.
@@ -336,7 +336,7 @@ impl Stream for Messages {
 /// The counters of the messaging layer. Returned by
 /// [`Diagnostics::message_stats`](crate::diagnostics::Diagnostics::message_stats).
 #[derive(Clone, Copy, Debug)]
-pub struct MessageStats(pub(crate) swim_messages::Stats);
+pub struct MessageStats(pub(super) swim_messages::Stats);
 
 impl MessageStats {
     /// A description of each counter, in the same order as [`iter`](Self::iter).

@@ -80,8 +80,8 @@ pub struct IncomingQuery {
     pub payload: Arc<[u8]>,
     /// Whether the query was sent only to this member.
     pub is_direct: bool,
-    pub(crate) seq: u32,
-    pub(crate) commands: mpsc::WeakSender<Command>,
+    pub(super) seq: u32,
+    pub(super) commands: mpsc::WeakSender<Command>,
 }
 
 /// The error returned when a message was not sent or not acknowledged.
@@ -134,7 +134,7 @@ impl From<Closed> for SendError {
 }
 
 impl SendError {
-    pub(crate) fn from_layer_error(error: swim_messages::SendError) -> Self {
+    pub(super) fn from_layer_error(error: swim_messages::SendError) -> Self {
         match error {
             swim_messages::SendError::TooLong { len, max_len } => Self::TooLong { len, max_len },
             swim_messages::SendError::Full => Self::Full,
@@ -229,7 +229,7 @@ impl MessageSubscribers {
         Self { inboxes, max_items }
     }
 
-    pub(crate) fn subscribe(&self) -> Receiver<Message> {
+    pub(super) fn subscribe(&self) -> Receiver<Message> {
         let (sender, receiver) = mailbox::mailbox(self.max_items);
         if let Some(inboxes) = self.inboxes.lock().as_mut() {
             inboxes.push(sender);
@@ -239,7 +239,7 @@ impl MessageSubscribers {
 
     /// Delivers a message of `len` bytes to all subscribers. The `message` closure is only called
     /// if there is a subscriber.
-    pub(crate) fn publish(&self, len: usize, message: impl FnOnce() -> Option<Message>) {
+    pub(super) fn publish(&self, len: usize, message: impl FnOnce() -> Option<Message>) {
         let mut inboxes = self.inboxes.lock();
         let Some(inboxes) = inboxes.as_mut() else { return };
         inboxes.retain(|inbox| !inbox.is_receiver_dropped());

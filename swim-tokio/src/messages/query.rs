@@ -40,7 +40,7 @@ pub struct Response {
 impl Query {
     /// Registers a query that expects responses from `members`. `unsupported` lists the matching
     /// members that have messaging disabled.
-    pub(crate) fn open(
+    pub(super) fn open(
         seq: u32,
         members: Vec<NodeId>,
         unsupported: Vec<NodeId>,

@@ -58,7 +58,8 @@ impl Runner {
     /// Records that the application is waiting for synchronization, and returns whether this member
     /// is already synchronized.
     fn mark_sync_awaited(&mut self) -> bool {
-        self.node.layers.1.1.is_synchronization_awaited = true;
+        let (_, (_, state)) = &mut self.node.layers;
+        state.is_synchronization_awaited = true;
         self.bootstrap_if_due();
         self.shared.table.lock_replica().is_none_or(|replica| replica.is_synchronized())
     }
@@ -131,8 +132,8 @@ impl Runner {
             .data_writer
             .as_ref()
             .is_some_and(|it| it.former_members.is_awaiting_saved_members(now));
-        let is_awaited = self.node.layers.1.1.is_synchronization_awaited;
-        if self.node.is_alone() && (!is_awaited || awaits_former) {
+        let (_, (_, state)) = &self.node.layers;
+        if self.node.is_alone() && (!state.is_synchronization_awaited || awaits_former) {
             return None;
         }
         // The seeds that the node expects just after startup must not delay a seedless bootstrap.

@@ -31,7 +31,7 @@ const MAX_OTHER_FILES: usize = 16;
 
 /// The contents of a KV snapshot file.
 #[derive(Debug)]
-pub(crate) struct KvSnapshot {
+pub(super) struct KvSnapshot {
     pub origin: ClusterIdentity,
     /// The serialized store, as returned by [`swim_state::KvStore::save`].
     pub bytes: Vec<u8>,
@@ -39,7 +39,7 @@ pub(crate) struct KvSnapshot {
 
 /// The label and key IDs that identify the cluster to which a KV snapshot belongs.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct ClusterIdentity {
+pub(super) struct ClusterIdentity {
     pub label: Label,
     /// The IDs of the encryption keys. Empty if the cluster is not encrypted.
     pub keys: Vec<KeyId>,
@@ -53,7 +53,7 @@ impl KvSnapshot {
     ///
     /// Returns an error if the file cannot be opened, for example because the path is wrong or
     /// permission is denied.
-    pub(crate) fn read(path: &Path) -> io::Result<Option<Result<Self, String>>> {
+    pub(super) fn read(path: &Path) -> io::Result<Option<Result<Self, String>>> {
         let file = match private_file::open(path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             Err(error) if error.kind() == io::ErrorKind::InvalidData => {
@@ -71,7 +71,7 @@ impl KvSnapshot {
     /// Returns the newest snapshot with `label` in the directory of `local_path`, provided that it
     /// is newer than the file at `local_path`. This lets a container find its old snapshot after it
     /// is recreated with the same volume but a new member name. Blocks the thread.
-    pub(crate) fn find_newer_snapshot_in_dir(local_path: &Path, label: Label) -> Option<Self> {
+    pub(super) fn find_newer_snapshot_in_dir(local_path: &Path, label: Label) -> Option<Self> {
         let local_time = modification_time(local_path);
         let mut newer: Vec<(Option<SystemTime>, PathBuf)> = Vec::new();
         for entry in fs::read_dir(local_path.parent()?).ok()?.flatten() {
@@ -87,7 +87,7 @@ impl KvSnapshot {
         readable.find(|saved| saved.origin.label == label)
     }
 
-    pub(crate) fn encode(&self) -> Vec<u8> {
+    pub(super) fn encode(&self) -> Vec<u8> {
         let ClusterIdentity { label, keys } = &self.origin;
         let mut bytes = FORMAT_HEADER.to_vec();
         bytes.extend(label.0.to_le_bytes());
@@ -99,7 +99,7 @@ impl KvSnapshot {
         bytes
     }
 
-    pub(crate) fn decode(bytes: &[u8]) -> Result<Self, &'static str> {
+    pub(super) fn decode(bytes: &[u8]) -> Result<Self, &'static str> {
         let (checked, checksum) = bytes.split_last_chunk().ok_or(UNKNOWN_FORMAT)?;
         let rest = checked.strip_prefix(FORMAT_HEADER).ok_or(UNKNOWN_FORMAT)?;
         if u32::from_le_bytes(*checksum) != crc32fast::hash(checked) {
@@ -117,7 +117,7 @@ impl KvSnapshot {
 impl ClusterIdentity {
     /// Returns `true` if the labels are equal, and the clusters either share a key or are both
     /// unencrypted.
-    pub(crate) fn is_same_cluster(&self, other: &Self) -> bool {
+    pub(super) fn is_same_cluster(&self, other: &Self) -> bool {
         let has_common_key = self.keys.iter().any(|key| other.keys.contains(key));
         self.label == other.label && (has_common_key || self.keys == other.keys)
     }
@@ -126,7 +126,7 @@ impl ClusterIdentity {
     /// that restarts with new encryption keys writes these markers, as tombstones, to record that
     /// it continues the old cluster. Tombstones are used because listings never show them and every
     /// member keeps them for a month.
-    pub(crate) fn successor_marker_keys(&self) -> Vec<String> {
+    pub(super) fn successor_marker_keys(&self) -> Vec<String> {
         let prefix = format!("\0origin/{:08x}/", self.label.0);
         if self.keys.is_empty() {
             return vec![prefix];

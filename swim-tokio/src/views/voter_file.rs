@@ -21,7 +21,7 @@ type FileLock = File;
 
 /// Exclusive access to the saved votes of one member.
 #[derive(Debug)]
-pub(crate) struct VoterFile {
+pub(super) struct VoterFile {
     path: PathBuf,
     /// Prevents two processes from sharing the file, since they would act as the same voter and
     /// could vote for different views.
@@ -31,7 +31,7 @@ pub(crate) struct VoterFile {
 impl VoterFile {
     /// Locks the voter file of member `id`, and returns it together with its contents, if the file
     /// exists. Blocks the thread.
-    pub(crate) fn open(directory: &Path, id: NodeId) -> Result<(Self, Option<Vec<u8>>), BindError> {
+    pub(super) fn open(directory: &Path, id: NodeId) -> Result<(Self, Option<Vec<u8>>), BindError> {
         let unusable = |source| BindError::DataDir { directory: directory.to_owned(), source };
         private_file::create_directory(directory).map_err(unusable)?;
         // Lock a separate file, because every save replaces the voter file itself.
@@ -45,12 +45,12 @@ impl VoterFile {
         }
     }
 
-    pub(crate) fn path(&self) -> &Path {
+    pub(super) fn path(&self) -> &Path {
         &self.path
     }
 
     /// Replaces the contents atomically and durably. Blocks the thread.
-    pub(crate) fn save(&self, content: &[u8]) -> io::Result<()> {
+    pub(super) fn save(&self, content: &[u8]) -> io::Result<()> {
         private_file::replace(&self.path, content)
     }
 }

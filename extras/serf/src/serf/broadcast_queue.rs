@@ -13,6 +13,8 @@ const MAX_BROADCAST_LEN: usize = 1_100;
 /// The retransmit multiplier (memberlist's `RetransmitMult`). Each broadcast is sent this many
 /// times the number of decimal digits in the cluster size.
 const RETRANSMIT_MULT: u32 = 4;
+/// The maximum number of members on whose behalf a gateway retransmits each broadcast.
+const MAX_REPRESENTED: usize = 6;
 
 /// What a broadcast is about. A new broadcast about a member's state, or about its join or leave
 /// intent, replaces a queued broadcast with the same subject.
@@ -96,8 +98,12 @@ impl BroadcastQueue {
     /// Returns the messages that fit in `budget` bytes of a compound message, and counts them as
     /// transmitted. Membership updates come first; within a priority, the least-transmitted
     /// messages come first.
-    pub(super) fn select_for_packet(&mut self, mut budget: usize, members: usize) -> Vec<Vec<u8>> {
-        let (retransmit_limit, mut messages) = (retransmit_limit(members), Vec::new());
+    pub(super) fn select_for_packet(
+        &mut self,
+        mut budget: usize,
+        retransmit_limit: u32,
+    ) -> Vec<Vec<u8>> {
+        let mut messages = Vec::new();
         let due = self.queue.iter_mut().rev().filter(|it| it.transmits < retransmit_limit);
         let mut order: Vec<_> = due.collect();
         order.sort_by_key(|it| (it.subject.priority(), it.transmits));
@@ -128,10 +134,15 @@ impl BroadcastQueue {
     }
 }
 
-/// Returns how many times each broadcast is sent in a cluster of the given size.
-fn retransmit_limit(members: usize) -> u32 {
+/// Returns how many times each broadcast is sent in a cluster of the given size, by a process that
+/// represents `local` of the members.
+///
+/// A gateway receives the gossip for all its mirrored members, each of which the sender expects to
+/// pass it on. If it passed on only its own share, gossip would miss other members.
+pub(super) fn retransmit_limit(members: usize, local: usize) -> u32 {
     let digits = members.checked_ilog10().unwrap_or_default().saturating_add(1);
-    digits.saturating_mul(RETRANSMIT_MULT)
+    let shares = local.clamp(1, MAX_REPRESENTED) as u32;
+    digits.saturating_mul(RETRANSMIT_MULT).saturating_mul(shares)
 }
 
 #[cfg(test)]
@@ -151,6 +162,7 @@ mod tests {
 
     #[test]
     fn a_broadcast_is_sent_as_often_as_by_memberlist() {
-        assert_eq!([1, 8, 9, 10, 99, 100].map(retransmit_limit), [4, 4, 4, 8, 8, 12]);
+        let limits = [1, 8, 9, 10, 99, 100].map(|members| retransmit_limit(members, 1));
+        assert_eq!(limits, [4, 4, 4, 8, 8, 12]);
     }
 }

@@ -237,7 +237,7 @@ impl Serf {
         if self.detector.probe.take_if(|probe| probe.sequence == sequence).is_some() {
             self.detector.health_score = self.detector.health_score.saturating_sub(1);
         }
-        self.handle_watchdog_ack(sequence);
+        self.handle_watchdog_ack(sequence, now);
     }
 
     pub(super) fn handle_nack(&mut self, sequence: u32, now: Instant) {

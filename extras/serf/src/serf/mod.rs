@@ -234,7 +234,7 @@ impl Serf {
             _ => return,
         };
         if is_new {
-            self.forward(subject, wrap_in_user_message(bytes));
+            self.broadcasts.push(subject, wrap_in_user_message(bytes));
         }
     }
 
@@ -359,8 +359,9 @@ impl Serf {
         let lens = messages.iter().map(|message| message.len().saturating_add(COMPOUND_OVERHEAD));
         let used = lens.fold(self.envelope().overhead(), usize::saturating_add);
         let budget = MAX_PACKET_LEN.saturating_sub(used.saturating_add(COMPOUND_OVERHEAD));
-        let members = self.members.0.len();
-        messages.extend(self.broadcasts.select_for_packet(budget, members));
+        let local = self.members.0.values().filter(|row| row.is_local).count();
+        let limit = broadcast_queue::retransmit_limit(self.members.0.len(), local);
+        messages.extend(self.broadcasts.select_for_packet(budget, limit));
         if !messages.is_empty() {
             self.send(to, &messages);
         }

@@ -19,6 +19,7 @@ use std::time::Duration;
 use swim_protocol::Instant;
 
 use super::member_table::MemberRow;
+use super::tcp_streams::ConnectionPurpose;
 use super::{Serf, Status, encode_memberlist_message};
 use crate::wire::memberlist::Message;
 
@@ -31,10 +32,15 @@ const INTERVAL_PER_MEMBER: Duration = Duration::from_micros(2_500);
 const PING_TIMEOUT: Duration = Duration::from_millis(100);
 /// How long to keep gathering evidence after a ping. Relays take 500 ms to send a nack.
 const EVIDENCE_TIMEOUT: Duration = Duration::from_secs(2);
+/// The minimum interval between two syncs with failed members that ack, so that such members cannot
+/// occupy the connections that the watchdog needs.
+const MIN_SYNC_INTERVAL: Duration = Duration::from_millis(500);
 
 #[derive(Debug)]
 pub(super) struct PeerCrashWatchdog {
     ping_at: Instant,
+    /// The earliest time for the next sync with a failed member.
+    sync_at: Instant,
     /// The pings that await an ack, keyed by sequence number. There is at most one per member.
     pings: BTreeMap<u32, PendingPing>,
 }
@@ -60,7 +66,7 @@ pub(super) enum CrashEvidence {
 
 impl PeerCrashWatchdog {
     pub(super) const fn new(now: Instant) -> Self {
-        Self { ping_at: now, pings: BTreeMap::new() }
+        Self { ping_at: now, sync_at: now, pings: BTreeMap::new() }
     }
 
     pub(super) fn deadline(&self) -> Instant {
@@ -116,9 +122,9 @@ impl Serf {
         let interval = INTERVAL_PER_MEMBER.saturating_mul(watched.len() as u32).max(MIN_INTERVAL);
         watchdog.ping_at = now.saturating_add(interval);
         let silent: BTreeSet<_> = watchdog.pings.values().map(|it| &it.name).collect();
-        let due = watched.into_iter().filter(|row| !silent.contains(&row.name));
-        let due: Vec<_> = due.map(|row| (Arc::clone(&row.name), row.address)).collect();
-        for (name, address) in due {
+        let rows = watched.into_iter().filter(|row| !silent.contains(&row.name));
+        let targets: Vec<_> = rows.map(|row| (Arc::clone(&row.name), row.address)).collect();
+        for (name, address) in targets {
             let sequence = self.random.u32(..);
             let ping = encode_memberlist_message(&Message::Ping(self.build_ping(sequence, &name)));
             self.send(address, &[ping]);
@@ -129,13 +135,23 @@ impl Serf {
         }
     }
 
-    /// Handles an ack, which may have come through a relay.
-    pub(super) fn handle_watchdog_ack(&mut self, sequence: u32) {
-        let ping = self.watchdog.as_mut().and_then(|it| it.pings.remove(&sequence));
-        let row = ping.and_then(|ping| self.members.get(&ping.name));
-        if let Some(restarted) = row.filter(|row| row.status() == Status::Failed) {
-            self.start_push_pull(restarted.address, false);
+    /// Ends the ping that was acked, directly or through a relay. If its target is listed as failed,
+    /// it has restarted, so this method fetches its state.
+    pub(super) fn handle_watchdog_ack(&mut self, sequence: u32, now: Instant) {
+        let Some(watchdog) = &mut self.watchdog else { return };
+        let Some(ping) = watchdog.pings.remove(&sequence) else { return };
+        let Some(row) = self.members.get(&ping.name) else { return };
+        if row.status() != Status::Failed || now < watchdog.sync_at {
+            return;
         }
+        watchdog.sync_at = now.saturating_add(MIN_SYNC_INTERVAL);
+        // Send only the member's own row, which it refutes unless it has already done so.
+        let request = self.encode_push_pull(false, |other| other.name == ping.name);
+        self.queue_connection(
+            row.address,
+            &request,
+            ConnectionPurpose::PushPull { is_join: false },
+        );
     }
 
     /// Records evidence of a crash and starts the next check, or declares the member dead once the

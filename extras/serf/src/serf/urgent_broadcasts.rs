@@ -49,18 +49,6 @@ impl UrgentBroadcastState {
 }
 
 impl Serf {
-    /// Passes on a message that is being gossiped.
-    ///
-    /// A gateway receives the gossip for all its mirrored members, each of which the sender expects
-    /// to pass it on. To make up for them, it sends the message directly to all members.
-    pub(super) fn forward(&mut self, subject: BroadcastSubject, message: Vec<u8>) {
-        if self.members.0.values().any(|row| row.is_local && row.name != self.name) {
-            self.broadcast_urgent(subject, message);
-        } else {
-            self.broadcasts.push(subject, message);
-        }
-    }
-
     /// Sends a message directly to the verified live members, and also queues it for gossip.
     pub(super) fn broadcast_urgent(&mut self, subject: BroadcastSubject, message: Vec<u8>) {
         self.broadcasts.push_urgent(subject, message);

@@ -10,6 +10,7 @@ mod verification;
 use std::time::Duration;
 
 use super::{Event, JoinError, MemberChange, QueryFilter, Settings, Status, StreamAction};
+use crate::wire::memberlist::Message;
 use crate::{DecodeError, Key};
 use cluster::{Cluster, address, name};
 
@@ -84,6 +85,26 @@ fn a_watchdog_that_misses_the_gossip_about_a_restart_reports_the_next_crash() {
     cluster.kill(3);
     cluster.run(Duration::from_millis(1_100));
     assert_eq!(cluster.statuses(3), [Status::Failed; 7]);
+}
+
+#[test]
+fn failed_members_that_keep_acking_get_two_syncs_a_second_from_a_watchdog() {
+    let mut cluster = Cluster::new(8, |number, settings| settings.is_watchdog = number == 0);
+    (1..8).for_each(|number| cluster.kill(number));
+    let (mut now, watchdog) = (cluster.now, &mut cluster.processes[0].serf);
+    (1..8).for_each(|number| watchdog.declare_and_broadcast_dead(&name(number), now));
+    let mut syncs = 0;
+    for _ in 0..20 {
+        now = now.saturating_add(Duration::from_millis(250));
+        watchdog.handle_timeout(now);
+        for (_, packet) in std::mem::take(&mut watchdog.outbox) {
+            if let Ok(Message::Ping(ping)) = Message::read(&packet) {
+                watchdog.handle_ack(ping.sequence, now);
+            }
+        }
+        syncs += std::iter::from_fn(|| watchdog.poll_connect()).count();
+    }
+    assert_eq!(syncs, 10);
 }
 
 #[test]
