@@ -27,7 +27,21 @@ fn nightly_member_tables_converge_after_ten_thousand_histories() {
 
 /// Regression cases in which two nodes had the same ID, by seed. Each comment describes the bug
 /// that the history exposed.
-const ID_CONFLICT_HISTORIES: [(u64, &[ClusterAction]); 7] = [
+const ID_CONFLICT_HISTORIES: [(u64, &[ClusterAction]); 8] = [
+    // A node's only seed lost the ID, and the node ignored the referral as foreign.
+    (
+        4052,
+        &[
+            AddNode,
+            Join(5, 2),
+            Wait(48),
+            AddNode,
+            Freeze(0, 5592),
+            RestartAtAnotherAddress(1, 0),
+            AddDuplicateId(0, 3),
+            Wait(684),
+        ],
+    ),
     // One duplicate knew a member that knew the other duplicate, but was not notified.
     (
         408,

@@ -169,7 +169,8 @@ impl<A: Address, S: Storage> Node<A, S> {
     ///
     /// Two groups with no member in common merge only if one group is a standalone node, which has
     /// no other way to find its cluster. A node with a partial view skips this check, because it
-    /// does not know most members.
+    /// does not know most members. A seed that this node is trying to join is never foreign: if it
+    /// has lost its ID, it responds with the record of the winner instead of a welcome.
     pub(in crate::node) fn may_be_from_other_cluster(
         &self,
         context: &PacketContext<'_, A>,
@@ -182,6 +183,7 @@ impl<A: Address, S: Storage> Node<A, S> {
             || self.has_partial_view()
             || self.is_standalone()
             || packet.is_sender_standalone
+            || self.contacts.seeds.has_pending_request_to(context.from)
         {
             return false;
         }
