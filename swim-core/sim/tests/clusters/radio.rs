@@ -59,13 +59,24 @@ fn wait_until_dead(cluster: &mut Cluster, device: usize) -> Outcome {
     cluster.expect("a death is known by all", known.is_some())
 }
 
-/// Restarts a device and runs the cluster until all other devices know it.
+/// Restarts a device and runs the cluster until it and all other devices know each other.
 fn restart_and_wait(cluster: &mut Cluster, device: usize) -> Outcome {
     let other = cluster.live_nodes().find(|&other| other != device).unwrap_or(0);
     cluster.restart(device);
     cluster.join(device, other);
-    let known = wait(cluster, MAX_PROPAGATION_TIME, Cluster::all_tables_agree)?;
-    cluster.expect("all members know the restarted device", known.is_some())
+    let generation = |cluster: &Cluster, viewer| {
+        let member = cluster.node(viewer)?.member(cluster.id(device))?;
+        member.status.is_live().then_some(member.generation)
+    };
+    let known = wait(cluster, MAX_PROPAGATION_TIME, |cluster| {
+        cluster
+            .live_nodes()
+            .all(|viewer| generation(cluster, viewer) == generation(cluster, device))
+    })?;
+    cluster.expect("all members know the restarted device", known.is_some())?;
+    // The device fetches three rows per datagram. In rare runs, that takes over five minutes.
+    let joined = wait(cluster, MAX_JOIN_TIME, Cluster::all_tables_agree)?;
+    cluster.expect("the restarted device knows all members", joined.is_some())
 }
 
 /// Runs an hour with a crash every six minutes. Of every three crashed devices, the first stays
