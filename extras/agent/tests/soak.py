@@ -54,6 +54,16 @@ class Agent:
             self.run = Run(subprocess.Popen(command, stdin=subprocess.PIPE, stdout=log, stderr=log))
         self.runs.append(self.run)
 
+    def wait_until_running(self):
+        end = time.time() + GRACE
+        while True:
+            try:
+                return self.call('info')
+            except RuntimeError:
+                if time.time() > end:
+                    raise
+                time.sleep(0.05)
+
     def call(self, *args):
         """Sends a command to this agent. Returns the lines that it prints."""
         command = [self.soak.swim, *args, f'--control={self.control}']
@@ -90,6 +100,8 @@ class Soak:
         self.all.append(agent)
         shutil.copy(self.healthy().keys if self.agents else f'{self.directory}/keys', agent.keys)
         agent.start()
+        # Another thread may send the agent a command as soon as it is in the list.
+        agent.wait_until_running()
         self.agents.append(agent)
 
     def healthy(self, age=0):
