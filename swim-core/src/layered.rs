@@ -33,6 +33,10 @@ pub const APPLICATION_CAPABILITY: u8 = 1 << 5;
 /// commands and getters are available through `Deref`. See `docs/embedding.md` in the repository
 /// for a complete program.
 ///
+/// With the layers `(messages, (monitor, own))`, for example, `member.layers.1.0.phi(now)` reads
+/// the monitor. A command that needs the node borrows it separately, as in
+/// `member.layers.0.send_to(&member.node, ...)`.
+///
 /// ```
 /// use swim_protocol::storage::Fixed;
 /// use swim_protocol::{Config, Event, Identity, Instant, Layered, Node, NodeId};
@@ -239,7 +243,9 @@ pub type WritePacket<'w, T> =
 /// A protocol that runs on top of a node, and exchanges frames with the same layer on other
 /// members.
 ///
-/// [`Layered`] calls these methods, all of which do nothing by default.
+/// [`Layered`] calls these methods, all of which do nothing by default. For periodic work, return
+/// the due time from [`poll_timeout`](Self::poll_timeout), and queue packets in
+/// [`handle_timeout`](Self::handle_timeout).
 ///
 /// This trait is also implemented for `()` (no layer), for `Option` (a layer that can be disabled),
 /// and for pairs of layers.

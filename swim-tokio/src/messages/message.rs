@@ -88,8 +88,8 @@ pub struct IncomingQuery {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum SendError {
-    /// The recipient did not acknowledge the message in time. The message may have arrived, or may
-    /// still arrive.
+    /// The recipient did not acknowledge the message in time. This error is returned early if
+    /// the recipient dies, leaves or restarts. The message may have arrived, or may still arrive.
     #[error("the recipient did not acknowledge the message in time")]
     TimedOut,
     /// The message is too long.
