@@ -135,8 +135,8 @@ impl Serf {
         }
     }
 
-    /// Ends the ping that was acked, directly or through a relay. If its target is listed as failed,
-    /// it has restarted, so this method fetches its state.
+    /// Ends the ping that was acked, directly or through a relay. If its target is listed as
+    /// failed, it has restarted, so this method fetches its state.
     pub(super) fn handle_watchdog_ack(&mut self, sequence: u32, now: Instant) {
         let Some(watchdog) = &mut self.watchdog else { return };
         let Some(ping) = watchdog.pings.remove(&sequence) else { return };
