@@ -19,7 +19,7 @@ use std::ops::Range;
 use swim_bench::ALLOCATOR;
 use swim_protocol::Status;
 use swim_protocol::storage::{Fixed, Growable};
-use swim_protocol::wire::{Header, PacketWriter, Update};
+use swim_protocol::wire::{Ack, DigestComparison, Header, Message, Packet, PacketWriter, Update};
 use swim_protocol::{
     Config, Identity, Incarnation, Instant, Label, MemberState, Node, NodeId, NodeInfo,
 };
@@ -160,9 +160,7 @@ impl BenchNode {
         mut members: Range<u32>,
         update: impl Fn(u32) -> Update<'u, SocketAddrV4>,
     ) {
-        let sender = id(u32::MAX);
-        let incarnation = Incarnation::new(0);
-        let header = Header { label: Label::default(), sender, incarnation, period: 0 };
+        let header = header(id(u32::MAX), Incarnation::new(0));
         while !members.is_empty() {
             let mut writer = PacketWriter::new(&mut self.buffer, &header).expect("the header fits");
             while members.start < members.end && writer.write_update(&update(members.start)) {
@@ -182,10 +180,29 @@ impl BenchNode {
             self.now = self.now.saturating_add(self.node.config().gossip_interval);
             self.node.handle_timeout(self.now);
             let before = self.node.stats().updates_sent;
-            while self.node.poll_transmit(self.now, &mut self.buffer).is_some() {}
+            while let Some(transmit) = self.node.poll_transmit(self.now, &mut self.buffer) {
+                self.ack_if_ping(transmit.to, transmit.len);
+            }
             while self.node.poll_event().is_some() {}
             sent = self.node.stats().updates_sent - before;
         }
+    }
+
+    /// Acks the packet in the buffer if it is a ping to a live member. Without acks, the node would
+    /// consider itself isolated, and report all members as dead after a minute.
+    fn ack_if_ping(&mut self, to: SocketAddrV4, len: usize) {
+        let packet = Packet::<SocketAddrV4>::parse(&self.buffer[..len]).expect("a valid packet");
+        let Some(Message::Ping(ping)) = packet.message else { return };
+        let Some(target) = self.node.member(ping.target).filter(|it| it.status.is_live()) else {
+            return;
+        };
+        let header = header(target.id, target.incarnation);
+        let ack = Ack { digest_result: DigestComparison::Equal, ..Ack::new(ping.seq) };
+        let mut writer = PacketWriter::new(&mut self.buffer, &header).expect("the header fits");
+        assert!(writer.write_message(&Message::<SocketAddrV4>::Ack(ack)));
+        let len = writer.finish();
+        let result = self.node.handle_datagram(to, &mut self.buffer[..len], self.now);
+        result.expect("the ack is valid");
     }
 
     fn count_allocations(&mut self, work: impl FnOnce(&mut Self)) -> u64 {
@@ -193,6 +210,10 @@ impl BenchNode {
         work(self);
         ALLOCATOR.allocations() - before
     }
+}
+
+fn header(sender: NodeId, incarnation: Incarnation) -> Header {
+    Header { label: Label::default(), sender, incarnation, period: 0 }
 }
 
 /// Returns a 56-bit ID, like one that is derived from a name.
