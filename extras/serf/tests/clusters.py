@@ -263,12 +263,22 @@ def watchdog():
         agents[agents.index(agent)] = others[others.index(agent)] = fresh
         all_see(agents, agent.name, 'alive', 60)
 
-    def measure(kills, is_watched=lambda agent: True):
+    def reported_since(offsets):
+        """Returns the members that have failed, except those that a Serf agent timed out itself."""
+        text = ''.join(it.log()[offsets.get(id(it), 0):] for it in agents)
+        timed_out = re.findall(r'Marking (\S+) as failed', text)
+        return set(re.findall(r'EventMemberFailed: (\S+) ', text)) - set(timed_out)
+
+    def measure(kills, has_watchdog):
         times = []
         for _ in range(kills):
             agent = random.choice(others)
-            wait(f'the watchdog watches {agent.name}', lambda: is_watched(agent), 3)
+            if has_watchdog:
+                wait(f'the watchdog watches {agent.name}', lambda: is_watched(agent), 3)
+            offsets = {id(it): len(it.log()) for it in agents}
             times.append(kill(agent))
+            assert not has_watchdog or agent.name in reported_since(offsets), \
+                f'the watchdog missed the crash of {agent.name}'
             restart(agent)
         return ' '.join(f'{time:.2f}' for time in sorted(times))
 
@@ -276,16 +286,11 @@ def watchdog():
         events = [it['event'] for it in watchdog.events() if it.get('name') == agent.name]
         return events[-1:] == ['member-join']
 
-    print(f'{len(agents)} agents, without a watchdog: {measure(max(1, arguments.kills // 10))} s')
+    times = measure(max(1, arguments.kills // 10), has_watchdog=False)
+    print(f'{len(agents)} agents, without a watchdog: {times} s')
     watchdog = Swim('watchdog', 200, 'watchdog', *join)
     all_see(agents, 'watchdog', 'alive')
-    print(f'{len(agents)} agents, with a watchdog: {measure(arguments.kills, is_watched)} s')
-
-    def reported_since(offsets):
-        """Returns the members that have failed, except those that a Serf agent timed out itself."""
-        text = ''.join(it.log()[offsets.get(id(it), 0):] for it in agents)
-        timed_out = re.findall(r'Marking (\S+) as failed', text)
-        return set(re.findall(r'EventMemberFailed: (\S+) ', text)) - set(timed_out)
+    print(f'{len(agents)} agents, with a watchdog: {measure(arguments.kills, has_watchdog=True)} s')
 
     offsets = {id(it): len(it.log()) for it in agents}
     # Round-robin, because two consecutive pauses of one agent would add up to 6 s.

@@ -1,4 +1,5 @@
-//! The queue of messages to gossip to random members, with the same retransmit limit as memberlist.
+//! The queue of messages to gossip to random members, with memberlist's retransmit limit for
+//! each member that the process represents.
 
 use std::sync::Arc;
 
@@ -13,7 +14,8 @@ const MAX_BROADCAST_LEN: usize = 1_100;
 /// The retransmit multiplier (memberlist's `RetransmitMult`). Each broadcast is sent this many
 /// times the number of decimal digits in the cluster size.
 const RETRANSMIT_MULT: u32 = 4;
-/// The maximum number of members on whose behalf a gateway retransmits each broadcast.
+/// The maximum number of members on whose behalf a gateway forwards each broadcast. The limit bounds
+/// the traffic that one forged broadcast can cause.
 const MAX_REPRESENTED: usize = 6;
 
 /// What a broadcast is about. A new broadcast about a member's state, or about its join or leave
@@ -46,8 +48,16 @@ struct QueuedBroadcast {
     subject: BroadcastSubject,
     message: Vec<u8>,
     transmits: u32,
+    /// The number of members on whose behalf the broadcast is sent.
+    senders: u32,
     /// Whether the broadcast still has to be sent directly to all members.
     is_urgent: bool,
+}
+
+impl QueuedBroadcast {
+    const fn is_due(&self, retransmit_limit: u32) -> bool {
+        self.transmits < retransmit_limit.saturating_mul(self.senders)
+    }
 }
 
 /// The queue of broadcasts.
@@ -58,14 +68,25 @@ pub(super) struct BroadcastQueue {
 }
 
 impl BroadcastQueue {
-    pub(super) fn push(&mut self, subject: BroadcastSubject, message: Vec<u8>) {
-        self.enqueue(QueuedBroadcast { subject, message, transmits: 0, is_urgent: false });
+    /// Queues a broadcast that a process with `local` members has received.
+    ///
+    /// A gateway receives the gossip for all its mirrored members, each of which the sender expects
+    /// to pass it on. If it passed on only its own share, gossip would miss other members.
+    pub(super) fn push(&mut self, subject: BroadcastSubject, message: Vec<u8>, local: usize) {
+        let senders = local.clamp(1, MAX_REPRESENTED) as u32;
+        self.enqueue(QueuedBroadcast { subject, message, transmits: 0, senders, is_urgent: false });
     }
 
     /// Queues a broadcast that should also be sent directly to all members. See
     /// [`take_urgent`](Self::take_urgent).
     pub(super) fn push_urgent(&mut self, subject: BroadcastSubject, message: Vec<u8>) {
-        self.enqueue(QueuedBroadcast { subject, message, transmits: 0, is_urgent: true });
+        self.enqueue(QueuedBroadcast {
+            subject,
+            message,
+            transmits: 0,
+            senders: 1,
+            is_urgent: true,
+        });
     }
 
     fn enqueue(&mut self, broadcast: QueuedBroadcast) {
@@ -98,13 +119,9 @@ impl BroadcastQueue {
     /// Returns the messages that fit in `budget` bytes of a compound message, and counts them as
     /// transmitted. Membership updates come first; within a priority, the least-transmitted
     /// messages come first.
-    pub(super) fn select_for_packet(
-        &mut self,
-        mut budget: usize,
-        retransmit_limit: u32,
-    ) -> Vec<Vec<u8>> {
-        let mut messages = Vec::new();
-        let due = self.queue.iter_mut().rev().filter(|it| it.transmits < retransmit_limit);
+    pub(super) fn select_for_packet(&mut self, mut budget: usize, members: usize) -> Vec<Vec<u8>> {
+        let (limit, mut messages) = (retransmit_limit(members), Vec::new());
+        let due = self.queue.iter_mut().rev().filter(|it| it.is_due(limit));
         let mut order: Vec<_> = due.collect();
         order.sort_by_key(|it| (it.subject.priority(), it.transmits));
         for broadcast in order {
@@ -115,7 +132,7 @@ impl BroadcastQueue {
                 messages.push(broadcast.message.clone());
             }
         }
-        self.queue.retain(|it| it.transmits < retransmit_limit || it.is_urgent);
+        self.queue.retain(|it| it.is_due(limit) || it.is_urgent);
         messages
     }
 
@@ -134,15 +151,10 @@ impl BroadcastQueue {
     }
 }
 
-/// Returns how many times each broadcast is sent in a cluster of the given size, by a process that
-/// represents `local` of the members.
-///
-/// A gateway receives the gossip for all its mirrored members, each of which the sender expects to
-/// pass it on. If it passed on only its own share, gossip would miss other members.
-pub(super) fn retransmit_limit(members: usize, local: usize) -> u32 {
+/// Returns how many times a member sends each broadcast in a cluster of the given size.
+fn retransmit_limit(members: usize) -> u32 {
     let digits = members.checked_ilog10().unwrap_or_default().saturating_add(1);
-    let shares = local.clamp(1, MAX_REPRESENTED) as u32;
-    digits.saturating_mul(RETRANSMIT_MULT).saturating_mul(shares)
+    digits.saturating_mul(RETRANSMIT_MULT)
 }
 
 #[cfg(test)]
@@ -153,16 +165,27 @@ mod tests {
     fn a_flood_of_events_does_not_displace_membership_updates() {
         let (mut broadcasts, death) =
             (BroadcastQueue::default(), BroadcastSubject::Member("s1".into()));
-        broadcasts.push(death.clone(), vec![5]);
+        broadcasts.push(death.clone(), vec![5], 1);
         broadcasts.select_for_packet(1_000, 10);
-        (0..2 * MAX_BROADCASTS).for_each(|_| broadcasts.push(BroadcastSubject::UserEvent, vec![8]));
+        for _ in 0..2 * MAX_BROADCASTS {
+            broadcasts.push(BroadcastSubject::UserEvent, vec![8], 1);
+        }
         assert!(broadcasts.contains(&death));
         assert_eq!(broadcasts.queue.len(), MAX_BROADCASTS);
     }
 
     #[test]
     fn a_broadcast_is_sent_as_often_as_by_memberlist() {
-        let limits = [1, 8, 9, 10, 99, 100].map(|members| retransmit_limit(members, 1));
-        assert_eq!(limits, [4, 4, 4, 8, 8, 12]);
+        assert_eq!([1, 8, 9, 10, 99, 100].map(retransmit_limit), [4, 4, 4, 8, 8, 12]);
+    }
+
+    #[test]
+    fn a_gateway_retransmits_for_at_most_six_members() {
+        for (local, expected) in [(1, 12), (2, 24), (6, 72), (256, 72)] {
+            let mut broadcasts = BroadcastQueue::default();
+            broadcasts.push(BroadcastSubject::UserEvent, vec![8], local);
+            let sent = (0..100).flat_map(|_| broadcasts.select_for_packet(1_000, 300));
+            assert_eq!(sent.count(), expected, "{local} local members");
+        }
     }
 }

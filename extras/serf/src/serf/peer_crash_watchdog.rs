@@ -12,7 +12,7 @@
 //!
 //! Consul and Nomad servers are not watched; see [`MemberRow::is_monitored_by_watchdog`].
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -41,6 +41,9 @@ pub(super) struct PeerCrashWatchdog {
     ping_at: Instant,
     /// The earliest time for the next sync with a failed member.
     sync_at: Instant,
+    /// The failed members that have acked, in the order in which they get a sync. Each is listed
+    /// at most once.
+    restarted: VecDeque<Arc<str>>,
     /// The pings that await an ack, keyed by sequence number. There is at most one per member.
     pings: BTreeMap<u32, PendingPing>,
 }
@@ -66,7 +69,7 @@ pub(super) enum CrashEvidence {
 
 impl PeerCrashWatchdog {
     pub(super) const fn new(now: Instant) -> Self {
-        Self { ping_at: now, sync_at: now, pings: BTreeMap::new() }
+        Self { ping_at: now, sync_at: now, restarted: VecDeque::new(), pings: BTreeMap::new() }
     }
 
     pub(super) fn deadline(&self) -> Instant {
@@ -140,13 +143,25 @@ impl Serf {
     pub(super) fn handle_watchdog_ack(&mut self, sequence: u32, now: Instant) {
         let Some(watchdog) = &mut self.watchdog else { return };
         let Some(ping) = watchdog.pings.remove(&sequence) else { return };
-        let Some(row) = self.members.get(&ping.name) else { return };
-        if row.status() != Status::Failed || now < watchdog.sync_at {
+        let find_failed =
+            |name: &str| self.members.get(name).filter(|row| row.status() == Status::Failed);
+        if find_failed(&ping.name).is_none() {
             return;
         }
+        if !watchdog.restarted.contains(&ping.name) {
+            watchdog.restarted.push_back(ping.name);
+        }
+        // The member keeps acking, so a later ack starts its sync.
+        if now < watchdog.sync_at {
+            return;
+        }
+        let mut names = std::iter::from_fn(|| watchdog.restarted.pop_front());
+        let Some(row) = names.find_map(|name| find_failed(&name)) else { return };
         watchdog.sync_at = now.saturating_add(MIN_SYNC_INTERVAL);
-        // Send only the member's own row, which it refutes unless it has already done so.
-        let request = self.encode_push_pull(false, |other| other.name == ping.name);
+        // Two rows suffice: the member's own, which it refutes unless it has already done so, and
+        // the watchdog's, in case the member knows no other.
+        let request =
+            self.encode_push_pull(false, |other| other.name == row.name || other.name == self.name);
         self.queue_connection(
             row.address,
             &request,

@@ -49,8 +49,7 @@ impl Serf {
         self.user_events.ignore_older_than(time, false);
         let event = serf::UserEvent { time, name, payload };
         self.apply_user_event(event);
-        self.broadcasts
-            .push(BroadcastSubject::UserEvent, encode_serf_message(&Message::UserEvent(event)));
+        self.forward(BroadcastSubject::UserEvent, encode_serf_message(&Message::UserEvent(event)));
         Ok(())
     }
 

@@ -61,6 +61,18 @@ fn mirrored_members_do_not_absorb_the_gossip_of_the_others() {
 }
 
 #[test]
+fn a_gateway_soon_finishes_announcing_its_members() {
+    let mut cluster = Cluster::new(4, |_, _| {});
+    let now = cluster.now;
+    for number in 0..80 {
+        cluster.processes[3].serf.mirror(&format!("swim-{number}"), &[], now).unwrap();
+    }
+    // The announcements take precedence over the events that the gateway forwards.
+    cluster.run(seconds(6));
+    assert!(cluster.processes[3].serf.broadcasts.is_empty());
+}
+
+#[test]
 fn a_restarted_gateway_mirrors_its_members_immediately() {
     for away in [Duration::ZERO, seconds(3), seconds(20)] {
         let mut cluster = cluster();

@@ -93,7 +93,7 @@ fn failed_members_that_keep_acking_get_two_syncs_a_second_from_a_watchdog() {
     (1..8).for_each(|number| cluster.kill(number));
     let (mut now, watchdog) = (cluster.now, &mut cluster.processes[0].serf);
     (1..8).for_each(|number| watchdog.declare_and_broadcast_dead(&name(number), now));
-    let mut syncs = 0;
+    let mut syncs = Vec::new();
     for _ in 0..20 {
         now = now.saturating_add(Duration::from_millis(250));
         watchdog.handle_timeout(now);
@@ -102,9 +102,22 @@ fn failed_members_that_keep_acking_get_two_syncs_a_second_from_a_watchdog() {
                 watchdog.handle_ack(ping.sequence, now);
             }
         }
-        syncs += std::iter::from_fn(|| watchdog.poll_connect()).count();
+        syncs.extend(std::iter::from_fn(|| watchdog.poll_connect()).map(|it| it.to));
     }
-    assert_eq!(syncs, 10);
+    assert_eq!(syncs.len(), 10);
+    assert!((1..8).all(|number| syncs.contains(&address(number))), "{syncs:?}");
+}
+
+#[test]
+fn a_member_that_a_watchdog_finds_restarted_learns_of_a_peer() {
+    let mut cluster = Cluster::new(4, |number, settings| settings.is_watchdog = number == 1);
+    cluster.kill(0);
+    cluster.run(Duration::from_secs(2));
+    // The first member has no seed.
+    cluster.start(Settings::new(name(0), address(0)));
+    cluster.run(Duration::from_secs(2));
+    assert_eq!(cluster.statuses(0), [Status::Alive; 4]);
+    assert!(cluster.processes[0].serf.members().count() > 1);
 }
 
 #[test]
