@@ -44,6 +44,15 @@ struct WaitingResponses {
     responses: Vec<PendingResponse>,
     /// The total length of the responses, in bytes.
     len: usize,
+    /// Whether a message has left the send buffer since the responses were last tried.
+    has_freed_capacity: bool,
+}
+
+impl WaitingResponses {
+    /// Returns the earliest deadline. All responses have the same timeout.
+    fn deadline(&self) -> Option<Instant> {
+        self.responses.first().map(|response| response.deadline)
+    }
 }
 
 /// Returns the capability bits of a member with these options.
@@ -84,9 +93,9 @@ impl MessageDriver {
     /// Dispatches received messages to subscribers, and delivery confirmations and responses to the
     /// calls that are waiting for them.
     fn dispatch_received(&mut self, node: &Node) {
-        let mut has_freed_capacity = false;
         while let Some(event) = self.messages.poll_event() {
-            has_freed_capacity |= matches!(event, Event::Delivered(_) | Event::TimedOut(_));
+            self.waiting.has_freed_capacity |=
+                matches!(event, Event::Delivered(_) | Event::TimedOut(_));
             let Self { unconfirmed, shared, .. } = self;
             match event {
                 Event::Delivered(receipt) => {
@@ -115,14 +124,17 @@ impl MessageDriver {
                 _ => {}
             }
         }
-        if has_freed_capacity {
-            self.retry_waiting_responses(node);
-        }
+        self.retry_waiting_responses(node);
     }
 
+    /// Drops the waiting responses whose deadline has passed, and sends those that now fit.
     fn retry_waiting_responses(&mut self, node: &Node) {
+        let Some(deadline) = self.waiting.deadline() else { return };
         let now = self.shared.clock.now();
-        // A recipient's later responses keep their order, and are not tried in vain.
+        if !self.waiting.has_freed_capacity && now < deadline {
+            return;
+        }
+        // Once a response does not fit, its recipient's later ones are not tried in vain.
         let mut blocked = BTreeSet::new();
         for response in std::mem::take(&mut self.waiting).responses {
             let to = response.to;
@@ -178,7 +190,8 @@ impl MessageDriver {
     /// recipient's full send buffer thus does not block the caller's loop.
     fn wait_for_capacity(&mut self, mut response: PendingResponse) {
         if self.waiting.responses.len() >= MAX_WAITING_RESPONSES {
-            return self.drop_response(response, SendError::TooManyOpen);
+            self.drop_response(response, SendError::TooManyOpen);
+            return;
         }
         if self.waiting.len < MAX_WAITING_RESPONSE_BYTES {
             notify_delivery_result(response.caller.take(), Ok(()));
@@ -216,7 +229,9 @@ impl MessageDriver {
         let messages = &mut self.messages;
         let mut is_cancelled =
             |receipt, caller: &DeliveryNotifier| caller.is_closed() && messages.cancel(receipt);
+        let count = self.unconfirmed.len();
         self.unconfirmed.retain(|receipt, caller| !is_cancelled(*receipt, caller));
+        self.waiting.has_freed_capacity |= self.unconfirmed.len() < count;
     }
 
     /// Sends a query to all other members that match `filter`.
@@ -348,7 +363,7 @@ impl Layer for MessageDriver {
 
     fn poll_timeout(&self) -> Option<Instant> {
         let queries = self.shared.messaging.queries.lock().poll_timeout();
-        self.messages.poll_timeout().into_iter().chain(queries).min()
+        [self.messages.poll_timeout(), queries, self.waiting.deadline()].into_iter().flatten().min()
     }
 
     fn flush<A: Address, S: Storage>(

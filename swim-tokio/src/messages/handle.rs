@@ -286,10 +286,10 @@ impl IncomingQuery {
     ///
     /// This method returns once the response is queued, so that a sender that has crashed does not
     /// delay a loop that serves other members. It waits only while 16 MiB of responses do not fit
-    /// in the send buffer. One slow sender can cause that, so send large responses from a task of
-    /// their own.
+    /// in the send buffer. One slow sender can cause that, so send large responses from a separate
+    /// task.
     ///
-    /// `Ok` is no confirmation: a response that cannot be delivered is dropped after
+    /// `Ok` does not confirm delivery: a response that cannot be delivered is dropped after
     /// [`MessageOptions::timeout`](crate::config::MessageOptions::timeout). Before the process
     /// exits, call [`Swim::leave`], which gives the queued responses half a second.
     ///

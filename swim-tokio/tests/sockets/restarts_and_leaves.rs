@@ -109,6 +109,29 @@ async fn a_crashed_client_does_not_delay_other_clients() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_response_that_waits_for_capacity_is_dropped_at_its_deadline() {
+    let (network, members) = start(4).await;
+    let (server, client) = (members[0].id(), members[1].id());
+    let mut messages = members[0].messages();
+    // The client stays alive through indirect probes, but confirms nothing.
+    network.block("n0", "n1");
+    for _ in 0..2 {
+        let server = members[0].clone();
+        let upload = vec![7; 1_500_000];
+        tokio::spawn(async move { server.request_within(client, "up", upload, 60 * SECOND).await });
+    }
+    let _ = members[1].request_within(server, "dump", "", Duration::from_millis(20)).await;
+    let Some(Message::Query(query)) = messages.next().await else { panic!("no query") };
+    query.reply(vec![7; 1_500_000]).await.unwrap();
+
+    let dropped = || members[0].diagnostics().socket_stats().responses_dropped;
+    sleep(9 * SECOND).await;
+    assert_eq!(dropped(), 0);
+    sleep(2 * SECOND).await;
+    assert_eq!(dropped(), 1);
+}
+
+#[tokio::test(start_paused = true)]
 async fn responses_that_exceed_the_send_buffer_together_all_arrive() {
     let (_network, members) = start(2).await;
     let (server, mut messages) = (members[0].id(), members[0].messages());
