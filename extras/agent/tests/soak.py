@@ -26,6 +26,18 @@ FILTER = '''table inet soak { set isolated { type ipv4_addr; }; chain input {
     type filter hook input priority 0; ip saddr @isolated drop; ip daddr @isolated drop; }; }'''
 
 
+def retry(check, seconds, interval):
+    """Calls `check` until it succeeds. After `seconds`, its error is raised."""
+    end = time.time() + seconds
+    while True:
+        try:
+            return check()
+        except (AssertionError, RuntimeError):
+            if time.time() > end:
+                raise
+            time.sleep(interval)
+
+
 class Run:
     """One process of an agent. `faults` has the kind, start and end of each fault it survived."""
 
@@ -53,16 +65,6 @@ class Agent:
         with open(self.log, 'a') as log:
             self.run = Run(subprocess.Popen(command, stdin=subprocess.PIPE, stdout=log, stderr=log))
         self.runs.append(self.run)
-
-    def wait_until_running(self):
-        end = time.time() + GRACE
-        while True:
-            try:
-                return self.call('info')
-            except RuntimeError:
-                if time.time() > end:
-                    raise
-                time.sleep(0.05)
 
     def call(self, *args):
         """Sends a command to this agent. Returns the lines that it prints."""
@@ -101,7 +103,7 @@ class Soak:
         shutil.copy(self.healthy().keys if self.agents else f'{self.directory}/keys', agent.keys)
         agent.start()
         # Another thread may send the agent a command as soon as it is in the list.
-        agent.wait_until_running()
+        retry(lambda: agent.call('info'), GRACE, interval=0.05)
         self.agents.append(agent)
 
     def healthy(self, age=0):
@@ -199,14 +201,10 @@ class Soak:
 
     def recover(self):
         """Waits until all agents are healthy and their member tables agree."""
-        end = time.time() + MAX_RECOVERY
-        while True:
-            try:
-                return self.check_tables()
-            except (AssertionError, RuntimeError) as error:
-                if time.time() > end:
-                    return self.violation(f'{MAX_RECOVERY} s after the last fault, {error}')
-                time.sleep(1)
+        try:
+            retry(self.check_tables, MAX_RECOVERY, interval=1)
+        except (AssertionError, RuntimeError) as error:
+            self.violation(f'{MAX_RECOVERY} s after the last fault, {error}')
 
     def check_tables(self):
         statuses = {}
