@@ -2,6 +2,7 @@
 //! fixed-size tables. The simulator's oracle checks its invariants, including the length of every
 //! packet, after every step.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use swim_protocol::{Config, Instant, Status};
@@ -15,7 +16,8 @@ const DEVICES: usize = 24;
 const METADATA_LEN: usize = 39;
 /// Longer than any death or return took to propagate in a thousand hours at 30 % loss.
 const MAX_PROPAGATION_TIME: Duration = Duration::from_secs(300);
-
+/// Longer than any restarted device took to fetch the member table in those thousand hours.
+const MAX_FETCH_TIME: Duration = Duration::from_secs(600);
 /// Longer than any join took in 180 runs at 30 % loss. The slowest took 15 minutes.
 const MAX_JOIN_TIME: Duration = Duration::from_secs(30 * 60);
 
@@ -64,19 +66,19 @@ fn restart_and_wait(cluster: &mut Cluster, device: usize) -> Outcome {
     let other = cluster.live_nodes().find(|&other| other != device).unwrap_or(0);
     cluster.restart(device);
     cluster.join(device, other);
-    let generation = |cluster: &Cluster, viewer| {
+    let known = wait(cluster, MAX_PROPAGATION_TIME, |cluster| is_known_to_all(cluster, device))?;
+    cluster.expect("all members know the restarted device", known.is_some())?;
+    let joined = wait(cluster, MAX_FETCH_TIME, Cluster::all_tables_agree)?;
+    cluster.expect("the restarted device knows all members", joined.is_some())
+}
+
+/// Returns whether every running device lists the current generation of `device` as live.
+fn is_known_to_all(cluster: &Cluster, device: usize) -> bool {
+    let generations = cluster.live_nodes().map(|viewer| {
         let member = cluster.node(viewer)?.member(cluster.id(device))?;
         member.status.is_live().then_some(member.generation)
-    };
-    let known = wait(cluster, MAX_PROPAGATION_TIME, |cluster| {
-        cluster
-            .live_nodes()
-            .all(|viewer| generation(cluster, viewer) == generation(cluster, device))
-    })?;
-    cluster.expect("all members know the restarted device", known.is_some())?;
-    // The device fetches three rows per datagram. In rare runs, that takes over five minutes.
-    let joined = wait(cluster, MAX_JOIN_TIME, Cluster::all_tables_agree)?;
-    cluster.expect("the restarted device knows all members", joined.is_some())
+    });
+    generations.collect::<BTreeSet<_>>().len() == 1
 }
 
 /// Runs an hour with a crash every six minutes. Of every three crashed devices, the first stays
