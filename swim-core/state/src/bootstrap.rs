@@ -14,13 +14,13 @@ use swim_protocol::layer::Members;
 use swim_protocol::{Instant, NodeId};
 
 /// How long a node without seeds waits to be contacted before it bootstraps a cluster. The node may
-/// itself be the seed of a running cluster, whose members retry a lost seed every 2 s.
+/// itself be the seed of a running cluster, whose members have yet to notice its restart.
 pub const BOOTSTRAP_DELAY: Duration = Duration::from_secs(3);
 /// How long a node that has reached a majority of its seeds, or of its saved members, waits for the
 /// rest before it bootstraps. They may be synchronized but temporarily suspended.
 const MAJORITY_DELAY: Duration = Duration::from_secs(20);
-/// How long seeds that have found each other wait for a running cluster to find them. Its members
-/// retry a lost seed at least this often.
+/// How long a node that has reached all its seeds waits for a running cluster to find them, because
+/// they may have just restarted. Members retry a lost seed at least this often.
 const RESTARTED_SEED_DELAY: Duration = Duration::from_millis(600);
 /// How long a node waits for the member list if it knows no other member that runs the state layer.
 /// The list arrives after the seed's response.
@@ -86,10 +86,7 @@ impl BootstrapTimer {
             }
             (ClusterSyncStatus::NotAllResponded, _, 0) => WITHHOLDING_DELAY,
             (_, 0, 0) => return now.saturating_duration_since(self.started_at) >= seedless_delay,
-            (ClusterSyncStatus::Unsynchronized, _, 0) if seeds.includes_self => {
-                RESTARTED_SEED_DELAY
-            }
-            (ClusterSyncStatus::Unsynchronized, _, 0) => Duration::ZERO,
+            (ClusterSyncStatus::Unsynchronized, _, 0) => RESTARTED_SEED_DELAY,
             (ClusterSyncStatus::None, _, 0) => MEMBER_LIST_DELAY,
             _ => MAJORITY_DELAY,
         };
@@ -132,7 +129,7 @@ mod tests {
     #[test]
     fn all_seeds_bootstrap_soon_a_majority_after_20_s_and_a_minority_never() {
         assert_eq!(bootstraps_after(2, 0, true), Some(1));
-        assert_eq!(bootstraps_after(2, 0, false), Some(0));
+        assert_eq!(bootstraps_after(2, 0, false), Some(1));
         assert_eq!(bootstraps_after(2, 1, false), Some(20));
         assert_eq!(bootstraps_after(1, 1, true), Some(20));
         assert_eq!(bootstraps_after(1, 1, false), None);

@@ -290,6 +290,7 @@ async fn a_cluster_whose_key_was_replaced_while_stopped_keeps_the_values_of_a_la
         [with_key(1, "a", Some(&directory)).await, with_key(1, "b", Some(&directory)).await];
     b.join(&a).await;
     a.swim.kv().set("early", "1").await.unwrap();
+    completes("b is synchronized", b.swim.kv().wait_synchronized()).await.unwrap();
     stop(a).await;
     b.swim.kv().set("late", "2").await.unwrap();
     stop(b).await;
