@@ -147,6 +147,7 @@ impl<N: BaseNode, L: Layer> Layered<N, L> {
     /// Leaves the cluster like [`Node::leave`], but first flushes the layers' pending data, such as
     /// a recent broadcast or a value that no other member has stored yet. Each layer limits how
     /// long its flush may take. Metadata that has just changed gets one probe interval to spread.
+    /// A sleeping node spreads nothing, so [wake](Node::wake) it first.
     ///
     /// Keep driving the node until it reports [`Event::LeftCluster`]. [`Node::rejoin`] cancels the
     /// leave.
@@ -302,7 +303,8 @@ pub type WritePacket<'w, T> =
 #[expect(unused_variables, reason = "the defaults do nothing")]
 pub trait Layer {
     /// Returns the bits that the node announces in
-    /// [`Member::capabilities`](crate::Member::capabilities) while it runs this layer.
+    /// [`Member::capabilities`](crate::Member::capabilities) once it runs this layer. They stay
+    /// set until the node restarts, even if the layer is disabled again.
     fn capabilities(&self) -> u8 {
         0
     }

@@ -302,11 +302,10 @@ impl IncomingQuery {
     /// [`SendError::TimedOut`]. Nothing is then sent, so after [`SendError::TooLong`], send a short
     /// response that spares the sender its timeout.
     pub async fn reply(&self, response: impl AsRef<[u8]>) -> Result<(), SendError> {
-        let commands = self.commands.upgrade().ok_or(SendError::Closed)?;
         let (to, payload) = (self.from.id, response.as_ref());
         let response = QueryResponse { seq: self.seq, payload };
         let message = encode_message_body(payload.len(), |buffer| response.write(buffer));
-        call_runner(&commands, |reply| MessageCommand::Respond(to, message, reply)).await?
+        call_runner(&self.commands, |reply| MessageCommand::Respond(to, message, reply)).await?
     }
 }
 

@@ -81,7 +81,7 @@ pub struct IncomingQuery {
     /// Whether the query was sent only to this member.
     pub is_direct: bool,
     pub(super) seq: u32,
-    pub(super) commands: mpsc::WeakSender<Command>,
+    pub(super) commands: mpsc::Sender<Command>,
 }
 
 /// The error returned when a message was not sent or not acknowledged.
@@ -180,7 +180,7 @@ pub(crate) type Delivery = oneshot::Receiver<Result<(), SendError>>;
 pub(crate) struct SharedMessaging {
     pub subscribers: MessageSubscribers,
     /// The command channel that incoming queries use to send their responses.
-    pub commands: mpsc::WeakSender<Command>,
+    pub commands: mpsc::Sender<Command>,
     /// How long to wait for message acknowledgments and query responses.
     pub timeout: Duration,
     pub queries: NonPoisoningMutex<Queries<Sender<Response>>>,
@@ -196,7 +196,7 @@ impl SharedMessaging {
         let capacity = options.clamped_subscriber_capacity();
         Self {
             subscribers: MessageSubscribers::new(capacity, options.messages.is_some()),
-            commands: commands.downgrade(),
+            commands: commands.clone(),
             timeout: options.messages.unwrap_or_default().timeout,
             queries: NonPoisoningMutex::default(),
             random,

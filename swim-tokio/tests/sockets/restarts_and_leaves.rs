@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use swim_tokio::Swim;
+use swim_tokio::config::MessageOptions;
 use swim_tokio::messages::{Message, SendError};
 use swim_tokio::testing::TestNetwork;
 use tokio::task::JoinSet;
@@ -129,6 +130,104 @@ async fn a_response_that_waits_for_capacity_is_dropped_at_its_deadline() {
     assert_eq!(dropped(), 0);
     sleep(2 * SECOND).await;
     assert_eq!(dropped(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_response_is_sent_when_a_cancelled_message_frees_capacity() {
+    let (network, members) = start(3).await;
+    let (server, client) = (members[0].clone(), members[1].clone());
+    let (server_id, client_id, mut messages) = (server.id(), client.id(), server.messages());
+    let request = tokio::spawn(async move { client.request(server_id, "dump", "").await });
+    let Some(Message::Query(query)) = messages.next().await else { panic!("no query") };
+    sleep(Duration::from_millis(50)).await;
+    network.block("n0", "n1");
+    let upload =
+        tokio::spawn(async move { server.send(client_id, "up", vec![7; 4_000_000]).await });
+    sleep(Duration::from_millis(10)).await;
+    query.reply(vec![7; 500_000]).await.unwrap();
+
+    upload.abort();
+    sleep(Duration::from_millis(200)).await;
+    network.heal();
+    assert_eq!(request.await.unwrap().unwrap().len(), 500_000);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_response_that_can_never_fit_is_too_long() {
+    let small = MessageOptions::new().with_max_remote_len(1 << 20);
+    for (options, len) in [(MessageOptions::new(), 16 << 20), (small, 1 << 20)] {
+        let network = TestNetwork::new(1);
+        let server = network.builder("server").options(|it| it.messages = Some(options));
+        let server = server.start().await.unwrap();
+        let client = network.builder("client").join("server").start().await.unwrap();
+        let mut messages = server.messages();
+        sleep(5 * SECOND).await;
+        let _ = client.request_within(server.id(), "dump", "", Duration::from_millis(20)).await;
+        let Some(Message::Query(query)) = messages.next().await else { panic!("no query") };
+        let result = query.reply(vec![7; len]).await;
+        assert!(matches!(result, Err(SendError::TooLong { .. })), "{len} bytes: {result:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_member_without_handles_replies_to_queries() {
+    let (_network, mut members) = start(2).await;
+    let (server, mut messages) = (members[1].id(), members[1].messages());
+    members.pop();
+    tokio::spawn(async move {
+        let Some(Message::Query(query)) = messages.next().await else { panic!("no query") };
+        query.reply("pong").await.unwrap();
+    });
+    assert_eq!(*members[0].request(server, "ping", "").await.unwrap(), *b"pong");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_subscription_ends_once_its_member_has_left_and_has_no_handles() {
+    let (_network, mut members) = start(2).await;
+    let mut messages = members[1].messages();
+    members[1].leave().await.unwrap();
+    sleep(60 * SECOND).await;
+    members.pop();
+    assert!(timeout(Duration::from_millis(1), messages.next()).await.unwrap().is_none());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_send_fails_early_if_the_recipient_restarts_without_messaging() {
+    let (network, members) = start(3).await;
+    members[1].shutdown().await;
+    let thin = network.builder("n1").options(|it| (it.messages, it.entries) = (None, None));
+    let (sent, _restarted) = tokio::join!(
+        timeout(3 * SECOND, members[0].send(members[1].id(), "hello", "")),
+        thin.join("n0").start(),
+    );
+    assert_eq!(sent, Ok(Err(SendError::TimedOut)));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_member_that_joins_through_a_restarted_seed_waits_for_the_values_of_the_others() {
+    for seed in 0..8 {
+        let network = TestNetwork::new(seed);
+        let old_seed = network.builder("seed").start().await.unwrap();
+        let writer = network.builder("writer").join("seed").start().await.unwrap();
+        let _other = network.builder("other").join("seed").start().await.unwrap();
+        sleep(6 * SECOND).await;
+        writer.kv().set("mode", "live").await.unwrap();
+        old_seed.shutdown().await;
+        sleep(30 * SECOND + Duration::from_millis(seed * 250)).await;
+
+        let _new_seed = network.builder("seed").start().await.unwrap();
+        let reader = network.builder("reader").join("seed").start().await.unwrap();
+        reader.kv().wait_synchronized().await.unwrap();
+        assert!(reader.kv().get("mode").is_some(), "seed {seed}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_member_that_waits_to_leave_does_not_sleep() {
+    let (_network, members) = start(2).await;
+    members[1].set_tag("draining", "yes").await.unwrap();
+    let _ = timeout(Duration::from_millis(10), members[1].leave()).await;
+    assert!(members[1].sleep(60 * SECOND).await.is_err());
 }
 
 #[tokio::test(start_paused = true)]

@@ -67,7 +67,7 @@ impl<M: Memory> Messages<M> {
         now: Instant,
     ) -> Result<Range<u64>, SendError> {
         self.now = now;
-        let max_len = self.logs.memory.new_local_buffer().max_len().saturating_sub(MAX_HEADER_LEN);
+        let max_len = self.max_message_len();
         if message.1.len() > max_len {
             return Err(SendError::TooLong { len: message.1.len(), max_len });
         }
@@ -100,6 +100,11 @@ impl<M: Memory> Messages<M> {
         }
         self.on_log_grown(id, before, None);
         Ok(before..end)
+    }
+
+    /// Returns the length of the longest message that fits in a local log, in bytes.
+    pub(super) fn max_message_len(&self) -> usize {
+        self.logs.memory.new_local_buffer().max_len().saturating_sub(MAX_HEADER_LEN)
     }
 
     pub(super) fn local_log_id(&self, kind: LogKind) -> LogId {
