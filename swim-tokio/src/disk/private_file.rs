@@ -160,7 +160,8 @@ mod tests {
             assert_eq!(open(path).unwrap_err().kind(), io::ErrorKind::InvalidData, "{path:?}");
         }
         // Only root can change the owner of a file.
-        if chown(&file, Some(65_534), None).is_ok() {
+        if nix::unistd::geteuid().is_root() {
+            chown(&file, Some(65_534), None).unwrap();
             let error = open(&file).unwrap_err();
             assert_eq!(error.kind(), io::ErrorKind::InvalidData);
             assert!(error.to_string().contains("owned by user 65534"), "{error}");

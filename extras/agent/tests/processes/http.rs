@@ -7,7 +7,7 @@ use std::net::TcpStream;
 use std::os::unix::fs::{PermissionsExt, chown};
 use std::path::PathBuf;
 
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::{Pid, Signal, geteuid, kill_process};
 
 use crate::launch::{TIMEOUT, json_lines, wait};
 use crate::machine::{Machine, next};
@@ -95,7 +95,8 @@ fn other_machines_need_a_token() {
     machine.output(&[&info[..], &["--token-file", path]].concat());
     // Only root can change the owner. Commands run by root can use the token file of another user's
     // agent.
-    if chown(path, Some(65_534), None).is_ok() {
+    if geteuid().is_root() {
+        chown(path, Some(65_534), None).unwrap();
         machine.output(&[&info[..], &["--token-file", path]].concat());
         chown(path, Some(0), None).unwrap();
     }

@@ -5,7 +5,7 @@ use std::os::unix::fs::{PermissionsExt, chown, symlink};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::{Pid, Signal, geteuid, kill_process};
 use swim_protocol::NodeId;
 
 use crate::launch::TIMEOUT;
@@ -117,7 +117,9 @@ fn a_file_that_another_user_has_put_into_the_directory_is_ignored() {
     let [services, tags] = ["services", "tags"]
         .map(|kind| directory.join(format!("{}.{kind}", NodeId::from_name("a"))));
     fs::write(&services, r#"{ "service/y/0": "y no-check" }"#).unwrap();
-    if chown(&services, Some(65_534), None).is_err() {
+    if geteuid().is_root() {
+        chown(&services, Some(65_534), None).unwrap();
+    } else {
         // Only root can change the owner. Other users can create links.
         let file = directory.join("file");
         fs::rename(&services, &file).unwrap();
