@@ -69,6 +69,10 @@ impl InvariantChecker {
         let reported = self.reported.entry(id).or_default();
         *reported =
             reported.state_after(event).unwrap_or_else(|| panic!("{event:?} after {reported:?}"));
+        // These warnings can precede the event that reports a change in the member's row.
+        if matches!(event, Event::MemberConflict { .. } | Event::MemberUnreachable { .. }) {
+            return;
+        }
         let Some(member) = node.member(id) else { return };
         let Member { generation, address, metadata, .. } = member;
         let read = ReadAtEvent { generation, address, metadata: metadata.to_vec() };
