@@ -213,16 +213,16 @@ impl<A: Copy + PartialEq, L: Limits> AddressValidations<A, L> {
         }
     }
 
-    /// Records that another member has reached the node `id` at `address`, which overrides an
-    /// `Unreachable` result for that address.
-    pub(crate) fn confirm_reachable(&mut self, id: NodeId, address: A) {
-        let is_unreachable = |entry: &&mut AddressValidation<A>| {
-            let AddressAdvertisement { id: entry_id, advertised, .. } = entry.advertisement;
-            (entry_id, advertised) == (id, address)
-                && entry.result() == Some(ValidationResult::Unreachable)
-        };
-        if let Some(entry) = self.entries.as_mut_slice().iter_mut().find(is_unreachable) {
-            entry.stage = ValidationStage::Complete(ValidationResult::Valid);
+    /// Records that another member has admitted the given run of a node at `address`, which
+    /// overrides a failed validation of that run and address.
+    pub(crate) fn confirm_admitted(&mut self, (id, generation): (NodeId, u16), address: A) {
+        for entry in self.entries.as_mut_slice() {
+            let it = &entry.advertisement;
+            if (it.id, it.generation, it.advertised) == (id, generation, address)
+                && entry.is_complete()
+            {
+                entry.stage = ValidationStage::Complete(ValidationResult::Valid);
+            }
         }
     }
 
@@ -693,13 +693,17 @@ mod tests {
         assert!(validations.start(advertisement(1), None, 5, at(0)));
         assert!(pings(&mut validations, at(9_000)).1.is_some());
         assert!(validations.start(advertisement(2), None, 6, at(500)));
-        for (id, address) in [(unknown, 60), (failed, 61), (pending, 60)] {
-            validations.confirm_reachable(id, address);
+        let run = |id| (id, advertisement(1).generation);
+        let other_run = (failed, advertisement(1).generation + 1);
+        for (run, address) in
+            [(run(unknown), 60), (run(failed), 61), (other_run, 60), (run(pending), 60)]
+        {
+            validations.confirm_admitted(run, address);
             let unreachable = ValidationStatus::Complete(ValidationResult::Unreachable);
             assert_eq!(validations.status(failed, 50), unreachable);
             assert_eq!(validations.status(pending, 50), ValidationStatus::Pending);
         }
-        validations.confirm_reachable(failed, 60);
+        validations.confirm_admitted(run(failed), 60);
         assert_eq!(
             validations.status(failed, 50),
             ValidationStatus::Complete(ValidationResult::Valid)

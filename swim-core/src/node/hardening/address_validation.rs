@@ -60,9 +60,6 @@ impl<A: Address, S: Storage> Node<A, S> {
         let is_unchanged = same_generation.is_some_and(|(status, known)| {
             status == Status::Alive && known.address == info.address
         });
-        if is_unchanged {
-            self.contacts.validations.confirm_reachable(update.id, info.address);
-        }
         if is_unchanged || is_old {
             return UpdateAdmission::Accepted;
         }
@@ -98,6 +95,18 @@ impl<A: Address, S: Storage> Node<A, S> {
         // any other third-party record. Rejecting the record would let an attacker block address
         // changes by occupying all slots.
         self.admit_unverified_update(update, found, context)
+    }
+
+    /// Discards a failed validation of the packet's sender if the table now lists that process as
+    /// alive at the address that it advertised. Otherwise the sender would stay a stranger here
+    /// after another member has admitted it.
+    pub(in crate::node) fn confirm_admitted_sender(&mut self, context: &PacketContext<'_, A>) {
+        if let Some(record) = context.row.and_then(|row| self.table.record(row))
+            && record.status() == Status::Alive
+            && let Some(address) = record.address()
+        {
+            self.contacts.validations.confirm_admitted((record.id, record.generation), address);
+        }
     }
 
     /// Returns whether a record would replace a `live` member with a different process at another
