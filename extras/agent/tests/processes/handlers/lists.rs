@@ -21,7 +21,9 @@ const LOG: &str = "while read -r name rest; do echo $SERF_EVENT $name >>log; don
 fn a_slow_handler_gets_all_entries_that_have_changed_meanwhile() {
     let mut machine = Machine::new("slow-entries");
     let print = format!(r#"{WAIT}; echo "$SWIM_STATE_KEY$SWIM_STATE_REMOVED" >>entries"#);
-    machine.start_with("a", &["--state", "k/0=x"], &[("state:k/", &print)]);
+    // The first run has to outlast all writes, which are slow on a busy machine.
+    let args = ["--state", "k/0=x", "--handler-timeout", "10m"];
+    machine.start_with("a", &args, &[("state:k/", &print)]);
     machine.output(&["state", "set", "k/1=x"]);
     let plan = machine.runtime.join("plan");
     // In total, these entries exceed the queue limit of other handlers.
