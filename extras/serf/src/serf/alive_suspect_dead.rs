@@ -96,7 +96,7 @@ impl Serf {
         if was_suspect && self.watchdog.is_some() {
             self.broadcast_urgent(subject, message);
         } else {
-            self.forward(subject, message);
+            self.broadcasts.push(subject, message);
         }
     }
 
@@ -141,7 +141,7 @@ impl Serf {
         };
         if should_gossip {
             let message = encode_memberlist_message(&Message::Suspect(accusation));
-            self.forward(BroadcastSubject::Member(node.into()), message);
+            self.broadcasts.push(BroadcastSubject::Member(node.into()), message);
         }
     }
 
@@ -149,7 +149,7 @@ impl Serf {
     pub(super) fn apply_dead(&mut self, accusation: Accusation<'_>, now: Instant) {
         if self.try_mark_dead(accusation, now) {
             let message = encode_memberlist_message(&Message::Dead(accusation));
-            self.forward(BroadcastSubject::Member(accusation.node.into()), message);
+            self.broadcasts.push(BroadcastSubject::Member(accusation.node.into()), message);
         }
     }
 

@@ -14,8 +14,8 @@ const MAX_BROADCAST_LEN: usize = 1_100;
 /// The retransmit multiplier (memberlist's `RetransmitMult`). Each broadcast is sent this many
 /// times the number of decimal digits in the cluster size.
 const RETRANSMIT_MULT: u32 = 4;
-/// The maximum number of members on whose behalf a gateway forwards each broadcast. The limit bounds
-/// the traffic that one forged broadcast can cause.
+/// The maximum number of members on whose behalf a gateway retransmits a broadcast. This bounds the
+/// traffic that one forged broadcast can cause.
 const MAX_REPRESENTED: usize = 6;
 
 /// What a broadcast is about. A new broadcast about a member's state, or about its join or leave
@@ -48,15 +48,21 @@ struct QueuedBroadcast {
     subject: BroadcastSubject,
     message: Vec<u8>,
     transmits: u32,
-    /// The number of members on whose behalf the broadcast is sent.
-    senders: u32,
+    /// Whether only gossip spreads the broadcast, because it was never urgent.
+    relies_on_gossip: bool,
     /// Whether the broadcast still has to be sent directly to all members.
     is_urgent: bool,
 }
 
 impl QueuedBroadcast {
-    const fn is_due(&self, retransmit_limit: u32) -> bool {
-        self.transmits < retransmit_limit.saturating_mul(self.senders)
+    /// Returns whether a process that represents `local` of the `members` has yet to send this
+    /// broadcast often enough.
+    ///
+    /// A gateway receives the gossip for all its mirrored members, each of which the sender expects
+    /// to pass it on. If it passed on only its own share, gossip would miss other members.
+    fn is_due(&self, members: usize, local: usize) -> bool {
+        let shares = if self.relies_on_gossip { local.clamp(1, MAX_REPRESENTED) } else { 1 };
+        self.transmits < retransmit_limit(members).saturating_mul(shares as u32)
     }
 }
 
@@ -68,34 +74,22 @@ pub(super) struct BroadcastQueue {
 }
 
 impl BroadcastQueue {
-    /// Queues a broadcast that a process with `local` members has received.
-    ///
-    /// A gateway receives the gossip for all its mirrored members, each of which the sender expects
-    /// to pass it on. If it passed on only its own share, gossip would miss other members.
-    pub(super) fn push(&mut self, subject: BroadcastSubject, message: Vec<u8>, local: usize) {
-        let senders = local.clamp(1, MAX_REPRESENTED) as u32;
-        self.enqueue(QueuedBroadcast { subject, message, transmits: 0, senders, is_urgent: false });
+    pub(super) fn push(&mut self, subject: BroadcastSubject, message: Vec<u8>) {
+        self.enqueue(subject, message, false);
     }
 
     /// Queues a broadcast that should also be sent directly to all members. See
     /// [`take_urgent`](Self::take_urgent).
     pub(super) fn push_urgent(&mut self, subject: BroadcastSubject, message: Vec<u8>) {
-        self.enqueue(QueuedBroadcast {
-            subject,
-            message,
-            transmits: 0,
-            senders: 1,
-            is_urgent: true,
-        });
+        self.enqueue(subject, message, true);
     }
 
-    fn enqueue(&mut self, broadcast: QueuedBroadcast) {
-        let QueuedBroadcast { subject, message, .. } = &broadcast;
+    fn enqueue(&mut self, subject: BroadcastSubject, message: Vec<u8>, is_urgent: bool) {
         if message.len() > MAX_BROADCAST_LEN {
             return;
         }
         if let BroadcastSubject::Member(_) | BroadcastSubject::Intent(_) = subject {
-            self.queue.retain(|other| other.subject != *subject);
+            self.queue.retain(|other| other.subject != subject);
         }
         if self.queue.len() >= MAX_BROADCASTS {
             let queue = self.queue.iter().enumerate().rev();
@@ -104,7 +98,13 @@ impl BroadcastQueue {
                 self.queue.remove(index);
             }
         }
-        self.queue.push(broadcast);
+        self.queue.push(QueuedBroadcast {
+            subject,
+            message,
+            transmits: 0,
+            relies_on_gossip: !is_urgent,
+            is_urgent,
+        });
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -118,10 +118,15 @@ impl BroadcastQueue {
 
     /// Returns the messages that fit in `budget` bytes of a compound message, and counts them as
     /// transmitted. Membership updates come first; within a priority, the least-transmitted
-    /// messages come first.
-    pub(super) fn select_for_packet(&mut self, mut budget: usize, members: usize) -> Vec<Vec<u8>> {
-        let (limit, mut messages) = (retransmit_limit(members), Vec::new());
-        let due = self.queue.iter_mut().rev().filter(|it| it.is_due(limit));
+    /// messages come first. This process represents `local` of the `members`.
+    pub(super) fn select_for_packet(
+        &mut self,
+        mut budget: usize,
+        members: usize,
+        local: usize,
+    ) -> Vec<Vec<u8>> {
+        let mut messages = Vec::new();
+        let due = self.queue.iter_mut().rev().filter(|it| it.is_due(members, local));
         let mut order: Vec<_> = due.collect();
         order.sort_by_key(|it| (it.subject.priority(), it.transmits));
         for broadcast in order {
@@ -132,7 +137,7 @@ impl BroadcastQueue {
                 messages.push(broadcast.message.clone());
             }
         }
-        self.queue.retain(|it| it.is_due(limit) || it.is_urgent);
+        self.queue.retain(|it| it.is_due(members, local) || it.is_urgent);
         messages
     }
 
@@ -165,10 +170,10 @@ mod tests {
     fn a_flood_of_events_does_not_displace_membership_updates() {
         let (mut broadcasts, death) =
             (BroadcastQueue::default(), BroadcastSubject::Member("s1".into()));
-        broadcasts.push(death.clone(), vec![5], 1);
-        broadcasts.select_for_packet(1_000, 10);
+        broadcasts.push(death.clone(), vec![5]);
+        broadcasts.select_for_packet(1_000, 10, 1);
         for _ in 0..2 * MAX_BROADCASTS {
-            broadcasts.push(BroadcastSubject::UserEvent, vec![8], 1);
+            broadcasts.push(BroadcastSubject::UserEvent, vec![8]);
         }
         assert!(broadcasts.contains(&death));
         assert_eq!(broadcasts.queue.len(), MAX_BROADCASTS);
@@ -183,8 +188,8 @@ mod tests {
     fn a_gateway_retransmits_for_at_most_six_members() {
         for (local, expected) in [(1, 12), (2, 24), (6, 72), (256, 72)] {
             let mut broadcasts = BroadcastQueue::default();
-            broadcasts.push(BroadcastSubject::UserEvent, vec![8], local);
-            let sent = (0..100).flat_map(|_| broadcasts.select_for_packet(1_000, 300));
+            broadcasts.push(BroadcastSubject::UserEvent, vec![8]);
+            let sent = (0..100).flat_map(|_| broadcasts.select_for_packet(1_000, 300, local));
             assert_eq!(sent.count(), expected, "{local} local members");
         }
     }

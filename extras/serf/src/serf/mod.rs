@@ -234,7 +234,7 @@ impl Serf {
             _ => return,
         };
         if is_new {
-            self.forward(subject, wrap_in_user_message(bytes));
+            self.broadcasts.push(subject, wrap_in_user_message(bytes));
         }
     }
 
@@ -337,12 +337,6 @@ impl Serf {
         EnvelopeCodec { label: &self.label, keys: &self.keys }
     }
 
-    /// Queues a message for gossip on behalf of all local members.
-    fn forward(&mut self, subject: BroadcastSubject, message: Vec<u8>) {
-        let local = self.members.0.values().filter(|row| row.is_local).count();
-        self.broadcasts.push(subject, message, local);
-    }
-
     /// Gossips the queued broadcasts to random members, once per gossip interval.
     fn gossip_if_due(&mut self, now: Instant) {
         if now < self.gossip_at {
@@ -365,8 +359,8 @@ impl Serf {
         let lens = messages.iter().map(|message| message.len().saturating_add(COMPOUND_OVERHEAD));
         let used = lens.fold(self.envelope().overhead(), usize::saturating_add);
         let budget = MAX_PACKET_LEN.saturating_sub(used.saturating_add(COMPOUND_OVERHEAD));
-        let members = self.members.0.len();
-        messages.extend(self.broadcasts.select_for_packet(budget, members));
+        let local = self.members.0.values().filter(|row| row.is_local).count();
+        messages.extend(self.broadcasts.select_for_packet(budget, self.members.0.len(), local));
         if !messages.is_empty() {
             self.send(to, &messages);
         }

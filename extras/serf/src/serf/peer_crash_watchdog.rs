@@ -139,34 +139,38 @@ impl Serf {
     }
 
     /// Ends the ping that was acked, directly or through a relay. If its target is listed as
-    /// failed, it has restarted, so this method fetches its state.
+    /// failed, it has restarted, and is queued for a sync.
     pub(super) fn handle_watchdog_ack(&mut self, sequence: u32, now: Instant) {
         let Some(watchdog) = &mut self.watchdog else { return };
         let Some(ping) = watchdog.pings.remove(&sequence) else { return };
-        let find_failed =
-            |name: &str| self.members.get(name).filter(|row| row.status() == Status::Failed);
-        if find_failed(&ping.name).is_none() {
+        if self.members.get(&ping.name).is_none_or(|row| row.status() != Status::Failed) {
             return;
         }
         if !watchdog.restarted.contains(&ping.name) {
             watchdog.restarted.push_back(ping.name);
         }
-        // The member keeps acking, so a later ack starts its sync.
-        if now < watchdog.sync_at {
+        // Restarted members keep acking, so the queue needs no timer.
+        if now >= watchdog.sync_at {
+            self.sync_with_next_restarted_member(now);
+        }
+    }
+
+    fn sync_with_next_restarted_member(&mut self, now: Instant) {
+        let Some(watchdog) = &mut self.watchdog else { return };
+        while let Some(name) = watchdog.restarted.pop_front() {
+            let Some(row) = self.members.get(&name) else { continue };
+            if row.status() != Status::Failed || !row.is_monitored_by_watchdog(now) {
+                continue;
+            }
+            watchdog.sync_at = now.saturating_add(MIN_SYNC_INTERVAL);
+            // Two rows suffice: the member's own, which it refutes unless it has already done so,
+            // and the watchdog's, in case the member knows no other.
+            let request =
+                self.encode_push_pull(false, |it| it.name == name || it.name == self.name);
+            let purpose = ConnectionPurpose::PushPull { is_join: false };
+            self.queue_connection(row.address, &request, purpose);
             return;
         }
-        let mut names = std::iter::from_fn(|| watchdog.restarted.pop_front());
-        let Some(row) = names.find_map(|name| find_failed(&name)) else { return };
-        watchdog.sync_at = now.saturating_add(MIN_SYNC_INTERVAL);
-        // Two rows suffice: the member's own, which it refutes unless it has already done so, and
-        // the watchdog's, in case the member knows no other.
-        let request =
-            self.encode_push_pull(false, |other| other.name == row.name || other.name == self.name);
-        self.queue_connection(
-            row.address,
-            &request,
-            ConnectionPurpose::PushPull { is_join: false },
-        );
     }
 
     /// Records evidence of a crash and starts the next check, or declares the member dead once the

@@ -133,7 +133,7 @@ impl Serf {
             return;
         }
         if query.is_broadcast {
-            self.forward(BroadcastSubject::Query, wrap_in_user_message(message));
+            self.broadcasts.push(BroadcastSubject::Query, wrap_in_user_message(message));
         }
         // Only respond to known members, or else a single forged packet could direct the responses
         // of the whole cluster to any address.

@@ -49,7 +49,8 @@ impl Serf {
         self.user_events.ignore_older_than(time, false);
         let event = serf::UserEvent { time, name, payload };
         self.apply_user_event(event);
-        self.forward(BroadcastSubject::UserEvent, encode_serf_message(&Message::UserEvent(event)));
+        self.broadcasts
+            .push(BroadcastSubject::UserEvent, encode_serf_message(&Message::UserEvent(event)));
         Ok(())
     }
 
