@@ -213,17 +213,13 @@ impl<A: Copy + PartialEq, L: Limits> AddressValidations<A, L> {
         }
     }
 
-    /// Records that another member has admitted the given run of a node at `address`, which
-    /// overrides a failed validation of that run and address.
-    pub(crate) fn confirm_admitted(&mut self, (id, generation): (NodeId, u16), address: A) {
-        for entry in self.entries.as_mut_slice() {
+    /// Discards a failed validation of the given process and address, if there is one.
+    pub(crate) fn forget_failure(&mut self, id: NodeId, generation: u16, address: A) {
+        self.entries.remove_first_matching(|entry| {
             let it = &entry.advertisement;
-            if (it.id, it.generation, it.advertised) == (id, generation, address)
-                && entry.is_complete()
-            {
-                entry.stage = ValidationStage::Complete(ValidationResult::Valid);
-            }
-        }
+            (it.id, it.generation, it.advertised) == (id, generation, address)
+                && entry.failure().is_some()
+        });
     }
 
     /// Returns the status of the latest advertisement by the node `id` that came from the source
@@ -687,27 +683,21 @@ mod tests {
     }
 
     #[test]
-    fn a_confirmation_replaces_only_the_failure_of_that_node_at_that_address() {
+    fn only_the_failure_of_the_given_process_and_address_is_forgotten() {
         let mut validations = AddressValidations::<u16, _>::new(&ServerLimits);
         let [failed, pending, unknown] = [1, 2, 3].map(NodeId::new);
         assert!(validations.start(advertisement(1), None, 5, at(0)));
         assert!(pings(&mut validations, at(9_000)).1.is_some());
         assert!(validations.start(advertisement(2), None, 6, at(500)));
-        let run = |id| (id, advertisement(1).generation);
-        let other_run = (failed, advertisement(1).generation + 1);
-        for (run, address) in
-            [(run(unknown), 60), (run(failed), 61), (other_run, 60), (run(pending), 60)]
-        {
-            validations.confirm_admitted(run, address);
+        let others = [(unknown, 1, 60), (failed, 1, 61), (failed, 2, 60), (pending, 1, 60)];
+        for (id, generation, address) in others {
+            validations.forget_failure(id, generation, address);
             let unreachable = ValidationStatus::Complete(ValidationResult::Unreachable);
             assert_eq!(validations.status(failed, 50), unreachable);
             assert_eq!(validations.status(pending, 50), ValidationStatus::Pending);
         }
-        validations.confirm_admitted(run(failed), 60);
-        assert_eq!(
-            validations.status(failed, 50),
-            ValidationStatus::Complete(ValidationResult::Valid)
-        );
+        validations.forget_failure(failed, 1, 60);
+        assert_eq!(validations.status(failed, 50), ValidationStatus::NotRequired);
     }
 
     #[test]

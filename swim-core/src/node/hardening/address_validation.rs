@@ -98,14 +98,14 @@ impl<A: Address, S: Storage> Node<A, S> {
     }
 
     /// Discards a failed validation of the packet's sender if the table now lists that process as
-    /// alive at the address that it advertised. Otherwise the sender would stay a stranger here
-    /// after another member has admitted it.
-    pub(in crate::node) fn confirm_admitted_sender(&mut self, context: &PacketContext<'_, A>) {
+    /// alive at the address that it advertised. Otherwise the sender would still be rejected
+    /// here after another member has admitted it.
+    pub(in crate::node) fn forget_failure_if_admitted(&mut self, context: &PacketContext<'_, A>) {
         if let Some(record) = context.row.and_then(|row| self.table.record(row))
             && record.status() == Status::Alive
             && let Some(address) = record.address()
         {
-            self.contacts.validations.confirm_admitted((record.id, record.generation), address);
+            self.contacts.validations.forget_failure(record.id, record.generation, address);
         }
     }
 
