@@ -193,9 +193,10 @@ impl BenchNode {
     fn ack_if_ping(&mut self, to: SocketAddrV4, len: usize) {
         let packet = Packet::<SocketAddrV4>::parse(&self.buffer[..len]).expect("a valid packet");
         let Some(Message::Ping(ping)) = packet.message else { return };
-        let Some(target) = self.node.member(ping.target).filter(|it| it.status.is_live()) else {
+        let Some(target) = self.node.member(ping.target) else { return };
+        if !target.status.is_live() {
             return;
-        };
+        }
         let header = header(target.id, target.incarnation);
         let ack = Ack { digest_result: DigestComparison::Equal, ..Ack::new(ping.seq) };
         let mut writer = PacketWriter::new(&mut self.buffer, &header).expect("the header fits");

@@ -108,7 +108,7 @@ mod heap {
         pub max_log_len: usize,
         /// Maximum total size of all remote logs, in bytes. When this size is exceeded, the oldest
         /// messages are evicted, and members that still need them must pull them from the sender.
-        /// Default: 16 MiB.
+        /// Outgoing direct messages must also be shorter than this. Default: 16 MiB.
         pub max_store: usize,
     }
 

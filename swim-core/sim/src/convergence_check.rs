@@ -134,11 +134,11 @@ impl Cluster {
 
     fn is_table_right_except_for(&self, viewer: usize, exempt: &[usize]) -> bool {
         // Until they meet, two members may have the same ID, and a table has one row for both.
-        let is_exempt = |id| exempt.iter().any(|&it| self.id(it) == id);
+        let exempt: BTreeSet<_> = exempt.iter().map(|&it| self.id(it)).collect();
         let mut seen = self.live_members_seen_by(viewer);
-        seen.retain(|row| !is_exempt(row.id));
+        seen.retain(|row| !exempt.contains(&row.id));
         let mut expected = Vec::new();
-        for subject in self.live_nodes().filter(|&it| !is_exempt(self.id(it))) {
+        for subject in self.live_nodes().filter(|&it| !exempt.contains(&self.id(it))) {
             let own_table = self.live_members_seen_by(subject);
             expected.extend(own_table.into_iter().find(|row| row.id == self.id(subject)));
         }

@@ -310,7 +310,7 @@ impl State {
     /// All live members must have reported that they are unsynchronized, and one of these
     /// conditions must hold:
     ///
-    /// - All seeds have been among those members for 0.6 s.
+    /// - All seeds are among those members, and a majority has been for 0.6 s.
     /// - A majority of the seeds has been among those members for 20 s.
     /// - A majority of the [saved members](Self::set_saved_members), counting this node, has been
     ///   among those members for 20 s.

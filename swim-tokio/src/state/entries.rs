@@ -219,7 +219,7 @@ impl Entries {
     /// bootstraps the cluster once all live members have reported that they are unsynchronized, and
     /// one of the following holds:
     ///
-    /// - All of its seeds have been among those members for 0.6 s.
+    /// - All of its seeds are among those members, and a majority has been for 0.6 s.
     /// - A majority of its seeds has been among those members for 20 s.
     /// - It has no seed other than itself, and has been running for [3
     ///   s](crate::config::EntryOptions::bootstrap_delay). Members saved in

@@ -12,7 +12,7 @@ use crate::daemon::Agent;
 /// Declare that the live agents are the whole cluster, so that the KV store becomes available.
 ///
 /// An agent becomes ready once it has synced the KV store from an agent that is already ready. A
-/// new cluster bootstraps automatically as soon as all seeds are running, or after a majority of
+/// new cluster bootstraps automatically once all seeds are running, or after a majority of
 /// them has been running for 20 s. After an outage, a majority of the members in --data-dir is
 /// enough too. Run this command on one agent if too many are permanently gone, or if the only seed
 /// is a broadcast address. It also lets the last surviving agent acknowledge writes when it has no

@@ -47,7 +47,7 @@ impl<M: Memory> Messages<M> {
     ///
     /// # Errors
     ///
-    /// Returns [`SendError::TooLong`] if the message does not fit in the send buffer, and
+    /// Returns [`SendError::TooLong`] if the message can never fit in the send buffer, and
     /// [`SendError::TooManyOpen`] if too many messages are unconfirmed. Returns
     /// [`SendError::NoSuchMember`] if `to` is not another live member, and
     /// [`SendError::NotSupported`] if it does not support messaging.
@@ -70,7 +70,8 @@ impl<M: Memory> Messages<M> {
         }
         // A message that exceeds even the largest fair share would be retried in vain.
         let max_share = self.logs.memory.max_remote_log_bytes().saturating_sub(1);
-        let (len, max_len) = (message.1.len(), self.max_message_len().min(max_share));
+        let max_len = self.max_message_len().min(max_share);
+        let len = message.1.len();
         if len > max_len {
             return Err(SendError::TooLong { len, max_len });
         }
