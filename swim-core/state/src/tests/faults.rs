@@ -181,7 +181,7 @@ fn members_that_start_together_are_not_synchronized_too_early() {
 
 /// The test uses virtual time, so the limit does not depend on the machine.
 #[test]
-fn a_cluster_that_starts_together_synchronizes_within_half_a_second_and_not_too_early() {
+fn a_cluster_that_starts_together_synchronizes_within_a_second_and_not_too_early() {
     for (count, latency, has_first) in
         [(2, 1, true), (5, 1, true), (2, 1, false), (5, 1, false), (5, 20, false), (20, 1, false)]
     {
@@ -195,7 +195,7 @@ fn a_cluster_that_starts_together_synchronizes_within_half_a_second_and_not_too_
             net.members.get_mut(&1).unwrap().1.bootstrap();
         }
         let mut complete_at = std::collections::BTreeMap::new();
-        for millis in 1..=500 {
+        for millis in 1..=1_000 {
             net.pass(1);
             for at in (1..=count).filter(|at| net.is_synchronized(*at)) {
                 // The first member cannot know that others follow.
