@@ -53,11 +53,12 @@ impl Timestamp {
 
     /// Combines this estimate of the offset between two clocks with a new sample, and returns the
     /// new estimate. Network delay can only make a sample too low, so a higher sample is adopted
-    /// immediately and a lower sample has little weight.
+    /// immediately. A lower sample moves the estimate by one unit, which is enough to follow drift,
+    /// however long its packet was delayed.
     #[must_use]
     pub(crate) const fn with_offset_sample(self, measured: Self) -> Self {
         match self.0.wrapping_sub(measured.0) {
-            late @ 0..=HALF_RANGE => Self(self.0.wrapping_sub(late.div_ceil(8))),
+            1..=HALF_RANGE => Self(self.0.wrapping_sub(1)),
             _ => measured,
         }
     }
@@ -88,6 +89,7 @@ mod tests {
     #[test]
     fn a_late_packet_hardly_changes_a_clock() {
         let clock = at(100).with_offset_sample(at(92));
-        assert_eq!((clock, clock.with_offset_sample(at(101))), (at(99), at(101)));
+        assert_eq!(clock.age(at(100)), Duration::from_millis(10));
+        assert_eq!(clock.with_offset_sample(at(101)), at(101));
     }
 }
