@@ -160,7 +160,7 @@ impl<N: BaseNode, L: Layer> Layered<N, L> {
                 node.flush_metadata(requested_at, now),
             )
         {
-            return self.node.node_mut().postpone_leave(requested_at, check_at);
+            return self.node.postpone_leave(requested_at, check_at);
         }
         self.node.leave(now);
     }
@@ -445,6 +445,11 @@ pub trait BaseNode {
     /// Calls [`Node::add_capabilities`].
     fn add_capabilities(&mut self, capabilities: u8) {
         Node::add_capabilities(self.node_mut(), capabilities);
+    }
+
+    #[doc(hidden)]
+    fn postpone_leave(&mut self, requested_at: Instant, check_at: Instant) {
+        Node::postpone_leave(self.node_mut(), requested_at, check_at);
     }
 
     /// Calls [`Node::leave`].

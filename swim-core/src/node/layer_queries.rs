@@ -205,7 +205,9 @@ impl<A: Address, S: Storage> Node<A, S> {
         self.local.pending_leave
     }
 
-    pub(crate) const fn postpone_leave(&mut self, requested_at: Instant, check_at: Instant) {
+    /// Records a leave that waits for the layers, which are asked again at `check_at`.
+    #[doc(hidden)]
+    pub const fn postpone_leave(&mut self, requested_at: Instant, check_at: Instant) {
         self.local.pending_leave = Some(DeferredLeave { requested_at, check_at });
     }
 }

@@ -96,4 +96,5 @@ calls! {
     CancelJoinName = cancel_join_name<'a>(name: &'a str) -> bool;
     MarkVerified = mark_verified(id: NodeId);
     AddCapabilities = add_capabilities(capabilities: u8);
+    PostponeLeave = postpone_leave(requested_at: Instant, check_at: Instant);
 }

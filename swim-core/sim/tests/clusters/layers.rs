@@ -132,6 +132,16 @@ fn a_leave_waits_only_if_there_is_something_to_flush_and_only_for_a_limited_time
 }
 
 #[test]
+fn a_node_cannot_sleep_while_its_leave_waits_for_the_layers() -> Outcome {
+    let mut cluster = start("a_node_cannot_sleep_while_its_leave_waits_for_the_layers", 0)?;
+    cluster.broadcast(0, b"bye").unwrap();
+    cluster.leave(0);
+    assert!(cluster.node(0).unwrap().is_leave_pending());
+    assert!(!cluster.sleep(0, 60 * SECOND));
+    Ok(())
+}
+
+#[test]
 fn rejoin_cancels_a_leave_that_waits_for_the_layers() -> Outcome {
     let mut cluster = start("rejoin_cancels_a_leave_that_waits_for_the_layers", 0)?;
     cluster.broadcast(0, b"bye").unwrap();

@@ -30,7 +30,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         now: Instant,
     ) -> Result<(), SleepError> {
         let now = self.advance_clock(now);
-        if self.local.lifecycle != Lifecycle::Alive {
+        if !self.is_active() {
             return Err(SleepError::NotAlive);
         }
         if duration.is_zero() {
