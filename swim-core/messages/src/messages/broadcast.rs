@@ -67,10 +67,7 @@ impl<M: Memory> Messages<M> {
         now: Instant,
     ) -> Result<Range<u64>, SendError> {
         self.now = now;
-        let max_len = self.max_message_len();
-        if message.1.len() > max_len {
-            return Err(SendError::TooLong { len: message.1.len(), max_len });
-        }
+        self.check_message_len(kind, message.1.len())?;
         let id = self.local_log_id(kind);
         // Never reuse a position in a direct log, because the recipient would ignore the new
         // message as a duplicate.
@@ -102,9 +99,15 @@ impl<M: Memory> Messages<M> {
         Ok(before..end)
     }
 
-    /// Returns the length of the longest message that fits in a local log, in bytes.
-    pub(super) fn max_message_len(&self) -> usize {
-        self.logs.memory.new_local_buffer().max_len().saturating_sub(MAX_HEADER_LEN)
+    /// Returns an error if a message of `len` bytes can never fit in a local log of this kind.
+    pub(super) fn check_message_len(&self, kind: LogKind, len: usize) -> Result<(), SendError> {
+        let memory = &self.logs.memory;
+        let mut max_len = memory.new_local_buffer().max_len().saturating_sub(MAX_HEADER_LEN);
+        if kind.is_direct() {
+            // A message that exceeds even the largest fair share would be retried in vain.
+            max_len = max_len.min(memory.max_remote_log_bytes().saturating_sub(1));
+        }
+        if len > max_len { Err(SendError::TooLong { len, max_len }) } else { Ok(()) }
     }
 
     pub(super) fn local_log_id(&self, kind: LogKind) -> LogId {

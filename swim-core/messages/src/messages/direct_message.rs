@@ -68,14 +68,9 @@ impl<M: Memory> Messages<M> {
             None if message.0 == PayloadKind::Response && !members.is_complete() => {}
             None => return Err(SendError::NoSuchMember),
         }
-        // A message that exceeds even the largest fair share would be retried in vain.
-        let max_share = self.logs.memory.max_remote_log_bytes().saturating_sub(1);
-        let max_len = self.max_message_len().min(max_share);
-        let len = message.1.len();
-        if len > max_len {
-            return Err(SendError::TooLong { len, max_len });
-        }
         let log = self.local_log_id(LogKind::Direct(to));
+        let len = message.1.len();
+        self.check_message_len(log.kind, len)?;
         if !self.is_within_fair_share(log, len) {
             return Err(SendError::TooManyOpen);
         }
