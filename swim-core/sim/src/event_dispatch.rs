@@ -3,8 +3,8 @@
 
 use core::time::Duration;
 
+use swim_protocol::Address;
 use swim_protocol::wire::Packet;
-use swim_protocol::{Address, Event};
 
 use super::cluster::Cluster;
 use super::event_queue::{InFlightPacket, PacketId, ScheduledEvent};
@@ -344,10 +344,6 @@ impl Cluster {
         subject.map_or(Ok(()), |member| {
             self.oracle.check_row(index, ObservedRow::new(node, &member))
         })?;
-        if event == Event::Isolated {
-            // The death of a suspect is presumed without an event about that member.
-            self.check_member_table(index)?;
-        }
         self.processes[index].check_isolation_timeout(&event, self.now)?;
         self.check_list_after_event(index, &event)?;
         Ok(true)
@@ -372,7 +368,10 @@ impl Cluster {
     /// deadline.
     pub(super) fn check_and_schedule_deadline(&mut self, index: usize) -> Result<(), Violation> {
         let inputs_per_row = if self.uses_light_checks() { LIGHT_INPUTS_PER_ROW } else { 1 };
-        if self.processes[index].is_table_check_due(inputs_per_row) {
+        let process = &mut self.processes[index];
+        // An isolated node presumes the death of a suspect without an event about that member.
+        let is_isolated = process.node.as_ref().is_some_and(|node| node.is_isolated());
+        if process.is_table_check_due(inputs_per_row) || is_isolated {
             self.check_member_table(index)?;
         }
         let process = &mut self.processes[index];
