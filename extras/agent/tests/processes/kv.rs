@@ -87,8 +87,16 @@ fn values_are_set_read_and_watched_at_any_agent() {
     let file = machine.runtime.join("plan");
     fs::write(&file, &plan).unwrap();
     let from_file = ["kv", "set", "--agent", "a", "--file", file.to_str().unwrap()];
-    // On a busy machine, the acknowledgment of a large write can time out.
-    machine.wait_for_output(&[&from_file[..], &["plan"]].concat(), "plan: 600000 bytes\n");
+    let deadline = Instant::now() + TIMEOUT;
+    let output = loop {
+        let output = machine.swim(&[&from_file[..], &["plan"]].concat());
+        // On a busy machine, the acknowledgment of a large write can time out.
+        let has_timed_out = text(&output.stderr).contains("no other member has acknowledged");
+        if !has_timed_out || Instant::now() > deadline {
+            break output;
+        }
+    };
+    assert_eq!(text(&output.stdout), "plan: 600000 bytes\n", "{}", text(&output.stderr));
     assert!(machine.swim(&["kv", "get", "plan", "--agent", "a"]).stdout == plan);
     let full = machine.failure(&[&from_file[..], &["copy"]].concat(), 1);
     assert!(full.contains("the maximum is 1048576"), "{full}");

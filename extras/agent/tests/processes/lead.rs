@@ -114,8 +114,6 @@ fn no_process_of_a_command_is_left_when_the_next_leader_starts() {
         report.contains("leader a (holds the lease)") && report.contains("lease    4s"),
         "{report}"
     );
-    let last = start_lead(&machine, "last");
-    machine.agents.push(last);
     kill_process_group(lead_of(&machine, &run), Signal::KILL).unwrap();
 
     let run = wait_for_run(&machine, 2);
@@ -124,6 +122,9 @@ fn no_process_of_a_command_is_left_when_the_next_leader_starts() {
     assert_eq!(wait(&mut machine.agents[terminated]).code(), Some(143));
 
     let run = wait_for_run(&machine, 3);
+    // Started earlier, this candidate could overtake one that is slow to start.
+    let last = start_lead(&machine, "last");
+    machine.agents.push(last);
     let supervisor = Pid::from_raw(run[3].parse().unwrap()).unwrap();
     kill_process(supervisor, Signal::KILL).unwrap();
 

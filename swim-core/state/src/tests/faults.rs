@@ -195,6 +195,8 @@ fn a_cluster_that_starts_together_synchronizes_within_a_second_and_not_too_early
             net.members.get_mut(&1).unwrap().1.bootstrap();
         }
         let mut complete_at = std::collections::BTreeMap::new();
+        // The others bootstrap even if the first member already has, because it confirms no sync
+        // during its first second.
         for millis in 1..=1_000 {
             net.pass(1);
             for at in (1..=count).filter(|at| net.is_synchronized(*at)) {
