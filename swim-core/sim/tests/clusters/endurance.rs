@@ -1,14 +1,14 @@
 //! Long sequences of operations, which repeat each one more often than any fixed capacity allows.
 //! A slot that is never released makes a later operation fail.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use proptest::prelude::*;
 use swim_messages::{HeapMemory, MessagesConfig, PayloadKind, SendError};
-use swim_protocol::Status;
 use swim_protocol::encryption::{EncryptionMode, KEY_LEN, Key, KeyRing};
 use swim_protocol::storage::EmbeddedLimits;
+use swim_protocol::{NodeId, Status};
 use swim_sim::{Cluster, Failure, MessageEventKind, Scenario, SimAddress, address, storage};
 
 use swim_test_support::random_cases;
@@ -80,7 +80,7 @@ fn run(seed: u64, steps: &[(Operation, usize, u8)]) -> Result<(), Failure> {
     cluster.add_nodes(MEMBERS);
     cluster.join_all(0);
     cluster.run_until_formed()?;
-    let mut model = Model { cluster, seeds: BTreeSet::new(), restarted: BTreeSet::new() };
+    let mut model = Model { cluster, seeds: BTreeSet::new(), former_generations: BTreeMap::new() };
     for &(operation, node, value) in steps {
         let before = model.visible_rows(node);
         model.cluster.take_events();
@@ -113,7 +113,8 @@ struct Model {
     cluster: Cluster,
     /// The seeds of node 0, which is never the subject of an operation.
     seeds: BTreeSet<u32>,
-    restarted: BTreeSet<usize>,
+    /// The generations of the earlier processes of each member that has restarted.
+    former_generations: BTreeMap<NodeId, BTreeSet<u16>>,
 }
 
 impl Model {
@@ -199,7 +200,9 @@ impl Model {
     }
 
     fn restart(&mut self, node: usize) {
-        self.restarted.insert(node);
+        // Node 0 also remembers the generation of a process that has crashed.
+        let former = self.cluster.node(0).unwrap().member(self.cluster.id(node)).unwrap();
+        self.former_generations.entry(former.id).or_default().insert(former.generation);
         self.cluster.restart(node);
         assert!(self.cluster.join(node, 0));
     }
@@ -243,8 +246,7 @@ impl Model {
                 match event.kind {
                     MessageEventKind::Message(len, _) => received.push(len),
                     MessageEventKind::Delivered => confirmed += 1,
-                    // A new process cannot tell whether an expired message predates its start.
-                    MessageEventKind::Missed(None) if self.restarted.contains(&node) => {}
+                    MessageEventKind::Missed(None) if self.may_suspect_loss(node, event.from) => {}
                     kind => panic!("node {node}: {kind:?} from {:?} at {:?}", event.from, event.at),
                 }
             }
@@ -254,6 +256,16 @@ impl Model {
             )?;
         }
         self.cluster.expect("a direct message is confirmed", confirmed == confirmations)
+    }
+
+    /// Returns whether `node` has reason to report that it may have missed messages of `sender`.
+    fn may_suspect_loss(&self, node: usize, sender: NodeId) -> bool {
+        // A new process cannot tell whether an expired message predates its start.
+        let has_restarted = self.former_generations.contains_key(&self.cluster.id(node));
+        // A process that draws the generation of an earlier one seems to have rewritten its log.
+        let generation = self.cluster.node(node).unwrap().member(sender).unwrap().generation;
+        let former = self.former_generations.get(&sender);
+        has_restarted || former.is_some_and(|former| former.contains(&generation))
     }
 
     fn expect_status(&mut self, node: usize, status: Status) -> Result<(), Failure> {
