@@ -77,8 +77,12 @@ impl<M: Memory> Messages<M> {
         let from = received.sender;
         match frame.kind {
             frame::HAVE => {
-                let have = frame.read::<Have>().ok()?;
+                let mut have = frame.read::<Have>().ok()?;
                 frame::validate_log_range(have.extent.first, have.extent.next)?;
+                // Members expire a log at different times. Adopting an expired timestamp would let
+                // them keep it alive among themselves until it wraps around and looks new.
+                let (now, retention) = (have.extent.now, self.config.retention);
+                have.extent.last_write.take_if(|at| at.age(now) > retention);
                 self.handle_have(members, (from, self.resolve_log_id(have.log, from)?), &have);
             }
             frame::PULL => {

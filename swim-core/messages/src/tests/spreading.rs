@@ -200,3 +200,23 @@ fn a_forged_entry_stays_in_no_state() {
         }
     }
 }
+
+/// A member that adopted the log would advertise it in turn, and so keep it alive.
+#[test]
+fn a_new_member_ignores_an_expired_log_that_a_peer_still_advertises() {
+    let retention = MessagesConfig::lan().retention.as_millis() as u64;
+    for age in (retention + 1_000..retention + 20_000).step_by(3_000) {
+        let mut cluster = TestCluster::new(false, 3);
+        cluster.broadcast(3, b"last words");
+        let log = cluster.log_of(3, LogKind::Broadcast);
+        cluster.pass(1_000);
+        cluster.kill(3);
+        cluster.start(3);
+        cluster.pass(age - 1_000);
+        cluster.start(4);
+        // A new message makes the members compare their logs.
+        cluster.broadcast(1, b"hello");
+        cluster.pass(10_000);
+        assert!(!cluster.members[&4].1.has_log(log), "{age} ms after the broadcast");
+    }
+}
