@@ -80,9 +80,9 @@ impl<M: Memory> Messages<M> {
                 let mut have = frame.read::<Have>().ok()?;
                 frame::validate_log_range(have.extent.first, have.extent.next)?;
                 // Members expire a log at different times. Adopting an expired timestamp would let
-                // them keep it alive among themselves until it wraps around and looks new.
-                let (now, retention) = (have.extent.now, self.config.retention);
-                have.extent.last_write.take_if(|at| at.age(now) > retention);
+                // them keep the log alive until the timestamp wraps around and looks new.
+                let extent = &mut have.extent;
+                extent.last_write.take_if(|at| at.age(extent.now) > self.config.retention);
                 self.handle_have(members, (from, self.resolve_log_id(have.log, from)?), &have);
             }
             frame::PULL => {
@@ -122,9 +122,11 @@ impl<M: Memory> Messages<M> {
             // A node never fetches its own log, but the sender's copy may contain forged bytes.
             return self.send_true_log_end(from, id, extent.next);
         }
-        // Ignore an idle log whose owner is no longer in the member table, so that a discarded log
-        // is not created again.
-        let is_forgotten = extent.last_write.is_none() && !id.is_owner_generation_current(members);
+        // An idle log whose owner is no longer in the member table must not be created again after
+        // it has been discarded.
+        let is_forgotten = extent.last_write.is_none()
+            && !id.is_owner_generation_current(members)
+            && self.logs.get(id).is_none();
         if is_forgotten || !self.admit_log(members, id) {
             return;
         }
