@@ -4,7 +4,7 @@ use std::fs;
 use std::io::BufReader;
 use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
-use std::process::{Child, Stdio};
+use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, Signal, kill_process, kill_process_group};
@@ -123,8 +123,10 @@ fn no_process_of_a_command_is_left_when_the_next_leader_starts() {
 
     let run = wait_for_run(&machine, 3);
     // Started earlier, this candidate could overtake one that is slow to start.
-    let last = start_lead(&machine, "last");
+    let mut last = lead_command(&machine, "last").stderr(Stdio::piped()).spawn().unwrap();
+    let status = lines_of(BufReader::new(last.stderr.take().unwrap()));
     machine.agents.push(last);
+    while !status.recv_timeout(TIMEOUT).unwrap().contains("waiting for the lease") {}
     let supervisor = Pid::from_raw(run[3].parse().unwrap()).unwrap();
     kill_process(supervisor, Signal::KILL).unwrap();
 
@@ -187,9 +189,14 @@ fn json(machine: &Machine, args: &[&str]) -> Value {
 }
 
 fn start_lead(machine: &Machine, name: &str) -> Child {
+    lead_command(machine, name).stderr(Stdio::null()).spawn().unwrap()
+}
+
+fn lead_command(machine: &Machine, name: &str) -> Command {
     let args = ["lead", "job", "--stop-timeout", "100ms", "--", "sh", "-c", FORKING_SCRIPT, name];
     let mut lead = machine.command(&args);
-    lead.current_dir(&machine.runtime).process_group(0).stderr(Stdio::null()).spawn().unwrap()
+    lead.current_dir(&machine.runtime).process_group(0);
+    lead
 }
 
 /// Waits until the command has been started `count` times, and returns the fields logged by that
