@@ -215,7 +215,7 @@ impl<'d, const MEMBERS: usize, const METADATA: usize, M: Profile, A: Address>
     /// # Errors
     ///
     /// Returns a [`SleepError`] if the sleep is longer than `MAX_SLEEP`, `at` is in the past, or
-    /// this node has left. The call then has no effect.
+    /// this node is leaving or has left. The call then has no effect.
     pub async fn sleep_until(self, at: embassy_time::Instant) -> Result<(), SleepError> {
         self.messaging.wait_for_broadcast_delivery().await;
         let (now, until) = (clock::now(), clock::from_embassy(at));
@@ -314,7 +314,7 @@ pub struct MemberInfo<const METADATA: usize, A: Address = Endpoint> {
     pub status: Status,
     /// The incarnation number that the status applies to.
     pub incarnation: Incarnation,
-    /// Identifies the member's current process. The generation changes on every restart.
+    /// Identifies the member's current process. Each process draws a random generation.
     pub generation: u16,
     /// The member's metadata. Empty if the member has none, or if it is longer than `METADATA`
     /// bytes.

@@ -19,8 +19,9 @@ pub const BOOTSTRAP_DELAY: Duration = Duration::from_secs(3);
 /// How long a node that has reached a majority of its seeds, or of its saved members, waits for the
 /// rest before it bootstraps. They may be synchronized but temporarily suspended.
 const MAJORITY_DELAY: Duration = Duration::from_secs(20);
-/// How long a majority of the seeds must have been reachable even if the rest are too. They may
-/// have just restarted, and the members of a running cluster retry a lost seed at least this often.
+/// How long a node that has reached all of its seeds waits before it bootstraps, counted from when
+/// it reached a majority. The seeds may have just restarted, and the members of a running cluster
+/// retry a lost seed at least this often.
 const RESTARTED_SEED_DELAY: Duration = Duration::from_millis(600);
 /// How long a node waits for the member list if it knows no other member that runs the state layer.
 /// The list arrives after the seed's response.

@@ -99,7 +99,7 @@ impl<M: Memory> Messages<M> {
         Ok(before..end)
     }
 
-    /// Returns an error if a message of `len` bytes can never fit in a local log of this kind.
+    /// Returns an error if a message of `len` bytes can never be sent in a log of this kind.
     pub(super) fn check_message_len(&self, kind: LogKind, len: usize) -> Result<(), SendError> {
         let memory = &self.logs.memory;
         let mut max_len = memory.new_local_buffer().max_len().saturating_sub(MAX_HEADER_LEN);

@@ -47,9 +47,9 @@ impl<M: Memory> Messages<M> {
     ///
     /// # Errors
     ///
-    /// Returns [`SendError::TooLong`] if the message can never fit in the send buffer, and
-    /// [`SendError::TooManyOpen`] if too many messages are unconfirmed. Returns
-    /// [`SendError::NoSuchMember`] if `to` is not another live member, and
+    /// Returns [`SendError::TooLong`] if the message can never fit in the send buffer or in the
+    /// memory for messages, and [`SendError::TooManyOpen`] if too many messages are unconfirmed.
+    /// Returns [`SendError::NoSuchMember`] if `to` is not another live member, and
     /// [`SendError::NotSupported`] if it does not support messaging.
     pub fn send_to(
         &mut self,
