@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::Value;
 
-use crate::launch::{TIMEOUT, json_lines, text};
+use crate::launch::{TIMEOUT, json_lines, text, wait};
 use crate::machine::{Machine, next};
 
 /// Waits until the file `go` exists.
@@ -160,6 +160,8 @@ fn a_list_has_the_new_address_of_a_member_that_moves() {
     machine.start("web", &web);
     machine.wait_for_file("servers", "server web 127.0.0.1:80 check\n");
     machine.agents[1].kill().unwrap();
+    // The name is in use until the process has exited.
+    wait(&mut machine.agents[1]);
     let agent = ["agent", "--name", "web", "--profile", "local", "--bind", "127.0.0.2:0"];
     machine.agents.push(machine.command(&agent).args(web).spawn().unwrap());
     machine.wait_for_file("servers", "server web 127.0.0.2:80 check\n");
@@ -207,6 +209,7 @@ fn lists_of_scripts_are_right_after_any_history() {
             }
             (Some(agent), 0) => {
                 machine.agents[agent].kill().unwrap();
+                wait(&mut machine.agents[agent]);
                 running[number] = None;
             }
             (Some(_), 1) => {
