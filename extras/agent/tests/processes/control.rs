@@ -73,11 +73,15 @@ fn an_event_reaches_the_monitor_of_another_agent() {
             "sent to 1 members\n"
         );
         if let Ok(line) = lines.recv_timeout(Duration::from_millis(200)) {
-            break serde_json::from_str::<Value>(&line).unwrap();
+            let event = serde_json::from_str::<Value>(&line).unwrap();
+            // The agent may still be starting, and report that it is ready.
+            if event["event"] == "user_event" {
+                break event;
+            }
         }
         assert!(Instant::now() < deadline);
     };
-    assert_eq!((&event["event"], &event["name"]), (&"user_event".into(), &"deploy".into()));
+    assert_eq!(event["name"], "deploy");
     assert_eq!((&event["payload"], &event["from"]), (&"v2".into(), &"a".into()));
 
     machine.output(&["leave", "--agent", "b"]);
