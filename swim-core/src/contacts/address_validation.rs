@@ -360,11 +360,13 @@ impl<A: Copy + PartialEq, L: Limits> AddressValidations<A, L> {
     }
 
     /// Returns an action that is due at `now`, if any. Pings to the same address are spaced
-    /// `interval` apart. The RTT to an advertised address is unknown, so the last ping to it waits
-    /// for `max_rtt`.
+    /// `interval` apart. Those to the holder of an ID also span at least its `ack_timeout`, so that
+    /// a distant member keeps its ID. The RTT to an advertised address is unknown, so the last ping
+    /// to it waits for `max_rtt`.
     pub(crate) fn poll_action(
         &mut self,
         interval: Duration,
+        ack_timeout: impl FnOnce(NodeId) -> Duration,
         max_rtt: Duration,
         now: Instant,
     ) -> Option<ValidationAction<A>> {
@@ -382,8 +384,14 @@ impl<A: Copy + PartialEq, L: Limits> AddressValidations<A, L> {
             entry.start_pinging_advertised(now);
         }
         entry.pings = entry.pings.saturating_add(1);
-        let is_last = entry.is_pinging_advertised() && entry.pings >= MAX_PINGS;
-        entry.at = now.saturating_add(if is_last { max_rtt } else { interval });
+        let delay = match entry.stage {
+            ValidationStage::PingingHolder => {
+                interval.max(ack_timeout(entry.advertisement.id).div_by(max_pings.into()))
+            }
+            _ if entry.pings >= MAX_PINGS => max_rtt,
+            _ => interval,
+        };
+        entry.at = now.saturating_add(delay);
         let AddressValidation { advertisement, target, seq, .. } = *entry;
         // The holder of the ID is a member, and an address that has acked is verified.
         let payer = match entry.stage {
@@ -559,7 +567,7 @@ mod tests {
         let mut targets = Vec::new();
         while validations.deadline() <= end {
             let due = validations.deadline();
-            match validations.poll_action(INTERVAL, INTERVAL, due) {
+            match validations.poll_action(INTERVAL, |_| INTERVAL, INTERVAL, due) {
                 Some(ValidationAction::Ping { target, seq: 5, .. }) => targets.push(target),
                 Some(ValidationAction::Failed(_)) => return (targets, Some(due)),
                 step => panic!("{step:?}"),
@@ -705,7 +713,7 @@ mod tests {
         let mut validations = AddressValidations::<u16, _>::new(&ServerLimits);
         assert!(validations.start(advertisement(1), None, 5, at(0)));
         for expected in [Payer::Datagram(Allowance::new(40)), Payer::Local] {
-            let action = validations.poll_action(INTERVAL, INTERVAL, at(0));
+            let action = validations.poll_action(INTERVAL, |_| INTERVAL, INTERVAL, at(0));
             assert!(
                 matches!(action, Some(ValidationAction::Ping { payer, .. }) if payer == expected)
             );

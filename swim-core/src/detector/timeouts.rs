@@ -53,6 +53,17 @@ impl<A: Address, L: Limits> FailureDetector<A, L> {
         self.ack_timeout_for_rtt(self.rtt_estimator.path_rtt(member), config)
     }
 
+    /// Like [`ack_timeout`](Self::ack_timeout), for a member that may not be in the table.
+    pub(crate) fn ack_timeout_for_id<S: Storage<Limits = L>>(
+        &self,
+        id: NodeId,
+        table: &MemberTable<A, S>,
+        config: &ValidatedConfig,
+    ) -> AckTimeout {
+        let path_rtt = table.find_record(id).and_then(|it| self.rtt_estimator.path_rtt(it));
+        self.ack_timeout_for_rtt(path_rtt, config)
+    }
+
     /// Returns how long to wait for an ack over a path with the given RTT. Pass `None` if the path
     /// is unknown, or if the timeout is not for a particular member.
     pub(crate) fn ack_timeout_for_rtt(

@@ -3,7 +3,7 @@
 
 use swim_protocol::storage::MAX_VALIDATIONS;
 use swim_protocol::wire::{Ack, Join, Message, Update};
-use swim_protocol::{Config, NodeInfo, Status};
+use swim_protocol::{Config, Event, Identity, NodeInfo, Status};
 
 use crate::harness::*;
 
@@ -94,17 +94,40 @@ fn an_unverified_member_does_not_become_a_lost_peer() {
 #[test]
 fn a_live_member_is_not_replaced_while_all_validation_slots_are_in_use() {
     let mut world = cluster(passive(), &[A, B, C]);
-    // Each unknown node advertises an address that differs from its packet's source address.
-    for sender in (100..).take(MAX_VALIDATIONS) {
+    occupy_validation_slots(&mut world);
+    assert_eq!(world.stats(A).validations_full, 0);
+    let generation = world.node(C).local().generation.wrapping_add(1);
+    let replacement = [Update::alive(id(C), NodeInfo::new(at(1), generation, D))];
+    forge_gossip(&mut world, B, &replacement);
+    // Even an authentic record may describe an earlier process, which had a higher incarnation.
+    world.gossip_from(B, A, &replacement);
+    assert_eq!(world.stats(A).validations_full, 2);
+    assert_eq!(world.node(A).member(C).and_then(|member| member.address), Some(C));
+}
+
+#[test]
+fn a_crashed_member_is_replaced_while_all_validation_slots_are_in_use() {
+    let mut world = cluster(Config::lan(), &[A, B, C]);
+    world.kill(C);
+    world.start_as(D, Identity::new(id(C), D));
+    occupy_validation_slots(&mut world);
+    world.join(D, B);
+    for _ in 0..500 {
+        world.run(10);
+        occupy_validation_slots(&mut world);
+    }
+    assert_eq!(world.node(A).member(C).and_then(|member| member.address), Some(D));
+    assert!(!world.events(A).contains(&Event::MemberDead(id(C))));
+}
+
+/// Makes `A` validate unknown nodes whose addresses differ from the source of their packets.
+fn occupy_validation_slots(world: &mut World) {
+    let first = 100 + world.stats(A).packets_received as u16;
+    for sender in (first..).take(MAX_VALIDATIONS) {
         let join = Some(Message::Join(Join { seq: 1 }));
         let bytes = forge(&world.header(sender), join, &[alive(sender, 0)]);
         world.inject_bytes(A, UNKNOWN_NODE, &bytes).expect("a join");
     }
-    assert_eq!(world.stats(A).validations_full, 0);
-    let generation = world.node(C).local().generation.wrapping_add(1);
-    forge_gossip(&mut world, B, &[Update::alive(id(C), NodeInfo::new(at(1), generation, D))]);
-    assert_eq!(world.stats(A).validations_full, 1);
-    assert_eq!(world.node(A).member(C).and_then(|member| member.address), Some(C));
 }
 
 #[test]

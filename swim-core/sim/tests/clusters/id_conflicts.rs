@@ -245,6 +245,26 @@ fn a_clone_does_not_take_the_id_of_a_member() -> Result<(), Failure> {
 }
 
 #[test]
+fn a_clone_does_not_replace_a_distant_member() -> Result<(), Failure> {
+    for seed in test_rng_seeds(0..10) {
+        let name = "a_clone_does_not_replace_a_distant_member";
+        let scenario = Scenario::new(name, seed, storage::server(8, 0));
+        let mut cluster = Cluster::new(scenario);
+        cluster.add_nodes(4);
+        cluster.network.set_distant_node(1, scenario.config.probe_timeout * 9 / 10);
+        cluster.join_all(0);
+        cluster.run_for(Duration::from_secs(30))?;
+        let clone = cluster.add_node(cluster.id(1));
+        assert!(cluster.join(clone, 0));
+        cluster.run_for(Duration::from_secs(10))?;
+        let mut events = cluster.events().iter();
+        let is_replaced = events.any(|it| matches!(it.event, Event::MemberRestarted(_)));
+        cluster.expect("the member keeps its ID", !is_replaced && cluster.is_running_member(1))?;
+    }
+    Ok(())
+}
+
+#[test]
 fn an_id_conflict_is_resolved_despite_twenty_percent_loss() -> Result<(), Failure> {
     let name = "an_id_conflict_is_resolved_despite_twenty_percent_loss";
     for history in

@@ -87,14 +87,8 @@ impl<A: Address, S: Storage> Node<A, S> {
             self.stats.validations_full.inc();
             return UpdateAdmission::Rejected;
         };
-        let has_begun = self.start_validation(update.id, &info, holder, allowance, context);
-        if has_begun || is_first_hand {
-            return UpdateAdmission::Rejected;
-        }
-        // There is no free validation slot for pinging the live member, so treat the record like
-        // any other third-party record. Rejecting the record would let an attacker block address
-        // changes by occupying all slots.
-        self.admit_unverified_update(update, found, context)
+        self.start_validation(update.id, &info, holder, allowance, context);
+        UpdateAdmission::Rejected
     }
 
     /// Discards a failed validation of the packet's sender if the table now lists that process as
@@ -110,7 +104,8 @@ impl<A: Address, S: Storage> Node<A, S> {
     }
 
     /// Returns whether a record would replace a `live` member with a different process at another
-    /// address. Returns `false` if that member is currently failing a probe.
+    /// address. Returns `false` if that member is currently failing a probe, so that occupied
+    /// validation slots cannot keep a crashed process in the table.
     fn would_replace_live_member(&self, live: Row<'_, A>, info: &NodeInfo<'_, A>) -> bool {
         let would_replace_live_member = live.node_info().is_some_and(|known| {
             known.generation != info.generation
@@ -128,8 +123,8 @@ impl<A: Address, S: Storage> Node<A, S> {
         advertised.or_else(|| self.table.address_of(id))
     }
 
-    /// Starts validating the address that a packet advertises for the node `id`. Returns `false` if
-    /// no validation slot is free.
+    /// Starts validating the address that a packet advertises for the node `id`. If no slot is
+    /// free, gossip, anti-entropy or the node itself will repeat the record later.
     fn start_validation(
         &mut self,
         id: NodeId,
@@ -137,7 +132,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         holder: Option<A>,
         ping_allowance: Allowance,
         context: &PacketContext<'_, A>,
-    ) -> bool {
+    ) {
         let is_first_hand = id == context.packet.header.sender;
         let join = match context.packet.message {
             Some(Message::Join(join)) if is_first_hand => Some(join.seq),
@@ -161,12 +156,11 @@ impl<A: Address, S: Storage> Node<A, S> {
             is_first_hand,
         };
         let seq = self.random_seq();
-        let has_begun = self.contacts.validations.start(advertisement, holder, seq, self.now);
-        match has_begun {
-            true => self.run_validation_timers(),
-            false => self.stats.validations_full.inc(),
+        if self.contacts.validations.start(advertisement, holder, seq, self.now) {
+            self.run_validation_timers();
+        } else {
+            self.stats.validations_full.inc();
         }
-        has_begun
     }
 
     /// Sends the validation pings that are due, and fails the validations that got no ack.
@@ -176,10 +170,13 @@ impl<A: Address, S: Storage> Node<A, S> {
         }
         let interval = self.detector.ack_timeout_for_rtt(None, &self.config).timeout.div_by(2);
         let max_rtt = self.detector.any_member_ack_timeout(&self.config);
-        while self.outbox.can_fit(1)
-            && let Some(step) = self.contacts.validations.poll_action(interval, max_rtt, self.now)
-        {
-            match step {
+        while self.outbox.can_fit(1) {
+            let ack_timeout =
+                |id| self.detector.ack_timeout_for_id(id, &self.table, &self.config).timeout;
+            let action =
+                self.contacts.validations.poll_action(interval, ack_timeout, max_rtt, self.now);
+            let Some(action) = action else { return };
+            match action {
                 ValidationAction::Ping { advertisement, target, seq, payer } => {
                     self.send_validation_ping(&advertisement, target, seq, payer);
                 }

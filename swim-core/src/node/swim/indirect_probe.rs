@@ -156,11 +156,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     /// requester, the relay pings only once.
     fn relay_timing(&self, relay: &RelayedProbe<A>, nack_after_ms: u32) -> RelayTiming {
         let requested = Duration::from_millis(nack_after_ms.into());
-        let path = self
-            .table
-            .find_record(relay.target)
-            .and_then(|row| self.detector.rtt_estimator.path_rtt(row));
-        let time = self.detector.ack_timeout_for_rtt(path, &self.config);
+        let time = self.detector.ack_timeout_for_id(relay.target, &self.table, &self.config);
         let repeats = !relay.is_requester_unverified();
         RelayTiming {
             retry_after: repeats.then(|| time.timeout.saturating_sub(time.path_rtt).div_by(2)),
