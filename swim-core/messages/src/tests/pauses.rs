@@ -85,10 +85,8 @@ fn a_message_that_is_written_just_after_the_start_of_a_member_reaches_it() {
 #[test]
 fn a_member_with_a_short_retention_period_still_learns_the_rest_of_a_log() {
     let mut cluster = TestCluster::new(false, 3);
-    let (node, messages) = cluster.members.get_mut(&2).unwrap();
     let config = MessagesConfig::lan().with_retention(Duration::from_secs(10));
-    let run = (node.id(), node.local().generation);
-    *messages = Messages::new(config, HeapMemory::default(), run, node.layer_secret(), cluster.now);
+    cluster.replace_layer(2, config, HeapMemory::default());
     cluster.broadcast(3, b"deploy v1");
     cluster.pass(1_000);
     cluster.pause(2);

@@ -80,7 +80,12 @@ fn run(seed: u64, steps: &[(Operation, usize, u8)]) -> Result<(), Failure> {
     cluster.add_nodes(MEMBERS);
     cluster.join_all(0);
     cluster.run_until_formed()?;
-    let mut model = Model { cluster, seeds: BTreeSet::new(), former_generations: BTreeMap::new() };
+    let mut model = Model {
+        cluster,
+        seeds: BTreeSet::new(),
+        former_generations: BTreeMap::new(),
+        reported_rewrites: BTreeSet::new(),
+    };
     for &(operation, node, value) in steps {
         let before = model.visible_rows(node);
         model.cluster.take_events();
@@ -115,6 +120,8 @@ struct Model {
     seeds: BTreeSet<u32>,
     /// The generations of the earlier processes of each member that has restarted.
     former_generations: BTreeMap<NodeId, BTreeSet<u16>>,
+    /// The receivers and senders of reports that a repeated generation has caused.
+    reported_rewrites: BTreeSet<(usize, NodeId)>,
 }
 
 impl Model {
@@ -203,6 +210,7 @@ impl Model {
         // Node 0 also remembers the generation of a process that has crashed.
         let former = self.cluster.node(0).unwrap().member(self.cluster.id(node)).unwrap();
         self.former_generations.entry(former.id).or_default().insert(former.generation);
+        self.reported_rewrites.retain(|&(_, sender)| sender != former.id);
         self.cluster.restart(node);
         assert!(self.cluster.join(node, 0));
     }
@@ -259,13 +267,15 @@ impl Model {
     }
 
     /// Returns whether `node` has reason to report that it may have missed messages of `sender`.
-    fn may_suspect_loss(&self, node: usize, sender: NodeId) -> bool {
+    fn may_suspect_loss(&mut self, node: usize, sender: NodeId) -> bool {
         // A new process cannot tell whether an expired message predates its start.
         let has_restarted = self.former_generations.contains_key(&self.cluster.id(node));
-        // A process that draws the generation of an earlier one seems to have rewritten its log.
+        // A process that draws the generation of an earlier one seems to have rewritten its log,
+        // which each receiver may report once.
         let generation = self.cluster.node(node).unwrap().member(sender).unwrap().generation;
         let former = self.former_generations.get(&sender);
-        has_restarted || former.is_some_and(|former| former.contains(&generation))
+        let is_repeated = former.is_some_and(|former| former.contains(&generation));
+        has_restarted || (is_repeated && self.reported_rewrites.insert((node, sender)))
     }
 
     fn expect_status(&mut self, node: usize, status: Status) -> Result<(), Failure> {

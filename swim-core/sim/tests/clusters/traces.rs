@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use swim_messages::{HeapMemory, MessagesConfig};
 use swim_protocol::driver::Decision;
 use swim_protocol::encryption::{EncryptionMode, Key, KeyRing};
 use swim_protocol::storage::Fixed;
@@ -117,6 +118,25 @@ fn an_eventful_run_replays_to_the_same_bytes() -> Result<(), Failure> {
         assert!(counts.packets > 1_000 && !is_full);
         assert_eq!(trace.progress().stopped, None);
     }
+    Ok(())
+}
+
+#[test]
+fn a_replay_rejects_a_sleep_during_a_pending_leave() -> Result<(), Failure> {
+    let (file, trace) = trace(MAX_LEN);
+    let mut cluster = Cluster::new(Scenario {
+        messaging: Some(|_| (MessagesConfig::lan(), HeapMemory::default())),
+        ..Scenario::new("trace", 1, storage::server(16, 32))
+    });
+    cluster.enable_trace_recording(trace);
+    cluster.add_nodes(4);
+    cluster.join_all(0);
+    cluster.run_for(Duration::from_secs(5))?;
+    cluster.broadcast(0, b"bye").unwrap();
+    cluster.leave(0);
+    assert!(!cluster.sleep(0, Duration::from_secs(60)));
+    cluster.run_for(Duration::from_secs(10))?;
+    replay(&file.bytes(), &[]).unwrap();
     Ok(())
 }
 
