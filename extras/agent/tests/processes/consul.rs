@@ -172,7 +172,7 @@ fn services_of_a_dead_agent_stay_as_critical_and_return_with_their_reports() {
     one.wait_for_checks(&["service:web passing"]);
     let before = two.wait_for_checks(&["service:web passing"]);
 
-    machine.agents[1].kill().unwrap();
+    machine.kill(1);
     one.wait_for_checks(&["serfHealth critical", "service:web passing"]);
     assert_eq!(one.call("GET health/service/web?passing", "").json(), json!([]));
     let (two, _) = Api::start(&mut machine, "two", &args);
@@ -491,8 +491,7 @@ fn reregistering_neither_hides_a_closed_port_nor_clears_maintenance() {
     api.wait_for_checks(&["service:w critical"]);
     // A registration only returns once all earlier changes are on disk.
     api.put("service/register", &json!({ "Name": "other" }));
-    machine.agents[0].kill().unwrap();
-    wait(&mut machine.agents[0]);
+    machine.kill(0);
     let (api, _) = Api::start(&mut machine, "one", &args);
     assert_eq!(api.call("GET agent/health/service/id/w", "").status, 503);
 }

@@ -75,13 +75,13 @@ fn an_event_reaches_the_monitor_of_another_agent() {
         if let Ok(line) = lines.recv_timeout(Duration::from_millis(200)) {
             let event = serde_json::from_str::<Value>(&line).unwrap();
             // The agent may still be starting, and report that it is ready.
-            if event["event"] == "user_event" {
+            if event["event"] != "ready" {
                 break event;
             }
         }
         assert!(Instant::now() < deadline);
     };
-    assert_eq!(event["name"], "deploy");
+    assert_eq!((&event["event"], &event["name"]), (&"user_event".into(), &"deploy".into()));
     assert_eq!((&event["payload"], &event["from"]), (&"v2".into(), &"a".into()));
 
     machine.output(&["leave", "--agent", "b"]);
@@ -166,8 +166,7 @@ fn agents_join_and_leave_on_command() {
 fn a_socket_left_by_a_crash_is_replaced_and_one_in_use_is_an_error() {
     let mut machine = Machine::new("crash");
     machine.start("a", &[]);
-    machine.agents[0].kill().unwrap();
-    machine.agents[0].wait().unwrap();
+    machine.kill(0);
     assert!(machine.socket("a").exists());
     assert!(machine.failure(&["info"], 1).contains("start one with `swim agent`"));
 
@@ -187,8 +186,7 @@ fn a_socket_left_by_a_crash_is_replaced_and_one_in_use_is_an_error() {
 fn only_one_concurrently_started_agent_takes_over_a_stale_socket() {
     let mut machine = Machine::new("at-once");
     machine.start("a", &[]);
-    machine.agents[0].kill().unwrap();
-    machine.agents[0].wait().unwrap();
+    machine.kill(0);
     let agent = ["agent", "--name", "a", "--bind", "127.0.0.1:0"];
     machine.agents = (0..6).map(|_| machine.command(&agent).spawn().unwrap()).collect();
     let deadline = Instant::now() + TIMEOUT;

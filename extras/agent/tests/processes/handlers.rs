@@ -98,7 +98,7 @@ fn a_serf_member_event_script_maintains_a_list_of_servers() {
     machine.wait_for_file("servers", &format!("{one}{two}"));
     machine.output(&["leave", "--agent", "web-1"]);
     machine.wait_for_file("servers", &two);
-    machine.agents[2].kill().unwrap();
+    machine.kill(2);
     machine.wait_for_file("servers", "");
 }
 
@@ -378,7 +378,7 @@ fn members_that_are_forgotten_are_reaped() {
     let seed = machine.start_with("a", &["--tombstone-timeout", "1s"], &handlers);
     machine.start("b", &["--join", &seed]);
     machine.wait_for_file("log", "member-join a\nmember-join b\n");
-    machine.agents[1].kill().unwrap();
+    machine.kill(1);
     let all = "member-join a\nmember-join b\nmember-failed b\nmember-reap b\n";
     machine.wait_for_file("log", all);
 }

@@ -152,8 +152,7 @@ fn commands_find_agents_without_unix_sockets() {
     assert!(machine.failure(&second, 1).starts_with("swim: the agent a (process "));
 
     // The file of a crashed agent is replaced.
-    machine.agents[0].kill().unwrap();
-    machine.agents[0].wait().unwrap();
+    machine.kill(0);
     assert!(machine.failure(&["info"], 1).contains("start one with `swim agent`"));
     machine.start("a", &option);
     machine.output(&["leave", "--agent", "a"]);

@@ -35,12 +35,6 @@ impl Machine {
             std::thread::sleep(Duration::from_millis(20));
         }
     }
-
-    /// Kills an agent with SIGKILL. `index` is its position in the order of startup.
-    fn kill(&mut self, index: usize) {
-        self.agents[index].kill().unwrap();
-        self.agents[index].wait().unwrap();
-    }
 }
 
 /// A line of `swim kv` without its time.

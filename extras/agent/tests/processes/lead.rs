@@ -4,7 +4,6 @@ use std::fs;
 use std::io::BufReader;
 use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
-use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, Signal, kill_process, kill_process_group};
@@ -63,12 +62,12 @@ fn a_second_bootstrap_needs_force_and_a_damaged_file_makes_a_new_voter() {
     let metrics = machine.request("a", "GET /metrics HTTP/1.1\r\nHost: swim\r\n\r\n");
     assert!(metrics.contains(&format!("\nswim_view_number {forced}\n")), "{metrics}");
 
-    kill_agent(&mut machine);
+    machine.kill(0);
     start_voter(&mut machine);
     assert!(machine.failure(&["views", "bootstrap"], 1).contains("already exists"));
     wait_for_log(&mut machine, "the voters are a");
 
-    kill_agent(&mut machine);
+    machine.kill(1);
     let file = voter_file(&machine, "views");
     let mut content = fs::read(&file).unwrap();
     content[20] ^= 1;
@@ -98,41 +97,34 @@ fn no_process_of_a_command_is_left_when_the_next_leader_starts() {
     start_voter(&mut machine);
     machine.output(&["views", "bootstrap"]);
     fs::write(machine.runtime.join("pids"), "").unwrap();
-    let names = ["0", "1", "2"];
     let first_index = machine.agents.len();
-    for name in names {
-        let lead = start_lead(&machine, name);
-        machine.agents.push(lead);
+    start_lead(&mut machine, "0");
+    wait_for_run(&machine, 1);
+    for name in ["1", "2", "last"] {
+        start_lead(&mut machine, name);
+        wait_for_log(&mut machine, "waiting for the lease");
     }
-    let lead_of = |machine: &Machine, run: &[String]| {
-        Pid::from_child(&machine.agents[first_index + run[0].parse::<usize>().unwrap()])
-    };
-
-    let run = wait_for_run(&machine, 1);
     let report = machine.output(&["views"]);
     assert!(
         report.contains("leader a (holds the lease)") && report.contains("lease    4s"),
         "{report}"
     );
-    kill_process_group(lead_of(&machine, &run), Signal::KILL).unwrap();
+    kill_process_group(Pid::from_child(&machine.agents[first_index]), Signal::KILL).unwrap();
 
-    let run = wait_for_run(&machine, 2);
-    kill_process(lead_of(&machine, &run), Signal::TERM).unwrap();
-    let terminated = first_index + run[0].parse::<usize>().unwrap();
-    assert_eq!(wait(&mut machine.agents[terminated]).code(), Some(143));
+    wait_for_run(&machine, 2);
+    let second = &mut machine.agents[first_index + 1];
+    kill_process(Pid::from_child(second), Signal::TERM).unwrap();
+    assert_eq!(wait(second).code(), Some(143));
 
     let run = wait_for_run(&machine, 3);
-    // Started earlier, this candidate could overtake one that is slow to start.
-    let mut last = lead_command(&machine, "last").stderr(Stdio::piped()).spawn().unwrap();
-    let status = lines_of(BufReader::new(last.stderr.take().unwrap()));
-    machine.agents.push(last);
-    while !status.recv_timeout(TIMEOUT).unwrap().contains("waiting for the lease") {}
     let supervisor = Pid::from_raw(run[3].parse().unwrap()).unwrap();
     kill_process(supervisor, Signal::KILL).unwrap();
 
     assert_eq!(wait(machine.agents.last_mut().unwrap()).code(), Some(7));
     assert_eq!(read(&machine, "survivors"), "");
     let runs = runs(&machine);
+    let names: Vec<_> = runs.iter().map(|run| &run[0]).take(4).collect();
+    assert_eq!(names, ["0", "1", "2", "last"]);
     assert!(runs.iter().all(|run| run[1] == "job"), "{runs:?}");
     let tokens = runs.iter().map(|run| run[2].parse::<u64>().unwrap());
     assert!(tokens.is_sorted_by(|earlier, later| earlier < later), "{runs:?}");
@@ -170,16 +162,13 @@ fn voter_file(machine: &Machine, extension: &str) -> PathBuf {
     machine.runtime.join(format!("data/{}.{extension}", NodeId::from_name("a")))
 }
 
-fn kill_agent(machine: &mut Machine) {
-    let agent = machine.agents.last_mut().unwrap();
-    agent.kill().unwrap();
-    wait(agent);
-}
-
+/// Waits until the process that was started last logs `message`.
 fn wait_for_log(machine: &mut Machine, message: &str) {
     let stderr = machine.agents.last_mut().unwrap().stderr.take().unwrap();
     let lines = lines_of(BufReader::new(stderr));
     while !lines.recv_timeout(TIMEOUT).expect(message).contains(message) {}
+    // Keep the pipe open for later messages.
+    std::thread::spawn(move || lines.iter().for_each(drop));
 }
 
 /// The output of a command, whatever its exit status.
@@ -188,15 +177,11 @@ fn json(machine: &Machine, args: &[&str]) -> Value {
     serde_json::from_slice(&output.stdout).unwrap_or_else(|_| panic!("{}", text(&output.stderr)))
 }
 
-fn start_lead(machine: &Machine, name: &str) -> Child {
-    lead_command(machine, name).stderr(Stdio::null()).spawn().unwrap()
-}
-
-fn lead_command(machine: &Machine, name: &str) -> Command {
+fn start_lead(machine: &mut Machine, name: &str) {
     let args = ["lead", "job", "--stop-timeout", "100ms", "--", "sh", "-c", FORKING_SCRIPT, name];
     let mut lead = machine.command(&args);
     lead.current_dir(&machine.runtime).process_group(0);
-    lead
+    machine.agents.push(lead.spawn().unwrap());
 }
 
 /// Waits until the command has been started `count` times, and returns the fields logged by that

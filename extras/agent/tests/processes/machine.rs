@@ -77,6 +77,13 @@ impl Machine {
         machine
     }
 
+    /// Kills an agent with SIGKILL and waits for it to exit, which releases its name and port.
+    /// `index` is its position in the order of startup.
+    pub fn kill(&mut self, index: usize) {
+        self.agents[index].kill().unwrap();
+        self.agents[index].wait().unwrap();
+    }
+
     pub fn wait_for_members(&self, agent: &str, count: usize) {
         self.wait_until(agent, "alive", count);
     }

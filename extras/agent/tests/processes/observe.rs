@@ -128,7 +128,7 @@ fn an_agent_that_no_seed_admits_and_a_last_survivor_are_isolated() {
     machine.start("b", &["--join", &seed]);
     machine.wait_for_members("a", 2);
     assert_eq!(isolated(&machine, "a"), false);
-    machine.agents[2].kill().unwrap();
+    machine.kill(2);
     machine.wait_until("a", "dead", 1);
     assert_eq!(isolated(&machine, "a"), true);
 }
@@ -136,7 +136,7 @@ fn an_agent_that_no_seed_admits_and_a_last_survivor_are_isolated() {
 #[test]
 fn the_monitor_shows_the_log_from_before_its_start_and_then_events() {
     let mut machine = Machine::pair("log");
-    machine.agents[1].kill().unwrap();
+    machine.kill(1);
     machine.wait_for_members("a", 1);
     let monitor = ["monitor", "--log-level", "debug", "--json", "--agent", "a"];
     let mut monitor = machine.command(&monitor).spawn().unwrap();

@@ -23,7 +23,7 @@ fn a_dead_member_is_removed_and_a_live_one_is_not() {
     let mut machine = Machine::pair("remove");
     assert!(machine.failure(&["remove", "b", "--agent", "a"], 1).contains("\"b\" is alive"));
     assert!(machine.failure(&["remove", "c", "--agent", "a"], 1).contains("no member is named"));
-    machine.agents[1].kill().unwrap();
+    machine.kill(1);
     machine.wait_until("a", "dead", 1);
     machine.wait_until("a", "failed", 1);
     assert_eq!(machine.output(&["remove", "b", "--agent", "a"]), "b is removed\n");
@@ -203,7 +203,7 @@ fn a_dead_member_is_not_locked_out_until_any_member_has_removed_it() {
     let installed = machine.output(&["keys", "--install", "--agent", "a"]);
     let (new, _) = installed.split_once(' ').unwrap();
     assert_eq!(installed.lines().count(), 1, "only the new key is shown: {installed}");
-    machine.agents[1].kill().unwrap();
+    machine.kill(1);
     machine.wait_until("a", "dead", 1);
     machine.wait_until("c", "dead", 1);
     let use_new = ["keys", "--use", new, "--agent", "a"];
@@ -361,8 +361,7 @@ fn packets_with_a_forged_key_id_do_not_isolate_an_agent() {
         info[0]["address"].as_str().unwrap().to_owned()
     };
     let [a, b] = ["a", "b"].map(address);
-    machine.agents[1].kill().unwrap();
-    machine.agents[1].wait().unwrap();
+    machine.kill(1);
 
     let forger = UdpSocket::bind(&b).unwrap();
     let rejected = || {

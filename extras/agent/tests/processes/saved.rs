@@ -71,8 +71,7 @@ fn saved_entries_survive_a_crash_a_damaged_file_and_a_state_that_is_too_long() {
         assert!(Instant::now() < deadline, "the first change is not saved at once");
         std::thread::sleep(Duration::from_millis(20));
     }
-    machine.agents[0].kill().unwrap();
-    machine.agents[0].wait().unwrap();
+    machine.kill(0);
     machine.start("a", &options);
     assert_eq!(machine.output(&["state"]), "a  grpc = 10.0.0.2:5000\n");
 

@@ -21,7 +21,7 @@ fn a_pause_is_a_false_positive_and_a_crash_with_a_restart_is_not() {
     machine.wait_for_members("a", 3);
     machine.wait_for_members("b", 3);
 
-    machine.agents[2].kill().unwrap();
+    machine.kill(2);
     machine.wait_until("a", "dead", 1);
     machine.wait_until("b", "dead", 1);
     machine.start("c", &["--join", &seed]);

@@ -218,8 +218,7 @@ fn the_commands_of_a_killed_agent_terminate_with_it() {
     let on = format!("member-join={}", command(&handler));
     machine.start("a", &["--service", &service, "--on", &on, "--handlers-without-key"]);
     wait_until(|| check.exists() && handler.exists());
-    machine.agents[0].kill().unwrap();
-    machine.agents[0].wait().unwrap();
+    machine.kill(0);
     let content = || [&check, &handler].map(|file| fs::read_to_string(file).unwrap());
     wait_until(|| {
         let before = content();

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::Value;
 
-use crate::launch::{TIMEOUT, json_lines, text, wait};
+use crate::launch::{TIMEOUT, json_lines, text};
 use crate::machine::{Machine, next};
 
 /// Waits until the file `go` exists.
@@ -88,7 +88,7 @@ fn a_reload_that_changes_the_timeout_does_not_replay_events() {
     machine.reload(&events);
     fs::write(machine.runtime.join("go"), "").unwrap();
     machine.wait_for_file("log", "member-join a\nmember-join b\n");
-    machine.agents[1].kill().unwrap();
+    machine.kill(1);
     machine.wait_for_file("log", "member-join a\nmember-join b\nmember-failed b\n");
 }
 
@@ -159,9 +159,7 @@ fn a_list_has_the_new_address_of_a_member_that_moves() {
     let web = ["--join", &seed, "--tag", "role=web"];
     machine.start("web", &web);
     machine.wait_for_file("servers", "server web 127.0.0.1:80 check\n");
-    machine.agents[1].kill().unwrap();
-    // The name is in use until the process has exited.
-    wait(&mut machine.agents[1]);
+    machine.kill(1);
     let agent = ["agent", "--name", "web", "--profile", "local", "--bind", "127.0.0.2:0"];
     machine.agents.push(machine.command(&agent).args(web).spawn().unwrap());
     machine.wait_for_file("servers", "server web 127.0.0.2:80 check\n");
@@ -208,8 +206,7 @@ fn lists_of_scripts_are_right_after_any_history() {
                 machine.agents.push(agent.spawn().unwrap());
             }
             (Some(agent), 0) => {
-                machine.agents[agent].kill().unwrap();
-                wait(&mut machine.agents[agent]);
+                machine.kill(agent);
                 running[number] = None;
             }
             (Some(_), 1) => {
