@@ -15,7 +15,7 @@ use crate::node::decision::Decision;
 use crate::node::packets::outbox::OutgoingPacket;
 use crate::storage::{Counter, List, Storage};
 use crate::time::Duration;
-use crate::wire::{Message, Ping, PingRequest, Update};
+use crate::wire::{Digest, Message, Ping, PingRequest, Update};
 
 impl<A: Address, S: Storage> Node<A, S> {
     pub(in crate::node) fn step_probe(&mut self) {
@@ -47,9 +47,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         self.age_partial_view();
         let has_partial_view = self.has_partial_view();
         let row = self.detector.next_target(has_partial_view, &mut self.table, &mut self.rng);
-        let row = row.and_then(|row| self.table.row(row));
-        let target = row.and_then(|row| Some((row, row.record_version()?, row.address()?)));
-        let Some((row, record_id, address)) = target else {
+        let Some(target) = row.and_then(|row| self.table.record(row)?.record_version()) else {
             // A node that is alone has no one to probe. Count a good probe anyway, so that its
             // unstable flag can clear, unless the cause is an isolation.
             if !self.is_isolated() {
@@ -57,53 +55,49 @@ impl<A: Address, S: Storage> Node<A, S> {
             }
             return;
         };
-        let timeout = self.detector.ack_timeout(&row, &self.config).timeout;
-        let (target, known_state) = (record_id.id, Some(row.state().into()));
-        let probe_seq = self.random_seq();
-        if !self.detector.prober.add(Probe::new((record_id, probe_seq), timeout, self.now)) {
+        let seq = self.random_seq();
+        if !self.detector.prober.add(self.new_probe(target, seq)) {
             return self.stats.probes_skipped.inc();
         }
-        self.stats.probes.inc();
-        let seq = first_ping_seq(probe_seq);
-        let ping = Ping { seq, target, known_state, digest: self.digest(seq) };
-        self.send_probe_ping(address, ping);
-        self.ping_host_if_target_unstable(address, target, seq);
+        let seq = first_ping_seq(seq);
+        let digest = self.digest(seq);
+        self.send_first_ping(target.id, seq, digest);
     }
 
     /// Probes a member immediately, in addition to the regular probe of this period. Returns
     /// whether the probe was started.
     pub(in crate::node) fn start_unscheduled_probe(&mut self, target: NodeId) -> bool {
-        let Some(row) = self.table.find_row(target) else { return false };
-        let timeout = self.detector.ack_timeout(&row, &self.config).timeout;
-        let (Some(address), Some(record_id)) = (row.address(), row.record_version()) else {
-            return false;
-        };
-        let known_state = Some(row.state().into());
-        let probe_seq = self.derive_ping_seq(target, self.now);
-        let probe = Probe::new((record_id, probe_seq), timeout, self.now);
-        if !self.detector.prober.add_unscheduled(probe) {
+        let record = self.table.find_record(target);
+        let Some(target) = record.and_then(MemberRecord::record_version) else { return false };
+        let seq = self.derive_ping_seq(target.id, self.now);
+        if !self.detector.prober.add_unscheduled(self.new_probe(target, seq)) {
             return false;
         }
-        self.stats.probes.inc();
         self.stats.probes_unscheduled.inc();
-        let seq = first_ping_seq(probe_seq);
-        let ping = Ping { seq, target, known_state, digest: None };
-        self.send_probe_ping(address, ping);
-        self.ping_host_if_target_unstable(address, target, seq);
+        self.send_first_ping(target.id, first_ping_seq(seq), None);
         true
+    }
+
+    fn new_probe(&self, target: RecordVersion, seq: u32) -> Probe {
+        let time = self.detector.ack_timeout_for_id(target.id, &self.table, &self.config);
+        Probe::new((target, seq), time.timeout, self.now)
+    }
+
+    fn send_first_ping(&mut self, target: NodeId, seq: u32, digest: Option<Digest>) {
+        let Some(row) = self.table.find_row(target) else { return };
+        let Some(address) = row.address() else { return };
+        let (known_state, is_unstable) = (Some(row.state().into()), row.is_unstable());
+        self.stats.probes.inc();
+        self.send_probe_ping(address, Ping { seq, target, known_state, digest });
+        // R15: a probe waits longer for an unstable member only if its host responds, so that a
+        // host crash is detected as quickly as for any other member.
+        if is_unstable {
+            self.ping_closed_port(address, target, seq);
+        }
     }
 
     fn send_probe_ping(&mut self, address: A, ping: Ping) {
         self.enqueue(OutgoingPacket::new(address, Message::Ping(ping)), Payer::Local);
-    }
-
-    /// Pings the host of an unstable member at the start of a probe (R15). A probe waits longer for
-    /// an unstable member only if its host responds, so that a host crash is detected as quickly as
-    /// for any other member.
-    fn ping_host_if_target_unstable(&mut self, address: A, target: NodeId, seq: u32) {
-        if self.table.find_record(target).is_some_and(MemberRecord::is_unstable) {
-            self.ping_closed_port(address, target, seq);
-        }
     }
 
     /// Returns the record of a probe's target, or `None` if the member has since restarted, moved
