@@ -360,13 +360,12 @@ impl<A: Copy + PartialEq, L: Limits> AddressValidations<A, L> {
     }
 
     /// Returns an action that is due at `now`, if any. Pings to the same address are spaced
-    /// `interval` apart. Those to the holder of an ID also span at least its `ack_timeout`, so that
-    /// a distant member keeps its ID. The RTT to an advertised address is unknown, so the last ping
-    /// to it waits for `max_rtt`.
+    /// `interval` apart, and the last one also waits for the RTT. That is `rtt_to` for the holder of
+    /// an ID, and `max_rtt` for an advertised address, whose RTT is unknown.
     pub(crate) fn poll_action(
         &mut self,
         interval: Duration,
-        ack_timeout: impl FnOnce(NodeId) -> Duration,
+        rtt_to: impl FnOnce(NodeId) -> Duration,
         max_rtt: Duration,
         now: Instant,
     ) -> Option<ValidationAction<A>> {
@@ -385,11 +384,9 @@ impl<A: Copy + PartialEq, L: Limits> AddressValidations<A, L> {
         }
         entry.pings = entry.pings.saturating_add(1);
         let delay = match entry.stage {
-            ValidationStage::PingingHolder => {
-                interval.max(ack_timeout(entry.advertisement.id).div_by(max_pings.into()))
-            }
-            _ if entry.pings >= MAX_PINGS => max_rtt,
-            _ => interval,
+            _ if entry.pings < entry.max_pings() => interval,
+            ValidationStage::PingingHolder => interval.max(rtt_to(entry.advertisement.id)),
+            _ => max_rtt,
         };
         entry.at = now.saturating_add(delay);
         let AddressValidation { advertisement, target, seq, .. } = *entry;
@@ -499,6 +496,8 @@ impl<A: Copy + PartialEq> AddressValidation<A> {
     fn start_pinging_advertised(&mut self, now: Instant) {
         self.stage = ValidationStage::PingingAdvertised;
         self.target = self.advertisement.advertised;
+        // A late ack from the holder says nothing about this address.
+        self.seq = self.seq.wrapping_add(1);
         (self.pings, self.at) = (0, now);
     }
 
@@ -568,7 +567,7 @@ mod tests {
         while validations.deadline() <= end {
             let due = validations.deadline();
             match validations.poll_action(INTERVAL, |_| INTERVAL, INTERVAL, due) {
-                Some(ValidationAction::Ping { target, seq: 5, .. }) => targets.push(target),
+                Some(ValidationAction::Ping { target, .. }) => targets.push(target),
                 Some(ValidationAction::Failed(_)) => return (targets, Some(due)),
                 step => panic!("{step:?}"),
             }
@@ -623,12 +622,14 @@ mod tests {
             }
             let before = if is_unreachable { 2 } else { 3 };
             assert_eq!(targets, [vec![40; before], vec![60]].concat());
-            assert!(validations.handle_ack(5, NodeId::new(1), Some(60), at(500)).is_some());
+            let late_ack = validations.handle_ack(5, NodeId::new(1), Some(40), at(450));
+            assert_eq!(late_ack, None, "the holder cannot vouch for another address");
+            assert!(validations.handle_ack(6, NodeId::new(1), Some(60), at(500)).is_some());
             let valid = Some(ValidationResult::Valid);
             assert_eq!(validations.cached_result((NodeId::new(1), 1), 60, at(500)), valid);
-            assert_eq!(validations.take_validated_advertisement(5), Some(advertisement(1)));
+            assert_eq!(validations.take_validated_advertisement(6), Some(advertisement(1)));
             assert_eq!(
-                validations.take_validated_advertisement(5).and_then(|valid| valid.join),
+                validations.take_validated_advertisement(6).and_then(|valid| valid.join),
                 None
             );
         }

@@ -112,12 +112,29 @@ fn a_crashed_member_is_replaced_while_all_validation_slots_are_in_use() {
     world.start_as(D, Identity::new(id(C), D));
     occupy_validation_slots(&mut world);
     world.join(D, B);
+    let mut was_delayed = false;
     for _ in 0..500 {
         world.run(10);
         occupy_validation_slots(&mut world);
+        let addresses = [A, B].map(|node| world.node(node).member(C).and_then(|it| it.address));
+        was_delayed |= addresses == [Some(C), Some(D)];
     }
+    assert!(was_delayed, "the occupied slots had no effect");
     assert_eq!(world.node(A).member(C).and_then(|member| member.address), Some(D));
     assert!(!world.events(A).contains(&Event::MemberDead(id(C))));
+}
+
+#[test]
+fn a_suspect_is_replaced_while_all_validation_slots_are_in_use() {
+    let mut world = cluster(passive(), &[A, B, C]);
+    let generation = world.node(C).local().generation.wrapping_add(1);
+    let replacement = [Update::alive(id(C), NodeInfo::new(at(1), generation, D))];
+    world.kill(C);
+    world.gossip_from(B, A, &[suspect(C, 0, B)]);
+    world.until(A, Event::MemberSuspected(id(C)));
+    occupy_validation_slots(&mut world);
+    world.gossip_from(B, A, &replacement);
+    assert_eq!(world.node(A).member(C).and_then(|member| member.address), Some(D));
 }
 
 /// Makes `A` validate unknown nodes whose addresses differ from the source of their packets.

@@ -70,7 +70,7 @@ impl<M: Memory> Messages<M> {
         }
         let log = self.local_log_id(LogKind::Direct(to));
         let len = message.1.len();
-        // This permanent error takes precedence, because the caller would retry after the next one.
+        // Check the length first, because callers retry after `TooManyOpen`.
         self.check_message_len(log.kind, len)?;
         if !self.is_within_fair_share(log, len) {
             return Err(SendError::TooManyOpen);

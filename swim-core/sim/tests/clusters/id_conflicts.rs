@@ -255,7 +255,11 @@ fn a_clone_does_not_replace_a_distant_member() -> Result<(), Failure> {
         cluster.join_all(0);
         cluster.run_for(Duration::from_secs(30))?;
         let clone = cluster.add_node(cluster.id(1));
+        // The first ping to the member is lost.
+        cluster.network.block_link(0, 1);
         assert!(cluster.join(clone, 0));
+        cluster.run_for(Duration::from_millis(50))?;
+        cluster.network.heal_partitions();
         cluster.run_for(Duration::from_secs(10))?;
         let mut events = cluster.events().iter();
         let is_replaced = events.any(|it| matches!(it.event, Event::MemberRestarted(_)));

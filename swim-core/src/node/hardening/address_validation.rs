@@ -104,15 +104,17 @@ impl<A: Address, S: Storage> Node<A, S> {
     }
 
     /// Returns whether a record would replace a `live` member with a different process at another
-    /// address. Returns `false` if that member is currently failing a probe, so that occupied
+    /// address. Returns `false` if that member is suspect or is failing a probe, so that occupied
     /// validation slots cannot keep a crashed process in the table.
     fn would_replace_live_member(&self, live: Row<'_, A>, info: &NodeInfo<'_, A>) -> bool {
-        let would_replace_live_member = live.node_info().is_some_and(|known| {
+        let is_other_process = live.node_info().is_some_and(|known| {
             known.generation != info.generation
                 && known.address != info.address
                 && info.cmp_precedence(&known).is_gt()
         });
-        would_replace_live_member && !self.detector.prober.is_probing_indirectly(live.id)
+        is_other_process
+            && live.visible_status() == Status::Alive
+            && !self.detector.prober.is_probing_indirectly(live.id)
     }
 
     /// Returns the address that a node advertises, whether or not it has been validated. Returns
@@ -124,7 +126,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     }
 
     /// Starts validating the address that a packet advertises for the node `id`. If no slot is
-    /// free, gossip, anti-entropy or the node itself will repeat the record later.
+    /// free, the record has to arrive again, at the latest from a relay of a failing probe.
     fn start_validation(
         &mut self,
         id: NodeId,
@@ -171,10 +173,12 @@ impl<A: Address, S: Storage> Node<A, S> {
         let interval = self.detector.ack_timeout_for_rtt(None, &self.config).timeout.div_by(2);
         let max_rtt = self.detector.any_member_ack_timeout(&self.config);
         while self.outbox.can_fit(1) {
-            let ack_timeout =
-                |id| self.detector.ack_timeout_for_id(id, &self.table, &self.config).timeout;
-            let action =
-                self.contacts.validations.poll_action(interval, ack_timeout, max_rtt, self.now);
+            let action = self.contacts.validations.poll_action(
+                interval,
+                |id| self.detector.ack_timeout_for_id(id, &self.table, &self.config).path_rtt,
+                max_rtt,
+                self.now,
+            );
             let Some(action) = action else { return };
             match action {
                 ValidationAction::Ping { advertisement, target, seq, payer } => {
