@@ -3,7 +3,7 @@
 
 use swim_protocol::storage::MAX_VALIDATIONS;
 use swim_protocol::wire::{Ack, Join, Message, Update};
-use swim_protocol::{Config, Event, Identity, NodeInfo, Status};
+use swim_protocol::{Config, Event, NodeInfo, Status};
 
 use crate::harness::*;
 
@@ -102,39 +102,24 @@ fn a_live_member_is_not_replaced_while_all_validation_slots_are_in_use() {
     // Even an authentic record may describe an earlier process, which had a higher incarnation.
     world.gossip_from(B, A, &replacement);
     assert_eq!(world.stats(A).validations_full, 2);
+    world.run(5_000);
+    assert_eq!(world.known(A, C), Some((Status::Alive, 1)));
+    assert!(!world.events(A).contains(&Event::MemberSuspected(id(C))));
     assert_eq!(world.node(A).member(C).and_then(|member| member.address), Some(C));
 }
 
 #[test]
 fn a_crashed_member_is_replaced_while_all_validation_slots_are_in_use() {
-    let mut world = cluster(Config::lan(), &[A, B, C]);
-    world.kill(C);
-    world.start_as(D, Identity::new(id(C), D));
-    occupy_validation_slots(&mut world);
-    world.join(D, B);
-    let mut was_delayed = false;
-    for _ in 0..500 {
-        world.run(10);
-        occupy_validation_slots(&mut world);
-        let addresses = [A, B].map(|node| world.node(node).member(C).and_then(|it| it.address));
-        was_delayed |= addresses == [Some(C), Some(D)];
-    }
-    assert!(was_delayed, "the occupied slots had no effect");
-    assert_eq!(world.node(A).member(C).and_then(|member| member.address), Some(D));
-    assert!(!world.events(A).contains(&Event::MemberDead(id(C))));
-}
-
-#[test]
-fn a_suspect_is_replaced_while_all_validation_slots_are_in_use() {
     let mut world = cluster(passive(), &[A, B, C]);
     let generation = world.node(C).local().generation.wrapping_add(1);
     let replacement = [Update::alive(id(C), NodeInfo::new(at(1), generation, D))];
     world.kill(C);
-    world.gossip_from(B, A, &[suspect(C, 0, B)]);
-    world.until(A, Event::MemberSuspected(id(C)));
-    occupy_validation_slots(&mut world);
-    world.gossip_from(B, A, &replacement);
-    assert_eq!(world.node(A).member(C).and_then(|member| member.address), Some(D));
+    for expected in [C, D] {
+        occupy_validation_slots(&mut world);
+        world.gossip_from(B, A, &replacement);
+        assert_eq!(world.node(A).member(C).and_then(|member| member.address), Some(expected));
+        world.run(600);
+    }
 }
 
 /// Makes `A` validate unknown nodes whose addresses differ from the source of their packets.

@@ -29,6 +29,24 @@ fn a_partition_heals() -> Outcome {
     Ok(())
 }
 
+/// A device validates only one address at a time.
+#[test]
+fn a_device_soon_learns_the_new_addresses_of_many_members() -> Outcome {
+    for seed in test_rng_seeds(0..4) {
+        let name = "a_device_soon_learns_the_new_addresses_of_many_members";
+        let mut cluster = Cluster::new(Scenario::new(name, seed, storage::server(64, 32)));
+        cluster.add_nodes(15);
+        cluster.add_node_with_storage(NodeId::new(1_000), EMBEDDED);
+        cluster.join_all(0);
+        cluster.run_for(SECOND * 10)?;
+        for node in 1..15 {
+            cluster.apply_action(ClusterAction::RestartAtAnotherAddress(node, 0))?;
+        }
+        cluster.expect_within(SECOND * 5, "all have moved", Cluster::all_see_the_truth)?;
+    }
+    Ok(())
+}
+
 /// The survivor has no relay left through which it could probe the old process.
 #[test]
 fn the_last_survivor_admits_a_member_that_restarts_at_another_address() -> Outcome {

@@ -172,7 +172,7 @@ impl<A: Address, S: Storage> Node<A, S> {
             &mut |node, row| {
                 let Some(member) = node.table.record(row) else { return };
                 let state = MemberState::new(member.incarnation, Status::Dead);
-                node.merge_update(&Update::from_state(member.id, state), false);
+                node.merge_state(member.id, state, false);
             },
         );
     }

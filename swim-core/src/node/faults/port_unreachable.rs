@@ -188,7 +188,7 @@ impl<A: Address, S: Storage> Node<A, S> {
             member: target.id,
             by: node.accuser_ids(&accusers),
         });
-        self.merge_update(&Update::from_state(target.id, state), true)
+        self.merge_state(target.id, state, true)
     }
 
     /// If `distrust_icmp` is set, downgrades a death that other members inferred from ICMP errors

@@ -52,14 +52,15 @@ impl<A: Address, S: Storage> Node<A, S> {
             }
             return self.admit_unverified_update(update, found, context);
         }
-        let known = known.and_then(|row| Some((row.status(), row.node_info()?)));
-        let holder = known.map(|(_, known)| known.address).filter(|&at| at != info.address);
-        let same_generation = known.filter(|(_, known)| known.generation == info.generation);
-        let is_old = same_generation
-            .is_some_and(|(_, known)| info.incarnation.serial_cmp(known.incarnation).is_lt());
-        let is_unchanged = same_generation.is_some_and(|(status, known)| {
-            status == Status::Alive && known.address == info.address
-        });
+        let holder = known.and_then(|row| row.address()).filter(|&at| at != info.address);
+        let same_process = known
+            .and_then(|row| row.record_version())
+            .filter(|it| it.generation == info.generation);
+        let is_old =
+            same_process.is_some_and(|it| info.incarnation.serial_cmp(it.incarnation).is_lt());
+        let is_unchanged = same_process.is_some()
+            && holder.is_none()
+            && known.is_some_and(|row| row.status() == Status::Alive);
         if is_unchanged || is_old {
             return UpdateAdmission::Accepted;
         }
@@ -87,7 +88,14 @@ impl<A: Address, S: Storage> Node<A, S> {
             self.stats.validations_full.inc();
             return UpdateAdmission::Rejected;
         };
-        self.start_validation(update.id, &info, holder, allowance, context);
+        if !self.start_validation(update.id, &info, holder, allowance, context)
+            && !is_first_hand
+            && let Some(row) = found
+        {
+            // A suspicion also pings the member, and needs no slot. If the member does not ack, the
+            // next copy of the record is accepted.
+            self.start_unconfirmed_suspicion(row);
+        }
         UpdateAdmission::Rejected
     }
 
@@ -104,8 +112,8 @@ impl<A: Address, S: Storage> Node<A, S> {
     }
 
     /// Returns whether a record would replace a `live` member with a different process at another
-    /// address. Returns `false` if that member is suspect or is failing a probe, so that occupied
-    /// validation slots cannot keep a crashed process in the table.
+    /// address. Returns `false` if that member is suspect, asleep or failing a probe, because no
+    /// ack can be expected from it.
     fn would_replace_live_member(&self, live: Row<'_, A>, info: &NodeInfo<'_, A>) -> bool {
         let is_other_process = live.node_info().is_some_and(|known| {
             known.generation != info.generation
@@ -113,7 +121,7 @@ impl<A: Address, S: Storage> Node<A, S> {
                 && info.cmp_precedence(&known).is_gt()
         });
         is_other_process
-            && live.visible_status() == Status::Alive
+            && live.appears_responsive()
             && !self.detector.prober.is_probing_indirectly(live.id)
     }
 
@@ -125,8 +133,8 @@ impl<A: Address, S: Storage> Node<A, S> {
         advertised.or_else(|| self.table.address_of(id))
     }
 
-    /// Starts validating the address that a packet advertises for the node `id`. If no slot is
-    /// free, the record has to arrive again, at the latest from a relay of a failing probe.
+    /// Starts validating the address that a packet advertises for the node `id`. Returns `false` if
+    /// no validation slot is free.
     fn start_validation(
         &mut self,
         id: NodeId,
@@ -134,7 +142,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         holder: Option<A>,
         ping_allowance: Allowance,
         context: &PacketContext<'_, A>,
-    ) {
+    ) -> bool {
         let is_first_hand = id == context.packet.header.sender;
         let join = match context.packet.message {
             Some(Message::Join(join)) if is_first_hand => Some(join.seq),
@@ -158,11 +166,12 @@ impl<A: Address, S: Storage> Node<A, S> {
             is_first_hand,
         };
         let seq = self.random_seq();
-        if self.contacts.validations.start(advertisement, holder, seq, self.now) {
-            self.run_validation_timers();
-        } else {
-            self.stats.validations_full.inc();
+        let has_begun = self.contacts.validations.start(advertisement, holder, seq, self.now);
+        match has_begun {
+            true => self.run_validation_timers(),
+            false => self.stats.validations_full.inc(),
         }
+        has_begun
     }
 
     /// Sends the validation pings that are due, and fails the validations that got no ack.

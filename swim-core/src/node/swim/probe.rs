@@ -15,7 +15,7 @@ use crate::node::decision::Decision;
 use crate::node::packets::outbox::OutgoingPacket;
 use crate::storage::{Counter, List, Storage};
 use crate::time::Duration;
-use crate::wire::{Digest, Message, Ping, PingRequest, Update};
+use crate::wire::{Digest, Message, Ping, PingRequest};
 
 impl<A: Address, S: Storage> Node<A, S> {
     pub(in crate::node) fn step_probe(&mut self) {
@@ -247,7 +247,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         self.stats.suspicions_raised.inc_if(alive_since.is_some());
         let state =
             MemberState { incarnation: target.incarnation, status: Status::Suspect, accusers };
-        self.merge_update(&Update::from_state(target.id, state), true);
+        self.merge_state(target.id, state, true);
         let row = self.find_suspect(target.id)?;
         let silent_since = self.now.saturating_sub(credit);
         self.table.modify_local_only_state(row, &|suspect| {

@@ -36,6 +36,15 @@ impl<A: Address, S: Storage> Node<A, S> {
         }
     }
 
+    /// Suspects a member without gossiping it. The suspicion is hidden until it is
+    /// [confirmed](Self::require_confirmation).
+    #[cold]
+    pub(in crate::node) fn start_unconfirmed_suspicion(&mut self, row: RowId) {
+        let Some(member) = self.table.record(row) else { return };
+        self.merge_state(member.id, MemberState::new(member.incarnation, Status::Suspect), false);
+        self.require_confirmation(row);
+    }
+
     fn schedule_confirmation_ping(&mut self, row: RowId, at: Instant) {
         self.table.set_doubt(row, Doubt::UnconfirmedSuspicion { is_pinged: false });
         self.table.set_deadline(row, at);
@@ -206,7 +215,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         let Some(suspect) = self.table.row(row) else { return };
         self.stats.deaths_declared.inc();
         let member = suspect.id;
-        let death = Update::from_state(member, MemberState::new(suspect.incarnation, Status::Dead));
+        let death = MemberState::new(suspect.incarnation, Status::Dead);
 
         let after = self.now.saturating_duration_since(suspect.since);
         let pings = suspect.verification().pings_sent();
@@ -216,7 +225,7 @@ impl<A: Address, S: Storage> Node<A, S> {
             Decision::SuspicionExpired { member, after, pings, accusers }
         });
 
-        self.merge_update(&death, true);
+        self.merge_state(member, death, true);
     }
 
     /// Returns whether an ack from `sender` responds to a ping that it got as a suspect (R8, R16).

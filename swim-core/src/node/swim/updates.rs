@@ -2,7 +2,7 @@
 //! changes.
 
 use crate::address::Address;
-use crate::member::{Accuser, Status};
+use crate::member::{Accuser, NodeId, Status};
 use crate::members::{ApplyResult, RowChange, RowId};
 use crate::merge::{Accusers, MemberState, StateMergeAction};
 use crate::node::Node;
@@ -210,6 +210,16 @@ impl<A: Address, S: Storage> Node<A, S> {
         known.generation != received.generation
             && known.address() == Some(received.address)
             && known.record_version().is_some_and(|known| known.incarnation == received.incarnation)
+    }
+
+    /// Like [`merge_update`](Self::merge_update), for a state that this node has determined itself.
+    pub(in crate::node) fn merge_state(
+        &mut self,
+        id: NodeId,
+        state: MemberState,
+        should_gossip: bool,
+    ) -> bool {
+        self.merge_update(&Update::from_state(id, state), should_gossip)
     }
 
     /// Merges an update about another member into the table and returns whether it was new.
