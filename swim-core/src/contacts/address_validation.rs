@@ -360,8 +360,8 @@ impl<A: Copy + PartialEq, L: Limits> AddressValidations<A, L> {
     }
 
     /// Returns an action that is due at `now`, if any. Pings to the same address are spaced
-    /// `interval` apart, and the last one also waits for the RTT. That is `rtt_to` for the holder of
-    /// an ID, and `max_rtt` for an advertised address, whose RTT is unknown.
+    /// `interval` apart, and the last one also waits for the RTT. That is `rtt_to` for the holder
+    /// of an ID, and `max_rtt` for an advertised address, whose RTT is unknown.
     pub(crate) fn poll_action(
         &mut self,
         interval: Duration,
