@@ -266,9 +266,14 @@ impl Cluster {
         }
         if let Event::MemberDead(id) = *event
             && let Some(subject) = (0..len).find(|&it| self.id(it) == id)
-            && self.could_learn_of_leave(observer, subject)
         {
-            return Err(Violation::WrongList { subject, expected: "a leave is not a death" });
+            if self.could_learn_of_leave(observer, subject) {
+                return Err(Violation::WrongList { subject, expected: "a leave is not a death" });
+            }
+            // The promise returns once the observer has the subject's current record.
+            if self.may_have_missed_move(observer, subject) {
+                self.list_oracle.pairs[observer][subject].promise = Promise::None;
+            }
         }
         self.check_bystanders(observer, true)
     }
@@ -388,6 +393,28 @@ impl Cluster {
         listed.zip(self.node(subject)).is_some_and(|(listed, actual)| {
             listed.asleep && listed.generation != actual.local().generation
         })
+    }
+
+    /// Returns whether the observer lists the subject at a former address, and partial views hide
+    /// the new one: the subject does not list the observer, and most relays do not know of it.
+    fn may_have_missed_move(&self, observer: usize, subject: usize) -> bool {
+        let (Some(node), Some(moved)) = (self.node(observer), self.node(subject)) else {
+            return false;
+        };
+        let knows_address = |viewer: usize| {
+            let listed = self.node(viewer).and_then(|it| it.member(moved.id()));
+            listed.is_some_and(|it| it.address == Some(self.address(subject)))
+        };
+        let relays: Vec<_> = (0..self.len())
+            .filter(|&it| {
+                it != observer && self.status_seen_by(observer, it) == Some(Status::Alive)
+            })
+            .collect();
+        let informed = relays.iter().filter(|&&relay| knows_address(relay)).count();
+        moved.has_partial_view()
+            && moved.member(node.id()).is_none()
+            && !knows_address(observer)
+            && informed * 2 <= relays.len()
     }
 
     fn check_crashes_are_reported(&self, observer: usize) -> Result<(), Violation> {
