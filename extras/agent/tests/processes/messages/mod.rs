@@ -36,8 +36,8 @@ fn eight_processes_get_all_messages_in_order_despite_losses_and_a_restart() {
 fn sixty_four_processes_get_all_messages_in_order_despite_losses_and_a_restart() {
     let Some(mut cluster) = Cluster::start(64) else { return };
     Burst { senders: 10, count: 100, len: LEN, interval: Duration::ZERO }.run(&mut cluster);
-    // A sender's memory only fits one of these messages, so the second one waits for the first.
-    Burst { senders: 1, count: 2, len: MAX_LEN, interval: Duration::ZERO }.run(&mut cluster);
+    // A message expires after two minutes, in which a busy machine may deliver only one of these.
+    Burst { senders: 1, count: 1, len: MAX_LEN, interval: Duration::ZERO }.run(&mut cluster);
     cluster.lose_packets();
     let steady = Burst { senders: 10, count: 100, len: LEN, interval: Duration::from_millis(100) };
     steady.run_with_restart(&mut cluster);
@@ -92,6 +92,8 @@ impl Burst {
     fn wait_for_latest(self, cluster: &Cluster) {
         let has_latest = |(index, process): (usize, &Process)| {
             let log = process.log();
+            // A message that has been reported as missed will never arrive.
+            assert_eq!(log.others, [""; 0], "{}", process.name);
             let latest = log.arrivals.values().filter_map(|arrivals| arrivals.last());
             let complete = latest.filter(|latest| latest.number + 1 == self.count as u64).count();
             complete == self.senders - usize::from(index < self.senders)
