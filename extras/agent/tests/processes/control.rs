@@ -277,10 +277,21 @@ fn is_waiting(client: &mut UnixStream) -> bool {
 fn idle_clients_do_not_starve_others_of_connection_slots() {
     let mut machine = Machine::new("silent");
     machine.start("a", &[]);
-    let mut silent: Vec<_> = (0..600).map(|_| machine.connect("a")).collect();
-    assert_eq!(machine.output(&["members", "--json"]).lines().count(), 1);
-    // A slot became free before the oldest of the last 256 connections timed out.
-    assert!(is_waiting(&mut silent[400]));
+    // The agent's timeout for request headers, which ends an idle client even without an eviction.
+    let head_timeout = Duration::from_secs(2);
+    let deadline = Instant::now() + TIMEOUT;
+    loop {
+        let started = Instant::now();
+        let mut silent: Vec<_> = (0..600).map(|_| machine.connect("a")).collect();
+        assert_eq!(machine.output(&["members", "--json"]).lines().count(), 1);
+        // Only the oldest clients are evicted.
+        let is_spared = is_waiting(&mut silent[400]);
+        // An attempt that a busy machine has delayed proves nothing.
+        if started.elapsed() < head_timeout {
+            return assert!(is_spared);
+        }
+        assert!(Instant::now() < deadline, "only timeouts free a slot");
+    }
 }
 
 #[test]
