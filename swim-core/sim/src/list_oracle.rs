@@ -395,26 +395,21 @@ impl Cluster {
         })
     }
 
-    /// Returns whether the observer lists the subject at a former address, and partial views hide
-    /// the new one: the subject does not list the observer, and most relays do not know of it.
+    /// Returns whether the subject has just moved, and partial views hide its new address from the
+    /// observer: the subject does not list the observer, and at most half of the relays know it.
     fn may_have_missed_move(&self, observer: usize, subject: usize) -> bool {
-        let (Some(node), Some(moved)) = (self.node(observer), self.node(subject)) else {
-            return false;
-        };
+        let Some(moved) = self.node(subject) else { return false };
+        let Some(moved_at) = self.list_oracle.nodes[subject].moved_at else { return false };
         let knows_address = |viewer: usize| {
             let listed = self.node(viewer).and_then(|it| it.member(moved.id()));
             listed.is_some_and(|it| it.address == Some(self.address(subject)))
         };
-        let relays: Vec<_> = (0..self.len())
-            .filter(|&it| {
-                it != observer && self.status_seen_by(observer, it) == Some(Status::Alive)
-            })
-            .collect();
-        let informed = relays.iter().filter(|&&relay| knows_address(relay)).count();
-        moved.has_partial_view()
-            && moved.member(node.id()).is_none()
+        // To the observer, the move looks like a crash, and takes as long to detect.
+        self.time_to_detect(observer, moved_at) <= MAX_DEATH_REPORT_TIME
+            && moved.has_partial_view()
+            && moved.member(self.id(observer)).is_none()
             && !knows_address(observer)
-            && informed * 2 <= relays.len()
+            && !self.are_most_relays_informed(observer, knows_address)
     }
 
     fn check_crashes_are_reported(&self, observer: usize) -> Result<(), Violation> {
@@ -427,7 +422,7 @@ impl Cluster {
                 Some(Status::Alive) => MAX_DETECTION_TIME,
                 _ => MAX_DEATH_REPORT_TIME,
             };
-            if self.time_since(stale_since).min(self.time_without_changes(observer)) > limit {
+            if self.time_to_detect(observer, stale_since) > limit {
                 return Err(Violation::WrongList {
                     subject,
                     expected: "a crash is reported in time",
@@ -472,24 +467,33 @@ impl Cluster {
     fn could_learn_of_leave(&self, observer: usize, subject: usize) -> bool {
         let Some(node) = self.node(observer) else { return false };
         let Some(dead) = node.member(self.id(subject)) else { return false };
-        let mut relays = 0;
-        let mut informed = 0;
-        for (relay, pair) in self.list_oracle.pairs[observer].iter().enumerate() {
-            let Some(listed) = node.member(self.id(relay)) else { continue };
-            if relay == observer || listed.status != Status::Alive {
-                continue;
-            }
-            relays += 1;
-            let Some(known) = self.node(relay).and_then(|it| it.member(dead.id)) else { continue };
-            let is_informed = known.status == Status::Left
-                && known.incarnation == dead.incarnation
-                && listed.address == Some(self.address(relay))
+        self.are_most_relays_informed(observer, |relay| {
+            let known = self.node(relay).and_then(|it| it.member(dead.id));
+            let address = node.member(self.id(relay)).and_then(|it| it.address);
+            let faulty_until = self.list_oracle.pairs[observer][relay].faulty_until;
+            known.is_some_and(|it| it.status == Status::Left && it.incarnation == dead.incarnation)
+                && address == Some(self.address(relay))
                 && self.status_age(relay, subject) >= VERIFICATION_TIME
-                && self.time_since(pair.faulty_until) >= VERIFICATION_TIME;
-            informed += usize::from(is_informed);
-        }
-        // Relays are chosen at random, so the observer may miss a minority.
-        informed * 2 > relays
+                && self.time_since(faulty_until) >= VERIFICATION_TIME
+        })
+    }
+
+    /// Returns whether more than half of the members that the observer can ask are informed. Relays
+    /// are chosen at random, so the observer may miss a minority.
+    fn are_most_relays_informed(
+        &self,
+        observer: usize,
+        is_informed: impl Fn(usize) -> bool,
+    ) -> bool {
+        let relays = (0..self.list_oracle.nodes.len()).filter(|&relay| {
+            relay != observer && self.status_seen_by(observer, relay) == Some(Status::Alive)
+        });
+        relays.clone().filter(|&relay| is_informed(relay)).count() * 2 > relays.count()
+    }
+
+    /// Returns how much undisturbed time the observer has had to detect a failure at `failed_at`.
+    fn time_to_detect(&self, observer: usize, failed_at: Instant) -> Duration {
+        self.time_since(failed_at).min(self.time_without_changes(observer))
     }
 
     /// Returns for how long a node has run without a fault, and with the same reachable peers.

@@ -567,7 +567,10 @@ mod tests {
         while validations.deadline() <= end {
             let due = validations.deadline();
             match validations.poll_action(INTERVAL, |_| INTERVAL, INTERVAL, due) {
-                Some(ValidationAction::Ping { target, .. }) => targets.push(target),
+                Some(ValidationAction::Ping { target, seq, .. }) => {
+                    assert!(validations.is_awaiting_ack(seq));
+                    targets.push(target);
+                }
                 Some(ValidationAction::Failed(_)) => return (targets, Some(due)),
                 step => panic!("{step:?}"),
             }
