@@ -383,10 +383,12 @@ impl<A: Copy + PartialEq, L: Limits> AddressValidations<A, L> {
             entry.start_pinging_advertised(now);
         }
         entry.pings = entry.pings.saturating_add(1);
-        let delay = match entry.stage {
-            _ if entry.pings < entry.max_pings() => interval,
-            ValidationStage::PingingHolder => interval.max(rtt_to(entry.advertisement.id)),
-            _ => max_rtt,
+        let delay = if entry.pings < entry.max_pings() {
+            interval
+        } else if entry.stage == ValidationStage::PingingHolder {
+            interval.max(rtt_to(entry.advertisement.id))
+        } else {
+            max_rtt
         };
         entry.at = now.saturating_add(delay);
         let AddressValidation { advertisement, target, seq, .. } = *entry;

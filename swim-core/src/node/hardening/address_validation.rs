@@ -24,10 +24,11 @@ impl<A: Address, S: Storage> Node<A, S> {
     ///
     /// - A record about a member other than the sender is accepted if it cannot have been forged.
     ///   The first node to receive that record has already validated the address. For records that
-    ///   may be forged, see [`admit_unverified_update`](Self::admit_unverified_update). Before a
-    ///   record replaces a live member with a different process at another address, the live member
-    ///   is pinged. As a result, if two nodes share an ID, the one that is already in the member
-    ///   table stays there.
+    ///   may be forged, see [`admit_unverified_update`](Self::admit_unverified_update).
+    /// - Before a record [replaces a responsive member](Self::would_replace_live_member) with a
+    ///   different process at another address, that member is pinged: by a validation or, if no
+    ///   slot is free, by an unconfirmed suspicion. As a result, if two nodes share an ID, the one
+    ///   that is already in the member table stays there if it acks in time.
     /// - The sender's own record is accepted if it changes nothing. If the packet comes from the
     ///   advertised address and no live member has the ID at another address, the record is treated
     ///   like a record about another member.
@@ -53,12 +54,12 @@ impl<A: Address, S: Storage> Node<A, S> {
             return self.admit_unverified_update(update, found, context);
         }
         let holder = known.and_then(|row| row.address()).filter(|&at| at != info.address);
-        let same_process = known
+        let version_of_same_process = known
             .and_then(|row| row.record_version())
             .filter(|it| it.generation == info.generation);
-        let is_old =
-            same_process.is_some_and(|it| info.incarnation.serial_cmp(it.incarnation).is_lt());
-        let is_unchanged = same_process.is_some()
+        let is_old = version_of_same_process
+            .is_some_and(|it| info.incarnation.serial_cmp(it.incarnation).is_lt());
+        let is_unchanged = version_of_same_process.is_some()
             && holder.is_none()
             && known.is_some_and(|row| row.status() == Status::Alive);
         if is_unchanged || is_old {
@@ -88,12 +89,13 @@ impl<A: Address, S: Storage> Node<A, S> {
             self.stats.validations_full.inc();
             return UpdateAdmission::Rejected;
         };
-        if !self.start_validation(update.id, &info, holder, allowance, context)
+        let has_slot = self.start_validation(update.id, &info, holder, allowance, context);
+        // A node repeats its own record until it is admitted, but gossip soon ends. A suspicion
+        // needs no slot and pings the member once. Without an ack, the next copy is accepted.
+        if !has_slot
             && !is_first_hand
             && let Some(row) = found
         {
-            // A suspicion also pings the member, and needs no slot. If the member does not ack, the
-            // next copy of the record is accepted.
             self.start_unconfirmed_suspicion(row);
         }
         UpdateAdmission::Rejected
@@ -112,15 +114,15 @@ impl<A: Address, S: Storage> Node<A, S> {
     }
 
     /// Returns whether a record would replace a `live` member with a different process at another
-    /// address. Returns `false` if that member is suspect, asleep or failing a probe, because no
-    /// ack can be expected from it.
+    /// address. Returns `false` if that member is asleep or has already missed an ack, because it
+    /// is reported as suspect or is failing a probe. A hidden suspicion does not count.
     fn would_replace_live_member(&self, live: Row<'_, A>, info: &NodeInfo<'_, A>) -> bool {
-        let is_other_process = live.node_info().is_some_and(|known| {
+        let is_superseded = live.node_info().is_some_and(|known| {
             known.generation != info.generation
                 && known.address != info.address
                 && info.cmp_precedence(&known).is_gt()
         });
-        is_other_process
+        is_superseded
             && live.appears_responsive()
             && !self.detector.prober.is_probing_indirectly(live.id)
     }
@@ -167,9 +169,10 @@ impl<A: Address, S: Storage> Node<A, S> {
         };
         let seq = self.random_seq();
         let has_begun = self.contacts.validations.start(advertisement, holder, seq, self.now);
-        match has_begun {
-            true => self.run_validation_timers(),
-            false => self.stats.validations_full.inc(),
+        if has_begun {
+            self.run_validation_timers();
+        } else {
+            self.stats.validations_full.inc();
         }
         has_begun
     }

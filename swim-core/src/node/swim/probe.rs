@@ -68,25 +68,26 @@ impl<A: Address, S: Storage> Node<A, S> {
     /// whether the probe was started.
     pub(in crate::node) fn start_unscheduled_probe(&mut self, target: NodeId) -> bool {
         let record = self.table.find_record(target);
-        let Some(target) = record.and_then(MemberRecord::record_version) else { return false };
-        let seq = self.derive_ping_seq(target.id, self.now);
-        if !self.detector.prober.add_unscheduled(self.new_probe(target, seq)) {
+        let Some(version) = record.and_then(MemberRecord::record_version) else { return false };
+        let seq = self.derive_ping_seq(version.id, self.now);
+        if !self.detector.prober.add_unscheduled(self.new_probe(version, seq)) {
             return false;
         }
         self.stats.probes_unscheduled.inc();
-        self.send_first_ping(target.id, first_ping_seq(seq), None);
+        self.send_first_ping(version.id, first_ping_seq(seq), None);
         true
     }
 
     fn new_probe(&self, target: RecordVersion, seq: u32) -> Probe {
-        let time = self.detector.ack_timeout_for_id(target.id, &self.table, &self.config);
-        Probe::new((target, seq), time.timeout, self.now)
+        let ack = self.detector.ack_timeout_for_id(target.id, &self.table, &self.config);
+        Probe::new((target, seq), ack.timeout, self.now)
     }
 
     fn send_first_ping(&mut self, target: NodeId, seq: u32, digest: Option<Digest>) {
         let Some(row) = self.table.find_row(target) else { return };
         let Some(address) = row.address() else { return };
-        let (known_state, is_unstable) = (Some(row.state().into()), row.is_unstable());
+        let known_state = Some(row.state().into());
+        let is_unstable = row.is_unstable();
         self.stats.probes.inc();
         self.send_probe_ping(address, Ping { seq, target, known_state, digest });
         // R15: a probe waits longer for an unstable member only if its host responds, so that a
