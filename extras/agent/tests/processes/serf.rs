@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use rustix::process::{Pid, Signal, kill_process};
+use tokio::signal::unix::{SignalKind, signal};
 
 use crate::launch::{TIMEOUT, lines_of, text, wait};
 
@@ -77,8 +78,10 @@ fn all_arguments_and_the_exit_status_are_passed_on() {
     }
 }
 
-#[test]
-fn signals_reach_the_program() {
+#[tokio::test]
+async fn signals_reach_the_program() {
+    // Under `nohup`, the program would inherit an ignored SIGHUP. A handler is not inherited.
+    let _hangups = signal(SignalKind::hangup()).unwrap();
     let directories = Directories::new("serf-signals");
     install(&directories.own, "echo $$; read line");
     // `swim` blocks SIGHUP while it starts, and a new program would inherit that.
