@@ -35,9 +35,12 @@ impl Swim {
     /// # }
     /// ```
     ///
-    /// Members that join later do not receive the message. A member that is partitioned for less
-    /// than two minutes receives the message when the partition heals. After a longer partition, it
-    /// receives [`Message::Missed`](crate::messages::Message::Missed) instead.
+    /// A member that is partitioned for less than two minutes receives the message when the
+    /// partition heals. After a longer partition, it receives
+    /// [`Message::Missed`](crate::messages::Message::Missed) instead.
+    ///
+    /// Members that start later do not receive the message. However, members share no clock, so one
+    /// that starts within 20 ms plus the delay of the message's packets may still receive it.
     ///
     /// # Errors
     ///

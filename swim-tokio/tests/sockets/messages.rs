@@ -12,6 +12,7 @@ use swim_tokio::config::{Encryption, MessageOptions};
 use swim_tokio::encryption::{Key, KeyRing};
 use swim_tokio::messages::{Message, Messages, Query, SendError};
 use swim_tokio::swim_protocol::encryption::KEY_LEN;
+use swim_tokio::testing::TestNetwork;
 use swim_tokio::{MemberInfo, NodeId, Options, Status};
 use tokio::runtime::Builder;
 use tokio::sync::oneshot;
@@ -322,20 +323,26 @@ async fn a_member_learns_that_it_has_missed_a_message_too_long_for_its_memory() 
     assert_eq!(bytes(&mut messages).await.1.len(), 6_000);
 }
 
-#[tokio::test]
+/// This runs in virtual time, because a packet that waits for the CPU makes a message look newer.
+#[tokio::test(start_paused = true)]
 async fn a_new_member_gets_nothing_from_before() {
-    let peers = cluster(3).await;
-    let mut messages = peers[1].swim.messages();
-    peers[0].swim.broadcast("before").await.expect("capacity");
-    assert_eq!(bytes(&mut messages).await.1, b"before");
-    // Members know the age of a message in units of 10 ms.
-    tokio::time::sleep(Duration::from_millis(50)).await;
-    let (late, runner) = swim_tokio::bind(options("late")).await.expect("it starts");
-    let mut messages = late.messages();
-    let late = Peer { swim: late, task: tokio::spawn(runner.run()) };
-    late.join(&peers[0]).await;
-    peers[0].swim.broadcast("after").await.expect("capacity");
-    assert_eq!(bytes(&mut messages).await.1, b"after");
+    for delay in [0, 100].map(Duration::from_millis) {
+        let network = TestNetwork::new(1);
+        network.set_delay(delay..=delay);
+        let sender = network.builder("sender").start().await.expect("it starts");
+        let relay = network.builder("relay").join("sender").start().await.expect("it starts");
+        let mut messages = relay.messages();
+        eventually("the relay joins", || sender.live_count() == 2).await;
+        sender.broadcast("before").await.expect("capacity");
+        // Members know the age of a message in units of 10 ms, less the delay of its packets.
+        time::sleep(Duration::from_millis(50) + delay).await;
+        let late = network.builder("late").join("sender").start().await.expect("it starts");
+        let mut late_messages = late.messages();
+        time::sleep(Duration::from_secs(5)).await;
+        sender.broadcast("after").await.expect("capacity");
+        assert_eq!(bytes(&mut messages).await.1, b"before");
+        assert_eq!(bytes(&mut late_messages).await.1, b"after", "{delay:?}");
+    }
 }
 
 #[tokio::test]
