@@ -53,7 +53,7 @@ fn idle_clients_over_tcp_do_not_keep_others_waiting() {
 }
 
 /// Waits until `condition` holds, and returns how long that took.
-fn wait_until(mut condition: impl FnMut() -> bool) -> Duration {
+pub fn wait_until(mut condition: impl FnMut() -> bool) -> Duration {
     let start = Instant::now();
     while !condition() {
         assert!(start.elapsed() < TIMEOUT, "it never happens");

@@ -10,7 +10,7 @@ use simple_dns::{RCODE, TYPE};
 use swim_tokio::{NodeId, Swim, TagsBuf};
 use tokio::runtime::Runtime;
 
-use crate::discovery::query_dns;
+use crate::discovery::{query_dns, wait_until};
 use crate::launch::{TIMEOUT, free_address, json_lines, lines_of, member_address};
 use crate::machine::{Machine, next};
 
@@ -43,6 +43,8 @@ impl Cluster {
         machine.wait_for_members("a", 2);
         let cluster = Self { machine, runtime: Runtime::new().unwrap(), seed, dns, events };
         cluster.wait_for_handler("member-join db");
+        // A new cluster responds with SERVFAIL until it has bootstrapped.
+        wait_until(|| cluster.query_member("db") != RCODE::ServerFailure);
         cluster
     }
 
