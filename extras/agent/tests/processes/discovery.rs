@@ -13,7 +13,7 @@ use serde_json::Value;
 use simple_dns::rdata::RData;
 use simple_dns::{CLASS, Name, Packet, QCLASS, Question, RCODE, TYPE};
 
-use crate::launch::{TIMEOUT, free_address, json_lines};
+use crate::launch::{TIMEOUT, free_address, json_lines, wait_until};
 use crate::machine::{Machine, receive};
 
 /// Queries a DNS server, and returns the response code and the ports or addresses in the answer.
@@ -50,16 +50,6 @@ fn idle_clients_over_tcp_do_not_keep_others_waiting() {
     client.read_exact(&mut [0; 14]).unwrap();
     assert!(start.elapsed() < Duration::from_secs(5), "{:?}", start.elapsed());
     drop(idle);
-}
-
-/// Waits until `condition` holds, and returns how long that took.
-pub fn wait_until(mut condition: impl FnMut() -> bool) -> Duration {
-    let start = Instant::now();
-    while !condition() {
-        assert!(start.elapsed() < TIMEOUT, "it never happens");
-        std::thread::sleep(Duration::from_millis(10));
-    }
-    start.elapsed()
 }
 
 /// A load balancer would mistake a partial list for the complete one.

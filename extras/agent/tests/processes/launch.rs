@@ -1,6 +1,7 @@
 //! Starts the `swim` command, and reads its output.
 
 use std::collections::BTreeMap;
+use std::fmt::Debug;
 use std::io::{BufRead, BufReader};
 use std::process::{Child, Command, ExitStatus, Output, Stdio};
 use std::sync::mpsc::{Receiver, channel};
@@ -19,13 +20,28 @@ pub fn swim(args: &[&str]) -> Output {
 }
 
 /// Waits for a process to exit.
+#[track_caller]
 pub fn wait(process: &mut Child) -> ExitStatus {
+    wait_until(|| process.try_wait().unwrap().is_some());
+    process.wait().unwrap()
+}
+
+/// Waits until `condition` holds.
+#[track_caller]
+pub fn wait_until(condition: impl FnMut() -> bool) {
+    wait_for_value(condition, |&holds| holds);
+}
+
+/// Waits until `read` returns a value that is `wanted`. A timeout shows the last value.
+#[track_caller]
+pub fn wait_for_value<T: Debug>(mut read: impl FnMut() -> T, wanted: impl Fn(&T) -> bool) {
     let deadline = Instant::now() + TIMEOUT;
     loop {
-        if let Some(status) = process.try_wait().unwrap() {
-            return status;
+        let value = read();
+        if wanted(&value) {
+            return;
         }
-        assert!(Instant::now() < deadline, "the process does not end");
+        assert!(Instant::now() < deadline, "timed out, and the last value is {value:?}");
         std::thread::sleep(Duration::from_millis(20));
     }
 }

@@ -4,14 +4,15 @@ use std::fs;
 use std::io::BufReader;
 use std::net::SocketAddr;
 use std::sync::mpsc::Receiver;
-use std::time::{Duration, Instant};
 
 use simple_dns::{RCODE, TYPE};
 use swim_tokio::{NodeId, Swim, TagsBuf};
 use tokio::runtime::Runtime;
 
-use crate::discovery::{query_dns, wait_until};
-use crate::launch::{TIMEOUT, free_address, json_lines, lines_of, member_address};
+use crate::discovery::query_dns;
+use crate::launch::{
+    free_address, json_lines, lines_of, member_address, wait_for_value, wait_until,
+};
 use crate::machine::{Machine, next};
 
 /// The agents `a` and `db`. Agent `a` serves DNS and runs handlers. The name `db` is also a valid
@@ -59,12 +60,9 @@ impl Cluster {
         fs::read_to_string(self.machine.runtime.join("log")).unwrap_or_default()
     }
 
+    #[track_caller]
     fn wait_for_handler(&self, line: &str) {
-        let deadline = Instant::now() + TIMEOUT;
-        while !self.handled().lines().any(|handled| handled == line) {
-            assert!(Instant::now() < deadline, "{line} is not in {}", self.handled());
-            std::thread::sleep(Duration::from_millis(20));
-        }
+        wait_for_value(|| self.handled(), |log| log.lines().any(|handled| handled == line));
     }
 
     /// One field of each line that a command prints at `a`.
@@ -101,11 +99,8 @@ fn names_that_differ_only_in_case_conflict() {
     let errors = lines_of(BufReader::new(duplicate.stderr.take().unwrap()));
     cluster.machine.agents.push(duplicate);
     assert_eq!(next(&cluster.events, "member_conflict")["name"], "db");
-    let deadline = Instant::now() + TIMEOUT;
-    while !printed.try_iter().chain(errors.try_iter()).any(|it| it.contains("case-insensitive")) {
-        assert!(Instant::now() < deadline, "the second agent does not say why");
-        std::thread::sleep(Duration::from_millis(20));
-    }
+    let says_why = |line: String| line.contains("case-insensitive");
+    wait_until(|| printed.try_iter().chain(errors.try_iter()).any(says_why));
     assert_eq!(cluster.field(&["members"], "name"), ["a", "db"]);
     cluster.assert_that_db_is_untouched();
 }

@@ -3,11 +3,10 @@
 use std::fs;
 use std::io::BufReader;
 use std::process::Command;
-use std::time::{Duration, Instant};
 
 use serde_json::Value;
 
-use crate::launch::{TIMEOUT, lines_of, wait};
+use crate::launch::{TIMEOUT, lines_of, wait, wait_until};
 use crate::machine::{Machine, next};
 
 #[test]
@@ -47,7 +46,7 @@ fn a_configured_monitor_has_a_gauge_and_runs_handlers() {
     assert_eq!(gauges(&machine).len(), 2, "the agent does not monitor itself");
     assert!(gauges(&machine).contains(&r#"swim_phi{member="never \"there\""} 100"#.to_owned()));
     machine.start("b", &["--join", &seed]);
-    eventually(|| gauges(&machine).contains(&r#"swim_phi{member="b"} 0"#.to_owned()));
+    wait_until(|| gauges(&machine).contains(&r#"swim_phi{member="b"} 0"#.to_owned()));
 
     signal(&machine, 1, "-STOP");
     assert_eq!(next(&events, "member_unresponsive")["name"], "b");
@@ -55,7 +54,7 @@ fn a_configured_monitor_has_a_gauge_and_runs_handlers() {
     signal(&machine, 1, "-CONT");
     assert_eq!(next(&events, "member_responsive")["name"], "b");
     let expected = "member-unresponsive b\nmember-responsive b\n";
-    eventually(|| fs::read_to_string(&log).is_ok_and(|text| text.starts_with(expected)));
+    wait_until(|| fs::read_to_string(&log).is_ok_and(|text| text.starts_with(expected)));
 }
 
 #[test]
@@ -76,12 +75,4 @@ fn signal(machine: &Machine, agent: usize, signal: &str) {
 fn gauges(machine: &Machine) -> Vec<String> {
     let metrics = machine.request("a", "GET /metrics HTTP/1.1\r\nhost: swim\r\n\r\n");
     metrics.lines().filter(|line| line.starts_with("swim_phi{")).map(str::to_owned).collect()
-}
-
-fn eventually(condition: impl Fn() -> bool) {
-    let deadline = Instant::now() + TIMEOUT;
-    while !condition() {
-        assert!(Instant::now() < deadline, "the condition does not come true");
-        std::thread::sleep(Duration::from_millis(20));
-    }
 }
