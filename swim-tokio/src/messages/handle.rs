@@ -40,7 +40,8 @@ impl Swim {
     /// [`Message::Missed`](crate::messages::Message::Missed) instead.
     ///
     /// Members that start later do not receive the message. However, members share no clock, so one
-    /// that starts within 20 ms plus the delay of the message's packets may still receive it.
+    /// that starts just after the broadcast may still receive it: within 30 ms, plus 10 ms and the
+    /// network delay for each hop of the message.
     ///
     /// # Errors
     ///

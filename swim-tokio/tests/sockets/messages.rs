@@ -13,7 +13,7 @@ use swim_tokio::encryption::{Key, KeyRing};
 use swim_tokio::messages::{Message, Messages, Query, SendError};
 use swim_tokio::swim_protocol::encryption::KEY_LEN;
 use swim_tokio::testing::TestNetwork;
-use swim_tokio::{MemberInfo, NodeId, Options, Status};
+use swim_tokio::{MemberInfo, NodeId, Options, Status, Swim};
 use tokio::runtime::Builder;
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
@@ -326,22 +326,37 @@ async fn a_member_learns_that_it_has_missed_a_message_too_long_for_its_memory() 
 /// This runs in virtual time, because a packet that waits for the CPU makes a message look newer.
 #[tokio::test(start_paused = true)]
 async fn a_new_member_gets_nothing_from_before() {
-    for delay in [0, 100].map(Duration::from_millis) {
-        let network = TestNetwork::new(1);
-        network.set_delay(delay..=delay);
-        let sender = network.builder("sender").start().await.expect("it starts");
-        let relay = network.builder("relay").join("sender").start().await.expect("it starts");
-        let mut messages = relay.messages();
-        eventually("the relay joins", || sender.live_count() == 2).await;
-        sender.broadcast("before").await.expect("capacity");
-        // Members know the age of a message in units of 10 ms, less the delay of its packets.
-        time::sleep(Duration::from_millis(50) + delay).await;
-        let late = network.builder("late").join("sender").start().await.expect("it starts");
-        let mut late_messages = late.messages();
-        time::sleep(Duration::from_secs(5)).await;
-        sender.broadcast("after").await.expect("capacity");
-        assert_eq!(bytes(&mut messages).await.1, b"before");
-        assert_eq!(bytes(&mut late_messages).await.1, b"after", "{delay:?}");
+    // Timestamps are rounded to 10 ms, so each seed broadcasts at another offset.
+    for seed in 0..10 {
+        for delay in [0, 100].map(Duration::from_millis) {
+            join_after_broadcast(seed, delay).await;
+        }
+    }
+}
+
+async fn join_after_broadcast(seed: u64, delay: Duration) {
+    let network = TestNetwork::new(seed);
+    network.set_delay(delay..=delay);
+    let sender = network.builder("sender").start().await.expect("it starts");
+    let first = network.builder("first").join("sender").start().await.expect("it starts");
+    let second = network.builder("second").join("sender").start().await.expect("it starts");
+    let mut messages = [first.messages(), second.messages()];
+    let knows_all = |swim: &Swim| swim.live_count() == 3;
+    eventually("all join", || [&sender, &first, &second].into_iter().all(knows_all)).await;
+    time::sleep(Duration::from_millis(seed)).await;
+    sender.broadcast("before").await.expect("capacity");
+    // The documented limit for three hops, the longest path to the new member.
+    time::sleep(Duration::from_millis(30) + 3 * (Duration::from_millis(10) + delay)).await;
+    let late = network.builder("late").join("second").start().await.expect("it starts");
+    let mut late_messages = late.messages();
+    time::sleep(Duration::from_secs(5)).await;
+    sender.broadcast("after").await.expect("capacity");
+    for messages in &mut messages {
+        assert_eq!(bytes(messages).await.1, b"before");
+    }
+    assert_eq!(bytes(&mut late_messages).await.1, b"after", "seed {seed}, delay {delay:?}");
+    for swim in [sender, first, second, late] {
+        swim.shutdown().await;
     }
 }
 
