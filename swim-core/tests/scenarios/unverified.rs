@@ -1,11 +1,16 @@
 //! Unverified addresses, which a cleartext packet assigns to members but which have not responded
 //! yet.
 
+use std::time::Duration;
+
 use swim_protocol::storage::MAX_VALIDATIONS;
 use swim_protocol::wire::{Ack, Join, Message, Update};
 use swim_protocol::{Config, Event, NodeInfo, Status};
 
 use crate::harness::*;
+
+/// An address at which no process runs anymore.
+const EARLIER_ADDRESS: u16 = 50;
 
 /// Delivers gossip that any machine could forge.
 fn forge_gossip(world: &mut World, from: u16, updates: &[Update<'_, u16>]) {
@@ -122,6 +127,54 @@ fn a_crashed_member_is_replaced_while_all_validation_slots_are_in_use() {
     }
 }
 
+#[test]
+fn a_live_member_that_is_replaced_after_a_lost_ping_gets_its_address_back() {
+    let mut world = cluster(quiet(), &[A, B, C, D]);
+    world.run(12_000);
+    let stale = [record_of_earlier_process(&world, C)];
+    let lost_until = world.now.saturating_add(Duration::from_millis(200));
+    world.lose(move |sent| (sent.from, sent.to) == (A, C) && sent.at < lost_until);
+    for (relay, expected) in [(B, C), (D, EARLIER_ADDRESS)] {
+        occupy_validation_slots(&mut world);
+        world.gossip_from(relay, A, &stale);
+        assert_eq!(world.node(A).member(C).and_then(|member| member.address), Some(expected));
+        world.run(200);
+    }
+    assert_address_is_restored(&mut world, C, 6_000);
+}
+
+#[test]
+fn a_live_member_that_is_replaced_while_suspect_gets_its_address_back() {
+    let mut world = cluster(quiet(), &[A, B, C, D]);
+    world.run(12_000);
+    let stale = [record_of_earlier_process(&world, C)];
+    let lost_until = world.now.saturating_add(Duration::from_millis(600));
+    world.lose(move |sent| sent.to == C && sent.at < lost_until);
+    world.gossip_from(B, A, &[suspect(C, 0, B)]);
+    world.run(600);
+    assert!(world.events(A).contains(&Event::MemberSuspected(id(C))));
+    world.gossip_from(D, A, &stale);
+    assert_eq!(world.node(A).member(C).and_then(|member| member.address), Some(EARLIER_ADDRESS));
+    assert_address_is_restored(&mut world, C, 6_000);
+}
+
+/// Returns the record of a process that had the ID of `member`, and a higher incarnation.
+fn record_of_earlier_process(world: &World, member: u16) -> Update<'static, u16> {
+    let generation = world.node(member).local().generation.wrapping_add(1);
+    Update::alive(id(member), NodeInfo::new(at(5), generation, EARLIER_ADDRESS))
+}
+
+/// Checks that all members have `member` at its own address after `millis`, and that none of them
+/// has declared it dead.
+fn assert_address_is_restored(world: &mut World, member: u16, millis: u64) {
+    world.run(millis);
+    for observer in [A, B, D] {
+        let record = world.node(observer).member(member).expect("a member");
+        assert_eq!((record.status, record.address), (Status::Alive, Some(member)));
+        assert!(!world.events(observer).contains(&Event::MemberDead(id(member))));
+    }
+}
+
 /// Makes `A` validate unknown nodes whose addresses differ from the source of their packets.
 fn occupy_validation_slots(world: &mut World) {
     let first = 100 + world.stats(A).packets_received as u16;
@@ -153,8 +206,7 @@ fn an_unknown_node_cannot_revive_a_dead_member_that_never_acked() {
 
 #[test]
 fn an_unverified_member_admitted_while_catching_up_does_not_become_a_lost_peer() {
-    let mut world =
-        cluster(Config::lan().with_isolation_timeout(std::time::Duration::ZERO), &[A, B]);
+    let mut world = cluster(Config::lan().with_isolation_timeout(Duration::ZERO), &[A, B]);
     world.kill(B);
     forge_gossip(&mut world, UNKNOWN_NODE, &[alive(C, 0)]);
     assert_eq!(world.known(A, C), Some((Status::Alive, 0)));
