@@ -41,13 +41,13 @@ impl<M: Memory> Messages<M> {
         if from == self.id || self.frames_for_layer(received).next().is_none() {
             return;
         }
-        if Duration::from_std(members.stall_queueing_delay(now)) > MAX_BACKLOG {
-            return self.stats.packets_stalled.inc();
-        }
         // Reject replayed packets, because a replayed request would trigger its large response
-        // again.
+        // again. This check comes first, so that a dropped packet cannot be replayed later either.
         if !self.senders.accept_unless_replayed(from, received.packet_number, now) {
             return self.stats.replayed.inc();
+        }
+        if Duration::from_std(members.stall_queueing_delay(now)) > MAX_BACKLOG {
+            return self.stats.packets_stalled.inc();
         }
         for frame in self.frames_for_layer(received) {
             let handled = self.handle_frame(members, received, frame);

@@ -69,6 +69,28 @@ fn a_replayed_request_gets_no_response() {
     }
 }
 
+/// A member drops the packets that were queued during a long pause. A copy of one carries the same
+/// outdated time, and would make the sender's messages look new.
+#[test]
+fn replaying_a_packet_that_a_paused_member_dropped_revives_no_old_message() {
+    let mut cluster = TestCluster::new(true, 2);
+    cluster.pause(1);
+    cluster.broadcast(2, b"deploy v1");
+    cluster.pass(100);
+    let announcement = cluster.recorded(2, Some(1)).remove(0);
+    cluster.pass(70_000);
+    cluster.resume(1);
+    assert!(cluster.members[&1].1.stats().packets_stalled > 0);
+    cluster.pass(20_000);
+    assert_eq!(cluster.count(1, b"deploy v1"), 1);
+
+    cluster.kill(2);
+    assert!(cluster.attack(1, &announcement), "the packet is less than two minutes old");
+    cluster.start(3);
+    cluster.pass(20_000);
+    assert_eq!(cluster.count(3, b"deploy v1"), 0);
+}
+
 #[test]
 fn reordered_packets_are_all_accepted() {
     let mut cluster = TestCluster::new(true, 2);
