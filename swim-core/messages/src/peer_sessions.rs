@@ -23,22 +23,31 @@ const CLEARTEXT_PACKET_NUMBER: PacketNumber = PacketNumber { key: KeyId(0), numb
 /// targets and on servers.
 const REPLAY_WINDOW_LEN_EMBEDDED: usize = 4;
 const REPLAY_WINDOW_LEN: usize = 256;
+/// Maximum number of keys for which evictions are remembered: as many as a key ring holds.
+const MAX_EVICTED_KEYS: usize = 4;
 
 type SeenPacketNumbers<M> = <M as Memory>::List<u64, REPLAY_WINDOW_LEN_EMBEDDED, REPLAY_WINDOW_LEN>;
 
 /// The peers from which packets have arrived, sorted by node ID and key ID.
 pub(crate) struct PeerSessions<M: Memory> {
     senders: M::Logs<PeerSession<SeenPacketNumbers<M>>>,
-    /// The last packet number received from the peer that was most recently evicted from this
-    /// table. Packets with this or a lower number may be replays.
-    last_evicted: Option<PacketNumber>,
+    /// One entry per key, oldest first. A full list drops its oldest entry.
+    evictions: M::List<Eviction, MAX_EVICTED_KEYS, MAX_EVICTED_KEYS>,
+}
+
+/// What remains of the evicted sessions of one key.
+struct Eviction {
+    /// The highest packet number of any of them. Packets up to this number may be replays.
+    highest: PacketNumber,
+    /// When the most recent one was evicted.
+    at: Instant,
 }
 
 struct PeerSession<N> {
     id: NodeId,
     latest: PacketNumber,
-    /// The highest packet numbers received, in ascending order. Once the list is full, lower
-    /// numbers are rejected.
+    /// The highest packet numbers received, in ascending order. Any lower number is rejected, so a
+    /// new window starts with the highest number that an earlier session may have accepted.
     seen: N,
     /// The peer's typical response time, in microseconds.
     response_time: u32,
@@ -56,7 +65,7 @@ impl<N> PeerSession<N> {
 
 impl<M: Memory> PeerSessions<M> {
     pub(crate) fn new(memory: M) -> Self {
-        Self { senders: memory.new_log_list(), last_evicted: None }
+        Self { senders: memory.new_log_list(), evictions: Default::default() }
     }
 
     /// Records a received packet. Returns `false` if the packet is a replay, or is too old to rule
@@ -71,7 +80,9 @@ impl<M: Memory> PeerSessions<M> {
         let packet = packet.unwrap_or(CLEARTEXT_PACKET_NUMBER);
         let position = match self.index_of(id, packet.key) {
             Ok(position) => position,
-            Err(_) if is_encrypted && self.may_be_replay_from_evicted_peer(packet) => return false,
+            Err(_) if is_encrypted && packet.number <= self.highest_evicted(packet.key) => {
+                return false;
+            }
             Err(_) => self.add(id, packet, now),
         };
         let Some(sender) = self.senders.as_mut_slice().get_mut(position) else { return false };
@@ -115,12 +126,13 @@ impl<M: Memory> PeerSessions<M> {
         Duration::from_micros(response_time.into())
     }
 
-    /// Clears the replay windows of long-idle peers. The windows are no longer needed, because the
-    /// node already rejects packets that old.
+    /// Clears the replay windows of long-idle peers, and old evictions. Neither is needed anymore,
+    /// because the node already rejects packets that old.
     pub(crate) fn clear_idle_replay_windows(&mut self, now: Instant) {
         let senders = self.senders.as_mut_slice().iter_mut();
         let idle = senders.filter(|sender| now.duration_since(sender.latest_at) > MAX_PACKET_AGE);
-        idle.for_each(|sender| sender.seen.reset());
+        idle.for_each(|sender| sender.seen = new_replay_window(0));
+        self.evictions.retain(|eviction| now.duration_since(eviction.at) <= MAX_PACKET_AGE);
     }
 
     /// Returns a peer's first entry in the session table. A peer has one entry per encryption key,
@@ -137,28 +149,25 @@ impl<M: Memory> PeerSessions<M> {
         self.senders.as_slice().binary_search_by_key(&(id, key), PeerSession::sort_key)
     }
 
-    fn may_be_replay_from_evicted_peer(&self, packet: PacketNumber) -> bool {
-        let is_same = |last: &PacketNumber| last.key == packet.key;
-        self.last_evicted.filter(is_same).is_some_and(|last| packet.number <= last.number)
+    /// Returns the highest packet number of any evicted session with this key, or zero.
+    fn highest_evicted(&self, key: KeyId) -> u64 {
+        let eviction = self.evictions.as_slice().iter().find(|it| it.highest.key == key);
+        eviction.map_or(0, |it| it.highest.number)
     }
 
-    /// Adds an entry for a peer and returns its index. If the table is full, evicts the peer with
-    /// the lowest packet number. The numbers of encrypted packets begin with a timestamp, so the
-    /// lowest number belongs to the peer that has been idle the longest.
+    /// Adds an entry for a peer and returns its index. If the table is full, evicts another entry.
     fn add(&mut self, id: NodeId, packet: PacketNumber, now: Instant) -> usize {
+        // Create the window first, because the next eviction says nothing about this peer.
+        let seen = new_replay_window(self.highest_evicted(packet.key));
         if self.senders.is_full() {
-            let senders = self.senders.as_slice().iter().enumerate();
-            let idle = senders.min_by_key(|(_, sender)| sender.latest.number);
-            let idle = idle.map(|(position, _)| position);
-            let removed = idle.and_then(|position| self.senders.remove(position));
-            self.last_evicted = removed.map(|sender| sender.latest);
+            self.evict_idlest(now);
         }
         let position = self.index_of(id, packet.key).unwrap_or_else(|position| position);
         let known = self.first_session_of(id);
         let sender = PeerSession {
             id,
             latest: packet,
-            seen: SeenPacketNumbers::<M>::default(),
+            seen,
             response_time: known.map_or(0, |sender| sender.response_time),
             cookie: known.map(|sender| sender.cookie).unwrap_or_default(),
             known_since: known.map_or(now, |sender| sender.known_since),
@@ -167,22 +176,49 @@ impl<M: Memory> PeerSessions<M> {
         let _ = self.senders.insert(position, sender);
         position
     }
+
+    /// Evicts the session with the lowest packet number. The numbers of encrypted packets begin
+    /// with a timestamp, so the lowest number belongs to the peer that has been idle the longest.
+    fn evict_idlest(&mut self, now: Instant) {
+        let senders = self.senders.as_slice().iter().enumerate();
+        let idlest = senders.min_by_key(|(_, sender)| sender.latest.number);
+        let position = idlest.map(|(position, _)| position);
+        let Some(removed) = position.and_then(|it| self.senders.remove(it)) else { return };
+        if removed.latest == CLEARTEXT_PACKET_NUMBER {
+            return;
+        }
+        let mut highest = removed.latest;
+        highest.number = highest.number.max(self.highest_evicted(highest.key));
+        self.evictions.retain(|eviction| eviction.highest.key != highest.key);
+        if self.evictions.is_full() {
+            self.evictions.remove(0);
+        }
+        let _ = self.evictions.push(Eviction { highest, at: now });
+    }
 }
 
-/// Adds a packet number to a replay window. Returns `false` if the number is a duplicate, or if the
-/// window is full and the number is lower than all entries.
+/// Creates a replay window that rejects `floor` and all lower numbers.
+fn new_replay_window<N: List<u64> + Default>(floor: u64) -> N {
+    let mut seen = N::default();
+    let _ = seen.push(floor);
+    seen
+}
+
+/// Adds a packet number to a replay window. Returns `false` if the number is a duplicate, or is
+/// lower than all entries.
 fn insert_packet_number(seen: &mut impl List<u64>, number: u64) -> bool {
-    let Err(mut position) = seen.as_slice().binary_search(&number) else { return false };
+    let Err(mut position @ 1..) = seen.as_slice().binary_search(&number) else { return false };
     if seen.is_full() {
-        let Some(after_removal) = position.checked_sub(1) else { return false };
         let _ = seen.remove(0);
-        position = after_removal;
+        position = position.saturating_sub(1);
     }
     seen.insert(position, number).is_ok()
 }
 
 #[cfg(test)]
 mod tests {
+    use swim_protocol::encryption::MAX_KEYS;
+
     use super::*;
     use crate::FixedMemory;
 
@@ -208,6 +244,49 @@ mod tests {
         assert!([(1, 10), (2, 20), (3, 30)].iter().all(|&(id, it)| accept(&mut senders, id, it)));
         assert!(!accept(&mut senders, 1, 10));
         assert!(accept(&mut senders, 1, 11));
+    }
+
+    #[test]
+    fn a_peer_that_returns_after_its_eviction_does_not_make_its_old_packets_valid() {
+        let mut senders = PeerSessions::new(FixedMemory);
+        for (id, number) in [(1, 10), (2, 20), (3, 30), (1, 40)] {
+            assert!(accept(&mut senders, id, number));
+        }
+        assert!(!accept(&mut senders, 1, 10));
+        assert!(accept(&mut senders, 1, 15), "this packet is only reordered");
+    }
+
+    #[test]
+    fn evicting_a_peer_with_a_lower_number_does_not_make_old_packets_valid() {
+        let mut senders = PeerSessions::new(FixedMemory);
+        for (id, number) in [(1, 20), (2, 30), (3, 10), (4, 40)] {
+            assert!(accept(&mut senders, id, number));
+        }
+        assert!(!accept(&mut senders, 1, 20));
+    }
+
+    #[test]
+    fn evictions_are_remembered_for_each_key() {
+        let mut senders = PeerSessions::<Small>::new(FixedMemory);
+        let mut accept = |id: u64, key: u32, number: u64| {
+            let packet = PacketNumber { key: KeyId(key), number };
+            senders.accept_unless_replayed(NodeId::new(id), Some(packet), Instant::ZERO)
+        };
+        // After more rotations than there are slots, the keys that are still in use have one.
+        let packets = (1..=10).map(|key| (u64::from(key), key, u64::from(key) * 10));
+        assert!(packets.clone().all(|(id, key, number)| accept(id, key, number)));
+        assert!(packets.rev().take(2 + MAX_KEYS).all(|(id, key, number)| !accept(id, key, number)));
+    }
+
+    /// The time of a key starts anew if the key is removed and added again.
+    #[test]
+    fn an_eviction_is_forgotten_once_the_node_rejects_its_packets() {
+        let mut senders = PeerSessions::new(FixedMemory);
+        assert!([(1, 10), (2, 20), (3, 30)].iter().all(|&(id, it)| accept(&mut senders, id, it)));
+        senders.clear_idle_replay_windows(Instant::from_secs(120));
+        assert!(!accept(&mut senders, 4, 5));
+        senders.clear_idle_replay_windows(Instant::from_secs(131));
+        assert!(accept(&mut senders, 4, 5));
     }
 
     #[test]

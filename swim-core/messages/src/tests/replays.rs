@@ -69,6 +69,22 @@ fn a_replayed_request_gets_no_response() {
     }
 }
 
+#[test]
+fn a_replayed_request_gets_no_response_from_a_member_with_more_peers_than_sessions() {
+    let mut cluster = TestCluster::new(true, 4);
+    cluster.set_memory(1, HeapMemory::default().with_max_logs(2));
+    cluster.broadcast(1, &[5; 20_000]);
+    cluster.pass(3_000);
+    let recorded = [2, 3, 4].map(|peer| cluster.recorded(peer, Some(1)));
+    assert!(recorded.iter().all(|packets| !packets.is_empty()));
+    cluster.pass(30_000);
+    cluster.sent.clear();
+    for packet in recorded.iter().flatten() {
+        cluster.attack(1, packet);
+    }
+    assert_eq!(cluster.sent.len(), 0);
+}
+
 /// A member drops the packets that were queued during a long pause. A copy of one carries the same
 /// outdated time, and would make the sender's messages look new.
 #[test]
