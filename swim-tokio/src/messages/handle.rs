@@ -41,7 +41,7 @@ impl Swim {
     ///
     /// Members that start later do not receive the message. However, members share no clock, so one
     /// that starts just after the broadcast may still receive it: within 30 ms, plus 10 ms and the
-    /// network delay for each hop of the message.
+    /// packet's delay for each hop. That delay includes any wait for a paused receiver.
     ///
     /// # Errors
     ///

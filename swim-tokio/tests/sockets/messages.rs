@@ -13,7 +13,7 @@ use swim_tokio::encryption::{Key, KeyRing};
 use swim_tokio::messages::{Message, Messages, Query, SendError};
 use swim_tokio::swim_protocol::encryption::KEY_LEN;
 use swim_tokio::testing::TestNetwork;
-use swim_tokio::{MemberInfo, NodeId, Options, Status, Swim};
+use swim_tokio::{MemberInfo, NodeId, Options, Status};
 use tokio::runtime::Builder;
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
@@ -341,8 +341,9 @@ async fn join_after_broadcast(seed: u64, delay: Duration) {
     let first = network.builder("first").join("sender").start().await.expect("it starts");
     let second = network.builder("second").join("sender").start().await.expect("it starts");
     let mut messages = [first.messages(), second.messages()];
-    let knows_all = |swim: &Swim| swim.live_count() == 3;
-    eventually("all join", || [&sender, &first, &second].into_iter().all(knows_all)).await;
+    for swim in [&sender, &first, &second] {
+        eventually("all join", || swim.live_count() == 3).await;
+    }
     time::sleep(Duration::from_millis(seed)).await;
     sender.broadcast("before").await.expect("capacity");
     // The documented limit for three hops, the longest path to the new member.

@@ -99,8 +99,9 @@ fn names_that_differ_only_in_case_conflict() {
     let errors = lines_of(BufReader::new(duplicate.stderr.take().unwrap()));
     cluster.machine.agents.push(duplicate);
     assert_eq!(next(&cluster.events, "member_conflict")["name"], "db");
-    let says_why = |line: String| line.contains("case-insensitive");
-    wait_until(|| printed.try_iter().chain(errors.try_iter()).any(says_why));
+    wait_until(|| {
+        printed.try_iter().chain(errors.try_iter()).any(|line| line.contains("case-insensitive"))
+    });
     assert_eq!(cluster.field(&["members"], "name"), ["a", "db"]);
     cluster.assert_that_db_is_untouched();
 }

@@ -22,7 +22,7 @@ use super::Messages;
 
 /// Packets that may have been queued for longer than this are dropped, because the delay would
 /// distort the computed age of messages. Peers retransmit anything important. A shorter queueing
-/// delay is harmless, because this node remembers idle logs for longer than that.
+/// delay causes no duplicates, because this node remembers idle logs for longer than that.
 const MAX_BACKLOG: Duration = Duration::from_secs(60);
 /// Maximum number of actions taken for one `Have` frame. If the first action starts reading the
 /// log, the frame is evaluated again and may cause a second.
@@ -42,7 +42,8 @@ impl<M: Memory> Messages<M> {
             return;
         }
         // Reject replayed packets, because a replayed request would trigger its large response
-        // again. This check comes first, so that a dropped packet cannot be replayed later either.
+        // again. Record the packet even if it is dropped below, because a later copy would make old
+        // messages look new.
         if !self.senders.accept_unless_replayed(from, received.packet_number, now) {
             return self.stats.replayed.inc();
         }
