@@ -23,7 +23,8 @@ const CLEARTEXT_PACKET_NUMBER: PacketNumber = PacketNumber { key: KeyId(0), numb
 /// targets and on servers.
 const REPLAY_WINDOW_LEN_EMBEDDED: usize = 4;
 const REPLAY_WINDOW_LEN: usize = 256;
-/// Maximum number of keys for which evictions are remembered: as many as a key ring holds.
+/// Maximum number of keys for which evictions are remembered. This is the size of a key ring, so it
+/// suffices unless peers have used more keys than that within about two minutes.
 const MAX_EVICTED_KEYS: usize = 4;
 
 type SeenPacketNumbers<M> = <M as Memory>::List<u64, REPLAY_WINDOW_LEN_EMBEDDED, REPLAY_WINDOW_LEN>;
@@ -31,7 +32,7 @@ type SeenPacketNumbers<M> = <M as Memory>::List<u64, REPLAY_WINDOW_LEN_EMBEDDED,
 /// The peers from which packets have arrived, sorted by node ID and key ID.
 pub(crate) struct PeerSessions<M: Memory> {
     senders: M::Logs<PeerSession<SeenPacketNumbers<M>>>,
-    /// One entry per key, oldest first. A full list drops its oldest entry.
+    /// One entry per key, least recently updated first. A full list drops its first entry.
     evictions: M::List<Eviction, MAX_EVICTED_KEYS, MAX_EVICTED_KEYS>,
 }
 
@@ -45,9 +46,10 @@ struct Eviction {
 
 struct PeerSession<N> {
     id: NodeId,
+    /// The highest number in `seen`, or zero if there is no packet to protect against replays.
     latest: PacketNumber,
-    /// The highest packet numbers received, in ascending order. Any lower number is rejected, so a
-    /// new window starts with the highest number that an earlier session may have accepted.
+    /// The highest packet numbers received, in ascending order. Any number below the first entry is
+    /// rejected. A new window has one entry, the highest number of an evicted session.
     seen: N,
     /// The peer's typical response time, in microseconds.
     response_time: u32,
@@ -126,12 +128,15 @@ impl<M: Memory> PeerSessions<M> {
         Duration::from_micros(response_time.into())
     }
 
-    /// Clears the replay windows of long-idle peers, and old evictions. Neither is needed anymore,
-    /// because the node already rejects packets that old.
+    /// Forgets the packet numbers of long-idle and long-evicted peers, because the node already
+    /// rejects packets that old.
     pub(crate) fn clear_idle_replay_windows(&mut self, now: Instant) {
-        let senders = self.senders.as_mut_slice().iter_mut();
-        let idle = senders.filter(|sender| now.duration_since(sender.latest_at) > MAX_PACKET_AGE);
-        idle.for_each(|sender| sender.seen = new_replay_window(0));
+        for sender in self.senders.as_mut_slice() {
+            if sender.latest.number > 0 && now.duration_since(sender.latest_at) > MAX_PACKET_AGE {
+                sender.latest.number = 0;
+                sender.seen = new_replay_window(0);
+            }
+        }
         self.evictions.retain(|eviction| now.duration_since(eviction.at) <= MAX_PACKET_AGE);
     }
 
@@ -157,10 +162,10 @@ impl<M: Memory> PeerSessions<M> {
 
     /// Adds an entry for a peer and returns its index. If the table is full, evicts another entry.
     fn add(&mut self, id: NodeId, packet: PacketNumber, now: Instant) -> usize {
-        // Create the window first, because the next eviction says nothing about this peer.
+        // Create the window first, because the eviction below may raise the floor above `packet`.
         let seen = new_replay_window(self.highest_evicted(packet.key));
         if self.senders.is_full() {
-            self.evict_idlest(now);
+            self.evict_session(now);
         }
         let position = self.index_of(id, packet.key).unwrap_or_else(|position| position);
         let known = self.first_session_of(id);
@@ -177,14 +182,14 @@ impl<M: Memory> PeerSessions<M> {
         position
     }
 
-    /// Evicts the session with the lowest packet number. The numbers of encrypted packets begin
-    /// with a timestamp, so the lowest number belongs to the peer that has been idle the longest.
-    fn evict_idlest(&mut self, now: Instant) {
+    /// Evicts the session with the lowest packet number, which makes the fewest new packets look
+    /// like replays. Numbers begin with a timestamp, so this is usually the longest idle session.
+    fn evict_session(&mut self, now: Instant) {
         let senders = self.senders.as_slice().iter().enumerate();
-        let idlest = senders.min_by_key(|(_, sender)| sender.latest.number);
-        let position = idlest.map(|(position, _)| position);
-        let Some(removed) = position.and_then(|it| self.senders.remove(it)) else { return };
-        if removed.latest == CLEARTEXT_PACKET_NUMBER {
+        let Some((position, _)) = senders.min_by_key(|(_, it)| it.latest.number) else { return };
+        let Some(removed) = self.senders.remove(position) else { return };
+        // A cleartext or long-idle session must not displace the entry of a key that is in use.
+        if removed.latest.number == 0 {
             return;
         }
         let mut highest = removed.latest;
@@ -207,10 +212,12 @@ fn new_replay_window<N: List<u64> + Default>(floor: u64) -> N {
 /// Adds a packet number to a replay window. Returns `false` if the number is a duplicate, or is
 /// lower than all entries.
 fn insert_packet_number(seen: &mut impl List<u64>, number: u64) -> bool {
-    let Err(mut position @ 1..) = seen.as_slice().binary_search(&number) else { return false };
+    let Err(mut position) = seen.as_slice().binary_search(&number) else { return false };
+    // The window cannot tell whether a number below its first entry has been received.
+    let Some(after_removal) = position.checked_sub(1) else { return false };
     if seen.is_full() {
         let _ = seen.remove(0);
-        position = position.saturating_sub(1);
+        position = after_removal;
     }
     seen.insert(position, number).is_ok()
 }
@@ -278,7 +285,7 @@ mod tests {
         assert!(packets.rev().take(2 + MAX_KEYS).all(|(id, key, number)| !accept(id, key, number)));
     }
 
-    /// The time of a key starts anew if the key is removed and added again.
+    /// A key that is added again may restart its clock, and its lower numbers must not be rejected.
     #[test]
     fn an_eviction_is_forgotten_once_the_node_rejects_its_packets() {
         let mut senders = PeerSessions::new(FixedMemory);
@@ -287,6 +294,17 @@ mod tests {
         assert!(!accept(&mut senders, 4, 5));
         senders.clear_idle_replay_windows(Instant::from_secs(131));
         assert!(accept(&mut senders, 4, 5));
+    }
+
+    #[test]
+    fn an_idle_session_is_evicted_first_although_the_clock_of_its_key_is_ahead() {
+        let mut senders = PeerSessions::new(FixedMemory);
+        let retired = PacketNumber { key: KeyId(2), number: 1_000 };
+        assert!(senders.accept_unless_replayed(NodeId::new(1), Some(retired), Instant::ZERO));
+        senders.clear_idle_replay_windows(Instant::from_secs(131));
+        for (id, number) in [(2, 10), (3, 20), (2, 9)] {
+            assert!(accept(&mut senders, id, number), "both peers keep their sessions");
+        }
     }
 
     #[test]

@@ -22,7 +22,8 @@ swim_protocol::counters! {
         /// Received packets that were dropped because this process had stalled and they may have
         /// been queued for too long.
         pub packets_stalled,
-        /// Received packets that were dropped as duplicates or replays.
+        /// Received packets that were dropped as duplicates or replays, or were too old to rule
+        /// out a replay.
         pub replayed,
         /// Bytes of log data that were received more than once.
         pub duplicate_bytes,

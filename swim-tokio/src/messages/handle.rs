@@ -40,8 +40,8 @@ impl Swim {
     /// [`Message::Missed`](crate::messages::Message::Missed) instead.
     ///
     /// Members that start later do not receive the message. However, members share no clock, so one
-    /// that starts just after the broadcast may still receive it: within 30 ms, plus 10 ms and the
-    /// packet's delay for each hop. That delay includes any wait for a paused receiver.
+    /// that starts just after the broadcast may still receive it: within 30 ms plus, for each hop,
+    /// 10 ms and the packet's delay. That delay includes any wait for a paused receiver.
     ///
     /// # Errors
     ///
