@@ -16,8 +16,8 @@ use crate::storage_backends::Memory;
 const MAX_PACKET_AGE: Duration = Duration::from_secs(130);
 /// Upper bound of a response-time sample, so that a forged response cannot delay requests for long.
 const MAX_RESPONSE_TIME: Duration = Duration::from_secs(1);
-/// The placeholder packet number that is used for all unencrypted packets.
-const CLEARTEXT_PACKET_NUMBER: PacketNumber = PacketNumber { key: KeyId(0), number: 0 };
+/// The placeholder key of sessions for unencrypted packets.
+const CLEARTEXT_KEY: KeyId = KeyId(0);
 
 /// Size of the replay window, which is how many packets from one peer may be reordered, on embedded
 /// targets and on servers.
@@ -46,10 +46,9 @@ struct Eviction {
 
 struct PeerSession<N> {
     id: NodeId,
-    /// The highest number in `seen`, or zero if there is no packet to protect against replays.
-    latest: PacketNumber,
+    key: KeyId,
     /// The highest packet numbers received, in ascending order. Any number below the first entry is
-    /// rejected. A new window has one entry, the highest number of an evicted session.
+    /// rejected. Empty if the session is unencrypted or has been idle for long.
     seen: N,
     /// The peer's typical response time, in microseconds.
     response_time: u32,
@@ -59,9 +58,13 @@ struct PeerSession<N> {
     latest_at: Instant,
 }
 
-impl<N> PeerSession<N> {
+impl<N: List<u64>> PeerSession<N> {
     const fn sort_key(&self) -> (NodeId, KeyId) {
-        (self.id, self.latest.key)
+        (self.id, self.key)
+    }
+
+    fn highest_seen(&self) -> Option<u64> {
+        self.seen.as_slice().last().copied()
     }
 }
 
@@ -78,19 +81,21 @@ impl<M: Memory> PeerSessions<M> {
         packet: Option<PacketNumber>,
         now: Instant,
     ) -> bool {
-        let is_encrypted = packet.is_some();
-        let packet = packet.unwrap_or(CLEARTEXT_PACKET_NUMBER);
-        let position = match self.index_of(id, packet.key) {
-            Ok(position) => position,
-            Err(_) if is_encrypted && packet.number <= self.highest_evicted(packet.key) => {
-                return false;
+        let key = packet.map_or(CLEARTEXT_KEY, |packet| packet.key);
+        let (position, floor) = match self.index_of(id, key) {
+            Ok(position) => (position, 0),
+            Err(_) => {
+                // Read the floor first, because adding a session may raise it above `packet`.
+                let floor = self.highest_evicted(key);
+                if packet.is_some_and(|packet| packet.number <= floor) {
+                    return false;
+                }
+                (self.add(id, key, now), floor)
             }
-            Err(_) => self.add(id, packet, now),
         };
         let Some(sender) = self.senders.as_mut_slice().get_mut(position) else { return false };
-        sender.latest.number = sender.latest.number.max(packet.number);
         sender.latest_at = now;
-        !is_encrypted || insert_packet_number(&mut sender.seen, packet.number)
+        packet.is_none_or(|packet| insert_packet_number(&mut sender.seen, packet.number, floor))
     }
 
     /// Returns the time since the first packet from the peer arrived.
@@ -132,9 +137,8 @@ impl<M: Memory> PeerSessions<M> {
     /// rejects packets that old.
     pub(crate) fn clear_idle_replay_windows(&mut self, now: Instant) {
         for sender in self.senders.as_mut_slice() {
-            if sender.latest.number > 0 && now.duration_since(sender.latest_at) > MAX_PACKET_AGE {
-                sender.latest.number = 0;
-                sender.seen = new_replay_window(0);
+            if now.duration_since(sender.latest_at) > MAX_PACKET_AGE {
+                sender.seen.reset();
             }
         }
         self.evictions.retain(|eviction| now.duration_since(eviction.at) <= MAX_PACKET_AGE);
@@ -161,18 +165,16 @@ impl<M: Memory> PeerSessions<M> {
     }
 
     /// Adds an entry for a peer and returns its index. If the table is full, evicts another entry.
-    fn add(&mut self, id: NodeId, packet: PacketNumber, now: Instant) -> usize {
-        // Create the window first, because the eviction below may raise the floor above `packet`.
-        let seen = new_replay_window(self.highest_evicted(packet.key));
+    fn add(&mut self, id: NodeId, key: KeyId, now: Instant) -> usize {
         if self.senders.is_full() {
             self.evict_session(now);
         }
-        let position = self.index_of(id, packet.key).unwrap_or_else(|position| position);
+        let position = self.index_of(id, key).unwrap_or_else(|position| position);
         let known = self.first_session_of(id);
         let sender = PeerSession {
             id,
-            latest: packet,
-            seen,
+            key,
+            seen: Default::default(),
             response_time: known.map_or(0, |sender| sender.response_time),
             cookie: known.map(|sender| sender.cookie).unwrap_or_default(),
             known_since: known.map_or(now, |sender| sender.known_since),
@@ -186,15 +188,13 @@ impl<M: Memory> PeerSessions<M> {
     /// like replays. Numbers begin with a timestamp, so this is usually the longest idle session.
     fn evict_session(&mut self, now: Instant) {
         let senders = self.senders.as_slice().iter().enumerate();
-        let Some((position, _)) = senders.min_by_key(|(_, it)| it.latest.number) else { return };
+        let Some((position, _)) = senders.min_by_key(|(_, it)| it.highest_seen()) else { return };
         let Some(removed) = self.senders.remove(position) else { return };
         // A cleartext or long-idle session must not displace the entry of a key that is in use.
-        if removed.latest.number == 0 {
-            return;
-        }
-        let mut highest = removed.latest;
-        highest.number = highest.number.max(self.highest_evicted(highest.key));
-        self.evictions.retain(|eviction| eviction.highest.key != highest.key);
+        let Some(number) = removed.highest_seen() else { return };
+        let key = removed.key;
+        let highest = PacketNumber { key, number: number.max(self.highest_evicted(key)) };
+        self.evictions.remove_first_matching(|eviction| eviction.highest.key == key);
         if self.evictions.is_full() {
             self.evictions.remove(0);
         }
@@ -202,16 +202,12 @@ impl<M: Memory> PeerSessions<M> {
     }
 }
 
-/// Creates a replay window that rejects `floor` and all lower numbers.
-fn new_replay_window<N: List<u64> + Default>(floor: u64) -> N {
-    let mut seen = N::default();
-    let _ = seen.push(floor);
-    seen
-}
-
 /// Adds a packet number to a replay window. Returns `false` if the number is a duplicate, or is
-/// lower than all entries.
-fn insert_packet_number(seen: &mut impl List<u64>, number: u64) -> bool {
+/// lower than all entries. An empty window accepts any number above `floor`.
+fn insert_packet_number(seen: &mut impl List<u64>, number: u64, floor: u64) -> bool {
+    if seen.is_empty() && seen.push(floor).is_err() {
+        return false;
+    }
     let Err(mut position) = seen.as_slice().binary_search(&number) else { return false };
     // The window cannot tell whether a number below its first entry has been received.
     let Some(after_removal) = position.checked_sub(1) else { return false };
@@ -224,15 +220,23 @@ fn insert_packet_number(seen: &mut impl List<u64>, number: u64) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeSet;
+
     use swim_protocol::encryption::MAX_KEYS;
 
     use super::*;
     use crate::FixedMemory;
+    use crate::messages::SplitMix64;
 
     type Small = FixedMemory<2, 72, 100>;
 
     fn accept(senders: &mut PeerSessions<Small>, id: u64, number: u64) -> bool {
-        let packet = PacketNumber { key: KeyId(1), number };
+        accept_with_key(senders, (id, 1, number))
+    }
+
+    fn accept_with_key(senders: &mut PeerSessions<Small>, packet: (u64, u32, u64)) -> bool {
+        let (id, key, number) = packet;
+        let packet = PacketNumber { key: KeyId(key), number };
         senders.accept_unless_replayed(NodeId::new(id), Some(packet), Instant::ZERO)
     }
 
@@ -275,14 +279,26 @@ mod tests {
     #[test]
     fn evictions_are_remembered_for_each_key() {
         let mut senders = PeerSessions::<Small>::new(FixedMemory);
-        let mut accept = |id: u64, key: u32, number: u64| {
-            let packet = PacketNumber { key: KeyId(key), number };
-            senders.accept_unless_replayed(NodeId::new(id), Some(packet), Instant::ZERO)
-        };
         // After more rotations than there are slots, the keys that are still in use have one.
         let packets = (1..=10).map(|key| (u64::from(key), key, u64::from(key) * 10));
-        assert!(packets.clone().all(|(id, key, number)| accept(id, key, number)));
-        assert!(packets.rev().take(2 + MAX_KEYS).all(|(id, key, number)| !accept(id, key, number)));
+        assert!(packets.clone().all(|it| accept_with_key(&mut senders, it)));
+        assert!(packets.rev().take(2 + MAX_KEYS).all(|it| !accept_with_key(&mut senders, it)));
+    }
+
+    #[test]
+    fn no_packet_is_accepted_twice_with_more_peers_and_keys_than_sessions() {
+        for seed in 0..100 {
+            let (mut senders, mut random) = (PeerSessions::new(FixedMemory), SplitMix64(seed));
+            let mut below = |end: u64| random.next() % end;
+            let mut accepted = BTreeSet::new();
+            for time in 1..300 {
+                let packet = (below(5), below(MAX_KEYS as u64) as u32, time / 10 + below(4));
+                if accept_with_key(&mut senders, packet) {
+                    assert!(accepted.insert(packet), "seed {seed}: {packet:?}");
+                }
+            }
+            assert!(accepted.len() > 30, "seed {seed}: {accepted:?}");
+        }
     }
 
     /// A key that is added again may restart its clock, and its lower numbers must not be rejected.
@@ -299,8 +315,7 @@ mod tests {
     #[test]
     fn an_idle_session_is_evicted_first_although_the_clock_of_its_key_is_ahead() {
         let mut senders = PeerSessions::new(FixedMemory);
-        let retired = PacketNumber { key: KeyId(2), number: 1_000 };
-        assert!(senders.accept_unless_replayed(NodeId::new(1), Some(retired), Instant::ZERO));
+        assert!(accept_with_key(&mut senders, (1, 2, 1_000)));
         senders.clear_idle_replay_windows(Instant::from_secs(131));
         for (id, number) in [(2, 10), (3, 20), (2, 9)] {
             assert!(accept(&mut senders, id, number), "both peers keep their sessions");
@@ -310,10 +325,7 @@ mod tests {
     #[test]
     fn each_key_has_its_own_packet_numbers() {
         let mut senders = PeerSessions::<Small>::new(FixedMemory);
-        let mut accept = |key: u32, number: u64| {
-            let packet = PacketNumber { key: KeyId(key), number };
-            senders.accept_unless_replayed(NodeId::new(1), Some(packet), Instant::ZERO)
-        };
+        let mut accept = |key, number| accept_with_key(&mut senders, (1, key, number));
         assert!(accept(1, 1_000) && accept(2, 10) && accept(1, 1_001));
         assert!(!accept(1, 1_000) && !accept(2, 10));
     }
