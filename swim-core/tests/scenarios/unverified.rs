@@ -101,8 +101,7 @@ fn a_live_member_is_not_replaced_while_all_validation_slots_are_in_use() {
     let mut world = cluster(passive(), &[A, B, C]);
     occupy_validation_slots(&mut world);
     assert_eq!(world.stats(A).validations_full, 0);
-    let generation = world.node(C).local().generation.wrapping_add(1);
-    let replacement = [Update::alive(id(C), NodeInfo::new(at(1), generation, D))];
+    let replacement = [record_of_other_process(&world, C, D)];
     forge_gossip(&mut world, B, &replacement);
     // Even an authentic record may describe an earlier process, which had a higher incarnation.
     world.gossip_from(B, A, &replacement);
@@ -116,8 +115,7 @@ fn a_live_member_is_not_replaced_while_all_validation_slots_are_in_use() {
 #[test]
 fn a_crashed_member_is_replaced_while_all_validation_slots_are_in_use() {
     let mut world = cluster(passive(), &[A, B, C]);
-    let generation = world.node(C).local().generation.wrapping_add(1);
-    let replacement = [Update::alive(id(C), NodeInfo::new(at(1), generation, D))];
+    let replacement = [record_of_other_process(&world, C, D)];
     world.kill(C);
     for expected in [C, D] {
         occupy_validation_slots(&mut world);
@@ -131,7 +129,7 @@ fn a_crashed_member_is_replaced_while_all_validation_slots_are_in_use() {
 fn a_live_member_that_is_replaced_after_a_lost_ping_gets_its_address_back() {
     let mut world = cluster(quiet(), &[A, B, C, D]);
     world.run(12_000);
-    let stale = [record_of_earlier_process(&world, C)];
+    let stale = [record_of_other_process(&world, C, EARLIER_ADDRESS)];
     let lost_until = world.now.saturating_add(Duration::from_millis(200));
     world.lose(move |sent| (sent.from, sent.to) == (A, C) && sent.at < lost_until);
     for (relay, expected) in [(B, C), (D, EARLIER_ADDRESS)] {
@@ -147,7 +145,7 @@ fn a_live_member_that_is_replaced_after_a_lost_ping_gets_its_address_back() {
 fn a_live_member_that_is_replaced_while_suspect_gets_its_address_back() {
     let mut world = cluster(quiet(), &[A, B, C, D]);
     world.run(12_000);
-    let stale = [record_of_earlier_process(&world, C)];
+    let stale = [record_of_other_process(&world, C, EARLIER_ADDRESS)];
     let lost_until = world.now.saturating_add(Duration::from_millis(600));
     world.lose(move |sent| sent.to == C && sent.at < lost_until);
     world.gossip_from(B, A, &[suspect(C, 0, B)]);
@@ -158,10 +156,10 @@ fn a_live_member_that_is_replaced_while_suspect_gets_its_address_back() {
     assert_address_is_restored(&mut world, C, 6_000);
 }
 
-/// Returns the record of a process that had the ID of `member`, and a higher incarnation.
-fn record_of_earlier_process(world: &World, member: u16) -> Update<'static, u16> {
+/// Returns the record of a process at `address`, with the ID of `member` and a higher incarnation.
+fn record_of_other_process(world: &World, member: u16, address: u16) -> Update<'static, u16> {
     let generation = world.node(member).local().generation.wrapping_add(1);
-    Update::alive(id(member), NodeInfo::new(at(5), generation, EARLIER_ADDRESS))
+    Update::alive(id(member), NodeInfo::new(at(5), generation, address))
 }
 
 /// Checks that all members have `member` at its own address after `millis`, and that none of them
