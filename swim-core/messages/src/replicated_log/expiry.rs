@@ -27,6 +27,9 @@ pub(super) struct LogTiming {
     /// Number of calls to [`Log::expire`] since the newest record became older than the retention
     /// period.
     idle_sweep_count: u8,
+    /// Whether a record has been judged to be newer than this process. All later records are then
+    /// newer too.
+    has_passed_startup: bool,
 }
 
 impl LogTiming {
@@ -112,6 +115,21 @@ impl<B: Buffer + ?Sized> Log<B> {
         )
     }
 
+    /// Returns whether `record` was written before this process started, `run_time` ago. Must be
+    /// called in log order.
+    ///
+    /// The estimate of the owner's clock can change between two records. Only the leading records
+    /// are therefore judged by their age, so that a correction cannot cause a gap.
+    pub(crate) fn predates_startup(
+        &mut self,
+        record: &RecordInfo,
+        run_time: Duration,
+        now: Timestamp,
+    ) -> bool {
+        self.timing.has_passed_startup |= self.age(record, now) <= run_time;
+        !self.timing.has_passed_startup
+    }
+
     /// Returns an upper bound on the write time of the record that ends at `end`.
     pub(crate) fn write_time_before(&self, end: u64) -> Option<Timestamp> {
         let (mut position, mut written) = (self.first_position, self.timing.preceding_write);
@@ -160,7 +178,7 @@ impl<B: Buffer + ?Sized> Log<B> {
     }
 
     /// Returns how long ago `record` was written.
-    pub(crate) fn age(&self, record: &RecordInfo, now: Timestamp) -> Duration {
+    fn age(&self, record: &RecordInfo, now: Timestamp) -> Duration {
         record.timestamp.age(self.timing.owner_time(now))
     }
 }

@@ -64,6 +64,27 @@ fn a_member_that_was_paused_soon_after_its_start_gets_all_messages() {
     }
 }
 
+/// A delayed packet makes the first message look new. The next packet corrects the estimate of the
+/// owner's clock, and reveals that the second message also predates the member.
+#[test]
+fn a_new_member_skips_no_message_after_the_first_that_it_delivers() {
+    let mut cluster = TestCluster::new(false, 2);
+    cluster.broadcast(1, b"first");
+    cluster.pass(100);
+    let delayed = cluster.recorded(1, Some(2)).remove(0);
+    cluster.broadcast(1, b"second");
+    cluster.pass(5_000);
+    cluster.set_memory(2, HeapMemory::default());
+    cluster.reports.clear();
+
+    assert!(cluster.receive(1, 2, &mut { delayed }));
+    cluster.settle(2);
+    cluster.broadcast(1, b"third");
+    cluster.pass(5_000);
+    let messages = [&b"first"[..], b"second", b"third"];
+    assert_eq!(cluster.reports, messages.map(|it| (2, Report::Message(id(1), it.to_vec()))));
+}
+
 /// Timestamps have a resolution of 10 ms, so after rounding the message seems older than the
 /// member.
 #[test]

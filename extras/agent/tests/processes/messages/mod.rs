@@ -122,8 +122,8 @@ impl Burst {
         let margin = START_MARGIN.as_micros() as u64;
         for (sender, arrivals) in &log.arrivals {
             let first = arrivals[0].number as usize;
-            let numbers = arrivals.iter().map(|arrival| arrival.number);
-            assert!(numbers.eq(first as u64..self.count as u64), "from {sender}");
+            let numbers = Vec::from_iter(arrivals.iter().map(|arrival| arrival.number));
+            assert_eq!(numbers, Vec::from_iter(first as u64..self.count as u64), "from {sender}");
             let (missed, received) = all.arrivals[sender].split_at(first);
             assert!(missed.iter().all(|message| message.sent < log.started + margin));
             assert!(received.iter().all(|message| message.sent + margin > log.started));
