@@ -48,7 +48,7 @@ struct PeerSession<N> {
     id: NodeId,
     key: KeyId,
     /// The highest packet numbers received, in ascending order. Any number below the first entry is
-    /// rejected. Empty if the session is unencrypted or has been idle for long.
+    /// rejected. Empty if the session is unencrypted or idle for longer than [`MAX_PACKET_AGE`].
     seen: N,
     /// The peer's typical response time, in microseconds.
     response_time: u32,
@@ -83,6 +83,7 @@ impl<M: Memory> PeerSessions<M> {
     ) -> bool {
         let key = packet.map_or(CLEARTEXT_KEY, |packet| packet.key);
         let (position, floor) = match self.index_of(id, key) {
+            // An idle session needs no floor, because the node rejects its earlier packets.
             Ok(position) => (position, 0),
             Err(_) => {
                 // Read the floor first, because adding a session may raise it above `packet`.
@@ -231,11 +232,10 @@ mod tests {
     type Small = FixedMemory<2, 72, 100>;
 
     fn accept(senders: &mut PeerSessions<Small>, id: u64, number: u64) -> bool {
-        accept_with_key(senders, (id, 1, number))
+        accept_with_key(senders, id, 1, number)
     }
 
-    fn accept_with_key(senders: &mut PeerSessions<Small>, packet: (u64, u32, u64)) -> bool {
-        let (id, key, number) = packet;
+    fn accept_with_key(senders: &mut PeerSessions<Small>, id: u64, key: u32, number: u64) -> bool {
         let packet = PacketNumber { key: KeyId(key), number };
         senders.accept_unless_replayed(NodeId::new(id), Some(packet), Instant::ZERO)
     }
@@ -280,21 +280,26 @@ mod tests {
     fn evictions_are_remembered_for_each_key() {
         let mut senders = PeerSessions::<Small>::new(FixedMemory);
         // After more rotations than there are slots, the keys that are still in use have one.
-        let packets = (1..=10).map(|key| (u64::from(key), key, u64::from(key) * 10));
-        assert!(packets.clone().all(|it| accept_with_key(&mut senders, it)));
-        assert!(packets.rev().take(2 + MAX_KEYS).all(|it| !accept_with_key(&mut senders, it)));
+        for key in 1..=10 {
+            assert!(accept_with_key(&mut senders, key.into(), key, u64::from(key) * 10));
+        }
+        for key in (1..=10).rev().take(2 + MAX_KEYS) {
+            assert!(!accept_with_key(&mut senders, key.into(), key, u64::from(key) * 10));
+        }
     }
 
     #[test]
     fn no_packet_is_accepted_twice_with_more_peers_and_keys_than_sessions() {
         for seed in 0..100 {
-            let (mut senders, mut random) = (PeerSessions::new(FixedMemory), SplitMix64(seed));
-            let mut below = |end: u64| random.next() % end;
+            let mut senders = PeerSessions::new(FixedMemory);
+            let mut random = SplitMix64(seed);
             let mut accepted = BTreeSet::new();
             for time in 1..300 {
-                let packet = (below(5), below(MAX_KEYS as u64) as u32, time / 10 + below(4));
-                if accept_with_key(&mut senders, packet) {
-                    assert!(accepted.insert(packet), "seed {seed}: {packet:?}");
+                let id = random.next() % 5;
+                let key = random.next() as u32 % MAX_KEYS as u32;
+                let number = time / 10 + random.next() % 4;
+                if accept_with_key(&mut senders, id, key, number) {
+                    assert!(accepted.insert((id, key, number)), "seed {seed} at {time}");
                 }
             }
             assert!(accepted.len() > 30, "seed {seed}: {accepted:?}");
@@ -315,7 +320,7 @@ mod tests {
     #[test]
     fn an_idle_session_is_evicted_first_although_the_clock_of_its_key_is_ahead() {
         let mut senders = PeerSessions::new(FixedMemory);
-        assert!(accept_with_key(&mut senders, (1, 2, 1_000)));
+        assert!(accept_with_key(&mut senders, 1, 2, 1_000));
         senders.clear_idle_replay_windows(Instant::from_secs(131));
         for (id, number) in [(2, 10), (3, 20), (2, 9)] {
             assert!(accept(&mut senders, id, number), "both peers keep their sessions");
@@ -325,7 +330,7 @@ mod tests {
     #[test]
     fn each_key_has_its_own_packet_numbers() {
         let mut senders = PeerSessions::<Small>::new(FixedMemory);
-        let mut accept = |key, number| accept_with_key(&mut senders, (1, key, number));
+        let mut accept = |key, number| accept_with_key(&mut senders, 1, key, number);
         assert!(accept(1, 1_000) && accept(2, 10) && accept(1, 1_001));
         assert!(!accept(1, 1_000) && !accept(2, 10));
     }
