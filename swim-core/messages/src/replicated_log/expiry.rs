@@ -27,9 +27,8 @@ pub(super) struct LogTiming {
     /// Number of calls to [`Log::expire`] since the newest record became older than the retention
     /// period.
     idle_sweep_count: u8,
-    /// Whether a record has been judged to be newer than this process. All later records are then
-    /// newer too.
-    has_passed_startup: bool,
+    /// When the last broadcast that [`Log::admit_broadcast`] accepted was written.
+    last_admitted: Option<Timestamp>,
 }
 
 impl LogTiming {
@@ -115,19 +114,22 @@ impl<B: Buffer + ?Sized> Log<B> {
         )
     }
 
-    /// Returns whether `record` was written before this process started, `run_time` ago. Must be
-    /// called in log order.
+    /// Accepts `record` for delivery unless it predates this process, which started `run_time` ago.
     ///
-    /// The estimate of the owner's clock can change between two records. Only the leading records
-    /// are therefore judged by their age, so that a correction cannot cause a gap.
-    pub(crate) fn predates_startup(
+    /// Its age depends on the estimate of the owner's clock, which can change between two records.
+    /// To avoid a gap, a record is also accepted if it is no older than the last accepted one.
+    pub(crate) fn admit_broadcast(
         &mut self,
         record: &RecordInfo,
         run_time: Duration,
         now: Timestamp,
     ) -> bool {
-        self.timing.has_passed_startup |= self.age(record, now) <= run_time;
-        !self.timing.has_passed_startup
+        let is_admitted = self.age(record, now) <= run_time
+            || self.timing.last_admitted.is_some_and(|last| record.timestamp.age(last).is_zero());
+        if is_admitted {
+            self.timing.last_admitted = Some(record.timestamp);
+        }
+        is_admitted
     }
 
     /// Returns an upper bound on the write time of the record that ends at `end`.
