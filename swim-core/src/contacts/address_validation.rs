@@ -222,6 +222,16 @@ impl<A: Copy + PartialEq, L: Limits> AddressValidations<A, L> {
         });
     }
 
+    /// Discards a failed validation of the node `id` at the source address `observed`, if there is
+    /// one.
+    pub(crate) fn forget_failure_from(&mut self, id: NodeId, observed: A) {
+        if let ValidationStatus::Complete(result) = self.status(id, observed)
+            && result != ValidationResult::Valid
+        {
+            self.forget(id, observed);
+        }
+    }
+
     /// Returns the status of the latest advertisement by the node `id` that came from the source
     /// address `observed`.
     pub(crate) fn status(&self, id: NodeId, observed: A) -> ValidationStatus {
