@@ -49,7 +49,8 @@ pub trait Members {
     /// process did not stall.
     fn stall_queueing_delay(&self, now: Instant) -> Duration;
 
-    /// Returns whether the table holds every member of the cluster.
+    /// Returns whether the table holds every member of the cluster. A full table does not count,
+    /// because the node may not have noticed yet that a member did not fit.
     fn is_complete(&self) -> bool;
 
     /// Returns whether the node has received the member list. See [`Node::is_synchronized`].
@@ -110,7 +111,7 @@ impl<A: Address, S: Storage> Members for Node<A, S> {
     }
 
     fn is_complete(&self) -> bool {
-        !self.has_partial_view()
+        !self.has_partial_view() && !self.is_table_full()
     }
 
     fn is_synchronized(&self) -> bool {

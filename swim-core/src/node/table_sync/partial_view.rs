@@ -161,7 +161,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         true
     }
 
-    fn is_table_full(&self) -> bool {
+    pub(in crate::node) fn is_table_full(&self) -> bool {
         self.live_count() >= self.table.storage.max_members()
     }
 
