@@ -328,9 +328,13 @@ impl<A: Address, S: Storage> Node<A, S> {
             // Remember the source address of the ack for reconnecting. Unlike the addresses in the
             // table, it cannot be changed by forged records.
             self.contacts.reconnect.last_ack = Some((target, context.from));
-            // The listed process sends from this address, so any other process that was rejected
-            // there is gone.
-            self.contacts.validations.forget_failure_from(target, context.from);
+            // An ack at the listed incarnation shows that the listed process uses this second
+            // address. A process that was rejected there must not be held against it.
+            if acked.target.incarnation == context.packet.header.incarnation
+                && self.is_sender_id_used_elsewhere(context)
+            {
+                self.contacts.validations.forget_failure_from(target, context.from);
+            }
             // The welcome that responds to a join request lists some of the target's members.
             let is_exchange = self.poll_exchange(ack, target, context.from);
             let join = Body::Message(Message::Join(Join { seq: ack.seq }));
