@@ -49,8 +49,8 @@ pub trait Members {
     /// process did not stall.
     fn stall_queueing_delay(&self, now: Instant) -> Duration;
 
-    /// Returns whether the table holds every member of the cluster. A full table does not count,
-    /// because the node may not have noticed yet that a member did not fit.
+    /// Returns whether the table holds every member of the cluster. Returns `false` if the table is
+    /// at capacity, because the node may not have noticed yet that a member did not fit.
     fn is_complete(&self) -> bool;
 
     /// Returns whether the node has received the member list. See [`Node::is_synchronized`].

@@ -39,8 +39,8 @@ impl<M: Memory> Messages<M> {
     /// the returned receipt: [`Event::Delivered`], or [`Event::TimedOut`] once `timeout` has
     /// elapsed.
     ///
-    /// With a partial view, a [response](PayloadKind::Response) may go to an unlisted member. It
-    /// waits until that member [polls](Self::poll_member) for it.
+    /// Unless the table [is complete](Members::is_complete), a [response](PayloadKind::Response)
+    /// may go to an unlisted member. It waits until that member [polls](Self::poll_member) for it.
     ///
     /// An unresponsive recipient cannot exhaust the memory for messages: it gets at most half of
     /// what the other recipients leave free.

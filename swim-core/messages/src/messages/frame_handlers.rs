@@ -353,7 +353,7 @@ impl<M: Memory> Messages<M> {
     /// Returns `true` if this node accepts the log, and creates a local copy if there is none yet.
     fn admit_log(&mut self, members: &dyn Members, id: LogId) -> bool {
         let owner = members.peer(id.owner);
-        // A node with a partial view does not know most owners, but must still receive
+        // A node whose table may be too small does not know all owners, but must still receive
         // their messages.
         let is_possible = owner.is_some() || (!members.is_complete() && !id.is_state::<M>());
         let generation = owner.map(|owner| owner.generation);

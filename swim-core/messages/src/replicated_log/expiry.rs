@@ -116,7 +116,7 @@ impl<B: Buffer + ?Sized> Log<B> {
 
     /// Accepts `record` for delivery unless it predates this process, which started `run_time` ago.
     ///
-    /// Its age depends on the estimate of the owner's clock, which can change between two records.
+    /// A record's age depends on the estimate of the owner's clock, which can change at any time.
     /// To avoid a gap, a record is also accepted if it is no older than the last accepted one.
     pub(crate) fn admit_broadcast(
         &mut self,

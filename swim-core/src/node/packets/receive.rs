@@ -12,6 +12,7 @@ use crate::members::{Row, RowId};
 use crate::merge::MemberState;
 use crate::node::hardening::decryption_failure::{UndecryptedPacket, is_cleartext_join};
 use crate::node::joining::id_conflict::is_id_claim;
+use crate::node::layer_queries::Members;
 use crate::node::monitor_ping::AckId;
 use crate::node::packets::outbox::OutgoingPacket;
 use crate::node::{Lifecycle, Node};
@@ -229,11 +230,11 @@ impl<A: Address, S: Storage> Node<A, S> {
         }
     }
 
-    /// Lets the layers respond to a member that a partial view does not list.
+    /// Lets the layers respond to a member that may not fit in the table.
     fn record_return_path(&mut self, context: &PacketContext<'_, A>) {
         if let Some(generation) = context.packet.sender_generation()
             && context.row.is_none()
-            && self.has_partial_view()
+            && !self.is_complete()
         {
             // A layer's packet has no message, so the node itself needs no reply.
             let allowance = context.budget.take_reply();
