@@ -161,6 +161,12 @@ impl<M: Memory> Messages<M> {
         true
     }
 
+    /// Returns `true` if a direct message that starts before `position` is still entirely unsent.
+    pub(super) fn has_untransmitted_before(&self, log: LogId, position: u64) -> bool {
+        let mut sends = self.unconfirmed.as_slice().iter();
+        sends.any(|send| send.is_in_log(log) && send.start < position && !send.is_transmitted)
+    }
+
     /// Records that the bytes of a direct log up to `end` have been written to a packet.
     pub(super) fn mark_transmitted(&mut self, log: LogId, end: u64) {
         let sends = self.unconfirmed.as_mut_slice().iter_mut();

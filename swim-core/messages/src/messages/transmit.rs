@@ -188,11 +188,14 @@ impl<M: Memory> Messages<M> {
         let Some(held) = self.logs.get(log) else { return true };
         let (first, next) = (held.first_position(), held.next_position());
         let len = usize::try_from(next.saturating_sub(since)).unwrap_or(usize::MAX);
-        let is_short = (1..=self.config.max_push).contains(&len) && since >= first;
+        // The recipient would discard bytes that follow a gap, and sending them would prevent the
+        // cancellation of the messages in that gap.
+        let follows_gap = since < first || self.has_untransmitted_before(log, since);
+        let can_push = (1..=self.config.max_push).contains(&len) && !follows_gap;
         let fits = len <= writer.remaining().saturating_sub(DATA_OVERHEAD);
         // If the bytes do not fit even in an empty packet, fall back to a `Have` frame. If the
         // bytes only exceed the space left in this packet, send them in the next packet.
-        if !is_short || (!fits && writer.frames().is_empty()) {
+        if !can_push || (!fits && writer.frames().is_empty()) {
             return self.write_have(log, 0, (flags, PullRequestId::default()), writer);
         }
         let flags = flags.with(FrameFlags::OLDEST, since == first);

@@ -146,3 +146,21 @@ fn a_message_to_a_new_member_survives_a_short_outage() {
         assert_eq!((cluster.count(31, b"order"), cluster.confirmed(sender)), (1, 1), "{outage} ms");
     }
 }
+
+/// The long message is only announced. The short one would fit in its announcement.
+#[test]
+fn a_message_can_be_cancelled_although_a_short_one_follows_it() {
+    let mut cluster = TestCluster::new(false, 2);
+    cluster.pause(2);
+    let (node, messages) = cluster.members.get_mut(&1).unwrap();
+    let long = (PayloadKind::Message, &[7; 5_000][..]);
+    let receipt = messages.send_to(node, id(2), long, Duration::from_secs(10), cluster.now);
+    cluster.pass(100);
+    cluster.send(1, 2, b"short");
+    cluster.pass(100);
+
+    assert!(cluster.members.get_mut(&1).unwrap().1.cancel(receipt.unwrap()));
+    cluster.resume(2);
+    cluster.pass(5_000);
+    assert_eq!([cluster.count(2, &[7; 5_000]), cluster.count(2, b"short")], [0, 1]);
+}
