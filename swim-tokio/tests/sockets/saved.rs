@@ -403,7 +403,7 @@ async fn a_member_that_returns_without_seeds_waits_for_the_entries_of_the_others
 }
 
 /// The others may be started only when this one is ready.
-#[tokio::test(start_paused = true)]
+#[tokio::test]
 async fn saved_members_that_do_not_return_are_not_awaited_forever() {
     let directory = directory("gone");
     let (one, other) = (start("one", &directory).await, Peer::named("other").await);
@@ -411,6 +411,8 @@ async fn saved_members_that_do_not_return_are_not_awaited_forever() {
     shut_down(one).await;
     shut_down(other).await;
     let one = start("one", &directory).await;
+    // Pause only now. In virtual time, a shutdown would stop waiting for the disk at once.
+    time::pause();
     let state = one.swim.entries();
     assert!(time::timeout(Duration::from_secs(20), state.wait_synchronized()).await.is_err());
     time::timeout(Duration::from_secs(20), state.wait_synchronized()).await.unwrap().unwrap();
