@@ -164,3 +164,20 @@ fn a_message_can_be_cancelled_although_a_short_one_follows_it() {
     cluster.pass(5_000);
     assert_eq!([cluster.count(2, &[7; 5_000]), cluster.count(2, b"short")], [0, 1]);
 }
+
+/// After the first cancellation, the log is just one byte longer than what has been announced.
+#[test]
+fn a_message_can_be_cancelled_after_it_has_taken_the_place_of_a_shorter_one() {
+    let mut cluster = TestCluster::new(false, 2);
+    cluster.pause(2);
+    let mut previous = None;
+    for len in 1_000..1_003 {
+        let (node, messages) = cluster.members.get_mut(&1).unwrap();
+        let message = (PayloadKind::Message, &vec![7; len][..]);
+        let receipt = messages.send_to(node, id(2), message, Duration::from_secs(10), cluster.now);
+        if let Some(previous) = previous.replace(receipt.unwrap()) {
+            assert!(messages.cancel(previous), "{} bytes", len - 1);
+        }
+        cluster.pass(100);
+    }
+}
