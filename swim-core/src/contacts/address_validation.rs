@@ -213,15 +213,6 @@ impl<A: Copy + PartialEq, L: Limits> AddressValidations<A, L> {
         }
     }
 
-    /// Discards a failed validation of the given process and address, if there is one.
-    pub(crate) fn forget_failure(&mut self, id: NodeId, generation: u16, address: A) {
-        self.entries.remove_first_matching(|entry| {
-            let it = &entry.advertisement;
-            (it.id, it.generation, it.advertised) == (id, generation, address)
-                && entry.failure().is_some()
-        });
-    }
-
     /// Discards a failed validation of the node `id` at the source address `observed`, if there is
     /// one.
     pub(crate) fn forget_failure_from(&mut self, id: NodeId, observed: A) {
@@ -707,20 +698,19 @@ mod tests {
     }
 
     #[test]
-    fn only_the_failure_of_the_given_process_and_address_is_forgotten() {
+    fn only_the_failure_of_the_given_node_and_source_is_forgotten() {
         let mut validations = AddressValidations::<u16, _>::new(&ServerLimits);
         let [failed, pending, unknown] = [1, 2, 3].map(NodeId::new);
         assert!(validations.start(advertisement(1), None, 5, at(0)));
         assert!(pings(&mut validations, at(9_000)).1.is_some());
         assert!(validations.start(advertisement(2), None, 6, at(500)));
-        let others = [(unknown, 1, 60), (failed, 1, 61), (failed, 2, 60), (pending, 1, 60)];
-        for (id, generation, address) in others {
-            validations.forget_failure(id, generation, address);
+        for (id, source) in [(unknown, 50), (failed, 51), (pending, 50)] {
+            validations.forget_failure_from(id, source);
             let unreachable = ValidationStatus::Complete(ValidationResult::Unreachable);
             assert_eq!(validations.status(failed, 50), unreachable);
             assert_eq!(validations.status(pending, 50), ValidationStatus::Pending);
         }
-        validations.forget_failure(failed, 1, 60);
+        validations.forget_failure_from(failed, 50);
         assert_eq!(validations.status(failed, 50), ValidationStatus::NotRequired);
     }
 

@@ -62,6 +62,10 @@ impl<A: Address, S: Storage> Node<A, S> {
         let is_unchanged = version_of_same_process.is_some()
             && holder.is_none()
             && known.is_some_and(|row| row.status() == Status::Alive);
+        // Another member has admitted this process, so an earlier rejection no longer applies.
+        if is_unchanged && is_first_hand {
+            self.contacts.validations.forget_failure_from(update.id, context.from);
+        }
         if is_unchanged || is_old {
             return UpdateAdmission::Accepted;
         }
@@ -99,18 +103,6 @@ impl<A: Address, S: Storage> Node<A, S> {
             self.start_unconfirmed_suspicion(row);
         }
         UpdateAdmission::Rejected
-    }
-
-    /// Discards a failed validation of the packet's sender if the table now lists that process as
-    /// alive at the address that it advertised. Otherwise the sender would still be rejected
-    /// here after another member has admitted it.
-    pub(in crate::node) fn forget_failure_if_admitted(&mut self, context: &PacketContext<'_, A>) {
-        if let Some(record) = context.row.and_then(|row| self.table.record(row))
-            && record.status() == Status::Alive
-            && let Some(address) = record.address()
-        {
-            self.contacts.validations.forget_failure(record.id, record.generation, address);
-        }
     }
 
     /// Returns whether a record would replace a `live` member with a different process at another

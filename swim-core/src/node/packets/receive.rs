@@ -179,7 +179,6 @@ impl<A: Address, S: Storage> Node<A, S> {
             return Ok(AcceptedPacket { sender, packet_number, ack: None, frames: &[] });
         }
         self.check_sender(&context)?;
-        self.forget_failure_if_admitted(&context);
         self.record_received_packet(&context, len);
         self.record_return_path(&context);
         let outcome = self.apply_updates(&context);
