@@ -1,4 +1,4 @@
-//! Return paths, over which the layers of a node with a partial view respond to unlisted members.
+//! Return paths, over which the layers respond to members that may not fit in the table.
 
 use crate::amplification::{Allowance, Payer};
 use crate::member::NodeId;
